@@ -1,6 +1,8 @@
 """raftsched, a job scheduler replicated by Raft. The SDK's classes are here too: `from raftsched import Client`.
 
 The SDK is loaded on first use, so that importing another part of the package does not import gRPC.
+
+PYTEST_DONT_REWRITE: pytest would warn when a program has imported this package before its plugin.
 """
 
 from importlib import import_module

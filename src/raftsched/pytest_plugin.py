@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 from pkgutil import resolve_name
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import pytest
 
@@ -10,7 +10,10 @@ if TYPE_CHECKING:
     from raftsched.testing import LocalCluster
 
 
-def pytest_addoption(parser: pytest.Parser) -> None:
+def pytest_addoption(parser: pytest.Parser, pluginmanager: pytest.PytestPluginManager) -> None:
+    # pytest would compile a plugin's whole package anew to rewrite its assertions, which takes seconds in a fresh
+    # environment. It has no public way to opt out.
+    getattr(getattr(pluginmanager, "rewrite_hook", None), "_must_rewrite", set()).discard("raftsched")
     parser.addini("raftsched_workers", "the workers of the fixture raftsched_cluster, as module:name", type="args")
 
 
@@ -24,7 +27,7 @@ def raftsched_cluster(request: pytest.FixtureRequest) -> Iterator["LocalCluster"
     from raftsched.testing import LocalCluster
 
     workers = [resolve_name(name) for name in request.config.getini("raftsched_workers")]
-    settings = {}
+    settings: dict[str, Any] = {}
     # The test's own marker comes last, after those of its module and class.
     for marker in reversed([*request.node.iter_markers("raftsched")]):
         workers += marker.args

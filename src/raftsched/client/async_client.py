@@ -94,8 +94,6 @@ class Client(
         self._timeout_s = checked_timeout(timeout_s)
         self._creates = GatheredCreates(self._pool, timeout_s)
         self._keys = GatheredKeys(self._pool, timeout_s)
-        # The highest Raft index in any answer: reads ask for at least that.
-        self._index = 0
 
     @property
     def addresses(self) -> tuple[str, ...]:

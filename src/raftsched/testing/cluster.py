@@ -11,7 +11,7 @@ from typing import Any, Self, TypeVar, cast
 
 import grpc
 
-from raftsched.client.errors import InvalidField
+from raftsched.client.errors import InvalidField, UnknownName
 from raftsched.client.messages.fields import as_span, require
 from raftsched.client.messages.filters import ALL_NAMESPACES
 from raftsched.client.sync import SyncClient
@@ -116,7 +116,10 @@ class LocalCluster:
     def jobs(self, handler: str | Task[..., Any] = "") -> list[Job]:
         """The jobs of all namespaces, or those of one handler, the oldest first. Finished jobs are among them."""
         name = handler.name if isinstance(handler, Task) else handler
-        return [*self.client.list(namespace=ALL_NAMESPACES, handler=name, linearizable=True)]
+        try:
+            return [*self.client.list(namespace=ALL_NAMESPACES, handler=name, linearizable=True)]
+        except UnknownName:
+            return []
 
     def sent(self, task: Task[..., Any]) -> list[dict[str, Any]]:
         """The arguments of each job that was sent for the task, by their parameters' names. Schedules are left out."""

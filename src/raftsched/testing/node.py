@@ -2,6 +2,7 @@
 
 import asyncio
 import contextvars
+import math
 import random
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -79,6 +80,8 @@ class _SteppedCore(Core):
         self._clock = clock
         # Whether calls wait for the next rounds.
         self.is_busy = False
+        # Set while only a shift's own messages come. The shift settles the core when it needs to.
+        self.is_hurried = False
         outside = Outside(
             clock=clock,
             rng=random.Random(0),
@@ -88,6 +91,8 @@ class _SteppedCore(Core):
             listener=self,
         )
         self._take_engine(_ThrowawayEngine(config, outside))
+        # The spare view serves only while a core's thread hangs.
+        self._view_s = math.inf
 
     def settle(self) -> None:
         """Does all that is due at this time of day, also the work that the engine has put off for a moment."""
@@ -100,10 +105,6 @@ class _SteppedCore(Core):
             self._do_due_work()
         self.is_busy = False
 
-    async def committed(self, index: int) -> None:
-        # A client that an earlier test has used asks for an index of that test's cluster.
-        await super().committed(min(index, self.machine.applied_index))
-
     def close(self) -> None:
         self._stopping = True
         self._engine.close(commit=False)
@@ -114,11 +115,18 @@ class _SteppedCore(Core):
             self._clock.monotonic_s += _ROUND_S
             self._round()
 
+    def _answer(self) -> None:
+        if self.is_hurried:
+            self._do_due_work()
+            self.is_busy = False
+        else:
+            self.settle()
+
     def _wake(self) -> None:
         if not self.is_busy:
             self.is_busy = True
             # The node's log lines are not the output of the handler that made the call.
-            self._loop.call_soon(self.settle, context=contextvars.Context())
+            self._loop.call_soon(self._answer, context=contextvars.Context())
 
     def _flush_to_loop(self) -> None:
         calls, self._to_loop = self._to_loop, []

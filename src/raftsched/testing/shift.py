@@ -29,6 +29,11 @@ from raftsched.v1 import worker_pb2
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 
+def has_ready(node: LocalNode, worker: Worker) -> bool:
+    """Whether executions wait in the worker's queues. It may lack their handlers, or a limit may hold them back."""
+    return any(node.core.machine.ready_by_queue.get(queue) for queue in worker.queues)
+
+
 class _Relayed(HandlerRegistry):
     """A worker's handlers as the runners see them: each hands its call to the shift, and awaits the outcome."""
 
@@ -64,6 +69,7 @@ class Shift:
         worker = self._worker
         hello = worker_pb2.Hello(worker=worker.name, queues=worker.queues, handlers=worker._handlers.wanted)
         check_hello(hello)
+        self._node.core.is_hurried = True
         await self._stream.hello(worker_pb2.WorkerMessage(hello=hello))
         welcome = self._stream.outbox.get_nowait()
         assert welcome is not None
@@ -81,14 +87,23 @@ class Shift:
 
     async def lease(self) -> HandlerCall | None:
         """Begins the next attempt; None if the node has none for this worker."""
+        core = self._node.core
+        if not has_ready(self._node, self._worker):
+            return None
         self._call, self._result, self._failure, self._wants_lease = None, b"", None, True
         self.send(worker_pb2.WorkerMessage(credit=worker_pb2.Credit(total=self._leased + 1)))
         await self._until_quiet()
-        self._wants_lease = False
+        if self._call is None:
+            core.settle()
+            await self._until_quiet()
+        # The handler's own calls must find all that has happened so far.
+        core.machine.commit()
+        self._wants_lease, core.is_hurried = False, self._call is None
         return self._call
 
     async def finish(self, call: HandlerCall) -> Ran:
         """Reports the outcome of the call, and waits until the node has drawn all consequences."""
+        self._node.core.is_hurried = True
         self._made.set()
         await self._pool.wait_idle()
         self._made.clear()
@@ -126,7 +141,10 @@ class Shift:
                 carrier.cancel()
             self._stream.closed()
             self._session.outbox.close()
+            self._node.core.is_hurried = False
             await self._pool.close()
+            # Closing the stream has woken the core, which settles in the loop's next turn.
+            await asyncio.sleep(0)
 
     async def _until_quiet(self) -> None:
         """Returns once no message is under way, and the runner has come to its handler or has ended."""

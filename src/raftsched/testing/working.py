@@ -2,13 +2,14 @@
 
 from collections.abc import AsyncGenerator, Callable, Sequence
 from contextlib import aclosing
+from functools import partial
 
 from raftsched.client.dedup import HandlerCalls
 from raftsched.client.worker.app import Worker
 from raftsched.dispatch.worker_stream import MAX_MESSAGES_PER_S
 from raftsched.testing.attempts import HandlerCall, Ran
 from raftsched.testing.node import ADDRESS, LocalNode
-from raftsched.testing.shift import Shift
+from raftsched.testing.shift import Shift, has_ready
 
 # So many attempts at one time of day are taken for handlers that send jobs to each other without end.
 MOST_AT_ONE_TIME = 20_000
@@ -62,7 +63,7 @@ class Working:
                     f" {self.ran[-1].handler!r}. A job that sends itself again needs a delay"
                 )
             self._refills_ms.clear()
-            for worker in filter(self._may_have_work, self._workers):
+            for worker in filter(partial(has_ready, self._node), self._workers):
                 shift = Shift(self._node, worker, cluster)
                 await shift.open()
                 try:
@@ -77,7 +78,3 @@ class Working:
                     self._refills_ms += shift.refills_ms()
                 finally:
                     await shift.close()
-
-    def _may_have_work(self, worker: Worker) -> bool:
-        ready = self._node.core.machine.ready_by_queue
-        return any(ready.get(queue) for queue in worker.queues)

@@ -7,6 +7,7 @@ from typing import Protocol, TypeVar
 from raftsched.client import tracing
 from raftsched.client.calls.gathered import GatheredCreates, GatheredKeys
 from raftsched.client.errors import RaftschedError
+from raftsched.client.transport import stand_in
 from raftsched.client.transport.channels import ChannelPool
 from raftsched.client.transport.stubs import Answer, Method, Request
 from raftsched.v1 import job_pb2
@@ -41,7 +42,17 @@ class ClientPart:
     _timeout_s: float
     _creates: GatheredCreates
     _keys: GatheredKeys
-    _index: int
+    _highest_index = 0
+
+    @property
+    def _index(self) -> int:
+        """The highest Raft index in any answer: reads ask for at least that. A stand-in's indexes are another log's."""
+        return self._highest_index if stand_in.current is None else 0
+
+    @_index.setter
+    def _index(self, index: int) -> None:
+        if stand_in.current is None:
+            self._highest_index = index
 
     def _read(self, linearizable: bool) -> job_pb2.ReadOptions:
         return job_pb2.ReadOptions(linearizable=linearizable, min_index=self._index)
