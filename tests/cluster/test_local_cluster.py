@@ -109,14 +109,14 @@ class Scenario:
         raise AssertionError(f"{[*settings]} was not refused")
 
     def has_ended(self) -> bool:
-        return sum(execution.state in ENDED for execution in self.client.executions()) == EXECUTIONS
+        return sum(execution.state in ENDED for execution in self.client.find_executions()) == EXECUTIONS
 
     def facts(self) -> list[object]:
         """Everything but ids and times."""
         client = self.client
         jobs = [(job.handler, job.payload, job.state, job.retry) for job in client.list(linearizable=True)]
         executions = []
-        for execution in (client.get_execution(listed.id) for listed in client.executions()):
+        for execution in (client.get_execution(listed.id) for listed in client.find_executions()):
             result = client.get_result(execution.id) if execution.state is ExecutionState.SUCCEEDED else b""
             attempts = [(one.outcome, one.worker, one.error_class, one.error, one.output) for one in execution.attempts]
             executions.append((execution.handler, execution.state, result, execution.lost_leases, attempts))

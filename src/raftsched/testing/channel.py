@@ -3,7 +3,6 @@
 import asyncio
 import contextlib
 import contextvars
-import inspect
 import time
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any, NoReturn, Self
@@ -48,12 +47,8 @@ class _Serving:
     async def _run_handler(self) -> None:
         handler = self._handler
         request = None if handler.request_streaming else await self.read()
-        running = (handler.unary_unary or handler.unary_stream or handler.stream_stream)(request, self)
-        if inspect.isasyncgen(running):
-            async with contextlib.aclosing(running) as answers:
-                async for answer in answers:
-                    await self.write(answer)
-        elif (answer := await running) is not None:
+        answer = await (handler.unary_unary or handler.unary_stream or handler.stream_stream)(request, self)
+        if not handler.response_streaming:
             await self.write(answer)
 
     async def read(self) -> Any:

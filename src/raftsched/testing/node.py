@@ -10,11 +10,9 @@ from functools import partial
 from pathlib import Path
 from typing import cast
 
-from raftsched.api.calls.interceptor import CallInterceptor
 from raftsched.api.calls.local_handlers import LocalHandlers
-from raftsched.api.core_gate import CoreGate
 from raftsched.api.executions.worker_service import WorkerService
-from raftsched.api.server import public_services
+from raftsched.api.server import Api
 from raftsched.dispatch.worker_hub import WorkerHub
 from raftsched.dispatch.worker_stream import WorkerSettings, WorkerStream
 from raftsched.internal.v1 import command_pb2
@@ -151,8 +149,10 @@ class LocalNode:
             grant_timeout_ms=config.grant_timeout_ms,
             started_after_ms=config.started_after_ms,
         )
-        self.handlers = LocalHandlers(CallInterceptor())
-        for service in public_services(CoreGate(self.core), self.core.wall_ms, config.alerts):
+        api = Api(self.core, (), self.core.wall_ms, config.alerts, config.auth)
+        api.guard.start()
+        self.handlers = LocalHandlers(api.interceptor)
+        for service in api.services:
             self.handlers.add(service.add_to)
         workers = WorkerService(self.core, self._hub, self._settings)
         self.handlers.add(partial(worker_pb2_grpc.add_WorkerServiceServicer_to_server, workers))
