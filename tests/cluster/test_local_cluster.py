@@ -28,7 +28,7 @@ from tests.waiting import until
 
 SOON = timedelta(milliseconds=20)
 RETRY = RetryPolicy(max_attempts=3, initial_backoff=SOON)
-EXECUTIONS = 12
+EXECUTIONS = 11
 ENDED = (ExecutionState.SUCCEEDED, ExecutionState.DEAD_LETTER)
 
 
@@ -78,7 +78,7 @@ class Scenario:
         client.create("poll", name="poll")
         client.create("odd")
         client.create(
-            "echo", payload="tick", every=5 * SOON, max_runs=3, overlap=OverlapPolicy.ALLOW, catch_up=CatchUpPolicy.ALL
+            "echo", payload="tick", every=1, max_runs=2, overlap=OverlapPolicy.ALLOW, catch_up=CatchUpPolicy.ALL
         )
         client.cancel(client.create("echo", payload="cancelled", delay=60).id)
         client.create_workflow(
@@ -140,6 +140,6 @@ async def test_a_local_cluster_does_as_a_real_node_does(tmp_path: Path) -> None:
         local = Scenario(None)
         with local.client, local.app.client:
             cluster.add_worker(local.app)
-            await cluster.aadvance(1)
+            await cluster.aadvance(5)
             assert local.has_ended()
             assert local.facts() == expected

@@ -45,6 +45,23 @@ app.stop()
 worker.join()
 """
 
+TASK = """
+from datetime import date, timedelta
+from raftsched import Worker
+from raftsched.testing import LocalCluster
+
+app = Worker()
+
+@app.task
+def next_day(day: date) -> date:
+    return day + timedelta(days=1)
+
+with LocalCluster(app) as cluster:
+    sent = next_day.send(date(2030, 1, 1))
+    cluster.run_until_idle()
+    print(sent.result())
+"""
+
 IMPORT_ALL = """
 import importlib, pkgutil
 for package in ("raftsched.api", "raftsched.cli"):
@@ -102,3 +119,7 @@ def test_a_job_runs_at_the_lowest_versions(python: str, node: Cluster) -> None:
 
 def test_every_module_of_nodes_and_commands_imports_at_the_lowest_versions(python: str) -> None:
     output_of(python, "-c", IMPORT_ALL)
+
+
+def test_a_task_runs_in_a_local_cluster_at_the_lowest_versions(python: str) -> None:
+    assert output_of(python, "-c", TASK).strip() == "2030-01-02"

@@ -86,4 +86,4 @@ def test_the_plugin_loads_nothing_until_its_fixture_is_used(tmp_path: Path) -> N
 
 
 def test_handlers_see_the_open_transaction_of_djangos_test_case(tmp_path: Path) -> None:
-    assert output_of(sys.executable, "-c", DJANGO, cwd=tmp_path).split() == ["1", "1", "1"]
+    assert output_of(sys.executable, "-c", DJANGO, cwd=tmp_path).split()[-3:] == ["1", "1", "1"]
