@@ -44,6 +44,7 @@ from raftsched.state.machine import Machine
 from raftsched.state.results import Effects, Leased, Rejected, Result, SessionOpened
 from raftsched.store.environment import Store
 from raftsched.v1 import cluster_pb2
+from raftsched.v1.access_pb2 import ACCESS_MODE_ENFORCE
 from raftsched.version import VERSION
 
 logger = logging.getLogger(__name__)
@@ -428,10 +429,14 @@ class Engine:
             dead_letter_quota=self._config.retention.dead_letter_quota,
             full_disk=self.disk_watch.full_disk,
             verification=self._verifications.view(),
-            warnings=warnings_of(self._config, self._verifications.view(), replica.waits_for)
-            + self.credential_status().warnings,
+            warnings=self._warnings(),
             waits_for=tuple(sorted(replica.waits_for)),
         )
+
+    def _warnings(self) -> tuple[str, ...]:
+        is_open = self.machine.access.mode != ACCESS_MODE_ENFORCE
+        own = warnings_of(self._config, self._verifications.view(), self.replica.waits_for, is_open=is_open)
+        return own + self.credential_status().warnings
 
     @property
     def proposals_pending(self) -> int:

@@ -10,11 +10,30 @@ from raftsched.v1 import cluster_pb2
 
 
 def warnings_of(
-    config: NodeConfig, verification: VerificationView | None = None, waits_for: Collection[int] = ()
+    config: NodeConfig,
+    verification: VerificationView | None = None,
+    waits_for: Collection[int] = (),
+    *,
+    is_open: bool = False,
 ) -> tuple[str, ...]:
-    """A sentence for each risk. `verification` is the node's newest, and `waits_for` is as in Replica."""
+    """A sentence for each risk. `verification` is the node's newest, and `waits_for` is as in Replica.
+
+    `is_open` says that the cluster is known not to enforce roles.
+    """
     found = []
-    if config.tls is None and not is_loopback(split_address(config.listen)[0]):
+    is_reachable = not is_loopback(split_address(config.listen)[0])
+    if (
+        is_reachable
+        and config.tls
+        and not config.tls.require_client_certificate
+        and is_open
+        and not config.auth.enforce
+    ):
+        found.append(
+            f"node {config.node_id} demands neither certificates nor tokens on {config.listen}, so anyone who reaches"
+            " it can read and run jobs: see docs/operating/access.md"
+        )
+    if is_reachable and config.tls is None:
         found.append(
             f"node {config.node_id} listens on {config.listen} without TLS, so anyone who reaches it can read and run"
             " jobs: see docs/operating/security.md"

@@ -188,7 +188,13 @@ def _may_serve(certificate: bytes) -> bool:
 
     try:
         uses = x509.load_der_x509_certificate(certificate).extensions.get_extension_for_class(x509.ExtendedKeyUsage)
-    except (x509.ExtensionNotFound, ValueError, x509.InvalidVersion, x509.UnsupportedGeneralNameType):
+    except (
+        x509.ExtensionNotFound,
+        x509.DuplicateExtension,
+        x509.InvalidVersion,
+        x509.UnsupportedGeneralNameType,
+        ValueError,
+    ):
         # OpenSSL accepts more than this parser. Such a certificate is judged by its names alone.
         return True
     return x509.OID_SERVER_AUTH in uses.value

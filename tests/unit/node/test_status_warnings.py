@@ -26,6 +26,12 @@ def test_any_other_address_is_warned_of_unless_it_has_tls(host: str) -> None:
     assert not warnings_of(config(host, TlsFiles(Path(), Path(), Path())))
 
 
+def test_tls_without_clients_certificates_is_warned_of_until_roles_are_enforced() -> None:
+    node = config("0.0.0.0", TlsFiles(Path(), Path(), Path(), require_client_certificate=False))
+    assert "neither certificates nor tokens" in warnings_of(node, is_open=True)[0]
+    assert not warnings_of(node, is_open=False)
+
+
 def test_a_verification_that_was_given_up_is_warned_of() -> None:
     given_up = VerificationView(7, cluster_pb2.VERIFICATION_STATE_CANCELLED, "", 0, 0, 5, "no room", (), ())
     assert warnings_of(config("localhost"), given_up) == ("node 2 could not finish its last verification: no room",)

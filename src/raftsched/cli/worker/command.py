@@ -19,6 +19,7 @@ from raftsched.cli.worker.shell_handler import SHELL_HANDLER, run_shell
 from raftsched.cli.worker.shell_process import own_account
 from raftsched.client import Worker, enable_tracing
 from raftsched.client.worker.logs import print_at_once
+from raftsched.client.worker.signals import surviving_sighup
 
 # Commands are processes: a machine runs fewer of them at once than coroutines.
 _SHELL_CONCURRENCY = 10
@@ -114,7 +115,7 @@ def worker(
     \b
     Exit codes: 0 stopped as told, 1 the cluster refused it or it failed, 2 wrong usage.
     """
-    with reported(as_json=False):
+    with surviving_sighup(), reported(as_json=False):
         if bool(application) + shell + (url is not None) != 1:
             raise Failure("give either MODULE:APP or --shell or --http URL", exit_code=USAGE)
         if url is None and (handlers or headers or timeout_ms is not None):

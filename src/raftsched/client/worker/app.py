@@ -30,7 +30,7 @@ from raftsched.client.worker.middleware import Middleware
 from raftsched.client.worker.orphans import reap_orphans
 from raftsched.client.worker.output import copy_logs, copy_prints, keeping_output
 from raftsched.client.worker.processes import imports_parents_main
-from raftsched.client.worker.signals import on_signals
+from raftsched.client.worker.signals import on_signals, surviving_sighup
 from raftsched.client.worker.tasks import leave_tasks_behind, run_despite_exits
 from raftsched.client.worker.threads import ThreadsLeftBehind
 
@@ -276,7 +276,7 @@ class Worker(TaskApp):
         # gRPC would start its threads anew in each fork that a handler makes, and they can crash that fork.
         os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
         print_at_once()
-        with default_logging():
+        with surviving_sighup(), default_logging():
             run_despite_exits(serve())
 
     async def serve(self, *, signals: bool = False) -> None:

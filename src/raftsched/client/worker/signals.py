@@ -39,6 +39,21 @@ def on_signals(stop: Callable[[], None], reload: Callable[[], None]) -> Iterator
 
 
 @contextlib.contextmanager
+def surviving_sighup() -> Iterator[None]:
+    """Covers a worker's start and end, when it has nothing to reload."""
+    is_taken = (
+        threading.current_thread() is threading.main_thread() and signal.getsignal(signal.SIGHUP) == signal.SIG_DFL
+    )
+    if is_taken:
+        signal.signal(signal.SIGHUP, _do_nothing)
+    try:
+        yield
+    finally:
+        if is_taken and signal.getsignal(signal.SIGHUP) is _do_nothing:
+            signal.signal(signal.SIGHUP, signal.SIG_DFL)
+
+
+@contextlib.contextmanager
 def stop_signals_blocked() -> Iterator[None]:
     """Protects a process that is started in this block until it calls `ignore_stop_signals`."""
     mask = signal.pthread_sigmask(signal.SIG_BLOCK, _ALL_SIGNALS)
@@ -52,13 +67,17 @@ def ignore_stop_signals() -> None:
     """Lets a handler's process finish when a service manager signals every process of the service."""
     for number in _signals_to_take():
         # Not SIG_IGN: commands that a handler runs would inherit it, and could not be terminated.
-        _replaced[number] = signal.signal(number, lambda _number, _frame: None)
+        _replaced[number] = signal.signal(number, _do_nothing)
     signal.pthread_sigmask(signal.SIG_UNBLOCK, _ALL_SIGNALS)
+
+
+def _do_nothing(_number: int, _frame: object) -> None:
+    pass
 
 
 def _signals_to_take() -> tuple[signal.Signals, ...]:
     """SIGHUP is taken only where it would kill: the application's own handler stays, and so does nohup's choice."""
-    return _ALL_SIGNALS if signal.getsignal(signal.SIGHUP) == signal.SIG_DFL else STOP_SIGNALS
+    return _ALL_SIGNALS if signal.getsignal(signal.SIGHUP) in (signal.SIG_DFL, _do_nothing) else STOP_SIGNALS
 
 
 def _give_back() -> None:
@@ -82,6 +101,8 @@ def _in_fork() -> None:
     if _replaced:
         signal.set_wakeup_fd(-1)
         _give_back()
+        if signal.getsignal(signal.SIGHUP) is _do_nothing:
+            signal.signal(signal.SIGHUP, signal.SIG_DFL)
     _restore_mask()
 
 
