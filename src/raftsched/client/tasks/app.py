@@ -34,13 +34,10 @@ class TaskApp(Origin):
         super().__init__(addresses, namespace, credentials)
         self.application = application
         self._tasks: dict[str, Task[..., Any]] = {}
+        # The tasks by name, for the application to read.
+        self.tasks: Mapping[str, Task[..., Any]] = MappingProxyType(self._tasks)
         # The queue of tasks that name none.
         self._task_queue = "default"
-
-    @property
-    def tasks(self) -> Mapping[str, Task[..., Any]]:
-        """The tasks, by name."""
-        return MappingProxyType(self._tasks)
 
     @overload
     def task(self, function: Callable[P, Coroutine[Any, Any, R]], /) -> "AsyncTask[P, R]": ...

@@ -9,7 +9,7 @@ from typing import Any
 import httpx
 import pytest
 
-from raftsched.client import Worker
+from raftsched.client import SyncClient, Worker
 from raftsched.client.worker import default
 from tests.unit.client.scripted_cluster import serving
 from tests.unit.pages import ROOT, code_blocks
@@ -76,3 +76,11 @@ async def test_the_fastapi_page_serves_exports_through_two_lifespans() -> None:
             assert (first.status_code, first.json()) == (202, second.json())
             assert (await browser.get(f"/exports/{first.json()}")).json() == {"url": f"/files/{table}.csv"}
             assert (await browser.get("/exports/987654321")).status_code == 404
+
+
+def test_the_first_program_of_the_page_on_tasks_sends_its_jobs(tmp_path: Path) -> None:
+    script = tmp_path / "mail.py"
+    script.write_text(code_blocks(ROOT / "docs" / "tasks.md", "python")[0])
+    runpy.run_path(str(script), run_name="__main__")
+    with SyncClient() as client:
+        assert len([*client.list(handler="mail.welcome", linearizable=True)]) == 5
