@@ -14,6 +14,7 @@ from raftsched.state.memory.ended_executions import EndedExecutions
 from raftsched.state.rules.executions.revoke import revoke
 from raftsched.state.rules.firing import backfills
 from raftsched.state.rules.graphs import handover, holds
+from raftsched.state.rules.jobs import retired
 from raftsched.state.rules.occurrences import heirs, overlap, unfinished
 from raftsched.store import keys, rows
 from raftsched.store.jobs import declared_keys, leaving
@@ -25,6 +26,8 @@ from raftsched.v1 import execution_pb2, worker_pb2
 _WORK_LOOKED_AT = 1_000
 # Reading so many rows counts as one step.
 _READS_A_STEP = 4
+# A job whose upstreams have all been cancelled may still have instances to start.
+_WAITS = (rows.JOB_BLOCKED, rows.JOB_UPSTREAM_FAILED)
 _REPLAY = execution_pb2.EXECUTION_CAUSE_REPLAY
 
 
@@ -106,9 +109,9 @@ def _act(context: ApplyContext, walk: command_pb2.Walk, job_key: bytes, job_row:
         if state == rows.JOB_HELD or (state == rows.JOB_PAUSED and not leaving.is_retired(context.writer, job_key)):
             pause.resume_job(context, command_pb2.ResumeJob(job=job))
     elif walk.action == command_pb2.WALK_ACTION_RELEASE:
-        # A job whose upstreams have all been cancelled may still have instances to start.
-        if state in (rows.JOB_BLOCKED, rows.JOB_UPSTREAM_FAILED):
+        if state in _WAITS:
             context.graph.add(Work(WorkKind.JUDGE, job))
+        retired.wake_drain(context, job_key)
     else:
         _cancel(context, job_key, job_row)
         if walk.action == command_pb2.WALK_ACTION_DELETE:
@@ -155,7 +158,9 @@ def _parks(context: ApplyContext, walk: command_pb2.Walk, job_key: bytes, job_ro
 
 
 def _owes_runs(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
-    """Whether a replaced job has a backfill to finish, or is a paused step that a run has reached."""
+    """Whether a step awaits the end of a hold. A replaced job also finishes its backfills and its paused runs."""
+    if job_row[rows.JOB_STATE] in _WAITS and holds.is_held_in_bulk(context, job_key):
+        return True
     if leaving.mark_of(context.writer, job_key) != leaving.REPLACED:
         return False
     if job_row[rows.JOB_STATE] == rows.JOB_HELD:

@@ -21,11 +21,12 @@ from raftsched.client import (
     Node,
     OverlapPolicy,
     RaftschedError,
+    WorkflowSpec,
 )
 from raftsched.client.errors import DisksNearlyFull
 from raftsched.dispatch import bulk_pump
 from raftsched.state.commands import bulk
-from tests.unit.api.ensure.ensure_support import expire
+from tests.unit.api.ensure.ensure_support import expire, run_all
 from tests.unit.api.search.bulk_leader import Leader
 from tests.unit.api.support import Api
 
@@ -284,3 +285,18 @@ async def test_the_trail_of_a_name_has_a_revived_job_that_retention_has_removed(
     expire(api)
     await client.ensure_job(JobSpec("h", name="a", every=HOUR))
     assert [one.action async for one in client.audit("a")].count("bulk.cancel_jobs") == 2
+
+
+async def test_a_replaced_workflow_runs_the_step_that_a_bulk_cancel_has_held(
+    api: Api, client: Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(bulk, "STEP_ITEMS", 1)
+    stays = Node("stays", JobSpec("other"), depends_on=["root"], rule=DependencyRule.ALL_DONE)
+    root = Node("root", JobSpec("h", every=HOUR))
+    await client.ensure_workflow(WorkflowSpec("w", [Node("goes", JobSpec("h"), depends_on=["root"]), stays, root]))
+    api.core.now_ms += 3_600_000
+    api.core.fire()
+    await client.ensure_workflow(WorkflowSpec("w", [stays, root]))
+    await finish(api, client, await client.create_bulk_action(BulkKind.CANCEL_JOBS, handler="h"))
+    assert run_all(api) == [("other", 3_600)]
+    assert (await client.get_workflow(1)).state == "CANCELLED"

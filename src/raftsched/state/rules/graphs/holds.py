@@ -1,7 +1,7 @@
 """A command that ends several jobs starts none of them, even if it takes many entries. From level 3 on.
 
 An ended job counts as skipped, which may meet the rule of a follower whose own turn is still to come. That follower is
-held: only successes start it.
+held: only successes start it, and its rule is not given up.
 
 * An apply holds the followers that it will replace or prune, before its first change.
 * A bulk action goes from the newest job to the oldest, so it meets followers first, except within a workflow. It holds
@@ -18,8 +18,10 @@ from raftsched.store.jobs import leaving
 def is_held(context: ApplyContext, job_key: bytes) -> bool:
     if context.level < levels.LEVEL_3:
         return False
-    if leaving.mark_of(context.writer, job_key) == leaving.HELD:
-        return True
+    return leaving.mark_of(context.writer, job_key) == leaving.HELD or is_held_in_bulk(context, job_key)
+
+
+def is_held_in_bulk(context: ApplyContext, job_key: bytes) -> bool:
     running = bulk_actions.running(context.writer.view())
     workflow = workflow_of(context, job_key) if running else 0
     return bool(workflow) and any(
