@@ -259,6 +259,9 @@ def change_executions(world: World, step: Step) -> None:
         had_due = bool(world.model.due())
         for one in chosen:
             change(one)
+            if "small steps" in world.features:
+                # Each item is a step of its own, and followers act between two steps.
+                world.model.settle()
         moved_up = [one for job in dict.fromkeys(one.job for one in chosen) for one in job.unfinished if not one.id]
         for job in [job for job in reversed(world.model.due()) if step.ends and matches(job, job.spec.handler)]:
             chosen += world.model.cancel_due(job)
