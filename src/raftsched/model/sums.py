@@ -14,3 +14,11 @@ def sums(labels: Sequence[L], counts: Iterable[int]) -> dict[L, int]:
     for label, count in zip(labels, counts, strict=True):
         totals[label] = totals.get(label, 0) + count
     return totals
+
+
+def add_count(counts: dict[L, int], label: L, by: int) -> None:
+    """Changes one total, and keeps no zeros."""
+    if count := counts.get(label, 0) + by:
+        counts[label] = count
+    else:
+        counts.pop(label, None)

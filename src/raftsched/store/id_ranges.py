@@ -1,6 +1,9 @@
 """Packs and joins ranges of consecutive ids, with next to no work for each id."""
 
-from collections.abc import Iterable
+import re
+from collections.abc import Iterable, Sequence
+from itertools import repeat
+from operator import eq, sub
 
 from raftsched.store import id_columns, keys
 
@@ -42,3 +45,13 @@ def adjoining(ranges: Iterable[tuple[int, int]]) -> list[tuple[int, int]]:
             start = first
         stop = end
     return [*found, (start, stop)] if start < stop else found
+
+
+def stretches(ids: Sequence[int], fewest: int) -> list[tuple[int, int]]:
+    """The start and stop of each slice of these different ids in which at least `fewest` are consecutive."""
+    if len(ids) < fewest:
+        return []
+    if isinstance(ids, range) or (ids[-1] - ids[0] + 1 == len(ids) and sorted(ids) == list(ids)):
+        return [(0, len(ids))]
+    follows = bytes(map(eq, map(sub, ids[1:], ids), repeat(1)))
+    return [(found.start(), found.end() + 1) for found in re.finditer(b"\1{%d,}" % (fewest - 1), follows)]

@@ -23,6 +23,7 @@ from raftsched.state.rules.firing import due
 from raftsched.state.rules.graphs import work_list
 from raftsched.state.rules.requests import idempotency_keys
 from raftsched.store import keys
+from raftsched.store.executions import groups
 from raftsched.store.jobs.graph_rows import Ended
 from tests.sim.faults.plan import FaultPlan
 from tests.sim.simulation import Settings
@@ -84,7 +85,7 @@ def _settle_unfenced(
     stale: list[int],
 ) -> None:
     """As settle._settle, for whoever claims to hold the executions."""
-    for one in context.executions.find(places.ranges):
+    for one in groups.segments(context.executions.gather(places.ids)):
         if not settle_group(one.status, [one]):
             stale += range(one.first, one.end)
 

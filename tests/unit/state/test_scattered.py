@@ -14,6 +14,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.state.memory import catalog
 from raftsched.state.results import Leased, Settled
+from raftsched.state.rules.firing import fire_order
 from raftsched.store import id_columns, keys
 from raftsched.store.executions import table
 from raftsched.store.records import feed_rows
@@ -134,6 +135,7 @@ def test_a_lease_turns_a_bounded_number_of_segments_into_rows(
     tmp_path: Path, drained: Node, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(table, "MOST_LOOSENED", 1)
+    monkeypatch.setattr(fire_order, "is_foreseeable", lambda _lanes: True)
     wide, small = Node(tmp_path / "wide"), Node(tmp_path / "small")
     with closing(wide.machine), closing(small.machine):
         create_mixed(wide, 1_000, tenants=1_000)
@@ -161,7 +163,6 @@ def costs(directory: Path, jobs: int, tenants: int) -> dict[str, tuple[float, fl
         count("fire", 1_000, command_pb2.Fire(shards=range(keys.SHARDS), limit=1_000))
         while node.machine.next_due_ms(range(keys.SHARDS)) is not None:
             node.fire()
-        # The first leases turn the segments into rows.
         node.lease(session, jobs // 3)
         count("lease", 300, command_pb2.Lease(session=session, queues=["default"], limit=300))
         ((_, leased),) = node.effects.results
@@ -173,7 +174,7 @@ def costs(directory: Path, jobs: int, tenants: int) -> dict[str, tuple[float, fl
 @pytest.mark.parametrize(("jobs", "tenants"), [(1_500, 30), (8_000, 3_000)])
 def test_each_execution_takes_few_calls_and_rows_whatever_the_backlog(tmp_path: Path, jobs: int, tenants: int) -> None:
     spent = costs(tmp_path, jobs, tenants)
-    for name, (most_calls, most_rows) in {"fire": (20, 1.2), "lease": (48, 2.2), "ack": (12, 2.0)}.items():
+    for name, (most_calls, most_rows) in {"fire": (16, 2.1), "lease": (23, 1.6), "ack": (7, 1.8)}.items():
         calls, rows = spent[name]
         assert calls <= most_calls, spent
         assert rows <= most_rows, spent
@@ -183,6 +184,7 @@ def test_a_lease_that_measures_its_payloads_several_times_has_one_allowance(
     node: Node, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(table, "MOST_LOOSENED", 1)
+    monkeypatch.setattr(fire_order, "is_foreseeable", lambda _lanes: True)
     session = node.open_session()
     create_mixed(node, 1_000)
     node.fire(1_000)

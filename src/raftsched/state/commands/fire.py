@@ -272,9 +272,9 @@ def _wait(profile: Profile, schedule: Schedule, tick_ms: int, step: _Step, jobs:
 def _write(context: ApplyContext, batch: Batch) -> None:
     writer, tables = context.writer, context.tables
     if batch.executions:
-        context.executions.put_groups(batch.executions)
+        context.executions.put_groups(batch.executions, are_new=True)
         context.state.executions = batch.next_execution - 1
-        context.ready.add_new(batch.executions[0].first, batch.lanes)
+        context.ready.add_new(batch.executions[0].ids[0], batch.lanes)
     if batch.job_keys:
         writer.put_many(tables.jobs, batch.job_keys, batch.job_values)
     due_jobs, due_ms = batch.due_jobs, batch.due_ms

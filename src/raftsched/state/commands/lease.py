@@ -20,9 +20,8 @@ from raftsched.state.rules.occurrences import start_deadline
 from raftsched.state.rules.records import tallies, traces
 from raftsched.state.rules.row_budget import Budget
 from raftsched.store import id_columns, rows
-from raftsched.store.executions import columns, groups
+from raftsched.store.executions import groups
 from raftsched.store.executions.groups import Group
-from raftsched.store.executions.table import IdRange
 
 # Executions one command may lease: more would hold up everything else that waits for its turn.
 MAX_EXECUTIONS = 2_000
@@ -97,21 +96,21 @@ def _take(
     """Takes up to `limit` executions out of the ready queue, or as many as their payloads together allow."""
     handlers, payload_bytes_limit = context.crews.handlers_of(command.session), command.payload_bytes_limit
     selection = ready.select(queues, limit, context.limits, context.now_ms, handlers)
-    found = _fetch(context, selection.ranges())
+    found = _fetch(context, selection.ids())
     if _fitting(context, found, payload_bytes_limit) < groups.count(found):
         # Counted in the order of turns: by age, who has the newest would wait until all others have nothing left.
         fitting = _fitting(context, _fetch(context, selection.in_turn()), payload_bytes_limit)
         # The lease is dealt out anew, so that everybody has a share of the smaller block.
         selection = ready.select(queues, fitting, context.limits, context.now_ms, handlers)
         selection.cut(_fitting(context, _fetch(context, selection.in_turn()), payload_bytes_limit))
-        found = _fetch(context, selection.ranges())
+        found = _fetch(context, selection.ids())
     ready.take(selection)
     return found
 
 
-def _fetch(context: ApplyContext, selected: Sequence[IdRange]) -> list[Group]:
+def _fetch(context: ApplyContext, selected: Sequence[int]) -> list[Group]:
     found = list(context.executions.gather(selected, to_lease=True))
-    if groups.count(found) != sum([count for _, count in selected]):
+    if groups.count(found) != len(selected):
         raise ImpossibleState("an execution is in the ready queue though it does not exist")
     if any(one.status != _PENDING for one in found):
         raise ImpossibleState("an execution is in the ready queue though it is not PENDING")
@@ -142,7 +141,7 @@ def _checked(context: ApplyContext, taken: Sequence[Group], check: Check) -> lis
     kept, _ = check(context, execution_keys, execution_rows)
     if len(kept) == len(execution_keys):
         return list(taken)
-    return _fetch(context, columns.ranges(id_columns.unpack_ids(b"".join(kept))))
+    return _fetch(context, id_columns.unpack_ids(b"".join(kept)))
 
 
 def _without_cancelled(

@@ -1,7 +1,8 @@
 """Started, Ack and Release: a worker's reports on its leases. A report under a token that is over is stale."""
 
 from collections.abc import Callable, Iterable, Sequence
-from itertools import chain, compress
+from itertools import chain, compress, repeat
+from operator import sub
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits
@@ -174,14 +175,16 @@ class _Places:
     """Maps each execution id of a block to its position. A repeated id keeps its first position."""
 
     def __init__(self, executions: bytes) -> None:
-        self._executions = executions
         self._positions: dict[int, int] = {}
-        # In order of id.
-        self.ranges = columns.as_one_range(executions)
-        if not self.ranges:
+        # In ascending order.
+        self.ids: Sequence[int]
+        if whole := columns.as_one_range(executions):
+            ((first, count),) = whole
+            self.ids = range(first, first + count)
+        else:
             named = id_columns.unpack_ids(executions)
             self._positions = dict(zip(reversed(named), reversed(range(len(named))), strict=True))
-            self.ranges = columns.ranges(sorted(self._positions))
+            self.ids = sorted(self._positions)
 
     def pick(self, ids: Sequence[int], values: Sequence[bytes]) -> Sequence[bytes]:
         """The values of these executions, from a list in the order of the block."""
@@ -189,18 +192,14 @@ class _Places:
 
     def times_of(self, one: Group, times: bytes) -> bytes:
         """The start and end of each of these executions, from a column in the order of the block."""
-        width, (start,) = columns.TIMES_BYTES, self._of(one.ids[:1])
-        named = self._executions[start * keys.ID_BYTES : (start + one.count) * keys.ID_BYTES]
-        has_repeats = 0 < len(self._positions) < len(self._executions) // keys.ID_BYTES
-        if not has_repeats and ((isinstance(one, Segment) and not self._positions) or named == groups.ids([one])):
+        width = columns.TIMES_BYTES
+        if isinstance(one, Segment) and not self._positions:
+            start = one.first - self.ids[0]
             return times[start * width : (start + one.count) * width]
         return b"".join([times[at * width : (at + 1) * width] for at in self._of(one.ids)])
 
     def _of(self, ids: Sequence[int]) -> Sequence[int]:
-        if self._positions:
-            return list(map(self._positions.__getitem__, ids))
-        ((first, _),) = self.ranges
-        return [number - first for number in ids]
+        return list(map(self._positions.__getitem__, ids) if self._positions else map(sub, ids, repeat(self.ids[0])))
 
 
 def _settle(context: ApplyContext, token: int, places: _Places, settle: Settle, stale: list[int]) -> None:
@@ -208,10 +207,10 @@ def _settle(context: ApplyContext, token: int, places: _Places, settle: Settle, 
 
     It says whether that status allows it; the executions it refuses, and all others, are added to `stale`.
     """
-    found = context.executions.gather(places.ranges)
-    if groups.count(found) != sum(count for _, count in places.ranges):
+    found = context.executions.gather(places.ids)
+    if groups.count(found) != len(places.ids):
         known = set(_ids(found))
-        stale += [number for number in _of_ranges(places.ranges) if number not in known]
+        stale += [number for number in places.ids if number not in known]
     wanted = keys.pack_id(token)
     by_lease: dict[bytes, list[Group]] = {}
     for whole in found:
@@ -224,10 +223,6 @@ def _settle(context: ApplyContext, token: int, places: _Places, settle: Settle, 
 
 def _ids(found: Iterable[Group]) -> list[int]:
     return list(chain.from_iterable([one.ids for one in found]))
-
-
-def _of_ranges(ranges: Iterable[tuple[int, int]]) -> list[int]:
-    return [number for first, count in ranges for number in range(first, first + count)]
 
 
 def _end_lease(context: ApplyContext, held: Sequence[Group]) -> None:

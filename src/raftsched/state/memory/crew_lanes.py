@@ -80,7 +80,7 @@ class CrewLanes:
             queue.views = {others: queue.views[others] for others in serving if others in queue.views}
             view = queue.views[handlers] = Lanes()
             seen = sorted(lane for name, lanes in queue.lanes.items() if name in handlers for lane in lanes)
-            view.change(prefix, zip(seen, self._whole.counts(seen), strict=True))
+            view.change(prefix, [(lane, self._whole.counts[lane]) for lane in seen])
             self._with_views.add(prefix)
         return queue.views[handlers]
 

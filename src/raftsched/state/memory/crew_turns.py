@@ -25,8 +25,8 @@ class CrewTurns:
     def __bool__(self) -> bool:
         return bool(self._turns)
 
-    def get(self, handlers: HandlerSet, prefix: bytes) -> bytes | None:
-        return self._turns.get(prefix[: lane_keys.QUEUE_BYTES], {}).get(prefix, {}).get(handlers.digest)
+    def get(self, handlers: HandlerSet, prefix: bytes) -> bytes:
+        return self._turns.get(prefix[: lane_keys.QUEUE_BYTES], {}).get(prefix, {}).get(handlers.digest, b"")
 
     def put(self, handlers: HandlerSet, prefix: bytes, turn: bytes, serving: Iterable[HandlerSet]) -> None:
         """Keeps a crew's turn. A new row replaces the rows of crews that are no longer `serving` the queue."""

@@ -6,7 +6,7 @@ from itertools import groupby
 
 from raftsched.model import levels
 from raftsched.model.errors import ImpossibleState
-from raftsched.state.memory.catalog import Catalog
+from raftsched.state.memory.catalog import Catalog, Traits
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.executions import columns, groups
 from raftsched.store.executions.columns import Segment
@@ -69,11 +69,11 @@ class Change:
 
 @dataclass(slots=True)
 class MixedChange:
-    """The change of a group whose executions have several `sources`, one for each."""
+    """The change of a group whose executions have several sources. `traits` has those of each execution."""
 
     type: int
     group: Group
-    sources: Sequence[Source]
+    traits: Sequence[Traits]
     job_keys: Sequence[bytes] = ()
 
     @property
@@ -84,11 +84,14 @@ class MixedChange:
         jobs = id_columns.split_ids(self.group.jobs)
         return [
             Change(self.type, source, executions=[(self.group, at)], job_columns=[b"".join(groups.picked(jobs, at))])
-            for source, at in groups.places_by(self.sources).items()
+            for source, at in groups.places_by([traits.source for traits in self.traits]).items()
         ]
 
     def section(self) -> MixedSection:
-        return MixedSection(self.type, self.sources, self.group.jobs, groups.ids([self.group]))
+        sources: dict[Source, int] = {}
+        numbers = {traits: sources.setdefault(traits.source, len(sources)) for traits in dict.fromkeys(self.traits)}
+        each = list(map(numbers.__getitem__, self.traits))
+        return MixedSection(self.type, list(sources), each, self.group.jobs, groups.ids([self.group]))
 
 
 class Feed:
@@ -114,19 +117,17 @@ class Feed:
         if not self._is_on:
             return
         found: dict[Source, dict[int, list[Change]]] = {}
-        common = {traits.source for traits in self._catalog.traits(groups.tally(changed))} if changed[1:] else ()
-        sources = list(common)
+        common = {traits.source for traits in self._catalog.traits(groups.tally(changed))} if changed[1:] else set()
         for one in changed:
-            if len(common) != 1:
-                sources = [traits.source for traits in self._catalog.traits_of(groups.profile_ids(one.heads))]
-            its_type = event_type or one.status
-            if sources[0] == sources[-1] and sources.count(sources[0]) == len(sources):
-                parts = [Change(its_type, sources[0], executions=[(one, range(one.count))], job_columns=[one.jobs])]
+            each = self._catalog.traits_of(groups.profile_ids(one.heads)) if len(common) != 1 else []
+            its_type, (source, *others) = event_type or one.status, {traits.source for traits in set(each)} or common
+            if not others:
+                parts = [Change(its_type, source, executions=[(one, range(one.count))], job_columns=[one.jobs])]
             elif self.level >= levels.LEVEL_3:
-                self.changes.append(MixedChange(its_type, one, sources))
+                self.changes.append(MixedChange(its_type, one, each))
                 continue
             else:
-                parts = MixedChange(its_type, one, sources).by_source()
+                parts = MixedChange(its_type, one, each).by_source()
             for part in parts:
                 found.setdefault(part.source, {}).setdefault(its_type, []).append(part)
         for source, by_type in found.items():

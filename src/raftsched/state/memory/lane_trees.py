@@ -3,6 +3,7 @@
 from bisect import bisect_left
 from collections.abc import Sequence
 
+from raftsched.model.sums import add_count
 from raftsched.store.executions.columns import ranges
 from raftsched.store.queues import lane_keys
 
@@ -26,12 +27,12 @@ class Tree:
         self.open: dict[bytes, int] = {}
         # Executions whose lanes are not parked, by share. A share is counted here from its first parking on.
         self.open_by_share: dict[bytes, int] = {}
-        # For each prefix, sorted: the next parts of its lanes that are neither empty nor parked.
+        # For each prefix, sorted: the next longer prefixes of its lanes that are neither empty nor parked.
         self.parts: dict[bytes, list[bytes]] = {}
 
     def bring_in(self, prefix: bytes) -> None:
         while (start := PARENT_BYTES.get(len(prefix))) and prefix not in self._parked:
-            prefix, part = prefix[:start], prefix[start:]
+            prefix, part = prefix[:start], prefix
             parts = self.parts.get(prefix)
             if parts is not None:
                 at = bisect_left(parts, part)
@@ -46,10 +47,10 @@ class Tree:
             emptied: list[bytes] = []
             from_long: dict[bytes, list[int]] = {}
             for prefix in prefixes:
-                parent, part = prefix[:start], prefix[start:]
+                parent = prefix[:start]
                 parts = self.parts.get(parent, [])
-                at = bisect_left(parts, part)
-                if at == len(parts) or parts[at] != part:
+                at = bisect_left(parts, prefix)
+                if at == len(parts) or parts[at] != prefix:
                     continue
                 if len(parts) > _LONG:
                     from_long.setdefault(parent, []).append(at)
@@ -84,7 +85,7 @@ class Tree:
 
     def _open_in(self, share: bytes) -> int:
         if share not in self.open_by_share:
-            add_count(self.open_by_share, share, sum(self._counts[share + part] for part in self.parts.get(share, ())))
+            add_count(self.open_by_share, share, sum(self._counts[lane] for lane in self.parts.get(share, ())))
         return self.open_by_share.get(share, 0)
 
 
@@ -100,10 +101,3 @@ class LimitedTree(Tree):
         # All lanes, parked ones too, and their number by queue.
         self.lanes: set[bytes] = set()
         self.queues: dict[bytes, int] = {}
-
-
-def add_count(counts: dict[bytes, int], prefix: bytes, by: int) -> None:
-    if count := counts.get(prefix, 0) + by:
-        counts[prefix] = count
-    else:
-        counts.pop(prefix, None)

@@ -11,11 +11,11 @@ execution through at a time. Such lanes then have a tree of their own, which is 
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from heapq import heappop, heappush, merge
-from itertools import filterfalse, repeat
 
-from raftsched.state.memory.lane_trees import PARENT_BYTES, LimitedTree, Tree, add_count
+from raftsched.model.sums import add_count
+from raftsched.state.memory.lane_trees import LimitedTree, Tree
 from raftsched.state.memory.limits import handler_slot, key_slot
 from raftsched.store.queues import lane_keys
 
@@ -31,17 +31,19 @@ class Lanes:
 
     def __init__(self) -> None:
         # Executions by lane; no zeros.
-        self._counts: dict[bytes, int] = {}
+        self.counts: dict[bytes, int] = {}
         # Lanes with FULL executions or more.
         self._full: set[bytes] = set()
-        # Lanes that are not empty, by share.
-        self._siblings: dict[bytes, int] = {}
-        # The lanes that `sole_lanes` has found, by priority and tenant.
-        self._sole: dict[bytes, dict[bytes, bytes]] = {}
+        # Lanes that are not empty, parked ones too, by share.
+        self.siblings: dict[bytes, int] = {}
+        # Lanes with a concurrency key that are not empty, by share.
+        self.keyed: dict[bytes, int] = {}
         # Prefixes that are parked, with the slot of the limit, and the other way round.
         self._parked: dict[bytes, int] = {}
         self._parked_by: dict[int, dict[bytes, None]] = {}
-        self._common = Tree(self._counts, self._parked)
+        self._common = Tree(self.counts, self._parked)
+        # The open lanes of each share that have no tree of their own, in order of key.
+        self.open: Mapping[bytes, Sequence[bytes]] = self._common.parts
         # By slot, and by queue and slot. None is empty.
         self._limited: dict[int, LimitedTree] = {}
         self._limited_in: dict[bytes, dict[int, LimitedTree]] = {}
@@ -55,7 +57,7 @@ class Lanes:
 
         Each lane is named once, and all changes have the same sign.
         """
-        counts, siblings, common, sole = self._counts, self._siblings, self._common, self._sole
+        counts, siblings, common = self.counts, self.siblings, self._common
         has_trees, has_parked = bool(self._limited), bool(self._parked or common.open_by_share)
         turned: list[bytes] = []
         emptied: list[bytes] = []
@@ -79,10 +81,8 @@ class Lanes:
                     continue
             turned.append(lane)
             share = lane[: lane_keys.SHARE_BYTES]
-            if sole and (known := sole.get(lane[: lane_keys.PRIORITY_PREFIX_BYTES])):
-                known.pop(lane[lane_keys.LANE_TENANT], None)
-                if not known:
-                    del sole[lane[: lane_keys.PRIORITY_PREFIX_BYTES]]
+            if lane[lane_keys.LANE_CONCURRENCY_KEY] != lane_keys.NO_CONCURRENCY_KEY:
+                add_count(self.keyed, share, 1 if count else -1)
             if count:
                 siblings[share] = siblings.get(share, 0) + 1
                 tree.bring_in(lane)
@@ -104,14 +104,6 @@ class Lanes:
         share = lane[: lane_keys.SHARE_BYTES]
         return lane in self._parked or share in self._parked or share in self._common.open_by_share
 
-    def count(self, lane: bytes) -> int:
-        """Executions in a lane, parked or not."""
-        return self._counts.get(lane, 0)
-
-    def counts(self, lanes: Iterable[bytes]) -> Iterator[int]:
-        """Like `count`, for many lanes."""
-        return map(self._counts.get, lanes, repeat(0))
-
     @property
     def has_full(self) -> bool:
         """Whether a lane has FULL executions or more."""
@@ -124,14 +116,14 @@ class Lanes:
         return sorted({*common, *(part for tree in others for part in tree.parts.get(queue, ()))}) if others else common
 
     def around(
-        self, prefix: bytes, last: bytes, has_room: Callable[[int, int], bool], *, inclusive: bool
+        self, prefix: bytes, last: bytes, has_room: Callable[[int, int], bool], *, inclusive: bool = False
     ) -> Iterator[bytes]:
-        """The tenants of a priority, or the lane endings of a share: each once, in key order from `last` round.
+        """The shares of a priority, or the lanes of a share: each once, in key order from the ending `last` round.
 
         Lanes that one limit holds back stop coming once `has_room` says that the limit is reached. `has_room` gets the
         limit's slot, and for a concurrency key the limit too.
         """
-        parts = self._common.parts.get(prefix, ())
+        parts, last = self._common.parts.get(prefix, ()), prefix + last
         if not self._limited or not (others := self._open_trees(prefix[: lane_keys.QUEUE_BYTES])):
             start = bisect_left(parts, last) if inclusive else bisect_right(parts, last)
             # The negative places come first.
@@ -157,41 +149,12 @@ class Lanes:
 
         return _each_once(merge(common, *map(of_limit, others)))
 
-    def sole_lanes(self, priority: bytes, last: bytes, most: int, *, inclusive: bool) -> list[bytes]:
-        """The lanes of the first `most` tenants that `around` gives, if each has one and no concurrency key."""
-        if self._open_trees(priority[: lane_keys.QUEUE_BYTES]):
-            return []
-        parts = self._common.parts
-        tenants = parts.get(priority, [])
-        start = bisect_left(tenants, last) if inclusive else bisect_right(tenants, last)
-        chosen = tenants[start : start + most]
-        chosen += tenants[: min(start, most - len(chosen))]
-        known = self._sole.get(priority, {})
-        for tenant in filterfalse(known.__contains__, chosen):
-            lane = priority + tenant + parts[priority + tenant][0]
-            if self._siblings[priority + tenant] > 1 or any(lane[lane_keys.LANE_CONCURRENCY_KEY]):
-                return []
-            known[tenant], self._sole[priority] = lane, known
-        return list(map(known.__getitem__, chosen))
-
-    def siblings(self, share: bytes) -> int:
-        """The lanes of a share that are not empty, parked ones too."""
-        return self._siblings.get(share, 0)
-
-    def sole(self, queue: bytes) -> bytes | None:
-        """The lane of a queue that has no other, parked or not, under its only tenant; b"" when nothing is open; None
-        when there is more to choose from."""
-        if self._open_trees(queue):
-            return None
-        prefix = queue
-        for _ in PARENT_BYTES:
-            parts = self._common.parts.get(prefix)
-            if parts is None:
-                return b""
-            if len(parts) > 1:
-                return None
-            prefix += parts[0]
-        return prefix if self._siblings[prefix[: lane_keys.SHARE_BYTES]] == 1 else None
+    def may_be_limited(self, share: bytes, handlers: Collection[bytes]) -> bool:
+        """False if `open` has all open lanes of a share, and none has a concurrency key or one of these handlers."""
+        if share in self.keyed or (self._limited and self._open_trees(share[: lane_keys.QUEUE_BYTES])):
+            return True
+        lanes = self.open[share]
+        return bool(handlers) and (len(lanes) > 1 or lanes[0][lane_keys.LANE_HANDLER] in handlers)
 
     def open_count(self, queue: bytes) -> int:
         """Executions of a queue that no limit is known to hold back."""
@@ -204,7 +167,7 @@ class Lanes:
         if prefix in self._parked:
             return
         if len(prefix) == lane_keys.LANE_BYTES:
-            share, count = prefix[: lane_keys.SHARE_BYTES], self._counts[prefix]
+            share, count = prefix[: lane_keys.SHARE_BYTES], self.counts[prefix]
             tree = self._tree_of(prefix)
             limited = self._limited.get(slot)
             if limited is not None and tree is limited:
@@ -236,17 +199,22 @@ class Lanes:
     def has_parked(self) -> bool:
         return bool(self._parked or self._limited)
 
-    def unpark(self, slot: int) -> None:
-        """The limit at `slot` may let something through again."""
+    def unpark(self, slots: Iterable[int]) -> None:
+        """The limits at these slots may let something through again."""
+        for slot in slots if self.has_parked else ():
+            if slot in self._parked_by or slot in self._limited or slot in self._refills:
+                self._unpark(slot)
+
+    def _unpark(self, slot: int) -> None:
         if slot in self._limited:
             self._limited[slot].is_shut = False
         for prefix in self._parked_by.pop(slot, ()):
             del self._parked[prefix]
             if len(prefix) == lane_keys.LANE_BYTES:
-                if prefix not in self._counts:
+                if prefix not in self.counts:
                     continue
                 tree = self._tree_of(prefix)
-                tree.change_open(prefix[: lane_keys.SHARE_BYTES], self._counts[prefix])
+                tree.change_open(prefix[: lane_keys.SHARE_BYTES], self.counts[prefix])
                 tree.bring_in(prefix)
             elif len(prefix) == lane_keys.SHARE_BYTES:
                 for tree in (self._common, *self._limited_in.get(prefix[: lane_keys.QUEUE_BYTES], {}).values()):
@@ -259,7 +227,7 @@ class Lanes:
             refill_ms = self._next_refill_ms(b"")
             if refill_ms is None or now_ms < refill_ms:
                 return
-            self.unpark(self._refill_heaps[b""][0][1])
+            self._unpark(self._refill_heaps[b""][0][1])
 
     def refill_ms(self, queue: bytes) -> int | None:
         """When the next of the rates that hold something of a queue back lets it through."""
@@ -307,12 +275,12 @@ class Lanes:
 
     def _gather(self, slot: int, concurrency_limit: int) -> None:
         """Gives the lanes that a limit holds back a tree of their own."""
-        tree = self._limited[slot] = LimitedTree(self._counts, self._parked, slot, concurrency_limit)
+        tree = self._limited[slot] = LimitedTree(self.counts, self._parked, slot, concurrency_limit)
         tree.is_shut = True
         parked = self._parked_by[slot]
         for lane in [lane for lane in parked if (slot, concurrency_limit) in _limits_of(lane)]:
             del self._parked[lane], parked[lane]
-            if lane in self._counts:
+            if lane in self.counts:
                 self._move(lane, tree)
 
     def _move(self, lane: bytes, tree: LimitedTree) -> None:
@@ -321,7 +289,7 @@ class Lanes:
         if isinstance(before, LimitedTree):
             self._forget(before, lane)
         self._enter(lane, tree)
-        tree.change_open(lane[: lane_keys.SHARE_BYTES], self._counts[lane])
+        tree.change_open(lane[: lane_keys.SHARE_BYTES], self.counts[lane])
         tree.bring_in(lane)
 
     def _enter(self, lane: bytes, tree: LimitedTree) -> None:

@@ -6,13 +6,13 @@ key. A rate limit is a bucket that fills by the replicated clock; its row stores
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping
 from dataclasses import replace
 
 from raftsched.model.sums import sums
 from raftsched.state.memory.catalog import Catalog, Profile
 from raftsched.store import keys, rows
-from raftsched.store.queues import lane_keys, limit_rows
+from raftsched.store.queues import limit_rows
 from raftsched.store.writer import Writer
 from raftsched.v1 import limit_pb2
 
@@ -74,7 +74,7 @@ class Limits:
         self._leased: dict[int, int] = {}
         # The tenants and the handlers that have a limit or weight, as they stand in lanes.
         self.tenants: set[bytes] = set()
-        self._handlers: set[bytes] = set()
+        self.handlers: set[bytes] = set()
         for key, value in writer.cursor(self._table):
             row = limit_rows.LimitRow.unpack(value)
             self._keep(slot_of_row(key, row), key, row)
@@ -107,11 +107,7 @@ class Limits:
         self._names_of(slot).add(keys.pack_small_id(row.id))
 
     def _names_of(self, slot: int) -> set[bytes]:
-        return self.tenants if _is_of_tenant(slot) else self._handlers if slot >> 32 == _HANDLER >> 32 else set()
-
-    @property
-    def has_any_of_handlers(self) -> bool:
-        return bool(self._handlers)
+        return self.tenants if _is_of_tenant(slot) else self.handlers if slot >> 32 == _HANDLER >> 32 else set()
 
     def delete(self, slot: int) -> None:
         key, row = self._limits.pop(slot)
@@ -154,13 +150,6 @@ class Limits:
             return None
         missing = EXECUTION - content_at(row, now_ms)
         return now_ms + max(0, -(-missing // row.rate))
-
-    def concern_any(self, lanes: Sequence[bytes]) -> bool:
-        """Whether any of these lanes has a tenant or handler with a limit or weight."""
-        return any(
-            limited and not limited.isdisjoint([lane[part] for lane in lanes])
-            for limited, part in ((self._handlers, lane_keys.LANE_HANDLER), (self.tenants, lane_keys.LANE_TENANT))
-        )
 
     def began(self, profiles: Mapping[int, int], now_ms: int) -> None:
         """Counts new leases, by profile."""

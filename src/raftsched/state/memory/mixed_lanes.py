@@ -7,9 +7,10 @@ dirty a page for nearly every execution. With mixed ranges it clears some bits.
 from array import array
 from bisect import bisect_left, bisect_right
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
 from functools import partial
-from itertools import islice, repeat
+from itertools import islice
 
 from raftsched.model.errors import ImpossibleState
 from raftsched.state.memory.queues import Queues
@@ -25,6 +26,15 @@ _FEW_LEFT, _FEWEST_LEFT = 128, 8
 _MANY_BITS, _ONE = 32, ord("1")
 
 
+@dataclass(slots=True)
+class _Range:
+    """The row of a mixed range, decoded."""
+
+    key: bytes
+    ready_ms: int
+    bits: int
+
+
 class MixedLanes:
     """Empty until `load`. It tells `queues` of the executions that it loads and removes."""
 
@@ -36,6 +46,8 @@ class MixedLanes:
         self._ids: defaultdict[bytes, array[int]] = defaultdict(partial(array, "Q"))
         # The first execution of each mixed range, by queue and priority. Ascending, and never empty.
         self._firsts: dict[bytes, list[int]] = {}
+        # The ranges, in the same order.
+        self._ranges: dict[bytes, list[_Range]] = {}
         self._total = 0
 
     def __len__(self) -> int:
@@ -50,10 +62,8 @@ class MixedLanes:
         for priority, ready_ms, ready in ready_rows.mixed_ranges(self._writer.cursor(self._table)):
             self._append(ready, len(ready))
             self._queues.add_ready(lane_keys.lane_queue(priority), ready_ms, len(ready))
-        for key in islice(self._writer.cursor(self._table).iternext(values=False), 0, None, 2):
-            self._firsts.setdefault(key[: lane_keys.PRIORITY_PREFIX_BYTES], []).append(
-                keys.unpack_id(key[lane_keys.RANGE_FIRST])
-            )
+        for key, value in islice(self._writer.cursor(self._table), 0, None, 2):
+            self._list(_Range(key, *ready_rows.unpack_mixed(value)))
         return {lane: len(ids) for lane, ids in self._ids.items()}
 
     def add(self, first: int, lanes: Sequence[bytes], ready_ms: int) -> None:
@@ -62,8 +72,13 @@ class MixedLanes:
         bits = (1 << len(lanes)) - 1
         values = ready_rows.pack_mixed(ready_ms, bits), ready_rows.pack_lanes(lanes, bits)
         self._writer.put_many(self._table, (key, key + ready_rows.LANES), values)
-        self._firsts.setdefault(key[: lane_keys.PRIORITY_PREFIX_BYTES], []).append(first)
+        self._list(_Range(key, ready_ms, bits))
         self._append(enumerate(lanes, first), len(lanes))
+
+    def _list(self, newest: _Range) -> None:
+        priority = newest.key[: lane_keys.PRIORITY_PREFIX_BYTES]
+        self._firsts.setdefault(priority, []).append(keys.unpack_id(newest.key[lane_keys.RANGE_FIRST]))
+        self._ranges.setdefault(priority, []).append(newest)
 
     def _append(self, ready: Iterable[tuple[int, bytes]], count: int) -> None:
         ids = self._ids
@@ -73,9 +88,6 @@ class MixedLanes:
 
     def of(self, lane: bytes) -> Sequence[int]:
         return self._ids.get(lane, ())
-
-    def counts(self, lanes: Iterable[bytes]) -> Iterator[int]:
-        return map(len, map(self._ids.get, lanes, repeat(())))
 
     def heads(self, queue: bytes, most: int) -> list[tuple[int, bytes]]:
         """The oldest execution of each of a queue's lanes, with the lane. Looks at `most` lanes. Any thread."""
@@ -115,31 +127,28 @@ class MixedLanes:
 
     def _clear(self, priority: bytes, ids: Sequence[int]) -> None:
         """Clears the bits of these ascending executions, from the newest mixed range back."""
-        firsts, end = self._firsts.get(priority, []), len(ids)
+        firsts, ranges, end = self._firsts.get(priority, []), self._ranges.get(priority, []), len(ids)
         by_second: defaultdict[int, int] = defaultdict(int)
-        get = self._writer.cursor(self._table).get
         while end:
-            place = bisect_right(firsts, ids[end - 1]) - 1
-            if place < 0 or (value := get(key := priority + keys.pack_id(first := firsts[place]))) is None:
+            if (place := bisect_right(firsts, ids[end - 1]) - 1) < 0:
                 raise ImpossibleState("a ready execution has no mixed range")
+            first, mixed = firsts[place], ranges[place]
             start = bisect_left(ids, first, 0, end)
-            ready_ms, bits = ready_rows.unpack_mixed(value)
-            gone = _bits_of(ids[start:end], first)
-            if bits & gone != gone:
+            gone = 1 << ids[start] - first if start + 1 == end else _bits_of(ids[start:end], first)
+            if mixed.bits & gone != gone:
                 raise ImpossibleState("an execution has left its mixed range twice")
-            if bits == gone:
-                self._writer.delete_many(self._table, (key, key + ready_rows.LANES))
-                del firsts[place]
+            mixed.bits ^= gone
+            if left := mixed.bits.bit_count():
+                self._writer.put(self._table, mixed.key, ready_rows.pack_mixed(mixed.ready_ms, mixed.bits))
+                if left <= _FEW_LEFT < left + end - start or left <= _FEWEST_LEFT < left + end - start:
+                    self._keep_lanes(mixed.key + ready_rows.LANES, mixed.bits)
             else:
-                self._writer.put(self._table, key, ready_rows.pack_mixed(ready_ms, bits ^ gone))
-                before = bits.bit_count()
-                left = before - (end - start)
-                if left <= _FEW_LEFT < before or left <= _FEWEST_LEFT < before:
-                    self._keep_lanes(key + ready_rows.LANES, bits ^ gone)
-            by_second[ready_ms // 1_000] += end - start
+                self._writer.delete_many(self._table, (mixed.key, mixed.key + ready_rows.LANES))
+                del firsts[place], ranges[place]
+            by_second[mixed.ready_ms // 1_000] += end - start
             end = start
         if not firsts:
-            del self._firsts[priority]
+            del self._firsts[priority], self._ranges[priority]
         self._total -= len(ids)
         for second, count in by_second.items():
             self._queues.remove_ready(lane_keys.lane_queue(priority), second * 1_000, count)

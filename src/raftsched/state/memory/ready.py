@@ -7,12 +7,13 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from itertools import groupby, islice
+from functools import partial
+from itertools import groupby, islice, repeat
 from operator import ne, neg
 
 from raftsched.model.errors import ImpossibleState
 from raftsched.model.handler_sets import HandlerSet
-from raftsched.model.sums import sums
+from raftsched.model.sums import add_count, sums
 from raftsched.state.memory.catalog import Catalog
 from raftsched.state.memory.crew_lanes import CrewLanes
 from raftsched.state.memory.crew_turns import CrewTurns
@@ -21,7 +22,7 @@ from raftsched.state.memory.limits import Limits
 from raftsched.state.memory.mixed_lanes import MixedLanes
 from raftsched.state.memory.queues import Queues
 from raftsched.state.memory.selection import FrontReader, Portion, Selection, priority_of
-from raftsched.state.memory.turns import Selector, deal_in_order
+from raftsched.state.memory.turns import ReadTurn, Selector
 from raftsched.store import keys, rows
 from raftsched.store.cursors import seek_back
 from raftsched.store.executions import columns
@@ -35,6 +36,25 @@ from raftsched.store.writer import Writer
 MIXED_FROM = 16
 # Turns kept in memory; when there are more, all are forgotten and read anew.
 CACHED_TURNS = 100_000
+
+
+class _Turns(dict[bytes, bytes]):
+    """The rows meta_keys.meta_turn that were read or written, by prefix. A missing row is empty."""
+
+    def __init__(self, writer: Writer) -> None:
+        self._writer = writer
+
+    def __missing__(self, prefix: bytes) -> bytes:
+        if len(self) >= CACHED_TURNS:
+            self.clear()
+        turn = self[prefix] = self._writer.get(self._writer.tables.meta, meta_keys.meta_turn(prefix)) or b""
+        return turn
+
+    def store(self, turns: Mapping[bytes, bytes]) -> None:
+        if changed := {prefix: turn for prefix, turn in turns.items() if self[prefix] != turn}:
+            turn_keys = list(map(meta_keys.meta_turn(b"").__add__, changed))
+            self._writer.put_each(self._writer.tables.meta, turn_keys, list(changed.values()))
+            self.update(changed)
 
 
 class ReadyLanes:
@@ -56,12 +76,13 @@ class ReadyLanes:
         self._lanes = Lanes()
         self._crew_lanes = CrewLanes(self._lanes, catalog, queues.crews)
         self._crew_turns = None if suspicion else CrewTurns(writer)
-        # The rows meta_keys.meta_turn that were read or written, by prefix.
-        self._turns: dict[bytes, bytes | None] = {}
+        self._turns = _Turns(writer)
         self.by_queue: dict[str, int] = {}
         # By name.
         self._queues: dict[str, bytes] = {}
         self._mixed = MixedLanes(writer, queues)
+        # The number of executions in each lane's own ranges; no zeros.
+        self._in_ranges: dict[bytes, int] = {}
         for queue, counts in _by_queue(self._load().items()).items():
             self._count(queue, counts, counts.values())
 
@@ -79,7 +100,8 @@ class ReadyLanes:
                 (execution_row,) = ExecutionReader(self._writer).get_all([key[lane_keys.RANGE_FIRST]])
                 undated_lane, fired_ms = lane, rows.number_at(execution_row, rows.EXECUTION_FIRED_MS)
             self._board.add_ready(lane_keys.lane_queue(lane), ready_ms or fired_ms, count)
-            counts[lane] = counts.get(lane, 0) + count
+            add_count(counts, lane, count)
+            add_count(self._in_ranges, lane, count)
         return counts
 
     def add_ranges(self, ranges: Sequence[tuple[bytes, int, int]]) -> None:
@@ -90,6 +112,8 @@ class ReadyLanes:
             [self._head + lane + keys.pack_id(first) for lane, first, _ in ranges],
             [keys.pack_small_id(count) + stamp for _, _, count in ranges],
         )
+        for lane, _, count in ranges:
+            add_count(self._in_ranges, lane, count)
         for queue, counts in _by_queue((lane, count) for lane, _, count in ranges).items():
             self._became_ready(queue, counts)
 
@@ -124,24 +148,19 @@ class ReadyLanes:
 
     def select(self, queues: Iterable[int], limit: int, limits: Limits, now_ms: int, handlers: HandlerSet) -> Selection:
         """Up to `limit` executions of these handlers, taken from the queues in this order. Changes nothing."""
-        cursor = self._writer.cursor(self._table)
-        seen = {queue: self._crew_lanes.seen_by(queue, handlers) for queue in map(keys.pack_small_id, queues)}
-        partial = {queue: handlers for queue, lanes in seen.items() if lanes is not self._lanes}
-        for lanes in seen.values():
+        seen: dict[bytes, tuple[Lanes, ReadTurn]] = {}
+        in_part: dict[bytes, HandlerSet] = {}
+        for queue in map(keys.pack_small_id, queues):
+            lanes = self._crew_lanes.seen_by(queue, handlers)
             lanes.unpark_refilled(now_ms)
-
-        def read_turn(prefix: bytes) -> bytes | None:
             if self._crew_turns is None:
-                return None
-            is_partial = prefix[: lane_keys.QUEUE_BYTES] in partial
-            return self._crew_turns.get(handlers, prefix) if is_partial else self._turn(prefix)
-
-        sole = [None] if len(limits) else [lanes.sole(queue) for queue, lanes in seen.items()]
-        if all(lane is not None and not lane_keys.lane_limited(lane)[1] for lane in sole if lane != b""):
-            deal = deal_in_order({lane: self._lanes.count(lane) for lane in sole if lane}, limit)
-        else:
-            deal = Selector(limits, now_ms, read_turn).select(seen, limit)
-        return Selection(FrontReader(cursor, self._head, self._lanes, self._mixed), deal, partial)
+                seen[queue] = lanes, lambda _prefix: b""
+            elif lanes is self._lanes:
+                seen[queue] = lanes, self._turns.__getitem__
+            else:
+                seen[queue], in_part[queue] = (lanes, partial(self._crew_turns.get, handlers)), handlers
+        reader = FrontReader(self._writer.cursor(self._table), self._head, self._in_ranges, self._mixed)
+        return Selection(reader, Selector(limits, now_ms).select(seen, limit), in_part)
 
     def take(self, selection: Selection) -> None:
         """Removes the selected executions, and stores the turns."""
@@ -153,19 +172,20 @@ class ReadyLanes:
             self._count(priority[: lane_keys.QUEUE_BYTES], amounts, list(map(neg, amounts.values())))
         if self._crew_turns is None:
             return
-        for prefix, turn in selection.turns.items():
-            handlers = selection.partial.get(prefix[: lane_keys.QUEUE_BYTES])
-            if handlers is not None:
-                serving = self._crews.serving(self._catalog.queue_name(lane_keys.lane_queue(prefix)))
+        for queue, turns in selection.turns.items():
+            if (handlers := selection.partial.get(queue)) is None:
+                self._turns.store(turns)
+                continue
+            serving = self._crews.serving(self._catalog.queue_name(lane_keys.lane_queue(queue)))
+            for prefix, turn in turns.items():
                 self._crew_turns.put(handlers, prefix, turn, serving)
-            elif self._turn(prefix) != turn:
-                self._writer.put(self._meta, meta_keys.meta_turn(prefix), turn)
-                self._turns[prefix] = turn
         self._forget_crew_turns(selection.amounts)
 
     def _remove_portions(self, portions: Sequence[Portion]) -> None:
         _, amounts, _, lanes, range_keys, stamps = zip(*portions, strict=True)
         self._writer.delete_many(self._table, range_keys)
+        for lane, amount in zip(lanes, amounts, strict=True):
+            add_count(self._in_ranges, lane, -amount)
         rests = [
             self._row(lane, first + taken, staying, stamp)
             for first, taken, staying, lane, _, stamp in portions
@@ -187,7 +207,7 @@ class ReadyLanes:
         for share in sorted({lane[: lane_keys.SHARE_BYTES] for lane in lanes}):
             if not self._crew_lanes.has_ready(share[: lane_keys.QUEUE_BYTES]):
                 self._crew_turns.forget_queue(share[: lane_keys.QUEUE_BYTES])
-            elif not self._lanes.siblings(share):
+            elif share not in self._lanes.siblings:
                 self._crew_turns.forget(share)
 
     def remove(self, lane: bytes, execution: int) -> None:
@@ -205,6 +225,7 @@ class ReadyLanes:
         if not key.startswith(prefix) or execution >= end:
             raise ImpossibleState(f"execution {execution} is PENDING but not in the ready queue")
         self._writer.delete(self._table, key)
+        add_count(self._in_ranges, lane, -1)
         for start, stop in ((first, execution), (execution + 1, end)):
             if start < stop:
                 self._writer.put(self._table, *self._row(lane, start, stop - start, stamp))
@@ -224,12 +245,10 @@ class ReadyLanes:
         self._writer.delete(self._meta, meta_keys.meta_turn(prefix))
         self._turns.pop(prefix, None)
 
-    def limits_eased(self, slots: Iterable[int]) -> None:
+    def limits_eased(self, slots: Sequence[int]) -> None:
         """The limits at these slots may let something through that they held back."""
-        for slot in slots:
-            for lanes in self._crew_lanes:
-                if lanes.has_parked:
-                    lanes.unpark(slot)
+        for lanes in self._crew_lanes:
+            lanes.unpark(slots)
 
     def unpark_refilled(self, now_ms: int) -> None:
         """Brings back, for every crew, the lanes that waited for a time that has come."""
@@ -247,10 +266,10 @@ class ReadyLanes:
 
     def count(self, lane: bytes) -> int:
         """Executions that are ready in a lane."""
-        return self._lanes.count(lane)
+        return self._lanes.counts.get(lane, 0)
 
     def counts(self, lanes: Iterable[bytes]) -> Iterator[int]:
-        return self._lanes.counts(lanes)
+        return map(self._lanes.counts.get, lanes, repeat(0))
 
     def lanes_by_handler(self, queue: str) -> Mapping[str, Collection[bytes]]:
         return self._crew_lanes.by_handler(self._queues.get(queue, b""))
@@ -260,7 +279,7 @@ class ReadyLanes:
 
     def last_tenant(self, priority: bytes) -> bytes:
         """The tenant that was served last at a priority of a queue; empty if none was."""
-        turn = self._turn(priority)
+        turn = self._turns[priority]
         return limit_rows.TENANT_TURN.unpack(turn)[0] if turn else b""
 
     @property
@@ -280,15 +299,6 @@ class ReadyLanes:
 
     def _unless_paused(self, queue: str) -> bytes | None:
         return None if queue in self._board.pauses else self._queues.get(queue)
-
-    def _turn(self, prefix: bytes) -> bytes | None:
-        try:
-            return self._turns[prefix]
-        except KeyError:
-            if len(self._turns) >= CACHED_TURNS:
-                self._turns = {}
-            turn = self._turns[prefix] = self._writer.get(self._meta, meta_keys.meta_turn(prefix))
-            return turn
 
     def _count(self, queue: bytes, lanes: Iterable[bytes], changes: Collection[int]) -> None:
         """Changes the counts of ready executions in these lanes of a queue."""

@@ -2,20 +2,17 @@
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
-from itertools import compress, groupby
-from operator import gt, itemgetter
+from itertools import chain, groupby
+from operator import itemgetter
 from typing import NamedTuple
 
 import lmdb
 
 from raftsched.model.errors import ImpossibleState
 from raftsched.model.handler_sets import HandlerSet
-from raftsched.state.memory.lanes import Lanes
+from raftsched.model.sums import add_count
 from raftsched.state.memory.mixed_lanes import MixedLanes
 from raftsched.state.memory.turns import Deal
-from raftsched.store.executions import columns
-from raftsched.store.executions.table import IdRange
-from raftsched.store.id_ranges import adjoining
 from raftsched.store.queues import lane_keys
 from raftsched.store.queues.ready_rows import RANGE_COUNT, RANGE_READY_MS
 
@@ -41,7 +38,8 @@ class FrontReader:
 
     cursor: "lmdb.Cursor[bytes]"
     head: bytes
-    lanes: Lanes
+    # The number of executions in each lane's own ranges; no zeros.
+    in_ranges: Mapping[bytes, int]
     mixed: MixedLanes
 
     def fronts(self, amounts: Mapping[bytes, int]) -> list[Front]:
@@ -55,19 +53,19 @@ class FrontReader:
     def _front(self, priority: bytes, amounts: Mapping[bytes, int]) -> Front:
         if not self.mixed:
             return Front(priority, amounts, self._portions(amounts), {}, [])
-        mixed, own = amounts, {}
-        if self.cursor.set_range(priority) and self.cursor.key().startswith(priority):
-            with_own = compress(amounts, map(gt, self.lanes.counts(amounts), self.mixed.counts(amounts)))
-            own = {lane: count for lane in with_own if (count := self._own_among(lane, amounts[lane]))}
+        mixed, with_own = amounts, filter(self.in_ranges.__contains__, amounts)
+        own = {lane: count for lane in with_own if (count := self._own_among(lane, amounts[lane]))}
         if own:
-            mixed = {lane: rest for lane, amount in amounts.items() if (rest := amount - own.get(lane, 0))}
+            mixed = dict(amounts)
+            for lane, count in own.items():
+                add_count(mixed, lane, -count)
         return Front(priority, amounts, self._portions(own), mixed, sorted(self.mixed.oldest(mixed)))
 
     def _own_among(self, lane: bytes, amount: int) -> int:
         """The number of executions in the lane's own ranges, among its `amount` oldest."""
         mixed = self.mixed.of(lane)
-        most = min(amount, self.lanes.count(lane) - len(mixed))
-        if not mixed or not most:
+        most = min(amount, self.in_ranges[lane])
+        if not mixed:
             return most
         own = _ids(self._portions({lane: most}))
         newest = sorted([*own, *mixed[:amount]])[amount - 1]
@@ -104,17 +102,14 @@ class Selection:
         # The queues that the worker can run only a part of, with its handlers: their turns are its crew's own.
         self.partial = partial
 
-    def ranges(self) -> list[IdRange]:
-        """The executions in the order of the block: within a priority the oldest first. Neighbours make one range."""
-        found: list[IdRange] = []
+    def ids(self) -> list[int]:
+        """The executions in the order of the block: within a priority the oldest first."""
+        found: list[int] = []
         for front in self.fronts:
-            ranges = columns.ranges(front.mixed_ids)
-            if front.portions:
-                ranges = _joined(sorted([(first, taken) for first, taken, _, _, _, _ in front.portions] + ranges))
-            found[-1:] = _joined(found[-1:] + ranges[:1]) + ranges[1:]
+            found += sorted(_ids(front.portions) + front.mixed_ids) if front.portions else front.mixed_ids
         return found
 
-    def in_turn(self) -> list[IdRange]:
+    def in_turn(self) -> list[int]:
         """The same executions lane by lane, in the order of turns."""
         by_lane: dict[bytes, list[int]] = {lane: [] for lane in self.amounts}
         for front in self.fronts:
@@ -122,7 +117,7 @@ class Selection:
                 by_lane[lane] += range(first, first + taken)
             for lane, amount in front.mixed_amounts.items():
                 by_lane[lane] += self._reader.mixed.of(lane)[:amount]
-        return columns.ranges([execution for ids in by_lane.values() for execution in sorted(ids)])
+        return [execution for ids in by_lane.values() for execution in sorted(ids)]
 
     def cut(self, amount: int) -> None:
         """Keeps only the first `amount` executions in the order of turns. The stored turns stay near enough."""
@@ -135,9 +130,5 @@ class Selection:
         self.amounts, self.fronts = kept, self._reader.fronts(kept)
 
 
-def _joined(ranges: Iterable[IdRange]) -> list[IdRange]:
-    return [(first, end - first) for first, end in adjoining([(first, first + count) for first, count in ranges])]
-
-
 def _ids(portions: Iterable[Portion]) -> list[int]:
-    return [execution for first, taken, _, _, _, _ in portions for execution in range(first, first + taken)]
+    return list(chain.from_iterable([range(first, first + taken) for first, taken, _, _, _, _ in portions]))

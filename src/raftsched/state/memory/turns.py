@@ -11,9 +11,10 @@ Executions that a limit holds back count as absent. The deal is a function of th
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from itertools import chain, islice
-from typing import Generic, NamedTuple, Protocol, TypeVar
+from itertools import chain, islice, repeat
+from typing import NamedTuple
 
 from raftsched.state.memory.lanes import Lanes
 from raftsched.state.memory.limits import Limits, handler_slot, key_slot, queue_slot, tenant_slot
@@ -21,57 +22,35 @@ from raftsched.store import keys
 from raftsched.store.queues import lane_keys, limit_rows
 
 PRIORITY_TURN = 10
-_NO_KEY = bytes(keys.SMALL_ID_BYTES)
+_AFTER_SHARE = slice(lane_keys.SHARE_BYTES, None)
 
-# The row meta_keys.meta_turn of a prefix.
-ReadTurn = Callable[[bytes], bytes | None]
+# The row meta_keys.meta_turn of a prefix; empty if there is none.
+ReadTurn = Callable[[bytes], bytes]
 # A limit's slot, and how many more executions it lets through as this lease begins.
 Cap = tuple[int, int]
-# A lane, its ready executions, and its limits.
-_Lane = tuple[bytes, int, Sequence[Cap]]
 
 
 class Deal(NamedTuple):
-    """The executions that a lease gets of each lane, in the order of turns, and the turn rows after the lease."""
+    """The executions that a lease gets of each lane, in the order of turns, and each queue's turn rows after it."""
 
     amounts: dict[bytes, int]
-    turns: dict[bytes, bytes]
+    turns: dict[bytes, dict[bytes, bytes]]
 
 
-def deal_in_order(counts: Mapping[bytes, int], limit: int) -> Deal:
-    """Deals as Selector does, but quicker. Needs lanes that are alone in their queues, and no limits."""
-    deal = Deal({}, {})
-    for lane, count in counts.items():
-        if not limit:
-            break
-        deal.amounts[lane] = min(count, limit)
-        limit -= deal.amounts[lane]
-        deal.turns[lane[: lane_keys.PRIORITY_PREFIX_BYTES]] = limit_rows.TENANT_TURN.pack(
-            lane[lane_keys.LANE_TENANT], 0
-        )
-    return deal
+class _Round:
+    """Deals executions among prefixes, which take turns of as many executions as their weight."""
 
-
-class _Member(Protocol):
-    @property
-    def weight(self) -> int: ...
-
-    def take(self, wanted: int) -> int: ...
-
-
-M = TypeVar("M", bound=_Member)
-
-
-class _Round(Generic[M]):
-    """Deals executions among its members, who take turns of as many executions as their weight."""
-
-    def __init__(self, members: Iterator[M], used: int = 0) -> None:
-        """The first of `members` has the turn, and has had `used` executions of it."""
+    def __init__(
+        self, members: Iterator[bytes], take: Callable[[bytes, int], int], weights: Mapping[bytes, int], used: int = 0
+    ) -> None:
+        """The first of `members` has the turn, and has had `used` executions of it. A missing weight is 1."""
         self._fresh = members
+        self._take = take
+        self._weights = weights
         # The members that had a turn and may have more, the next in turn first.
-        self._served: list[M] = []
+        self._served: list[bytes] = []
         self.used = used
-        self.last: M | None = None
+        self.last = b""
 
     def deal(self, wanted: int) -> int:
         """How much the members took: less than wanted only when none has any more."""
@@ -84,285 +63,210 @@ class _Round(Generic[M]):
             left = self._deal_once(members, left)
         return wanted - left
 
-    def _deal_once(self, members: Sequence[M], left: int) -> int:
+    def _deal_once(self, members: Sequence[bytes], left: int) -> int:
         """Gives each as many turns as all can have, and returns the rest."""
-        rounds = max(1, left // sum([member.weight for member in members]))
-        served: list[M] = []
-        for at, member in enumerate(members, 1):
-            asked = min(rounds * member.weight - self.used, left)
-            got = member.take(asked)
-            left -= got
-            if got:
-                self.last = member
-            self.used = (self.used + got) % member.weight if got == asked else 0
-            if self.used:
+        weights = list(map(self._weights.get, members, repeat(1))) if self._weights else [1] * len(members)
+        rounds, take, used = left // sum(weights) or 1, self._take, self.used
+        waiting = iter(members)
+        served: list[bytes] = []
+        for weight, member in zip(weights, waiting, strict=True):
+            turn = rounds * weight - used
+            asked = turn if turn < left else left
+            if got := take(member, asked):
+                self.last, left = member, left - got
+            used = (used + got) % weight if got == asked else 0
+            if used:
                 # Nothing is left, and its turn goes on.
-                self._served = [member, *members[at:], *served]
+                self._served, self.used = [member, *waiting, *served], used
                 return 0
             if got == asked:
                 served.append(member)
             if not left:
-                self._served = [*members[at:], *served]
-                return 0
-        self._served = served
+                break
+        self._served, self.used = [*waiting, *served], 0
         return left
 
 
-class _TenantShare:
-    """A tenant at one priority of a queue. Its lanes take turns of one execution, as in a _Round.
+class _Tenant:
+    """The lanes of a tenant at one priority: those not asked yet, and those that may have more, next in turn first."""
 
-    A lease may serve another tenant with each execution, so a lane is no object of its own.
-    """
+    __slots__ = ("caps", "fresh", "served")
 
-    __slots__ = ("_caps", "_fresh", "_selector", "_served", "_stores_turn", "share", "weight")
-
-    def __init__(
-        self, selector: Selector, share: bytes, weight: int, caps: Sequence[Cap], lanes: Iterator[_Lane], siblings: int
-    ) -> None:
-        self._selector = selector
-        self.share = share
-        self.weight = weight
-        self._caps = caps
-        self._fresh = lanes
-        self._served: list[_Lane] = []
-        self._stores_turn = siblings > 1
-
-    def take(self, wanted: int) -> int:
-        selector, last = self._selector, b""
-        amounts = selector.amounts
-        left = wanted = selector.within(self._caps, wanted) if self._caps else wanted
-        while left and (members := [*islice(self._fresh, left), *self._served]):
-            each = left // len(members) or 1
-            waiting, served = iter(members), []
-            for member in waiting:
-                lane, count, caps = member
-                asked = selector.within(caps, each) if caps else each
-                had = amounts.get(lane, 0)
-                got = count - had if count - had < asked else asked
-                if got:
-                    amounts[lane], last = had + got, lane
-                    if caps:
-                        selector.spend(caps, got)
-                    if got == each:
-                        served.append(member)
-                    if not (left := left - got):
-                        break
-            self._served = [*waiting, *served]
-        if self._caps:
-            selector.spend(self._caps, wanted - left)
-        if last and self._stores_turn:
-            selector.turns[self.share] = last[lane_keys.SHARE_BYTES :]
-        return wanted - left
-
-
-class _PriorityShare:
-    """A priority of a queue."""
-
-    weight = 1
-
-    def __init__(self, selector: Selector, prefix: bytes, tenants: Iterator[_TenantShare], used: int) -> None:
-        self._selector = selector
-        self.prefix = prefix
-        self._round = _Round(tenants, used)
-
-    def take(self, wanted: int) -> int:
-        got = self._round.deal(wanted)
-        last = self._round.last
-        if got and last is not None:
-            tenant = last.share[lane_keys.PRIORITY_PREFIX_BYTES :]
-            self._selector.turns[self.prefix] = limit_rows.TENANT_TURN.pack(tenant, self._round.used)
-        return got
-
-
-class _EvenPriority:
-    """A priority whose next tenants have one lane each, and neither weights nor limits.
-
-    It deals exactly as _PriorityShare does, without an object for each tenant: a lease may serve thousands.
-    """
-
-    weight = 1
-
-    def __init__(self, selector: Selector, prefix: bytes, lanes: list[bytes]) -> None:
-        self._selector = selector
-        self.prefix = prefix
-        # The next in turn comes first.
-        self._lanes = lanes
-        self._has_dealt = False
-
-    def take(self, wanted: int) -> int:
-        amounts, count = self._selector.amounts, self._selector.lanes.count
-        left, last = wanted, b""
-        if 0 < wanted <= len(self._lanes) and not self._has_dealt:
-            # No lane is empty, so the first ones get one execution each.
-            served = self._lanes[:wanted]
-            amounts.update(dict.fromkeys(served, 1))
-            self._lanes, left, last = self._lanes[wanted:] + served, 0, served[-1]
-        self._has_dealt = True
-        while left and self._lanes:
-            each = max(1, left // len(self._lanes))
-            waiting, served = iter(self._lanes), []
-            for lane in waiting:
-                had = amounts.get(lane, 0)
-                got = count(lane) - had
-                if got >= each:
-                    got = each
-                    served.append(lane)
-                if got:
-                    amounts[lane], last = had + got, lane
-                    left -= got
-                    if not left:
-                        break
-            self._lanes = [*waiting, *served]
-        if last:
-            self._selector.turns[self.prefix] = limit_rows.TENANT_TURN.pack(last[lane_keys.LANE_TENANT], 0)
-        return wanted - left
-
-
-_Priority = _PriorityShare | _EvenPriority
+    def __init__(self, fresh: Iterator[bytes], caps: Sequence[Cap] = ()) -> None:
+        self.fresh, self.caps = fresh, caps
+        self.served: list[bytes] = []
 
 
 class Selector:
-    """Puts one lease together. Changes nothing but the parking of lanes."""
+    """Puts one lease together. Changes nothing but the parking of lanes.
 
-    def __init__(self, limits: Limits, now_ms: int, read_turn: ReadTurn) -> None:
-        # The lanes of the queue that is being dealt out.
-        self.lanes: Lanes
-        self.amounts: dict[bytes, int] = {}
-        self.turns: dict[bytes, bytes] = {}
+    A lease may serve another tenant with each execution, so a tenant is an object only if its stored turn tells too
+    little: under a limit, or once it is asked for more than its next lane settles.
+    """
+
+    def __init__(self, limits: Limits, now_ms: int) -> None:
         self._limits = limits
         self._now_ms = now_ms
-        self._read_turn = read_turn
-        self._limits_handlers = limits.has_any_of_handlers
+        self._amounts: dict[bytes, int] = {}
+        # The lanes and turns of the queue that is being dealt out.
+        self._lanes: Lanes
+        self._read_turn: ReadTurn
+        self._turns: dict[bytes, bytes] = {}
+        # By priority, by share and by lane.
+        self._rounds: dict[bytes, _Round] = {}
+        self._tenants: dict[bytes, _Tenant] = {}
+        self._weights: dict[bytes, int] = {}
+        self._caps: dict[bytes, Sequence[Cap]] = {}
         self._spent: dict[int, int] = {}
         # Prefixes that a limit holds back, with its slot. They are parked when nobody walks through the lanes.
         self._held: list[tuple[bytes, int]] = []
         # Slots of limits that hold back all lanes of theirs that were gathered.
         self._shut: set[int] = set()
 
-    def select(self, queues: Mapping[bytes, Lanes], limit: int) -> Deal:
+    def select(self, queues: Mapping[bytes, tuple[Lanes, ReadTurn]], limit: int) -> Deal:
         """Deals a lease of `limit` executions from the queues, in their order."""
-        for queue, lanes in queues.items():
-            self.lanes = lanes
+        turns: dict[bytes, dict[bytes, bytes]] = {}
+        for queue, (lanes, read_turn) in queues.items():
             if limit and lanes.open_count(queue):
-                limit -= self._queue(queue, limit)
-        return Deal(self.amounts, self.turns)
+                self._lanes, self._read_turn = lanes, read_turn
+                self._turns = turns[queue] = {}
+                limit -= self._of_queue(queue, limit)
+                self._park()
+        # The rounds refer to this object, and a cycle would wait for the collector.
+        self._rounds.clear()
+        self._tenants.clear()
+        return Deal(self._amounts, turns)
 
-    def within(self, caps: Sequence[Cap], wanted: int) -> int:
-        """The part of `wanted` that these limits let through."""
-        for slot, room in caps:
-            wanted = min(wanted, room - self._spent.get(slot, 0))
-        return max(0, wanted)
-
-    def spend(self, caps: Sequence[Cap], count: int) -> None:
-        for slot, _ in caps:
-            self._spent[slot] = self._spent.get(slot, 0) + count
-
-    def _queue(self, queue: bytes, limit: int) -> int:
+    def _of_queue(self, queue: bytes, limit: int) -> int:
         slot = queue_slot(keys.unpack_small_id(queue))
-        room = self._limits.room(slot, self._now_ms) if len(self._limits) else None
+        room = self._limits.room(slot, self._now_ms)
         if room == 0:
             self._held.append((queue, slot))
-            self._park()
             return 0
         limit = limit if room is None else min(limit, room)
-        priorities = [one for part in self.lanes.priorities(queue) if (one := self._priority(queue + part, limit))]
-        taken = lifted = self._lift(queue, priorities, limit) if len(priorities) > 1 else 0
+        priorities = list(filter(self._open_round, self._lanes.priorities(queue)))
+        if len(priorities) <= 1:
+            return self._of_priority(priorities[0], limit) if priorities else 0
+        since, last = limit_rows.QUEUE_TURN.unpack(self._read_turn(queue) or bytes(limit_rows.QUEUE_TURN.size))
+        in_turn = sorted(priorities[1:], key=lambda priority: priority[lane_keys.LANE_PRIORITY] <= last)
+        lower = _Round(iter(in_turn), self._of_priority, {})
+        taken = lifted = lower.deal((since + limit) // PRIORITY_TURN)
+        if lifted:
+            # The row's place among the turns is part of the digest.
+            last, self._turns[queue] = lower.last[lane_keys.LANE_PRIORITY], b""
         for priority in priorities:
-            if taken == limit:
-                break
-            taken += priority.take(limit - taken)
-        if len(priorities) > 1:
-            self._note_lifted(queue, taken, lifted)
-        self._park()
-        return taken
-
-    def _lift(self, queue: bytes, priorities: Sequence[_Priority], limit: int) -> int:
-        """Gives the lower priorities their share of `limit` executions, in turn."""
-        since, last = self._queue_turn(queue)
-        lifted = (since + limit) // PRIORITY_TURN
-        lower = [one for one in priorities[1:] if one.prefix[lane_keys.LANE_PRIORITY] > last]
-        lower += [one for one in priorities[1:] if one.prefix[lane_keys.LANE_PRIORITY] <= last]
-        turns = _Round(iter(lower))
-        taken = turns.deal(lifted) if lifted else 0
-        if turns.last is not None:
-            self.turns[queue] = limit_rows.QUEUE_TURN.pack(since, turns.last.prefix[lane_keys.LANE_PRIORITY])
-        return taken
-
-    def _note_lifted(self, queue: bytes, taken: int, lifted: int) -> None:
-        since, last = self._queue_turn(queue)
+            taken += self._of_priority(priority, limit - taken)
         since = min(max(since + taken - PRIORITY_TURN * lifted, 0), PRIORITY_TURN - 1)
-        self.turns[queue] = limit_rows.QUEUE_TURN.pack(since, last)
+        self._turns[queue] = limit_rows.QUEUE_TURN.pack(since, last)
+        return taken
 
-    def _queue_turn(self, queue: bytes) -> tuple[int, int]:
-        value = self.turns.get(queue) or self._read_turn(queue)
-        since, last = limit_rows.QUEUE_TURN.unpack(value) if value is not None else (0, 0)
-        return since, last
-
-    def _priority(self, priority: bytes, limit: int) -> _Priority | None:
-        """None when limits hold the whole priority back."""
-        value = self._read_turn(priority)
-        last, used = limit_rows.TENANT_TURN.unpack(value) if value is not None else (b"", 0)
-        lanes = self.lanes.sole_lanes(priority, last, limit, inclusive=used > 0)
-        if lanes and not self._limits.concern_any(lanes):
-            return _EvenPriority(self, priority, lanes)
-        tenants = self._tenants(priority, last, used)
-        first = next(tenants, None)
-        if first is None:
-            return None
+    def _open_round(self, priority: bytes) -> bool:
+        """Begins the round of a priority's tenants. False when limits hold all of them back."""
+        turn = self._read_turn(priority)
+        tenant, used = limit_rows.TENANT_TURN.unpack(turn) if turn else (b"", 0)
+        shares = self._lanes.around(priority, tenant, self._has_room, inclusive=used > 0)
+        if len(self._limits) or self._lanes.keyed or self._lanes.has_parked:
+            shares = filter(self._admits, shares)
+        if (first := next(shares, None)) is None:
+            return False
         # A tenant in the middle of its turn that has nothing to lease has had it.
-        used = used if first.share[lane_keys.PRIORITY_PREFIX_BYTES :] == last and used < first.weight else 0
-        return _PriorityShare(self, priority, chain((first,), tenants), used)
+        used = used if first == priority + tenant and used < self._weights.get(first, 1) else 0
+        self._rounds[priority] = _Round(chain((first,), shares), self._of_tenant, self._weights, used)
+        return True
 
-    def _tenants(self, priority: bytes, last: bytes, used: int) -> Iterator[_TenantShare]:
-        limited = self._limits.tenants
-        for part in self.lanes.around(priority, last, self._has_room, inclusive=used > 0):
-            share = priority + part
-            caps: Sequence[Cap] = ()
-            weight = 1
-            if part in limited:
-                tenant = keys.unpack_small_id(part)
-                weight = self._limits.weight(tenant)
-                slot = tenant_slot(tenant)
-                room = self._limits.room(slot, self._now_ms)
-                if room == 0:
-                    self._held.append((share, slot))
-                    continue
-                if room is not None:
-                    caps = ((slot, room),)
-            siblings = self.lanes.siblings(share)
-            lanes = self._lanes_of(share, (siblings > 1 and self._read_turn(share)) or b"")
-            first = next(lanes, None)
-            if first is not None:
-                yield _TenantShare(self, share, weight, caps, chain((first,), lanes), siblings)
+    def _of_priority(self, priority: bytes, wanted: int) -> int:
+        tenants = self._rounds[priority]
+        if got := tenants.deal(wanted):
+            self._turns[priority] = limit_rows.TENANT_TURN.pack(tenants.last[lane_keys.LANE_TENANT], tenants.used)
+        return got
 
-    def _lanes_of(self, share: bytes, last: bytes) -> Iterator[_Lane]:
-        count = self.lanes.count
-        for part in self.lanes.around(share, last, self._has_room, inclusive=False):
-            lane = share + part
-            if not self._limits_handlers and lane[lane_keys.LANE_CONCURRENCY_KEY] == _NO_KEY:
-                yield lane, count(lane), ()
-                continue
-            caps = self._caps_of(lane)
-            for slot, room in caps:
-                if not room:
-                    self._held.append((lane, slot))
-                    break
-            else:
-                # This lease may have used a limit up already. A limit's lanes may be very many, and are not all asked.
-                if self.within(caps, 1):
-                    yield lane, count(lane), caps
+    def _of_tenant(self, share: bytes, wanted: int) -> int:
+        """Its lanes take turns of one execution."""
+        lanes, amounts = self._lanes, self._amounts
+        if (tenant := self._tenants.get(share)) is None:
+            own = lanes.open[share]
+            last = (self._turns.get(share) or self._read_turn(share)) if len(own) > 1 else b""
+            if wanted == 1 or len(own) == 1:
+                lane = own[bisect_right(own, share + last) % len(own)] if last else own[0]
+                had = amounts.get(lane, 0)
+                if got := min(wanted, lanes.counts[lane] - had) if had or wanted > 1 else 1:
+                    amounts[lane] = had + got
+                    if len(own) > 1 or lanes.siblings[share] > 1:
+                        self._turns[share] = lane[_AFTER_SHARE]
+                if got or len(own) == 1:
+                    return got
+            tenant = self._tenants[share] = _Tenant(lanes.around(share, last, self._has_room))
+        counts, lane_caps, last = lanes.counts, self._caps, b""
+        left = wanted = self._within(tenant.caps, wanted) if tenant.caps else wanted
+        while left and (members := [*islice(tenant.fresh, left), *tenant.served]):
+            each = left // len(members) or 1
+            waiting, served = iter(members), []
+            for lane in waiting:
+                caps, had = lane_caps and lane_caps.get(lane), amounts.get(lane, 0)
+                asked, rest = self._within(caps, each) if caps else each, counts[lane] - had
+                if got := rest if rest < asked else asked:
+                    amounts[lane], last = had + got, lane
+                    if caps:
+                        self._spend(caps, got)
+                    if got == each:
+                        served.append(lane)
+                    if not (left := left - got):
+                        break
+            tenant.served = [*waiting, *served]
+        if tenant.caps:
+            self._spend(tenant.caps, wanted - left)
+        if last and lanes.siblings[share] > 1:
+            self._turns[share] = last[_AFTER_SHARE]
+        return wanted - left
 
-    def _caps_of(self, lane: bytes) -> list[Cap]:
-        """The limits of a lane's handler and concurrency key."""
+    # --- limits ---
+
+    def _admits(self, share: bytes) -> bool:
+        """Whether a tenant may have something. Notes its weight, and the limits that concern it."""
+        lanes, limits = self._lanes, self._limits
+        caps: Sequence[Cap] = ()
+        if limits.tenants and share[lane_keys.LANE_TENANT] in limits.tenants:
+            tenant = keys.unpack_small_id(share[lane_keys.LANE_TENANT])
+            self._weights[share], slot = limits.weight(tenant), tenant_slot(tenant)
+            if (room := limits.room(slot, self._now_ms)) == 0:
+                self._held.append((share, slot))
+                return False
+            caps = () if room is None else ((slot, room),)
+        has_limited_lanes = lanes.may_be_limited(share, limits.handlers)
+        if not caps and not has_limited_lanes:
+            return True
+        fresh = lanes.around(share, self._read_turn(share) if lanes.siblings[share] > 1 else b"", self._has_room)
+        fresh = filter(self._admits_lane, fresh) if has_limited_lanes else fresh
+        if (first := next(fresh, None)) is not None:
+            self._tenants[share] = _Tenant(chain((first,), fresh), caps)
+        return first is not None
+
+    def _admits_lane(self, lane: bytes) -> bool:
+        """Notes the limits of a lane's handler and concurrency key, and tells whether they let anything through."""
         caps: list[Cap] = []
-        handler, concurrency_key, concurrency_limit = lane_keys.lane_limited(lane)
-        if self._limits_handlers:
-            room = self._limits.room(handler_slot(handler), self._now_ms)
-            if room is not None:
-                caps.append((handler_slot(handler), room))
+        limits, (handler, concurrency_key, concurrency_limit) = self._limits, lane_keys.lane_limited(lane)
+        if limits.handlers and (room := limits.room(handler_slot(handler), self._now_ms)) is not None:
+            caps.append((handler_slot(handler), room))
         if concurrency_key:
-            caps.append((key_slot(concurrency_key), self._limits.key_room(concurrency_key, concurrency_limit)))
-        return caps
+            caps.append((key_slot(concurrency_key), limits.key_room(concurrency_key, concurrency_limit)))
+        for slot, room in caps:
+            if room <= 0:
+                self._held.append((lane, slot))
+                return False
+        self._caps[lane] = caps
+        # This lease may have used a limit up already. A limit's lanes may be very many, and are not all asked.
+        return self._within(caps, 1) > 0
+
+    def _within(self, caps: Sequence[Cap], wanted: int) -> int:
+        """The part of `wanted` that these limits let through."""
+        for slot, room in caps:
+            if (rest := room - self._spent.get(slot, 0)) < wanted:
+                wanted = max(0, rest)
+        return wanted
+
+    def _spend(self, caps: Sequence[Cap], count: int) -> None:
+        for slot, _ in caps:
+            self._spent[slot] = self._spent.get(slot, 0) + count
 
     def _has_room(self, slot: int, concurrency_limit: int) -> bool:
         """Whether the limit at that slot lets this lease have one more; `concurrency_limit` if its jobs name it."""
@@ -376,8 +280,8 @@ class Selector:
     def _park(self) -> None:
         # First, since parking may move lanes from one limit's to another's, and leave nothing behind.
         for slot in self._shut:
-            self.lanes.shut(slot, self._limits.refill_ms(slot, self._now_ms))
+            self._lanes.shut(slot, self._limits.refill_ms(slot, self._now_ms))
         for prefix, slot in self._held:
-            self.lanes.park(prefix, slot, self._limits.refill_ms(slot, self._now_ms))
+            self._lanes.park(prefix, slot, self._limits.refill_ms(slot, self._now_ms))
         self._held.clear()
         self._shut.clear()

@@ -3,6 +3,7 @@
 import struct
 from dataclasses import dataclass
 
+from raftsched.store import rows
 from raftsched.store.rows import TEXT_LENGTH, pack_text
 
 # attempts: (execution, token) -> number u16, outcome u8 (raftsched.v1.AttemptOutcome), leased_ms u64, started_ms u64,
@@ -16,6 +17,21 @@ ERROR_MAX_BYTES = 1_024
 
 def cut_error(error: str) -> str:
     return error.encode()[:ERROR_MAX_BYTES].decode(errors="ignore")
+
+
+def pack_failed(execution_row: bytes, outcome: int, names: bytes) -> bytes:
+    """The attempt that has just failed, by the execution's row. `names` has the worker and the error's class."""
+    error = execution_row[rows.EXECUTION_ERROR]
+    return b"".join(
+        (
+            execution_row[rows.EXECUTION_ATTEMPT],
+            bytes((outcome,)),
+            execution_row[rows.EXECUTION_LEASED_MS],
+            execution_row[rows.EXECUTION_STARTED_MS.start : rows.EXECUTION_ENDED_MS.stop],
+            names,
+            error if len(error) <= ERROR_MAX_BYTES else cut_error(error.decode()).encode(),
+        )
+    )
 
 
 @dataclass(frozen=True, slots=True)

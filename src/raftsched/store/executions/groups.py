@@ -9,6 +9,7 @@ from array import array
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from functools import lru_cache
+from itertools import compress
 from operator import itemgetter
 from typing import TypeVar
 
@@ -36,6 +37,11 @@ _leased = itemgetter(rows.EXECUTION_LEASED_MS)
 _times = itemgetter(slice(rows.EXECUTION_STARTED_MS.start, rows.EXECUTION_ENDED_MS.stop))
 _BEFORE_ATTEMPT, _BEFORE_STATUS = slice(rows.EXECUTION_ATTEMPT.start), slice(rows.EXECUTION_STATUS)
 _EXTRA = slice(rows.EXECUTION_BYTES, None)
+_BEFORE_FAILURES, _AFTER_CHANGED = slice(rows.EXECUTION_FAILURES.start), slice(rows.EXECUTION_CHANGED_MS.stop, None)
+_LOST_TO_LEASED = slice(rows.EXECUTION_LOST_LEASES.start, rows.EXECUTION_STATUS)
+_NO_TOKEN = _NO_TIME = bytes(keys.ID_BYTES)
+# Failures and suspicion.
+_FAILURES = struct.Struct(">HB")
 _ATTEMPT = struct.Struct(">H")
 
 
@@ -51,6 +57,13 @@ class RowGroup:
         self.ids, self.keys, self._rows, self.count = ids, execution_keys, execution_rows, len(ids)
         self.jobs: bytes = like.jobs if like else b"".join(map(_job, execution_rows))
         self.heads: bytes = like.heads if like else b"".join(map(_head, execution_rows))
+
+    @classmethod
+    def new(cls, first: int, jobs: bytes, heads: Sequence[bytes], state: bytes) -> "RowGroup":
+        """Like columns.segment."""
+        end, count = state + columns.NO_TIMES, len(heads)
+        execution_rows = [job_key + head + end for job_key, head in zip(id_columns.split_ids(jobs), heads, strict=True)]
+        return cls(range(first, first + count), id_columns.split_ids(column_of(first, count)), execution_rows, None)
 
     def rows(self) -> list[bytes]:
         return self._rows
@@ -104,7 +117,7 @@ class RowGroup:
         return [self.some(places) for places in places_by(list(map(_lease, self._rows))).values()]
 
     def never_leased(self) -> "list[RowGroup]":
-        places = places_by(list(map(_token, self._rows))).get(bytes(keys.ID_BYTES))
+        places = list(compress(range(self.count), map(_NO_TOKEN.__eq__, map(_token, self._rows))))
         return [self.some(places)] if places else []
 
     def some(self, places: Sequence[int]) -> "RowGroup":
@@ -124,6 +137,18 @@ class RowGroup:
     def with_status(self, status: bytes, times: bytes) -> "RowGroup":
         each = id_columns.split(times, TIMES_BYTES) if len(times) > TIMES_BYTES else [times] * self.count
         changed = [row[_BEFORE_STATUS] + status + run + row[_EXTRA] for row, run in zip(self._rows, each, strict=True)]
+        return RowGroup(self.ids, self.keys, changed, self)
+
+    def failed(self, status: bytes, times: Iterable[bytes], extras: Iterable[bytes]) -> "RowGroup":
+        """The executions with one more failure and no suspicion. Each has its own times and tail."""
+        changed = [
+            row[_BEFORE_FAILURES] + _FAILURES.pack(count + 1, 0) + row[_LOST_TO_LEASED] + status + run + extra
+            for row, count, run, extra in zip(self._rows, self.failure_counts(), times, extras, strict=True)
+        ]
+        return RowGroup(self.ids, self.keys, changed, self)
+
+    def after_backoff(self, status: bytes) -> "RowGroup":
+        changed = [row[_BEFORE_STATUS] + status + _times(row) + _NO_TIME + row[_AFTER_CHANGED] for row in self._rows]
         return RowGroup(self.ids, self.keys, changed, self)
 
 

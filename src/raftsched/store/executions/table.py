@@ -23,7 +23,7 @@ from raftsched.store.executions import columns, groups
 from raftsched.store.executions import index as execution_index
 from raftsched.store.executions.columns import CHUNK_BITS, Segment
 from raftsched.store.executions.groups import Group, RowGroup
-from raftsched.store.id_ranges import adjoining
+from raftsched.store.id_ranges import adjoining, stretches
 from raftsched.store.meta import meta_keys
 from raftsched.store.rows import EXECUTION_STATUS
 from raftsched.store.writer import Writer
@@ -204,30 +204,23 @@ class Executions(ExecutionReader):
     def begin_lease(self) -> None:
         self._chunks_to_loosen = MOST_LOOSENED
 
-    def gather(self, id_ranges: Sequence[IdRange], *, to_lease: bool = False) -> Sequence[Group]:
-        """Like `find`, but from level 3 on the executions that are stored as rows come in few groups.
+    def gather(self, ids: Sequence[int], *, to_lease: bool = False) -> Sequence[Group]:
+        """Like `find`, for different ids. From level 3 on, executions that are stored as rows come in few groups.
 
         A lease that picks a few executions out of a segment turns the whole segment into rows. Its other executions
         will most likely be picked too, and would each rewrite the chunk.
         """
         if self.level < levels.LEVEL_3:
-            return self.find(id_ranges)
+            return self.find(columns.ranges(ids))
         found: list[Group] = []
-        loose: list[int] = []
-        for first, count in id_ranges:
-            if count == 1:
-                loose.append(first)
-                continue
-            at = first
-            for one in self._in_columns([(first, first + count)])[0] if count >= FEWEST_IN_COLUMNS else ():
-                loose += range(at, one.first)
-                if loose:
-                    found += self._gather_loose(loose, to_lease)
-                    loose = []
+        done = 0
+        for start, stop in stretches(ids, FEWEST_IN_COLUMNS):
+            for one in self._in_columns([(ids[start], ids[stop - 1] + 1)])[0]:
+                if done < (at := start + one.first - ids[start]):
+                    found += self._gather_loose(ids[done:at], to_lease)
                 found.append(one)
-                at = one.first + one.count
-            loose += range(at, first + count)
-        return found + self._gather_loose(loose, to_lease) if loose else found
+                done = at + one.count
+        return found + self._gather_loose(ids[done:], to_lease) if done < len(ids) else found
 
     def _gather_loose(self, ids: Sequence[int], to_lease: bool) -> list[Group]:
         execution_keys = id_columns.split_ids(id_columns.pack_ids(ids))
@@ -279,8 +272,10 @@ class Executions(ExecutionReader):
         # Executions given one by one count as a row each, even where they become columns.
         self._writer.written_rows = max(self._writer.written_rows, before + len(by_id))
 
-    def put_groups(self, changed: Sequence[Group], *, same_state: bool = False, ended_by_ms: int = 0) -> None:
-        """Adds or replaces executions. Segments come in order of id, and row groups stem from `gather`.
+    def put_groups(
+        self, changed: Sequence[Group], *, same_state: bool = False, are_new: bool = False, ended_by_ms: int = 0
+    ) -> None:
+        """Adds or replaces executions. Segments come in order of id, and row groups are new or stem from `gather`.
 
         A bound on the executions' ends, `ended_by_ms`, saves the index reading each.
         """
@@ -290,7 +285,7 @@ class Executions(ExecutionReader):
         alone: dict[bytes, bytes] = {}
         for one in changed:
             if isinstance(one, RowGroup):
-                self._writer.put_many(self._rows, one.keys, one.rows())
+                self._writer.put_many(self._rows, one.keys, one.rows(), append=are_new)
             elif len(changed) < FEWEST_IN_COLUMNS and self._stays_a_row(one):
                 alone[keys.pack_id(one.first)] = one.rows()[0]
             else:

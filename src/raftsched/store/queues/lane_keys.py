@@ -5,6 +5,7 @@ import struct
 from raftsched.store.keys import ID_BYTES, unpack_small_id
 
 _LANE = struct.Struct(">IBIIII")
+_LIMITED = struct.Struct(">9xIII")
 
 # ready: (lane, first execution u64) -> ready_rows. A lane is (queue u32, 255 - priority u8, tenant u32, handler u32,
 # concurrency key u32, concurrency limit u32): executions of one lane are within the same limits. Handlers, concurrency
@@ -17,6 +18,7 @@ LANE_PRIORITY = 4
 SHARE_BYTES = 9
 LANE_BYTES = 21
 LANE_TENANT, LANE_HANDLER, LANE_CONCURRENCY_KEY = slice(5, 9), slice(9, 13), slice(13, 17)
+NO_CONCURRENCY_KEY = bytes(4)
 RANGE_FIRST = slice(-ID_BYTES, None)
 # suspects: as ready, after the suspicion u8. crew_turns: (prefix of a lane, digest of handlers) -> as meta_turn.
 SUSPECT_SUSPICION = 0
@@ -33,7 +35,5 @@ def lane_queue(key: bytes) -> int:
     return unpack_small_id(key[:QUEUE_BYTES])
 
 
-def lane_limited(key: bytes) -> tuple[int, int, int]:
-    """(handler, concurrency key, concurrency limit)."""
-    _, _, _, handler, concurrency_key, concurrency_limit = _LANE.unpack(key[:LANE_BYTES])
-    return handler, concurrency_key, concurrency_limit
+# The handler, concurrency key and concurrency limit of a lane.
+lane_limited = _LIMITED.unpack_from

@@ -78,19 +78,26 @@ class Section(NamedTuple):
 
 
 class MixedSection(NamedTuple):
-    """One change of executions with the source of each. `jobs` and `executions` are columns of ids."""
+    """One change of executions of several sources. `numbers` has the place of each execution's source."""
 
     type: int
     sources: Sequence[Source]
+    numbers: Sequence[int]
+    # Columns of ids.
     jobs: bytes
     executions: bytes
 
     def pack(self) -> bytes:
-        numbers = {source: number for number, source in enumerate(dict.fromkeys(self.sources))}
-        names = json.dumps(list(numbers)).encode()
-        sources = id_columns.pack_ids(list(map(numbers.__getitem__, self.sources)))
-        tail = names, _narrowed(sources), _narrowed(self.jobs), _narrowed(self.executions)
+        names = b"[%b]" % b",".join(map(_as_json, self.sources))
+        are_few = len(self.sources) <= len(_ALL_BYTES)
+        numbers = b"\1" + bytes(self.numbers) if are_few else _narrowed(id_columns.pack_ids(self.numbers))
+        tail = names, numbers, _narrowed(self.jobs), _narrowed(self.executions)
         return b"".join((_MIXED_SECTION.pack(_MIXED, self.type, *map(len, tail)), *tail))
+
+
+@lru_cache(maxsize=1_024)
+def _as_json(source: Source) -> bytes:
+    return json.dumps(source).encode()
 
 
 def _unmixed(event_type: int, names: bytes, *columns: bytes) -> Iterator[Section]:

@@ -80,8 +80,8 @@ def test_a_lease_does_not_look_at_lanes_of_other_handlers(node: Node, monkeypatc
     node.create(1, handler="mine", tenant="last")
     node.fire()
     node.do(command_pb2.PutLimit(scope=limit_pb2.LIMIT_SCOPE_HANDLER, name="mine", concurrency=5))
-    looked_at, caps_of = [], Selector._caps_of
-    monkeypatch.setattr(Selector, "_caps_of", lambda selector, lane: looked_at.append(lane) or caps_of(selector, lane))
+    looked_at, admits = [], Selector._admits_lane
+    monkeypatch.setattr(Selector, "_admits_lane", lambda self, lane: looked_at.append(lane) or admits(self, lane))
     assert len(node.lease(open_with(node, "mine")).executions) == len(looked_at) == 1
 
 

@@ -18,6 +18,7 @@ CALLS = (
     "get_neighbours",
     "cursor",
     "put",
+    "put_each",
     "put_many",
     "put_same",
     "delete",

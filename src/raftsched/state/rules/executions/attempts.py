@@ -11,6 +11,7 @@ from raftsched.store import keys, rows
 from raftsched.store.environment import Table
 from raftsched.store.executions import attempt_rows, columns, shared_attempts
 from raftsched.store.executions.attempt_rows import MAX_ATTEMPTS
+from raftsched.store.executions.groups import Group
 from raftsched.store.executions.table import is_kept_in_columns
 
 
@@ -42,29 +43,27 @@ def record(
         error=attempt_rows.cut_error(error),
         token=token,
     )
-    _put(context, execution_key, attempt)
+    context.writer.put(context.tables.attempts, keys.attempt(execution_key, token), attempt.pack())
+    drop_oldest(context, context.tables.attempts, execution_key, keep=MAX_ATTEMPTS)
 
 
-def record_failed(context: ApplyContext, failed: Sequence[columns.Segment], outcome: int, error_class: str) -> None:
+def record_failed(context: ApplyContext, failed: Sequence[Group], outcome: int, error_class: str) -> None:
     """Like `record`, for executions of one lease as their failures have left them."""
     tallies.attempts_ended(context, failed, outcome)
     session, _ = keys.unpack_pair(failed[0].state[columns.LEASE])
     common = attempt_rows.AttemptRow(0, outcome, 0, 0, 0, _worker(context, session), error_class, "")
-    shared = []
+    shared, names = [], rows.pack_text(common.worker) + rows.pack_text(error_class)
     for one in failed:
         # Newer attempts do not push shared ones out, so only the first few are shared.
-        if is_kept_in_columns(one) and one.failures <= MAX_ATTEMPTS:
+        if isinstance(one, columns.Segment) and is_kept_in_columns(one) and one.failures <= MAX_ATTEMPTS:
             shared.append(one)
             continue
         for execution_key, execution_row in one.items():
-            _put(context, execution_key, shared_attempts.attempt_of(common, execution_row))
+            key = execution_key + execution_row[rows.EXECUTION_TOKEN]
+            context.writer.put(context.tables.attempts, key, attempt_rows.pack_failed(execution_row, outcome, names))
+            drop_oldest(context, context.tables.attempts, execution_key, keep=MAX_ATTEMPTS)
     if shared:
         shared_attempts.add(context.writer, common, shared)
-
-
-def _put(context: ApplyContext, execution_key: bytes, attempt: attempt_rows.AttemptRow) -> None:
-    context.writer.put(context.tables.attempts, keys.attempt(execution_key, attempt.token), attempt.pack())
-    drop_oldest(context, context.tables.attempts, execution_key, keep=MAX_ATTEMPTS)
 
 
 def drop_oldest(context: ApplyContext, table: Table, execution_key: bytes, *, keep: int) -> None:

@@ -5,6 +5,8 @@ Neighbours with the same backoff stay in columns, so their next lease costs no m
 
 from bisect import bisect_left
 from collections.abc import Iterator, Sequence
+from itertools import compress
+from operator import add
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.handler_sets import HANDLER_MISSING_CLASS
@@ -18,6 +20,7 @@ from raftsched.state.rules.firing import due
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.executions import columns, groups
 from raftsched.store.executions.columns import Segment
+from raftsched.store.executions.groups import Group, RowGroup
 from raftsched.store.executions.similar_texts import Texts
 
 # Stand-ins for the time of the next attempt: there is none, it would begin too late, or it depends on the execution.
@@ -27,7 +30,7 @@ _NEVER, _TOO_LATE, _VARIES = -1, -2, -3
 def fail_block(context: ApplyContext, block: command_pb2.FailedBlock) -> list[int]:
     """Returns the positions of the executions that are left to failures.py: stale ones, and rare cases."""
     asked = id_columns.unpack_ids(block.executions)
-    held = _held(context, block)
+    held = _held(context, block, asked)
     failed = list(_failed(context, block, asked, held)) if held else []
     if failed:
         _write(context, failed, block.error_classes)
@@ -37,14 +40,15 @@ def fail_block(context: ApplyContext, block: command_pb2.FailedBlock) -> list[in
     return [at for at, execution in enumerate(asked) if execution not in done]
 
 
-def _held(context: ApplyContext, block: command_pb2.FailedBlock) -> list[Segment]:
-    """The executions that run under the block's token, without the segments in which a cancel waits."""
+def _held(context: ApplyContext, block: command_pb2.FailedBlock, asked: Sequence[int]) -> list[Group]:
+    """The executions that run under the block's token, without the groups in which a cancel waits."""
     if HANDLER_MISSING_CLASS in block.error_classes:
         return []
     token = keys.pack_id(block.token)
     return [
         one
-        for one in columns.within_chunks(context.executions.find(columns.ranges_of(block.executions)))
+        for whole in context.executions.gather(asked)
+        for one in (columns.within_chunks([whole]) if isinstance(whole, Segment) else whole.by_lease())
         if one.state[columns.TOKEN] == token
         and one.status in FAIL
         and not any(cause & rows.CANCEL_REQUESTED for cause in set(groups.causes([one])))
@@ -52,15 +56,24 @@ def _held(context: ApplyContext, block: command_pb2.FailedBlock) -> list[Segment
 
 
 def _failed(
-    context: ApplyContext, block: command_pb2.FailedBlock, asked: Sequence[int], held: Sequence[Segment]
-) -> Iterator[Segment]:
+    context: ApplyContext, block: command_pb2.FailedBlock, asked: Sequence[int], held: Sequence[Group]
+) -> Iterator[Group]:
     """The executions as their failures leave them."""
     leased_ms = keys.unpack_id(held[0].state[columns.LEASED_MS])
     times = run_times.bounded_column(context, leased_ms, id_columns.interleave(block.started_ms, block.ended_ms))
     if run_times.is_reported_late(context, min(id_columns.unpack_ids(times)[columns.ENDS])):
         return
     errors, policy = Texts(block.errors), _Policy(context, block)
-    for whole in held:
+    segments = [whole for whole in held if isinstance(whole, Segment)]
+    for group in [whole for whole in held if isinstance(whole, RowGroup)]:
+        heads = policy.heads_of_tails(group, leased_ms)
+        segments += [columns.of_row(group.ids[at], group.rows()[at]) for at, head in enumerate(heads) if not head]
+        if any(heads):
+            retried = group.some(list(compress(range(group.count), heads)))
+            places = [bisect_left(asked, execution) for execution in retried.ids]
+            runs = groups.picked(id_columns.split(times, columns.TIMES_BYTES), places)
+            yield retried.failed(FAIL[group.status], runs, map(add, filter(None, heads), map(errors.text, places)))
+    for whole in sorted(segments, key=columns.first):
         first_began_ms = whole.first_began_ms or leased_ms
         for one, retry_ms in policy.by_retry_time(whole, first_began_ms):
             if retry_ms == _TOO_LATE:
@@ -97,6 +110,15 @@ class _Policy:
             (profile_key,) = one.profile_keys()
             yield one, self._retry_ms(profile_key, failed, first_began_ms, execution)
 
+    def heads_of_tails(self, group: RowGroup, leased_ms: int) -> list[bytes]:
+        """The numbers that begin each row's new tail; empty for an execution that is not tried again."""
+        heads = []
+        for execution, row, before in zip(group.ids, group.rows(), group.failure_counts(), strict=True):
+            began_ms = rows.number_at(row, rows.EXECUTION_FIRST_BEGAN_MS) or leased_ms
+            retry_ms = self._retry_ms(row[rows.EXECUTION_PROFILE], before + 1, began_ms, execution)
+            heads.append(rows.EXECUTION_EXTRA.pack(retry_ms, 0, began_ms) if retry_ms >= 0 else b"")
+        return heads
+
     def _shared_ms(self, profile_key: bytes, failed: int, first_began_ms: int) -> int:
         case = profile_key, failed, first_began_ms
         if case not in self._known:
@@ -113,13 +135,13 @@ class _Policy:
         return _TOO_LATE if failures.is_too_late(profile, first_began_ms, retry_ms) else retry_ms
 
 
-def _write(context: ApplyContext, failed: Sequence[Segment], classes: Sequence[str]) -> None:
+def _write(context: ApplyContext, failed: Sequence[Group], classes: Sequence[str]) -> None:
     lease_blocks.remove(context, failed[0].state[columns.LEASE], groups.ids(failed), failed)
     context.queues.count_block(Flow.FAILED, groups.tally(failed))
     attempts.record_failed(context, failed, failures.outcome_of(classes), classes[0] if classes else "")
     context.executions.put_groups(failed, ended_by_ms=context.now_ms)
     due.put_retries(context, [one for one in failed if one.status != ExecutionState.DEAD_LETTER])
-    dead = [one for one in failed if one.status == ExecutionState.DEAD_LETTER]
+    dead = groups.segments([one for one in failed if one.status == ExecutionState.DEAD_LETTER])
     for one in dead:
         failures.list_dead_letter(context, context.catalog.profile(*one.profile_keys()).namespace, one.first)
     if dead:

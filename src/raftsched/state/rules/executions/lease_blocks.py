@@ -7,10 +7,10 @@ from collections.abc import Mapping, Sequence
 from itertools import filterfalse
 
 from raftsched.model.errors import ImpossibleState
+from raftsched.model.sums import add_count
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.queue_meters import Flow
 from raftsched.store import id_columns, keys, rows
-from raftsched.store.executions.columns import ranges
 from raftsched.store.executions.groups import Group, tally
 
 
@@ -69,8 +69,10 @@ def remove(context: ApplyContext, key: bytes, executions: bytes, found: Sequence
     gone = _gone(context, block, executions, found) if left or found else dict(block.profiles)
     context.limits_eased(context.limits.ended(gone))
     if left:
-        kept = tuple([(number, rest) for number, count in block.profiles if (rest := count - gone.get(number, 0))])
-        value = rows.LeaseRow(block.leased_ms, block.run_timeouts_ms, left, kept).pack()
+        kept = dict(block.profiles)
+        for number, count in gone.items():
+            add_count(kept, number, -count)
+        value = rows.LeaseRow(block.leased_ms, block.run_timeouts_ms, left, tuple(kept.items())).pack()
         context.writer.put(context.tables.leases, key, value)
         return
     context.writer.delete(context.tables.leases, key)
@@ -92,7 +94,7 @@ def _gone(context: ApplyContext, block: rows.LeaseRow, executions: bytes, found:
     """How many of these executions of a block have which profile."""
     if len(block.profiles) == 1:
         return {block.profiles[0][0]: len(executions) // keys.ID_BYTES}
-    found = found or context.executions.gather(ranges(id_columns.unpack_ids(executions)))
+    found = found or context.executions.gather(id_columns.unpack_ids(executions))
     return tally(found)
 
 
@@ -102,4 +104,6 @@ def _without(held: bytes, gone: bytes) -> bytes:
     at = held.find(gone)
     if at >= 0 and at % keys.ID_BYTES == 0:
         return held[:at] + held[at + len(gone) :]
-    return b"".join(filterfalse(set(id_columns.split_ids(gone)).__contains__, id_columns.split_ids(held)))
+    return id_columns.pack_ids(
+        [*filterfalse(set(id_columns.unpack_ids(gone)).__contains__, id_columns.unpack_ids(held))]
+    )

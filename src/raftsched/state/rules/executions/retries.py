@@ -7,7 +7,7 @@ from raftsched.state.context import ApplyContext
 from raftsched.state.rules.executions.transitions import RETRY
 from raftsched.state.rules.firing import due
 from raftsched.store import keys, rows
-from raftsched.store.executions import columns
+from raftsched.store.executions import groups
 
 
 def leave_backoff(context: ApplyContext, execution_key: bytes, execution_row: bytes) -> None:
@@ -20,17 +20,19 @@ def leave_backoff(context: ApplyContext, execution_key: bytes, execution_row: by
 def make_retries_ready(context: ApplyContext, executions: Sequence[int]) -> None:
     """The backoff of these executions is over: they are ready again."""
     places = {execution: at for at, execution in enumerate(executions)}
-    waiting = context.executions.segments(columns.ranges(sorted(places)))
+    waiting = context.executions.gather(sorted(places))
+    if groups.count(waiting) != len(places):
+        raise ImpossibleState("an execution waits for its backoff though it does not exist")
     if any(one.status not in RETRY for one in waiting):
         raise ImpossibleState("an execution waits for its backoff though it has not failed")
     context.executions.put_groups([one.after_backoff(RETRY[one.status]) for one in waiting])
     lanes: dict[bytes, list[int]] = {}
     # The digests of level 1 depend on the order of the lanes.
-    for one in sorted(waiting, key=lambda one: places[one.first]):
-        profiles = one.profile_keys()
-        if len(profiles) == 1:
-            lanes.setdefault(context.catalog.profile(profiles[0]).lane, []).extend(range(one.first, one.end))
+    for one in sorted(waiting, key=lambda one: places[one.ids[0]]):
+        first, *others = profiles = context.catalog.by_id(groups.profile_ids(one.heads))
+        if not others:
+            lanes.setdefault(first.lane, []).extend(one.ids)
             continue
-        for execution, profile in enumerate(profiles, one.first):
-            lanes.setdefault(context.catalog.profile(profile).lane, []).append(execution)
+        for execution, profile in zip(one.ids, profiles, strict=True):
+            lanes.setdefault(profile.lane, []).append(execution)
     context.ready.add(lanes)

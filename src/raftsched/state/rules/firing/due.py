@@ -11,15 +11,15 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
-from itertools import accumulate, islice, pairwise, takewhile
+from itertools import accumulate, islice, pairwise, repeat, takewhile
 
 import lmdb
 
 from raftsched.state.context import ApplyContext, grouped
-from raftsched.store import keys, rows
+from raftsched.store import id_columns, keys, rows
 from raftsched.store.cursors import rows_beyond
 from raftsched.store.executions import columns
-from raftsched.store.executions.columns import Segment
+from raftsched.store.executions.groups import Group, RowGroup
 from raftsched.store.id_ranges import neighbours_of
 
 # Rows read at once: little when a shard has few in a bucket, more as it turns out to have many.
@@ -93,11 +93,16 @@ def put_jobs(context: ApplyContext, jobs: Iterable[int], times_ms: Iterable[int]
         context.writer.put_many(context.tables.due, [key for key, _ in found], values)
 
 
-def put_retries(context: ApplyContext, failed: Iterable[Segment]) -> None:
-    """Executions, in order of id, that are due at their `changed_ms`. Needs level 2."""
+def put_retries(context: ApplyContext, failed: Iterable[Group]) -> None:
+    """Executions that are due at their `changed_ms`. Segments come in order of id. Needs level 2."""
     # The first job, the job after the last, the time, and the distance from a job's id to its execution's.
     ranges: list[list[int]] = []
+    found: list[DueRow] = []
     for one in failed:
+        if isinstance(one, RowGroup):
+            times_ms = [int.from_bytes(row[rows.EXECUTION_CHANGED_MS]) for row in one.rows()]
+            found += zip(map(keys.due, id_columns.unpack_ids(one.jobs), times_ms, one.ids), repeat(rows.DUE_RETRY))
+            continue
         execution, due_ms = one.first, one.changed_ms
         for job, count in columns.ranges_of(one.jobs):
             if ranges and ranges[-1][1:] == [job, due_ms, execution - job]:
@@ -105,7 +110,7 @@ def put_retries(context: ApplyContext, failed: Iterable[Segment]) -> None:
             else:
                 ranges.append([job, job + count, due_ms, execution - job])
             execution += count
-    found = [
+    found += [
         (keys.due(job, due_ms, job + distance), _value(rows.DUE_RETRY, stop - job))
         for first, end, due_ms, distance in ranges
         for job, stop in pairwise(

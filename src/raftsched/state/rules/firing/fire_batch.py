@@ -1,6 +1,6 @@
 """Gathers the writes of one Fire, and gives its new executions their ids."""
 
-from collections.abc import Hashable, Iterable, Sequence
+from collections.abc import Callable, Hashable, Iterable, Sequence
 from dataclasses import dataclass, field
 from itertools import chain
 from operator import itemgetter
@@ -9,11 +9,13 @@ from typing import NamedTuple, TypeVar
 from raftsched.state.context import ApplyContext, grouped
 from raftsched.state.rules.firing import fire_order
 from raftsched.store import id_columns, keys, rows
-from raftsched.store.executions.columns import Segment, segment
-from raftsched.store.executions.groups import picked
+from raftsched.store.executions.columns import segment
+from raftsched.store.executions.groups import Group, RowGroup, picked
 from raftsched.store.id_ranges import column_of
 
 L = TypeVar("L", bound=Hashable)
+# Makes new executions from the first id, the column of their jobs, their heads and their state.
+Form = Callable[[int, bytes, Sequence[bytes], bytes], Group]
 _FIRED = bytes((rows.JOB_FIRED,))
 # Local names spare the loops below an attribute look-up for each row.
 _LAST = rows.JOB_LAST_EXECUTION
@@ -70,7 +72,7 @@ class Batch:
     next_execution: int
     # The state of all new executions.
     new_state: bytes
-    executions: list[Segment] = field(default_factory=list)
+    executions: list[Group] = field(default_factory=list)
     job_keys: list[bytes] = field(default_factory=list)
     job_values: list[bytes] = field(default_factory=list)
     # Jobs that wait for another tick, and when they are due.
@@ -104,11 +106,15 @@ class Batch:
 
     def finish(self, context: ApplyContext) -> None:
         """Gives the executions their ids, in one order for all."""
-        if self._parts:
-            lanes = _joined([part.jobs.lanes for part in self._parts])
+        if not self._parts:
+            return
+        lanes = _joined([part.jobs.lanes for part in self._parts])
+        if fire_order.is_foreseeable(set(lanes)):
             self._number(lanes, fire_order.as_leased(context, lanes))
+        else:
+            self._number(lanes, fire_order.by_priority(lanes), RowGroup.new)
 
-    def _number(self, lanes: Sequence[bytes], order: Sequence[int]) -> None:
+    def _number(self, lanes: Sequence[bytes], order: Sequence[int], form: Form = segment) -> None:
         """Gives the next ids to the jobs of all parts. `order` lists their places."""
         parts, self._parts = self._parts, []
         first, count = self.next_execution, len(lanes)
@@ -123,7 +129,7 @@ class Batch:
                 ids[at] = execution
             executions = id_columns.pack_ids(ids)
             job_keys, heads, lanes = picked(job_keys, order), picked(heads, order), picked(lanes, order)
-        self.executions.append(segment(first, b"".join(job_keys), heads, self.new_state))
+        self.executions.append(form(first, b"".join(job_keys), heads, self.new_state))
         self.lanes += lanes
         self.next_execution += count
         start = 0

@@ -4,11 +4,9 @@ Neighbours in one state are stored, leased and ended as one segment. Within a la
 """
 
 from bisect import bisect_right
-from collections.abc import Iterator, Sequence
-from itertools import chain
+from collections.abc import Collection, Iterator, Sequence
 from operator import itemgetter
 
-from raftsched.model import levels
 from raftsched.state.context import ApplyContext, grouped
 from raftsched.state.memory.selection import priority_of
 from raftsched.store.queues import lane_keys
@@ -17,6 +15,17 @@ from raftsched.store.queues import lane_keys
 FEW_LANES = 8
 # A place is a number with three parts: the region, the round, and the lane's rank within a round.
 _REGION, _ROUND = 1 << 48, 1 << 14
+_share_of = itemgetter(slice(lane_keys.SHARE_BYTES))
+
+
+def is_foreseeable(lanes: Collection[bytes]) -> bool:
+    """Whether `as_leased` keeps the executions of these different lanes together."""
+    return len(lanes) <= FEW_LANES or len(set(map(_share_of, lanes))) == len(lanes)
+
+
+def by_priority(lanes: Sequence[bytes]) -> Sequence[int]:
+    """Orders by queue and priority alone, so that each of these makes one range of the ready queue."""
+    return _label_by_label(list(map(priority_of, lanes)))
 
 
 def as_leased(context: ApplyContext, lanes: Sequence[bytes]) -> Sequence[int]:
@@ -24,15 +33,10 @@ def as_leased(context: ApplyContext, lanes: Sequence[bytes]) -> Sequence[int]:
 
     Tenants take turns, so an execution with n others before it in its lane is leased in the n-th round from now. In the
     order of rounds, a lease of any size takes one stretch of each region. A wrong forecast only costs time.
-
-    No forecast holds where a tenant has several lanes. Level 3 then orders by queue and priority alone, so that each of
-    these makes one range of the ready queue.
     """
     positions, distinct = range(len(lanes)), sorted(dict.fromkeys(lanes))
     if len(distinct) <= FEW_LANES:
         return positions if len(distinct) == 1 else _label_by_label(lanes)
-    if context.level >= levels.LEVEL_3 and len({lane[: lane_keys.SHARE_BYTES] for lane in distinct}) < len(distinct):
-        return _label_by_label(list(map(priority_of, lanes)))
     next_places: dict[bytes, int] = {}
     for number, region in enumerate(_regions(context, distinct)):
         waiting = enumerate(context.ready.counts(region), number * _REGION)
@@ -45,7 +49,7 @@ def as_leased(context: ApplyContext, lanes: Sequence[bytes]) -> Sequence[int]:
 
 
 def _label_by_label(labels: Sequence[bytes]) -> list[int]:
-    return list(chain.from_iterable(same for _, same in sorted(grouped(labels, range(len(labels))))))
+    return sorted(range(len(labels)), key=labels.__getitem__)
 
 
 def _regions(context: ApplyContext, lanes: Sequence[bytes]) -> Iterator[Sequence[bytes]]:
