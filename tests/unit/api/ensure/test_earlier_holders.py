@@ -228,3 +228,14 @@ async def test_a_root_that_replaces_a_cancelled_root_begins_with_the_next_tick(a
     assert await outcomes(sdk, [workflow]) == {"w": "REPLACED"}
     await sdk.resume_workflow("w")
     assert run_all(api) == [("r", 120)]
+
+
+async def test_a_success_among_many_counts_for_the_successor_of_its_job(api: Api, sdk: Client) -> None:
+    x = JobSpec("x", name="x", cron="* * * * *")
+    await outcomes(sdk, [A, x, follower("y", "x")])
+    await sdk.create_spec(JobSpec("outside", depends_on=["a"]))
+    leased = lease(api, 60)
+    await outcomes(sdk, [x, follower("y", "x"), follower("a", "y"), follower("b", "a")])
+    await sdk.pause("a")
+    api.core.succeed(leased)
+    assert sorted(run_all(api)) == [("b", 60), ("outside", 60), ("y", 60)]

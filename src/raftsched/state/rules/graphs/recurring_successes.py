@@ -118,9 +118,10 @@ def _usual_instances(
     """The instances that can be told here, and the Kept of the new ones; both by the job's key."""
     instances_ms: dict[bytes, int] = {}
     unusual: set[bytes] = set()
+    leaving = _leaving(context, successes)
     seen: set[int] = set()
     for work, downstreams in successes:
-        if work.job in seen or not work.opens_ms:
+        if work.job in seen or not work.opens_ms or work.job in leaving:
             unusual.update(downstreams)
         seen.add(work.job)
         for job_key in downstreams:
@@ -144,6 +145,14 @@ def _usual_instances(
         if its.count >= instances.KEPT_INSTANCES_MAX or instances_ms[job_key] <= its.dropped_until_ms:
             del told[job_key]
     return told, kept
+
+
+def _leaving(context: ApplyContext, successes: Sequence[_Success]) -> set[int]:
+    """The jobs that a deployment has marked. A replaced job's success also counts for its successor."""
+    if not context.writer.has_rows(context.tables.declared):
+        return set()
+    marks = {keys.extra(keys.pack_id(work.job), keys.EXTRA_LEAVING): work.job for work, _ in successes}
+    return {marks[key] for key, _ in context.writer.get_many(context.tables.extras, marks)}
 
 
 def _free_to_start(context: ApplyContext, job_keys: Sequence[bytes]) -> dict[bytes, bytes]:
