@@ -41,7 +41,7 @@ COMMANDS = [
     shlex.split(arguments, comments=True)
     for page in PAGES
     for block in code_blocks(page, "sh")
-    for arguments in re.findall(r"(?:^|^\.venv/bin/|\| )raftsched ([^|\n]+)", block.replace("\\\n", ""), re.MULTILINE)
+    for arguments in re.findall(r"(?:^|^\.venv/bin/|\| )raftsched ([^|>\n]+)", block.replace("\\\n", ""), re.MULTILINE)
 ]
 
 
@@ -74,7 +74,8 @@ def output_of(*arguments: str) -> list[str]:
 
 def parse(command: click.Command, arguments: list[str]) -> None:
     """Raises UsageError for an unknown subcommand or option. Runs nothing, and opens no file."""
-    context = click.Context(command)
+    # A command keeps the help option of its first context.
+    context = click.Context(command, **main.context_settings)
     _, rest, _ = command.make_parser(context).parse_args(list(arguments))
     if rest:
         assert isinstance(command, click.Group), f"too many arguments: {rest}"
