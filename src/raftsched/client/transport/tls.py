@@ -10,6 +10,7 @@ from typing import Any
 import grpc
 
 from raftsched.client.errors import InvalidField
+from raftsched.client.transport import stand_in
 
 logger = logging.getLogger("raftsched.client.tls")
 
@@ -116,7 +117,8 @@ def chosen_credentials(credentials: grpc.ChannelCredentials | None) -> grpc.Chan
     if credentials is not None:
         return credentials
     paths = {part: _path(text) for part in _PARTS if (text := os.environ.get(_variable(part)))}
-    if not paths:
+    # A test's cluster needs no files, though the application's variables may name some.
+    if not paths or stand_in.current is not None:
         return NO_TLS
     if len(paths) < len(_PARTS) and list(paths) != ["authority"]:
         missing = next(part for part in _PARTS if part not in paths)

@@ -10,6 +10,7 @@ from raftsched.client import NO_TLS, Client, InvalidField, TlsFiles
 from raftsched.client.transport import tls
 from raftsched.node.config import NodeConfig
 from raftsched.node.credentials.files import Credentials
+from raftsched.testing import LocalCluster
 from tests.certificates import Certs, variables_of
 from tests.unit.api.support import LocalCore
 
@@ -39,6 +40,12 @@ async def test_a_client_follows_the_files_in_the_variables(
         await server.drain(0)
         core.machine.close()
     assert caplog.text.count("the earlier TLS files stay in use") == 1
+
+
+def test_a_tests_cluster_ignores_the_variables(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    monkeypatch.setenv("RAFTSCHED_TLS_AUTHORITY", str(tmp_path / "missing.pem"))
+    with LocalCluster() as cluster:
+        assert cluster.client.create("echo").id == 1
 
 
 @pytest.mark.parametrize(
