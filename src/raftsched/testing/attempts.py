@@ -68,6 +68,8 @@ class HandlerCall:
             loop = asyncio.get_running_loop()
             task = loop.create_task(self._await_handler(), context=self._variables)
             self.cancel = lambda: loop.call_soon_threadsafe(task.cancel)
+            if self.context.stop_reason is not None:
+                task.cancel()
             try:
                 await asyncio.wait([task])
             finally:

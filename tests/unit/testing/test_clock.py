@@ -6,7 +6,16 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
-from raftsched.client import CatchUpPolicy, Context, InvalidField, LimitScope, OverlapPolicy, RetryPolicy, Worker
+from raftsched.client import (
+    BulkKind,
+    CatchUpPolicy,
+    Context,
+    InvalidField,
+    LimitScope,
+    OverlapPolicy,
+    RetryPolicy,
+    Worker,
+)
 from raftsched.testing import LocalCluster
 from tests.unit.testing.conftest import MONDAY
 
@@ -76,6 +85,22 @@ def test_schedules_catch_up_after_a_jump(cluster: LocalCluster, policy: CatchUpP
     cluster.client.create("nothing", cron="10 * * * *", catch_up=policy, overlap=OverlapPolicy.ALLOW)
     cluster.jump(timedelta(hours=3))
     assert [ran.scheduled_for.hour for ran in cluster.advance(60)] == [0, 1, 2][-runs:]
+
+
+def test_a_schedule_catches_up_after_a_jump_past_all_planned_ticks(cluster: LocalCluster) -> None:
+    cluster.client.create("nothing", cron="10 * * * *")
+    cluster.jump(timedelta(days=400))
+    assert [cluster.now - ran.scheduled_for for ran in cluster.run_until_idle()] == [timedelta(minutes=50)]
+
+
+def test_backfills_and_bulk_actions_go_on_by_themselves(cluster: LocalCluster) -> None:
+    job = cluster.client.create("nothing", cron="10 * * * *")
+    cluster.client.create_backfill(job.id, MONDAY - timedelta(hours=3), MONDAY)
+    assert [ran.scheduled_for.hour for ran in cluster.advance(300)] == [21, 22, 23]
+
+    action = cluster.client.create_bulk_action(BulkKind.PAUSE_JOBS, handler="nothing")
+    cluster.client.wait_bulk_action(action.id)
+    assert cluster.advance(timedelta(days=1)) == []
 
 
 @pytest.mark.parametrize("until", [-1, "1h", datetime(2030, 1, 1), datetime(2020, 1, 1, tzinfo=UTC), float("nan")])
