@@ -124,7 +124,7 @@ class Scenario:
 
 
 async def test_a_local_cluster_does_as_a_real_node_does(tmp_path: Path) -> None:
-    node = Cluster(tmp_path / "cluster", nodes=1)
+    node = Cluster(tmp_path / "cluster", nodes=1, session_ttl_ms=60_000)
     try:
         real = Scenario([*node.start().addresses.values()])
         with real.client, real.app.client:

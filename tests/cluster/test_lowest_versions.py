@@ -96,7 +96,7 @@ def python() -> str:
 
 @pytest.fixture
 def node(python: str, tmp_path: Path) -> Iterator[Cluster]:
-    cluster = Cluster(tmp_path / "cluster", nodes=1, machines={1: Machine(python=python)})
+    cluster = Cluster(tmp_path / "cluster", nodes=1, session_ttl_ms=60_000, machines={1: Machine(python=python)})
     try:
         yield cluster.start()
     finally:
