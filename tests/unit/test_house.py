@@ -19,7 +19,7 @@ PACKAGE = ROOT / "src" / "raftsched"
 GENERATED = (PACKAGE / "v1", PACKAGE / "internal")
 
 # From the top; a layer imports only those after it.
-LAYERS = ("testing", "cli", "api", "node", "dispatch", "raft", "state", "store", "model")
+LAYERS = ("django", "outbox", "testing", "cli", "api", "node", "dispatch", "raft", "state", "store", "model")
 PURE_LAYERS = ("state", "model")
 NOT_IN_PURE_LAYERS = {"grpc", "asyncio", "threading", "time", "random"}
 
@@ -112,7 +112,7 @@ def objection(layer: str, name: str) -> str | None:
     if layer == "client":
         return "client/ knows only itself and the stubs"
     if parts[1] == "client":
-        return None if layer in {"cli", "testing"} else "only cli/ and testing/ use the client"
+        return None if layer in LAYERS[: LAYERS.index("api")] else "only the layers above api/ use the client"
     if parts[1] in LAYERS and LAYERS.index(parts[1]) < LAYERS.index(layer):
         return f"{parts[1]}/ is above {layer}/"
     return None

@@ -1,0 +1,44 @@
+"""Jobs as bytes, for programs that keep a job before they register it. Every later release reads these bytes."""
+
+import asyncio
+from collections.abc import Sequence
+
+from google.protobuf.message import DecodeError
+
+from raftsched.client.async_client import Client
+from raftsched.client.errors import InvalidField, RaftschedError
+from raftsched.client.messages import convert
+from raftsched.client.sync import SyncClient
+from raftsched.client.transport.delays import create_on_any_release
+from raftsched.client.values import Job, JobSpec
+from raftsched.v1 import job_pb2
+
+
+def job_bytes(spec: JobSpec, namespace: str) -> bytes:
+    """The serialized Job of job.proto; `namespace` serves where the spec names none. Raises InvalidField."""
+    return convert.job_message(spec, namespace).SerializeToString()
+
+
+def unregistered_job(job: bytes) -> Job:
+    """The settings and payload in these bytes. The job has no id and no state."""
+    return convert.job_value(job_pb2.Job.FromString(job))
+
+
+def create_each(client: SyncClient, requests: Sequence[tuple[str, bytes]]) -> list[RaftschedError | None]:
+    """Registers each job under its request id, all at once. Returns each job's error, or None if it is registered."""
+
+    async def create_all(calls: Client) -> list[RaftschedError | None]:
+        return await asyncio.gather(*(_create(calls, *request) for request in requests))
+
+    return client._run(create_all(client._client))
+
+
+async def _create(client: Client, request_id: str, job: bytes) -> RaftschedError | None:
+    try:
+        request = job_pb2.CreateJobRequest(job=job_pb2.Job.FromString(job), request_id=request_id)
+        await create_on_any_release(client, client._create, request)
+    except DecodeError:
+        return InvalidField("these bytes are not a job", field="job")
+    except RaftschedError as error:
+        return error
+    return None

@@ -1,0 +1,201 @@
+"""The relay, which hands the rows of an outbox to the cluster.
+
+A round claims rows, registers each job under the row's request id, and deletes the row. A relay may die at any point:
+its claim runs out, and the next round repeats the request, which the cluster answers without a second job. Claims only
+save work, so any number of relays may run. The cluster forgets a request id after some days. A row that was first
+claimed longer ago is therefore never repeated: it is set aside for a person.
+"""
+
+import asyncio
+import contextlib
+import logging
+import threading
+import uuid
+from collections.abc import AsyncIterator, Iterator, Sequence
+from datetime import timedelta
+
+import grpc
+
+from raftsched.client.errors import DisksNearlyFull, InvalidField, JobNotFound, RaftschedError, Unavailable
+from raftsched.client.messages.fields import as_span
+from raftsched.client.stored_jobs import create_each
+from raftsched.client.sync import SyncClient
+from raftsched.outbox.table import Backlog, Claimed, SetAside, Table, now_ms
+
+logger = logging.getLogger(__name__)
+
+# A round holds its jobs in memory, each of up to 256 KiB.
+ROUND_ROWS = 200
+_LONGEST_PAUSE_S = 5.0
+# A stopping relay gets this long to end its round. Another relay repeats a round that was left.
+_LAST_ROUND_S = 2.0
+_MILLISECOND = timedelta(milliseconds=1)
+# These answers say nothing about the job.
+_NO_VERDICTS = (grpc.StatusCode.UNAUTHENTICATED, grpc.StatusCode.INTERNAL, grpc.StatusCode.UNKNOWN)
+_IN_DOUBT = (
+    "A relay took this row so long ago that the cluster may have forgotten its request id. Retry the row if its job"
+    " does not exist, and discard the row if it does."
+)
+
+
+class Relay:
+    """Hands the jobs of an outbox to the cluster, each once.
+
+    Args:
+        table: The outbox.
+        client: The client that registers the jobs.
+        poll: The pause after a look at an empty outbox, which is the longest usual wait of a job.
+        claim: The time for which other relays leave a claimed row alone.
+        memory: The time for which the cluster surely remembers a request id. Keep it below `[retention] request_ids`.
+
+    Durations are timedeltas or seconds. Raises InvalidField.
+    """
+
+    def __init__(
+        self,
+        table: Table,
+        client: SyncClient,
+        *,
+        poll: timedelta | float = 0.2,
+        claim: timedelta | float = 10,
+        memory: timedelta | float = timedelta(days=6),
+    ) -> None:
+        self._table = table
+        self._client = client
+        self._poll_s = _positive(poll, "poll").total_seconds()
+        self._claim_ms = _positive(claim, "claim") // _MILLISECOND
+        self._memory_ms = _positive(memory, "memory") // _MILLISECOND
+
+    def hand_over(self) -> int:
+        """Hands over all rows that are due, and returns their number. Raises the errors of cluster and database."""
+        handed_over = 0
+        while rows := self._claim():
+            handed_over += self._settle(rows)
+        return handed_over
+
+    def run(self, stop: threading.Event | None = None) -> None:
+        """Hands rows over until `stop` is set. Outlasts failures of the database and of the cluster."""
+        stop = stop or threading.Event()
+        hindrances: tuple[type[Exception], ...] = (RaftschedError, *self._table.failures)
+        pause_s, is_failing = 0.0, False
+        try:
+            while not stop.wait(pause_s):
+                try:
+                    rows = self._claim()
+                    self._settle(rows)
+                except hindrances as error:
+                    pause_s, is_failing = min(max(2 * pause_s, self._poll_s), _LONGEST_PAUSE_S), True
+                    logger.warning("the outbox is held up, next try in %g s: %s", pause_s, error)
+                    self._table.rest()
+                else:
+                    if is_failing and rows:
+                        logger.info("the outbox flows again")
+                        is_failing = False
+                    pause_s = 0.0 if len(rows) == ROUND_ROWS else self._poll_s
+        finally:
+            self._table.rest()
+
+    @contextlib.contextmanager
+    def running(self) -> Iterator[None]:
+        """Runs the relay in a thread for the time of a block."""
+        stop = threading.Event()
+        thread = threading.Thread(target=self._run_whatever_fails, args=(stop,), name="raftsched-relay", daemon=True)
+        thread.start()
+        try:
+            yield
+        finally:
+            stop.set()
+            thread.join(_LAST_ROUND_S)
+
+    @contextlib.asynccontextmanager
+    async def arunning(self) -> AsyncIterator[None]:
+        """Like `running`, without blocking the event loop."""
+        stack = contextlib.ExitStack()
+        stack.enter_context(self.running())
+        try:
+            yield
+        finally:
+            await asyncio.to_thread(stack.close)
+
+    def backlog(self) -> Backlog:
+        """Counts the rows."""
+        waiting, oldest_ms, set_aside = self._table.count()
+        return Backlog(waiting, None if oldest_ms is None else max(0, now_ms() - oldest_ms) * _MILLISECOND, set_aside)
+
+    def set_aside(self) -> Sequence[SetAside]:
+        """The rows that wait for a person, oldest first."""
+        return self._table.rows_set_aside()
+
+    def retry(self, row_id: int) -> None:
+        """Has a row that is set aside handed over again. Raises InvalidField for any other id."""
+        _require_set_aside(self._table.retry(row_id), row_id)
+
+    def discard(self, row_id: int) -> None:
+        """Deletes a row that is set aside. Raises InvalidField for any other id."""
+        _require_set_aside(self._table.discard(row_id), row_id)
+
+    def _run_whatever_fails(self, stop: threading.Event) -> None:
+        """Nobody would notice the end of a thread, while the application goes on writing jobs."""
+        while not stop.is_set():
+            try:
+                self.run(stop)
+            except Exception:
+                logger.exception("the relay has failed, and starts again in %g s", _LONGEST_PAUSE_S)
+                stop.wait(_LONGEST_PAUSE_S)
+
+    def _claim(self) -> Sequence[Claimed]:
+        time_ms = now_ms()
+        return self._table.claim(uuid.uuid4().hex, time_ms, time_ms + self._claim_ms, ROUND_ROWS)
+
+    def _settle(self, claimed: Sequence[Claimed]) -> int:
+        """Returns the number of rows handed over. Raises an error of the cluster once all other rows are settled."""
+        rows, forgotten_ms = [], now_ms() - self._memory_ms
+        for row in claimed:
+            if row.first_claimed_ms < forgotten_ms:
+                self._set_aside(row, _IN_DOUBT)
+            else:
+                rows.append(row)
+        if not rows:
+            return 0
+        errors = create_each(self._client, [(row.request_id, row.job) for row in rows])
+        registered, hindrance = [], None
+        for row, error in zip(rows, errors, strict=True):
+            if error is None or _was_registered_and_removed(error):
+                registered.append(row)
+            elif _is_refusal(error):
+                self._set_aside(row, f"{type(error).__name__}: {error}")
+            else:
+                hindrance = error
+        if registered:
+            self._table.delete(registered)
+        if hindrance is not None:
+            raise hindrance
+        return len(registered)
+
+    def _set_aside(self, row: Claimed, error: str) -> None:
+        # PostgreSQL refuses a text with NUL, and a refusal may quote the job.
+        self._table.set_aside(row, error.replace("\0", "\\0"))
+        logger.error("row %d of the outbox, a job for %s, is set aside: %s", row.id, row.handler, error)
+
+
+def _was_registered_and_removed(error: RaftschedError) -> bool:
+    """The same error for a job's missing upstream names a field."""
+    return isinstance(error, JobNotFound) and not error.field
+
+
+def _is_refusal(error: RaftschedError) -> bool:
+    """Whether the job itself is at fault, so that no repeat would help."""
+    if isinstance(error, InvalidField):
+        return True
+    return error.code not in (None, *_NO_VERDICTS) and not isinstance(error, Unavailable | DisksNearlyFull)
+
+
+def _positive(value: timedelta | float, field: str) -> timedelta:
+    if not (span := as_span(value, field)):
+        raise InvalidField("must be longer than 0", field=field)
+    return span
+
+
+def _require_set_aside(was_found: bool, row_id: int) -> None:
+    if not was_found:
+        raise InvalidField(f"no row {row_id} of the outbox is set aside", field="row_id")

@@ -1,0 +1,184 @@
+"""The outbox for SQLAlchemy 2, with blocking and asynchronous sessions. See docs/outbox.md."""
+
+import asyncio
+import contextlib
+from collections.abc import AsyncIterator, Callable, Sequence
+from datetime import timedelta
+from typing import TYPE_CHECKING, Any, TypeVar
+
+import sqlalchemy as sql
+from sqlalchemy.orm import Session, scoped_session
+
+from raftsched.client.errors import InvalidField
+from raftsched.client.sync import SyncClient
+from raftsched.client.tasks.task import TaskCall
+from raftsched.client.values import JobSpec
+from raftsched.model.limits import REQUEST_ID_MAX_LENGTH
+from raftsched.outbox.relay import Relay
+from raftsched.outbox.table import CLAIM_LENGTH, HANDLER_LENGTH, TABLE_NAME, Claimed, SetAside, new_rows
+
+if TYPE_CHECKING:
+    # This part of SQLAlchemy needs greenlet, which blocking applications may lack.
+    from sqlalchemy.ext.asyncio import AsyncConnection, AsyncEngine, AsyncSession
+
+T = TypeVar("T")
+
+# MySQL takes a MEDIUMBLOB for this length. Its plain BLOB holds less than a payload.
+_JOB_BYTES = 2**24 - 1
+
+
+class Outbox:
+    """Adds the outbox's table to `metadata`, from which `create_all` or Alembic creates it.
+
+    `namespace` serves for a JobSpec that names none.
+    """
+
+    def __init__(self, metadata: sql.MetaData, *, namespace: str = "default", table_name: str = TABLE_NAME) -> None:
+        self._namespace = namespace
+        self.table = sql.Table(
+            table_name,
+            metadata,
+            sql.Column("id", sql.BigInteger().with_variant(sql.Integer(), "sqlite"), primary_key=True),
+            sql.Column("request_id", sql.String(REQUEST_ID_MAX_LENGTH), nullable=False),
+            sql.Column("handler", sql.String(HANDLER_LENGTH), nullable=False),
+            sql.Column("job", sql.LargeBinary(_JOB_BYTES), nullable=False),
+            sql.Column("written_ms", sql.BigInteger(), nullable=False),
+            sql.Column("due_ms", sql.BigInteger()),
+            sql.Column("claim", sql.String(CLAIM_LENGTH)),
+            sql.Column("first_claimed_ms", sql.BigInteger()),
+            sql.Column("error", sql.Text()),
+        )
+
+    def add(
+        self,
+        session: Session | scoped_session[Any] | sql.Connection,
+        *jobs: JobSpec | TaskCall[Any],
+        request_id: str | None = None,
+    ) -> None:
+        """Writes the jobs in the session's transaction. Raises InvalidField.
+
+        With a `request_id`, a transaction that the application repeats makes no second job.
+        """
+        if not isinstance(session, Session | scoped_session | sql.Connection):
+            raise InvalidField("must be a Session or a Connection; for an AsyncSession, await aadd", field="session")
+        if rows := self._rows(jobs, request_id):
+            session.execute(self.table.insert(), rows)
+
+    async def aadd(
+        self, session: "AsyncSession | AsyncConnection", *jobs: JobSpec | TaskCall[Any], request_id: str | None = None
+    ) -> None:
+        """Like `add`, for an asynchronous session."""
+        if isinstance(session, Session | scoped_session | sql.Connection):
+            raise InvalidField("must be an AsyncSession or AsyncConnection; for a Session, call add", field="session")
+        if rows := self._rows(jobs, request_id):
+            await session.execute(self.table.insert(), rows)
+
+    def relay(self, engine: sql.Engine, client: SyncClient, **timing: timedelta | float) -> Relay:
+        """A relay for this outbox. `timing` has the keyword arguments of Relay."""
+        if not isinstance(engine, sql.Engine):
+            raise InvalidField("must be an Engine; for an AsyncEngine, use relaying", field="engine")
+
+        def transact(work: Callable[[sql.Connection], T]) -> T:
+            with engine.begin() as connection:
+                return work(connection)
+
+        return Relay(_Rows(self.table, transact), client, **timing)
+
+    @contextlib.asynccontextmanager
+    async def relaying(
+        self, engine: "sql.Engine | AsyncEngine", client: SyncClient, **timing: timedelta | float
+    ) -> AsyncIterator[Relay]:
+        """Runs a relay for the time of a block, such as an application's lifespan.
+
+        The relay's methods block, so call them through `asyncio.to_thread`.
+        """
+        if isinstance(engine, sql.Engine):
+            relay = self.relay(engine, client, **timing)
+        else:
+            relay = Relay(_Rows(self.table, _OnLoop(engine)), client, **timing)
+        async with relay.arunning():
+            yield relay
+
+    def _rows(self, jobs: Sequence[JobSpec | TaskCall[Any]], request_id: str | None) -> list[dict[str, Any]]:
+        specs = [job.spec if isinstance(job, TaskCall) else job for job in jobs]
+        return new_rows(specs, self._namespace, request_id)
+
+
+class _OnLoop:
+    """Runs the transactions of other threads on the current event loop, to which the engine's connections belong."""
+
+    def __init__(self, engine: "AsyncEngine") -> None:
+        self._engine = engine
+        self._loop = asyncio.get_running_loop()
+
+    def __call__(self, work: Callable[[sql.Connection], T]) -> T:
+        if asyncio._get_running_loop() is self._loop:
+            raise RuntimeError("this call would block the event loop that it waits for; use asyncio.to_thread")
+        return asyncio.run_coroutine_threadsafe(self._transact(work), self._loop).result()
+
+    async def _transact(self, work: Callable[[sql.Connection], T]) -> T:
+        async with self._engine.begin() as connection:
+            return await connection.run_sync(work)
+
+
+class _Rows:
+    """The Table of `outbox/table.py`. `transact` calls a function in a transaction of its own."""
+
+    # asyncpg reports a refused connection as an OSError.
+    failures = (sql.exc.DBAPIError, sql.exc.TimeoutError, OSError)
+
+    def __init__(self, table: sql.Table, transact: Callable[[Callable[[sql.Connection], Any]], Any]) -> None:
+        self._table = table
+        self._columns = table.c
+        self._transact = transact
+
+    def claim(self, mark: str, now_ms: int, until_ms: int, limit: int) -> Sequence[Claimed]:
+        row = self._columns
+        is_due = row.due_ms <= now_ms
+        ids = [found.id for found in self._read(sql.select(row.id).where(is_due).order_by(row.id).limit(limit))]
+        if not ids:
+            return []
+        first_ms = sql.func.coalesce(row.first_claimed_ms, now_ms)
+        claim = self._table.update().values(claim=mark, due_ms=until_ms, first_claimed_ms=first_ms)
+        self._write(claim.where(row.id.in_(ids), is_due))
+        claimed = sql.select(*(row[name] for name in Claimed._fields)).where(row.id.in_(ids), row.claim == mark)
+        return [Claimed(*found) for found in self._read(claimed.order_by(row.id))]
+
+    def delete(self, rows: Sequence[Claimed]) -> None:
+        self._write(self._table.delete().where(self._is_among(rows)))
+
+    def set_aside(self, row: Claimed, error: str) -> None:
+        self._write(self._table.update().where(self._is_among([row])).values(due_ms=None, error=error))
+
+    def count(self) -> tuple[int, int | None, int]:
+        row = self._columns
+        oldest = sql.func.min(sql.case((row.due_ms.is_not(None), row.written_ms)))
+        ((waiting, oldest_ms, rows),) = self._read(sql.select(sql.func.count(row.due_ms), oldest, sql.func.count()))
+        return waiting, oldest_ms, rows - waiting
+
+    def rows_set_aside(self) -> Sequence[SetAside]:
+        row = self._columns
+        rows = sql.select(*(row[name] for name in SetAside._fields)).where(row.due_ms.is_(None)).order_by(row.id)
+        return [SetAside(*found) for found in self._read(rows)]
+
+    def retry(self, row_id: int) -> bool:
+        renew = self._table.update().values(due_ms=0, claim=None, first_claimed_ms=None, error=None)
+        return bool(self._write(renew.where(self._columns.id == row_id, self._columns.due_ms.is_(None))))
+
+    def discard(self, row_id: int) -> bool:
+        return bool(self._write(self._table.delete().where(self._columns.id == row_id, self._columns.due_ms.is_(None))))
+
+    def rest(self) -> None:
+        """The engine's pool has the connections."""
+
+    def _is_among(self, rows: Sequence[Claimed]) -> sql.ColumnElement[bool]:
+        ids, request_ids = [row.id for row in rows], [row.request_id for row in rows]
+        return self._columns.id.in_(ids) & self._columns.request_id.in_(request_ids)
+
+    def _read(self, statement: sql.Executable) -> Sequence[Any]:
+        rows: Sequence[Any] = self._transact(lambda connection: connection.execute(statement).all())
+        return rows
+
+    def _write(self, statement: sql.Executable) -> int:
+        changed: int = self._transact(lambda connection: connection.execute(statement).rowcount)
+        return changed
