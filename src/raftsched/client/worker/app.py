@@ -353,6 +353,10 @@ class Worker(TaskApp):
 
     def _add_task(self, body: Body, queue: str, *, process: bool, inline: bool) -> None:
         self._handlers.add_task(body, process=process, inline=inline)
+        self._add_queue(queue)
+
+    def _add_queue(self, queue: str) -> None:
+        """Serves a queue that a task names, unless the application has chosen its queues."""
         if self.queues is self._unchosen_queues and queue not in self.queues:
             self.queues = self._unchosen_queues = (*self.queues, queue)
 

@@ -1,0 +1,113 @@
+"""The backend for `django.tasks` and for its backport. See docs/django.md#djangotasks."""
+
+from __future__ import annotations
+
+import re
+import uuid
+from typing import Any, ParamSpec, TypeVar
+
+from django.apps import apps
+from django.core import checks
+from django.utils import timezone
+
+from raftsched.client.errors import InvalidField, JobNotFound, UnknownName
+from raftsched.client.messages.convert import job_message
+from raftsched.client.stored_jobs import unregistered_job
+from raftsched.client.tasks.sending import Outgoing
+from raftsched.client.values import Job, RetryPolicy
+from raftsched.django import task_runs
+from raftsched.django.application import app
+from raftsched.django.task_api import BaseTaskBackend, InvalidTask, Task, TaskResult, TaskResultDoesNotExist, signals
+from raftsched.django.task_jobs import JOB_SETTINGS, RaftschedTask, enqueued_result, job_name, job_spec, ready_result
+from raftsched.django.task_results import fill_from_job
+from raftsched.model.limits import QUEUE_MAX_LENGTH
+
+P = ParamSpec("P")
+R = TypeVar("R")
+
+_RESULT_ID = re.compile(r"[0-9a-f]{32}")
+# The names that the cluster accepts; see job.proto.
+_QUEUE = re.compile(rf"[a-z0-9._-]{{1,{QUEUE_MAX_LENGTH}}}")
+_QUEUE_ADVICE = f"is no name of a queue; use 1–{QUEUE_MAX_LENGTH} characters of a–z, 0–9, . _ and -"
+
+
+class RaftschedBackend(BaseTaskBackend):
+    """Sends each task as a job whose handler is the task's path. `manage.py raftsched_worker` runs the jobs."""
+
+    task_class = RaftschedTask
+    supports_defer = True
+    supports_async_task = True
+    supports_get_result = True
+    supports_priority = True
+
+    def validate_task(self, task: Task[..., Any]) -> None:
+        """Django calls this for each task that it makes, so the task becomes a handler here."""
+        super().validate_task(task)
+        if not _QUEUE.fullmatch(task.queue_name):
+            raise InvalidTask(f"{task.queue_name!r} {_QUEUE_ADVICE}")
+        try:
+            task_runs.register(task)
+        except InvalidField as error:
+            raise InvalidTask(error.message) from error
+        app._add_queue(task.queue_name)
+
+    def enqueue(self, task: Task[P, R], args: Any, kwargs: Any) -> TaskResult[P, R]:
+        """Inside `atomic()` the job is sent at the commit. The signal `task_enqueued` is sent at once."""
+        result, outgoing = self._prepare(task, args, kwargs)
+        app.sender.send(outgoing)
+        signals.task_enqueued.send(type(self), task_result=result)
+        return result
+
+    async def aenqueue(self, task: Task[P, R], args: Any, kwargs: Any) -> TaskResult[P, R]:
+        result, outgoing = self._prepare(task, args, kwargs)
+        await app.sender.asend(outgoing)
+        await signals.task_enqueued.asend(type(self), task_result=result)
+        return result
+
+    def get_result(self, result_id: str) -> TaskResult[..., Any]:
+        """A job that waits for a commit or a relay is READY. Raises TaskResultDoesNotExist and RaftschedError."""
+        # This module needs the outbox's model, and the backend is made as soon as any module defines a task.
+        from raftsched.django.sending import held_back_job
+
+        if not _RESULT_ID.fullmatch(str(result_id)):
+            raise TaskResultDoesNotExist(result_id)
+        # A relay registers a job before it deletes the row, so a look in this order misses no job.
+        held_back = held_back_job(job_name(result_id))
+        if held_back is not None:
+            return _result_of(unregistered_job(held_back))
+        try:
+            job = app.client.get_by_name(job_name(result_id), linearizable=True)
+        except (JobNotFound, UnknownName):
+            raise TaskResultDoesNotExist(result_id) from None
+        result = _result_of(job)
+        fill_from_job(result, job)
+        return result
+
+    def check(self, **kwargs: Any) -> list[checks.CheckMessage]:
+        where = f"TASKS[{self.alias!r}]"
+        problems = list(super().check(**kwargs))
+        if not apps.is_installed("raftsched.django"):
+            problems.append(checks.Error(f"{where} needs 'raftsched.django' in INSTALLED_APPS", id="raftsched.E001"))
+        for queue in sorted(queue for queue in self.queues if not _QUEUE.fullmatch(queue)):
+            problems.append(checks.Error(f"{where}['QUEUES']: {queue!r} {_QUEUE_ADVICE}", id="raftsched.E002"))
+        for option in sorted(set(self.options).difference(JOB_SETTINGS)):
+            text = f"{where}['OPTIONS']: {option!r} is no option; the options are {', '.join(JOB_SETTINGS)}"
+            problems.append(checks.Error(text, id="raftsched.E003"))
+        if not isinstance(self.options.get("retry"), RetryPolicy | None):
+            problems.append(checks.Error(f"{where}['OPTIONS']['retry'] must be a RetryPolicy", id="raftsched.E004"))
+        return problems
+
+    def _prepare(self, task: Task[P, R], args: Any, kwargs: Any) -> tuple[TaskResult[P, R], Outgoing]:
+        self.validate_task(task)
+        result = ready_result(task, uuid.uuid4().hex, args, kwargs, self.alias, timezone.now())
+        spec = job_spec(result)
+        # A wrong setting fails here, and not after the commit.
+        job_message(spec, app.namespace)
+        return result, Outgoing([spec], job_name(result.id), app)
+
+
+def _result_of(job: Job) -> TaskResult[..., Any]:
+    task = task_runs.task_of(job.handler)
+    if task is None:
+        raise TaskResultDoesNotExist(f"this process has not imported the task {job.handler}")
+    return enqueued_result(task, job.payload, job.queue)

@@ -1,0 +1,138 @@
+"""Looks after database connections around each attempt, and puts an execution off while its database is away."""
+
+import asyncio
+import contextlib
+import logging
+import threading
+import weakref
+from collections import deque
+from types import TracebackType
+
+from asgiref.sync import AsyncToSync, ThreadSensitiveContext, sync_to_async
+from django.db import Error, InterfaceError, OperationalError, connections
+from django.db.backends.base.base import BaseDatabaseWrapper
+
+from raftsched.client.context import Context
+from raftsched.client.outcomes import Snooze
+
+logger = logging.getLogger(__name__)
+
+OUTAGE_SNOOZE_S = 2.0
+# At most so many threads of a process keep their connections between attempts, whatever CONN_MAX_AGE allows.
+MOST_KEEPERS = 10
+
+_keepers: "weakref.WeakSet[threading.Thread]" = weakref.WeakSet()
+_keepers_lock = threading.Lock()
+# The latest executions that lost their connection to a database that answers.
+_cut_off: deque[int] = deque(maxlen=1_000)
+
+
+class LookAfterConnections:
+    """The middleware that treats an attempt as Django treats a request."""
+
+    def __init__(self, context: Context) -> None:
+        self._context = context
+        # Connections that are in a transaction before the attempt belong to a test.
+        self._foreign: list[BaseDatabaseWrapper] = []
+
+    def __enter__(self) -> None:
+        self._foreign = [connection for connection in _opened() if connection.in_atomic_block]
+        for connection in self._own():
+            connection.close_if_unusable_or_obsolete()
+            # The first query then replaces a connection that has died since the last attempt.
+            connection.health_check_enabled = True
+            connection.errors_occurred = False
+            connection.queries_log.clear()
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        self._finish(error, may_keep=True)
+
+    async def __aenter__(self) -> None:
+        """The ORM runs in a thread of this attempt alone, so that a slow query holds no other coroutine up."""
+        async with contextlib.AsyncExitStack() as stack:
+            # An asynchronous test has its transaction in the thread that waits for the loop.
+            if asyncio.get_running_loop() not in AsyncToSync.loop_thread_executors:
+                await stack.enter_async_context(ThreadSensitiveContext())
+            await sync_to_async(self.__enter__)()
+            self._own_thread = stack.pop_all()
+
+    async def __aexit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        async with self._own_thread:
+            await sync_to_async(self._finish)(error, may_keep=False)
+
+    def _own(self) -> list[BaseDatabaseWrapper]:
+        return [connection for connection in _opened() if connection not in self._foreign]
+
+    def _finish(self, error: BaseException | None, *, may_keep: bool) -> None:
+        try:
+            snooze_for_outage(self._context, error)
+        finally:
+            for connection in self._own():
+                _release(connection, may_keep=may_keep)
+
+
+def snooze_for_outage(context: Context, error: BaseException | None) -> None:
+    """Raises Snooze, which uses no attempt, if the handler's error came from the loss of a database.
+
+    A database that answers again excuses an execution once: the handler itself may be what breaks the connection.
+    """
+    if not isinstance(error, OperationalError | InterfaceError):
+        return
+    for connection in filter(_is_lost, _opened()):
+        if _answers(connection):
+            if context.execution_id in _cut_off:
+                continue
+            _cut_off.append(context.execution_id)
+        reason = f"the database {connection.alias!r} is away: {error}"
+        logger.warning("%s is put off for %g s, because %s", context.handler, OUTAGE_SNOOZE_S, reason)
+        raise Snooze(OUTAGE_SNOOZE_S, reason) from error
+
+
+def _opened() -> list[BaseDatabaseWrapper]:
+    return list(connections.all(initialized_only=True))
+
+
+def _is_lost(connection: BaseDatabaseWrapper) -> bool:
+    """A deadlock and a statement timeout raise the same errors, but leave the connection usable."""
+    if not connection.errors_occurred or connection.in_atomic_block:
+        return False
+    return connection.connection is None or not connection.is_usable()
+
+
+def _answers(connection: BaseDatabaseWrapper) -> bool:
+    _close(connection)
+    try:
+        connection.ensure_connection()
+    except Error:
+        return False
+    return True
+
+
+def _release(connection: BaseDatabaseWrapper, *, may_keep: bool) -> None:
+    if connection.in_atomic_block:
+        # The handler has left a transaction open, so this object would refuse every later query.
+        _close(connection)
+        del connections[connection.alias]
+    elif connection.connection is not None:
+        if may_keep and connection.settings_dict["CONN_MAX_AGE"] != 0 and _may_keep():
+            connection.close_if_unusable_or_obsolete()
+        else:
+            _close(connection)
+
+
+def _close(connection: BaseDatabaseWrapper) -> None:
+    # Django drops the connection even if the driver complains that it is broken.
+    with contextlib.suppress(Error):
+        connection.close()
+
+
+def _may_keep() -> bool:
+    thread = threading.current_thread()
+    with _keepers_lock:
+        if len(_keepers) < MOST_KEEPERS:
+            _keepers.add(thread)
+        return thread in _keepers

@@ -1,0 +1,45 @@
+"""`manage.py raftsched_outbox`: runs a relay, shows the outbox, and deals with rows that are set aside."""
+
+import contextlib
+import signal
+from typing import Any
+
+from django.core.management.base import BaseCommand, CommandError, CommandParser
+
+from raftsched.client.errors import InvalidField
+from raftsched.client.worker.logs import default_logging
+from raftsched.django.outbox import relay
+from raftsched.outbox.relay import Relay
+
+
+class Command(BaseCommand):
+    help = "Show the outbox, run a relay, or retry or discard rows that are set aside."
+
+    def add_arguments(self, parser: CommandParser) -> None:
+        actions = parser.add_subparsers(dest="action", title="actions")
+        actions.add_parser("status", help="Count the rows, and list those that are set aside. This is the default.")
+        actions.add_parser("relay", help="Hand jobs to the cluster, until SIGTERM or Ctrl-C.")
+        for name, text in (("retry", "Hand rows that are set aside over again."), ("discard", "Delete such rows.")):
+            actions.add_parser(name, help=text).add_argument("rows", type=int, nargs="+", metavar="ROW")
+
+    def handle(self, *_: Any, action: str | None, **options: Any) -> None:
+        chosen = relay()
+        if action == "relay":
+            # A relay may end at any point, so it does not wait for a cluster that is away.
+            signal.signal(signal.SIGTERM, signal.default_int_handler)
+            with default_logging(), contextlib.suppress(KeyboardInterrupt):
+                chosen.run()
+            return
+        try:
+            for row_id in options.get("rows", ()):
+                (chosen.retry if action == "retry" else chosen.discard)(row_id)
+        except InvalidField as error:
+            raise CommandError(error.message) from error
+        self._show(chosen)
+
+    def _show(self, chosen: Relay) -> None:
+        backlog = chosen.backlog()
+        oldest = "" if backlog.oldest is None else f", the oldest for {backlog.oldest.total_seconds():,.0f} s"
+        self.stdout.write(f"waiting: {backlog.waiting:,}{oldest}\nset aside: {backlog.set_aside:,}")
+        for row in chosen.set_aside():
+            self.stdout.write(f"  row {row.id}, {row.handler}, request id {row.request_id!r}: {row.error}")

@@ -1,0 +1,78 @@
+"""`manage.py raftsched_worker`: `raftsched worker` for the project's tasks, with the outbox's relay beside it."""
+
+import contextlib
+from typing import Any
+
+import click
+from django.conf import settings as project
+from django.core.management.base import BaseCommand, CommandError, CommandParser
+
+from raftsched.cli.main import main
+from raftsched.cli.worker.command import worker
+from raftsched.django.application import app
+from raftsched.django.outbox import relay
+from raftsched.django.settings import settings
+
+# These options of `raftsched worker` serve other handlers than an application's.
+_LEFT_OUT = {"shell", "url", "handlers", "headers", "timeout_ms"}
+_OPTIONS = {
+    str(option.name): option
+    for option in worker.params
+    if isinstance(option, click.Option) and option.name not in _LEFT_OUT
+}
+
+
+class Command(BaseCommand):
+    help = "Run the project's tasks, until SIGTERM or Ctrl-C."
+
+    def add_arguments(self, parser: CommandParser) -> None:
+        for name, option in _OPTIONS.items():
+            text = (option.help or "").replace("%", "%%")
+            if option.is_flag:
+                parser.add_argument(*option.opts, dest=name, action="store_true", help=text)
+            else:
+                metavar = option.metavar or option.opts[0].lstrip("-").upper()
+                parser.add_argument(*option.opts, dest=name, action="append", metavar=metavar, help=text)
+
+    def handle(self, *_: Any, **options: Any) -> None:
+        _register_django_tasks()
+        if not app.has_handlers:
+            raise CommandError(f"no installed app has a task in a module named {' or '.join(settings().modules)}")
+        app.queues = settings().queues or app.queues
+        if settings().outbox:
+            # The hook runs once the options have told the app its nodes.
+            running = contextlib.ExitStack()
+            app.on_start(lambda: running.enter_context(relay().running()))
+            app.on_stop(running.close)
+        # RAFTSCHED_NODES must not override the setting here, since it does not in the project's other processes.
+        options["nodes"] = options["nodes"] or app.addresses
+        main.main(["worker", "raftsched.django:app", *_arguments(options)], prog_name="raftsched")
+
+
+def _register_django_tasks() -> None:
+    """Makes handlers of the tasks of `django.tasks`, and serves the queues of raftsched's backends."""
+    if not hasattr(project, "TASKS"):
+        return
+    # Django before 6.0 has these modules only with the backport.
+    from raftsched.django.backend import RaftschedBackend
+    from raftsched.django.task_api import task_backends
+    from raftsched.django.task_runs import register_imported
+
+    for backend in task_backends.all():
+        if isinstance(backend, RaftschedBackend):
+            register_imported()
+            for queue in sorted(backend.queues):
+                app._add_queue(queue)
+
+
+def _arguments(options: dict[str, Any]) -> list[str]:
+    arguments = []
+    for name, option in _OPTIONS.items():
+        given = options.get(name)
+        if option.is_flag:
+            arguments += [option.opts[0]] if given else []
+        elif given is not None:
+            # `call_command` passes single values.
+            values = given if isinstance(given, list | tuple) else [given]
+            arguments += [f"{option.opts[0]}={value}" for value in values]
+    return arguments

@@ -1,0 +1,83 @@
+"""Ties each job that a project sends to the transactions that are open at that moment."""
+
+from collections.abc import Callable
+from functools import partial
+
+from asgiref.sync import sync_to_async
+from django.db import connections
+from django.db.backends.base.base import BaseDatabaseWrapper
+
+from raftsched.client.stored_jobs import job_bytes
+from raftsched.client.tasks.sending import Outgoing
+from raftsched.django.application import app
+from raftsched.django.models import OutboxRow
+from raftsched.django.outbox import all_rows
+from raftsched.django.settings import settings
+from raftsched.outbox.table import check_payload, new_rows
+
+
+class TransactionSender:
+    """Writes jobs into the outbox if the project has one. Otherwise sends them at the commit, or else at once."""
+
+    def send(self, outgoing: Outgoing) -> None:
+        if not _hold_back(outgoing):
+            outgoing.deliver()
+
+    async def asend(self, outgoing: Outgoing) -> None:
+        # The transactions belong to the thread in which the ORM runs for this coroutine.
+        if not await sync_to_async(_hold_back)(outgoing):
+            await outgoing.adeliver()
+
+
+class _AtCommit:
+    """Releases jobs once the transactions of all these databases have committed."""
+
+    def __init__(self, outgoing: Outgoing, release: Callable[[], object], aliases: list[str]) -> None:
+        self.outgoing = outgoing
+        self._release = release
+        self._commits_left = len(aliases)
+        for alias in aliases:
+            connections[alias].on_commit(self)
+
+    @property
+    def is_waiting(self) -> bool:
+        return self._commits_left > 0
+
+    def __call__(self) -> None:
+        self._commits_left -= 1
+        if not self._commits_left:
+            self._release()
+
+
+def held_back_job(request_id: str) -> bytes | None:
+    """The job of a single send that waits for a commit of this thread, or for a relay."""
+    for connection in connections.all(initialized_only=True):
+        for _, callback, *_ in connection.run_on_commit:
+            if isinstance(callback, _AtCommit) and callback.is_waiting and callback.outgoing.request_id == request_id:
+                return job_bytes(callback.outgoing.specs[0], app.namespace)
+    if settings().outbox and (row := all_rows().filter(request_id=request_id).first()):
+        return bytes(row.job)
+    return None
+
+
+def _is_open(connection: BaseDatabaseWrapper) -> bool:
+    """The transaction around a TestCase does not count: it never commits, and production has none."""
+    return any(not getattr(block, "_from_testcase", False) for block in connection.atomic_blocks)
+
+
+def _hold_back(outgoing: Outgoing) -> bool:
+    """False if the jobs are to be delivered now."""
+    aliases = [connection.alias for connection in connections.all(initialized_only=True) if _is_open(connection)]
+    if not settings().outbox:
+        if aliases:
+            for spec in outgoing.specs:
+                check_payload(spec)
+            _AtCommit(outgoing, outgoing.deliver, aliases)
+        return bool(aliases)
+    rows = [OutboxRow(**columns) for columns in new_rows(outgoing.specs, app.namespace, outgoing.request_id)]
+    write = partial(all_rows().bulk_create, rows)
+    if aliases and settings().outbox_database not in aliases:
+        _AtCommit(outgoing, write, aliases)
+    else:
+        write()
+    return True

@@ -1,0 +1,49 @@
+"""Reads and checks the setting RAFTSCHED."""
+
+import functools
+from datetime import timedelta
+from typing import Any, Literal
+
+import pydantic
+from django.conf import settings as project
+from django.core.exceptions import ImproperlyConfigured
+from django.core.signals import setting_changed
+from django.db import DEFAULT_DB_ALIAS
+from django.dispatch import receiver
+
+NAME = "RAFTSCHED"
+
+
+class Settings(pydantic.BaseModel, frozen=True, extra="forbid", alias_generator=str.upper):
+    """The keys of the setting, in lower case. docs/django.md#settings explains them."""
+
+    nodes: tuple[str, ...] | None = None
+    namespace: str = "default"
+    queues: tuple[str, ...] = ()
+    # Each running attempt may hold a connection, and PostgreSQL allows 100 by default.
+    concurrency: pydantic.PositiveInt = 10
+    modules: tuple[str, ...] = ("tasks",)
+    outbox: bool = False
+    outbox_database: str = DEFAULT_DB_ALIAS
+    relay: dict[Literal["poll", "claim", "memory"], timedelta] = {}
+
+
+@functools.cache
+def settings() -> Settings:
+    """Raises ImproperlyConfigured."""
+    try:
+        found = Settings.model_validate(getattr(project, NAME, {}))
+    except pydantic.ValidationError as error:
+        first = error.errors()[0]
+        keys = ", ".join(map(str.upper, Settings.model_fields))
+        problem = f"is no key; the keys are {keys}" if first["type"] == "extra_forbidden" else first["msg"]
+        raise ImproperlyConfigured(f"{NAME}{''.join(f'[{key!r}]' for key in first['loc'])}: {problem}") from None
+    if found.outbox and found.outbox_database not in project.DATABASES:
+        raise ImproperlyConfigured(f"{NAME}['OUTBOX_DATABASE']: DATABASES has no {found.outbox_database!r}")
+    return found
+
+
+@receiver(setting_changed)
+def _forget(setting: str, **_: Any) -> None:
+    if setting == NAME:
+        settings.cache_clear()

@@ -1,0 +1,116 @@
+"""A task of `django.tasks` as a job: its settings, name, priority and payload."""
+
+from __future__ import annotations
+
+import bisect
+import json
+from dataclasses import dataclass
+from datetime import datetime, timedelta
+from typing import Any, ParamSpec, TypeVar
+
+from django.conf import settings as project
+from django.utils import timezone
+
+from raftsched.client.messages.fields import as_span
+from raftsched.client.values import JobSpec, RetryPolicy
+from raftsched.django.application import app
+from raftsched.django.task_api import Task, TaskResult, TaskResultStatus
+
+P = ParamSpec("P")
+R = TypeVar("R")
+
+JOB_SETTINGS = ("retry", "run_timeout")
+# The least priority of Django for each of raftsched's from 1 on. The steps are fine near 0, as people's numbers are.
+_PRIORITY_STEPS = (-99, -49, -9, 0, 1, 2, 10, 50, 100)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RaftschedTask(Task):  # type: ignore[type-arg]
+    """A task that also takes these settings of a job."""
+
+    retry: RetryPolicy | None = None
+    run_timeout: timedelta | float | None = None
+
+
+def job_name(result_id: str) -> str:
+    """The result's id is needed before the job exists, so the job is found by a name. It is the request id too."""
+    return f"django-task-{result_id}"
+
+
+def job_priority(priority: int) -> int:
+    return bisect.bisect_right(_PRIORITY_STEPS, priority)
+
+
+def job_setting(task: Task[..., Any], name: str) -> Any:
+    """The task's own value, or else that in its backend's OPTIONS."""
+    own = getattr(task, name, None)
+    return task.get_backend().options.get(name) if own is None else own
+
+
+def job_spec(result: TaskResult[..., Any]) -> JobSpec:
+    """Raises InvalidField for a setting, and TypeError or ValueError for arguments that JSON cannot hold."""
+    task, run_timeout = result.task, job_setting(result.task, "run_timeout")
+    run_after, enqueued_at = _aware(task.run_after), _aware(result.enqueued_at)
+    payload = {
+        "id": result.id,
+        "args": result.args,
+        "kwargs": result.kwargs,
+        "backend": result.backend,
+        "priority": task.priority,
+        "run_after": run_after and run_after.isoformat(),
+        "enqueued_at": enqueued_at and enqueued_at.isoformat(),
+    }
+    return JobSpec(
+        task.module_path,
+        name=job_name(result.id),
+        namespace=app.namespace,
+        payload=json.dumps(payload, separators=(",", ":"), allow_nan=False).encode(),
+        content_type="application/json",
+        run_at=run_after,
+        queue=task.queue_name,
+        priority=job_priority(task.priority),
+        retry=job_setting(task, "retry"),
+        run_timeout=None if run_timeout is None else as_span(run_timeout, "run_timeout"),
+    )
+
+
+def enqueued_result(task: Task[..., Any], payload: bytes, queue: str) -> TaskResult[..., Any]:
+    """The result as `enqueue` returned it, read from the job."""
+    sent = json.loads(payload)
+    run_after, enqueued_at = (
+        project_time(sent[key] and datetime.fromisoformat(sent[key])) for key in ("run_after", "enqueued_at")
+    )
+    as_sent = task.using(priority=sent["priority"], queue_name=queue, run_after=run_after, backend=sent["backend"])
+    return ready_result(as_sent, sent["id"], sent["args"], sent["kwargs"], sent["backend"], enqueued_at)
+
+
+def ready_result(
+    task: Task[P, R], result_id: str, args: Any, kwargs: Any, backend: str, enqueued_at: datetime | None
+) -> TaskResult[P, R]:
+    return TaskResult(
+        task=task,
+        id=result_id,
+        status=TaskResultStatus.READY,
+        enqueued_at=enqueued_at,
+        started_at=None,
+        finished_at=None,
+        last_attempted_at=None,
+        args=args,
+        kwargs=kwargs,
+        backend=backend,
+        errors=[],
+        worker_ids=[],
+    )
+
+
+def project_time(time: datetime | None) -> datetime | None:
+    """An aware time, in the form that USE_TZ asks for."""
+    if time is None or project.USE_TZ:
+        return time
+    return timezone.make_naive(time, timezone.get_default_timezone())
+
+
+def _aware(time: datetime | None) -> datetime | None:
+    if time is None or timezone.is_aware(time):
+        return time
+    return timezone.make_aware(time, timezone.get_default_timezone())

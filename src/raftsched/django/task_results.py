@@ -1,0 +1,74 @@
+"""Fills a result of `django.tasks` with the state and the attempts of its job."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+from raftsched.client.errors import JobFailed
+from raftsched.client.messages.failure_reports import RUN_TIMEOUT_CLASS
+from raftsched.client.values import Attempt, AttemptOutcome, Execution, ExecutionState, Job, JobState
+from raftsched.django.application import app
+from raftsched.django.task_api import TaskError, TaskResult, TaskResultStatus
+from raftsched.django.task_jobs import project_time
+
+_STATUSES = {
+    ExecutionState.LEASED: TaskResultStatus.RUNNING,
+    ExecutionState.RUNNING: TaskResultStatus.RUNNING,
+    ExecutionState.SUCCEEDED: TaskResultStatus.SUCCESSFUL,
+    ExecutionState.DEAD_LETTER: TaskResultStatus.FAILED,
+    ExecutionState.CANCELLED: TaskResultStatus.FAILED,
+}
+_FAILURES = (AttemptOutcome.FAILED, AttemptOutcome.TIMED_OUT)
+# These outcomes use no attempt.
+_UNCOUNTED = (AttemptOutcome.SNOOZED, AttemptOutcome.LEASE_LOST)
+
+
+def change(result: TaskResult[..., Any], **fields: object) -> None:
+    """Results are frozen for all but their backend."""
+    for name, value in fields.items():
+        object.__setattr__(result, name, value)
+
+
+def fill_from_job(result: TaskResult[..., Any], job: Job) -> None:
+    if job.last_execution_id is None:
+        if job.state is JobState.CANCELLED:
+            change(result, status=TaskResultStatus.FAILED, finished_at=project_time(job.cancel_time))
+            result.errors.append(_job_failed("The job was cancelled."))
+        return
+    execution = app.client.get_execution(job.last_execution_id, linearizable=True)
+    fill_attempts(result, execution)
+    change(result, status=_STATUSES.get(execution.state, TaskResultStatus.READY))
+    if result.is_finished:
+        change(result, finished_at=project_time(execution.end_time))
+    if execution.state is ExecutionState.SUCCEEDED:
+        change(result, _return_value=json.loads(app.client.get_result(execution.id) or b"null"))
+    elif execution.state is ExecutionState.CANCELLED:
+        result.errors.append(_job_failed("The job was cancelled."))
+    elif result.is_finished and not result.errors:
+        result.errors.append(_job_failed(execution.error))
+
+
+def fill_attempts(result: TaskResult[..., Any], execution: Execution) -> None:
+    """The cluster keeps the last ten attempts. Older ones count, with an empty worker id and no error."""
+    counted = [attempt for attempt in execution.attempts if attempt.outcome not in _UNCOUNTED]
+    workers = {attempt.number: attempt.worker for attempt in counted}
+    begun = [project_time(attempt.start_time or attempt.lease_time) for attempt in counted]
+    change(
+        result,
+        worker_ids=[workers.get(number, "") for number in range(1, max(workers, default=0) + 1)],
+        errors=[_error(attempt) for attempt in counted if attempt.outcome in _FAILURES],
+        started_at=begun[0] if begun else None,
+        last_attempted_at=begun[-1] if begun else None,
+    )
+
+
+def _error(attempt: Attempt) -> TaskError:
+    name = attempt.error_class or "Exception"
+    if name == RUN_TIMEOUT_CLASS or attempt.outcome is AttemptOutcome.TIMED_OUT:
+        name = "TimeoutError"
+    return TaskError(exception_class_path=name if "." in name else f"builtins.{name}", traceback=attempt.error)
+
+
+def _job_failed(text: str) -> TaskError:
+    return TaskError(exception_class_path=f"{JobFailed.__module__}.{JobFailed.__name__}", traceback=text)

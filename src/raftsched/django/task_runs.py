@@ -1,0 +1,116 @@
+"""Makes each task of `django.tasks` a handler of the project's Worker, and runs it with Django's signals."""
+
+from __future__ import annotations
+
+import json
+import sys
+import threading
+import traceback
+from typing import Any
+
+from django.utils import timezone
+
+from raftsched.client.context import Context
+from raftsched.client.messages.failure_reports import report_of
+from raftsched.client.messages.results import encode_result
+from raftsched.client.outcomes import PermanentError
+from raftsched.django.application import app
+from raftsched.django.connections import snooze_for_outage
+from raftsched.django.task_api import (
+    Task,
+    TaskContext,
+    TaskError,
+    TaskResult,
+    TaskResultStatus,
+    normalize_json,
+    signals,
+)
+from raftsched.django.task_jobs import enqueued_result, job_setting
+from raftsched.django.task_results import change, fill_attempts
+
+# By handler. A job's handler is looked up here and never imported: whoever may create jobs chooses its name.
+_tasks: dict[str, Task[..., Any]] = {}
+_lock = threading.Lock()
+
+
+def register(task: Task[..., Any]) -> None:
+    """Raises InvalidField for a path that is no name of a handler."""
+    path = task.module_path
+    with _lock:
+        if path not in _tasks:
+            app.handler(path)(_run)
+        if path not in _tasks or _tasks[path].func is not task.func:
+            _tasks[path] = task
+
+
+def register_imported() -> None:
+    """Registers the tasks of all imported modules. Any of them may come with `using(backend=...)`."""
+    modules = [vars(module) for module in list(sys.modules.values()) if type(module) is type(sys)]
+    # `isinstance` would wake lazy objects.
+    found = [value for names in modules for value in list(names.values()) if issubclass(type(value), Task)]
+    for task in found:
+        if task.module_path.isascii():
+            register(task)
+
+
+def task_of(handler: str) -> Task[..., Any] | None:
+    if handler not in _tasks:
+        register_imported()
+    return _tasks.get(handler)
+
+
+def _run(context: Context, payload: bytes) -> bytes:
+    """Runs in a thread. A coroutine gets an event loop of its own there, as with Django's own backends."""
+    result = _started(context, payload)
+    task, sender = result.task, type(result.task.get_backend())
+    signals.task_started.send_robust(sender, task_result=result)
+    first = [TaskContext(task_result=result)] if task.takes_context else []
+    try:
+        value, encoded = _as_json(task.call(*first, *result.args, **result.kwargs))
+    except BaseException as error:
+        snooze_for_outage(context, error)
+        if _is_last_failure(context, task, error):
+            path = f"{type(error).__module__}.{type(error).__qualname__}"
+            text = "".join(traceback.format_exception(error))
+            result.errors.append(TaskError(exception_class_path=path, traceback=text))
+            change(result, status=TaskResultStatus.FAILED, finished_at=timezone.now())
+            # Receivers read the error from `sys.exc_info`.
+            signals.task_finished.send_robust(sender, task_result=result)
+        raise
+    change(result, status=TaskResultStatus.SUCCESSFUL, finished_at=timezone.now(), _return_value=value)
+    signals.task_finished.send_robust(sender, task_result=result)
+    return encoded
+
+
+def _started(context: Context, payload: bytes) -> TaskResult[..., Any]:
+    try:
+        result = enqueued_result(_tasks[context.handler], payload, context.queue)
+    except (ValueError, KeyError, TypeError) as error:
+        raise PermanentError("this payload does not come from a task's enqueue") from error
+    if context.attempt > 1:
+        fill_attempts(result, app.client.get_execution(context.execution_id, linearizable=True))
+    now = timezone.now()
+    change(
+        result,
+        status=TaskResultStatus.RUNNING,
+        started_at=result.started_at or now,
+        last_attempted_at=now,
+        worker_ids=[*result.worker_ids[: context.attempt - 1], app.name],
+    )
+    return result
+
+
+def _as_json(returned: object) -> tuple[Any, bytes]:
+    """The work is done, so a value that cannot be kept is no reason for another attempt."""
+    try:
+        value = normalize_json(returned)
+        text = json.dumps(value, separators=(",", ":"), allow_nan=False)
+    except (TypeError, ValueError) as error:
+        raise PermanentError(f"the task returned a value that is not JSON: {error}") from error
+    return value, encode_result(text, "the task returned")
+
+
+def _is_last_failure(context: Context, task: Task[..., Any], error: BaseException) -> bool:
+    report, retry = report_of(error), job_setting(task, "retry")
+    is_excluded = retry is not None and not set(retry.non_retryable_errors).isdisjoint(report.classes)
+    return not report.snooze and (report.permanent or is_excluded or context.attempt >= context.max_attempts)

@@ -1,0 +1,7 @@
+"""The shop's one table."""
+
+from django.db import models
+
+
+class Order(models.Model):
+    note = models.TextField(default="")

@@ -1,0 +1,19 @@
+"""The shop's settings. It uses SQLite, unless SHOP_POSTGRES has a JSON object with further keys of a database."""
+
+import json
+import os
+
+import django
+
+SECRET_KEY = "only for tests"
+DEFAULT_AUTO_FIELD = "django.db.models.BigAutoField"
+INSTALLED_APPS = ["raftsched.django", "tests.shop", *(["django_tasks"] if django.VERSION < (6, 0) else [])]
+DATABASES = {alias: {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"} for alias in ("default", "archive")}
+if postgres := os.environ.get("SHOP_POSTGRES"):
+    DATABASES = {"default": {"ENGINE": "django.db.backends.postgresql", **json.loads(postgres)}}
+_TASKS = "django_tasks" if django.VERSION < (6, 0) else "django.tasks"
+TASKS = {
+    "default": {"BACKEND": "raftsched.django.backend.RaftschedBackend", "QUEUES": ["default", "mail"]},
+    "dummy": {"BACKEND": f"{_TASKS}.backends.dummy.DummyBackend"},
+}
+RAFTSCHED = json.loads(os.environ.get("SHOP_RAFTSCHED", "{}"))
