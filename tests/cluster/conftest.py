@@ -1,5 +1,6 @@
 """Fixtures of the tests with real processes: a cluster for one test, and one that the gentle tests of a run share."""
 
+import uuid
 from collections.abc import Callable, Generator, Iterator
 from pathlib import Path
 from typing import Any
@@ -7,6 +8,7 @@ from typing import Any
 import pytest
 
 from tests.cluster.harness import Cluster
+from tests.postgres import Postgres, running_postgres
 
 ClusterFactory = Callable[..., Cluster]
 
@@ -56,3 +58,18 @@ def calm_cluster(_shared_cluster: Cluster) -> Iterator[Cluster]:
     for node in _shared_cluster.nodes.values():
         node.require_alive()
     _shared_cluster.wait_equal_digests()
+
+
+@pytest.fixture(scope="session")
+def postgres() -> Iterator[Postgres]:
+    with running_postgres() as server:
+        yield server
+
+
+@pytest.fixture
+def database(postgres: Postgres) -> str:
+    """The name of an empty database."""
+    name = f"shop_{uuid.uuid4().hex}"
+    with postgres.connect() as connection:
+        connection.execute(f"CREATE DATABASE {name}")
+    return name

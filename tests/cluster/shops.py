@@ -1,0 +1,31 @@
+"""Runs the programs of `tests/shop` against a cluster and PostgreSQL."""
+
+import json
+import os
+import subprocess
+from typing import Any
+
+from tests.cluster.harness import Cluster
+from tests.cluster.processes import ROOT, Process
+from tests.postgres import USER, Postgres
+from tests.shop import MANAGE, SETTINGS
+from tests.waiting import DEADLINE_S
+
+
+def django_environment(
+    postgres: Postgres, database: str, cluster: Cluster, database_keys: dict[str, Any], **raftsched: Any
+) -> dict[str, str]:
+    """The variables of a Django shop, whose tables are created here."""
+    keys = {"HOST": str(postgres.folder), "USER": USER, "NAME": database, **database_keys}
+    setting = {"NODES": list(cluster.addresses.values()), **raftsched}
+    environment = {**SETTINGS, "SHOP_POSTGRES": json.dumps(keys), "SHOP_RAFTSCHED": json.dumps(setting)}
+    migrate = [*MANAGE, "migrate", "--run-syncdb", "--verbosity=0"]
+    subprocess.run(migrate, cwd=ROOT, env={**os.environ, **environment}, timeout=DEADLINE_S, check=True)
+    return environment
+
+
+def started(cluster: Cluster, name: str, command: list[str], environment: dict[str, str]) -> Process:
+    """A process that ends with the cluster, and whose log a failed test shows."""
+    process = cluster.workers[name] = Process(name, command, cluster.folder / "logs" / f"{name}.log", environment)
+    process.start()
+    return process

@@ -1,0 +1,83 @@
+"""A PostgreSQL server of a test's own, with the default limit of 100 connections."""
+
+import contextlib
+import os
+import pwd
+import shutil
+import signal
+import subprocess
+import tempfile
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import psycopg
+
+from tests.programs import require_program
+from tests.waiting import DEADLINE_S, until
+
+USER = "postgres"
+# PostgreSQL refuses to run as root.
+_ACCOUNT_UNDER_ROOT = "nobody"
+
+
+class Postgres:
+    """Listens only on a socket in `folder`, which is its host for clients."""
+
+    def __init__(self, folder: Path) -> None:
+        self.folder = folder
+        debian = sorted(Path("/usr/lib/postgresql").glob("*/bin/initdb"))
+        self._programs = Path(debian[-1] if debian else require_program("initdb")).resolve().parent
+        self._account: dict[str, Any] = {}
+        if os.geteuid() == 0:
+            account = pwd.getpwnam(_ACCOUNT_UNDER_ROOT)
+            os.chown(folder, account.pw_uid, account.pw_gid)
+            self._account = {"user": account.pw_uid, "group": account.pw_gid, "extra_groups": []}
+        self._server: subprocess.Popen[bytes] | None = None
+        options = [f"--username={USER}", "--auth=trust", "--encoding=UTF8", "--no-locale", "--no-sync"]
+        assert self._run("initdb", *options).wait(DEADLINE_S) == 0, self._log()
+
+    def start(self) -> None:
+        server = self._server = self._run("postgres", "-F", "-k", str(self.folder), "-c", "listen_addresses=")
+
+        def answers() -> bool:
+            assert server.poll() is None, self._log()
+            with contextlib.suppress(psycopg.OperationalError), self.connect():
+                return True
+            return False
+
+        until(answers, "PostgreSQL answers")
+
+    def stop(self) -> None:
+        """Ends all connections, as a restart by the system does."""
+        if self._server is not None:
+            self._server.send_signal(signal.SIGINT)
+            self._server.wait(DEADLINE_S)
+            self._server = None
+
+    def connect(self, database: str = "postgres") -> psycopg.Connection[Any]:
+        return psycopg.connect(host=str(self.folder), user=USER, dbname=database, autocommit=True)
+
+    def url(self, database: str) -> str:
+        """For SQLAlchemy."""
+        return f"postgresql+psycopg://{USER}@/{database}?host={self.folder}"
+
+    def _run(self, program: str, *options: str) -> subprocess.Popen[bytes]:
+        command = [str(self._programs / program), "-D", str(self.folder / "data"), *options]
+        with (self.folder / "log").open("ab") as log:
+            return subprocess.Popen(command, cwd=self.folder, stdout=log, stderr=log, **self._account)
+
+    def _log(self) -> str:
+        return (self.folder / "log").read_text(errors="replace")
+
+
+@contextlib.contextmanager
+def running_postgres() -> Iterator[Postgres]:
+    # Other accounts cannot enter pytest's folders, and a socket's path must be short.
+    folder = Path(tempfile.mkdtemp(prefix="raftsched-pg-", dir="/tmp"))
+    with contextlib.ExitStack() as stack:
+        stack.callback(shutil.rmtree, folder)
+        server = Postgres(folder)
+        stack.callback(server.stop)
+        server.start()
+        yield server
