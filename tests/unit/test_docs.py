@@ -17,7 +17,7 @@ THE_RULE_ITSELF = "What, Who, Those, Which, Of or As."
 COMMENT = re.compile(r'""".*?"""|/\*.*?\*/|(?:#|//) [^\n]*', re.DOTALL)
 PAGE_NAME = re.compile(r"(?:docs/[\w/-]+|[\w/]*[A-Z]{4})\.md\b(?:#[\w-]+)?")
 # The docs tell readers to write these files.
-READERS_FILES = {"mail.py", "send.py", "shop.py"}
+READERS_FILES = {"mail.py", "manage.py", "send.py", "shop.py"}
 
 
 def vague_sentences(text: str) -> list[str]:

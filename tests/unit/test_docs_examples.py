@@ -29,6 +29,8 @@ PROGRAMS = sorted((ROOT / "examples").glob("*.py"))
 SDK = {name: getattr(raftsched.client, name) for name in raftsched.client.__all__}
 README = ROOT / "README.md"
 QUICK_START = ROOT / "docs" / "quickstart.md"
+# tests/cluster/test_django_pages.py runs the last two.
+WITH_OWN_TESTS = {README, QUICK_START, ROOT / "docs" / "django.md", ROOT / "docs" / "outbox.md"}
 # Each command of a console block, with the lines that follow it.
 TRANSCRIPTS = [
     found
@@ -149,7 +151,7 @@ def test_the_cluster_accepts_the_jobs_of_shell_blocks() -> None:
 @pytest.mark.cluster
 @pytest.mark.usefixtures("cluster")
 @pytest.mark.parametrize(
-    "page", [page for page in PAGES if page not in {README, QUICK_START} and code_blocks(page, "python")], ids=relative
+    "page", [page for page in PAGES if page not in WITH_OWN_TESTS and code_blocks(page, "python")], ids=relative
 )
 async def test_the_python_blocks_of_a_page_run(page: Path) -> None:
     """A block may use the names of the SDK and of datetime, a `client` and a worker `app` without defining them."""
