@@ -9,7 +9,7 @@ from raftsched.node.engine import Engine
 from raftsched.state.queries.jobs import JobRecord
 from raftsched.state.results import Leased, SessionOpened
 from raftsched.v1 import job_pb2, limit_pb2
-from tests.unit.node.test_engine import answer_to, open_engine, run_until
+from tests.unit.node.engines import answer_to, open_engine, run_until
 from tests.unit.state.support.machines import QUEUE, create_command
 
 

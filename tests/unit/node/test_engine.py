@@ -1,23 +1,17 @@
-import random
 import time
-from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 
 from raftsched.internal.v1 import command_pb2, peer_pb2, report_pb2
 from raftsched.node.clock import SystemClock
-from raftsched.node.config import NodeConfig
 from raftsched.node.engine import Engine
-from raftsched.node.outside import Outside
-from raftsched.raft.background import InlineBackground
 from raftsched.raft.log_records import checksum
 from raftsched.state.machine import Machine
-from raftsched.state.results import Leased, Result, SessionOpened
+from raftsched.state.results import Leased, SessionOpened
 from raftsched.store.id_columns import pack_ids
 from raftsched.v1 import cluster_pb2, limit_pb2
-from tests.unit.node.listeners import Deaf
-from tests.unit.raft.support import MemoryTransport
+from tests.unit.node.engines import answer_to, open_engine, run_until
 from tests.unit.state.support.machines import QUEUE, create_command
 
 
@@ -46,38 +40,6 @@ class ClockAhead(SystemClock):
 
     def wall_ms(self) -> int:
         return super().wall_ms() + 3_600_000
-
-
-def open_engine(
-    folder: Path, of_type: type[Engine] = Engine, *, nodes: int = 1, clock_type: type[SystemClock] = SystemClock
-) -> Engine:
-    peers = {number: f"127.0.0.1:{7099 + number}" for number in range(1, nodes + 1)}
-    config = NodeConfig(node_id=1, data_dir=folder, listen=peers[1], peers=peers)
-    return of_type(
-        config,
-        Outside(
-            clock=clock_type(),
-            rng=random.Random(),
-            transport=MemoryTransport(),
-            log_background=InlineBackground(),
-            snapshot_background=InlineBackground(),
-            listener=Deaf(),
-        ),
-    )
-
-
-def answer_to(engine: Engine, command: command_pb2.Command) -> Result:
-    results: list[Result] = []
-    engine.submit(command, 1, results.append)
-    run_until(engine, lambda: bool(results))
-    return results[0]
-
-
-def run_until(engine: Engine, condition: Callable[[], bool]) -> None:
-    deadline_s = time.monotonic() + 60
-    while not condition():
-        assert time.monotonic() < deadline_s
-        engine.step()
 
 
 @pytest.mark.parametrize("clock_before", [SystemClock, ClockAhead])

@@ -1,0 +1,48 @@
+"""An engine without threads or network, driven step by step."""
+
+import random
+import time
+from collections.abc import Callable
+from pathlib import Path
+
+from raftsched.internal.v1 import command_pb2
+from raftsched.node.clock import SystemClock
+from raftsched.node.config import NodeConfig
+from raftsched.node.engine import Engine
+from raftsched.node.outside import Outside
+from raftsched.raft.background import InlineBackground
+from raftsched.state.results import Result
+from tests.unit.node.listeners import Deaf
+from tests.unit.raft.support import MemoryTransport
+
+
+def open_engine(
+    folder: Path, of_type: type[Engine] = Engine, *, nodes: int = 1, clock_type: type[SystemClock] = SystemClock
+) -> Engine:
+    peers = {number: f"127.0.0.1:{7099 + number}" for number in range(1, nodes + 1)}
+    config = NodeConfig(node_id=1, data_dir=folder, listen=peers[1], peers=peers)
+    return of_type(
+        config,
+        Outside(
+            clock=clock_type(),
+            rng=random.Random(),
+            transport=MemoryTransport(),
+            log_background=InlineBackground(),
+            snapshot_background=InlineBackground(),
+            listener=Deaf(),
+        ),
+    )
+
+
+def answer_to(engine: Engine, command: command_pb2.Command) -> Result:
+    results: list[Result] = []
+    engine.submit(command, 1, results.append)
+    run_until(engine, lambda: bool(results))
+    return results[0]
+
+
+def run_until(engine: Engine, condition: Callable[[], bool]) -> None:
+    deadline_s = time.monotonic() + 60
+    while not condition():
+        assert time.monotonic() < deadline_s
+        engine.step()
