@@ -255,6 +255,7 @@ async def _start_node(folder: Path, now_ms: int) -> LocalNode:
 
 async def _jump(node: LocalNode, time_ms: int) -> None:
     node.move_to(time_ms)
+    node.core.settle()
 
 
 async def _stop_node(node: LocalNode) -> None:

@@ -95,19 +95,20 @@ class _SteppedCore(Core):
     def settle(self) -> None:
         """Does all that is due at this time of day, also the work that the engine has put off for a moment."""
         self.is_busy = True
-        self._do_due_work()
+        self.do_due_work()
         applied_index = -1
         while applied_index != self.machine.applied_index:
             applied_index = self.machine.applied_index
             self._clock.monotonic_s += LONGEST_WAIT_S
-            self._do_due_work()
+            self.do_due_work()
         self.is_busy = False
 
     def close(self) -> None:
         self._stopping = True
         self._engine.close(commit=False)
 
-    def _do_due_work(self) -> None:
+    def do_due_work(self) -> None:
+        """Runs rounds until the engine asks to wait."""
         self._wait_s = 0.0
         while not self._stopping and (self._wait_s <= 0 or not self._inbox.empty()):
             self._clock.monotonic_s += _ROUND_S
@@ -115,7 +116,7 @@ class _SteppedCore(Core):
 
     def _answer(self) -> None:
         if self.is_hurried:
-            self._do_due_work()
+            self.do_due_work()
             self.is_busy = False
         else:
             self.settle()
@@ -165,10 +166,10 @@ class LocalNode:
         return self._clock.now_ms
 
     def move_to(self, time_ms: int) -> None:
-        """Sets the clock forward in one step, and does all that is due then."""
+        """Sets the clock forward in one step, and fires all that is due then. The core must be settled afterwards."""
         self._clock.monotonic_s += (time_ms - self._clock.now_ms) / 1000
         self._clock.now_ms = time_ms
-        self.core.settle()
+        self.core.do_due_work()
 
     def next_event_ms(self) -> int:
         """The next time at which something fires or expires. A day ahead at most, so that ticks are planned in time."""

@@ -50,6 +50,9 @@ class Working:
                     return
                 refills_ms = (time_ms for time_ms in self._refills_ms if time_ms > node.now_ms)
                 node.move_to(min(self._until_ms, node.next_event_ms(), *refills_ms))
+                # A shift settles the core before it gives up, in time for every worker that has one.
+                if not all(has_ready(node, worker) for worker in self._workers):
+                    node.core.settle()
         finally:
             await cluster.close()
 
