@@ -20,6 +20,7 @@ from tests.sim.actors import deployments
 from tests.sim.actors.alert_rules import AlertRules
 from tests.sim.actors.blocks import in_blocks
 from tests.sim.actors.client import REQUEST_ID_AGE_MS, SimClient
+from tests.sim.actors.keeper import Keeper
 from tests.sim.actors.on_call import OnCall
 from tests.sim.actors.readers import Readers
 from tests.sim.actors.service_worker import FIRST_WORKER, ServiceWorker
@@ -252,6 +253,7 @@ class Simulation:
             if settings.ahead_ms
             else None
         )
+        self._keeper = Keeper(self.nodes, self.timeline, self._rng("keeper"))
         self._on_call = OnCall(self.nodes, self.timeline, self._rng("on call"))
         self._readers = Readers(self.nodes, self.timeline, self.witness, self._rng("readers"))
         self._alert_rules = AlertRules(self.nodes, self._rng("alerts"))
@@ -281,6 +283,7 @@ class Simulation:
             self._readers.start(self.settings.read_pause_s)
         if self.settings.pauses_queues:
             self._on_call.start()
+            self._keeper.start()
         if self._upgrades:
             self._upgrades.start()
         end_us = int(self.settings.fault_s * SECOND_US)
@@ -376,7 +379,7 @@ class Simulation:
         """Ends the faults, waits until all calls have ended and everything has drained, and judges."""
         timeline = self.timeline
         timeline.note("faults are over", 0)
-        self._on_call.is_open = self._readers.is_open = False
+        self._on_call.is_open = self._keeper.is_open = self._readers.is_open = False
         for client in self.clients:
             client.is_open = False
         if self._upgrades:

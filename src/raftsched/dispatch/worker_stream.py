@@ -22,9 +22,12 @@ from raftsched.dispatch.worker_messages import (
     started_command,
 )
 from raftsched.internal.v1 import command_pb2
+from raftsched.model import grants
 from raftsched.model.errors import Code, ProtocolViolation, RaftschedError, TooManyRequests, WrongCluster
+from raftsched.state.machine import Machine
 from raftsched.state.results import Leased, Rejected, Renewed, Result, SessionOpened, Settled
 from raftsched.v1 import worker_pb2
+from raftsched.v1.access_pb2 import Grant
 
 logger = logging.getLogger(__name__)
 # Follows executions: failures at INFO, every lease and acknowledgement, by the batch, at DEBUG.
@@ -70,6 +73,9 @@ class StreamCore(Protocol):
 
     @property
     def level(self) -> int: ...
+
+    @property
+    def machine(self) -> Machine: ...
 
     def submit_nowait(
         self, command: command_pb2.Command, ops: int, on_result: Callable[[Result], None], timeout_s: float
@@ -121,6 +127,8 @@ class WorkerStream:
         self._now_s = asyncio.get_running_loop().time
         self._failure_log = FailureLog()
         self.worker = ""
+        # The worker's grant, if it closes some namespace or queue.
+        self._grant: Grant | None = None
 
     def has_carried(self, token: int) -> bool:
         """Whether that lease was sent on this stream lately."""
@@ -133,8 +141,9 @@ class WorkerStream:
         """Ends the stream after the queued messages."""
         self.outbox.put_nowait(None)
 
-    async def hello(self, message: worker_pb2.WorkerMessage) -> bool:
+    async def hello(self, message: worker_pb2.WorkerMessage, grant: Grant | None = None) -> bool:
         """Takes the first message: opens or joins a session. False: the session is over, and the stream ends."""
+        self._grant = grant if grant is not None and grants.is_confined(grant) else None
         if message.WhichOneof("message") != "hello":
             raise ProtocolViolation("the first message of a stream must be hello", field="hello")
         hello = message.hello
@@ -142,7 +151,7 @@ class WorkerStream:
         if hello.cluster_id not in ("", self._settings.cluster_id):
             raise WrongCluster(field="hello.cluster_id", this_cluster=self._settings.cluster_id)
         if hello.session:
-            if not await self._core.session_exists(hello.session):
+            if not await self._core.session_exists(hello.session) or not self._may_join(hello.session, hello.queues):
                 lost = worker_pb2.SessionLost(reason="the session is unknown or has expired")
                 self.send(worker_pb2.ServerMessage(session_lost=lost))
                 self.end()
@@ -171,10 +180,23 @@ class WorkerStream:
         logger.info("worker connected", extra={"worker": hello.worker, "session": session, "queues": queues})
         return True
 
+    def _may_join(self, session: int, queues: Sequence[str]) -> bool:
+        """Any token with the session's namespace and queues will do, so a worker's token can be exchanged."""
+        if (grant := self._grant) is None:
+            return True
+        machine = self._core.machine
+        if (row := machine.sessions.get(session)) is None:
+            return False
+        has_namespace = grant.namespace in ("", machine.handlers_of(session).namespace)
+        # The guard has judged the queues of the hello.
+        return has_namespace and all(queue in queues or grants.names_queue(grant, queue) for queue in row.queues)
+
     async def _open_session(self, hello: worker_pb2.Hello) -> int:
         open_session = command_pb2.OpenSession(
             worker=hello.worker, queues=hello.queues, ttl_ms=self._settings.session_ttl_ms
         )
+        if self._grant is not None:
+            open_session.namespace = self._grant.namespace
         result = await self._core.submit(command_pb2.Command(open_session=open_session))
         if isinstance(result, Rejected):
             raise result.error
@@ -272,6 +294,8 @@ class WorkerStream:
             if not self._unanswered:
                 self._idle.set()
 
+        if self._grant is not None:
+            command.session = self.session
         self._core.submit_nowait(command, ops, answered, SUBMIT_TIMEOUT_S)
 
     def _credit(self, total: int) -> None:

@@ -9,14 +9,20 @@ DIGEST_BYTES = 16
 
 
 class HandlerSet:
-    """The handlers in `names` or, with `all_but`, all others. Immutable; comparing costs the same at any size."""
+    """The handlers in `names` or, with `all_but`, all others. Immutable; comparing costs the same at any size.
 
-    __slots__ = ("all_but", "digest", "names")
+    With a `namespace`, only executions of that namespace count.
+    """
 
-    def __init__(self, names: Iterable[str], *, all_but: bool = False) -> None:
+    __slots__ = ("all_but", "digest", "names", "namespace")
+
+    def __init__(self, names: Iterable[str], *, all_but: bool = False, namespace: str = "") -> None:
         self.names = frozenset(names)
         self.all_but = all_but
+        self.namespace = namespace
         content = bytes((all_but,)) + "\0".join(sorted(self.names)).encode()
+        if namespace:
+            content = b"\2" + namespace.encode() + content
         self.digest = hashlib.blake2b(content, digest_size=DIGEST_BYTES).digest()
 
     def __eq__(self, other: object) -> bool:
@@ -27,6 +33,9 @@ class HandlerSet:
 
     def __contains__(self, handler: str) -> bool:
         return (handler in self.names) != self.all_but
+
+    def takes(self, handler: str, namespace: str) -> bool:
+        return handler in self and self.namespace in ("", namespace)
 
     def has_all(self, handlers: Collection[str]) -> bool:
         if self.all_but:

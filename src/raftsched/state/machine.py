@@ -39,6 +39,7 @@ from raftsched.state.memory.tally import Tally
 from raftsched.state.memory.ticks import ScheduleNeed
 from raftsched.state.results import Effects, Rejected, Result
 from raftsched.state.rules.alerts.immediate import raise_and_resolve
+from raftsched.state.rules.executions import own_leases
 from raftsched.state.rules.firing import due, due_lanes
 from raftsched.state.rules.graphs import work_list
 from raftsched.state.rules.records import audit, census, queue_history
@@ -203,6 +204,8 @@ class Machine:
                 raise ClockUnsure("The cluster's clock was set back while the request was on its way; try again.")
             if command.audit.action and context.level >= levels.LEVEL_2:
                 apply = partial(audit.apply_recorded, command, apply)
+            if command.session and context.level >= levels.LEVEL_3:
+                apply = partial(own_leases.apply_for_session, command.session, apply)
             if command.HasField("naming") and context.level >= levels.LEVEL_2:
                 apply = partial(pinned_names.apply_named, command.naming, apply)
             if command.HasField("once"):

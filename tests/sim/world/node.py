@@ -10,6 +10,8 @@ from typing import Any
 import lmdb
 from google.protobuf.message import Message
 
+from raftsched.api.access.guard import Guard
+from raftsched.api.access.service import AccessService
 from raftsched.api.calls.unknown_fields import check_on_arrival
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.ensure.service import ApplyService
@@ -199,6 +201,7 @@ class SimNode:
         self._queues = QueueService(gate, self.core.wall_ms)
         self._explain = ExplainService(gate, self.core.wall_ms)
         self._limits = LimitService(gate)
+        self._access = AccessService(gate, Guard(gate, self.core.wall_ms, {}, enforces=False))
         self._calendars = CalendarService(gate)
         self._bulk = BulkService(gate, self.core.wall_ms)
         self._change_key = partial(change_key, DedupService(gate))
@@ -468,6 +471,7 @@ class SimNode:
             "replay": self._executions.ReplayDeadLetters,
             "result": self._executions.GetResult,
             **({method: getattr(self._bulk, method)} if method.endswith("BulkAction") else {}),
+            **({method: getattr(self._access, method)} if method.endswith(("Grant", "AccessMode")) else {}),
             "claim": self._change_key,
             "put_calendar": self._calendars.PutCalendar,
             "delete_calendar": self._calendars.DeleteCalendar,

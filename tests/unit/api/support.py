@@ -253,21 +253,21 @@ class Api:
 
 @asynccontextmanager
 async def running_api(
-    path: Path, *, services: tuple[Service, ...] = (), level: int = levels.HIGHEST
+    path: Path, *, services: tuple[Service, ...] = (), level: int = levels.HIGHEST, **settings: Any
 ) -> AsyncIterator[Api]:
     """Serves until the block ends."""
     core = LocalCore(path, level=level)
     try:
-        async with another_node(core, services=services) as api:
+        async with another_node(core, services=services, **settings) as api:
             yield api
     finally:
         core.machine.close()
 
 
 @asynccontextmanager
-async def another_node(core: LocalCore, *, services: tuple[Service, ...] = ()) -> AsyncIterator[Api]:
+async def another_node(core: LocalCore, *, services: tuple[Service, ...] = (), **settings: Any) -> AsyncIterator[Api]:
     """One that has what is committed of the same state, and has answered nobody yet."""
-    server = ApiServer(core, listen="127.0.0.1:0", services=services, wall_ms=lambda: core.now_ms)
+    server = ApiServer(core, listen="127.0.0.1:0", services=services, wall_ms=lambda: core.now_ms, **settings)
     try:
         port = await server.start()
         await server.set_serving(True)

@@ -74,8 +74,12 @@ def meaning_of(field: Any) -> Kind | None:
 def layout_of(descriptor: Any) -> tuple[bool, dict[str, Kind], tuple[str, ...]]:
     """Whether a message has a namespace, its fields with ids, and its fields with messages that matter."""
     ids = {field.name: kind for field in descriptor.fields if (kind := meaning_of(field))}
-    nested = [field.name for field in descriptor.fields if field.message_type and any(layout_of(field.message_type))]
+    nested = [field.name for field in descriptor.fields if field.message_type and _matters(field.message_type)]
     return "namespace" in descriptor.fields_by_name, ids, tuple(nested)
+
+
+def _matters(descriptor: Any) -> bool:
+    return any(layout_of(descriptor)) or "queues" in descriptor.fields_by_name
 
 
 async def confine(gate: CoreGate, grant: Grant, rule: Rule, request: Any, context: RpcContext) -> None:

@@ -68,7 +68,6 @@ class Guard:
         self._core = gate.core
         self._wall_ms = wall_ms
         self._quotas = Quotas()
-        self._loop = asyncio.get_running_loop()
         # Whether this node's state has once been the cluster's. Before that, an open cluster may be an illusion.
         self._was_current = False
         # Each open stream, with the function that ends it.
@@ -76,6 +75,7 @@ class Guard:
         self._reviews: set[asyncio.Task[None]] = set()
 
     def start(self) -> None:
+        self._loop = asyncio.get_running_loop()
         self._core.machine.access_watchers.append(self._on_change)
 
     def stop(self) -> None:
@@ -142,7 +142,8 @@ class Guard:
             # A change would wait here for the quorum, and then go through by the rules of an outdated state.
             await self._gate.wait_readable(_CURRENT, context)
         call = Call(self, method, context)
-        if call.identity.is_unknown and call.mode == ACCESS_MODE_ENFORCE:
+        # A worker's session keeps to its token's namespace in every mode.
+        if call.identity.is_unknown and (call.mode == ACCESS_MODE_ENFORCE or method == table.CONNECT):
             # Another node may have confirmed the grant just now.
             await self._gate.wait_readable(_CURRENT, context)
             call = Call(self, method, context)
@@ -194,7 +195,7 @@ class Guard:
             async with asyncio.timeout(None) as scope:
                 with self._quotas.stream(call.caller.name, call.binding.streams if call.binding else 0):
                     self._streams[call] = end
-                    expiry = self._loop.create_task(self._follow_expiry(call))
+                    expiry = asyncio.create_task(self._follow_expiry(call))
                     try:
                         return await behaviour(request, cast("RpcContext", call))
                     finally:
@@ -237,7 +238,7 @@ class Guard:
                 await self.judge(now, asked)
             except RaftschedError as error:
                 reason = error
-            if reason is None and now.binding is not None and grants.is_confined(now.binding):
+            if reason is None and (asked != call.request or now.identity.grant not in (None, call.identity.grant)):
                 reason = NodeNotReady("The rules of access have changed; open the stream again.")
             if reason is not None and call in self._streams:
                 self._streams[call](reason)

@@ -34,6 +34,7 @@ _ADMINISTER = Rule((ROLE_ADMIN,), cluster=True)
 
 # The HTTP path of the metrics counts as a call.
 METRICS = "/metrics"
+CONNECT = "/raftsched.v1.WorkerService/Connect"
 WHO_AM_I = "/raftsched.v1.AccessService/WhoAmI"
 # Load balancers and orchestrators have no token, and learn only whether the node serves.
 UNCHECKED_PREFIX = "/grpc.health.v1.Health/"

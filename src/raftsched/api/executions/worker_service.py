@@ -5,6 +5,7 @@ from typing import Any
 
 import grpc
 
+from raftsched.api.access.guard import call_of
 from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.calls.validate import check_hello
 from raftsched.dispatch.worker_hub import WorkerHub
@@ -88,7 +89,9 @@ class WorkerService(worker_pb2_grpc.WorkerServiceServicer):
             return
         if first.WhichOneof("message") == "hello":
             check_hello(first.hello)
-        if not await stream.hello(first):
+        if (call := call_of(context)) is not None:
+            await call.guard.judge(call, first)
+        if not await stream.hello(first, call.identity.grant if call else None):
             # The session is over: the writer ends the stream once the worker has been told.
             await asyncio.Event().wait()
         while (message := await context.read()) is not END_OF_STREAM:

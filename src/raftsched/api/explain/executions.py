@@ -27,7 +27,9 @@ def explain_execution(scene: Scene, record: ExecutionRecord) -> list[Explanation
         case ExecutionState.LEASED | ExecutionState.RUNNING:
             found = [_running(scene, record, subject)]
         case ExecutionState.FAILED | ExecutionState.SNOOZED:
-            lacking = missing_service(scene, settings.queue, settings.handler, "its next attempt would wait")
+            lacking = missing_service(
+                scene, settings.queue, settings.handler, "its next attempt would wait", settings.namespace
+            )
             found = [_put_off(scene, record, settings, subject), *lacking]
         case ExecutionState.DEAD_LETTER:
             found = [_dead(scene, record, subject)]

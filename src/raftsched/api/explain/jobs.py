@@ -54,7 +54,9 @@ def explain_job(scene: Scene, job: JobRecord) -> list[Explanation]:
         is_held = reason_of(under_way[0]) == "RUNNING" and (not is_calm or reason_of(found[0]) == "OVERLAP")
         found = found[:1] + under_way + found[1:] if is_held else under_way + found
     elif is_calm and job.row.state in (rows.JOB_WAITING, rows.JOB_BLOCKED):
-        found += missing_service(scene, job.profile.queue, job.profile.handler, "its next run would wait")
+        found += missing_service(
+            scene, job.profile.queue, job.profile.handler, "its next run would wait", job.profile.namespace
+        )
     dead = [one for one in recent if one.row.status == ExecutionState.DEAD_LETTER and not one.row.replayed_as]
     return found + (explain_execution(scene, dead[0]) if dead else [])
 
@@ -125,7 +127,9 @@ def _waiting(scene: Scene, job: JobRecord, name: str) -> list[Explanation]:
     if due_ms <= scene.now_ms:
         summary = f"{name} has been due for {rough_span(scene.now_ms - due_ms)}, and waits for its turn to fire"
         remedy = "add workers if this lasts: jobs fire oldest first, as fast as workers take them"
-        lacking = missing_service(scene, job.profile.queue, job.profile.handler, f"{name} is due, and waits")
+        lacking = missing_service(
+            scene, job.profile.queue, job.profile.handler, f"{name} is due, and waits", job.profile.namespace
+        )
         return [*lacking, say("FIRE_BACKLOG", summary, remedy, "schedule load")]
     delayed = f"its run of {scene.at(tick_ms)} until {scene.ahead(due_ms)}"
     if paced_ms:

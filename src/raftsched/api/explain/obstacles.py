@@ -30,7 +30,10 @@ def why_ready_waits(scene: Scene, row: rows.ExecutionRow, subject: str) -> list[
     """All obstacles of a PENDING execution, the most lasting first; never empty. `subject` begins each sentence."""
     profile = scene.profile(row.profile)
     queue, handler = profile.message.queue, profile.message.handler
-    found = [*missing_service(scene, queue, handler, subject), *_full_limits(scene, profile, subject)]
+    found = [
+        *missing_service(scene, queue, handler, subject, profile.message.namespace),
+        *_full_limits(scene, profile, subject),
+    ]
     if suspicion.is_suspect(row.suspicion):
         company = "nothing else" if row.suspicion == suspicion.ALONE else "few other such executions"
         summary = f"{subject} for a worker that runs {company}, because {row.lost_leases} workers died holding it"
@@ -38,18 +41,21 @@ def why_ready_waits(scene: Scene, row: rows.ExecutionRow, subject: str) -> list[
     return found or [_turn(scene, profile, subject)]
 
 
-def missing_service(scene: Scene, queue: str, handler: str, subject: str) -> Iterator[Explanation]:
-    """The obstacles that last until somebody acts. An empty `handler` stands for any."""
+def missing_service(scene: Scene, queue: str, handler: str, subject: str, namespace: str = "") -> Iterator[Explanation]:
+    """The obstacles that last until somebody acts. An empty `handler` or `namespace` stands for any."""
     queues, because = scene.machine.queues, f"{subject} because"
     if (pause := queues.pauses.get(queue)) is not None:
         paused = pause_words(scene, pause.paused_ms, pause.paused_by, pause.note)
         yield say(
             "QUEUE_PAUSED", f"{because} the queue {queue} {paused}", "resume the queue", named("queue resume", queue)
         )
-    sessions, show = queues.crews.sessions_of(queue, handler), named("queue workers", queue)
+    sessions, show = queues.crews.sessions_of(queue, handler, namespace), named("queue workers", queue)
     if not queues.crews.count(queue):
         remedy = "start a worker for this queue, or correct the job's queue"
         yield say("NO_WORKER", f"{because} no worker serves the queue {queue}", remedy, "queue list")
+    elif namespace and not queues.crews.sessions_of(queue, namespace=namespace):
+        summary = f"{because} no worker of the queue {queue} has a token for the namespace {namespace}"
+        yield say("NO_WORKER", summary, "start a worker with such a token", show)
     elif not sessions:
         remedy = "start a worker with this handler, or correct the job's handler"
         yield say("NO_HANDLER", f"{because} no worker of the queue {queue} has the handler {handler}", remedy, show)
@@ -61,7 +67,9 @@ def obstacle_kinds(scene: Scene, profile: Profile) -> tuple[bool, ...]:
     """A cheap summary of what holds a lane back; all false if nothing does."""
     limits, settings = scene.machine.queues.limits, profile.message
     return (
-        not any(settings.handler in handlers for handlers in scene.machine.crews_of(settings.queue)),
+        not any(
+            handlers.takes(settings.handler, settings.namespace) for handlers in scene.machine.crews_of(settings.queue)
+        ),
         _is_key_taken(scene, profile),
         *(limits.room(slot, scene.now_ms) == 0 for _, _, slot in _scopes(profile)),
     )

@@ -44,7 +44,7 @@ class Scene:
     def profile(self, number: int) -> Profile:
         value = self.view.get(self.view.tables.profiles, keys.pack_small_id(number))
         assert value is not None, "a row names an unknown profile"
-        return decode_profile(number, value)
+        return decode_profile(number, value, by_namespace=self.machine.catalog.by_namespace)
 
     def extra(self, job: int, kind: int) -> int:
         """The number in one of a job's extras; 0 without it."""

@@ -7,7 +7,7 @@ from raftsched.state.commands import delete, restamp, schedules, sessions
 from raftsched.state.commands.rewind.steps import continue_rewind
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Done, LeaseEnded
-from raftsched.state.rules.executions import failures, lease_blocks
+from raftsched.state.rules.executions import failures, lease_blocks, namespace_lanes
 from raftsched.state.rules.firing import backfill_steps
 from raftsched.state.rules.occurrences import start_deadline
 from raftsched.state.rules.records import census, indexing
@@ -43,6 +43,7 @@ def next_deadline_ms(context: ApplyContext) -> int | None:
         or census.is_under_way(context)
         or indexing.is_under_way(context)
         or restamp.is_under_way(context)
+        or context.catalog.moves_lanes
         or not context.graph.is_empty
     ):
         times.append(context.now_ms)
@@ -81,6 +82,7 @@ def apply_tick(context: ApplyContext, command: command_pb2.Tick) -> Done:
     schedules.stamp_some(context, min(command.limit, MAX_DEADLINES))
     census.count_some(context, min(command.limit, ROWS_ASIDE))
     indexing.index_some(context, min(command.limit, ROWS_ASIDE))
+    namespace_lanes.move_some(context, min(command.limit, ROWS_ASIDE))
     restamp.restamp_some(context, min(command.limit, MAX_DEADLINES))
     return Done()
 

@@ -18,7 +18,7 @@ def apply_name_handlers(context: ApplyContext, command: command_pb2.NameHandlers
         not 1 <= len(name) <= HANDLER_MAX_LENGTH or "\0" in name for name in command.handlers
     ):
         raise InvalidField("is empty, or holds a text that is no name of a handler", field="handlers")
-    before = context.crews.handlers_of(command.session)
+    before = context.crews.row_of(command.session).handlers
     handlers = HandlerSet(command.handlers if before.all_but else before.names.union(command.handlers))
     if len(handlers.names) > SESSION_HANDLERS_MAX:
         raise InvalidField(f"holds more than {SESSION_HANDLERS_MAX:,} names", field="handlers")

@@ -7,7 +7,7 @@ from raftsched.model import levels, limits
 from raftsched.model.errors import InvalidField
 from raftsched.state.context import ApplyContext, check_column
 from raftsched.state.results import Done, LeaseEnded, Renewed, SessionOpened
-from raftsched.state.rules.executions import failures, lease_blocks, missing_handlers
+from raftsched.state.rules.executions import failures, lease_blocks, missing_handlers, namespace_lanes
 from raftsched.state.rules.row_budget import Budget
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.meta import meta_keys
@@ -24,6 +24,9 @@ def apply_open_session(context: ApplyContext, command: command_pb2.OpenSession) 
         raise InvalidField("holds a name that is empty or too long", field="queues")
     if not 1 <= command.ttl_ms <= limits.DAY_MS:
         raise InvalidField("is out of range", field="ttl_ms")
+    namespace = command.namespace if context.level >= levels.LEVEL_3 else ""
+    if len(namespace) > limits.NAMESPACE_MAX_LENGTH:
+        raise InvalidField("is too long", field="namespace")
     context.state.sessions += 1
     session = context.state.sessions
     row = rows.SessionRow(
@@ -38,6 +41,9 @@ def apply_open_session(context: ApplyContext, command: command_pb2.OpenSession) 
     context.writer.put(context.tables.sessions, keys.pack_id(session), row.pack())
     context.writer.put(context.tables.deadlines, _expiry(session, row), b"")
     context.sessions[session] = row
+    if namespace:
+        namespace_lanes.begin(context)
+        context.crews.keep_to(session, namespace)
     context.crews.join(session)
     return SessionOpened(session)
 
@@ -85,7 +91,7 @@ def end(context: ApplyContext, session: int, budget: Budget, *, crashed: bool = 
             _expire_now(context, session)
             return
         lost += _lose_block(context, key, crashed_with)
-    context.crews.leave(session)
+    context.crews.end(session)
     row = context.sessions.pop(session)
     context.writer.delete(context.tables.deadlines, _expiry(session, row))
     ended = replace(row, open=False, draining=False, ended_ms=context.now_ms)

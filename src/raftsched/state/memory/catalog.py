@@ -126,7 +126,7 @@ def _firing(*settings: int) -> str:
     return repr(settings)
 
 
-def decode_profile(profile_id: int, value: bytes) -> Profile:
+def decode_profile(profile_id: int, value: bytes, *, by_namespace: bool = False) -> Profile:
     """From a profiles row. Raises ImpossibleState when it cannot be read."""
     namespace, queue, tenant, handler, concurrency_key = rows.PROFILE.unpack_from(value)
     try:
@@ -152,7 +152,7 @@ def decode_profile(profile_id: int, value: bytes) -> Profile:
             tenant,
             handler,
             concurrency_key,
-            message.concurrency_limit if concurrency_key else 0,
+            message.concurrency_limit if concurrency_key else namespace if by_namespace else 0,
         ),
         source=_source(message.namespace, message.queue, message.handler),
         jitter_ms=message.jitter_ms,
@@ -184,6 +184,10 @@ class Catalog:
         # The least retention age of any profile (0: none), and whether any profile limits the number of executions.
         value = writer.get(writer.tables.meta, meta_keys.META_RETENTION)
         self.least_age_ms, self.counts_executions = rows.RETENTION.unpack(value) if value is not None else (0, 0)
+        # Whether lanes tell namespaces apart, and whether older lanes may still hold executions.
+        value = writer.get(writer.tables.meta, meta_keys.META_LANES_BY_NAMESPACE)
+        self.by_namespace, self.moves_lanes = value is not None, value == meta_keys.MOVING
+        self._lane_namespaces: dict[tuple[int, int], str] = {}
         # By the 4-byte keys that rows hold.
         self._profiles: dict[bytes, Profile] = {}
         self._schedules: dict[bytes, Schedule] = {}
@@ -209,6 +213,8 @@ class Catalog:
             self._schedules = {}
         if len(self._handler_names) > CACHE_ENTRIES:
             self._handler_names = {}
+        if len(self._lane_namespaces) > CACHE_ENTRIES:
+            self._lane_namespaces = {}
 
     def cached_profile(self, profile_id: int) -> Profile | None:
         return self._profiles.get(keys.pack_small_id(profile_id))
@@ -223,7 +229,9 @@ class Catalog:
             value = self._writer.get(self._tables.profiles, key)
             if value is None:
                 raise ImpossibleState("a row refers to an unknown profile")
-            profile = self._profiles[key] = decode_profile(keys.unpack_small_id(key), value)
+            profile = self._profiles[key] = decode_profile(
+                keys.unpack_small_id(key), value, by_namespace=self.by_namespace
+            )
         return profile
 
     def profiles(self, profile_keys: Collection[bytes]) -> list[Profile]:
@@ -282,6 +290,24 @@ class Catalog:
             (name,) = self._writer.get_all(self._tables.interned, [keys.interned_text(keys.HANDLER, handler)])
             self._handler_names[handler] = name.decode()
         return self._handler_names[handler]
+
+    def namespace_of(self, lane: bytes) -> str:
+        """Empty for a lane that does not tell."""
+        _, concurrency_key, namespace = lane_keys.lane_limited(lane)
+        name = (keys.CONCURRENCY_KEY, concurrency_key) if concurrency_key else (keys.NAMESPACE, namespace)
+        if name not in self._lane_namespaces:
+            text = self._writer.get(self._tables.interned, keys.interned_text(*name)) or b""
+            self._lane_namespaces[name] = text.decode().partition("\0")[0]
+        return self._lane_namespaces[name]
+
+    def tell_namespaces_apart(self, *, moves_lanes: bool) -> None:
+        """Gives each namespace lanes of its own from now on."""
+        self._writer.put(self._tables.meta, meta_keys.META_LANES_BY_NAMESPACE, meta_keys.MOVING if moves_lanes else b"")
+        self.by_namespace, self.moves_lanes = True, moves_lanes
+        # Other threads look for profiles that are not committed yet, so none may be forgotten here.
+        for key in list(self._profiles):
+            if (value := self._writer.get(self._tables.profiles, key)) is not None:
+                self._profiles[key] = decode_profile(keys.unpack_small_id(key), value, by_namespace=True)
 
     def find_queue(self, name: str) -> int | None:
         """The number of a queue that some job has used."""

@@ -45,7 +45,10 @@ class CrewLanes:
             changes = list(changes)
             names = [self._catalog.handler_name(int.from_bytes(lane[lane_keys.LANE_HANDLER])) for lane, _ in changes]
             for handlers, view in queue.views.items():
-                view.change(prefix, compress(changes, map(handlers.__contains__, names)))
+                seen: Iterable[tuple[bytes, int]] = compress(changes, map(handlers.__contains__, names))
+                if handlers.namespace:
+                    seen = (one for one in seen if self._catalog.namespace_of(one[0]) == handlers.namespace)
+                view.change(prefix, seen)
         for lane in self._whole.change(prefix, changes):
             handler = lane[lane_keys.LANE_HANDLER]
             if (name := queue.names.get(handler)) is None:
@@ -65,6 +68,10 @@ class CrewLanes:
         """Whether anything is ready in a queue, parked or not."""
         return prefix in self._queues
 
+    def all_lanes(self) -> Iterator[bytes]:
+        """The lanes in which something is ready, in no order."""
+        return (lane for queue in self._queues.values() for lanes in queue.lanes.values() for lane in lanes)
+
     def by_handler(self, prefix: bytes) -> Mapping[str, Collection[bytes]]:
         """The lanes of a queue in which something is ready. Any thread, which must copy a set before it walks it."""
         queue = self._queues.get(prefix)
@@ -73,13 +80,15 @@ class CrewLanes:
     def seen_by(self, prefix: bytes, handlers: HandlerSet) -> Lanes:
         """The lanes from which workers with these handlers lease a queue's executions."""
         queue = self._queues.get(prefix)
-        if queue is None or handlers.has_all(queue.lanes):
+        if queue is None or (not handlers.namespace and handlers.has_all(queue.lanes)):
             return self._whole
         if handlers not in queue.views:
             serving = self._crews.serving(self._catalog.queue_name(lane_keys.lane_queue(prefix)))
             queue.views = {others: queue.views[others] for others in serving if others in queue.views}
             view = queue.views[handlers] = Lanes()
             seen = sorted(lane for name, lanes in queue.lanes.items() if name in handlers for lane in lanes)
+            if handlers.namespace:
+                seen = [lane for lane in seen if self._catalog.namespace_of(lane) == handlers.namespace]
             view.change(prefix, [(lane, self._whole.counts[lane]) for lane in seen])
             self._with_views.add(prefix)
         return queue.views[handlers]

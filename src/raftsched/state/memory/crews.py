@@ -4,6 +4,8 @@ from collections.abc import Collection, Mapping
 
 from raftsched.model.handler_sets import ANY_HANDLER, HandlerSet
 from raftsched.store import keys, rows
+from raftsched.store.jobs.declarations import with_prefix
+from raftsched.store.meta.meta_keys import META_SESSION_NAMESPACE
 from raftsched.store.queues.handler_rows import HandlersRow
 from raftsched.store.writer import Writer
 
@@ -18,6 +20,10 @@ class Crews:
         self._table = writer.tables.session_handlers
         self._sessions = sessions
         self._rows = {keys.unpack_id(key): HandlersRow.unpack(value) for key, value in writer.cursor(self._table)}
+        # The handlers of the sessions that are kept to a namespace.
+        self._confined: dict[int, HandlerSet] = {}
+        for key, namespace in with_prefix(writer, writer.tables.meta, META_SESSION_NAMESPACE):
+            self._confine(keys.unpack_id(key.removeprefix(META_SESSION_NAMESPACE)), namespace.decode())
         # Sessions by queue and handlers; nothing is empty.
         self._members: dict[str, dict[HandlerSet, set[int]]] = {}
         # Answers of `newest` since a session last joined or left.
@@ -47,11 +53,11 @@ class Crews:
         """The number of sessions that serve a queue."""
         return sum(map(len, list(self._members.get(queue, {}).values())))
 
-    def sessions_of(self, queue: str, handler: str = "") -> list[int]:
-        """The sessions that serve a queue, and have the handler if one is given."""
+    def sessions_of(self, queue: str, handler: str = "", namespace: str = "") -> list[int]:
+        """The sessions that serve a queue, and have the handler and the namespace if these are given."""
         found: list[int] = []
         for handlers in self.serving(queue):
-            if not handler or handler in handlers:
+            if (not handler or handler in handlers) and (not namespace or handlers.namespace in ("", namespace)):
                 found += self.members(queue, handlers)
         return found
 
@@ -59,7 +65,16 @@ class Crews:
         return self._rows.get(session, _ANY)
 
     def handlers_of(self, session: int) -> HandlerSet:
-        return self.row_of(session).handlers
+        return self._confined.get(session) or self.row_of(session).handlers
+
+    def keep_to(self, session: int, namespace: str) -> None:
+        """Keeps a session to a namespace, before it joins."""
+        self._writer.put(self._writer.tables.meta, META_SESSION_NAMESPACE + keys.pack_id(session), namespace.encode())
+        self._confine(session, namespace)
+
+    def _confine(self, session: int, namespace: str) -> None:
+        named = self.row_of(session).handlers
+        self._confined[session] = HandlerSet(named.names, all_but=named.all_but, namespace=namespace)
 
     def join(self, session: int) -> None:
         """Adds a session that has been opened."""
@@ -67,8 +82,13 @@ class Crews:
         for queue in self._sessions[session].queues:
             self._members.setdefault(queue, {}).setdefault(self.handlers_of(session), set()).add(session)
 
-    def leave(self, session: int) -> None:
-        """Removes a session that is about to end, and its row."""
+    def end(self, session: int) -> None:
+        """Removes a session that is about to end, and its rows."""
+        self._leave(session)
+        if self._confined.pop(session, None) is not None:
+            self._writer.delete(self._writer.tables.meta, META_SESSION_NAMESPACE + keys.pack_id(session))
+
+    def _leave(self, session: int) -> None:
         self._newest.clear()
         handlers = self.handlers_of(session)
         for queue in set(self._sessions[session].queues):
@@ -83,8 +103,10 @@ class Crews:
 
     def change(self, session: int, row: HandlersRow | None) -> None:
         """Gives an open session other handlers; None: any."""
-        self.leave(session)
+        self._leave(session)
         if row is not None:
             self._rows[session] = row
             self._writer.put(self._table, keys.pack_id(session), row.pack())
+        if session in self._confined:
+            self._confine(session, self._confined[session].namespace)
         self.join(session)

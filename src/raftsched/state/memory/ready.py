@@ -27,6 +27,7 @@ from raftsched.store import keys, rows
 from raftsched.store.cursors import seek_back
 from raftsched.store.executions import columns
 from raftsched.store.executions.table import ExecutionReader
+from raftsched.store.jobs.declarations import with_prefix
 from raftsched.store.meta import meta_keys
 from raftsched.store.queues import lane_keys, limit_rows
 from raftsched.store.queues.ready_rows import RANGE_COUNT, RANGE_READY_MS
@@ -212,10 +213,26 @@ class ReadyLanes:
 
     def remove(self, lane: bytes, execution: int) -> None:
         """Takes one execution out of the middle. Raises ImpossibleState when it is not there."""
+        if self._catalog.moves_lanes and self._holds(older := lane_keys.without_namespace(lane), execution):
+            lane = older
         if not self._mixed.remove(lane, execution):
             self._split_range(lane, execution)
         self._count(lane[: lane_keys.QUEUE_BYTES], [lane], [-1])
         self._forget_crew_turns([lane])
+
+    def _holds(self, lane: bytes, execution: int) -> bool:
+        cursor, prefix = self._writer.cursor(self._table), self._head + lane
+        key, value = cursor.item() if seek_back(cursor, prefix + keys.pack_id(execution)) else (b"", b"")
+        end = int.from_bytes(key[lane_keys.RANGE_FIRST]) + int.from_bytes(value[RANGE_COUNT])
+        return (key.startswith(prefix) and execution < end) or execution in self._mixed.of(lane)
+
+    def without_namespace(self) -> Iterator[int]:
+        """The executions in the lanes that tell no namespace. The queue must not change meanwhile."""
+        for lane in sorted(one for one in self._crew_lanes.all_lanes() if not any(lane_keys.lane_limited(one)[1:])):
+            yield from self._mixed.of(lane)
+            for key, value in with_prefix(self._writer, self._table, self._head + lane):
+                first = keys.unpack_id(key[lane_keys.RANGE_FIRST])
+                yield from range(first, first + int.from_bytes(value[RANGE_COUNT]))
 
     def _split_range(self, lane: bytes, execution: int) -> None:
         cursor, prefix = self._writer.cursor(self._table), self._head + lane

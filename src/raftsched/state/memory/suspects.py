@@ -62,6 +62,10 @@ class Suspects:
             self._ready[suspicion] = ReadyLanes(self._writer, self._catalog, self._queues, suspicion)
         return self._ready[suspicion]
 
+    def all_ready(self) -> list[ReadyLanes]:
+        """The ready queues, by suspicion."""
+        return [self._ready[suspicion] for suspicion in sorted(self._ready)]
+
     def by_queue(self) -> dict[str, int]:
         """How many are ready."""
         counts: dict[str, int] = {}

@@ -36,7 +36,7 @@ def job_wait_reason(view: View, crews_of: CrewsOf, job: JobRecord) -> str:
 
 
 def _lack_of_workers(crews_of: CrewsOf, profile: command_pb2.Profile) -> str:
-    crews = crews_of(profile.queue)
+    crews = [handlers for handlers in crews_of(profile.queue) if handlers.namespace in ("", profile.namespace)]
     if not crews:
         return f"no worker serves the queue {profile.queue}"
     if not any(profile.handler in handlers for handlers in crews):

@@ -52,6 +52,11 @@ META_BACKFILLS = b"backfills"
 META_GRANT = b"grant/"
 # A value of raftsched.v1.AccessMode, u8; absent: open. From level 3 on.
 META_ACCESS_MODE = b"access_mode"
+# With an open session's id: the only namespace whose executions it is leased. From level 3 on.
+META_SESSION_NAMESPACE = b"session_namespace"
+# Present once lanes tell namespaces apart: MOVING while older lanes may still hold executions, then empty.
+META_LANES_BY_NAMESPACE = b"lanes_by_namespace"
+MOVING = b"\x01"
 
 
 def meta_tick_table(schedule: int) -> bytes:

@@ -9,7 +9,8 @@ _LIMITED = struct.Struct(">9xIII")
 
 # ready: (lane, first execution u64) -> ready_rows. A lane is (queue u32, 255 - priority u8, tenant u32, handler u32,
 # concurrency key u32, concurrency limit u32): executions of one lane are within the same limits. Handlers, concurrency
-# keys and the rest are interned; 0: no concurrency key.
+# keys and the rest are interned; 0: no concurrency key. Where lanes tell namespaces apart, a lane without a concurrency
+# key has its namespace in place of the limit. A concurrency key belongs to one namespace anyway.
 QUEUE_BYTES = 4
 # Queue and priority.
 PRIORITY_PREFIX_BYTES = 5
@@ -29,6 +30,11 @@ def lane(
 ) -> bytes:
     """Prefix of the ready ranges that share all of these."""
     return _LANE.pack(queue, 255 - priority, tenant, handler, concurrency_key, concurrency_limit)
+
+
+def without_namespace(key: bytes) -> bytes:
+    """The lane as it was before lanes told namespaces apart."""
+    return key if any(key[LANE_CONCURRENCY_KEY]) else key[: LANE_CONCURRENCY_KEY.start].ljust(LANE_BYTES, b"\0")
 
 
 def lane_queue(key: bytes) -> int:

@@ -15,6 +15,7 @@ from yarl import URL
 from raftsched.api.http.listener import open_listener
 from raftsched.api.http.server import HttpServer
 from raftsched.api.renewal import https_context
+from raftsched.node.auth_settings import AuthSettings
 from raftsched.node.config import NodeConfig, TlsFiles
 from raftsched.node.credentials.files import watch_https
 from raftsched.node.http_settings import HttpSettings
@@ -82,9 +83,13 @@ async def read_answer(reader: asyncio.StreamReader) -> Answer:
 
 
 @asynccontextmanager
-async def serving_http(api: Api, *, tls: TlsFiles | None = None, **settings: Any) -> AsyncIterator[Http]:
+async def serving_http(
+    api: Api, *, tls: TlsFiles | None = None, auth: AuthSettings | None = None, **settings: Any
+) -> AsyncIterator[Http]:
     http = HttpSettings(listen="127.0.0.1:0", **settings)
-    config = NodeConfig(1, Path("unused"), api.address, {1: api.address}, tls=tls, http=http)
+    config = NodeConfig(
+        1, Path("unused"), api.address, {1: api.address}, tls=tls, http=http, auth=auth or AuthSettings()
+    )
     listener = open_listener(config, https_context(watch_https(http)))
     assert listener is not None
     server = HttpServer(api.core, api.server, config, listener)

@@ -7,13 +7,14 @@ from hypothesis.stateful import invariant, precondition, rule
 
 from raftsched.api.ensure.plans import Ground
 from raftsched.api.ensure.resources import plan_all
-from raftsched.internal.v1 import alerting_pb2, command_pb2
+from raftsched.internal.v1 import alerting_pb2, command_pb2, grants_pb2
 from raftsched.model.alerts import IMMEDIATE_KINDS
+from raftsched.model.grants import token_hash
 from raftsched.model.transitions import TERMINAL
-from raftsched.state.results import BulkActionCreated, Done
+from raftsched.state.results import BulkActionCreated, Done, SessionOpened
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.queues import history_rows
-from raftsched.v1 import bulk_pb2, execution_pb2, job_pb2, limit_pb2
+from raftsched.v1 import access_pb2, bulk_pb2, execution_pb2, job_pb2, limit_pb2
 from tests.unit.state.support.alerts import put_channel, put_rule
 from tests.unit.state.support.any_order import QUEUES, AnyOrder
 from tests.unit.state.support.applications import drawn_application
@@ -98,6 +99,23 @@ class AnyCommand(AnyOrder):
         step_ms = history_rows.step_of(self.node.now_ms) - steps_ago * history_rows.STEP_MS
         figures = [history_rows.Figures(waits=2, wait_sum_ms=30, longest_wait_ms=20).pack()]
         self.node.want(Done, command_pb2.RecordTimings(batch=batch, step_ms=step_ms, queues=[queue], figures=figures))
+
+    @precondition(lambda self: self.node.machine.level > 2)
+    @rule(name=st.sampled_from("ab"), revokes=st.booleans(), mode=st.sampled_from(access_pb2.AccessMode.values()))
+    def change_access(self, name: str, revokes: bool, mode: int) -> None:
+        grant = access_pb2.Grant(name=name, kind=access_pb2.GRANT_KIND_TOKEN, role=access_pb2.ROLE_VIEWER)
+        put = grants_pb2.PutGrant(grant=grant, token_sha256=token_hash(name))
+        self.node.batch(grants_pb2.RevokeGrant(name=name) if revokes else put, grants_pb2.SetAccessMode(mode=mode))
+        assert (name in self.node.machine.access.by_name) != revokes
+
+    @precondition(lambda self: self.node.machine.level > 2 and len(self.node.machine.sessions) < 4)
+    @rule(namespace=st.sampled_from(["default", "shop"]), options=POLICIES)
+    def work_in_namespace(self, namespace: str, options: dict[str, object]) -> None:
+        self.node.create(20, due_ms=self.node.now_ms, namespace="shop", **as_profile(options))
+        opening = command_pb2.OpenSession(worker="w", queues=QUEUES, ttl_ms=60_000, namespace=namespace)
+        leased = self.node.lease(self.node.want(SessionOpened, opening).session, 5, *QUEUES)
+        profiles = [self.node.machine.profile(self.node.execution(one).profile) for one in leased.executions]
+        assert {one.namespace for one in profiles} <= {namespace}
 
     @rule(seed=st.integers(0, 20))
     def deploy(self, seed: int) -> None:

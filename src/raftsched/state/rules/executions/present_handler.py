@@ -45,7 +45,9 @@ def move_stranded(context: ApplyContext, job_key: bytes, job_row: bytes) -> None
             context.catalog.profile(execution_row[rows.EXECUTION_PROFILE]),
         )
         crews = context.crews.serving(own.message.queue)
-        if status not in _WAITING or any(own.message.handler in handlers for handlers in crews):
+        if status not in _WAITING or any(
+            handlers.takes(own.message.handler, own.message.namespace) for handlers in crews
+        ):
             continue
         present = profile_for(context, job_row, execution_row)
         if present.id == own.id:

@@ -1,0 +1,33 @@
+"""Gives each namespace lanes of its own, so that a worker can be leased only its namespace's part of a queue.
+
+A cluster does so from the first session of such a worker on, and other clusters pay nothing. Executions that are ready
+then move to their new lanes in bounded steps. From level 3 on.
+"""
+
+from itertools import islice
+
+from raftsched.state.context import ApplyContext
+from raftsched.store import keys, rows
+
+
+def begin(context: ApplyContext) -> None:
+    if not context.catalog.by_namespace:
+        context.catalog.tell_namespaces_apart(moves_lanes=True)
+
+
+def move_some(context: ApplyContext, limit: int) -> None:
+    """Moves at most `limit` executions."""
+    if not context.catalog.moves_lanes:
+        return
+    for ready in (context.ready, *context.suspects.all_ready()):
+        executions = list(islice(ready.without_namespace(), limit))
+        execution_rows = context.executions.get_all([keys.pack_id(execution) for execution in executions])
+        by_lane: dict[bytes, list[int]] = {}
+        for execution, execution_row in zip(executions, execution_rows, strict=True):
+            lane = context.catalog.profile(execution_row[rows.EXECUTION_PROFILE]).lane
+            ready.remove(lane, execution)
+            by_lane.setdefault(lane, []).append(execution)
+        ready.add(by_lane)
+        limit -= len(executions)
+    if limit:
+        context.catalog.tell_namespaces_apart(moves_lanes=False)

@@ -1,0 +1,183 @@
+"""Tokens on real nodes: protection is switched on under load, a token is revoked, and a lost one is replaced."""
+
+import asyncio
+import json
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager
+from pathlib import Path
+from typing import Any
+
+import grpc
+import pytest
+
+from raftsched.client import Client, Context, ExecutionState, RaftschedError, Unauthenticated, Worker
+from raftsched.v1 import event_pb2, event_pb2_grpc, worker_pb2, worker_pb2_grpc
+from tests.cluster.commands import command
+from tests.cluster.harness import Cluster
+from tests.waiting import DEADLINE_S, PATIENCE, until
+
+
+@pytest.fixture
+def linked_cluster(tmp_path: Path) -> Iterator[Cluster]:
+    cluster = Cluster(tmp_path / "cluster", breakable_links=True)
+    try:
+        yield cluster.start()
+    finally:
+        cluster.close()
+
+
+async def typed(nodes: list[str], line: str) -> Any:
+    return (await asyncio.to_thread(command, "--json", *line.split(), nodes=nodes)).document
+
+
+@asynccontextmanager
+async def working(nodes: list[str], token: str, ran: list[tuple[str, int]]) -> AsyncIterator[None]:
+    worker = Worker(nodes, token=token)
+
+    @worker.handler("work")
+    async def work(context: Context, _payload: object) -> None:
+        await asyncio.sleep(0.3)
+        ran.append((context.namespace, context.job_id))
+
+    serving = asyncio.create_task(worker.serve(signals=False))
+    try:
+        yield
+    finally:
+        worker.stop()
+        await serving
+
+
+async def grown(items: list[Any], to: int) -> None:
+    await asyncio.to_thread(until, lambda: len(items) >= to, f"{to} executions have run")
+
+
+async def test_protection_from_switching_it_on_to_a_last_backup(
+    linked_cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    cluster, nodes = linked_cluster, list(linked_cluster.addresses.values())
+    tokens = {
+        name: (await typed(nodes, f"token create {options} {name}"))["token"]
+        for name, options in {
+            "ann": "--role admin",
+            "api": "--role editor --namespace shop",
+            "workers": "--role worker --namespace shop",
+            "early": "--role viewer",
+            "late": "--role viewer",
+        }.items()
+    }
+    monkeypatch.setenv("RAFTSCHED_TOKEN", tokens["ann"])
+    await switch_on_under_load(nodes, tokens)
+    await refuse_a_worker(cluster, tokens)
+    await revoke_everywhere(cluster, nodes, tokens["early"])
+
+    # A node that is cut off answers reads by its old state, changes nothing, and gives a backup.
+    cluster.links.isolate(3)
+    await typed(nodes[:2], "token revoke late")
+    async with Client(nodes[2:], token=tokens["late"]) as late, Client(nodes[2:], timeout_s=0.5) as admin:
+        assert (await late.who_am_i()).caller.name == "late"
+        with pytest.raises(RaftschedError) as caught:
+            await admin.create("work")
+        assert caught.value.retryable
+        await typed(nodes[2:], f"cluster backup --without-quorum {tmp_path / 'last.backup'}")
+        cluster.links.mend_all()
+        with pytest.raises(Unauthenticated):
+            await late.who_am_i(linearizable=True)
+
+    # The manual's way back from a lost admin token.
+    (tmp_path / "admin.token").write_text("r" * 32)
+    await asyncio.to_thread(cluster.nodes[1].terminate)
+    with (cluster.folder / "node-1.toml").open("a") as file:
+        file.write(f"[auth]\nadmin_token_file = {json.dumps(str(tmp_path / 'admin.token'))}\n")
+    cluster.nodes[1].start()
+    monkeypatch.delenv("RAFTSCHED_TOKEN")
+    monkeypatch.setenv("RAFTSCHED_TOKEN_FILE", str(tmp_path / "admin.token"))
+    await typed(nodes[:1], f"token create --role admin bob --timeout {DEADLINE_S:.0f}s")
+    listed = (await typed(nodes[:1], "token list"))["tokens"]
+    assert [one["name"] for one in listed] == ["ann", "api", "bob", "workers"]
+    logs = "".join(path.read_text() for path in (cluster.folder / "logs").iterdir())
+    assert not [name for name, token in tokens.items() if token in logs]
+
+
+async def switch_on_under_load(nodes: list[str], tokens: dict[str, str]) -> None:
+    created: list[int] = []
+    ran: list[tuple[str, int]] = []
+    stop = asyncio.Event()
+
+    async def create(client: Client) -> None:
+        while not stop.is_set():
+            created.append((await client.create("work")).id)
+            await asyncio.sleep(0.01)
+
+    async with (
+        Client(nodes, "shop", token=tokens["api"]) as shop,
+        Client(nodes, "bank", token="", caller="old-script") as bank,
+    ):
+        await bank.create("work")
+        async with working(nodes, tokens["workers"], ran):
+            creating = asyncio.create_task(create(shop))
+            await grown(ran, 10)
+            await typed(nodes, "auth observe")
+            await bank.create("work")
+            await grown(ran, len(created))
+            noted = (await typed(nodes, "auth observe"))["refusals"]
+            assert [(one["caller"]["name"], one["call"]) for one in noted] == [("old-script", "CreateJob")]
+            await typed(nodes, "auth enforce")
+            await grown(ran, len(created) + 10)
+            stop.set()
+            await creating
+            await grown(ran, len(created))
+        assert sorted(ran) == [("shop", job) for job in created]
+        ended = [(one.state, one.attempt, one.lost_leases) async for one in shop.find_executions(linearizable=True)]
+        assert ended == [(ExecutionState.SUCCEEDED, 1, 0)] * len(created)
+        with pytest.raises(Unauthenticated):
+            await bank.create("work")
+
+
+def connect(channel: grpc.aio.Channel, token: str) -> Any:
+    metadata = (("authorization", f"Bearer {token}"),)
+    return worker_pb2_grpc.WorkerServiceStub(channel).Connect(metadata=metadata, timeout=DEADLINE_S)
+
+
+async def answer_to(stream: Any, **hello: Any) -> Any:
+    """The first message, or the status with which the stream ends."""
+    try:
+        await stream.write(worker_pb2.WorkerMessage(hello=worker_pb2.Hello(worker="w", **hello)))
+        return await stream.read()
+    except (grpc.aio.AioRpcError, asyncio.InvalidStateError):
+        return await stream.code()
+
+
+async def refuse_a_worker(cluster: Cluster, tokens: dict[str, str]) -> None:
+    async with grpc.aio.insecure_channel(cluster.addresses[1]) as channel:
+        for name, queue in (("api", "default"), ("early", "default"), ("workers", "shell")):
+            assert await answer_to(connect(channel, tokens[name]), queues=[queue]) == grpc.StatusCode.PERMISSION_DENIED
+        assert await answer_to(connect(channel, ""), queues=["default"]) == grpc.StatusCode.UNAUTHENTICATED
+        session = (await answer_to(connect(channel, tokens["ann"]), queues=["default"])).welcome.session
+        joined = await answer_to(connect(channel, tokens["workers"]), queues=["default"], session=session)
+        assert joined.HasField("session_lost")
+
+
+async def revoke_everywhere(cluster: Cluster, nodes: list[str], token: str) -> None:
+    channels = [grpc.aio.insecure_channel(address) for address in cluster.addresses.values()]
+    streams = [
+        event_pb2_grpc.EventServiceStub(channel).WatchEvents(
+            event_pb2.WatchEventsRequest(), metadata=(("authorization", f"Bearer {token}"),), timeout=DEADLINE_S
+        )
+        for channel in channels
+    ]
+
+    async def end_of(stream: Any) -> grpc.StatusCode:
+        try:
+            while await stream.read():
+                pass
+        except grpc.aio.AioRpcError as failure:
+            return failure.code()
+        return grpc.StatusCode.OK
+
+    for stream in streams:
+        await stream.read()
+    await typed(nodes, "token revoke early")
+    async with asyncio.timeout(PATIENCE):
+        assert await asyncio.gather(*map(end_of, streams)) == [grpc.StatusCode.UNAUTHENTICATED] * 3
+    for channel in channels:
+        await channel.close()

@@ -1,0 +1,100 @@
+"""A session that is kept to a namespace is leased, and settles, only what is its own."""
+
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from raftsched.internal.v1 import command_pb2
+from raftsched.state.results import Leased, SessionOpened, Settled
+from raftsched.store import keys
+from raftsched.v1 import worker_pb2
+from tests.unit.state.support.machines import LEASED, QUEUE, SUCCEEDED, Node, ack_command, replayed, wrapped
+
+
+@pytest.fixture
+def node(tmp_path: Path) -> Iterator[Node]:
+    node = Node(tmp_path / "state")
+    yield node
+    node.check()
+    other = replayed(node, tmp_path / "other", range(0, len(node.entries), 2))
+    assert other.machine.digest == node.machine.digest
+    other.machine.close()
+    node.machine.close()
+
+
+def session_of(node: Node, namespace: str) -> int:
+    opening = command_pb2.OpenSession(worker="w", queues=[QUEUE], ttl_ms=10_000, namespace=namespace)
+    return node.want(SessionOpened, opening).session
+
+
+def namespaces(node: Node, leased: Leased) -> list[str]:
+    return [node.machine.profile(node.execution(one).profile).namespace for one in leased.executions]
+
+
+def fire_alternating(node: Node, count: int, **settings: object) -> None:
+    for number in range(count):
+        node.create(1, due_ms=node.now_ms, namespace=("shop", "bank")[number % 2], **settings)
+    node.fire()
+
+
+@pytest.mark.parametrize("settings", [{}, {"concurrency_key": "k", "concurrency_limit": 100}])
+@pytest.mark.parametrize("count", [4, 60])
+def test_two_namespaces_share_a_queue_and_a_handler(node: Node, count: int, settings: dict[str, object]) -> None:
+    shop, bank = session_of(node, "shop"), session_of(node, "bank")
+    node.do(command_pb2.NameHandlers(session=shop, handlers=["h"]))
+    for _ in range(2):
+        fire_alternating(node, count, **settings)
+        assert namespaces(node, node.lease(shop)) == ["shop"] * (count // 2)
+        node.machine.commit()
+        node.reopen()
+        assert not node.lease(shop).executions
+        assert namespaces(node, node.lease(bank)) == ["bank"] * (count // 2)
+
+
+@pytest.mark.parametrize("count", [6, 60])
+def test_a_backlog_from_before_the_first_such_session_moves_in_steps(node: Node, count: int) -> None:
+    fire_alternating(node, count)
+    shop = session_of(node, "shop")
+    assert not node.lease(shop).executions
+    node.tick(2)
+    node.do(command_pb2.CancelJob(job=1))
+    node.do(command_pb2.CancelJob(job=5))
+    node.machine.commit()
+    node.reopen()
+    while node.machine.next_deadline_ms() == node.now_ms:
+        node.tick(7)
+        node.check()
+    assert namespaces(node, node.lease(shop)) == ["shop"] * (count // 2 - 2)
+    assert namespaces(node, node.lease(node.open_session())) == ["bank"] * (count // 2)
+
+
+def test_a_report_about_another_sessions_lease_is_stale(node: Node) -> None:
+    shop, bank = session_of(node, "shop"), session_of(node, "bank")
+    fire_alternating(node, 2)
+    leased = node.lease(bank)
+    (execution,) = leased.executions
+    block = command_pb2.LeasedBlock(token=leased.token, executions=keys.pack_id(execution))
+
+    def report(session: int, operation: object) -> list[int]:
+        command = wrapped(operation)
+        command.session = session
+        return list(node.want(Settled, command).stale)
+
+    ack = ack_command(leased.token, [execution])
+    for operation in (
+        ack,
+        command_pb2.Started(blocks=[block], started_ms=5),
+        command_pb2.Release(blocks=[block]),
+        command_pb2.Fail(failures=[command_pb2.FailedExecution(token=leased.token, execution=execution)]),
+    ):
+        assert report(shop, operation) == [execution]
+    report(shop, command_pb2.KeepNotes(notes=[worker_pb2.Note(token=leased.token, execution_id=execution, output="x")]))
+    assert (node.state_of(execution), node.table("outputs")) == (LEASED, [])
+    assert report(bank, ack) == report(bank, ack) == []
+    assert node.state_of(execution) == SUCCEEDED
+
+
+def test_a_session_takes_its_namespace_along_when_it_ends(node: Node) -> None:
+    node.do(command_pb2.CloseSession(session=session_of(node, "shop")))
+    assert not [key for key, _ in node.table("meta") if key.startswith(b"session_namespace")]
