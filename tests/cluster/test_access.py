@@ -31,7 +31,7 @@ async def typed(nodes: list[str], line: str) -> Any:
 
 
 @asynccontextmanager
-async def working(nodes: list[str], token: str, ran: list[tuple[str, int]]) -> AsyncIterator[None]:
+async def working(nodes: list[str], token: str, ran: list[tuple[str, int]]) -> AsyncIterator[asyncio.Task[None]]:
     worker = Worker(nodes, token=token)
 
     @worker.handler("work")
@@ -41,7 +41,7 @@ async def working(nodes: list[str], token: str, ran: list[tuple[str, int]]) -> A
 
     serving = asyncio.create_task(worker.serve(signals=False))
     try:
-        yield
+        yield serving
     finally:
         worker.stop()
         await serving
@@ -148,6 +148,9 @@ async def answer_to(stream: Any, **hello: Any) -> Any:
 
 
 async def refuse_a_worker(cluster: Cluster, tokens: dict[str, str]) -> None:
+    with pytest.raises(Unauthenticated):
+        async with working([cluster.addresses[1]], "wrong", []) as serving:
+            await asyncio.wait([serving], timeout=DEADLINE_S)
     async with grpc.aio.insecure_channel(cluster.addresses[1]) as channel:
         for name, queue in (("api", "default"), ("early", "default"), ("workers", "shell")):
             assert await answer_to(connect(channel, tokens[name]), queues=[queue]) == grpc.StatusCode.PERMISSION_DENIED

@@ -34,9 +34,13 @@ def warnings_of(
             " it can read and run jobs: see docs/operating/access.md"
         )
     if is_reachable and config.tls is None:
+        risk = (
+            "anyone on the way can read tokens"
+            if config.auth.enforce
+            else "anyone who reaches it can read and run jobs"
+        )
         found.append(
-            f"node {config.node_id} listens on {config.listen} without TLS, so anyone who reaches it can read and run"
-            " jobs: see docs/operating/security.md"
+            f"node {config.node_id} listens on {config.listen} without TLS, so {risk}: see docs/operating/security.md"
         )
     if missing := config.http.missing_protection:
         found.append(

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Protocol
 import grpc
 import grpc.aio
 
-from raftsched.client.errors import InvalidField, RaftschedError, from_rpc
+from raftsched.client.errors import InvalidField, PermissionDenied, RaftschedError, Unauthenticated, from_rpc
 from raftsched.client.transport.caller import caller_metadata
 from raftsched.client.transport.channels import open_channel
 from raftsched.client.transport.network import explained, no_node_answers, was_never_sent
@@ -182,7 +182,10 @@ class NodeStream:
             if was_never_sent(error):
                 error = no_node_answers([self.address], error)
             self._tell("stream to %s: %s", self.address, error, extra={**fields, "reason": error.reason})
-            if isinstance(error, InvalidField) and not self._was_welcomed:
+            # A worker that has worked goes on trying, since its token's file may be replaced.
+            is_new = not self.node and self._owner.session is None
+            is_denied = is_new and isinstance(error, Unauthenticated | PermissionDenied)
+            if is_denied or (isinstance(error, InvalidField) and not self._was_welcomed):
                 self._owner.refused(self, error)
             elif error.reason == _WRONG_CLUSTER:
                 self._owner.found_other_cluster(self)

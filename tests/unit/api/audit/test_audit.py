@@ -37,7 +37,7 @@ from tests.unit.raft.callers import make_certificate
 HOUR = timedelta(hours=1)
 START = datetime.fromtimestamp(START_MS / 1000, UTC)
 
-READS = re.compile("Get|List|Preview|Explain|Compare|Watch|Backup")
+READS = re.compile("WhoAmI|Get|List|Preview|Explain|Compare|Watch|Backup")
 # The work of workers and handlers, and a check that changes no data.
 UNAUDITED = {"Connect", "Claim", "Complete", "BulkChangeKeys", "StartVerification"}
 # Raft makes these changes; they have tests of their own below.
@@ -46,6 +46,7 @@ BY_RAFT = {"AddNode", "RemoveNode", "TransferLeadership"}
 BY_PLAN = {"Apply", "EnsureJob", "EnsureWorkflow", "EnsureCalendar", "EnsureLimit"}
 # The calls whose commands have other names.
 COMMANDS = {
+    "CreateGrant": "put_grant",
     "RetryExecution": "retry_now",
     "RetryJob": "retry_now",
     "CreateJob": "create_jobs",
