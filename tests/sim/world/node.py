@@ -196,8 +196,7 @@ class SimNode:
         self.core = self._core
         self._witness.born(self.number, term=engine.log.term, applied_index=engine.machine.applied_index)
         gate = CoreGate(self.core)
-        self._jobs = JobService(gate, self.core.wall_ms)
-        self._executions = ExecutionService(gate)
+        self._jobs, self._executions = JobService(gate, self.core.wall_ms), ExecutionService(gate)
         self._queues = QueueService(gate, self.core.wall_ms)
         self._explain = ExplainService(gate, self.core.wall_ms)
         self._limits = LimitService(gate)
@@ -452,8 +451,7 @@ class SimNode:
             "update": self._jobs.UpdateJob,
             "reschedule": self._jobs.RescheduleJob,
             "delete": self._jobs.DeleteJob,
-            "PauseQueue": self._queues.PauseQueue,
-            "ResumeQueue": self._queues.ResumeQueue,
+            **({method: getattr(self._queues, method)} if method.endswith("Queue") else {}),
             "Explain": self._explain.Explain,
             "put_limit": self._limits.PutLimit,
             "delete_limit": self._limits.DeleteLimit,
@@ -472,10 +470,9 @@ class SimNode:
             "result": self._executions.GetResult,
             **({method: getattr(self._bulk, method)} if method.endswith("BulkAction") else {}),
             **({method: getattr(self._access, method)} if method.endswith(("Grant", "AccessMode")) else {}),
-            "claim": self._change_key,
+            **dict.fromkeys(("claim", "complete"), self._change_key),
             "put_calendar": self._calendars.PutCalendar,
             "delete_calendar": self._calendars.DeleteCalendar,
-            "complete": self._change_key,
         }
         context = CallContext(self.loop, deadline_s)
         key = object()
