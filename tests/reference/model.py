@@ -170,6 +170,9 @@ class Model:
     def present(self) -> list[Job]:
         return [job for job in self.jobs.values() if not job.is_gone]
 
+    def followers(self, upstream: Job) -> list[Job]:
+        return [job for job in self.present() if upstream in job.upstreams]
+
     def steps(self, workflow: int) -> list[Job]:
         return sorted((job for job in self.jobs.values() if job.workflow == workflow), key=lambda job: job.id)
 
@@ -416,7 +419,7 @@ class Model:
 
     def _tell(self, upstream: Job, time_ms: int, end: str | None, may_begin: bool) -> None:
         key = time_ms if upstream.recurs else ONCE
-        followers = [job for job in self.present() if upstream in job.upstreams]
+        followers = self.followers(upstream)
         for job in followers:
             if may_begin and key != ONCE and job.is_through_with(key):
                 # Both a replaced upstream and its successor have had this tick.
@@ -424,8 +427,11 @@ class Model:
             if may_begin or key == ONCE or key in job.heard:
                 job.heard.setdefault(key, {})[upstream] = end
                 self._judge(job, key)
-        if followers and upstream.recurs and upstream.successor and upstream.successor.recurs:
-            self._news.append((upstream.successor, time_ms, end, may_begin))
+        heir = upstream.successor
+        while heir and heir.recurs and not self.followers(heir):
+            heir = heir.successor
+        if followers and upstream.recurs and heir and heir.recurs:
+            self._news.append((heir, time_ms, end, may_begin))
 
     def ends(self, job: Job, key: int) -> list[str | None]:
         """How each upstream has ended for an occurrence; None while it may still run."""
