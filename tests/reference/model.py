@@ -349,8 +349,7 @@ class Model:
                 sources = {one for one in job.upstreams if one.recurs}
                 job.dried_up |= {one for one in sources if one.is_cancelled or (one.is_dry and not one.is_held)}
                 job.is_dry |= bool(sources) and sources == job.dried_up and not job.is_held
-                for key in sorted(job.heard):
-                    self._judge(job, key)
+                self.judge(job)
             if not self._news and not self._cancel_drained(self.jobs.values()):
                 return
 
@@ -445,6 +444,10 @@ class Model:
         if job.is_cancelled or not job.upstreams:
             return job.is_cancelled or time_ms in job.skipped
         return time_ms not in job.heard and all(self._stays_out(one, time_ms) for one in job.upstreams if one.recurs)
+
+    def judge(self, job: Job) -> None:
+        for key in sorted(job.heard):
+            self._judge(job, key)
 
     def _judge(self, job: Job, key: int) -> None:
         before = job.decided.get(key)
