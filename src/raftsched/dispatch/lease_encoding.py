@@ -1,5 +1,9 @@
 """A granted block of executions as the message a worker gets."""
 
+from functools import lru_cache
+from operator import attrgetter
+from typing import Any
+
 from raftsched.internal.v1 import command_pb2
 from raftsched.state.results import Leased
 from raftsched.v1 import worker_pb2
@@ -7,6 +11,9 @@ from raftsched.v1 import worker_pb2
 # Tenants take turns, so each execution of a block may have a kind of its own.
 _CACHED_KINDS = 20_000
 _kinds: dict[int, tuple[command_pb2.Profile, bytes]] = {}
+# The fields of a profile that a JobKind repeats.
+_FIELDS = ("namespace", "handler", "queue", "content_type", "tenant", "run_timeout_ms", "max_attempts")
+_shown = attrgetter(*_FIELDS)
 
 
 def lease_batch(leased: Leased) -> worker_pb2.LeaseBatch:
@@ -19,10 +26,13 @@ def lease_batch(leased: Leased) -> worker_pb2.LeaseBatch:
         payloads=leased.payloads,
         traces=leased.traces,
     )
-    distinct = dict.fromkeys(leased.profiles)
-    batch.MergeFromString(b"".join([_kind(profile_id, leased.settings[profile_id]) for profile_id in distinct]))
-    if len(distinct) > 1:
-        index_of = {profile_id: index for index, profile_id in enumerate(distinct)}
+    kinds: dict[bytes, int] = {}
+    index_of = {
+        profile_id: kinds.setdefault(_kind(profile_id, leased.settings[profile_id]), len(kinds))
+        for profile_id in dict.fromkeys(leased.profiles)
+    }
+    batch.MergeFromString(b"".join(kinds))
+    if len(kinds) > 1:
         batch.kind_indexes.extend(map(index_of.__getitem__, leased.profiles))
     if leased.attempts.count(1) < len(leased.attempts):
         batch.attempts.extend(leased.attempts)
@@ -45,15 +55,12 @@ def _kind(profile_id: int, profile: command_pb2.Profile) -> bytes:
         return known[1]
     if len(_kinds) >= _CACHED_KINDS:
         _kinds.clear()
-    kind = worker_pb2.JobKind(
-        namespace=profile.namespace,
-        handler=profile.handler,
-        queue=profile.queue,
-        content_type=profile.content_type,
-        tenant=profile.tenant,
-        run_timeout_ms=profile.run_timeout_ms,
-        max_attempts=profile.max_attempts,
-    )
-    serialized = worker_pb2.LeaseBatch(kinds=[kind]).SerializeToString()
+    serialized = _serialized(_shown(profile))
     _kinds[profile_id] = profile, serialized
     return serialized
+
+
+@lru_cache(maxsize=_CACHED_KINDS)
+def _serialized(values: tuple[Any, ...]) -> bytes:
+    """Profiles that differ in their concurrency keys alone have the same kind."""
+    return worker_pb2.LeaseBatch(kinds=[dict(zip(_FIELDS, values, strict=True))]).SerializeToString()

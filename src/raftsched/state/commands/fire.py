@@ -5,7 +5,9 @@ whose policies need more go to rules/firing/fire_singly.py. Both paths must agre
 on the ticks recorded as skipped, and on the tick that the job waits for next.
 """
 
-from collections.abc import Hashable, Sequence
+from collections.abc import Sequence
+from itertools import compress
+from operator import add, itemgetter, sub
 from typing import NamedTuple
 
 from raftsched.internal.v1 import command_pb2
@@ -46,6 +48,8 @@ _UP_TO_SCHEDULE = slice(rows.JOB_SCHEDULE.stop)
 _STATUS = rows.EXECUTION_STATUS
 
 _DUE_MS = keys.DUE_MS
+_schedule_of, _tick_of, _due_ms_of = itemgetter(_SCHEDULE), itemgetter(_TICK), itemgetter(_DUE_MS)
+_head_of, _case_of = itemgetter(rows.JOB_EXECUTION_HEAD), itemgetter(_SCHEDULE, _TICK)
 
 
 class _Step(NamedTuple):
@@ -114,7 +118,7 @@ def _fire_singly(context: ApplyContext, jobs: Sequence[tuple[bytes, bytes, bytes
 
 
 def _fire_jobs(context: ApplyContext, taken: Taken, batch: Batch) -> None:
-    """Fires jobs together if they have the same schedule and rules for firing, whatever their lanes."""
+    """Fires jobs together if they have the same rules for firing, whatever their lanes."""
     job_rows = context.writer.get_neighbours(context.tables.jobs, taken.jobs, taken.counts)
     # The two extremes have a beginning in common only if all rows have it. Rows begin with state and newest execution.
     lowest, highest = min(job_rows), max(job_rows)
@@ -125,25 +129,59 @@ def _fire_jobs(context: ApplyContext, taken: Taken, batch: Batch) -> None:
     repeats = len(job_rows) // len(samples)
     found = DueJobs(taken.places, taken.jobs, job_rows, [profile.lane for profile in profiles] * repeats)
     if isinstance(batch, firing.NumberedAsTheyCome):
-        batch.fire(context, found, _kinds(profiles, samples), _fire_recurring)
+        batch.fire(context, found, profiles * repeats, _fire_recurring)
         return
-    for _, alike in found.by(_kinds(profiles, samples)):
-        profile, schedule = context.catalog.profile(alike.rows[0][_PROFILE]), alike.rows[0][_SCHEDULE]
+    for _, alike in found.by([profile.firing for profile in profiles]):
+        profile = context.catalog.profile(alike.rows[0][_PROFILE])
         if not profile.fires_in_batches:
             batch.add_singly(alike)
-        elif schedule != rows.NO_SCHEDULE:
-            _fire_recurring(context, profile, context.catalog.schedule(schedule), alike, batch)
-        elif profile.skips_overlap and highest[_LAST] != keys.NO_EXECUTION:
-            batch.add_one_offs(alike.some(batch.never_run(alike, range(len(alike)))))
-        else:
-            batch.add_one_offs(alike)
+            continue
+        schedules = list(map(_schedule_of, alike.rows)) if repeats == 1 else [lowest[_SCHEDULE]]
+        for is_one_off, same in alike.by(list(map(rows.NO_SCHEDULE.__eq__, schedules))):
+            if not is_one_off:
+                others = _fire_on_time(context, profile, same, batch)
+                for schedule, late in others.by(list(map(_schedule_of, others.rows))) if others else ():
+                    _fire_recurring(context, profile, context.catalog.schedule(schedule), late, batch)
+            elif profile.skips_overlap and highest[_LAST] != keys.NO_EXECUTION:
+                batch.add_one_offs(same.some(batch.never_run(same, range(len(same)))))
+            else:
+                batch.add_one_offs(same)
     batch.finish(context)
 
 
-def _kinds(profiles: Sequence[Profile], job_rows: Sequence[bytes]) -> Sequence[Hashable]:
-    """Labels that are equal for jobs with the same schedule and rules for firing."""
-    firings, schedules = [profile.firing for profile in profiles], [job_row[_SCHEDULE] for job_row in job_rows]
-    return schedules if firings.count(firings[0]) == len(firings) else list(zip(firings, schedules, strict=True))
+def _fire_on_time(context: ApplyContext, profile: Profile, jobs: DueJobs, batch: Batch) -> DueJobs:
+    """Fires the jobs that just go on to their next ticks, whatever their schedules. Returns the others."""
+    if profile.message.catch_up_interval_ms:
+        return jobs
+    cases = list(map(_case_of, jobs.rows))
+    if cases.count(cases[0]) == len(cases):
+        next_ms = [_following_ms(context, profile, *cases[0])] * len(cases)
+    else:
+        following = {case: _following_ms(context, profile, *case) for case in dict.fromkeys(cases)}
+        next_ms = list(map(following.__getitem__, cases))
+    busy = _busy_executions(context, jobs) if profile.skips_overlap else frozenset()
+    if busy or context.heirs:
+        each = zip(next_ms, jobs.keys, jobs.rows, strict=True)
+        next_ms = [0 if job_row[_LAST] in busy or job_key in context.heirs else at for at, job_key, job_row in each]
+    others = jobs.some([] if all(next_ms) else [at for at, time_ms in enumerate(next_ms) if not time_ms])
+    if others:
+        jobs, next_ms = jobs.some(list(compress(range(len(jobs)), next_ms))), list(filter(None, next_ms))
+    if jobs:
+        batch.add(jobs, list(map(_head_of, jobs.rows)), _WAITING, id_columns.pack_ids(next_ms))
+        _wait_until(profile, next_ms, jobs, batch)
+    return others
+
+
+def _following_ms(context: ApplyContext, profile: Profile, schedule: bytes, tick: bytes) -> int:
+    """The next tick, if this one fires and the next is known; else 0."""
+    timetable, tick_ms = context.ticks.timetable(context.catalog.schedule(schedule)), keys.unpack_id(tick)
+    if profile.fires_latest_only:
+        next_ms = timetable.after(tick_ms) or 0
+        is_latest = next_ms > context.now_ms + profile.early_ms and timetable.holds(tick_ms)
+    else:
+        step = _on_time(context, profile, timetable, tick_ms)
+        next_ms, is_latest = (step and step.next_ms) or 0, True
+    return next_ms if is_latest and not ran_ahead.any_has_run(context, tick_ms) else 0
 
 
 def _fire_recurring(context: ApplyContext, profile: Profile, schedule: Schedule, jobs: DueJobs, batch: Batch) -> None:
@@ -173,7 +211,7 @@ def _fire_recurring(context: ApplyContext, profile: Profile, schedule: Schedule,
                 free = same_step
             if free:
                 _advance(step, free, batch)
-            _wait(profile, schedule, tick_ms, step, same_step, batch)
+            _wait(profile, schedule, step, same_step, batch)
 
 
 def _steps(
@@ -232,7 +270,8 @@ def _advance(step: _Step, jobs: DueJobs, batch: Batch) -> None:
     """Fires the jobs and lets each wait for its next tick."""
     tick = keys.pack_id(step.fire_ms)
     heads = [job_row[_LAST] + tick + job_row[_PAYLOAD_AND_PROFILE] for job_row in jobs.rows]
-    batch.add(jobs, heads, *_stamp(step))
+    state, following = _stamp(step)
+    batch.add(jobs, heads, state, following * len(jobs))
 
 
 def _skip(context: ApplyContext, timetable: Timetable, step: _Step, jobs: DueJobs, batch: Batch) -> None:
@@ -252,21 +291,27 @@ def _stamp(step: _Step) -> tuple[bytes, bytes]:
     return _WAITING, keys.pack_id(step.next_ms)
 
 
-def _wait(profile: Profile, schedule: Schedule, tick_ms: int, step: _Step, jobs: DueJobs, batch: Batch) -> None:
-    """Puts the jobs, which waited for `tick_ms`, where their next tick, or more ticks, will find them."""
+def _wait(profile: Profile, schedule: Schedule, step: _Step, jobs: DueJobs, batch: Batch) -> None:
+    """Puts the jobs where their next tick, or more ticks, will find them."""
     if step.next_ms is None:
         schedule_key = keys.pack_small_id(schedule.id)
         batch.starved_keys += [schedule_key + job_key for job_key in jobs.keys]
-        return
+    else:
+        _wait_until(profile, [step.next_ms] * len(jobs), jobs, batch)
+
+
+def _wait_until(profile: Profile, ticks_ms: Sequence[int], jobs: DueJobs, batch: Batch) -> None:
+    """Makes each job due for its next tick."""
     numbers = id_columns.unpack_ids(b"".join(jobs.keys))
     batch.due_jobs += numbers
     if profile.early_ms:
-        batch.due_ms += [profile.due_ms(number, step.next_ms) for number in numbers]
+        batch.due_ms += map(profile.due_ms, numbers, ticks_ms)
     elif profile.jitter_ms:
-        later_ms = step.next_ms - tick_ms
-        batch.due_ms += [keys.due_ms_of(place) + later_ms for place in jobs.places]
+        before_ms = id_columns.unpack_ids(b"".join(map(_tick_of, jobs.rows)))
+        due_ms = id_columns.unpack_ids(b"".join(map(_due_ms_of, jobs.places)))
+        batch.due_ms += map(add, ticks_ms, map(sub, due_ms, before_ms))
     else:
-        batch.due_ms += [step.next_ms] * len(numbers)
+        batch.due_ms += ticks_ms
 
 
 def _write(context: ApplyContext, batch: Batch) -> None:

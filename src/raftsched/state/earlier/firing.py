@@ -1,6 +1,6 @@
 """Fires jobs in the orders of levels 1 and 2, which decide the ids of executions."""
 
-from collections.abc import Callable, Hashable, Sequence
+from collections.abc import Callable, Sequence
 from itertools import chain
 from operator import itemgetter
 
@@ -23,17 +23,20 @@ class NumberedAsTheyCome(Batch):
     # The places of the next group's jobs in the order of their ids; empty: as they come.
     _order: Sequence[int] = ()
 
-    def add(self, jobs: DueJobs, heads: Sequence[bytes], state: bytes, tick: bytes) -> None:
-        super().add(jobs, heads, state, tick)
+    def add(self, jobs: DueJobs, heads: Sequence[bytes], state: bytes, ticks: bytes) -> None:
+        super().add(jobs, heads, state, ticks)
         self._number(jobs.lanes, self._order or range(len(jobs)))
         self._order = ()
 
-    def fire(self, context: ApplyContext, found: DueJobs, kinds: Sequence[Hashable], recurring: _FireRecurring) -> None:
-        """Level 2 orders each of the `kinds` of jobs by itself."""
+    def fire(
+        self, context: ApplyContext, found: DueJobs, profiles: Sequence[Profile], recurring: _FireRecurring
+    ) -> None:
+        """Level 2 orders each schedule and set of rules by itself. `profiles` has each job's."""
         if context.level < levels.LEVEL_2:
             _fire_by_profile(context, found, self, recurring)
             return
         any_has_run = max(found.rows)[rows.JOB_LAST_EXECUTION] != keys.NO_EXECUTION
+        kinds = [(one.firing, job_row[rows.JOB_SCHEDULE]) for one, job_row in zip(profiles, found.rows, strict=True)]
         for _, alike in found.by(kinds):
             order, job_row = fire_order.as_leased(context, alike.lanes), alike.rows[0]
             profile, schedule = context.catalog.profile(job_row[rows.JOB_PROFILE]), job_row[rows.JOB_SCHEDULE]

@@ -3,7 +3,9 @@
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, fields
 from functools import cache, lru_cache
+from itertools import filterfalse
 from operator import attrgetter
+from typing import Any
 
 from google.protobuf.message import DecodeError
 
@@ -60,7 +62,8 @@ class Profile:
     """An interned profile, decoded for the state machine. It never changes, but a frozen class is slow to build."""
 
     id: int
-    message: command_pb2.Profile
+    # Its row, from which `message` is decoded on demand.
+    row: bytes
     namespace: int
     queue: int
     tenant: int
@@ -69,7 +72,7 @@ class Profile:
     concurrency_key: int
     # Prefix of its executions' ready ranges.
     lane: bytes
-    # The names that the change feed records.
+    # The other fields follow from `_rules`. The source has the names that the change feed records.
     source: Source
     jitter_ms: int
     # How long before its tick an occurrence may be due at most; 0 unless the jitter lies around it.
@@ -92,6 +95,13 @@ class Profile:
     fires_in_batches: bool
     # Equal for profiles whose jobs fire by the same rules.
     firing: str
+    _message: command_pb2.Profile | None = None
+
+    @property
+    def message(self) -> command_pb2.Profile:
+        if self._message is None:
+            self._message = command_pb2.Profile.FromString(self.row[rows.PROFILE.size :])
+        return self._message
 
     @property
     def has_concurrency_key(self) -> bool:
@@ -133,44 +143,39 @@ def decode_profile(profile_id: int, value: bytes, *, by_namespace: bool = False)
         message = command_pb2.Profile.FromString(value[rows.PROFILE.size :])
     except DecodeError as error:
         raise ImpossibleState(f"profile {profile_id} cannot be read") from error
-    tracks_unfinished = message.overlap in _TRACKING or (
-        message.overlap == job_pb2.OVERLAP_POLICY_ALLOW and message.overlap_limit > 0
-    )
+    limit = message.concurrency_limit if concurrency_key else namespace if by_namespace else 0
+    lane = lane_keys.lane(queue, message.priority, tenant, handler, concurrency_key, limit)
+    message.tenant = message.concurrency_key = ""
+    rules = _rules(message.SerializeToString())
+    return Profile(profile_id, value, namespace, queue, tenant, handler, concurrency_key, lane, *rules)
+
+
+@lru_cache(maxsize=2_048)
+def _rules(serialized: bytes) -> tuple[Any, ...]:
+    """The fields of a Profile from `source` on. Very many profiles differ only in tenant and concurrency key."""
+    message = command_pb2.Profile.FromString(serialized)
+    overlap, limit = message.overlap, message.overlap_limit
+    tracks_unfinished = overlap in _TRACKING or (overlap == job_pb2.OVERLAP_POLICY_ALLOW and limit > 0)
     fires_in_batches = not tracks_unfinished and not message.start_deadline_ms and not message.max_runs
     catching_up = message.catch_up, message.catch_up_window_ms, message.catch_up_interval_ms
-    return Profile(
-        id=profile_id,
-        message=message,
-        namespace=namespace,
-        queue=queue,
-        tenant=tenant,
-        handler=handler,
-        concurrency_key=concurrency_key,
-        lane=lane_keys.lane(
-            queue,
-            message.priority,
-            tenant,
-            handler,
-            concurrency_key,
-            message.concurrency_limit if concurrency_key else namespace if by_namespace else 0,
-        ),
-        source=_source(message.namespace, message.queue, message.handler),
-        jitter_ms=message.jitter_ms,
-        early_ms=message.jitter_ms if message.jitter_around else 0,
-        run_timeout_ms=message.run_timeout_ms,
-        max_elapsed_ms=message.max_elapsed_ms,
-        pause_after_failures=message.pause_after_failures,
-        depends=message.dependency_rule != 0,
-        skips_overlap=message.overlap == job_pb2.OVERLAP_POLICY_SKIP,
-        fires_latest_only=message.catch_up == job_pb2.CATCH_UP_POLICY_LATEST and not message.catch_up_window_ms,
-        overlap=message.overlap,
-        overlap_limit=message.overlap_limit
-        or (OVERLAP_QUEUE_DEFAULT if message.overlap == job_pb2.OVERLAP_POLICY_QUEUE else 0),
-        tracks_unfinished=tracks_unfinished,
-        start_deadline_ms=message.start_deadline_ms,
-        fires_in_batches=fires_in_batches,
-        firing=_firing(fires_in_batches, message.overlap, message.jitter_ms, message.jitter_around, *catching_up),
-    )
+    rules = {
+        "source": _source(message.namespace, message.queue, message.handler),
+        "jitter_ms": message.jitter_ms,
+        "early_ms": message.jitter_ms if message.jitter_around else 0,
+        "run_timeout_ms": message.run_timeout_ms,
+        "max_elapsed_ms": message.max_elapsed_ms,
+        "pause_after_failures": message.pause_after_failures,
+        "depends": message.dependency_rule != 0,
+        "skips_overlap": overlap == job_pb2.OVERLAP_POLICY_SKIP,
+        "fires_latest_only": message.catch_up == job_pb2.CATCH_UP_POLICY_LATEST and not message.catch_up_window_ms,
+        "overlap": overlap,
+        "overlap_limit": limit or (OVERLAP_QUEUE_DEFAULT if overlap == job_pb2.OVERLAP_POLICY_QUEUE else 0),
+        "tracks_unfinished": tracks_unfinished,
+        "start_deadline_ms": message.start_deadline_ms,
+        "fires_in_batches": fires_in_batches,
+        "firing": _firing(fires_in_batches, overlap, message.jitter_ms, message.jitter_around, *catching_up),
+    }
+    return tuple(rules[name] for name in Profile.__match_args__ if name in rules)
 
 
 class Catalog:
@@ -239,6 +244,9 @@ class Catalog:
         try:
             return list(map(self._profiles.__getitem__, profile_keys))
         except KeyError:
+            missing = filterfalse(self._profiles.__contains__, dict.fromkeys(profile_keys))
+            for key, value in self._writer.get_many(self._tables.profiles, missing):
+                self._profiles[key] = decode_profile(int.from_bytes(key), value, by_namespace=self.by_namespace)
             return list(map(self.profile, profile_keys))
 
     def by_id(self, profile_ids: Collection[int]) -> list[Profile]:

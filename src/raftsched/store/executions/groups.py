@@ -108,10 +108,10 @@ class RowGroup:
         return [number for number, row in zip(self.ids, self._rows, strict=True) if len(row) > rows.EXECUTION_BYTES]
 
     def span_ms(self, ended_by_ms: int = 0) -> tuple[int, int]:
-        leased = set(map(_leased, self._rows))
-        latest_ms = int.from_bytes(max(*leased, max(map(_fired, self._rows))))
-        earliest_ms = int.from_bytes(min(leased)) or min(self.fired_times_ms())
-        return earliest_ms, max(latest_ms, ended_by_ms or max(id_columns.unpack_ids(self.times)))
+        leased, fired = set(map(_leased, self._rows)), set(map(_fired, self._rows))
+        ended_ms = ended_by_ms or max(id_columns.unpack_ids(b"".join(set(map(_times, self._rows)))))
+        earliest_ms = int.from_bytes(min(leased)) or int.from_bytes(min(fired))
+        return earliest_ms, max(int.from_bytes(max(leased | fired)), ended_ms)
 
     def by_lease(self) -> "list[RowGroup]":
         return [self.some(places) for places in places_by(list(map(_lease, self._rows))).values()]

@@ -28,6 +28,7 @@ CHUNK_GROWTH = 4
 _SHARD_NUMBER = keys.DUE_SHARD.stop - 1
 _AFTER_SHARD = slice(keys.DUE_SHARD.stop, None)
 _AFTER_PLACE = slice(keys.DUE_PLACE.stop, None)
+_OF_ONE_JOB = frozenset((rows.DUE_FIRST, rows.DUE_TICK))
 
 # A key with its value: a kind and, for neighbours, their number.
 DueRow = tuple[bytes, bytes]
@@ -53,13 +54,13 @@ class Taken:
         taken = cls()
         jobs, places, counts = taken.jobs, taken.places, taken.counts
         for key, value in found:
-            if value[rows.DUE_KIND] == rows.DUE_RETRY:
-                first = keys.unpack_id(key[keys.DUE_EXECUTION])
-                taken.retries += range(first, first + count_of(value))
-            elif len(value) == 1:
+            if value in _OF_ONE_JOB:
                 jobs.append(key[keys.DUE_JOB])
                 places.append(key[keys.DUE_PLACE])
                 counts.append(1)
+            elif value[rows.DUE_KIND] == rows.DUE_RETRY:
+                first = keys.unpack_id(key[keys.DUE_EXECUTION])
+                taken.retries += range(first, first + count_of(value))
             else:
                 counts.append(count := value[rows.DUE_COUNT])
                 jobs += neighbours_of(key[keys.DUE_JOB], count)

@@ -19,7 +19,6 @@ Form = Callable[[int, bytes, Sequence[bytes], bytes], Group]
 _FIRED = bytes((rows.JOB_FIRED,))
 # Local names spare the loops below an attribute look-up for each row.
 _LAST = rows.JOB_LAST_EXECUTION
-_TICK = rows.JOB_SCHEDULED_FOR
 _AFTER_LAST = rows.JOB_AFTER_LAST_EXECUTION
 _AFTER_TICK = rows.JOB_AFTER_SCHEDULED_FOR
 _EXECUTION_HEAD = rows.JOB_EXECUTION_HEAD
@@ -57,12 +56,13 @@ class DueJobs:
 
 
 class _Part(NamedTuple):
-    """Jobs that get an execution each, and whose rows get the same state and tick. See `segment` for `heads`."""
+    """Jobs that get an execution each, and whose rows get the same state. See `segment` for `heads`."""
 
     jobs: DueJobs
     heads: Sequence[bytes]
     state: bytes
-    tick: bytes
+    # A column of the ticks that they wait for next; empty for one-offs.
+    ticks: bytes
 
 
 @dataclass(slots=True)
@@ -85,9 +85,9 @@ class Batch:
     singly: list[tuple[bytes, bytes, bytes]] = field(default_factory=list)
     _parts: list[_Part] = field(default_factory=list)
 
-    def add(self, jobs: DueJobs, heads: Sequence[bytes], state: bytes, tick: bytes) -> None:
+    def add(self, jobs: DueJobs, heads: Sequence[bytes], state: bytes, ticks: bytes) -> None:
         """Gives each job an execution, which gets its id in `finish`."""
-        self._parts.append(_Part(jobs, heads, state, tick))
+        self._parts.append(_Part(jobs, heads, state, ticks))
 
     def add_one_offs(self, jobs: DueJobs) -> None:
         if jobs:
@@ -133,9 +133,9 @@ class Batch:
         self.lanes += lanes
         self.next_execution += count
         start = 0
-        for jobs, _, state, tick in parts:
+        for jobs, _, state, ticks in parts:
             end = start + len(jobs.rows) * keys.ID_BYTES
-            self.job_values += _stamped(jobs.rows, state, executions[start:end], tick)
+            self.job_values += _stamped(jobs.rows, state, executions[start:end], ticks)
             start = end
 
 
@@ -143,19 +143,17 @@ def _joined(parts: Sequence[Sequence[L]]) -> Sequence[L]:
     return parts[0] if len(parts) == 1 else list(chain.from_iterable(parts))
 
 
-def _stamped(job_rows: Sequence[bytes], state: bytes, executions: bytes, tick: bytes) -> list[bytes]:
-    """The rows in another state, each with its newest execution and, if given, the tick that all wait for."""
+def _stamped(job_rows: Sequence[bytes], state: bytes, executions: bytes, ticks: bytes) -> list[bytes]:
+    """The rows in another state, each with its newest execution and, if given, the tick that it waits for."""
     width, count = rows.JOB.size, len(job_rows)
+    stamps, size = (
+        (id_columns.interleave(executions, ticks), 2 * keys.ID_BYTES) if ticks else (executions, keys.ID_BYTES)
+    )
     if count == 1 or len(job_rows[0]) != width or len(joined := bytearray(b"".join(job_rows))) != width * count:
         # Some jobs have names or labels, or the job is alone.
-        after = _AFTER_TICK if tick else _AFTER_LAST
-        return [
-            state + execution_key + tick + job_row[after]
-            for execution_key, job_row in zip(id_columns.split_ids(executions), job_rows, strict=True)
-        ]
+        after, each = _AFTER_TICK if ticks else _AFTER_LAST, id_columns.split(stamps, size)
+        return [state + stamp + job_row[after] for stamp, job_row in zip(each, job_rows, strict=True)]
     joined[::width] = state * count
-    for at in range(keys.ID_BYTES):
-        joined[_LAST.start + at :: width] = executions[at :: keys.ID_BYTES]
-    for at, byte in enumerate(tick, _TICK.start):
-        joined[at::width] = bytes((byte,)) * count
+    for at in range(size):
+        joined[_LAST.start + at :: width] = stamps[at::size]
     return id_columns.split(joined, width)

@@ -2,7 +2,8 @@
 
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
-from itertools import chain
+from itertools import chain, cycle, islice
+from operator import sub
 
 from raftsched.model.meters import OTHER
 from raftsched.model.sums import sums
@@ -64,28 +65,19 @@ def attempts_ended(context: ApplyContext, ended: Sequence[Group], outcome: int) 
 def _runs_ended(context: ApplyContext, ended: Sequence[Group], outcome: str, default_start_ms: int) -> None:
     if not context.is_own:
         return
-    for traits, runs in _runs_by_traits(context, ended).items():
-        pairs = map(keys.unpack_pair, runs)
-        lengths_ms = [ended_ms - (started_ms or default_start_ms) for started_ms, ended_ms in pairs]
-        for length_ms, count in sums(lengths_ms, runs.values()).items():
-            _finished(context, traits.source, outcome, length_ms, count)
-
-
-def _runs_by_traits(context: ApplyContext, ended: Sequence[Group]) -> Mapping[Traits, Counter[bytes]]:
-    """Counts the executions by their start and end."""
-    runs: dict[Traits, Counter[bytes]] = {traits: Counter() for traits in context.catalog.traits(groups.tally(ended))}
-    found = list(runs)
+    found = context.catalog.traits(groups.tally(ended))
+    lengths_ms: Counter[tuple[Traits, int]] = Counter()
     for one in ended:
-        if len(runs) > 1:
-            found = context.catalog.traits_of(groups.profile_ids(one.heads))
-        times = id_columns.split(one.times, columns.TIMES_BYTES)
-        by_traits = groups.places_by(found) if len(found) > 1 else {found[0]: range(one.count)}
-        for traits, places in by_traits.items():
-            if len(times) == 1:
-                runs[traits][times[0]] += len(places)
-            else:
-                runs[traits].update(groups.picked(times, places) if len(places) < one.count else times)
-    return runs
+        each = context.catalog.traits_of(groups.profile_ids(one.head_column)) if len(found) > 1 else [*found]
+        times_ms = id_columns.unpack_ids(one.times)
+        starts_ms = [time_ms or default_start_ms for time_ms in times_ms[::2]] if default_start_ms else times_ms[::2]
+        runs_ms = list(map(sub, times_ms[columns.ENDS], starts_ms))
+        if len(each) == 1 and runs_ms.count(runs_ms[0]) == len(runs_ms):
+            lengths_ms[each[0], runs_ms[0]] += one.count
+        else:
+            lengths_ms.update(islice(zip(cycle(each), cycle(runs_ms)), one.count))
+    for (traits, length_ms), count in lengths_ms.items():
+        _finished(context, traits.source, outcome, length_ms, count)
 
 
 def attempt_ended(context: ApplyContext, execution_row: bytes, outcome: int, started_ms: int, ended_ms: int) -> None:
