@@ -1,11 +1,13 @@
 """Fixtures of the state machine's tests."""
 
 from collections.abc import Iterator
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
 from raftsched.state.memory import catalog
+from raftsched.state.rules.firing import policies
 from raftsched.state.rules.firing.fire_batch import Batch
 from tests.unit.state.support.machines import Node
 
@@ -25,8 +27,9 @@ def node(tmp_path: Path) -> Iterator[Node]:
 def firing_path(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
     """Runs a test twice: with the usual choice of path, and with every job sent through `fire_singly`."""
     if request.param == "singly":
-        usual = catalog.Profile
-        monkeypatch.setattr(catalog, "Profile", lambda **fields: usual(**{**fields, "fires_in_batches": False}))
+        usual = catalog.decode_profile
+        monkeypatch.setattr(catalog, "decode_profile", lambda *row: replace(usual(*row), fires_in_batches=False))
+        monkeypatch.setattr(policies, "is_hindered", lambda *_arguments: True)
         # A job that still reached a batch would fail the test.
         monkeypatch.delattr(Batch, "add")
         monkeypatch.delattr(Batch, "add_one_offs")

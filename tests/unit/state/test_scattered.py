@@ -18,6 +18,7 @@ from raftsched.state.rules.firing import fire_order
 from raftsched.store import id_columns, keys
 from raftsched.store.executions import table
 from raftsched.store.records import feed_rows
+from raftsched.v1 import job_pb2
 from tests.unit.state.support.call_counts import calls_of
 from tests.unit.state.support.machines import LEASED, MINUTE_MS, PENDING, QUEUE, Node, create_command, profile, replayed
 
@@ -178,6 +179,39 @@ def test_each_execution_takes_few_calls_and_rows_whatever_the_backlog(tmp_path: 
         calls, rows = spent[name]
         assert calls <= most_calls, spent
         assert rows <= most_rows, spent
+
+
+@pytest.mark.parametrize("by", ["tenant", "concurrency_key"])
+def test_a_turn_costs_the_same_however_many_lanes_wait(tmp_path: Path, by: str) -> None:
+    def calls_of_lease(lanes: int) -> int:
+        node = Node(tmp_path / str(lanes))
+        with closing(node.machine):
+            limit = {"concurrency_limit": 9} if by == "concurrency_key" else {}
+            command = create_command(3 * lanes)
+            command.profiles[:] = [profile(**{by: f"n{at}"}, **limit).SerializeToString() for at in range(lanes)]
+            for at, job in enumerate(command.jobs):
+                job.profile = at % lanes
+            node.do(command)
+            node.fire(3 * lanes)
+            session = node.open_session()
+            node.lease(session, 10)
+            return calls_of(lambda: node.lease(session, 10))
+
+    assert calls_of_lease(3_000) <= 1.1 * calls_of_lease(10)
+
+
+@pytest.mark.parametrize(
+    "settings",
+    [{}, {"start_deadline_ms": MINUTE_MS}, {"overlap": job_pb2.OVERLAP_POLICY_QUEUE}],
+    ids=["plain", "deadline", "queue"],
+)
+def test_jobs_with_schedules_and_policies_of_their_own_fire_together(node: Node, settings: dict[str, Any]) -> None:
+    node.batch(*[create_command(every_ms=MINUTE_MS + at, **settings) for at in range(200)])
+    assert calls_of(node.fire) < 60 * 200
+    assert node.machine.ready_by_queue[QUEUE] == 200
+    assert [node.job(at + 1).scheduled_for_ms - node.now_ms for at in range(200)] == [
+        MINUTE_MS + at for at in range(200)
+    ]
 
 
 def test_a_lease_that_measures_its_payloads_several_times_has_one_allowance(

@@ -21,7 +21,7 @@ from raftsched.state.memory.ticks import Timetable
 from raftsched.state.results import Fired
 from raftsched.state.rules.executions.retries import make_retries_ready
 from raftsched.state.rules.executions.transitions import IS_TERMINAL, status
-from raftsched.state.rules.firing import due, fire_singly
+from raftsched.state.rules.firing import due, fire_singly, policies
 from raftsched.state.rules.firing.due import Taken
 from raftsched.state.rules.firing.fire_batch import Batch, DueJobs
 from raftsched.state.rules.occurrences import catch_up, ran_ahead, skipped
@@ -133,20 +133,25 @@ def _fire_jobs(context: ApplyContext, taken: Taken, batch: Batch) -> None:
         return
     for _, alike in found.by([profile.firing for profile in profiles]):
         profile = context.catalog.profile(alike.rows[0][_PROFILE])
-        if not profile.fires_in_batches:
-            batch.add_singly(alike)
-            continue
-        schedules = list(map(_schedule_of, alike.rows)) if repeats == 1 else [lowest[_SCHEDULE]]
-        for is_one_off, same in alike.by(list(map(rows.NO_SCHEDULE.__eq__, schedules))):
+        jobs = alike if profile.fires_in_batches else policies.unhindered(context, alike, batch)
+        schedules = list(map(_schedule_of, jobs.rows)) if repeats == 1 else [lowest[_SCHEDULE]]
+        for is_one_off, same in jobs.by(list(map(rows.NO_SCHEDULE.__eq__, schedules))) if jobs else ():
             if not is_one_off:
-                others = _fire_on_time(context, profile, same, batch)
-                for schedule, late in others.by(list(map(_schedule_of, others.rows))) if others else ():
-                    _fire_recurring(context, profile, context.catalog.schedule(schedule), late, batch)
+                _fire_ticks(context, profile, same, batch)
             elif profile.skips_overlap and highest[_LAST] != keys.NO_EXECUTION:
                 batch.add_one_offs(same.some(batch.never_run(same, range(len(same)))))
             else:
                 batch.add_one_offs(same)
     batch.finish(context)
+
+
+def _fire_ticks(context: ApplyContext, profile: Profile, jobs: DueJobs, batch: Batch) -> None:
+    others = _fire_on_time(context, profile, jobs, batch)
+    if not profile.fires_in_batches:
+        batch.add_singly(others)
+    elif others:
+        for schedule, alike in others.by(list(map(_schedule_of, others.rows))):
+            _fire_recurring(context, profile, context.catalog.schedule(schedule), alike, batch)
 
 
 def _fire_on_time(context: ApplyContext, profile: Profile, jobs: DueJobs, batch: Batch) -> DueJobs:
@@ -322,6 +327,7 @@ def _write(context: ApplyContext, batch: Batch) -> None:
         context.ready.add_new(batch.executions[0].ids[0], batch.lanes)
     if batch.job_keys:
         writer.put_many(tables.jobs, batch.job_keys, batch.job_values)
+        policies.follow_starts(context, batch)
     due_jobs, due_ms = batch.due_jobs, batch.due_ms
     if context.level >= levels.LEVEL_2 and due_jobs != sorted(due_jobs):
         # Back in order of id, neighbours share their due rows again.

@@ -91,7 +91,7 @@ class Profile:
     tracks_unfinished: bool
     # 0: none.
     start_deadline_ms: int
-    # Whether one-offs, and ticks that are not late, fire in batches: no rule asks for a look at each.
+    # Whether no policy asks for a look at each job that fires.
     fires_in_batches: bool
     # Equal for profiles whose jobs fire by the same rules.
     firing: str
@@ -175,7 +175,7 @@ def _rules(serialized: bytes) -> tuple[Any, ...]:
         "fires_in_batches": fires_in_batches,
         "firing": _firing(fires_in_batches, overlap, message.jitter_ms, message.jitter_around, *catching_up),
     }
-    return tuple(rules[name] for name in Profile.__match_args__ if name in rules)
+    return tuple(rules[field.name] for field in fields(Profile) if field.name in rules)
 
 
 class Catalog:

@@ -7,6 +7,7 @@ from operator import itemgetter
 from typing import NamedTuple, TypeVar
 
 from raftsched.state.context import ApplyContext, grouped
+from raftsched.state.memory.catalog import Profile
 from raftsched.state.rules.firing import fire_order
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.executions.columns import segment
@@ -83,6 +84,8 @@ class Batch:
     lanes: list[bytes] = field(default_factory=list)
     # Jobs that are fired one by one, once all this is written: where each waited, its key and its row.
     singly: list[tuple[bytes, bytes, bytes]] = field(default_factory=list)
+    # Jobs with a start deadline or tracked executions, by key: the profile, and the time of the occurrence.
+    followed: dict[bytes, tuple[Profile, int]] = field(default_factory=dict)
     _parts: list[_Part] = field(default_factory=list)
 
     def add(self, jobs: DueJobs, heads: Sequence[bytes], state: bytes, ticks: bytes) -> None:

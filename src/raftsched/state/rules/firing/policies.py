@@ -1,0 +1,48 @@
+"""Lets jobs with a start deadline or a tracking overlap policy fire in a batch, where the policy has nothing to decide.
+
+From level 3 on. fire_singly.py is the reference, and gets all other such jobs.
+"""
+
+from raftsched.state.context import ApplyContext
+from raftsched.state.memory.catalog import Profile
+from raftsched.state.rules.firing.fire_batch import Batch, DueJobs
+from raftsched.state.rules.occurrences import overlap_queue, start_deadline, unfinished
+from raftsched.store import keys, rows
+
+# The cause in the row of an occurrence of the schedule.
+_OF_SCHEDULE = 0
+
+
+def unhindered(context: ApplyContext, jobs: DueJobs, batch: Batch) -> DueJobs:
+    """The jobs that the batch may fire. The others are left to fire singly."""
+    free, hindered = [], []
+    profiles = context.catalog.profiles([job_row[rows.JOB_PROFILE] for job_row in jobs.rows])
+    for at, (job_key, job_row, profile) in enumerate(zip(jobs.keys, jobs.rows, profiles, strict=True)):
+        tick_ms = keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR])
+        if is_hindered(context, profile, job_key, tick_ms):
+            hindered.append(at)
+        else:
+            free.append(at)
+            batch.followed[job_key] = profile, tick_ms
+    batch.add_singly(jobs.some(hindered))
+    return jobs.some(free)
+
+
+def is_hindered(context: ApplyContext, profile: Profile, job_key: bytes, tick_ms: int) -> bool:
+    if profile.message.max_runs or job_key in context.tracked or job_key in context.heirs:
+        return True
+    if profile.tracks_unfinished and (
+        unfinished.are_so_many(context, job_key, 1) or overlap_queue.holds(context, job_key, 1)
+    ):
+        return True
+    return start_deadline.is_over(context, profile, tick_ms, _OF_SCHEDULE)
+
+
+def follow_starts(context: ApplyContext, batch: Batch) -> None:
+    """Tracks and watches the executions that the batch has given to `unhindered` jobs."""
+    for job_key, job_row in zip(batch.job_keys, batch.job_values, strict=True) if batch.followed else ():
+        if job_key in batch.followed:
+            (profile, tick_ms), execution_key = batch.followed[job_key], job_row[rows.JOB_LAST_EXECUTION]
+            if profile.tracks_unfinished:
+                unfinished.add(context, job_key, execution_key)
+            start_deadline.watch(context, profile, execution_key, tick_ms, _OF_SCHEDULE)
