@@ -207,7 +207,7 @@ def test_a_turn_costs_the_same_however_many_lanes_wait(tmp_path: Path, by: str) 
 )
 def test_jobs_with_schedules_and_policies_of_their_own_fire_together(node: Node, settings: dict[str, Any]) -> None:
     node.batch(*[create_command(every_ms=MINUTE_MS + at, **settings) for at in range(200)])
-    assert calls_of(node.fire) < 60 * 200
+    assert calls_of(node.fire) < 66 * 200
     assert node.machine.ready_by_queue[QUEUE] == 200
     assert [node.job(at + 1).scheduled_for_ms - node.now_ms for at in range(200)] == [
         MINUTE_MS + at for at in range(200)

@@ -3,7 +3,10 @@
 from raftsched.state.results import Leased
 from raftsched.store import keys, rows
 from raftsched.v1 import execution_pb2, job_pb2
+from tests.unit.state.support.firing_paths import on_both_paths
 from tests.unit.state.support.machines import CANCELLED, MINUTE_MS, PENDING, RUNNING, START_MS, SUCCEEDED, Node
+
+pytestmark = on_both_paths
 
 DEADLINE = execution_pb2.SKIP_REASON_START_DEADLINE
 LATE = 10_000
