@@ -28,7 +28,7 @@ HEAD_BYTES = 16
 STATE_BYTES = 39
 TIMES_BYTES = 16
 # In the numbers of a column of times.
-ENDS = slice(1, None, 2)
+STARTS, ENDS = slice(0, None, 2), slice(1, None, 2)
 # In a head.
 _PROFILE = slice(12, 16)
 # In a state.

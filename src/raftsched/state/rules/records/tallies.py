@@ -70,7 +70,9 @@ def _runs_ended(context: ApplyContext, ended: Sequence[Group], outcome: str, def
     for one in ended:
         each = context.catalog.traits_of(groups.profile_ids(one.head_column)) if len(found) > 1 else [*found]
         times_ms = id_columns.unpack_ids(one.times)
-        starts_ms = [time_ms or default_start_ms for time_ms in times_ms[::2]] if default_start_ms else times_ms[::2]
+        starts_ms: Sequence[int] = times_ms[columns.STARTS]
+        if default_start_ms:
+            starts_ms = [start_ms or default_start_ms for start_ms in starts_ms]
         runs_ms = list(map(sub, times_ms[columns.ENDS], starts_ms))
         if len(each) == 1 and runs_ms.count(runs_ms[0]) == len(runs_ms):
             lengths_ms[each[0], runs_ms[0]] += one.count
