@@ -28,7 +28,9 @@ def firing_path(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch)
     """Runs a test twice: with the usual choice of path, and with every job sent through `fire_singly`."""
     if request.param == "singly":
         usual = catalog.decode_profile
-        monkeypatch.setattr(catalog, "decode_profile", lambda *row: replace(usual(*row), fires_in_batches=False))
+        monkeypatch.setattr(
+            catalog, "decode_profile", lambda *row, **how: replace(usual(*row, **how), fires_in_batches=False)
+        )
         monkeypatch.setattr(policies, "is_hindered", lambda *_arguments: True)
         # A job that still reached a batch would fail the test.
         monkeypatch.delattr(Batch, "add")
