@@ -14,6 +14,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.unit.pages import is_ours
+
 ROOT = Path(__file__).resolve().parents[2]
 PACKAGE = ROOT / "src" / "raftsched"
 GENERATED = (PACKAGE / "v1", PACKAGE / "internal")
@@ -76,11 +78,7 @@ def text_files() -> Iterator[Path]:
     for name in sorted(TOP_LEVEL - {".gitignore"}):
         top = ROOT / name
         for path in [top] if top.is_file() else sorted(top.rglob("*")):
-            if (
-                path.is_file()
-                and "__pycache__" not in path.parts
-                and path.suffix not in {".png", ".pyc", ".xz", ".whl"}
-            ):
+            if path.is_file() and is_ours(path) and path.suffix not in {".png", ".pyc", ".xz", ".whl"}:
                 yield path
 
 
@@ -334,7 +332,7 @@ def test_the_changelog_and_the_package_agree_on_the_version() -> None:
     assert version in headings[:2]
 
 
-@pytest.mark.parametrize("script", [".ci/run", ".ci/tools", "tests/run", "cluster/demo"])
+@pytest.mark.parametrize("script", [".ci/run", ".ci/tools", "tests/run", "clients/generate", "cluster/demo"])
 def test_scripts_can_be_run_and_parse(script: str) -> None:
     path = ROOT / script
     assert path.stat().st_mode & 0o111, f"{script} is not executable"

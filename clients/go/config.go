@@ -1,0 +1,152 @@
+// Package raftsched registers jobs with a raftsched cluster, and runs them.
+//
+// A [Client] makes calls over all nodes. A [Worker] runs the functions that [Handle] has registered. The package
+// raftschedv1 holds the messages, and a stub for every call of the API.
+package raftsched
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"fmt"
+	"net"
+	"net/url"
+	"os"
+	"os/user"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/backoff"
+	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/keepalive"
+	"google.golang.org/grpc/metadata"
+)
+
+const (
+	devNodes        = "127.0.0.1:7101 127.0.0.1:7102 127.0.0.1:7103"
+	maxMessageBytes = 64 << 20
+	connectTimeout  = 5 * time.Second
+)
+
+// Config says how to reach a cluster. A field that is not set comes from the environment.
+type Config struct {
+	// Nodes holds addresses as "host:port". Default: RAFTSCHED_NODES, or else the nodes of `raftsched dev`.
+	Nodes []string
+	// Token is sent with every call. Default: RAFTSCHED_TOKEN, or else the file RAFTSCHED_TOKEN_FILE. The file may be
+	// replaced while the program runs.
+	Token string
+	// TLS encrypts the connections. Default: the files RAFTSCHED_TLS_AUTHORITY, RAFTSCHED_TLS_CERTIFICATE and
+	// RAFTSCHED_TLS_KEY, or else no encryption.
+	TLS *tls.Config
+	// Caller is the name in the audit trail. Default: RAFTSCHED_CALLER, or else user@host.
+	Caller string
+	// Timeout bounds a call with all its retries, unless the call's context has a deadline. Default: 30 s.
+	Timeout time.Duration
+
+	tokens *tokenSource
+}
+
+// complete fills in the defaults, and checks the result.
+func (c Config) complete() (Config, error) {
+	field := "Nodes"
+	if len(c.Nodes) == 0 {
+		field = "RAFTSCHED_NODES"
+		if c.Nodes = strings.Fields(strings.ReplaceAll(os.Getenv(field), ",", " ")); len(c.Nodes) == 0 {
+			c.Nodes = strings.Fields(devNodes)
+		}
+	}
+	for _, address := range c.Nodes {
+		host, port, _ := net.SplitHostPort(address)
+		if _, err := strconv.ParseUint(port, 10, 16); err != nil || host == "" || strings.ContainsAny(host, `"'; `) {
+			return c, invalid(field, `%q is not "host:port"`, address)
+		}
+	}
+	c.Nodes = slices.Compact(slices.Sorted(slices.Values(c.Nodes)))
+	if c.Timeout < 0 {
+		return c, invalid("Timeout", "must not be negative")
+	}
+	c.Timeout = cmp.Or(c.Timeout, 30*time.Second)
+	c.Caller = cmp.Or(c.Caller, os.Getenv("RAFTSCHED_CALLER"), userName()+"@"+hostName())
+	var err error
+	c.tokens, err = newTokenSource(c.Token)
+	if err == nil && c.TLS == nil {
+		c.TLS, err = tlsFromEnvironment()
+	}
+	return c, err
+}
+
+// withIdentity adds the caller's name and the token to the metadata of a call.
+func (c Config) withIdentity(ctx context.Context) context.Context {
+	ctx = metadata.AppendToOutgoingContext(ctx, "raftsched-caller", url.PathEscape(c.Caller))
+	if token := c.tokens.get(); token != "" {
+		ctx = metadata.AppendToOutgoingContext(ctx, "authorization", "Bearer "+token)
+	}
+	return ctx
+}
+
+// dial returns a channel to one node. The channel connects at its first call.
+func (c Config) dial(address string) (*grpc.ClientConn, error) {
+	security := insecure.NewCredentials()
+	if c.TLS != nil {
+		security = credentials.NewTLS(c.TLS)
+	}
+	return grpc.NewClient("passthrough:///"+address,
+		grpc.WithTransportCredentials(security),
+		grpc.WithNoProxy(),
+		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxMessageBytes)),
+		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 10 * time.Second, PermitWithoutStream: true}),
+		// A node that restarts should be used again within seconds, not after gRPC's two minutes.
+		grpc.WithConnectParams(grpc.ConnectParams{
+			Backoff:           backoff.Config{BaseDelay: firstPause, Multiplier: 1.6, Jitter: 0.2, MaxDelay: longestPause},
+			MinConnectTimeout: connectTimeout,
+		}),
+	)
+}
+
+func tlsFromEnvironment() (*tls.Config, error) {
+	authority := os.Getenv("RAFTSCHED_TLS_AUTHORITY")
+	certificate, key := os.Getenv("RAFTSCHED_TLS_CERTIFICATE"), os.Getenv("RAFTSCHED_TLS_KEY")
+	if authority == "" && certificate == "" && key == "" {
+		return nil, nil
+	}
+	config := &tls.Config{}
+	if authority != "" {
+		content, err := os.ReadFile(authority)
+		if err != nil {
+			return nil, invalid("RAFTSCHED_TLS_AUTHORITY", "%v", err)
+		}
+		if config.RootCAs = x509.NewCertPool(); !config.RootCAs.AppendCertsFromPEM(content) {
+			return nil, invalid("RAFTSCHED_TLS_AUTHORITY", "%s holds no PEM certificate", authority)
+		}
+	}
+	if certificate != "" || key != "" {
+		// Each connection reads the files, so a renewed certificate needs no restart.
+		config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
+			pair, err := tls.LoadX509KeyPair(certificate, key)
+			return &pair, err
+		}
+		if _, err := config.GetClientCertificate(nil); err != nil {
+			return nil, invalid("RAFTSCHED_TLS_CERTIFICATE", "must be a PEM file that fits RAFTSCHED_TLS_KEY: %v", err)
+		}
+	}
+	return config, nil
+}
+
+func userName() string {
+	if current, err := user.Current(); err == nil {
+		return current.Username
+	}
+	return fmt.Sprint(os.Getuid())
+}
+
+func hostName() string {
+	if name, err := os.Hostname(); err == nil {
+		return name
+	}
+	return "unknown"
+}

@@ -1,0 +1,110 @@
+package raftsched
+
+import (
+	"fmt"
+	"strings"
+	"unicode"
+
+	"google.golang.org/genproto/googleapis/rpc/errdetails"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+)
+
+// A Reason is the stable name of an error, as docs/errors.md lists them. Test for one with [errors.Is]:
+//
+//	errors.Is(err, raftsched.ErrNameTaken)
+//	errors.Is(err, raftsched.Reason("CALENDAR_IN_USE"))
+type Reason string
+
+func (r Reason) Error() string { return string(r) }
+
+// The reasons that most programs meet.
+const (
+	ErrInvalidField        Reason = "INVALID_FIELD"
+	ErrNameTaken           Reason = "NAME_TAKEN"
+	ErrJobNotFound         Reason = "JOB_NOT_FOUND"
+	ErrJobRunning          Reason = "JOB_RUNNING"
+	ErrJobFinished         Reason = "JOB_FINISHED"
+	ErrIdempotencyConflict Reason = "IDEMPOTENCY_CONFLICT"
+	ErrNoResult            Reason = "NO_RESULT"
+	ErrUnauthenticated     Reason = "UNAUTHENTICATED"
+	ErrPermissionDenied    Reason = "PERMISSION_DENIED"
+	ErrUnavailable         Reason = "UNAVAILABLE"
+	// ErrOutcomeUnknown means that a change may still be carried out. Repeat it with [Error.RequestID].
+	ErrOutcomeUnknown Reason = "OUTCOME_UNKNOWN"
+	// ErrJobFailed means that a job became a dead letter, was cancelled or can no longer run.
+	ErrJobFailed Reason = "JOB_FAILED"
+)
+
+// Error describes a failed call or a wrong setting. Get it with [errors.As].
+type Error struct {
+	Code codes.Code
+	// Reason is the name of the code if the error comes from gRPC or a proxy.
+	Reason  Reason
+	Message string
+	// Field names the wrong input, if there is one.
+	Field    string
+	Metadata map[string]string
+	// RequestID is the id under which a change was sent.
+	RequestID string
+
+	cause error
+}
+
+func (e *Error) Error() string { return fmt.Sprintf("raftsched: %s: %s", e.Reason, e.Message) }
+
+// Is reports whether the target is this error's reason.
+func (e *Error) Is(target error) bool { return target == e.Reason }
+
+// Unwrap returns the context's error if the context has ended the call.
+func (e *Error) Unwrap() error { return e.cause }
+
+// GRPCStatus lets [status.Code] read the error.
+func (e *Error) GRPCStatus() *status.Status { return status.New(e.Code, e.Message) }
+
+func (e *Error) retryable() bool {
+	switch e.Reason {
+	case "OVERLOADED", "LEADER_NOT_READY", "CALENDAR_CHANGED":
+		return true
+	case "INTERNAL":
+		// A proxy has cut the call off.
+		return strings.Contains(e.Message, "RST_STREAM")
+	}
+	return e.Code == codes.Unavailable || e.Code == codes.DeadlineExceeded
+}
+
+// fromNetwork reports whether a retryable error arose without a node's answer.
+func (e *Error) fromNetwork() bool { return e.Reason == reasonOf(e.Code) }
+
+func invalid(field, format string, values ...any) *Error {
+	message := field + ": " + fmt.Sprintf(format, values...)
+	return &Error{Code: codes.InvalidArgument, Reason: ErrInvalidField, Field: field, Message: message}
+}
+
+func fromRPC(err error) *Error {
+	answer := status.Convert(err)
+	typed := &Error{Code: answer.Code(), Reason: reasonOf(answer.Code()), Message: answer.Message()}
+	for _, detail := range answer.Details() {
+		switch detail := detail.(type) {
+		case *errdetails.ErrorInfo:
+			typed.Reason, typed.Metadata = Reason(detail.Reason), detail.Metadata
+		case *errdetails.BadRequest:
+			if len(detail.FieldViolations) > 0 {
+				typed.Field = detail.FieldViolations[0].Field
+			}
+		}
+	}
+	return typed
+}
+
+// reasonOf turns DeadlineExceeded into DEADLINE_EXCEEDED.
+func reasonOf(code codes.Code) Reason {
+	var name strings.Builder
+	for i, letter := range code.String() {
+		if i > 0 && unicode.IsUpper(letter) {
+			name.WriteByte('_')
+		}
+		name.WriteRune(unicode.ToUpper(letter))
+	}
+	return Reason(name.String())
+}

@@ -1,0 +1,248 @@
+package raftsched
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	pb "raftsched/raftschedv1"
+)
+
+const (
+	// Timeouts are checked so often.
+	tickInterval = 50 * time.Millisecond
+	// Outcomes and credit gather for so long, which keeps a stream below the nodes' limit of 4,000 messages a second.
+	flushInterval = 2 * time.Millisecond
+	// Stopped handlers get so long to clean up, and a Goodbye so long to arrive.
+	lastMoments = 2 * time.Second
+)
+
+// session is a worker's side of docs/worker-protocol.md. It outlives the cluster's sessions: id changes with each.
+//
+// The goroutines of streams and handlers change it under mu. Only serve sends what their changes call for.
+type session struct {
+	Worker
+	client *Client
+	// base has the values of Run's context, but outlasts it.
+	base    context.Context
+	changed chan struct{}
+	// opening is held by the stream that asks for a new session, so that all streams share one.
+	opening sync.Mutex
+
+	mu      sync.Mutex
+	id      uint64
+	cluster string
+	// The durations of the last Welcome.
+	ttl, heartbeatInterval, startedAfter time.Duration
+	// Handlers may run until this uptime.
+	validUntil time.Duration
+	streams    []*stream
+	// Heartbeats and reports take turns among the streams, each on their own.
+	heartbeatTurn, reportTurn int
+	lastHeartbeat             heartbeat
+	renewed                   uint64
+	draining, closed          bool
+	refusal                   error
+
+	leases
+	outbox
+}
+
+type heartbeat struct {
+	sequence uint64
+	sent     time.Duration
+}
+
+func newSession(ctx context.Context, settings Worker, client *Client) *session {
+	return &session{
+		Worker:  settings,
+		client:  client,
+		base:    context.WithoutCancel(ctx),
+		changed: make(chan struct{}, 1),
+		leases:  leases{byID: map[uint64]*lease{}, batches: map[uint64]*batch{}, declined: map[leaseKey]time.Duration{}},
+	}
+}
+
+func (s *session) serve(ctx context.Context) error {
+	connected, disconnect := context.WithCancel(s.base)
+	var connections sync.WaitGroup
+	for _, address := range s.client.config.Nodes {
+		connections.Go(func() { s.stayConnected(connected, address) })
+	}
+	defer connections.Wait()
+	defer disconnect()
+
+	s.workUntil(ctx, func() bool { return s.refusal != nil })
+	s.drain()
+	var refusal error
+	s.locked(func() { refusal = s.refusal })
+	return refusal
+}
+
+// drain ends the session in order: handlers, then their reports, then the streams.
+func (s *session) drain() {
+	wait := func(limit time.Duration, done func() bool) {
+		ctx, cancel := context.WithTimeout(s.base, limit)
+		defer cancel()
+		s.workUntil(ctx, done)
+	}
+	var ttl time.Duration
+	s.locked(func() { s.draining, ttl = true, s.ttl })
+	wait(s.Grace, func() bool { return s.running == 0 })
+	s.locked(func() { s.dropLeases(ErrShutdown) })
+	wait(lastMoments, func() bool { return s.running == 0 })
+	wait(ttl, s.allConfirmed)
+	s.locked(func() {
+		s.closed = true
+		if stream := s.nextStream(&s.reportTurn); stream != nil {
+			stream.send(&pb.WorkerMessage{Message: &pb.WorkerMessage_Goodbye{Goodbye: &pb.Goodbye{}}})
+		}
+		for _, stream := range s.streams {
+			stream.closeSend()
+		}
+	})
+	wait(lastMoments, func() bool { return len(s.streams) == 0 })
+}
+
+// workUntil keeps the session going until ctx ends or done is true.
+func (s *session) workUntil(ctx context.Context, done func() bool) {
+	ticker := time.NewTicker(tickInterval)
+	defer ticker.Stop()
+	for {
+		finished := false
+		s.locked(func() { s.flush(); finished = done() })
+		if finished {
+			return
+		}
+		time.Sleep(flushInterval)
+		select {
+		case <-ctx.Done():
+			return
+		case <-ticker.C:
+			s.locked(s.tick)
+		case <-s.changed:
+		}
+	}
+}
+
+func (s *session) locked(action func()) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	action()
+}
+
+// change runs the action under the lock, and asks for a flush.
+func (s *session) change(action func()) {
+	s.locked(action)
+	select {
+	case s.changed <- struct{}{}:
+	default:
+	}
+}
+
+// valid leaves a margin of two ticks, so that handlers stop before the cluster gives their work to others.
+func (s *session) valid() bool { return uptime()+2*tickInterval < s.validUntil }
+
+func (s *session) tick() {
+	now := uptime()
+	if !s.valid() && s.dropLeases(ErrLeaseLost) {
+		s.Logger.Warn("no node has renewed the session in time, so the handlers were stopped")
+	}
+	for _, stream := range s.streams {
+		if len(stream.heartbeats) > 0 {
+			oldest := stream.heartbeats[0]
+			overtaken := oldest.sequence < s.renewed && now-oldest.sent > s.heartbeatInterval
+			if overtaken || now-oldest.sent > s.ttl*6/10 {
+				stream.drop()
+			}
+		}
+		s.takeBackReports(stream, now-confirmTimeout)
+	}
+	interval := s.heartbeatInterval
+	if s.renewed < s.lastHeartbeat.sequence {
+		interval /= 2
+	}
+	if now-s.lastHeartbeat.sent >= interval {
+		if stream := s.nextStream(&s.heartbeatTurn); stream != nil {
+			s.sendHeartbeat(stream)
+		}
+	}
+	s.checkLeases(now)
+}
+
+func (s *session) flush() {
+	s.startWaiting()
+	s.sendReleases()
+	s.sendReports()
+	s.sendCredit()
+}
+
+// nextStream returns the usable streams in turn, or nil.
+func (s *session) nextStream(turn *int) *stream {
+	for range s.streams {
+		if *turn = (*turn + 1) % len(s.streams); s.streams[*turn].usable() {
+			return s.streams[*turn]
+		}
+	}
+	return nil
+}
+
+func (s *session) sendHeartbeat(stream *stream) {
+	s.lastHeartbeat = heartbeat{s.lastHeartbeat.sequence + 1, uptime()}
+	stream.heartbeats = append(stream.heartbeats, s.lastHeartbeat)
+	message := &pb.Heartbeat{Sequence: s.lastHeartbeat.sequence, Draining: s.draining}
+	for token := range s.batches {
+		message.HeldTokens = append(message.HeldTokens, token)
+	}
+	stream.send(&pb.WorkerMessage{Message: &pb.WorkerMessage_Heartbeat{Heartbeat: message}})
+}
+
+func (s *session) onRenewed(stream *stream, sequence uint64) {
+	i := slices.IndexFunc(stream.heartbeats, func(h heartbeat) bool { return h.sequence == sequence })
+	if i >= 0 {
+		s.validUntil = max(s.validUntil, stream.heartbeats[i].sent+s.ttl)
+		s.renewed = max(s.renewed, sequence)
+		stream.heartbeats, stream.proven = stream.heartbeats[i+1:], true
+	}
+}
+
+// sendCredit asks for one execution for each free slot, so that none waits here while another worker is idle.
+func (s *session) sendCredit() {
+	free := s.Concurrency - s.running - len(s.waiting)
+	var usable []*stream
+	for _, stream := range s.streams {
+		if stream.usable() {
+			free -= stream.credit()
+			usable = append(usable, stream)
+		}
+	}
+	for ; free > 0 && len(usable) > 0 && s.valid(); free-- {
+		slices.MinFunc(usable, func(a, b *stream) int { return a.credit() - b.credit() }).granted++
+	}
+	for _, stream := range usable {
+		if s.draining {
+			stream.granted = stream.received
+		}
+		if stream.granted != stream.announced {
+			credit := &pb.Credit{Total: uint64(stream.granted), Withdraw: stream.granted < stream.announced}
+			stream.send(&pb.WorkerMessage{Message: &pb.WorkerMessage_Credit{Credit: credit}})
+			stream.announced = stream.granted
+		}
+	}
+}
+
+// lose forgets a session that the cluster has ended. The next stream opens a new one.
+func (s *session) lose(reason string) {
+	if !s.closed {
+		s.Logger.Warn("the session is lost", "reason", reason)
+	}
+	s.dropLeases(ErrLeaseLost)
+	for _, stream := range s.streams {
+		stream.drop()
+	}
+	s.id, s.cluster, s.validUntil, s.streams, s.unsent = 0, "", 0, nil, nil
+	clear(s.byID)
+	clear(s.batches)
+	clear(s.declined)
+}

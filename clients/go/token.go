@@ -1,0 +1,65 @@
+package raftsched
+
+import (
+	"cmp"
+	"errors"
+	"os"
+	"strings"
+	"sync"
+	"time"
+)
+
+// tokenSource gives the token of the configuration or the environment, and follows RAFTSCHED_TOKEN_FILE.
+type tokenSource struct {
+	path string
+
+	mu    sync.Mutex
+	token string
+	read  time.Time
+}
+
+func newTokenSource(given string) (source *tokenSource, err error) {
+	source = &tokenSource{token: strings.TrimSpace(cmp.Or(given, os.Getenv("RAFTSCHED_TOKEN"))), read: time.Now()}
+	if path := os.Getenv("RAFTSCHED_TOKEN_FILE"); source.token == "" && path != "" {
+		source.path = path
+		source.token, err = readToken(path)
+	} else if !isToken(source.token) {
+		err = invalid("Token", "must be ASCII characters without blanks")
+	}
+	return source, err
+}
+
+// get reads the file at most once a second. The last token serves while the file is being replaced.
+func (s *tokenSource) get() string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.path != "" && time.Since(s.read) >= time.Second {
+		s.read = time.Now()
+		if token, err := readToken(s.path); err == nil {
+			s.token = token
+		}
+	}
+	return s.token
+}
+
+func readToken(path string) (string, error) {
+	content, err := os.ReadFile(path)
+	if err != nil {
+		// The path is left out, because it may be a token in the wrong variable.
+		return "", invalid("RAFTSCHED_TOKEN_FILE", "names a file that cannot be read: %v", errors.Unwrap(err))
+	}
+	var words []string
+	for line := range strings.Lines(strings.TrimPrefix(string(content), "\ufeff")) {
+		if found := strings.Fields(line); len(found) > 0 && found[0] != "#" {
+			words = append(words, found...)
+		}
+	}
+	if len(words) != 1 || !isToken(words[0]) {
+		return "", invalid("RAFTSCHED_TOKEN_FILE", "must name a file that holds one token and nothing else")
+	}
+	return words[0], nil
+}
+
+func isToken(text string) bool {
+	return !strings.ContainsFunc(text, func(r rune) bool { return r <= ' ' || r > '~' })
+}

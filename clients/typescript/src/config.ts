@@ -1,0 +1,117 @@
+/** The way to a cluster: addresses, token and TLS, from options or the environment. */
+
+import { readFileSync } from "node:fs";
+import { hostname, userInfo } from "node:os";
+import { type ChannelCredentials, type ChannelOptions, Client, credentials, Metadata } from "@grpc/grpc-js";
+import { invalid } from "./errors.js";
+import { tokenSource } from "./token.js";
+
+/** An option that is not set comes from the environment. */
+export interface Config {
+  /** Addresses as "host:port". Default: RAFTSCHED_NODES, or else the nodes of `raftsched dev`. */
+  nodes?: readonly string[];
+  /** Default: RAFTSCHED_TOKEN, or else the file RAFTSCHED_TOKEN_FILE, which may be replaced at any time. */
+  token?: string;
+  /** Default: the files RAFTSCHED_TLS_AUTHORITY, RAFTSCHED_TLS_CERTIFICATE and RAFTSCHED_TLS_KEY, or else no TLS. */
+  tls?: Tls;
+  /** The name in the audit trail. Default: RAFTSCHED_CALLER, or else user@host. */
+  caller?: string;
+  /** The time for a call with all its retries. Default: 30,000. */
+  timeoutMs?: number;
+}
+
+/** The contents of PEM files. Without an authority, the system's authorities are trusted. */
+export interface Tls {
+  authority?: Buffer;
+  certificate?: Buffer;
+  key?: Buffer;
+}
+
+const DEV_NODES = ["127.0.0.1:7101", "127.0.0.1:7102", "127.0.0.1:7103"];
+const CHANNEL_OPTIONS: ChannelOptions = {
+  "grpc.max_receive_message_length": 64 << 20,
+  "grpc.enable_http_proxy": 0,
+  "grpc.enable_retries": 0,
+  "grpc.enable_channelz": 0,
+  "grpc.service_config_disable_resolution": 1,
+  // A node that restarts should be used again within seconds, not after gRPC's two minutes.
+  "grpc.initial_reconnect_backoff_ms": 100,
+  "grpc.max_reconnect_backoff_ms": 2_000,
+  "grpc.keepalive_time_ms": 10_000,
+  "grpc.keepalive_permit_without_calls": 1,
+  // A new channel must get a new connection.
+  "grpc.use_local_subchannel_pool": 1,
+};
+
+/** A checked Config with its defaults. */
+export class Dialer {
+  readonly addresses: readonly string[];
+  readonly timeoutMs: number;
+  readonly #credentials: ChannelCredentials;
+  readonly #caller: string;
+  readonly #token: () => string;
+
+  constructor({ nodes, token, tls = tlsFromEnvironment(), caller, timeoutMs = 30_000 }: Config) {
+    const named = nodes ?? process.env.RAFTSCHED_NODES?.match(/[^\s,]+/g) ?? DEV_NODES;
+    if (!named.length || !named.every((address) => /^[^\s"';/]+:\d+$/.test(address))) {
+      throw invalid(nodes ? "nodes" : "RAFTSCHED_NODES", `${JSON.stringify(named)} is not a list of "host:port"`);
+    }
+    this.addresses = [...new Set(named)];
+    this.timeoutMs = checkedMs("timeoutMs", timeoutMs);
+    this.#credentials = credentialsOf(tls);
+    this.#caller = encodeURIComponent(caller ?? process.env.RAFTSCHED_CALLER ?? `${userName()}@${hostname()}`);
+    this.#token = tokenSource(token);
+  }
+
+  /** A channel to one node. The channel connects at its first call. */
+  dial(address: string): Client {
+    return new Client(`dns:${address}`, this.#credentials, CHANNEL_OPTIONS);
+  }
+
+  /** The caller's name and the token. */
+  metadata(): Metadata {
+    const metadata = new Metadata();
+    metadata.set("raftsched-caller", this.#caller);
+    const token = this.#token();
+    if (token) metadata.set("authorization", `Bearer ${token}`);
+    return metadata;
+  }
+}
+
+export function checkedMs(field: string, value: number): number {
+  if (!Number.isFinite(value) || value < 0) throw invalid(field, `${value} is not a number of milliseconds from 0 on`);
+  return value;
+}
+
+function credentialsOf(tls: Tls | undefined): ChannelCredentials {
+  try {
+    return tls ? credentials.createSsl(tls.authority, tls.key, tls.certificate) : credentials.createInsecure();
+  } catch (error) {
+    throw invalid("tls", `needs PEM files, and a key that fits the certificate: ${error}`);
+  }
+}
+
+function tlsFromEnvironment(): Tls | undefined {
+  const authority = fileNamedBy("RAFTSCHED_TLS_AUTHORITY");
+  const certificate = fileNamedBy("RAFTSCHED_TLS_CERTIFICATE");
+  const key = fileNamedBy("RAFTSCHED_TLS_KEY");
+  return (authority ?? certificate ?? key) && { authority, certificate, key };
+}
+
+function fileNamedBy(variable: string): Buffer | undefined {
+  const path = process.env[variable];
+  try {
+    return path ? readFileSync(path) : undefined;
+  } catch (error) {
+    throw invalid(variable, String(error));
+  }
+}
+
+function userName(): string {
+  try {
+    return userInfo().username;
+  } catch {
+    // Containers often run under a number that has no name.
+    return String(process.getuid?.());
+  }
+}

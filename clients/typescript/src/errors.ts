@@ -1,0 +1,87 @@
+/** The error of a failed call, and how it is read from gRPC's answer. */
+
+import { fromBinary } from "@bufbuild/protobuf";
+import { BinaryReader, WireType } from "@bufbuild/protobuf/wire";
+import { type StatusObject, status } from "@grpc/grpc-js";
+import { CreateErrorSchema } from "./gen/raftsched/v1/job_pb.js";
+
+/** The stable name of an error. These are the common ones; docs/errors.md lists all that come from nodes. */
+export type Reason =
+  | "INVALID_FIELD"
+  | "NAME_TAKEN"
+  | "JOB_NOT_FOUND"
+  | "JOB_RUNNING"
+  | "JOB_FINISHED"
+  | "JOB_FAILED"
+  | "IDEMPOTENCY_CONFLICT"
+  | "NO_RESULT"
+  | "UNAUTHENTICATED"
+  | "PERMISSION_DENIED"
+  | "UNAVAILABLE"
+  | "OUTCOME_UNKNOWN"
+  | (string & {});
+
+/** A failed call or a wrong setting. */
+export class RaftschedError extends Error {
+  override name = "RaftschedError";
+  /** The wrong input, if there is one. */
+  field?: string;
+  metadata: Record<string, string> = {};
+  /** The id under which a change was sent. After OUTCOME_UNKNOWN, repeat the change with it. */
+  requestId?: string;
+
+  constructor(
+    readonly code: status,
+    /** The name of the code if the error comes from gRPC or a proxy. */
+    readonly reason: Reason,
+    message: string,
+  ) {
+    super(message);
+  }
+}
+
+export function invalid(field: string, problem: string): RaftschedError {
+  return Object.assign(new RaftschedError(status.INVALID_ARGUMENT, "INVALID_FIELD", `${field}: ${problem}`), { field });
+}
+
+export function fromRpc({ code, details, metadata }: StatusObject): RaftschedError {
+  const [encoded] = metadata.get("grpc-status-details-bin");
+  // CreateError has the fields of google.rpc.Status.
+  const attached = encoded instanceof Uint8Array ? fromBinary(CreateErrorSchema, encoded).details : [];
+  const detail = (type: string) => attached.find(({ typeUrl }) => typeUrl.endsWith(`/google.rpc.${type}`))?.value;
+  const info = detail("ErrorInfo");
+  const error = new RaftschedError(code, textOf(info, 1) || status[code], details);
+  error.metadata = Object.fromEntries(fieldsOf(info, 3).map((entry) => [textOf(entry, 1), textOf(entry, 2)]));
+  error.field = textOf(fieldsOf(detail("BadRequest"), 1)[0], 1) || undefined;
+  return error;
+}
+
+/** Whether the error arose without a node's answer, if it is retryable. */
+export function isFromNetwork(error: RaftschedError): boolean {
+  return error.reason === status[error.code];
+}
+
+export function isRetryable(error: RaftschedError): boolean {
+  return (
+    // grpc-js reports a connection that was closed under a call as CANCELLED, or as INTERNAL with RST_STREAM.
+    [status.UNAVAILABLE, status.DEADLINE_EXCEEDED, status.CANCELLED].includes(error.code) ||
+    (error.reason === "INTERNAL" && error.message.includes("RST_STREAM")) ||
+    ["OVERLOADED", "LEADER_NOT_READY", "CALENDAR_CHANGED"].includes(error.reason)
+  );
+}
+
+/** The values of a string or message field. Google's error details are read this way, since no stubs hold them. */
+function fieldsOf(message: Uint8Array | undefined, wanted: number): Uint8Array[] {
+  const reader = new BinaryReader(message ?? new Uint8Array());
+  const values = [];
+  while (reader.pos < reader.len) {
+    const [number, type] = reader.tag();
+    if (number === wanted && type === WireType.LengthDelimited) values.push(reader.bytes());
+    else reader.skip(type, number);
+  }
+  return values;
+}
+
+function textOf(message: Uint8Array | undefined, number: number): string {
+  return new TextDecoder().decode(fieldsOf(message, number)[0]);
+}

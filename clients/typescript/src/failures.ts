@@ -1,0 +1,70 @@
+/** The errors with which handlers steer their retries, and the report of any error. */
+
+import { inspect } from "node:util";
+
+const LONGEST_DELAY_MS = 30 * 24 * 3_600_000;
+
+/** Throw this for an error that is not worth a retry: the execution becomes a dead letter at once. */
+export class PermanentError extends Error {}
+
+export class ResultTooLarge extends PermanentError {
+  override name = "raftsched.ResultTooLarge";
+}
+
+/** Throw this to fail the attempt and choose the next one's delay, up to 30 days. The policy's limits still hold. */
+export class RetryAfter extends Error {
+  constructor(
+    readonly delayMs: number,
+    message = `to be tried again in ${delayMs} ms`,
+    options?: ErrorOptions,
+  ) {
+    super(message, options);
+  }
+}
+
+/** Throw this to run again after a delay of up to 30 days, without using an attempt. */
+export class Snooze extends Error {
+  constructor(
+    readonly delayMs: number,
+    message = `put off for ${delayMs} ms`,
+  ) {
+    super(message);
+  }
+}
+
+/** Another attempt is at work on a dedup key. Unless the handler catches this, it is put off for a few seconds. */
+export class KeyBusy extends Snooze {
+  constructor(readonly key: string) {
+    super(5_000, `another attempt is at work on the key ${JSON.stringify(key)}`);
+  }
+}
+
+/** Only after CANCELLED does the handler's outcome still count. */
+export type StopReason = "CANCELLED" | "RUN_TIMEOUT" | "LEASE_LOST" | "REPLACED" | "SHUTDOWN";
+
+/** The reason of an execution's signal. */
+export class ExecutionStopped extends Error {
+  constructor(readonly reason: StopReason) {
+    super(`the worker has stopped the execution: ${reason}`);
+    this.name = reason === "RUN_TIMEOUT" ? "raftsched.RunTimeout" : "ExecutionStopped";
+  }
+}
+
+export type FailureReport = ReturnType<typeof failureOf>;
+
+/** The fields of a Failure that follow from the thrown value. Its class is its `name` if it has set one. */
+export function failureOf(thrown: unknown) {
+  const classes = new Set<string>();
+  if (thrown instanceof Error && thrown.name !== "Error") classes.add(String(thrown.name));
+  for (let kind = thrown; kind instanceof Error; kind = Object.getPrototypeOf(kind)) classes.add(kind.constructor.name);
+  const [errorClass, ...bases] = [...classes.add("Error")].filter(Boolean).map((name) => name.slice(0, 200));
+  const delayMs = thrown instanceof RetryAfter || thrown instanceof Snooze ? Math.ceil(thrown.delayMs) || 1 : 0;
+  return {
+    error: (thrown instanceof Snooze ? thrown.message : inspect(thrown)).slice(0, 4096),
+    errorClass,
+    errorBases: bases.slice(0, 15),
+    permanent: thrown instanceof PermanentError,
+    snooze: thrown instanceof Snooze,
+    retryAfterMs: BigInt(delayMs && Math.min(Math.max(delayMs, 1), LONGEST_DELAY_MS)),
+  };
+}

@@ -1,0 +1,42 @@
+/** Gives the token of the options or the environment, and follows RAFTSCHED_TOKEN_FILE. */
+
+import { readFileSync } from "node:fs";
+import { invalid } from "./errors.js";
+
+const FILE_VARIABLE = "RAFTSCHED_TOKEN_FILE";
+const READ_EVERY_MS = 1_000;
+const TOKEN = /^[!-~]*$/;
+
+export function tokenSource(given: string | undefined): () => string {
+  let token = (given ?? process.env.RAFTSCHED_TOKEN ?? "").trim();
+  if (!TOKEN.test(token)) throw invalid("token", "must be ASCII characters without blanks");
+  const path = process.env[FILE_VARIABLE];
+  if (token || given !== undefined || !path) return () => token;
+  token = readToken(path);
+  let readMs = performance.now();
+  return () => {
+    if (performance.now() - readMs < READ_EVERY_MS) return token;
+    readMs = performance.now();
+    try {
+      token = readToken(path);
+    } catch {
+      // The file is being replaced. The last token serves until the next look.
+    }
+    return token;
+  };
+}
+
+function readToken(path: string): string {
+  let content: string;
+  try {
+    content = readFileSync(path, "utf8");
+  } catch (error) {
+    // The path is left out, because it may be a token in the wrong variable.
+    throw invalid(FILE_VARIABLE, `names a file that cannot be read: ${(error as NodeJS.ErrnoException).code}`);
+  }
+  const [token, ...more] = content.replace(/^\s*#([ \t].*)?$/gm, "").match(/\S+/g) ?? [];
+  if (!token || more.length || !TOKEN.test(token)) {
+    throw invalid(FILE_VARIABLE, "must name a file that holds one token and nothing else");
+  }
+  return token;
+}
