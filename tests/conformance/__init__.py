@@ -1,0 +1,1 @@
+"""One suite for the SDKs of all languages. Each SDK runs the same small program, described in `programs/`."""

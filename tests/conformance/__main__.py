@@ -1,0 +1,137 @@
+"""Workers of all languages share one queue while nodes and workers are killed: `python -m tests.conformance`.
+
+The exit code is 0 only if every accepted job has succeeded, and all attempts that claimed a key saw one result.
+"""
+
+import argparse
+import asyncio
+import collections
+import contextlib
+import itertools
+import random
+import shutil
+import sys
+import tempfile
+import time
+from pathlib import Path
+
+from raftsched.client import Client, JobFailed, JobSpec, RetryPolicy, WaitTimeout
+from tests.cluster.harness import Cluster
+from tests.cluster.processes import Process
+from tests.conformance import builds
+from tests.waiting import DEADLINE_S
+
+JOBS_PER_STEP = 6
+STEP_S = 0.25
+SESSION_TTL_MS = 5_000
+
+
+class Trial:
+    def __init__(self, cluster: Cluster, seed: int) -> None:
+        self.cluster = cluster
+        self.seed = seed
+        self.faults: collections.Counter[str] = collections.Counter()
+        # The key that each accepted job names; empty for its idempotency key.
+        self.keys: dict[int, str] = {}
+        variables = {"RAFTSCHED_NODES": " ".join(cluster.addresses.values())}
+        for language in builds.LANGUAGES:
+            command, log = [*builds.command(language), "worker"], cluster.folder / "logs" / f"{language}.log"
+            cluster.workers[language] = Process(language, command, log, variables)
+
+    async def create_jobs(self, client: Client, until_s: float) -> None:
+        """Half of the jobs share a key with two others. The rest need three attempts, which meet by the default key."""
+        draw = random.Random(self.seed)
+        for step in itertools.takewhile(lambda _: time.monotonic() < until_s, itertools.count()):
+            keys = [f"shared-{step}", ""] * (JOBS_PER_STEP // 2)
+            orders = [{"key": key, "ms": draw.choice((0, 20, 300)), "failures": 0 if key else 2} for key in keys]
+            retry = RetryPolicy(max_attempts=50)
+            specs = [JobSpec("once", payload=order, queue="conformance", retry=retry) for order in orders]
+            self.keys.update(zip(await client.create_many(specs), keys, strict=True))
+            await asyncio.sleep(STEP_S)
+
+    def cause_faults(self, until_s: float) -> None:
+        """Kills the leader, another node and each worker, in rounds. The pauses are part of the faults."""
+        draw = random.Random(self.seed)
+        while time.monotonic() < until_s:
+            for victim in draw.sample(["leader", "follower", *builds.LANGUAGES], 5):
+                time.sleep(draw.uniform(1, 4))
+                leader = self.cluster.leader()
+                nodes = {"leader": leader, "follower": draw.choice(sorted(set(self.cluster.nodes) - {leader}))}
+                process = self.cluster.nodes[nodes[victim]] if victim in nodes else self.cluster.workers[victim]
+                process.require_alive()
+                process.kill()
+                self.faults[victim] += 1
+                time.sleep(draw.uniform(0.5, 3))
+                process.start()
+                self.cluster.wait_serving()
+
+    async def run(self, minutes: float) -> list[str]:
+        """The broken promises."""
+        for worker in self.cluster.workers.values():
+            worker.start()
+        until_s = time.monotonic() + minutes * 60
+        async with Client(list(self.cluster.addresses.values()), timeout_s=DEADLINE_S) as client:
+            await asyncio.gather(self.create_jobs(client, until_s), asyncio.to_thread(self.cause_faults, until_s))
+            results, problems = {}, []
+            for job_id in self.keys:
+                try:
+                    results[job_id] = (await client.wait_result(job_id, 2 * DEADLINE_S)).decode()
+                except JobFailed as error:
+                    problems.append(f"job {job_id} has failed: {error}")
+                except WaitTimeout as error:
+                    return [*problems, f"job {job_id} is lost: {error}"]
+        for name, worker in self.cluster.workers.items():
+            worker.require_alive()
+            if status := worker.terminate():
+                problems.append(f"the {name} worker ended with {status} after SIGTERM")
+        self.cluster.wait_equal_digests()
+        return problems + self.judge_keys(results)
+
+    def judge_keys(self, results: dict[int, str]) -> list[str]:
+        seen: dict[str, set[str]] = collections.defaultdict(set)
+        # The kind of key, the language that completed it, and the language that read it.
+        handovers: collections.Counter[tuple[str, str, str]] = collections.Counter()
+        effects = 0
+        for language, worker in self.cluster.workers.items():
+            for word, *rest in filter(None, map(str.split, worker.log_path.read_text(errors="replace").splitlines())):
+                effects += word == "effect"
+                if word == "saw":
+                    key, result = rest
+                    # Jobs that do not share a key are known by their id, whatever form a language gave the key.
+                    seen[key.partition("@")[0]].add(result)
+                    handovers["default" if "@" in key else "shared", result.partition("/")[0], language] += 1
+        problems = [
+            f"job {job_id} returned {result}, and the attempts on its key saw {sorted(saw)}"
+            for job_id, result in results.items()
+            if (saw := seen[self.keys[job_id] or str(job_id)]) != {result}
+        ]
+        wanted = [
+            (kind, *pair) for kind in ("default", "shared") for pair in itertools.permutations(builds.LANGUAGES, 2)
+        ]
+        problems += ["too short: no {} key went from {} to {}".format(*one) for one in wanted if not handovers[one]]
+        print(f"kills: {', '.join(f'{victim} {count}' for victim, count in sorted(self.faults.items()))}")
+        print(f"{len(results):,} of {len(self.keys):,} jobs have succeeded, on {len(seen):,} keys")
+        print(f"{sum(handovers[one] for one in wanted):,} attempts found a key done by another language")
+        print(f"{effects - len(seen):,} effects were begun again, after an attempt had ended before completing its key")
+        return problems
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(prog="python -m tests.conformance", description=__doc__)
+    parser.add_argument("--minutes", type=float, default=10, help="the length of the faults (default: 10)")
+    parser.add_argument("--seed", type=int, default=random.randrange(1 << 32), help="fixes the order of the faults")
+    options = parser.parse_args()
+    folder = Path(tempfile.mkdtemp(prefix="raftsched-conformance-"))
+    print(f"seed {options.seed}; a failed run keeps its logs in {folder}", flush=True)
+    with contextlib.closing(Cluster(folder / "cluster", session_ttl_ms=SESSION_TTL_MS)) as cluster:
+        trial = Trial(cluster, options.seed)
+        cluster.start()
+        problems = asyncio.run(trial.run(options.minutes))
+    print("\n".join(problems[:20]) or "nothing was lost, and each key had one result")
+    if not problems:
+        shutil.rmtree(folder)
+    return bool(problems)
+
+
+if __name__ == "__main__":
+    sys.exit(main())

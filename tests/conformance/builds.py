@@ -1,0 +1,130 @@
+"""Installs each SDK from a copy of the clone into an outside project, with the commands of its README.
+
+A build lies in the virtual environment until its sources change, and test processes that run side by side share it.
+"""
+
+import fcntl
+import functools
+import hashlib
+import os
+import re
+import shutil
+import subprocess
+import sys
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+from tests.programs import require_program
+from tests.unit.pages import PATHS, ROOT, code_blocks
+
+LANGUAGES = ("python", "go", "typescript")
+SDKS = LANGUAGES[1:]
+PROGRAMS = Path(__file__).parent / "programs"
+HOME = Path(sys.prefix) / "conformance"
+_CLONE_IN_README = "/path/to/the/clone"
+# These flags save a third of the compilers' time. With -trimpath, Go's cache serves every copy of the clone.
+_CHEAP_BUILDS = {
+    "GOFLAGS": "-buildvcs=false -trimpath '-gcflags=all=-N -l -dwarf=false' -ldflags=-w",
+    "CGO_ENABLED": "0",
+    "MAVEN_OPTS": f"{os.environ.get('MAVEN_OPTS', '')} -XX:TieredStopAtLevel=1 -XX:+UseSerialGC",
+    "npm_config_audit": "false",
+    "npm_config_fund": "false",
+    "npm_config_prefer_offline": "true",
+    "npm_config_update_notifier": "false",
+}
+
+
+def shell(script: str, folder: Path, **environment: str) -> str:
+    """The script's output. Raises AssertionError."""
+    environment = {**os.environ, **_CHEAP_BUILDS, **environment}
+    done = subprocess.run(["bash", "-ec", script], cwd=folder, env=environment, capture_output=True, text=True)
+    assert done.returncode == 0, f"{script}\n{done.stdout}{done.stderr}"
+    return done.stdout
+
+
+def readme_commands(language: str) -> list[str]:
+    """The commands of the quick start. The last one runs the program."""
+    return code_blocks(ROOT / "clients" / language / "README.md", "sh")[0].splitlines()
+
+
+def command(language: str) -> list[str]:
+    """Starts the suite's program, and builds it first if need be."""
+    if language == "python":
+        return [sys.executable, str(PROGRAMS / "main.py")]
+    if language == "go":
+        return [str(go_project() / "program")]
+    return [require_program("node"), str(typescript_project() / "main.js")]
+
+
+def typescript_project() -> Path:
+    """A project with the quick start, and with the suite's program beside it."""
+    require_program("npm")
+
+    def build(folder: Path) -> None:
+        _install("typescript", folder, "hello.ts", "ts")
+        shutil.copy(PROGRAMS / "main.ts", folder)
+        shell("npx tsc --strict --module nodenext --types node --skipLibCheck main.ts", folder)
+
+    return _once("typescript", build, "proto", "clients/typescript", "tests/conformance/programs/main.ts")
+
+
+def go_project() -> Path:
+    """A project with the quick start, and with the suite's program beside it."""
+    require_program("go")
+    version = re.search(r"go1\.(\d+)", shell("go version", ROOT))
+    if version and int(version[1]) < 21:
+        pytest.skip("Go is older than 1.21, so it cannot fetch the toolchain that clients/go needs")
+
+    def build(folder: Path) -> None:
+        _install("go", folder, "main.go", "go")
+        (folder / "suite").mkdir()
+        shutil.copy(PROGRAMS / "main.go", folder / "suite")
+        shell("go build -o program ./suite", folder)
+
+    return _once("go", build, "clients/go", "tests/conformance/programs/main.go")
+
+
+def clone_with_tools(folder: Path) -> Path:
+    """Copies the clients and protos there, and lends them the npm packages that a build has installed."""
+    tools = typescript_project().parent / "clone" / "clients" / "typescript" / "node_modules"
+    _copy(folder, "clients", "proto")
+    (folder / "clients" / "typescript" / "node_modules").symlink_to(tools)
+    # clients/generate would install the packages again if they were older than their list.
+    os.utime(folder / "clients" / "typescript" / "package-lock.json", (0, 0))
+    return folder
+
+
+def _install(language: str, folder: Path, file_name: str, tag: str) -> None:
+    (folder / file_name).write_text(code_blocks(ROOT / "clients" / language / "README.md", tag)[0])
+    clone = str(folder.parent / "clone")
+    shell("\n".join(readme_commands(language)[:-1]).replace(_CLONE_IN_README, clone), folder)
+
+
+@functools.cache
+def _sources(*places: str) -> list[Path]:
+    return sorted(path for path in PATHS if any(path.is_relative_to(ROOT / one) for one in places) and path.is_file())
+
+
+def _copy(clone: Path, *places: str) -> None:
+    for path in _sources(*places):
+        target = clone / path.relative_to(ROOT)
+        target.parent.mkdir(parents=True, exist_ok=True)
+        shutil.copy(path, target)
+
+
+def _once(name: str, build: Callable[[Path], None], *places: str) -> Path:
+    digest = hashlib.sha256(b"".join(path.read_bytes() for path in [Path(__file__), *_sources(*places)]))
+    home = HOME / name
+    stamp = home / digest.hexdigest()
+    HOME.mkdir(exist_ok=True)
+    with (HOME / f"{name}.lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if not stamp.exists():
+            shutil.rmtree(home, ignore_errors=True)
+            _copy(home / "clone", *places)
+            (home / "hello").mkdir()
+            build(home / "hello")
+            stamp.touch()
+    return home / "hello"

@@ -1,0 +1,52 @@
+"""Runs the suite's program, and collects the lines that it prints."""
+
+import asyncio
+import contextlib
+import os
+import subprocess
+import sys
+from collections.abc import AsyncIterator, Sequence
+
+from tests.waiting import DEADLINE_S
+
+
+class Program:
+    def __init__(self, process: asyncio.subprocess.Process) -> None:
+        self.process = process
+        self.lines: list[str] = []
+        self._reader = asyncio.create_task(self._read())
+
+    async def _read(self) -> None:
+        assert self.process.stdout is not None
+        async for line in self.process.stdout:
+            self.lines.append(line.decode().strip())
+
+    async def exit_code(self) -> int:
+        """Waits for the end, and for all lines."""
+        async with asyncio.timeout(DEADLINE_S):
+            await self._reader
+            return await self.process.wait()
+
+
+@contextlib.asynccontextmanager
+async def running(command: Sequence[str], nodes: Sequence[str], **variables: str) -> AsyncIterator[Program]:
+    """The program's log goes to the test's own, which pytest shows after a failure."""
+    environment = {name: value for name, value in os.environ.items() if not name.startswith("RAFTSCHED_")}
+    environment |= {"RAFTSCHED_NODES": ", ".join(nodes), **variables}
+    process = await asyncio.create_subprocess_exec(*command, env=environment, stdout=subprocess.PIPE)
+    program = Program(process)
+    try:
+        yield program
+    finally:
+        if process.returncode is None:
+            with contextlib.suppress(ProcessLookupError):
+                process.kill()
+        await program.exit_code()
+        print(*program.lines[-20:], sep="\n", file=sys.stderr)
+
+
+async def output(command: Sequence[str], nodes: Sequence[str], **variables: str) -> list[str]:
+    """The lines of a program that ends by itself."""
+    async with running(command, nodes, **variables) as program:
+        await program.exit_code()
+        return program.lines

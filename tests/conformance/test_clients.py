@@ -1,0 +1,76 @@
+"""The clients in Go and TypeScript keep the rules of docs/clients.md, against nodes that follow a script."""
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+from grpc import StatusCode
+
+from tests.cluster.processes import free_ports
+from tests.conformance.running import output
+from tests.unit.client.scripted_jobs import JobsNode, hang, refusal
+from tests.waiting import DEADLINE_S
+
+PATIENT = ("create", "nightly", str(int(DEADLINE_S * 1000)))
+
+
+def nowhere() -> str:
+    return f"127.0.0.1:{free_ports(1)[0]}"
+
+
+async def test_a_change_is_repeated_over_all_nodes_under_one_id_and_then_read(sdk: list[str]) -> None:
+    async with JobsNode() as first, JobsNode() as second:
+        second.jobs, second.script = first.jobs, first.script
+        first.index = second.index = 40
+        first.script += [
+            refusal(StatusCode.UNAVAILABLE, "NO_QUORUM"),
+            refusal(StatusCode.RESOURCE_EXHAUSTED, "OVERLOADED"),
+            refusal(StatusCode.FAILED_PRECONDITION, "LEADER_NOT_READY"),
+            hang,
+        ]
+        assert await output([*sdk, *PATIENT], [first.address, nowhere(), second.address]) == ["1 nightly"]
+        requests = first.requests + second.requests
+        creates = [request for request in requests if request.DESCRIPTOR.name == "CreateJobRequest"]
+        assert len(creates) >= 5
+        assert creates[0].request_id
+        assert all(create == creates[0] for create in creates)
+        assert first.requests
+        assert second.requests
+        assert all(request.read.min_index > 40 for request in requests if request not in creates)
+
+
+@pytest.mark.parametrize(
+    ("code", "reason", "field"),
+    [(StatusCode.INVALID_ARGUMENT, "INVALID_FIELD", "job.cron"), (StatusCode.RESOURCE_EXHAUSTED, "DISK_FULL", "")],
+)
+async def test_a_refusal_is_typed_and_not_repeated(sdk: list[str], code: StatusCode, reason: str, field: str) -> None:
+    async with JobsNode() as node:
+        node.script.append(refusal(code, reason, field=field))
+        assert await output([*sdk, *PATIENT], [node.address]) == [f"error {reason} {field}".strip()]
+        assert len(node.requests) == 1
+
+
+async def test_a_change_that_runs_out_of_time_says_whether_it_may_have_arrived(sdk: list[str]) -> None:
+    assert await output([*sdk, "create", "nightly", "1500"], [nowhere()]) == ["error UNAVAILABLE"]
+    async with JobsNode() as node:
+        node.script.append(hang)
+        assert await output([*sdk, "create", "nightly", "2500"], [node.address]) == ["error OUTCOME_UNKNOWN"]
+
+
+async def test_the_token_and_the_caller_come_from_the_environment(sdk: list[str], tmp_path: Path) -> None:
+    seen = []
+
+    async def note(context: Any) -> None:
+        seen.append(dict(context.invocation_metadata()))
+
+    (tmp_path / "token").write_text("# for the shop\nsecret\n")
+    async with JobsNode() as node:
+        node.script.append(note)
+        variables = {"RAFTSCHED_TOKEN_FILE": str(tmp_path / "token"), "RAFTSCHED_CALLER": "Zoë"}
+        assert await output([*sdk, *PATIENT], [node.address], http_proxy=f"http://{nowhere()}", **variables)
+    assert (seen[0]["authorization"], seen[0]["raftsched-caller"]) == ("Bearer secret", "Zo%C3%AB")
+
+
+@pytest.mark.parametrize("variable", ["RAFTSCHED_NODES", "RAFTSCHED_TOKEN_FILE", "RAFTSCHED_TLS_AUTHORITY"])
+async def test_a_wrong_variable_is_named(sdk: list[str], variable: str) -> None:
+    assert await output([*sdk, *PATIENT], [nowhere()], **{variable: "nothing"}) == [f"error INVALID_FIELD {variable}"]

@@ -1,0 +1,152 @@
+"""The SDKs against a real node that demands TLS and tokens."""
+
+import asyncio
+import contextlib
+import itertools
+from collections.abc import AsyncIterator, Iterator
+from dataclasses import dataclass
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner
+
+from raftsched.cli.main import main
+from raftsched.client import Client, JobSpec, Node, RaftschedError, Role, TlsFiles
+from tests.cluster.harness import Cluster, Machine
+from tests.conformance import builds
+from tests.conformance.running import output, running
+from tests.waiting import DEADLINE_S, eventually
+
+pytestmark = pytest.mark.cluster
+
+ADMIN_TOKEN = "the-admin-token-of-the-tests"
+_numbers = itertools.count()
+
+
+@dataclass
+class Guarded:
+    nodes: list[str]
+    certs: Path
+
+    def tls(self, name: str = "program") -> dict[str, str]:
+        files = {"AUTHORITY": "authority.pem", "CERTIFICATE": f"{name}.pem", "KEY": f"{name}.key"}
+        return {f"RAFTSCHED_TLS_{kind}": str(self.certs / file) for kind, file in files.items()}
+
+
+@pytest.fixture(scope="session")
+def guarded(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Guarded]:
+    folder = tmp_path_factory.mktemp("guarded")
+    place = Guarded([], folder / "certs")
+    for arguments in ("init", "issue node --host 127.0.0.1", "issue program"):
+        done = CliRunner().invoke(main, ["certs", *arguments.split(), f"--dir={place.certs}"])
+        assert done.exit_code == 0, done.output
+    (folder / "token").write_text(ADMIN_TOKEN)
+    access = {"RAFTSCHED_AUTH_ENFORCE": "true", "RAFTSCHED_AUTH_ADMIN_TOKEN_FILE": str(folder / "token")}
+    machine = Machine(environment=place.tls("node") | access)
+    with contextlib.closing(Cluster(folder / "cluster", nodes=1, session_ttl_ms=10_000, machines={1: machine})) as one:
+        one.nodes[1].start()
+        place.nodes.append(one.addresses[1])
+        yield place
+
+
+@pytest.fixture
+async def admin(guarded: Guarded) -> AsyncIterator[Client]:
+    files = TlsFiles(*guarded.tls().values())
+    async with Client(guarded.nodes, credentials=files, token=ADMIN_TOKEN, timeout_s=DEADLINE_S) as client:
+        yield client
+
+
+async def new_token(admin: Client, role: Role, name: str = "") -> str:
+    async def created() -> str | None:
+        try:
+            return (await admin.create_token(name or f"token-{next(_numbers)}", role, queues=["*"])).token
+        except RaftschedError as error:
+            # A new node takes a moment to reach the level of tokens.
+            if error.reason != "NODE_TOO_OLD":
+                raise
+            return None
+
+    return await eventually(created, "a token")
+
+
+async def test_each_kind_of_call_and_a_worker_get_through(sdk: list[str], guarded: Guarded, admin: Client) -> None:
+    for_worker, for_client = await new_token(admin, Role.WORKER), await new_token(admin, Role.EDITOR)
+    async with running([*sdk, "worker"], guarded.nodes, RAFTSCHED_TOKEN=for_worker, **guarded.tls()):
+        tour = [*sdk, "tour", f"tour-{next(_numbers)}"]
+        assert await output(tour, guarded.nodes, RAFTSCHED_TOKEN=for_client, **guarded.tls()) == [
+            "sum 5",
+            "same true",
+            "workflow hi!",
+            "failed true 2",
+            "every 3600 60",
+            "paused holiday",
+            "cancelled true",
+            "listed 120",
+            "watched true",
+            "error INVALID_FIELD job.handler",
+        ]
+
+
+async def test_a_missing_certificate_token_or_role_is_refused(sdk: list[str], guarded: Guarded, admin: Client) -> None:
+    viewer = {"RAFTSCHED_TOKEN": await new_token(admin, Role.VIEWER), **guarded.tls()}
+    create = [*sdk, "create", "refused", "30000"]
+    assert await output(create, guarded.nodes, **guarded.tls()) == ["error UNAUTHENTICATED"]
+    assert await output(create, guarded.nodes, **viewer) == ["error PERMISSION_DENIED"]
+    assert await output([*sdk, "worker"], guarded.nodes, **viewer) == ["error PERMISSION_DENIED"]
+    no_certificate = viewer | {"RAFTSCHED_TLS_CERTIFICATE": "", "RAFTSCHED_TLS_KEY": ""}
+    assert await output([*sdk, "create", "refused", "1500"], guarded.nodes, **no_certificate) == ["error UNAVAILABLE"]
+
+
+async def test_a_worker_follows_its_token_file(sdk: list[str], guarded: Guarded, admin: Client, tmp_path: Path) -> None:
+    name, file = f"old-{next(_numbers)}", tmp_path / "token"
+    file.write_text(await new_token(admin, Role.WORKER, name))
+    async with running([*sdk, "worker"], guarded.nodes, RAFTSCHED_TOKEN_FILE=str(file), **guarded.tls()):
+        assert await result(admin, "echo", b"before") == b"before"
+        await admin.revoke(name)
+        file.write_text(await new_token(admin, Role.WORKER))
+        assert (await result(admin, "once", {"key": "", "ms": 0, "failures": 0})).count(b"/") == 1
+
+
+async def test_workers_resume_stop_and_share_their_keys(guarded: Guarded, admin: Client, tmp_path: Path) -> None:
+    variables = {"RAFTSCHED_TOKEN": await new_token(admin, Role.WORKER), **guarded.tls()}
+    commands = {language: await asyncio.to_thread(builds.command, language) for language in builds.LANGUAGES}
+    # A default key and its result, as the language before has left them.
+    earlier: tuple[str, bytes] | None = None
+    for language, command in commands.items():
+        async with running([*command, "worker"], guarded.nodes, **variables) as worker:
+            assert b"".join((await result(admin, "resume")).split()) == b'{"cursor":7}'
+            steps = [
+                Node("first", JobSpec("echo", payload="hi", queue="conformance")),
+                Node("second", JobSpec("follow", payload="first", queue="conformance"), depends_on=["first"]),
+            ]
+            assert await admin.wait_result((await admin.create_workflow(steps)).job_ids["second"], DEADLINE_S) == b"hi!"
+
+            # The second attempt finds the first one's key done.
+            order = {"key": "", "ms": 0, "failures": 1}
+            job = await admin.create("once", payload=order, queue="conformance")
+            mine = await admin.wait_result(job, DEADLINE_S)
+            assert mine.startswith(f"{language}/".encode())
+            if earlier is not None:
+                assert await result(admin, "once", order | {"key": earlier[0]}) == earlier[1]
+
+            held = await admin.create("hold", payload=str(tmp_path / "never"), queue="conformance")
+            execution = await eventually(lambda held=held: progress_of(admin, held.id), "progress", every_s=0.1)
+            await admin.cancel_execution(execution)
+            await eventually(lambda worker=worker, id_=execution: f"stopped {id_} CANCELLED" in worker.lines, "a stop")
+
+            worker.process.terminate()
+            assert await worker.exit_code() == 0
+            key = f"{job.id}@{round((await admin.get(job.id)).last_run.scheduled_for.timestamp() * 1000)}"
+            assert [line for line in worker.lines if line.startswith("effect")] == [f"effect {key}"]
+            earlier = (key, mine)
+
+
+async def result(admin: Client, handler: str, payload: object = None) -> bytes:
+    return await admin.wait_result(await admin.create(handler, payload=payload, queue="conformance"), DEADLINE_S)
+
+
+async def progress_of(admin: Client, job_id: int) -> int | None:
+    """The id of the job's execution, once `hold` has reported its progress."""
+    execution_id = (await admin.get(job_id)).last_execution_id
+    progress = execution_id and (await admin.get_execution(execution_id)).progress
+    return execution_id if progress and (progress.value, progress.total) == (3, 10) else None
