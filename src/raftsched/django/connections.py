@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import logging
 import threading
+import time
 import weakref
 from collections import deque
 from types import TracebackType
@@ -20,11 +21,13 @@ logger = logging.getLogger(__name__)
 OUTAGE_SNOOZE_S = 2.0
 # At most so many threads of a process keep their connections between attempts, whatever CONN_MAX_AGE allows.
 MOST_KEEPERS = 10
+_QUIET_S = 10.0
 
 _keepers: "weakref.WeakSet[threading.Thread]" = weakref.WeakSet()
 _keepers_lock = threading.Lock()
 # The latest executions that lost their connection to a database that answers.
 _cut_off: deque[int] = deque(maxlen=1_000)
+_quiet_until_s: dict[str, float] = {}
 
 
 class LookAfterConnections:
@@ -88,7 +91,7 @@ def snooze_for_outage(context: Context, error: BaseException | None) -> None:
                 continue
             _cut_off.append(context.execution_id)
         reason = f"the database {connection.alias!r} is away: {error}"
-        logger.warning("%s is put off for %g s, because %s", context.handler, OUTAGE_SNOOZE_S, reason)
+        _warn_now_and_then(connection.alias, reason)
         raise Snooze(OUTAGE_SNOOZE_S, reason) from error
 
 
@@ -106,10 +109,21 @@ def _is_lost(connection: BaseDatabaseWrapper) -> bool:
 def _answers(connection: BaseDatabaseWrapper) -> bool:
     _close(connection)
     try:
+        # After a restart, psycopg's pool is full of dead connections.
+        if check_pool := getattr(getattr(connection, "pool", None), "check", None):
+            check_pool()
         connection.ensure_connection()
     except Error:
         return False
-    return True
+    return connection.is_usable()
+
+
+def _warn_now_and_then(alias: str, reason: str) -> None:
+    """A whole backlog may be put off within seconds."""
+    now_s = time.monotonic()
+    if now_s >= _quiet_until_s.get(alias, now_s):
+        _quiet_until_s[alias] = now_s + _QUIET_S
+        logger.warning("executions are put off, because %s", reason)
 
 
 def _release(connection: BaseDatabaseWrapper, *, may_keep: bool) -> None:

@@ -27,7 +27,8 @@ class Command(BaseCommand):
 
     def add_arguments(self, parser: CommandParser) -> None:
         for name, option in _OPTIONS.items():
-            text = (option.help or "").replace("%", "%%")
+            # The setting RAFTSCHED has the defaults here.
+            text = (option.help or "").partition("  [default")[0].replace("%", "%%")
             if option.is_flag:
                 parser.add_argument(*option.opts, dest=name, action="store_true", help=text)
             else:
