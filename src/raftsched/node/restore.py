@@ -3,6 +3,7 @@
 import os
 import shutil
 import time
+from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 
@@ -28,8 +29,13 @@ _ENTRIES_A_PERIOD = 1 << 20
 _INDEX_LEAP = 1 << 32
 
 
-def restore(backup: Path, data_dir: Path, owner: Identity) -> BackupHeader:
+Read = Callable[[Callable[[bytes], object]], BackupHeader]
+
+
+def restore(backup: Path, data_dir: Path, owner: Identity, read: Read | None = None) -> BackupHeader:
     """Makes the folder, which must hold neither state nor log, that node's.
+
+    `read` takes the place of `read_backup` for a backup that is no file.
 
     Raises StoreCorrupt for a bad backup, OSError. A failure leaves the folder as it was. An interruption leaves a
     folder that no node starts with: restore it again. Without a log the node takes the state's index for the log's
@@ -42,7 +48,7 @@ def restore(backup: Path, data_dir: Path, owner: Identity) -> BackupHeader:
     staged.mkdir(mode=0o700)
     try:
         with (staged / "data.mdb").open("xb") as file:
-            header = read_backup(backup, file.write)
+            header = read(file.write) if read else read_backup(backup, file.write)
             file.flush()
             os.fsync(file.fileno())
         try:

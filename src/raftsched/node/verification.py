@@ -173,17 +173,19 @@ class Verifications:
 
     def _judge(self) -> None:
         check = self._check
-        # A majority's verdict stands when the peers go on to their next verification.
-        if check is None or check.found is None or check.state not in _UNDECIDED:
+        if check is None or check.found is None:
             return
         hashes = {peer: told for peer, (index, told) in self._peers.items() if index == check.index}
         hashes[self._node_id] = own = check.found.content_hash
+        check.same = tuple(sorted({*check.same, *(peer for peer, told in hashes.items() if told == own)}))
+        check.other = tuple(sorted({*check.other, *(peer for peer, told in hashes.items() if told != own)}))
+        # A majority's verdict stands when the peers go on to their next verification.
+        if check.state not in _UNDECIDED:
+            return
         members = self._members()
         votes = Counter(told for peer, told in hashes.items() if peer in members)
         # None when this node has no vote and has not heard from those that have one.
         winner, count = max(votes.items(), key=lambda vote: vote[1], default=(own, 0))
-        check.same = tuple(sorted(peer for peer, told in hashes.items() if told == own))
-        check.other = tuple(sorted(peer for peer, told in hashes.items() if told != own))
         # Less than a majority decides nothing: of two nodes that differ either may be the damaged one.
         if count <= len(members) // 2:
             check.state = cluster_pb2.VERIFICATION_STATE_ALONE

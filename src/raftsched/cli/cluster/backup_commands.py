@@ -1,16 +1,18 @@
 """`raftsched cluster backup` writes a running cluster's state to a file, `raftsched restore` makes new nodes of it."""
 
 import os
+import sys
 import tempfile
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager, suppress
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, redirect_stdout, suppress
 from dataclasses import asdict
 from pathlib import Path
 
 import click
 import grpc
 
-from raftsched.cli.cluster.commands import ask_nodes
+from raftsched.cli.cluster.backup_pipes import is_pipe, opened_pipe, pass_on
+from raftsched.cli.cluster.node_answers import ask_nodes
 from raftsched.cli.cluster.node_stubs import cluster_stub, first_answer, token_metadata
 from raftsched.cli.connection import Connection, chosen_connection, connects
 from raftsched.cli.node.data_folder import locked
@@ -20,10 +22,11 @@ from raftsched.cli.printing.output import print_facts, print_json
 from raftsched.cli.printing.progress import Show, progress
 from raftsched.cli.reading.values import HomePath, WholeNumber
 from raftsched.client import NodeHealth, SyncClient
+from raftsched.client.errors import RaftschedError as CallFailed
 from raftsched.model.errors import RaftschedError
 from raftsched.node import damage_note, identity
 from raftsched.node.identity import RESTORING, Identity
-from raftsched.store.files.backup_file import BackupHeader, read_backup
+from raftsched.store.files.backup_file import BackupHeader, read_backup, read_backup_from
 from raftsched.store.files.durable import make_folder, sync_folder
 from raftsched.v1 import cluster_pb2
 
@@ -41,6 +44,9 @@ def backup(connection: Connection, file: Path, without_quorum: bool) -> None:
     dead letters. The node named by --node makes the backup while it keeps working; without --node, a follower is
     preferred. FILE must not exist yet. It appears once it is complete, on disk and checked.
 
+    FILE may be a pipe, or - for standard output. The summary then goes to standard error, and only the exit code
+    tells whether the backup is whole.
+
     With --without-quorum, the most up-to-date running node makes the backup. Changes confirmed just before the majority
     was lost may be missing.
 
@@ -48,9 +54,11 @@ def backup(connection: Connection, file: Path, without_quorum: bool) -> None:
     Examples:
       raftsched cluster backup /backups/raftsched-$(date +%F).backup
       raftsched cluster backup --without-quorum /backups/last.backup
+      raftsched cluster backup - | gzip > raftsched.backup.gz
     """
     try:
-        if file.exists():
+        is_piped = is_pipe(file)
+        if not is_piped and file.exists():
             raise click.UsageError(f"{file} exists already")
         if not file.parent.is_dir():
             raise click.UsageError(f"there is no folder {file.parent} to write {file.name} to")
@@ -60,23 +68,67 @@ def backup(connection: Connection, file: Path, without_quorum: bool) -> None:
         try:
             addresses = [_knows_most(connection, client)] if without_quorum else _order(connection, client)
             request = cluster_pb2.BackupRequest(without_quorum=without_quorum)
-            with _beside(file) as partial, progress(connection, "a node copies its data") as show:
-                address = _fetch(request, addresses, connection.credentials(), partial, show)
-                show("checking the backup")
-                header = read_backup(partial)
-                if file.exists():
-                    raise Failure(f"another command has written {file} meanwhile; the file is left unchanged")
-                partial.rename(file)
-            sync_folder(file.absolute().parent)
+            with progress(connection, "a node copies its data") as show:
+                write = _to_pipe if is_piped else _to_file
+                address, header = write(request, addresses, connection.credentials(), file, show)
         except OSError as error:
             raise Failure(str(error)) from error
         except RaftschedError as error:
             raise Failure(f"the backup arrived incomplete or damaged: {error.message}", reason=error.reason) from error
-    print_answer(
-        connection,
-        {"file": str(file), "from": address, **asdict(header)},
-        lambda: _print(header, [("file", file), ("from", f"node {header.node}, {address}")]),
-    )
+    with redirect_stdout(sys.stderr if is_piped else sys.stdout):
+        print_answer(
+            connection,
+            {"file": str(file), "from": address, **asdict(header)},
+            lambda: _print(header, [("file", file), ("from", f"node {header.node}, {address}")]),
+        )
+
+
+def _to_file(
+    request: cluster_pb2.BackupRequest,
+    addresses: Sequence[str],
+    credentials: grpc.ChannelCredentials | None,
+    file: Path,
+    show: Show,
+) -> tuple[str, BackupHeader]:
+    with _beside(file) as partial:
+        address = _fetch(request, addresses, credentials, partial, show)
+        show("checking the backup")
+        header = read_backup(partial)
+        if file.exists():
+            raise Failure(f"another command has written {file} meanwhile; the file is left unchanged")
+        partial.rename(file)
+    sync_folder(file.absolute().parent)
+    return address, header
+
+
+def _to_pipe(
+    request: cluster_pb2.BackupRequest,
+    addresses: Sequence[str],
+    credentials: grpc.ChannelCredentials | None,
+    file: Path,
+    show: Show,
+) -> tuple[str, BackupHeader]:
+    """Needs no disk. The next node is asked only while the pipe is still empty."""
+    sent_bytes = 0
+
+    def send(data: bytes) -> None:
+        nonlocal sent_bytes
+        pipe.write(data)
+        sent_bytes += len(data)
+        show(f"received {sent_bytes >> 20:,} MiB")
+
+    def ask(address: str) -> tuple[str, BackupHeader]:
+        try:
+            with cluster_stub(address, credentials) as stub:
+                pieces = (piece.data for piece in stub.Backup(request, metadata=token_metadata()))
+                return address, read_backup_from(pass_on(pieces, send), file)
+        except CallFailed as error:
+            if sent_bytes:
+                raise Failure(f"the backup broke off: {error.message}", advice="discard it, and repeat") from error
+            raise
+
+    with opened_pipe(file, "wb") as pipe:
+        return first_answer(addresses, ask)
 
 
 @contextmanager
@@ -108,11 +160,9 @@ def _knows_most(connection: Connection, client: SyncClient) -> str:
     """The node that was named, else that which has applied most of those that answer and are whole."""
     if len(connection.nodes) == 1:
         return connection.nodes[0]
-    answers = ask_nodes(client.status(), connection.credentials())
+    answers = ask_nodes(client.status(), connection)
     applied = {
-        one.address: one.status.applied_index
-        for one in answers
-        if one.status and one.status.health != NodeHealth.DIVERGED
+        one.way: one.status.applied_index for one in answers if one.status and one.status.health != NodeHealth.DIVERGED
     }
     if not applied:
         raise Failure("no undamaged node answers", exit_code=UNAVAILABLE, advice="name a running node with --node")
@@ -149,7 +199,8 @@ def _fetch(
 def restore(file: Path, data_dir: Path, node_id: int, cluster_id: str, as_json: bool) -> None:
     """Create a data folder for a NEW cluster from a backup.
 
-    Run the command once for each node of the new cluster, with the same FILE, then start all nodes.
+    Run the command once for each node of the new cluster, with the same FILE, then start all nodes. FILE may be a
+    pipe, or - for standard input.
 
     The new cluster continues from the moment of the backup, so jobs that the old cluster ran after that moment run
     again. Recurring jobs treat missed ticks by their catch-up policy. Executions that workers held are leased again
@@ -165,21 +216,32 @@ def restore(file: Path, data_dir: Path, node_id: int, cluster_id: str, as_json: 
     Exit codes: 0 done, 1 the file is damaged or the folder cannot be used, 2 wrong usage.
     """
     as_json = chosen_connection(as_json=as_json).as_json
+
+    def read(take: Callable[[bytes], object]) -> BackupHeader:
+        with opened_pipe(file, "rb") as opened:
+            found = read_backup_from(opened, file, take)
+        if found.cluster_id == cluster_id:
+            raise Failure(
+                f"the backup comes from the cluster {cluster_id!r} itself",
+                exit_code=USAGE,
+                advice="choose another --cluster-id: nodes of the old cluster must not be taken for new ones",
+            )
+        return found
+
+    # Imported here so that the commands which only ask a cluster start without the store.
+    from raftsched.node.restore import restore as restore_state
+
     with reported(as_json=as_json):
         try:
-            header = read_backup(file)
-            if header.cluster_id == cluster_id:
-                raise Failure(
-                    f"the backup comes from the cluster {cluster_id!r} itself",
-                    exit_code=USAGE,
-                    advice="choose another --cluster-id: nodes of the old cluster must not be taken for new ones",
-                )
+            if not is_pipe(file):
+                # A bad file is refused before a folder is made. A pipe can be read only once.
+                read(lambda _data: None)
             _refuse_if_used(data_dir)
             make_folder(data_dir)
             with locked(data_dir):
                 # Again: a node may have been started there meanwhile.
                 _refuse_if_used(data_dir)
-                _restore(file, data_dir, Identity(cluster_id, node_id))
+                header = restore_state(file, data_dir, Identity(cluster_id, node_id), read)
         except RaftschedError as error:
             raise Failure(error.message, reason=error.reason) from error
         except OSError as error:
@@ -200,13 +262,6 @@ def _refuse_if_used(data_dir: Path) -> None:
                 f"the data folder {data_dir} holds a {name} already",
                 advice="name a new folder with --data, or move this folder's content elsewhere",
             )
-
-
-def _restore(file: Path, data_dir: Path, owner: Identity) -> None:
-    # Imported here so that the commands which only ask a cluster start without the store.
-    from raftsched.node.restore import restore as restore_state
-
-    restore_state(file, data_dir, owner)
 
 
 def _print(header: BackupHeader, facts: list[tuple[str, object]]) -> None:

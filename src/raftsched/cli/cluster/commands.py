@@ -1,12 +1,13 @@
 """`raftsched cluster`: the state of the cluster, as each of its nodes tells it."""
 
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from datetime import UTC, datetime
 from typing import Any
 
 import click
 import grpc
 
+from raftsched.cli.cluster.node_answers import NODE_TIMEOUT_S, NodeAnswer, ask_nodes
 from raftsched.cli.cluster.verdict import ask_health, health_facts
 from raftsched.cli.connection import Connection
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP, UNAVAILABLE
@@ -23,7 +24,6 @@ from raftsched.client import (
     SyncClient,
     Verdict,
 )
-from raftsched.client.errors import RaftschedError, Unavailable
 
 # The fields of a status that are about the answering node.
 _OF_ONE_NODE = {
@@ -39,19 +39,6 @@ _OF_ONE_NODE = {
     "waits_for",
 }
 
-# One node that hangs should not keep an operator waiting.
-_NODE_TIMEOUT_S = 3.0
-
-
-@dataclass(frozen=True)
-class NodeAnswer:
-    """One node's answer. If the node gave none, `status` is None and `error` says why."""
-
-    id: int
-    address: str
-    status: ClusterStatus | None
-    error: str
-
 
 @click.group("cluster", epilog=EXIT_CODES_HELP)
 def cluster() -> None:
@@ -66,6 +53,8 @@ def status(connection: Connection) -> None:
     Each node reports its own state. The exit code is 1 if a node is down or not SERVING. It is 5 if no node answers or
     the cluster has no quorum. Problems of the work, such as failing jobs, do not change it.
 
+    Through a forwarded port, a node that is out of reach counts as well if the answering node is connected to it.
+
     \b
     Examples:
       raftsched cluster status
@@ -73,11 +62,11 @@ def status(connection: Connection) -> None:
     """
     with connection.client() as client:
         first = client.status()
-        answers = ask_nodes(first, connection.credentials())
+        answers = ask_nodes(first, connection)
     # The status of the answering node that knows most.
     best = max((one.status for one in answers if one.status), key=_knowledge, default=first)
     best = _with_level_facts(best, answers)
-    unwell = [one.id for one in answers if one.status is None or one.status.health != NodeHealth.SERVING]
+    unwell = [one.id for one in answers if one.is_unwell]
     health = _health(answers, unwell, connection.credentials())
     if connection.as_json:
         of_cluster = _cluster_document(best) | {
@@ -96,24 +85,10 @@ def status(connection: Connection) -> None:
         raise SystemExit(1)
 
 
-def ask_nodes(known: ClusterStatus, credentials: grpc.ChannelCredentials | None) -> list[NodeAnswer]:
-    """Asks every node that `known` lists, by the addresses it lists."""
-    answers = []
-    addresses = [one.address for one in known.nodes]
-    with SyncClient(addresses, timeout_s=_NODE_TIMEOUT_S, credentials=credentials) as client:
-        for one in sorted(known.nodes, key=lambda node: node.id):
-            try:
-                answers.append(NodeAnswer(one.id, one.address, client.status(one.address), ""))
-            except RaftschedError as error:
-                silent = isinstance(error, Unavailable)
-                answers.append(NodeAnswer(one.id, one.address, None, "does not answer" if silent else error.message))
-    return answers
-
-
 def _health(answers: list[NodeAnswer], unwell: list[int], credentials: grpc.ChannelCredentials | None) -> ClusterHealth:
     """Asks serving nodes first. The verdict's node may not know yet of a fault that this command has met."""
-    ranks = {one.address: (one.id not in unwell, _knowledge(one.status)) for one in answers if one.status is not None}
-    with SyncClient([one.address for one in answers], timeout_s=_NODE_TIMEOUT_S, credentials=credentials) as client:
+    ranks = {one.way: (one.id not in unwell, _knowledge(one.status)) for one in answers if one.status is not None}
+    with SyncClient([one.way for one in answers], timeout_s=NODE_TIMEOUT_S, credentials=credentials) as client:
         health = ask_health(client, sorted(ranks, key=ranks.__getitem__, reverse=True))
     if unwell and health.verdict == Verdict.HEALTHY:
         return replace(health, verdict=Verdict.UNKNOWN, summary=f"The work is in order, but see node {unwell[0]}.")

@@ -8,6 +8,7 @@ from typing import Any
 import click
 import grpc
 
+from raftsched.cli.cluster.node_answers import NodeAnswer, ask_nodes
 from raftsched.cli.cluster.node_stubs import cluster_stub, first_answer, token_metadata
 from raftsched.cli.connection import Connection, connects
 from raftsched.cli.printing.answers import print_answer
@@ -15,7 +16,6 @@ from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP
 from raftsched.cli.printing.output import print_table
 from raftsched.cli.printing.progress import Show, progress
 from raftsched.cli.reading.values import DURATION
-from raftsched.client import NodeStatus
 from raftsched.client.errors import NodeNotReady, RaftschedError, Unavailable
 from raftsched.model.durations import format_duration
 from raftsched.v1 import cluster_pb2
@@ -42,6 +42,8 @@ class NodeVerdict:
     duration_ms: int = 0
     problem: str = ""
     heard_s: float = 0.0
+    # The address at which this command reaches the node; empty if only other nodes do.
+    way: str = ""
 
     @property
     def is_whole(self) -> bool:
@@ -64,7 +66,8 @@ def verify(connection: Connection, wait_ms: int) -> None:
     The cluster keeps working meanwhile. Every node hashes its state at the same log entry and checks the checksums of
     its log. A node stops serving if it differs from the majority or cannot read its data: see docs/operating/damage.md.
 
-    The exit code is 1 if a node is damaged, did not answer or did not finish.
+    The exit code is 1 if a node is damaged, did not answer or did not finish. Through a forwarded port, the
+    answering node tells the others' results.
 
     \b
     Examples:
@@ -72,9 +75,9 @@ def verify(connection: Connection, wait_ms: int) -> None:
       raftsched --json cluster verify --wait 10m
     """
     with connection.client() as client, progress(connection, "verifying") as show:
-        nodes = sorted(client.status().nodes, key=lambda node: node.id)
+        nodes = ask_nodes(client.status(), connection)
         credentials = connection.credentials()
-        index = _start(connection.nodes or [node.address for node in nodes], credentials)
+        index = _start(connection.nodes or [node.way for node in nodes], credentials)
         verdicts = _follow(nodes, index, credentials, wait_s=wait_ms / 1000, show=show)
     print_answer(connection, {"index": index, "nodes": [_document(one) for one in verdicts]}, lambda: _print(verdicts))
     if not all(one.is_whole for one in verdicts):
@@ -96,7 +99,7 @@ def _start(addresses: Sequence[str], credentials: grpc.ChannelCredentials | None
 
 
 def _follow(
-    nodes: Sequence[NodeStatus],
+    nodes: Sequence[NodeAnswer],
     index: int,
     credentials: grpc.ChannelCredentials | None,
     *,
@@ -106,13 +109,18 @@ def _follow(
 ) -> list[NodeVerdict]:
     """Asks every node until all have finished, or are not heard of, or time is up."""
     begun_s = now()
-    verdicts = [NodeVerdict(node.id, node.address, heard_s=begun_s) for node in nodes]
+    verdicts = [
+        NodeVerdict(node.id, node.address, heard_s=begun_s, way="" if node.is_out_of_reach else node.way)
+        for node in nodes
+    ]
     # The time when all nodes had finished. The first to finish may not know the others' results yet.
     finished_s: float | None = None
     while True:
         for one in verdicts:
-            _ask(one, index, credentials, now)
+            if one.way:
+                _ask(one, verdicts, index, credentials, now)
         now_s = now()
+        _give_up_untold(verdicts, now_s - begun_s)
         show("; ".join(f"node {node.id}: {one.verdict}" for node, one in zip(nodes, verdicts, strict=True)))
         if any(one.verdict in {_UNFINISHED, "RUNNING"} for one in verdicts):
             finished_s = None
@@ -126,11 +134,38 @@ def _follow(
         time.sleep(ASK_EVERY_S)
 
 
-def _ask(one: NodeVerdict, index: int, credentials: grpc.ChannelCredentials | None, now: Callable[[], float]) -> None:
+def _give_up_untold(verdicts: Sequence[NodeVerdict], waited_s: float) -> None:
+    """A damaged node tells its peers no result, so a node out of reach gets only a few times as long as the others."""
+    asked = [one for one in verdicts if one.way]
+    if any(one.verdict in {_UNFINISHED, "RUNNING"} for one in asked):
+        return
+    if waited_s >= 2 * _SILENCE_S + 3 * max((one.duration_ms for one in asked), default=0) / 1000:
+        for one in verdicts:
+            if one.verdict == _UNFINISHED:
+                one.verdict, one.problem = _NO_ANSWER, "It is out of reach, and has told the other nodes no result."
+
+
+def _take_told(verdicts: Sequence[NodeVerdict], answer: cluster_pb2.GetVerificationResponse) -> None:
+    """Judges the nodes that are out of reach, by the answer of a node of the majority."""
+    for one in verdicts:
+        if not one.way and one.id in answer.same:
+            one.verdict, one.index, one.problem = _WHOLE, answer.index, ""
+            one.content_hash, one.state_rows = answer.content_hash, answer.state_rows
+        elif not one.way and one.id in answer.other:
+            one.verdict, one.index, one.problem = "DIFFERS", answer.index, ""
+
+
+def _ask(
+    one: NodeVerdict,
+    verdicts: Sequence[NodeVerdict],
+    index: int,
+    credentials: grpc.ChannelCredentials | None,
+    now: Callable[[], float],
+) -> None:
     if one.verdict in {_DIVERGED, _RESTARTED, "DAMAGED", "DIFFERS"}:
         return
     try:
-        with cluster_stub(one.address, credentials) as stub:
+        with cluster_stub(one.way, credentials) as stub:
             # In this order: a node that has applied the entry and knows of no verification has forgotten it.
             status = stub.GetStatus(cluster_pb2.GetStatusRequest(), timeout=_NODE_TIMEOUT_S, metadata=token_metadata())
             if status.health == cluster_pb2.NODE_HEALTH_STALLED:
@@ -144,6 +179,11 @@ def _ask(one: NodeVerdict, index: int, credentials: grpc.ChannelCredentials | No
             one.problem = "" if isinstance(error, Unavailable) else error.message
         return
     one.heard_s = now()
+    if answer.index >= index and answer.state == cluster_pb2.VERIFICATION_STATE_SAME:
+        _take_told(verdicts, answer)
+    if answer.node not in (0, one.id):
+        # A load balancer has chosen another node this time.
+        return
     has_stopped = status.health == cluster_pb2.NODE_HEALTH_DIVERGED
     if answer.index < index and not has_stopped:
         one.verdict = _RESTARTED if status.applied_index >= index else _UNFINISHED

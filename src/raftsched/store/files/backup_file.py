@@ -9,6 +9,7 @@ import json
 from collections.abc import Callable, Iterator
 from dataclasses import asdict, dataclass
 from pathlib import Path
+from typing import IO
 
 from raftsched.model import levels
 from raftsched.model.errors import StoreCorrupt
@@ -85,29 +86,34 @@ def read_backup(path: Path, take: Callable[[bytes], object] = lambda _data: None
     OSError.
     """
     with path.open("rb") as file:
-        magic = file.readline(len(MAGIC))
-        if magic != MAGIC:
-            raise StoreCorrupt(f"{path} is not a raftsched backup of format 1")
-        line = file.readline(_HEADER_MAX_BYTES)
-        checksum = hashlib.sha256(magic + line)
-        try:
-            header = BackupHeader(**json.loads(line))
-            left = int(header.size)
-        except (ValueError, TypeError):
-            raise StoreCorrupt(f"{path} is damaged: its header cannot be read") from None
-        while left > 0:
-            data = file.read(min(left, CHUNK_BYTES))
-            if not data:
-                raise StoreCorrupt(f"{path} is cut short: {left} bytes of the state are missing")
-            checksum.update(data)
-            take(data)
-            left -= len(data)
-        found = file.read(CHECKSUM_BYTES)
-        if len(found) < CHECKSUM_BYTES:
-            raise StoreCorrupt(f"{path} is cut short: its checksum is missing")
-        if found != checksum.digest():
-            raise StoreCorrupt(f"{path} is damaged: its checksum differs")
-        if file.read(1):
-            raise StoreCorrupt(f"{path} is damaged: something follows its end")
+        return read_backup_from(file, path, take)
+
+
+def read_backup_from(file: IO[bytes], path: Path, take: Callable[[bytes], object] = lambda _data: None) -> BackupHeader:
+    """Works like `read_backup`, in one pass, so `file` may be a pipe. `path` names it in errors."""
+    magic = file.readline(len(MAGIC))
+    if magic != MAGIC:
+        raise StoreCorrupt(f"{path} is not a raftsched backup of format 1")
+    line = file.readline(_HEADER_MAX_BYTES)
+    checksum = hashlib.sha256(magic + line)
+    try:
+        header = BackupHeader(**json.loads(line))
+        left = int(header.size)
+    except (ValueError, TypeError):
+        raise StoreCorrupt(f"{path} is damaged: its header cannot be read") from None
+    while left > 0:
+        data = file.read(min(left, CHUNK_BYTES))
+        if not data:
+            raise StoreCorrupt(f"{path} is cut short: {left} bytes of the state are missing")
+        checksum.update(data)
+        take(data)
+        left -= len(data)
+    found = file.read(CHECKSUM_BYTES)
+    if len(found) < CHECKSUM_BYTES:
+        raise StoreCorrupt(f"{path} is cut short: its checksum is missing")
+    if found != checksum.digest():
+        raise StoreCorrupt(f"{path} is damaged: its checksum differs")
+    if file.read(1):
+        raise StoreCorrupt(f"{path} is damaged: something follows its end")
     check_level(path, level_of_format(header.state_format), header.version)
     return header

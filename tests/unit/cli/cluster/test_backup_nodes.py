@@ -41,7 +41,8 @@ class Node(AnsweringNode):
         self, _request: cluster_pb2.GetStatusRequest, _context: grpc.ServicerContext
     ) -> cluster_pb2.GetStatusResponse:
         nodes = [cluster_pb2.Node(id=number, address=node.address) for number, node in enumerate(self.nodes, 1)]
-        return cluster_pb2.GetStatusResponse(leader=LEADER, nodes=nodes, applied_index=self.applied_index)
+        own = self.nodes.index(self) + 1
+        return cluster_pb2.GetStatusResponse(node=own, leader=LEADER, nodes=nodes, applied_index=self.applied_index)
 
     def Backup(
         self, _request: cluster_pb2.BackupRequest, context: grpc.ServicerContext

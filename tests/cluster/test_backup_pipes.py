@@ -1,0 +1,22 @@
+"""A backup leaves through standard output, and arrives through standard input."""
+
+from pathlib import Path
+
+from click.testing import CliRunner, Result
+
+from raftsched.cli.main import main
+from tests.cluster.harness import Cluster
+
+
+def test_a_piped_backup_is_restored_only_whole_and_into_another_cluster(calm_cluster: Cluster, tmp_path: Path) -> None:
+    backup = CliRunner().invoke(main, ["cluster", "backup", "-", "--node", calm_cluster.addresses[1]])
+    assert (backup.exit_code, "as of entry" in backup.stderr) == (0, True)
+
+    def restore(content: bytes, cluster_id: str) -> Result:
+        options = ["--data", str(tmp_path), "--id", "1", "--cluster-id", cluster_id]
+        return CliRunner().invoke(main, ["restore", "-", *options], input=content)
+
+    assert "- is cut short" in restore(backup.stdout_bytes[:-100], "new").stderr
+    assert restore(backup.stdout_bytes, "raftsched").exit_code == 2
+    assert restore(backup.stdout_bytes, "new").exit_code == 0
+    assert (tmp_path / "state" / "data.mdb").exists()
