@@ -97,6 +97,9 @@ class Cluster:
         if self._namespaces is not None:
             command = [*self._namespaces.enter(number), *command]
         environment = self._machine(number).environment
+        if len(self.addresses) == 1:
+            # Spares the wait of a lone node. Earlier releases ignore the variable.
+            environment = {"RAFTSCHED_NEW_CLUSTER": "true", **environment}
         return Process(f"node-{number}", command, self.folder / "logs" / f"node-{number}.log", environment)
 
     def _machine(self, number: int) -> Machine:

@@ -18,6 +18,7 @@ from raftsched.api.alerts.sender import Sender
 from raftsched.api.executions.worker_service import WorkerService
 from raftsched.api.http.listener import open_listener
 from raftsched.api.http.server import HttpServer
+from raftsched.api.own_names import wait_for_own_names
 from raftsched.api.renewal import follow_files, grpc_credentials, https_context
 from raftsched.api.server import ApiServer, Service
 from raftsched.dispatch.worker_hub import WorkerHub
@@ -59,6 +60,7 @@ class Node:
     async def run(self) -> None:
         """Returns after a clean stop. Otherwise raises the error that stopped the node."""
         credentials = Credentials(self._config)
+        await wait_for_own_names(self._config)
         listener = open_listener(self._config, https_context(credentials.https))
         config = replace(self._config, http=replace(self._config.http, url=listener.url if listener else ""))
         for warning in warnings_of(config) + credentials.status().warnings:

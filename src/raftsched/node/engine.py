@@ -99,6 +99,8 @@ class Engine:
                 entry_max_ops=ENTRY_MAX_OPS,
                 log_keep_entries=config.log_keep_entries,
                 snapshot_dir=config.data_dir / "snapshots",
+                new_cluster=config.new_cluster,
+                founding_wait_ms=config.founding_wait_ms,
             ),
             log=self._log,
             machine=self.machine,
@@ -435,7 +437,8 @@ class Engine:
 
     def _warnings(self) -> tuple[str, ...]:
         is_open = self.machine.access.mode != ACCESS_MODE_ENFORCE
-        own = warnings_of(self._config, self._verifications.view(), self.replica.waits_for, is_open=is_open)
+        replica, verification = self.replica, self._verifications.view()
+        own = warnings_of(self._config, verification, replica.waits_for, is_open=is_open, members=replica.membership)
         return own + self.credential_status().warnings
 
     @property

@@ -5,6 +5,7 @@ from collections.abc import Collection
 from raftsched.dispatch.cluster_view import VerificationView
 from raftsched.node.config import NodeConfig
 from raftsched.node.http_settings import is_loopback
+from raftsched.raft.membership import Membership
 from raftsched.raft.peer_connection import split_address
 from raftsched.v1 import cluster_pb2
 
@@ -15,6 +16,7 @@ def warnings_of(
     waits_for: Collection[int] = (),
     *,
     is_open: bool = False,
+    members: Membership | None = None,
 ) -> tuple[str, ...]:
     """A sentence for each risk. `verification` is the node's newest, and `waits_for` is as in Replica.
 
@@ -54,5 +56,10 @@ def warnings_of(
         found.append(
             f"node {config.node_id} has a new or restored disk, and counts for nothing while it waits for"
             f" {missing_nodes}: see docs/operating/everyday.md"
+        )
+    if members and members.voters - {config.node_id} and len(config.peers) == 1 and config.new_cluster is not False:
+        found.append(
+            f"the peers of node {config.node_id} name no other member, so it could found a second cluster after losing"
+            " its folder: see docs/operating/membership.md"
         )
     return tuple(found)

@@ -17,6 +17,10 @@ class RaftConfig:
     peers: Collection[int]
     # Where snapshots are written while they are sent or received; emptied at start.
     snapshot_dir: Path
+    # Whether a node with an empty disk may found a cluster. None: unless it hears of one; see founding.py.
+    new_cluster: bool | None = None
+    # A lone node with an empty disk gives the members of an existing cluster so long to call.
+    founding_wait_ms: int = 0
 
     # A follower that hears nothing for a random time between these asks for an election.
     election_timeout_min_ms: int = 1_100

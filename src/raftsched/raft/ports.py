@@ -114,6 +114,8 @@ class PeerTransport(Transport):  # type: ignore[misc]
         self.release = Release(VERSION)
         # The release of each node that is connected to this one, and of each member that was refused for its release.
         self.peer_releases: dict[int, Release] = {}
+        # The entry of the latest membership that a caller has known, among the callers that were let in.
+        self.heard_membership_index = 0
 
     def set_release(self, release: Release) -> None:
         """From now on only nodes that share a level with this release are heard."""

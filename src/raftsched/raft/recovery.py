@@ -16,6 +16,7 @@ import math
 
 from raftsched.internal.v1 import command_pb2, peer_pb2
 from raftsched.raft import guards
+from raftsched.raft.founding import Founding
 from raftsched.raft.progress import CAUGHT_UP_ENTRIES, RECOVERED
 from raftsched.raft.shared import Shared
 
@@ -32,6 +33,7 @@ class Recovery:
     def __init__(self, shared: Shared) -> None:
         self._config, self._log = shared.config, shared.log
         self._consensus, self._wire, self._roster = shared.consensus, shared.wire, shared.roster
+        self._founding = Founding(shared)
         number = UNUSED + next(shared.questions)
         # The answer to a pre-vote tells the term and repeats `for_term`. With this `last_term` the asker lacks nothing,
         # so no node thinks that it must lead in its place.
@@ -58,9 +60,7 @@ class Recovery:
 
     @property
     def may_stand(self) -> bool:
-        """A log that is half filled may end at a time when this node was the only member."""
-        is_wrongly_alone = not self._roster.peers and len(self._config.peers) > 1
-        return self._log.joined or not (self.waits_for or is_wrongly_alone)
+        return self._log.joined or not (self.waits_for or self._founding.must_wait())
 
     def may_confirm(self, match_index: int, commit_index: int) -> bool:
         """Whether the leader may hear that the logs agree up to `match_index`. The recovery ends here."""
@@ -84,6 +84,7 @@ class Recovery:
         return self._ask_at_s if self.waits_for else math.inf
 
     def step(self, now_s: float) -> None:
+        self._founding.check()
         if now_s < self.due_s:
             return
         self._ask_at_s, missing = now_s + ASK_EVERY_S, sorted(self.waits_for)

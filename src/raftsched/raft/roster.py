@@ -29,6 +29,11 @@ class Roster:
     def is_voter(self) -> bool:
         return self._config.node_id in self.membership.voters and not self.is_refused
 
+    @property
+    def has_heard_of_newer(self) -> bool:
+        """Whether a caller has known a later membership than this node does."""
+        return self._transport.heard_membership_index > self.history.index
+
     def electors(self, log: RaftLog) -> frozenset[int]:
         """The nodes whose word may be needed: the members, and a voter whose removal is not committed yet."""
         return self.history.possible_voters(log.commit_index)

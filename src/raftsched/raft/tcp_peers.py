@@ -387,6 +387,7 @@ class TcpPeers(PeerTransport):
         caller = _Caller(PeerNode(hello.node), hello, connection, replaced_process, is_back)
         self._callers[hello.node] = caller
         self.peer_releases[hello.node] = release_of(hello)
+        self.heard_membership_index = max(self.heard_membership_index, hello.membership_index)
         self._selector.register(connection, selectors.EVENT_READ, partial(self._hear, caller))
         self._follow_members()
         logger.info("peer connected to this node", extra={"peer": hello.node})

@@ -46,6 +46,8 @@ class LocalCluster:
         self.folder = folder
         self._cluster_id = _cluster_id(folder, name)
         self.addresses = {number: f"127.0.0.1:{port}" for number, port in enumerate(ports, start=1)}
+        if len(ports) == 1:
+            node_options = [*node_options, "--new-cluster"]
         self.nodes = {
             number: Child(
                 f"node {number}",

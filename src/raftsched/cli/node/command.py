@@ -1,5 +1,7 @@
 """`raftsched node`: one node of a cluster, in the foreground."""
 
+import logging
+import os
 import signal
 from pathlib import Path
 from typing import Any
@@ -18,11 +20,14 @@ from raftsched.cli.node.settings import (
     node_config,
     read_settings_file,
 )
+from raftsched.cli.node.variables import option_variables, unknown_variables
 from raftsched.cli.printing.exit_codes import USAGE, Failure, reported
 from raftsched.cli.reading.values import ADDRESS, DURATION, PEER, HomePath, ListOption, Word
 from raftsched.model.errors import ImpossibleState, OtherFormat, RaftschedError, StoreCorrupt
 from raftsched.node.config import NodeConfig
 from raftsched.node.logs import configure_logging
+
+logger = logging.getLogger(__name__)
 
 _PATH = HomePath(path_type=Path)
 
@@ -58,6 +63,12 @@ _PATH = HomePath(path_type=Path)
 )
 @click.option(
     "--cluster-id", help="Name of the cluster; nodes of different clusters refuse each other.  [default: raftsched]"
+)
+@click.option(
+    "--new-cluster/--no-new-cluster",
+    default=None,
+    help="With an empty folder: found a cluster without waiting, or only ever join one.  [default: found one unless "
+    "members call]",
 )
 @click.option(
     "--session-ttl",
@@ -127,8 +138,8 @@ def node(config_file: Path | None, peers: tuple[tuple[int, str], ...], **options
 
     See docs/operating/install.md for the file's other settings, such as disk_reserve and [retention].
 
-    Options and environment variables override the file. A variable is RAFTSCHED_ plus the option's name, such as
-    RAFTSCHED_DATA. The exceptions are RAFTSCHED_NODE_ID, and RAFTSCHED_PEERS with blanks or commas between the peers.
+    Options override variables, and variables override the file. Each key has a variable: RAFTSCHED_ plus its table and
+    its name, such as RAFTSCHED_NODE_ID or RAFTSCHED_RETENTION_MAX_AGE. Blanks or commas separate the items of a list.
 
     \b
     Exit codes: 0 drained, 1 could not start or had to stop (the last lines of the log say why), 2 wrong settings.
@@ -137,14 +148,18 @@ def node(config_file: Path | None, peers: tuple[tuple[int, str], ...], **options
         try:
             if len({number for number, _ in peers}) != len(peers):
                 raise SettingsError("--peer names the same node twice")
-            from_file = read_settings_file(config_file) if config_file else {}
+            of_options = option_variables(node)
+            variables = {name: text for name, text in os.environ.items() if name not in of_options}
+            from_file = read_settings_file(config_file, variables)
             settings = combine({**options, "peers": dict(peers)}, from_file)
             config = node_config(settings)
         except SettingsError as error:
-            is_of_file = error.setting and options.get(error.setting) is None
+            is_of_file = config_file and error.setting and options.get(error.setting) is None
             raise Failure(f"{config_file}: {error}" if is_of_file else str(error), exit_code=USAGE) from error
         level = settings.get("log_level", "info").upper()
         configure_logging(settings.get("log_format", "text"), level, node=config.node_id)
+        for warning in unknown_variables(os.environ, node):
+            logger.warning("%s", warning)
         try:
             with claimed(config.data_dir, config.node_id, config.cluster_id):
                 _run(config)

@@ -1,7 +1,7 @@
 """Puts the settings of a node together: command line over environment over TOML file, and says which one is wrong."""
 
 import tomllib
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -10,16 +10,19 @@ from raftsched.cli.node.http_options import http_settings
 from raftsched.cli.reading.amounts import read_duration_ms
 from raftsched.cli.reading.text_files import decoded, has_undecoded, read_file, with_unix_line_ends
 from raftsched.cli.reading.values import home_path, parse_address, parse_size, usual_word
+from raftsched.client.transport.addresses import split_addresses
 from raftsched.model.errors import InvalidField
 from raftsched.model.retention import RetentionSettings
 from raftsched.node.alerts.settings import SMTP_SECURITY, AlertSettings, SmtpSettings
-from raftsched.node.config import DEFAULT_CLUSTER_ID, NodeConfig, TlsFiles
+from raftsched.node.config import DEFAULT_CLUSTER_ID, FOUNDING_WAIT_MS, NodeConfig, TlsFiles
 from raftsched.node.credentials.cluster_secret import read_secrets
 
 LOG_FORMATS = ("text", "json")
 LOG_LEVELS = ("debug", "info", "warning", "error")
+VARIABLE_PREFIX = "RAFTSCHED_"
 
 _WILDCARDS = {"0.0.0.0", "[::]", "*"}
+_FLAGS = dict.fromkeys(("true", "yes", "on", "1"), True) | dict.fromkeys(("false", "no", "off", "0"), False)
 
 
 class SettingsError(Exception):
@@ -33,27 +36,64 @@ class SettingsError(Exception):
         super().__init__(message)
 
 
-def read_settings_file(path: Path) -> dict[str, Any]:
+def read_settings_file(path: Path | None, variables: Mapping[str, str] | None = None) -> dict[str, Any]:
     """The settings of a TOML file, by their names in `combine`. Relative paths are relative to the file.
 
-    Raises SettingsError naming the file and the key.
+    Each of `variables` that VARIABLES names, unless empty, takes the place of its key. Raises SettingsError naming the
+    file and the key, or the variable.
     """
+    document = _document(path) if path else {}
+    sources = {key: [str(path)] for key in document}
+    for name, text in (variables or {}).items():
+        if text and name in VARIABLES:
+            keys, read = VARIABLES[name]
+            _put(document, keys, _variable_value(name, text, read))
+            sources.setdefault(keys[0], []).append(name)
+    settings: dict[str, Any] = {}
+    for key, value in document.items():
+        if key not in _KEYS:
+            raise SettingsError(f"{path}: unknown key {key!r}; known are {', '.join(_KEYS)}")
+        try:
+            settings.update(_KEYS[key](key, value, path.absolute().parent if path else Path.cwd()))
+        except ValueError as error:
+            raise SettingsError(f"{', '.join(sources[key])}: {error}") from None
+    return settings
+
+
+def _document(path: Path) -> dict[str, Any]:
     try:
-        document = tomllib.loads(with_unix_line_ends(decoded(read_file(path, max_mib=1))))
+        return tomllib.loads(with_unix_line_ends(decoded(read_file(path, max_mib=1))))
     except (tomllib.TOMLDecodeError, RecursionError) as error:
         raise SettingsError(f'{path}: not TOML: {error}; write key = "text", with straight quotes') from error
     except ValueError as error:
         raise SettingsError(f"{path}: {error}") from error
-    settings: dict[str, Any] = {}
-    for key, value in document.items():
-        read = _KEYS.get(key)
-        if read is None:
-            raise SettingsError(f"{path}: unknown key {key!r}; known are {', '.join(_KEYS)}")
-        try:
-            settings.update(read(key, value, path.absolute().parent))
-        except ValueError as error:
-            raise SettingsError(f"{path}: {error}") from None
-    return settings
+
+
+def _put(table: Any, keys: Sequence[str], value: Any) -> None:
+    """Leaves a value that should be a table to its reader, which refuses it."""
+    if isinstance(table, dict) and len(keys) == 1:
+        table[keys[0]] = value
+    elif isinstance(table, dict):
+        _put(table.setdefault(keys[0], {}), keys[1:], value)
+
+
+def _variable_value(name: str, text: str, read: "_Reader") -> Any:
+    """The variable's text as the file would hold it. Raises SettingsError."""
+    value: Any = text
+    try:
+        if read is _integer and text.strip().isascii() and text.strip().isdigit():
+            value = int(text)
+        elif read is _flag:
+            value = _FLAGS.get(text.strip().lower(), text)
+        elif read is _texts:
+            value = split_addresses(text)
+        elif read is _peers:
+            value = {number: address for number, _, address in (one.partition("=") for one in split_addresses(text))}
+        found = read(name, value, Path.cwd())
+    except ValueError as error:
+        raise SettingsError(str(error)) from None
+    # A path in a variable is relative to the current folder, not to the file.
+    return str(found[name]) if read is _path else value
 
 
 def combine(given: Mapping[str, Any], from_file: Mapping[str, Any]) -> dict[str, Any]:
@@ -88,6 +128,7 @@ def node_config(settings: Mapping[str, Any]) -> NodeConfig:
             http=http_settings(settings),
             auth=auth_settings(settings),
             retention=RetentionSettings(**settings.get("retention", {})),
+            founding_wait_ms=FOUNDING_WAIT_MS,
             **{name: settings[name] for name in _PASSED_ON if name in settings},
         )
     except InvalidField as error:
@@ -146,6 +187,7 @@ _PASSED_ON = (
     "log_keep_entries",
     "drain_grace_s",
     "routes",
+    "new_cluster",
     "upgrade_hold",
     "upgrade_alarm_after_ms",
     "disk_reserve_bytes",
@@ -214,12 +256,6 @@ def _choice(*choices: str) -> _Reader:
     return read
 
 
-def _tls(key: str, value: Any, folder: Path) -> dict[str, Any]:
-    readers: dict[str, _Reader] = dict.fromkeys(("certificate", "key", "authority"), _path)
-    readers["require_client_certificate"] = _flag
-    return {f"tls_{part}": one for part, one in _parts(key, value, folder, readers).items()}
-
-
 def _flag(key: str, value: Any, _folder: Path) -> dict[str, Any]:
     if not isinstance(value, bool):
         raise ValueError(f"{key} must be true or false, without quotes, not {value!r}")
@@ -230,42 +266,17 @@ def _texts(key: str, value: Any, folder: Path) -> dict[str, Any]:
     return {key: [_text(key, one, folder)[key] for one in (value if isinstance(value, list) else [value])]}
 
 
-def _http(key: str, value: Any, folder: Path) -> dict[str, Any]:
-    readers: dict[str, _Reader] = {"listen": _text, "url": _text, "hosts": _texts, "insecure": _flag}
-    readers |= dict.fromkeys(("certificate", "key", "read_token_file", "write_token_file"), _path)
-    _check_table(key, value, [*readers])
-    return {f"http_{part}": readers[part](f"{key}.{part}", one, folder)[f"{key}.{part}"] for part, one in value.items()}
-
-
-def _auth(key: str, value: Any, folder: Path) -> dict[str, Any]:
-    readers: dict[str, _Reader] = {"admin_token_file": _path, "enforce": _flag, "user_header": _text}
-    found = _parts(key, value, folder, readers | {"trusted_proxies": _texts})
-    return {f"auth_{part}": one for part, one in found.items()}
+def _prefixed(key: str, value: Any, folder: Path) -> dict[str, Any]:
+    return {f"{key}_{part}": one for part, one in _parts(key, value, folder).items()}
 
 
 def _retention(key: str, value: Any, folder: Path) -> dict[str, Any]:
-    _check_table(
-        key, value, ("max_age", "max_executions", "request_ids", "dead_letter_quota", "audit_age", "audit_records")
-    )
-    settings: dict[str, int] = {}
-    for part, field in (("max_age", "age_ms"), ("request_ids", "request_id_age_ms"), ("audit_age", "audit_age_ms")):
-        if part in value:
-            settings[field] = _duration(f"{key}.{part}", value[part], folder)[f"{key}.{part}_ms"]
-    for part, field in (
-        ("max_executions", "executions"),
-        ("dead_letter_quota", "dead_letter_quota"),
-        ("audit_records", "audit_records"),
-    ):
-        if part in value:
-            settings[field] = _integer(f"{key}.{part}", value[part], folder)[f"{key}.{part}"]
-    return {key: settings}
+    fields = {"max_age_ms": "age_ms", "request_ids_ms": "request_id_age_ms", "max_executions": "executions"}
+    return {key: {fields.get(part, part): one for part, one in _parts(key, value, folder).items()}}
 
 
 def _alerts(key: str, value: Any, folder: Path) -> dict[str, Any]:
-    readers: dict[str, _Reader] = {"allow_webhooks": _texts, "allow_emails": _texts, "authority": _path, "smtp": _smtp}
-    readers |= {"proxy": _text, "queue_stalled_after": _duration, "certificate_notice": _duration}
-    readers["secrets_dir"] = _path
-    settings = _parts(key, value, folder, readers)
+    settings = _parts(key, value, folder)
     if "authority" in settings and not settings["authority"].is_file():
         raise ValueError(f"{key}.authority: there is no file {settings['authority']}")
     settings["allow_emails"] = tuple(settings.get("allow_emails", ()))
@@ -278,8 +289,7 @@ def _alerts(key: str, value: Any, folder: Path) -> dict[str, Any]:
 
 
 def _smtp(key: str, value: Any, folder: Path) -> dict[str, Any]:
-    readers: dict[str, _Reader] = {"server": _address, "sender": _text, "security": _choice(*SMTP_SECURITY)}
-    settings = _parts(key, value, folder, readers | {"user": _text, "password_file": _path})
+    settings = _parts(key, value, folder)
     if not {"server", "sender"} <= settings.keys():
         raise ValueError(f'[{key}] needs server = "HOST:PORT" and sender = "ADDRESS"')
     if path := settings.pop("password_file", None):
@@ -291,20 +301,12 @@ def _smtp(key: str, value: Any, folder: Path) -> dict[str, Any]:
         raise ValueError(f"{error.field} {error.message}") from None
 
 
-def _parts(key: str, value: Any, folder: Path, readers: Mapping[str, _Reader]) -> dict[str, Any]:
-    """Reads a table, with a reader for each of its keys."""
+def _parts(key: str, value: Any, folder: Path) -> dict[str, Any]:
+    """Reads one of _TABLES."""
+    readers = _TABLES[key]
     _check_table(key, value, [*readers])
     found = (readers[part](f"{key}.{part}", one, folder) for part, one in value.items())
     return {name.removeprefix(f"{key}."): one for settings in found for name, one in settings.items()}
-
-
-def _upgrade(key: str, value: Any, folder: Path) -> dict[str, Any]:
-    _check_table(key, value, ("hold", "alarm_after"))
-    settings = {"upgrade_hold": _flag(f"{key}.hold", value.get("hold", False), folder)[f"{key}.hold"]}
-    if "alarm_after" in value:
-        name = f"{key}.alarm_after"
-        settings["upgrade_alarm_after_ms"] = _duration(name, value["alarm_after"], folder)[f"{name}_ms"]
-    return settings
 
 
 def _check_table(key: str, value: Any, known: Sequence[str]) -> None:
@@ -337,11 +339,59 @@ _KEYS: dict[str, _Reader] = {
     "log_level": _choice(*LOG_LEVELS),
     "peers": _peers,
     "routes": _peers,
-    "tls": _tls,
+    "new_cluster": _flag,
+    "tls": _prefixed,
     "cluster_secret_file": _path,
-    "http": _http,
-    "auth": _auth,
-    "upgrade": _upgrade,
+    "http": _prefixed,
+    "auth": _prefixed,
+    "upgrade": _prefixed,
     "alerts": _alerts,
     "retention": _retention,
 }
+_TABLES: dict[str, dict[str, _Reader]] = {
+    "tls": {"certificate": _path, "key": _path, "authority": _path, "require_client_certificate": _flag},
+    "http": {
+        "listen": _text,
+        "url": _text,
+        "hosts": _texts,
+        "insecure": _flag,
+        **dict.fromkeys(("certificate", "key", "read_token_file", "write_token_file"), _path),
+    },
+    "auth": {"admin_token_file": _path, "enforce": _flag, "user_header": _text, "trusted_proxies": _texts},
+    "upgrade": {"hold": _flag, "alarm_after": _duration},
+    "alerts": {
+        "allow_webhooks": _texts,
+        "allow_emails": _texts,
+        "authority": _path,
+        "smtp": _smtp,
+        "proxy": _text,
+        "queue_stalled_after": _duration,
+        "certificate_notice": _duration,
+        "secrets_dir": _path,
+    },
+    "alerts.smtp": {
+        "server": _address,
+        "sender": _text,
+        "security": _choice(*SMTP_SECURITY),
+        "user": _text,
+        "password_file": _path,
+    },
+    "retention": {
+        "max_age": _duration,
+        "max_executions": _integer,
+        "request_ids": _duration,
+        "dead_letter_quota": _integer,
+        "audit_age": _duration,
+        "audit_records": _integer,
+    },
+}
+
+
+def _leaves(readers: Mapping[str, _Reader], *above: str) -> Iterator[tuple[tuple[str, ...], _Reader]]:
+    for key, read in readers.items():
+        table = _TABLES.get(".".join((*above, key)))
+        yield from _leaves(table, *above, key) if table else [((*above, key), read)]
+
+
+# The variable of each key, with the way to that key and its reader.
+VARIABLES = {VARIABLE_PREFIX + "_".join(keys).upper(): (keys, read) for keys, read in _leaves(_KEYS)}

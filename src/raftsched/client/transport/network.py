@@ -20,6 +20,8 @@ CHANNEL_OPTIONS: tuple[tuple[str, Any], ...] = (
     # A node that restarts should be used again within seconds, not after gRPC's two minutes.
     ("grpc.initial_reconnect_backoff_ms", 100),
     ("grpc.max_reconnect_backoff_ms", 2_000),
+    # A node may return with another IP address. By default gRPC looks a name up at most once in 30 s.
+    ("grpc.dns_min_time_between_resolutions_ms", 1_000),
     # Despite its name, this option is MIN_CONNECT_TIMEOUT of gRPC's doc/connection-backoff.md.
     ("grpc.min_reconnect_backoff_ms", CONNECT_TIMEOUT_MS),
     # Pings keep firewalls from forgetting a connection. Nodes of every release allow one in 5 s, also without calls.
