@@ -3,15 +3,20 @@
 import asyncio
 import json
 from collections.abc import AsyncIterator, Iterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, closing
 from pathlib import Path
+from tempfile import mkdtemp
 from typing import Any
 
 import grpc
 import pytest
 
 from raftsched.client import Client, Context, ExecutionState, RaftschedError, Unauthenticated, Worker
-from raftsched.v1 import event_pb2, event_pb2_grpc, worker_pb2, worker_pb2_grpc
+from raftsched.node.identity import Identity
+from raftsched.node.restore import restore
+from raftsched.state.machine import Machine
+from raftsched.store.environment import Store
+from raftsched.v1 import access_pb2, event_pb2, event_pb2_grpc, worker_pb2, worker_pb2_grpc
 from tests.cluster.commands import command
 from tests.cluster.harness import Cluster
 from tests.waiting import DEADLINE_S, PATIENCE, until
@@ -82,6 +87,10 @@ async def test_protection_from_switching_it_on_to_a_last_backup(
         cluster.links.mend_all()
         with pytest.raises(Unauthenticated):
             await late.who_am_i(linearizable=True)
+
+    restore(tmp_path / "last.backup", restored := Path(mkdtemp(dir=tmp_path)), Identity(node_id=1, cluster_id="new"))
+    with closing(Machine(Store(restored / "state"), node_id=1)) as machine:
+        assert (machine.access.mode, "late" in machine.access.by_name) == (access_pb2.ACCESS_MODE_ENFORCE, True)
 
     # The manual's way back from a lost admin token.
     (tmp_path / "admin.token").write_text("r" * 32)

@@ -2,6 +2,7 @@
 
 import asyncio
 import logging
+import random
 from datetime import timedelta
 from ipaddress import ip_network
 from pathlib import Path
@@ -28,7 +29,7 @@ from raftsched.model.grants import token_hash
 from raftsched.node.auth_settings import AuthSettings
 from raftsched.v1 import cluster_pb2, event_pb2, event_pb2_grpc, job_pb2
 from tests.unit.api.access.support import Teams, bearer
-from tests.unit.api.http.support import NIGHTLY, serving_http
+from tests.unit.api.http.support import NIGHTLY, read_answer, serving_http
 from tests.unit.api.support import Api, another_node, refused, running_api
 from tests.waiting import DEADLINE_S
 
@@ -218,3 +219,19 @@ async def test_a_token_is_shown_once_and_appears_nowhere_else(teams: Teams, capl
         assert secret[4:] not in text
         assert token_hash(secret).hex() not in text
         assert secret.encode() not in (teams.api.core.store.path / "data.mdb").read_bytes()
+
+
+async def test_no_bytes_in_a_header_get_a_role_or_break_the_port(teams: Teams) -> None:
+    await teams.admin.grant_role(GrantKind.PERSON, "ann", Role.VIEWER)
+    rng, token = random.Random(1), teams.admin_token.encode()
+    pieces = (b"Bearer ", token[:-1], b"an", b"*", b",", b"%", b"\xff", b"\xc3\xa9", b"\x00", b"x" * 3_000)
+    auth = AuthSettings(user_header="X-User", trusted_proxies=(ip_network("127.0.0.1"),))
+    statuses = set()
+    async with serving_http(teams.api, auth=auth) as http:
+        for _ in range(150):
+            names = rng.sample([b"Authorization", b"X-User", b"Raftsched-Caller"], rng.randint(1, 3))
+            headers = b"".join(b"%b: %b\r\n" % (name, b"".join(rng.choices(pieces, k=3))) for name in names)
+            async with http.raw(b"GET /api/jobs HTTP/1.1\r\nHost: localhost\r\n%b\r\n" % headers) as (reader, _writer):
+                answer = await read_answer(reader)
+            statuses.add(answer.status)
+    assert {401, 403} <= statuses <= {400, 401, 403, 431}
