@@ -10,9 +10,9 @@ inputs:
   - directory: ../../proto
     paths: [../../proto/raftsched/v1]
 plugins:
-  - local: [go, run, google.golang.org/protobuf/cmd/protoc-gen-go]
+  - local: [go, tool, protoc-gen-go]
     out: raftschedv1
     opt: module=raftsched/raftschedv1
-  - local: [go, run, google.golang.org/grpc/cmd/protoc-gen-go-grpc@v1.6.2]
+  - local: [go, tool, protoc-gen-go-grpc]
     out: raftschedv1
     opt: module=raftsched/raftschedv1

@@ -65,7 +65,8 @@ func mark(err error, apply func(*pb.Failure)) error {
 }
 
 func failureOf(err error) *pb.Failure {
-	failure := &pb.Failure{Error: cut(err.Error(), maxErrorBytes)}
+	// Unlike the method Error, Sprint copes with a nil pointer that was returned as an error.
+	failure := &pb.Failure{Error: cut(fmt.Sprint(err), maxErrorBytes)}
 	describe(err, failure)
 	failure.ErrorClass = cut(failure.ErrorClass, maxClassBytes)
 	failure.Snooze = failure.Snooze && !failure.Permanent

@@ -87,10 +87,10 @@ Stage = Callable[..., contextlib.AbstractAsyncContextManager[Scene]]
 @pytest.fixture
 def stage(worker: list[str], tmp_path: Path) -> Stage:
     @contextlib.asynccontextmanager
-    async def connected(nodes: int = 1, **timing: int) -> AsyncIterator[Scene]:
+    async def connected(nodes: int = 1, grace_ms: int = 60_000, **timing: int) -> AsyncIterator[Scene]:
         async with Scene(nodes, **timing) as scene:
             scene.cluster_id, scene.gate = "ours", tmp_path / "gate"
-            async with running(worker, scene.addresses) as scene.program:
+            async with running(worker, scene.addresses, GRACE_MS=str(grace_ms)) as scene.program:
                 await scene.until(lambda: len(scene.connections) == nodes)
                 await scene.until(lambda: sum(one.credit for one in scene.connections) >= SLOTS)
                 yield scene
@@ -286,6 +286,23 @@ async def test_a_stopping_worker_finishes_reports_and_says_goodbye(stage: Stage)
         await scene.succeed_once(busy)
         assert sorted(scene.released) == [entry.id for entry in waiting]
         assert len(node.messages("goodbye")) == 1
+
+
+async def test_handlers_that_outlast_the_grace_are_stopped_and_go_back_to_the_cluster(stage: Stage) -> None:
+    async with stage(grace_ms=100) as scene:
+        [entry] = await scene.hold()
+        scene.lease_only_at(None)
+        scene.program.process.terminate()
+        await scene.stopped(entry, "SHUTDOWN")
+        assert await scene.program.exit_code() == 0
+        assert (entry.state, scene.sessions, scene.failures()) == ("PENDING", set(), {})
+
+
+async def test_a_payload_that_does_not_fit_a_typed_handler_fails_for_good(sdk: list[str]) -> None:
+    async with Scene() as scene, running([*sdk, "worker"], scene.addresses) as scene.program:
+        [entry] = scene.offer("add", b"no JSON")
+        await scene.until(lambda: entry.state == "DEAD_LETTER")
+        assert "the payload does not fit" in entry.errors[0]
 
 
 async def test_a_refused_worker_ends_with_the_error(worker: list[str]) -> None:

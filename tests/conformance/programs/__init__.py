@@ -1,7 +1,7 @@
 """The program that the suite runs, once for each language.
 
-`PROGRAM worker` serves the queue "conformance" with four slots, until SIGTERM. It prints `begin ID` when a handler
-begins. If the cluster refuses it, it prints `error REASON` and exits with 1.
+`PROGRAM worker` serves the queue "conformance" with four slots, until SIGTERM. Its grace is GRACE_MS milliseconds.
+It prints `begin ID` when a handler begins. If the cluster refuses it, it prints `error REASON` and exits with 1.
 
 | Handler | Payload | Behaviour |
 |---|---|---|

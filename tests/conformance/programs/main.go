@@ -45,7 +45,8 @@ func main() {
 }
 
 func worker() *raftsched.Worker {
-	w := &raftsched.Worker{Queues: []string{queue}, Concurrency: 4}
+	grace := must(time.ParseDuration(cmp.Or(os.Getenv("GRACE_MS"), "60000") + "ms"))
+	w := &raftsched.Worker{Queues: []string{queue}, Concurrency: 4, Grace: grace}
 	handle(w, "echo", func(_ context.Context, _ execution, payload []byte) ([]byte, error) { return payload, nil })
 	handle(w, "zeros", func(_ context.Context, _ execution, count int) ([]byte, error) { return make([]byte, count), nil })
 	handle(w, "add", func(_ context.Context, _ execution, terms struct{ A, B int }) (map[string]int, error) {

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from raftsched.client import Context, PermanentError, RaftschedError, RetryAfter, Snooze, Worker
 
-app = Worker(queues=["conformance"], concurrency=4)
+app = Worker(queues=["conformance"], concurrency=4, grace=int(os.environ.get("GRACE_MS", "60000")) / 1000)
 
 
 class Declined(Exception):
@@ -19,9 +19,9 @@ def say(*words: object) -> None:
 
 
 def handler(function):
-    async def announced(context: Context, _payload: bytes) -> object:
+    async def announced(context: Context, payload: bytes) -> object:
         say("begin", context.execution_id)
-        return await function(context, _payload)
+        return await function(context, payload)
 
     return app.handler(function.__name__)(announced)
 

@@ -27,7 +27,7 @@ class Declined extends Error {
 }
 
 function worker(): Worker {
-  const app = new Worker({ queues: [queue], concurrency: 4 });
+  const app = new Worker({ queues: [queue], concurrency: 4, graceMs: Number(process.env.GRACE_MS ?? 60_000) });
   const handle = <T>(name: string, decode: Decoder<T>, handler: (payload: T, execution: Execution) => unknown) =>
     app.handle(name, decode, (payload, execution) => {
       say("begin", execution.id);
