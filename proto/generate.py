@@ -1,6 +1,7 @@
 """Regenerates the gRPC stubs in src/ from the .proto files here: `python proto/generate.py [TARGET_DIR]`."""
 
 import os
+import shutil
 import subprocess
 import sys
 import sysconfig
@@ -14,23 +15,31 @@ PROTO_DIR = Path(__file__).resolve().parent
 SRC_DIR = PROTO_DIR.parent / "src"
 # Stubs refuse a grpcio or protobuf older than their compiler's, so this version sets the floors in pyproject.toml.
 COMPILER = "grpcio-tools==1.66.2"
+# The compiler has wheels for these versions of Python.
+COMPILER_PYTHONS = ("3.13", "3.12", "3.11")
 # The plugin of mypy-protobuf that types the services. protoc types only the messages.
 TYPES_PLUGIN = Path(sysconfig.get_path("scripts")) / "protoc-gen-mypy_grpc"
+
+
+class NoCompiler(SystemExit):
+    """This machine has no Python that can run the compiler."""
 
 
 def generate(target_dir: Path) -> None:
     """Writes *_pb2.py and *_pb2_grpc.py, each with its .pyi, and *_pb2_comments.py, in packages below target_dir."""
     if not TYPES_PLUGIN.exists():
         raise SystemExit("mypy-protobuf is not installed; `tests/run --version` brings .venv up to date")
+    python, version = compiler_python()
     target_dir = target_dir.resolve()
     target_dir.mkdir(parents=True, exist_ok=True)
     sources = sorted(str(path.relative_to(PROTO_DIR)) for path in PROTO_DIR.rglob("*.proto"))
-    arguments = [sys.executable, "-m", "grpc_tools.protoc", f"-I{PROTO_DIR}"]
+    arguments = [python, "-m", "grpc_tools.protoc", f"-I{PROTO_DIR}"]
     arguments += [f"--{kind}={target_dir}" for kind in ("python_out", "pyi_out", "grpc_python_out")]
     arguments += [f"--plugin={TYPES_PLUGIN}", f"--mypy_grpc_out=quiet:{target_dir}"]
     with tempfile.NamedTemporaryFile() as described:
         arguments += ["--include_source_info", f"--descriptor_set_out={described.name}", *sources]
-        if subprocess.run(arguments, env=os.environ | {"PYTHONPATH": str(_compiler_dir())}, check=False).returncode:
+        environment = os.environ | {"PYTHONPATH": str(_compiler_dir(version))}
+        if subprocess.run(arguments, env=environment, check=False).returncode:
             raise SystemExit("protoc failed; its message is above")
         for file in descriptor_pb2.FileDescriptorSet.FromString(described.read()).file:
             if file.package == "raftsched.v1":
@@ -42,17 +51,31 @@ def generate(target_dir: Path) -> None:
             path.with_suffix(".pyi").unlink()
 
 
-def _compiler_dir() -> Path:
+def compiler_python() -> tuple[str, str]:
+    """The path and version of this interpreter, or else of an older one on PATH. Raises NoCompiler."""
+    if (own := sysconfig.get_python_version()) in COMPILER_PYTHONS:
+        return sys.executable, own
+    for version in COMPILER_PYTHONS:
+        found = shutil.which(f"python{version}")
+        # A version manager's shim exists even for versions that are not selected.
+        if found and not subprocess.run([found, "-V"], capture_output=True, check=False).returncode:
+            return found, version
+    names = " or ".join(f"python{version}" for version in COMPILER_PYTHONS)
+    raise NoCompiler(f"{COMPILER} does not run on Python {own}; put {names} on PATH to generate the stubs")
+
+
+def _compiler_dir(version: str) -> Path:
     """The folder that holds the compiler, apart from the newer packages of .venv. The first call installs it there."""
     cache = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "raftsched"
-    folder = cache / f"{COMPILER.replace('==', '-')}-{sysconfig.get_config_var('SOABI')}"
+    folder = cache / f"{COMPILER.replace('==', '-')}-{version}-{sysconfig.get_platform()}"
     if not folder.exists():
         cache.mkdir(parents=True, exist_ok=True)
         with tempfile.TemporaryDirectory(dir=cache) as scratch:
             fresh = Path(scratch) / "compiler"
             install = [sys.executable, "-m", "pip", "install", "--quiet", "--no-deps", f"--target={fresh}", COMPILER]
+            install += [f"--python-version={version}", "--only-binary=:all:"]
             if subprocess.run(install, check=False).returncode:
-                raise SystemExit(f"{COMPILER} could not be installed; it has wheels for Python 3.11 to 3.13")
+                raise SystemExit(f"{COMPILER} could not be installed for Python {version}; pip's message is above")
             try:
                 fresh.rename(folder)
             except OSError:

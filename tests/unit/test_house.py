@@ -11,6 +11,7 @@ import sys
 import tomllib
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -251,13 +252,34 @@ def test_the_package_does_not_use_what_the_lowest_protobuf_lacks() -> None:
     assert not users, "use raftsched.descriptors.is_list"
 
 
-def test_committed_stubs_are_what_protoc_makes_of_the_protos(tmp_path: Path) -> None:
+@pytest.fixture
+def generate() -> Any:
     spec = importlib.util.spec_from_file_location("generate", ROOT / "proto" / "generate.py")
     assert spec is not None
     assert spec.loader is not None
-    generate = importlib.util.module_from_spec(spec)
-    spec.loader.exec_module(generate)
-    generate.generate(tmp_path)
+    module = importlib.util.module_from_spec(spec)
+    spec.loader.exec_module(module)
+    return module
+
+
+def test_a_python_too_new_for_the_compiler_finds_an_older_one(
+    generate: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(generate, "COMPILER_PYTHONS", ("3.2", "3.1"))
+    monkeypatch.setenv("PATH", str(tmp_path))
+    (tmp_path / "python3.2").write_text("#!/bin/sh\nexit 127\n")
+    (tmp_path / "python3.2").chmod(0o755)
+    with pytest.raises(generate.NoCompiler, match=r"put python3\.2 or python3\.1 on PATH"):
+        generate.generate(tmp_path)
+    (tmp_path / "python3.1").symlink_to(sys.executable)
+    assert generate.compiler_python() == (str(tmp_path / "python3.1"), "3.1")
+
+
+def test_committed_stubs_are_what_protoc_makes_of_the_protos(generate: Any, tmp_path: Path) -> None:
+    try:
+        generate.generate(tmp_path)
+    except generate.NoCompiler as missing:
+        pytest.skip(str(missing))
 
     fresh = {path.relative_to(tmp_path): path.read_bytes() for path in tmp_path.rglob("*_pb2*")}
     committed = {
