@@ -4,6 +4,7 @@ import asyncio
 import runpy
 import sys
 from pathlib import Path
+from types import ModuleType
 from typing import Any
 
 import httpx
@@ -11,6 +12,7 @@ import pytest
 
 from raftsched.client import SyncClient, Worker
 from raftsched.client.worker import default
+from raftsched.testing import LocalCluster
 from tests.unit.client.scripted_cluster import serving
 from tests.unit.pages import ROOT, code_blocks
 from tests.waiting import DEADLINE_S
@@ -63,7 +65,7 @@ async def test_a_script_sends_jobs_under_the_name_by_which_its_worker_imports_it
 
 
 async def test_the_fastapi_page_serves_exports_through_two_lifespans() -> None:
-    routes, with_worker = code_blocks(ROOT / "docs" / "fastapi.md", "python")
+    routes, _, with_worker = code_blocks(ROOT / "docs" / "fastapi.md", "python")
     shop: dict[str, Any] = {"__name__": "shop"}
     exec(routes, shop)
     transport, jobs = httpx.ASGITransport(shop["api"]), shop["jobs"]
@@ -76,6 +78,18 @@ async def test_the_fastapi_page_serves_exports_through_two_lifespans() -> None:
             assert (first.status_code, first.json()) == (202, second.json())
             assert (await browser.get(f"/exports/{first.json()}")).json() == {"url": f"/files/{table}.csv"}
             assert (await browser.get("/exports/987654321")).status_code == 404
+            assert (await browser.get("/exports/0")).status_code == 422
+            assert (await browser.post("/exports", **post | {"json": {"table": "other"}})).status_code == 422
+
+
+@pytest.mark.filterwarnings("ignore:Using `httpx` with")
+def test_the_fastapi_pages_test_passes(monkeypatch: pytest.MonkeyPatch) -> None:
+    routes, test, _ = code_blocks(ROOT / "docs" / "fastapi.md", "python")
+    monkeypatch.setitem(sys.modules, "shop", shop := ModuleType("shop"))
+    exec(routes, vars(shop))
+    exec(test, vars(shop))
+    with LocalCluster() as cluster:
+        shop.test_an_export_is_built(cluster)
 
 
 def test_the_first_program_of_the_page_on_tasks_sends_its_jobs(tmp_path: Path) -> None:
