@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from raftsched.cli.local.processes import free_ports
 from raftsched.client import NO_TLS, NodeHealth, SyncClient, TlsFiles, Unavailable
 from raftsched.node import config
 from raftsched.raft.peer_connection import PEER_PORT_DISTANCE, split_address
@@ -123,3 +124,32 @@ def test_nodes_with_a_secret_serve_clients_that_have_only_the_authority(tmp_path
     files = [file for file in cluster.folder.rglob("*") if file.is_file() and file.stat().st_size < 1 << 26]
     assert len(files) > 4
     assert not [file for file in files if secret.encode() in file.read_bytes()]
+
+
+SENDER = """
+from raftsched.client import Worker
+app = Worker()
+app.addresses = ("{unused}",)
+
+@app.task(process=True)
+def send(again: bool) -> int:
+    return send.send(False).job_id if again else 0
+"""
+
+
+def test_the_workers_options_reach_the_sends_of_a_handlers_process(tmp_path: Path) -> None:
+    certs = Certs(tmp_path / "certs")
+    own = certs.issue("worker")
+    (tmp_path / "sender.py").write_text(SENDER.format(unused=f"127.0.0.1:{free_ports(1)[0]}"))
+    machines = {1: Machine(environment=variables_of(certs.node()))}
+    with closing(Cluster(tmp_path / "cluster", nodes=1, machines=machines)) as cluster:
+        options = [f"--tls-{part}={getattr(own, part)}" for part in ("authority", "certificate", "key")]
+        command = [sys.executable, "-m", "raftsched.cli.main", *options, "worker", "sender:app"]
+        command.append(f"--node={cluster.addresses[1]}")
+        cluster.workers["w"] = Process("w", command, tmp_path / "w.log", {"PYTHONPATH": str(tmp_path)})
+        for process in cluster.processes:
+            process.start()
+        credentials = TlsFiles(own.authority, own.certificate, own.key)
+        with SyncClient([cluster.addresses[1]], credentials=credentials, timeout_s=2 * DEADLINE_S) as client:
+            second = client.wait_result(client.create("sender.send", payload={"again": True}), DEADLINE_S)
+            assert client.wait_result(int(second), DEADLINE_S) == b"0"

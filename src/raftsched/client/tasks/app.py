@@ -2,8 +2,10 @@
 
 import copy
 import inspect
+import pickle
 import reprlib
 from collections.abc import Callable, Coroutine, Iterable, Mapping
+from functools import cache, partial
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, Unpack, overload
 
@@ -14,15 +16,25 @@ from raftsched.client.ensured import Ensured
 from raftsched.client.errors import InvalidField
 from raftsched.client.tasks.body import Body, default_name
 from raftsched.client.tasks.schedules import register_schedules
-from raftsched.client.tasks.sending import Origin, Sender
+from raftsched.client.tasks.sending import Connection, Origin, Sender
 from raftsched.client.tasks.settings import TaskSettings
 from raftsched.client.tasks.task import Sent, Task, TaskCall, TaskDecorator, asend_calls, send_calls
+from raftsched.client.transport.tls import NO_TLS, TlsFiles
 
 if TYPE_CHECKING:
     from raftsched.client.tasks.task import AsyncTask
 
 P = ParamSpec("P")
 R = TypeVar("R")
+
+# In a handler's process: its worker's settings, by the names of that worker's tasks.
+_inherited: dict[str, bytes] = {}
+# At the first send, so that TLS files in the middle of a renewal cannot fail a handler that sends nothing.
+_unpickled: Callable[[bytes], Connection] = cache(pickle.loads)
+
+
+def _inherit(tasks: Iterable[str], connection: bytes) -> None:
+    _inherited.update(dict.fromkeys(tasks, connection))
 
 
 class TaskApp(Origin):
@@ -75,6 +87,8 @@ class TaskApp(Origin):
         def register(function: Callable[..., Any]) -> Task[..., Any]:
             if not inspect.isroutine(function):
                 raise InvalidField(f"a task is a function, not {reprlib.repr(function)}", field="function")
+            if _is_method(function):
+                raise InvalidField("a task has no self or cls: use a function, and send it an id", field="function")
             body, queue = Body(function, name or default_name(function)), settings.get("queue") or self._task_queue
             task: Task[..., Any] = Task(self, body, {**settings, "queue": queue})
             self._add_task(body, queue, process=process, inline=inline)
@@ -113,6 +127,28 @@ class TaskApp(Origin):
         client.namespace = self.namespace
         return await register_schedules(client, dict(self._tasks), self.application)
 
+    def _connection(self) -> Connection:
+        own = super()._connection()
+        if not _inherited or (found := next(filter(None, map(_inherited.get, self._tasks)), None)) is None:
+            return own
+        addresses, credentials, token = _unpickled(found)
+        return Connection(addresses, credentials or own.credentials, token or own.token)
+
+    def _connection_hook(self) -> Callable[[], None]:
+        """A handler's process imports the application anew, and would not know of `--node` or `--tls-authority`."""
+        connection = self._connection()
+        if not isinstance(connection.credentials, TlsFiles) and connection.credentials is not NO_TLS:
+            # gRPC's own credentials cannot be pickled.
+            connection = connection._replace(credentials=None)
+        return partial(_inherit, tuple(self._tasks), pickle.dumps(connection))
+
     def _add_task(self, body: Body, queue: str, *, process: bool, inline: bool) -> None:
         """Registers the task's handler."""
         raise NotImplementedError
+
+
+def _is_method(function: Callable[..., Any]) -> bool:
+    """A method in the body of its class. A bound method has its object, and works as a task."""
+    owner = function.__qualname__.rpartition(".")[0]
+    first = next(iter(inspect.signature(function).parameters), "")
+    return bool(owner) and not owner.endswith("<locals>") and first in ("self", "cls")

@@ -22,7 +22,7 @@ class Body:
         self.name = name
         self.signature = inspect.signature(function)
         by_name = all(parameter.kind in _BY_NAME for parameter in self.signature.parameters.values())
-        self._call = function if by_name else self._call_by_place
+        self._call = function if by_name and _takes_names(function, self.signature) else self._call_by_place
 
     @functools.cached_property
     def codec(self) -> "Codec":
@@ -48,6 +48,15 @@ class Body:
         bound.arguments.update(arguments)
         bound.apply_defaults()
         return self.function(*bound.args, **bound.kwargs)
+
+
+def _takes_names(function: Callable[..., Any], signature: inspect.Signature) -> bool:
+    """A decorator shows the signature of the function inside, but may name the parameters otherwise."""
+    try:
+        inspect.signature(function, follow_wrapped=False).bind(**signature.parameters)
+    except (TypeError, ValueError):
+        return False
+    return True
 
 
 @functools.cache

@@ -4,13 +4,15 @@ A payload is one JSON object with the arguments under their parameters' names. `
 an object.
 """
 
+import dataclasses
 import inspect
 import typing
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 from typing import Annotated, Any, NoReturn
 
 from pydantic import (
+    BaseModel,
     ConfigDict,
     GetCoreSchemaHandler,
     GetPydanticSchema,
@@ -53,10 +55,14 @@ class Codec:
             parameter.name: (_type_of(parameter, hints.get(parameter.name, Any)), _is_required(parameter))
             for parameter in self._signature.parameters.values()
         }
+        # JSON does not tell the member of a union. Under Any, a change of type is expected.
+        self._with_unions: set[str] = set()
         for field, (annotation, _) in fields.items():
             if annotation is Context:
                 raise InvalidField(f"{name} cannot be sent a Context; call current_context() in it", field=field)
-            self._adapter(annotation, field)
+            kinds = set(_kinds_in(self._adapter(annotation, field).core_schema))
+            if "union" in kinds and "any" not in kinds:
+                self._with_unions.add(field)
         self._result = self._adapter(hints.get("return", Any), "result")
         self._arguments = self._adapter(Annotated[Any, GetPydanticSchema(partial(_object_of, fields))], "arguments")
         # The worker's path for every execution goes past the Python layer of TypeAdapter.
@@ -82,6 +88,10 @@ class Codec:
             raise InvalidField(f"cannot be written as JSON: {error}", field="arguments") from None
         if _MASK in payload and arrived != checked:
             raise InvalidField("a secret would arrive as asterisks; let the task look it up", field="arguments")
+        for field in self._with_unions & checked.keys() & arrived.keys():
+            if (mistaken := next(_mistaken(checked[field], arrived[field]), None)) is not None:
+                advice = "JSON cannot tell them apart in a union; use one type, or give each a Literal field"
+                raise InvalidField(f"{mistaken}: {advice}", field=field)
         if len(payload) > MAX_PAYLOAD_BYTES:
             raise InvalidField(
                 f"have {len(payload):,} bytes as JSON, and a job holds {MAX_PAYLOAD_BYTES:,}: send an id instead",
@@ -176,6 +186,38 @@ def _object_of(
         for name, (annotation, is_required) in fields.items()
     }
     return core_schema.typed_dict_schema(members, extra_behavior="forbid", config=_LOSSLESS)
+
+
+def _kinds_in(schema: object) -> Iterator[str]:
+    """The kinds of all parts of a Pydantic schema, such as "union" and "date"."""
+    if isinstance(schema, dict):
+        if isinstance(kind := schema.get("type"), str):
+            yield kind
+        schema = [part for key, part in schema.items() if key not in ("metadata", "serialization")]
+    if isinstance(schema, list | tuple):
+        for part in schema:
+            yield from _kinds_in(part)
+
+
+def _mistaken(sent: Any, arrived: Any) -> Iterator[str]:
+    """Describes each part of a value that has arrived as an unrelated type."""
+    pairs: Any = ()
+    if isinstance(sent, Mapping) and isinstance(arrived, Mapping):
+        pairs = zip(sent.items(), arrived.items(), strict=False)
+    elif isinstance(sent, list | tuple) and isinstance(arrived, list | tuple):
+        pairs = zip(sent, arrived, strict=False)
+    elif not isinstance(sent, type(arrived)):
+        # A model may keep an enum's value, and an int is a float to type checkers.
+        if sent != arrived:
+            yield f"a {type(sent).__name__} would arrive as a {type(arrived).__name__}"
+    elif isinstance(arrived, BaseModel):
+        kept = (name for name, field in type(arrived).model_fields.items() if not field.exclude)
+        pairs = ((getattr(sent, name), getattr(arrived, name)) for name in kept)
+    elif dataclasses.is_dataclass(arrived):
+        names = (field.name for field in dataclasses.fields(arrived) if field.init)
+        pairs = ((getattr(sent, name), getattr(arrived, name)) for name in names)
+    for pair in pairs:
+        yield from _mistaken(*pair)
 
 
 def _accepts_none(adapter: TypeAdapter[Any]) -> bool:

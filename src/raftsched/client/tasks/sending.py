@@ -4,7 +4,7 @@ import contextlib
 import os
 import weakref
 from collections.abc import Iterator, Sequence
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 import grpc
 
@@ -15,8 +15,6 @@ from raftsched.client.values import JobSpec
 
 # The clients of `tasks_use`; the last one counts.
 _imposed: list[SyncClient] = []
-# In a handler's process: the addresses that an application was made with, and those that its worker uses.
-_redirected: dict[tuple[str, ...], tuple[str, ...]] = {}
 _own_clients: weakref.WeakSet[SyncClient] = weakref.WeakSet()
 
 
@@ -84,6 +82,14 @@ class DirectSender:
         await outgoing.adeliver()
 
 
+class Connection(NamedTuple):
+    """The settings by which an application reaches its cluster."""
+
+    addresses: tuple[str, ...]
+    credentials: grpc.ChannelCredentials | None
+    token: str | None
+
+
 class Origin:
     """An application as the source of jobs: its cluster, its namespace, its client and its sender."""
 
@@ -107,11 +113,11 @@ class Origin:
             return _imposed[-1]
         if self._given_client is not None:
             return self._given_client
-        own, settings = self._own_client, (self.addresses, self.namespace, self.credentials, self.token)
+        addresses, credentials, token = connection = self._connection()
+        own, settings = self._own_client, (connection, self.namespace)
         if own is None or own[1] != settings or own[0]._closed:
             # Without a lock: a client that loses a race ends with its last call.
-            addresses = _redirected.get(tuple(self.addresses), self.addresses)
-            client = SyncClient(addresses, self.namespace, credentials=self.credentials, token=self.token)
+            client = SyncClient(addresses, self.namespace, credentials=credentials, token=token)
             _own_clients.add(client)
             own = self._own_client = client, settings
         return own[0]
@@ -120,10 +126,8 @@ class Origin:
     def client(self, client: SyncClient | None) -> None:
         self._given_client = client
 
-
-def redirect(made_with: tuple[str, ...], addresses: tuple[str, ...]) -> None:
-    """A handler's process imports the application anew, and would not know of the worker's option `--node`."""
-    _redirected[made_with] = addresses
+    def _connection(self) -> Connection:
+        return Connection(tuple(self.addresses), self.credentials, self.token)
 
 
 @contextlib.contextmanager

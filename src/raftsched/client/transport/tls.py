@@ -43,6 +43,10 @@ class TlsFiles(grpc.ChannelCredentials):
         self._look_at_s = time.monotonic() + LOOK_EVERY_S
         self._load()
 
+    def __reduce__(self) -> tuple[Any, ...]:
+        """Another process reads the files itself."""
+        return type(self), tuple(self._paths.values())
+
     def current(self) -> grpc.ChannelCredentials:
         """The credentials for a new connection: the same object, until the files change."""
         if (now_s := time.monotonic()) >= self._look_at_s:
@@ -105,6 +109,9 @@ class _NoTls(grpc.ChannelCredentials):
         """Holds nothing."""
 
     def __repr__(self) -> str:
+        return "NO_TLS"
+
+    def __reduce__(self) -> str:
         return "NO_TLS"
 
 

@@ -9,7 +9,6 @@ import threading
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from datetime import timedelta
-from functools import partial
 from typing import Any, TypeVar
 
 import grpc
@@ -19,7 +18,6 @@ from raftsched.client.messages.fields import as_span, require
 from raftsched.client.tasks.app import TaskApp
 from raftsched.client.tasks.body import Body
 from raftsched.client.tasks.schedules import register_for_worker
-from raftsched.client.tasks.sending import redirect
 from raftsched.client.transport.addresses import chosen_addresses
 from raftsched.client.transport.tls import TlsFiles, chosen_credentials
 from raftsched.client.worker.handlers import HandlerRegistry
@@ -131,7 +129,6 @@ class Worker(TaskApp):
         if self.queues and "default" not in self.queues:
             self._task_queue = self.queues[0]
         self._hooks = Hooks()
-        self._first_addresses = self.addresses
         self.keep_output = keep_output
         self.token = token
         self._handlers = HandlerRegistry()
@@ -294,8 +291,8 @@ class Worker(TaskApp):
         if self._loop is not None:
             raise RuntimeError("this worker serves already")
         self._check_for_serving()
-        if self._tasks and self.addresses != self._first_addresses:
-            self._handlers.add_process_hook(partial(redirect, self._first_addresses, tuple(self.addresses)))
+        if self._tasks:
+            self._handlers.add_process_hook(self._connection_hook())
         self._loop = asyncio.get_running_loop()
         try:
             async with self._hooks.running():

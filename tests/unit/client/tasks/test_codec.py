@@ -1,5 +1,6 @@
 """A task's arguments and result travel as plain JSON, and wrong ones are refused where they arise."""
 
+import functools
 import json
 import math
 import subprocess
@@ -187,3 +188,59 @@ def test_policies_read_seconds() -> None:
 def test_defining_tasks_does_not_import_pydantic() -> None:
     program = "import sys, tests.unit.client.tasks.shop; sys.exit('pydantic' in sys.modules)"
     subprocess.run([sys.executable, "-c", program], check=True)
+
+
+@dataclass
+class Cat:
+    name: str
+
+
+@dataclass
+class Dog:
+    name: str
+
+
+class Home(BaseModel):
+    pets: dict[str, list[Cat | Dog]]
+    area: float = 0
+
+
+@pytest.mark.parametrize(
+    ("annotation", "fits", "mistaken"),
+    [
+        (str | date, "today", ADA.born),
+        (bytes | str, b"abcd", "abcd"),
+        (Cat | Dog, Cat("Tom"), Dog("Rex")),
+        (Home, Home(pets={"a": [Cat("Tom")]}), Home(pets={"a": [Cat("Tom"), Dog("Rex")]})),
+    ],
+)
+def test_an_argument_never_arrives_as_another_member_of_its_union(annotation: Any, fits: Any, mistaken: Any) -> None:
+    echo = echo_of(annotation)
+    assert echo.arguments(echo.prepare(fits).spec.payload) == {"value": fits}
+    with pytest.raises(InvalidField, match=r"^value: a (date|str|Dog) would arrive as a (str|bytes|Cat):"):
+        echo.prepare(mistaken)
+
+
+def test_a_part_without_a_type_still_arrives_as_plain_json_beside_a_union() -> None:
+    for annotation in (int | dict[str, Any], int | dict):
+        echo = echo_of(annotation)
+        assert echo.arguments(echo.prepare({"at": ADA.born}).spec.payload) == {"value": {"at": "1815-12-10"}}
+
+
+def test_a_decorator_may_take_the_arguments_by_place() -> None:
+    def double(number: int) -> int:
+        return 2 * number
+
+    task = Worker().task(functools.wraps(double)(lambda *args: double(*args) + 1))
+    assert run(task, task.prepare(number=3).spec.payload) == 7
+
+
+def test_a_method_is_a_task_only_when_it_is_bound() -> None:
+    class Mailer:
+        def double(self, number: int) -> int:
+            return 2 * number
+
+    with pytest.raises(InvalidField, match="no self or cls"):
+        Worker().task(Mailer.double)
+    task = Worker().task(Mailer().double)
+    assert run(task, task.prepare(3).spec.payload) == 6
