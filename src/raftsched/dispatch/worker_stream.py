@@ -6,7 +6,7 @@ import logging
 from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from typing import Protocol
+from typing import ParamSpec, Protocol
 
 from raftsched.dispatch.failure_log import FailureLog
 from raftsched.dispatch.lease_encoding import lease_batch
@@ -25,6 +25,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model import grants
 from raftsched.model.errors import Code, ProtocolViolation, RaftschedError, TooManyRequests, WrongCluster
 from raftsched.state.machine import Machine
+from raftsched.state.queries.executions import is_dead_letter_of
 from raftsched.state.results import Leased, Rejected, Renewed, Result, SessionOpened, Settled
 from raftsched.v1 import worker_pb2
 from raftsched.v1.access_pb2 import Grant
@@ -49,6 +50,8 @@ MAX_RELEASED_AGAIN = 256
 RELEASE_DROPPED_AFTER_S = 5.0
 # The number of its latest leases that a stream remembers.
 REMEMBERED_TOKENS = 256
+
+P = ParamSpec("P")
 
 _stream_ids = itertools.count(1)
 
@@ -236,7 +239,8 @@ class WorkerStream:
             change(message.credit.total)
         elif kind == "fail":
             notes = note_commands(message.fail.notes, "fail.notes", self._core.level)
-            self._settle(notes + fail_commands(message.fail, self._core.level), message.fail.sequence)
+            watched = message.fail.failures if message.fail.wants_dead_letters else ()
+            self._settle(notes + fail_commands(message.fail, self._core.level), message.fail.sequence, watched)
             self._failure_log.add(self.session, self.worker, message.fail.failures)
         elif kind == "heartbeat":
             self._heartbeat(message.heartbeat)
@@ -280,23 +284,27 @@ class WorkerStream:
                 f"more than {MAX_MESSAGES_PER_S} messages in a second; put more executions into each", field="stream"
             )
 
-    def _submit(self, command: command_pb2.Command, ops: int, on_result: Callable[[Result], None]) -> None:
+    def _counted(self, answer: Callable[P, None]) -> Callable[P, None]:
+        """Counts a message as unanswered until the returned function is called."""
         self._unanswered += 1
         self._idle.clear()
         if self._unanswered >= MAX_UNANSWERED:
             self._room.clear()
 
-        def answered(result: Result) -> None:
+        def answered(*args: P.args, **kwargs: P.kwargs) -> None:
             self._unanswered -= 1
             if self._unanswered < MAX_UNANSWERED:
                 self._room.set()
-            on_result(result)
+            answer(*args, **kwargs)
             if not self._unanswered:
                 self._idle.set()
 
+        return answered
+
+    def _submit(self, command: command_pb2.Command, ops: int, on_result: Callable[[Result], None]) -> None:
         if self._grant is not None:
             command.session = self.session
-        self._core.submit_nowait(command, ops, answered, SUBMIT_TIMEOUT_S)
+        self._core.submit_nowait(command, ops, self._counted(on_result), SUBMIT_TIMEOUT_S)
 
     def _credit(self, total: int) -> None:
         if self.outbox.qsize() > MAX_UNREAD:
@@ -310,7 +318,12 @@ class WorkerStream:
         self._held_credit = min(self._held_credit, total)
         self._core.post(lambda: self._core.lease_pump.withdraw(self._id, total))
 
-    def _settle(self, parts: Sequence[tuple[command_pb2.Command, int]], sequence: int) -> None:
+    def _settle(
+        self,
+        parts: Sequence[tuple[command_pb2.Command, int]],
+        sequence: int,
+        watched: Sequence[worker_pb2.Failure] = (),
+    ) -> None:
         confirm = worker_pb2.Confirm(sequence=sequence)
         waiting = len(parts)
 
@@ -328,10 +341,25 @@ class WorkerStream:
             if confirm.retry:
                 # The worker sends the whole message again, including its stale results.
                 confirm.ClearField("stale_execution_ids")
-            self.send(worker_pb2.ServerMessage(confirm=confirm))
+            if watched and not confirm.retry:
+                self._confirm_with_dead_letters(confirm, watched)
+            else:
+                self.send(worker_pb2.ServerMessage(confirm=confirm))
 
         for part, part_ops in parts:
             self._submit(part, part_ops, on_result)
+
+    def _confirm_with_dead_letters(self, confirm: worker_pb2.Confirm, watched: Sequence[worker_pb2.Failure]) -> None:
+        send = self._counted(lambda: self.send(worker_pb2.ServerMessage(confirm=confirm)))
+
+        def look() -> None:
+            view = self._core.machine.view()
+            for failure in watched:
+                if is_dead_letter_of(view, failure.execution_id, self.session, failure.token):
+                    confirm.dead_letters.add(token=failure.token, execution_ids=[failure.execution_id])
+            self._core.call_on_loop(send)
+
+        self._core.post(look)
 
     def _release(self, command: command_pb2.Command, ops: int) -> None:
         """Proposes the release until it is done, even after the stream's end.

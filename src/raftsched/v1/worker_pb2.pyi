@@ -266,14 +266,16 @@ class Completed(_message.Message):
     def __init__(self, token: _Optional[int] = ..., execution_ids: _Optional[_Iterable[int]] = ..., started_ms: _Optional[_Iterable[int]] = ..., ended_ms: _Optional[_Iterable[int]] = ..., results: _Optional[_Iterable[bytes]] = ...) -> None: ...
 
 class Fail(_message.Message):
-    __slots__ = ("sequence", "failures", "notes")
+    __slots__ = ("sequence", "failures", "notes", "wants_dead_letters")
     SEQUENCE_FIELD_NUMBER: _ClassVar[int]
     FAILURES_FIELD_NUMBER: _ClassVar[int]
     NOTES_FIELD_NUMBER: _ClassVar[int]
+    WANTS_DEAD_LETTERS_FIELD_NUMBER: _ClassVar[int]
     sequence: int
     failures: _containers.RepeatedCompositeFieldContainer[Failure]
     notes: _containers.RepeatedCompositeFieldContainer[Note]
-    def __init__(self, sequence: _Optional[int] = ..., failures: _Optional[_Iterable[_Union[Failure, _Mapping]]] = ..., notes: _Optional[_Iterable[_Union[Note, _Mapping]]] = ...) -> None: ...
+    wants_dead_letters: bool
+    def __init__(self, sequence: _Optional[int] = ..., failures: _Optional[_Iterable[_Union[Failure, _Mapping]]] = ..., notes: _Optional[_Iterable[_Union[Note, _Mapping]]] = ..., wants_dead_letters: bool = ...) -> None: ...
 
 class Failure(_message.Message):
     __slots__ = ("token", "execution_id", "started_ms", "ended_ms", "error", "permanent", "error_class", "retry_after_ms", "snooze", "error_bases")
@@ -324,14 +326,16 @@ class ProgressReport(_message.Message):
     def __init__(self, value: _Optional[bytes] = ..., total: _Optional[float] = ..., message: _Optional[str] = ..., sequence: _Optional[int] = ...) -> None: ...
 
 class Confirm(_message.Message):
-    __slots__ = ("sequence", "stale_execution_ids", "retry")
+    __slots__ = ("sequence", "stale_execution_ids", "retry", "dead_letters")
     SEQUENCE_FIELD_NUMBER: _ClassVar[int]
     STALE_EXECUTION_IDS_FIELD_NUMBER: _ClassVar[int]
     RETRY_FIELD_NUMBER: _ClassVar[int]
+    DEAD_LETTERS_FIELD_NUMBER: _ClassVar[int]
     sequence: int
     stale_execution_ids: _containers.RepeatedScalarFieldContainer[int]
     retry: bool
-    def __init__(self, sequence: _Optional[int] = ..., stale_execution_ids: _Optional[_Iterable[int]] = ..., retry: bool = ...) -> None: ...
+    dead_letters: _containers.RepeatedCompositeFieldContainer[LeasedExecutions]
+    def __init__(self, sequence: _Optional[int] = ..., stale_execution_ids: _Optional[_Iterable[int]] = ..., retry: bool = ..., dead_letters: _Optional[_Iterable[_Union[LeasedExecutions, _Mapping]]] = ...) -> None: ...
 
 class CancelExecution(_message.Message):
     __slots__ = ("execution_id", "token", "question", "reason")

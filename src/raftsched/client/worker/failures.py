@@ -2,12 +2,14 @@
 
 import traceback
 from collections.abc import Iterable
+from functools import partial
 from types import FrameType
 
 from raftsched.client.context import Context, StopReason
 from raftsched.client.messages.failure_reports import RUN_TIMEOUT_CLASS, Report
+from raftsched.client.worker import sentry
+from raftsched.client.worker.leases import HeldBlock
 from raftsched.client.worker.logs import FailureLog
-from raftsched.client.worker.sentry import SentryReports
 from raftsched.client.worker.stacks import Raised, TracedFailure, users_frames
 
 
@@ -20,29 +22,37 @@ class Failures:
 
     def __init__(self) -> None:
         self._log = FailureLog()
-        self._sentry = SentryReports()
 
-    def add(self, context: Context, error: BaseException, report: Report) -> None:
-        """Takes a handler that did not return. A snooze or a cancelled execution never becomes a dead letter."""
+    def add(self, block: HeldBlock, context: Context, error: BaseException, report: Report) -> None:
+        """Takes a handler that did not return. A snooze or a cancelled execution uses no attempt."""
         counts = not report.snooze and context.stop_reason is not StopReason.CANCELLED
         is_last = counts and (report.permanent or _has_no_attempt_left(context))
-        if counts:
-            self._sentry.add(context, error, is_last=is_last)
+        _tell_sentry(block, context, error, is_last=is_last)
         self._log.add(context, error, report, is_last=is_last)
 
-    def add_timeout(self, context: Context, timeout_ms: int, places: Iterable[tuple[FrameType, int]]) -> None:
-        """Takes a handler that has run out of time at these places. Its stop is logged anyway."""
+    def add_timeout(self, block: HeldBlock, context: Context, places: Iterable[tuple[FrameType, int]]) -> None:
+        """Takes a handler that has run out of time at these places, or before it began."""
+        timeout_ms = block.kind(context.location[1]).run_timeout_ms
         report, frames, is_last = timeout_report(timeout_ms), users_frames(places), _has_no_attempt_left(context)
         stack = traceback.format_list([(frame.file, frame.line, frame.function, None) for frame in frames])
         told = report._replace(error="".join((f"{report.error}\n", *stack)).rstrip())
         error = TracedFailure(told, (Raised(RUN_TIMEOUT_CLASS, report.error, frames),))
-        self._sentry.add(context, error, is_last=is_last)
+        _tell_sentry(block, context, error, is_last=is_last)
         if is_last:
             self._log.add(context, error, told, is_last=True)
 
-    async def close(self) -> None:
+    def close(self) -> None:
         self._log.close()
-        await self._sentry.close()
+
+
+def _tell_sentry(block: HeldBlock, context: Context, error: BaseException, *, is_last: bool) -> None:
+    """A lease tells the number of attempts. Only the cluster knows `max_elapsed` and `non_retryable_errors`."""
+    if not sentry.is_active():
+        return
+    if is_last:
+        sentry.capture(context, error)
+    else:
+        block.outbox.watch(block, context.execution_id, partial(sentry.capture, context, error))
 
 
 def _has_no_attempt_left(context: Context) -> bool:

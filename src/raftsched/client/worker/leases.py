@@ -1,7 +1,7 @@
 """A worker's leases: blocks of executions leased in one step, each under one fencing token."""
 
 import logging
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Protocol
 
 from raftsched.client.dedup import HandlerCalls
@@ -21,6 +21,8 @@ class ResultSink(Protocol):
     ) -> None: ...
 
     def failed(self, block: "HeldBlock", execution_id: int, started_ms: int, ended_ms: int, report: Report) -> None: ...
+
+    def watch(self, block: "HeldBlock", execution_id: int, on_dead_letter: Callable[[], None]) -> None: ...
 
     def noted(self, note: worker_pb2.Note, *, precedes_failure: bool) -> None: ...
 

@@ -11,6 +11,7 @@ from itertools import islice
 from typing import Protocol
 
 from raftsched.client.messages.failure_reports import Report
+from raftsched.client.worker import sentry
 from raftsched.client.worker.leases import HeldBlock
 from raftsched.client.worker.send_window import SendWindow
 from raftsched.v1 import worker_pb2
@@ -107,6 +108,8 @@ class Outbox:
         self._error_bytes = 0
         # The block, execution id, start, end and report of each.
         self._failures: list[tuple[HeldBlock, int, int, int, Report]] = []
+        # The calls to make for failures that turn out to be dead letters, by token and execution id.
+        self._watched: dict[tuple[int, int], Callable[[], None]] = {}
         self._ack_notes: list[worker_pb2.Note] = []
         self._fail_notes: list[worker_pb2.Note] = []
         self._sent: dict[int, _Sent] = {}
@@ -160,6 +163,14 @@ class Outbox:
         ):
             self.flush()
 
+    def watch(self, block: HeldBlock, execution_id: int, on_dead_letter: Callable[[], None]) -> None:
+        """Makes the call if the cluster confirms the execution's failure as a dead letter. Only for Sentry."""
+        if not self._closed:
+            self._watched[block.token, execution_id] = on_dead_letter
+
+    def is_watched(self, block: HeldBlock, execution_id: int) -> bool:
+        return (block.token, execution_id) in self._watched
+
     def noted(self, note: worker_pb2.Note, *, precedes_failure: bool) -> None:
         """Takes output or progress. An attempt's last note must share a message with its outcome, which comes next."""
         if self._closed:
@@ -208,6 +219,8 @@ class Outbox:
                 stale,
                 extra={"executions": list(confirm.stale_execution_ids[:_LOGGED_IDS])},
             )
+        if self._watched:
+            self._end_watches(sent.message.fail, confirm)
         for block, count in sent.blocks:
             self._settled(block, count)
         self._window.answered(sent.size_bytes, time.monotonic() - sent.sent_s)
@@ -245,6 +258,7 @@ class Outbox:
         forgotten = self.pending + self.unconfirmed
         self._dirty.clear()
         self._failures.clear()
+        self._watched.clear()
         self._ack_notes.clear()
         self._fail_notes.clear()
         self._sent.clear()
@@ -253,6 +267,13 @@ class Outbox:
         if self._confirmed is not None and not self._confirmed.done():
             self._confirmed.set_result(None)
         return forgotten
+
+    def _end_watches(self, fail: worker_pb2.Fail, confirm: worker_pb2.Confirm) -> None:
+        dead = {(lease.token, execution_id) for lease in confirm.dead_letters for execution_id in lease.execution_ids}
+        for failure in fail.failures:
+            attempt = failure.token, failure.execution_id
+            if (on_dead_letter := self._watched.pop(attempt, None)) is not None and attempt in dead:
+                on_dead_letter()
 
     def _add_result(self, block: HeldBlock, result: bytes) -> None:
         """A column only where some handler returned something: those before it returned nothing."""
@@ -311,6 +332,7 @@ class Outbox:
                 _kind_fields(report.classes, report.permanent, report.retry_after_ms, report.snooze)
             )
             snoozed += report.snooze
+        message.fail.wants_dead_letters = sentry.is_active()
         message.fail.notes.extend(self._fail_notes)
         self._fail_notes.clear()
         blocks = Counter([failed[0] for failed in self._failures])

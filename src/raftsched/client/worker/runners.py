@@ -145,6 +145,10 @@ class RunnerPool:
         self._taken -= 1
         return True
 
+    def timed_out_unbegun(self, block: HeldBlock, index: int) -> None:
+        """Takes a dropped execution whose run timeout has passed while it waited here."""
+        self._failures.add_timeout(block, Context(block, index, _wall_ms()), ())
+
     def drop_unbegun(self) -> Released:
         """Drops the executions that have not begun, and returns them."""
         dropped: dict[HeldBlock, list[int]] = {}
@@ -235,7 +239,7 @@ class RunnerPool:
             for task in late:
                 task.cancel()
         self._threads.close()
-        await self._failures.close()
+        self._failures.close()
 
     def _stop(self, runner: _Runner, context: Context, reason: StopReason) -> bool:
         if context.stop_reason is not None and (
@@ -258,7 +262,7 @@ class RunnerPool:
         extra = {**log_fields(runner.block, runner.index), "reason": str(reason)}
         logger.warning("stopping a handler: %s", reason, extra=extra)
         if places is not None:
-            self._failures.add_timeout(context, runner.block.kind(runner.index).run_timeout_ms, places)
+            self._failures.add_timeout(runner.block, context, places)
         return True
 
     def _spawn(self) -> None:
@@ -422,7 +426,7 @@ class RunnerPool:
         _send_notes(runner, context, with_output=not report.snooze, precedes_failure=True)
         # Before the log, which may raise: filters and the error's text are the user's.
         block.outbox.failed(block, block.ids[index], context.started_ms, ended_ms, report)
-        self._failures.add(context, error, report)
+        self._failures.add(block, context, error, report)
 
     def _look(self) -> None:
         """Finds handlers that have run for long: to report them, and to end those whose time is up."""

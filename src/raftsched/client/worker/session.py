@@ -7,6 +7,7 @@ from collections.abc import Callable, Sequence
 
 from raftsched.client.context import StopReason
 from raftsched.client.dedup import HandlerCalls
+from raftsched.client.worker.failures import timeout_report
 from raftsched.client.worker.handlers import HandlerRegistry
 from raftsched.client.worker.leases import HeldBlock, LeaseBook, release_messages
 from raftsched.client.worker.outbox import ChooseRoute, Outbox, OutboxCounts, Route
@@ -207,7 +208,9 @@ class Session:
             begun = index not in block.dropped
             if begun and self._pool.drop(block, index):
                 begun = False
-                self._book.settle(block, 1)
+                if cancel.reason == worker_pb2.CANCEL_REASON_RUN_TIMEOUT:
+                    self._pool.timed_out_unbegun(block, index)
+                self._let_go(block, index)
                 if not cancel.question and cancel.reason == worker_pb2.CANCEL_REASON_REQUESTED:
                     # If the execution was cancelled, this changes nothing.
                     self.give_back(cancel.token, [cancel.execution_id])
@@ -215,7 +218,7 @@ class Session:
                 reason = _STOP_REASONS.get(cancel.reason, StopReason.CANCELLED)
                 # A handler that was asked to stop still holds the execution: how it ends is reported.
                 if self._pool.stop(block, index, reason) and reason is not StopReason.CANCELLED:
-                    self._book.settle(block, 1)
+                    self._let_go(block, index)
         if cancel.question:
             message = worker_pb2.WorkerMessage()
             message.cancel_answer.question = cancel.question
@@ -253,6 +256,15 @@ class Session:
         """A stream is ready: the messages that waited for one are sent."""
         self.outbox.route_gained()
         self._release_again(None)
+
+    def _let_go(self, block: HeldBlock, index: int) -> None:
+        """Forgets an execution that the cluster has taken back."""
+        if self.outbox.is_watched(block, block.ids[index]):
+            # The cluster has recorded this timeout. The report changes nothing, but its answer names a dead letter.
+            report = timeout_report(block.kind(index).run_timeout_ms)
+            self.outbox.failed(block, block.ids[index], block.received_ms, int(time.time() * 1000), report)
+        else:
+            self._book.settle(block, 1)
 
     def _release(self, message: worker_pb2.WorkerMessage) -> None:
         """Heartbeats alone would not do: they go on listing the token while anything else under it is held."""

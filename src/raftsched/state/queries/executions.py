@@ -54,6 +54,16 @@ def get_execution(view: View, execution: int) -> ExecutionRecord | None:
     return execution_record(view, execution, execution_row, {}) if execution_row is not None else None
 
 
+def is_dead_letter_of(view: View, execution: int, session: int, token: int) -> bool:
+    """Whether the execution is a dead letter, and that lease was its last."""
+    execution_row = ExecutionReader(view).get(keys.pack_id(execution))
+    return (
+        execution_row is not None
+        and execution_row[rows.EXECUTION_STATUS] == ExecutionState.DEAD_LETTER
+        and execution_row[rows.EXECUTION_LEASE] == keys.lease(session, token)
+    )
+
+
 def attempts_of(view: View, record: ExecutionRecord) -> list[attempt_rows.AttemptRow]:
     """The newest attempts of an execution, oldest first; the one that is under way or has succeeded is the last."""
     row = record.row

@@ -16,6 +16,7 @@ from raftsched.client import JobFailed, PermanentError, RetryPolicy, Snooze, Wor
 app = Worker(queues=["sentry"], processes=2, grace=0)
 TWICE = RetryPolicy(max_attempts=2, initial_backoff=0.01)
 ONCE = RetryPolicy(max_attempts=1)
+NOT_AFTER_TIMEOUT = RetryPolicy(non_retryable_errors=("raftsched.RunTimeout",))
 FLOOD = 25
 
 
@@ -76,6 +77,7 @@ async def main() -> None:
         *(task.using(run_timeout=1, retry=ONCE).prepare(hangs=True) for task in tasks),
         on_loop.using(retry=RetryPolicy(non_retryable_errors=("ValueError",))).prepare(),
         on_loop.using(retry=RetryPolicy(initial_backoff=60, max_elapsed=1)).prepare(),
+        on_loop.using(run_timeout=1, retry=NOT_AFTER_TIMEOUT).prepare(hangs=True),
         *[permanent.prepare()] * FLOOD,
     ]
     sent = await app.asend_many(calls)

@@ -54,6 +54,7 @@ def test_sentry_gets_each_dead_letter_once_with_its_traceback(setup: str) -> Non
         ("process", ["RunTimeout"], []),
         ("async", ["RunTimeout"], ["on_loop", "sleep"]),
         *[("async", errors, ["on_loop", "work"])] * 2,
+        ("async", ["RunTimeout"], ["on_loop", "sleep"]),
         *[("permanent", ["PermanentError"], ["permanent"])] * 25,
     ]
     assert done.stderr.count("ERROR handler failed: ValueError") == 3
