@@ -1601,9 +1601,11 @@ type Fail struct {
 	Sequence uint64     `protobuf:"varint,1,opt,name=sequence,proto3" json:"sequence,omitempty"`
 	Failures []*Failure `protobuf:"bytes,2,rep,name=failures,proto3" json:"failures,omitempty"`
 	// Stored before the attempts end.
-	Notes         []*Note `protobuf:"bytes,3,rep,name=notes,proto3" json:"notes,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Notes []*Note `protobuf:"bytes,3,rep,name=notes,proto3" json:"notes,omitempty"`
+	// Asks for Confirm.dead_letters. Since 0.3.0.
+	WantsDeadLetters bool `protobuf:"varint,4,opt,name=wants_dead_letters,json=wantsDeadLetters,proto3" json:"wants_dead_letters,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *Fail) Reset() {
@@ -1655,6 +1657,13 @@ func (x *Fail) GetNotes() []*Note {
 		return x.Notes
 	}
 	return nil
+}
+
+func (x *Fail) GetWantsDeadLetters() bool {
+	if x != nil {
+		return x.WantsDeadLetters
+	}
+	return false
 }
 
 type Failure struct {
@@ -1932,7 +1941,10 @@ type Confirm struct {
 	// Executions of that message that were not accepted, because another lease or a cancel came first.
 	StaleExecutionIds []uint64 `protobuf:"fixed64,2,rep,packed,name=stale_execution_ids,json=staleExecutionIds,proto3" json:"stale_execution_ids,omitempty"`
 	// The node could not get an answer in time: send it again, here or through another node.
-	Retry         bool `protobuf:"varint,3,opt,name=retry,proto3" json:"retry,omitempty"`
+	Retry bool `protobuf:"varint,3,opt,name=retry,proto3" json:"retry,omitempty"`
+	// After Fail.wants_dead_letters: the executions that are dead letters now, and whose last lease the Fail has named.
+	// An earlier copy of the message or a run timeout may have ended the attempt. Since 0.3.0.
+	DeadLetters   []*LeasedExecutions `protobuf:"bytes,4,rep,name=dead_letters,json=deadLetters,proto3" json:"dead_letters,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1986,6 +1998,13 @@ func (x *Confirm) GetRetry() bool {
 		return x.Retry
 	}
 	return false
+}
+
+func (x *Confirm) GetDeadLetters() []*LeasedExecutions {
+	if x != nil {
+		return x.DeadLetters
+	}
+	return nil
 }
 
 type CancelExecution struct {
@@ -2389,11 +2408,12 @@ const file_raftsched_v1_worker_proto_rawDesc = "" +
 	"\n" +
 	"started_ms\x18\x03 \x03(\x03R\tstartedMs\x12\x19\n" +
 	"\bended_ms\x18\x04 \x03(\x03R\aendedMs\x12\x18\n" +
-	"\aresults\x18\x05 \x03(\fR\aresults\"\x7f\n" +
+	"\aresults\x18\x05 \x03(\fR\aresults\"\xad\x01\n" +
 	"\x04Fail\x12\x1a\n" +
 	"\bsequence\x18\x01 \x01(\x04R\bsequence\x121\n" +
 	"\bfailures\x18\x02 \x03(\v2\x15.raftsched.v1.FailureR\bfailures\x12(\n" +
-	"\x05notes\x18\x03 \x03(\v2\x12.raftsched.v1.NoteR\x05notes\"\xb0\x02\n" +
+	"\x05notes\x18\x03 \x03(\v2\x12.raftsched.v1.NoteR\x05notes\x12,\n" +
+	"\x12wants_dead_letters\x18\x04 \x01(\bR\x10wantsDeadLetters\"\xb0\x02\n" +
 	"\aFailure\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\x06R\x05token\x12!\n" +
 	"\fexecution_id\x18\x02 \x01(\x06R\vexecutionId\x12\x1d\n" +
@@ -2418,11 +2438,12 @@ const file_raftsched_v1_worker_proto_rawDesc = "" +
 	"\x05value\x18\x01 \x01(\fR\x05value\x12\x14\n" +
 	"\x05total\x18\x02 \x01(\x01R\x05total\x12\x18\n" +
 	"\amessage\x18\x03 \x01(\tR\amessage\x12\x1a\n" +
-	"\bsequence\x18\x04 \x01(\x04R\bsequence\"k\n" +
+	"\bsequence\x18\x04 \x01(\x04R\bsequence\"\xae\x01\n" +
 	"\aConfirm\x12\x1a\n" +
 	"\bsequence\x18\x01 \x01(\x04R\bsequence\x12.\n" +
 	"\x13stale_execution_ids\x18\x02 \x03(\x06R\x11staleExecutionIds\x12\x14\n" +
-	"\x05retry\x18\x03 \x01(\bR\x05retry\"\x9a\x01\n" +
+	"\x05retry\x18\x03 \x01(\bR\x05retry\x12A\n" +
+	"\fdead_letters\x18\x04 \x03(\v2\x1e.raftsched.v1.LeasedExecutionsR\vdeadLetters\"\x9a\x01\n" +
 	"\x0fCancelExecution\x12!\n" +
 	"\fexecution_id\x18\x01 \x01(\x06R\vexecutionId\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\x06R\x05token\x12\x1a\n" +
@@ -2532,16 +2553,17 @@ var file_raftsched_v1_worker_proto_depIdxs = []int32{
 	20, // 27: raftsched.v1.Fail.failures:type_name -> raftsched.v1.Failure
 	21, // 28: raftsched.v1.Fail.notes:type_name -> raftsched.v1.Note
 	22, // 29: raftsched.v1.Note.progress:type_name -> raftsched.v1.ProgressReport
-	1,  // 30: raftsched.v1.CancelExecution.reason:type_name -> raftsched.v1.CancelReason
-	13, // 31: raftsched.v1.Release.leases:type_name -> raftsched.v1.LeasedExecutions
-	22, // 32: raftsched.v1.LeaseBatch.ProgressEntry.value:type_name -> raftsched.v1.ProgressReport
-	2,  // 33: raftsched.v1.WorkerService.Connect:input_type -> raftsched.v1.WorkerMessage
-	3,  // 34: raftsched.v1.WorkerService.Connect:output_type -> raftsched.v1.ServerMessage
-	34, // [34:35] is the sub-list for method output_type
-	33, // [33:34] is the sub-list for method input_type
-	33, // [33:33] is the sub-list for extension type_name
-	33, // [33:33] is the sub-list for extension extendee
-	0,  // [0:33] is the sub-list for field type_name
+	13, // 30: raftsched.v1.Confirm.dead_letters:type_name -> raftsched.v1.LeasedExecutions
+	1,  // 31: raftsched.v1.CancelExecution.reason:type_name -> raftsched.v1.CancelReason
+	13, // 32: raftsched.v1.Release.leases:type_name -> raftsched.v1.LeasedExecutions
+	22, // 33: raftsched.v1.LeaseBatch.ProgressEntry.value:type_name -> raftsched.v1.ProgressReport
+	2,  // 34: raftsched.v1.WorkerService.Connect:input_type -> raftsched.v1.WorkerMessage
+	3,  // 35: raftsched.v1.WorkerService.Connect:output_type -> raftsched.v1.ServerMessage
+	35, // [35:36] is the sub-list for method output_type
+	34, // [34:35] is the sub-list for method input_type
+	34, // [34:34] is the sub-list for extension type_name
+	34, // [34:34] is the sub-list for extension extendee
+	0,  // [0:34] is the sub-list for field type_name
 }
 
 func init() { file_raftsched_v1_worker_proto_init() }
