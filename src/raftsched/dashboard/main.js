@@ -1,9 +1,10 @@
 // Starts the dashboard. docs/dashboard.md describes its folders.
 
 import { keepFresh } from "./api/live.js";
-import { dropUnused } from "./api/readings.js";
+import { dropUnused, read } from "./api/readings.js";
+import { may, noteReader } from "./api/rights.js";
 import { session } from "./api/session.js";
-import { render } from "./lib/dom.js";
+import { h, render } from "./lib/dom.js";
 import { preferences } from "./lib/preferences.js";
 import { drawWith, redraw } from "./lib/redraw.js";
 import { go, route } from "./lib/route.js";
@@ -17,10 +18,19 @@ const place = () => `${route().path} ${route().query.cursor}`;
 let drawnPlace = place();
 let wantsSearch = false;
 
+function view() {
+  if (session.needsToken) return signIn();
+  const whoAmI = read("GET /api/whoami", {}, { everyMs: 30_000 });
+  noteReader(whoAmI);
+  if (whoAmI.pending) return h("main.loading", {}, h("h1.unseen", {}, "Loading"));
+  if (may("GetStatus")) return frame();
+  return signIn(whoAmI.problem?.message ?? "A worker's role does not include the dashboard.");
+}
+
 function draw() {
   if (document.documentElement.dataset.theme !== preferences.theme)
     document.documentElement.dataset.theme = preferences.theme;
-  render(document.body, [session.needsToken ? signIn() : frame()]);
+  render(document.body, [view()]);
   dropUnused();
   document.title = `${document.querySelector("h1")?.textContent} · raftsched`;
   if (place() !== drawnPlace) {

@@ -4,6 +4,7 @@ import json
 from typing import Any
 
 from raftsched.api.http.openapi.document import document
+from raftsched.api.http.routes import ROUTES
 
 Schema = dict[str, Any]
 
@@ -16,7 +17,8 @@ def declarations() -> str:
         for path, operations in api["paths"].items()
         for verb, operation in operations.items()
     ]
-    return "\n".join(["declare namespace Api {", *types, "interface Calls {", *calls, "}}"])
+    names = f"type CallName = {type_of({'enum': sorted({route.method.name for route in ROUTES})})};"
+    return "\n".join(["declare namespace Api {", names, *types, "interface Calls {", *calls, "}}"])
 
 
 def request_of(operation: Schema) -> str:

@@ -1,6 +1,8 @@
 """Serves the dashboard's files from memory. They hold no data of the cluster, so they need no token."""
 
 import hashlib
+import html
+import json
 import re
 from collections.abc import Mapping
 from functools import cache
@@ -9,6 +11,7 @@ from pathlib import Path
 from aiohttp import web
 
 from raftsched.api.http.joined_modules import join_modules
+from raftsched.api.http.routes import ROUTES
 from raftsched.api.http.sites import member_origins
 from raftsched.api.ports import Core
 from raftsched.model.job_settings import SETTINGS
@@ -37,7 +40,10 @@ class Dashboard:
             one.name + ":ms" * one.stored.endswith("_ms") for one in SETTINGS if one.topic and "." not in one.name
         )
         page = (FOLDER / "index.html").read_text(encoding="utf-8")
-        self._page = page.replace('name="job-settings" content=""', f'name="job-settings" content="{names}"')
+        calls = {f"{route.verb} {re.sub('=[^}]*', '', route.template)}": route.method.name for route in ROUTES}
+        for name, content in {"job-settings": names, "call-names": json.dumps(calls)}.items():
+            page = page.replace(f'name="{name}" content=""', f'name="{name}" content="{html.escape(content)}"')
+        self._page = page
 
     def add_routes(self, router: web.UrlDispatcher) -> None:
         router.add_get("/", self._send_page)

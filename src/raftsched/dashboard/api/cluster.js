@@ -2,6 +2,7 @@
 
 import { route } from "../lib/route.js";
 import { read } from "./readings.js";
+import { reader } from "./rights.js";
 import { moveTo, session } from "./session.js";
 
 const SURVEY_EVERY_MS = 14_000;
@@ -15,9 +16,11 @@ export const openAlerts = () => read("GET /api/alerts", { limit: 50 }, { everyMs
 export function members() {
   const seen = status().data;
   const everyMs = route().path === "nodes" || seen?.health !== "SERVING" ? 0 : SURVEY_EVERY_MS;
+  // Only the proxy can vouch for its person, so the page must not go past it.
+  const isBehindProxy = reader()?.caller?.proof === "PROXY";
   return (seen?.nodes ?? []).map((node) => {
     // The loopback port of another machine is out of reach.
-    const isOutOfReach = LOOPBACK.test(node.http_url) && !LOOPBACK.test(node.address);
+    const isOutOfReach = isBehindProxy || (LOOPBACK.test(node.http_url) && !LOOPBACK.test(node.address));
     const url = /^https?:/.test(node.http_url) && !isOutOfReach ? node.http_url : "";
     const reading = url ? read("GET /api/status", {}, { url, everyMs }) : undefined;
     const answer = reading?.problem ? undefined : reading?.data;

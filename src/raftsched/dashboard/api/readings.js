@@ -4,6 +4,7 @@
 import { redraw } from "../lib/redraw.js";
 import { route } from "../lib/route.js";
 import { asProblem, call } from "./client.js";
+import { isReaderKnown, mayCall } from "./rights.js";
 
 /** @import {Endpoint, Problem} from "./client.js" */
 
@@ -14,6 +15,7 @@ import { asProblem, call } from "./client.js";
  * @property {Problem} [problem]
  * @property {boolean} pending the first answer to this request is not complete yet
  * @property {number} readMs
+ * @property {boolean} [forbidden] the reader's role does not allow the call, so it was not made
  */
 
 /**
@@ -44,8 +46,10 @@ const entries = new Map();
 /**
  * @template {Endpoint} E
  * @param {E} endpoint @param {Api.Calls[E]["request"]} request @param {Options} options
+ * @returns {Reading<Api.Calls[E]["answer"]>}
  */
 export function read(endpoint, request, options = {}) {
+  if (!mayCall(endpoint)) return { pending: !isReaderKnown(), forbidden: isReaderKnown(), readMs: 0 };
   const key = JSON.stringify([endpoint, request, options.url]);
   const entry = entries.get(key) ?? begin(endpoint, request, options);
   entries.set(key, entry);

@@ -23,12 +23,26 @@ const KINDS = {
   DELETE_JOBS: { verb: "Delete", noun: "job", effect: "Their history is deleted too, for good.", final: true },
 };
 
+/** @type {Record<keyof typeof KINDS, Api.CallName>} a bulk action needs the role of its single call */
+const SINGLE_CALLS = {
+  REPLAY_DEAD_LETTERS: "ReplayDeadLetters",
+  DISCARD_DEAD_LETTERS: "DiscardDeadLetters",
+  CANCEL_EXECUTIONS: "CancelExecution",
+  PAUSE_JOBS: "PauseJob",
+  RESUME_JOBS: "ResumeJob",
+  CANCEL_JOBS: "CancelJob",
+  DELETE_JOBS: "DeleteJob",
+};
+
 /**
  * @param {string} label @param {keyof typeof KINDS} kind @param {Selection} selection
  * @param {string} [about] the selection in words, where its filter would say little
  */
 export function bulkAction(label, kind, selection, about) {
-  return action(label, () => askBulk(kind, selection, about), { look: KINDS[kind].final ? "bad" : undefined, about });
+  return action(label, SINGLE_CALLS[kind], () => askBulk(kind, selection, about), {
+    look: KINDS[kind].final ? "bad" : undefined,
+    about,
+  });
 }
 
 /** @param {keyof typeof KINDS} kind @param {Selection} selection @param {string} [about] */

@@ -18,7 +18,10 @@ export function endJob(verb, job, effect, submit) {
     const run = running();
     return [question.body(), run && offer(run, job, verb)];
   };
-  return action(verb, () => ask({ ...question, body, ready: () => !running() }), { look: "bad", about: jobName(job) });
+  return action(verb, `${verb}Job`, () => ask({ ...question, body, ready: () => !running() }), {
+    look: "bad",
+    about: jobName(job),
+  });
 }
 
 /** @param {Api.Execution} run @param {Api.Job} job @param {string} verb */
@@ -39,7 +42,7 @@ function offer({ execution_id, cancel_requested }, job, verb) {
       "warn",
       `Run ${execution_id} ${cancel_requested ? "was asked to stop" : "is under way"}.`,
       `You can ${verb.toLowerCase()} the job once the run has ended.${advice}`,
-      !cancel_requested && action(`Cancel run ${execution_id}`, cancel, { look: "bad" }),
+      !cancel_requested && action(`Cancel run ${execution_id}`, "CancelExecution", cancel, { look: "bad" }),
     ),
   );
 }

@@ -10,7 +10,10 @@ export function finalQuestion(verb, subject, effect, submit) {
   return { title: `${verb} ${subject}?`, verb: `Yes, ${verb.toLowerCase()}`, final: true, body, submit };
 }
 
-/** @param {string} verb @param {string} subject @param {string} effect @param {() => Promise<unknown>} submit */
-export function finalAction(verb, subject, effect, submit) {
-  return action(verb, () => ask(finalQuestion(verb, subject, effect, submit)), { look: "bad", about: subject });
+/**
+ * @param {string} verb @param {Api.CallName} needs @param {string} subject @param {string} effect
+ * @param {() => Promise<unknown>} submit
+ */
+export function finalAction(verb, needs, subject, effect, submit) {
+  return action(verb, needs, () => ask(finalQuestion(verb, subject, effect, submit)), { look: "bad", about: subject });
 }

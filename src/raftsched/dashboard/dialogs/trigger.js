@@ -1,6 +1,7 @@
 // Runs a job now, with its own payload or another, and goes to the new run. It warns of an unfinished run.
 
 import { change } from "../api/change.js";
+import { may } from "../api/rights.js";
 import { go } from "../lib/route.js";
 import { isWaiting, retryJob, unfinishedRuns } from "../panels/retries.js";
 import { action } from "../ui/action.js";
@@ -10,6 +11,9 @@ import { field } from "../ui/fields.js";
 import { notice } from "../ui/layout.js";
 import { jobName } from "../ui/names.js";
 import { tell } from "../ui/toast.js";
+
+/** A payload can be a command, so choosing it takes the right to create jobs. */
+export const WITH_PAYLOAD = "CreateJob";
 
 const OVERLAPS = { "": "Follow the job's overlap policy", ignore: "Run beside it" };
 
@@ -30,10 +34,11 @@ export function askTrigger(job, payload = dataOf(job, "payload")) {
   }
   const body = () => [
     warning(job),
-    field("Payload", form, "payload", {
-      rows: 8,
-      hint: `${payload?.form ?? "Text"}. A change applies to this run only.`,
-    }),
+    may(WITH_PAYLOAD) &&
+      field("Payload", form, "payload", {
+        rows: 8,
+        hint: `${payload?.form ?? "Text"}. A change applies to this run only.`,
+      }),
     job.overlap && field("If a run is unfinished", form, "overlap", { choices: OVERLAPS }),
   ];
   const ready = () => !!(unfinishedRuns(job).data || unfinishedRuns(job).problem);
@@ -47,5 +52,10 @@ function warning(job) {
   const twice = "A second run has another idempotency key, so the work may be done twice.";
   if (!waiting) return runs[0] && notice("warn", `Run ${runs[0].execution_id} has not finished.`, twice);
   const retry = () => retryJob(job).then(closeDialog);
-  return notice("warn", `Run ${waiting.execution_id} waits for its retry.`, twice, action("Retry now", retry));
+  return notice(
+    "warn",
+    `Run ${waiting.execution_id} waits for its retry.`,
+    twice,
+    action("Retry now", "RetryJob", retry),
+  );
 }

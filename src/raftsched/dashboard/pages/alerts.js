@@ -139,6 +139,6 @@ function trouble(name, { status, error, since_time, retry_time }) {
     "bad",
     `The channel ${name} is ${isStopped ? "stopped" : "failing"}`,
     [detail, isStopped ? "Its messages wait until a test arrives." : "Its messages are tried again."],
-    action("Send a test", sendTest, { about: `to ${name}` }),
+    action("Send a test", "TestAlertChannel", sendTest, { about: `to ${name}` }),
   );
 }

@@ -1,7 +1,8 @@
 // The things that move ticks: calendars and clock changes.
 
-import { change, mayChange } from "../api/change.js";
+import { change } from "../api/change.js";
 import { read } from "../api/readings.js";
+import { may, ownNamespace } from "../api/rights.js";
 import { askCalendar } from "../dialogs/calendar.js";
 import { finalAction } from "../dialogs/final.js";
 import { h } from "../lib/dom.js";
@@ -18,12 +19,12 @@ import { table, twoLines } from "../ui/table.js";
 const SHOWN_DAYS = 4;
 
 export function calendarsPage() {
-  const { namespace = "default", cursor } = route().query;
+  const { namespace = ownNamespace() || "default", cursor } = route().query;
   const reading = read("GET /api/calendars", { namespace, limit: PAGE_SIZE, cursor }, { everyMs: 9000 });
   return [
     heading("Calendars", {
       detail: "Holidays, freezes and clock changes",
-      actions: action("Add a calendar", () => askCalendar(namespace), { look: "primary" }),
+      actions: action("Add a calendar", "PutCalendar", () => askCalendar(namespace), { look: "primary" }),
     }),
     card(
       `Calendars in ${namespace}`,
@@ -40,7 +41,7 @@ export function calendarsPage() {
             "wide",
           ],
           ["Coming", coming],
-          mayChange() && ["Actions", actions, "actions"],
+          may("PutCalendar") && ["Actions", actions, "actions"],
         ]),
       ),
     ),
@@ -68,8 +69,8 @@ function coming({ dates, windows }) {
 function actions(calendar) {
   const { namespace, name } = calendar;
   return [
-    action("Edit", () => askCalendar(namespace, calendar), { about: name }),
-    finalAction("Delete", name, "The calendar is removed, unless a schedule uses it.", () =>
+    action("Edit", "PutCalendar", () => askCalendar(namespace, calendar), { about: name }),
+    finalAction("Delete", "DeleteCalendar", name, "The calendar is removed, unless a schedule uses it.", () =>
       change("DELETE /api/calendars/{name}", { namespace, name }),
     ),
   ];

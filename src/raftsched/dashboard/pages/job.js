@@ -69,12 +69,13 @@ function actions(job) {
     );
   const retries = unfinishedRuns(job).data?.items.some(isWaiting);
   return [
-    retries && action("Retry now", () => retryJob(job), { look: "primary" }),
-    status !== "CANCELLED" && action("Run now", () => askTrigger(job), { look: retries ? undefined : "primary" }),
+    retries && action("Retry now", "RetryJob", () => retryJob(job), { look: "primary" }),
+    status !== "CANCELLED" &&
+      action("Run now", "TriggerJob", () => askTrigger(job), { look: retries ? undefined : "primary" }),
     status === "PAUSED"
-      ? action("Resume", () => change("POST /api/jobs/{job_id}:resume", { job_id }))
-      : isOpen && action("Pause", pause),
-    isOpen && action("Edit", () => askEdit(job)),
+      ? action("Resume", "ResumeJob", () => change("POST /api/jobs/{job_id}:resume", { job_id }))
+      : isOpen && action("Pause", "PauseJob", pause),
+    isOpen && action("Edit", "UpdateJob", () => askEdit(job)),
     (isOpen || status === "ACTIVE") &&
       endJob("Cancel", job, "The job never runs again, and its history stays.", () =>
         change("DELETE /api/jobs/{job_id}", { job_id }),

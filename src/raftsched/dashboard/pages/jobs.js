@@ -1,8 +1,8 @@
 // The list of jobs, with search, filters, and actions on all that match.
 
-import { mayChange } from "../api/change.js";
 import { status } from "../api/cluster.js";
 import { read } from "../api/readings.js";
+import { may, ownNamespace } from "../api/rights.js";
 import { SMALL_RIBBON_CELLS, smallRibbon } from "../charts/small-ribbon.js";
 import { bulkAction } from "../dialogs/bulk.js";
 import { h } from "../lib/dom.js";
@@ -65,13 +65,13 @@ export function jobsPage() {
   const [key, ...value] = label?.split("=") ?? [];
   const selection = { jobs: { ...where, labels: label ? { [key]: value.join("=") } : undefined } };
   const isFiltered = Object.values(selection.jobs).some(Boolean);
-  const total = status().data?.jobs;
+  const total = ownNamespace() ? undefined : status().data?.jobs;
   const id = /^#?(\d+)$/.exec(q ?? "")?.[1];
   return [
     heading("Jobs", {
-      detail: `${count(total ?? 0)} registered`,
-      actions: mayChange() &&
-        !!total && [
+      detail: ownNamespace() ? `In the namespace ${ownNamespace()}` : `${count(total ?? 0)} registered`,
+      actions: may("CreateBulkAction") &&
+        (!!total || !!ownNamespace()) && [
           h("span.muted.lead", {}, isFiltered ? "All that match:" : "All jobs:"),
           bulkAction("Pause", "PAUSE_JOBS", selection),
           bulkAction("Resume", "RESUME_JOBS", selection),

@@ -1,7 +1,8 @@
 // Limits on queues, tenants and handlers, and how full each is.
 
-import { change, mayChange } from "../api/change.js";
+import { change } from "../api/change.js";
 import { read } from "../api/readings.js";
+import { may } from "../api/rights.js";
 import { meter } from "../charts/meter.js";
 import { finalAction } from "../dialogs/final.js";
 import { askLimit } from "../dialogs/limit.js";
@@ -18,7 +19,7 @@ export function limitsPage() {
   return [
     heading("Limits", {
       detail: "Bounds on concurrency and rate, exact for the whole cluster",
-      actions: action("Set a limit", () => askLimit(), { look: "primary" }),
+      actions: action("Set a limit", "PutLimit", () => askLimit(), { look: "primary" }),
     }),
     sheet(
       paged(reading, empty("No limits", "Runs start as fast as workers take them."), (limits) =>
@@ -38,7 +39,7 @@ export function limitsPage() {
               rate_per_s ? twoLines(`${count(rate_per_s)}/s`, burst > 0 && `burst ${count(burst)}`) : NOTHING,
             "number",
           ],
-          mayChange() && ["Actions", actions, "actions"],
+          may("PutLimit") && ["Actions", actions, "actions"],
         ]),
       ),
     ),
@@ -61,8 +62,8 @@ function actions(limit) {
   const { scope, name } = limit;
   const about = `the limit on ${name}`;
   return [
-    action("Edit", () => askLimit(limit), { about }),
-    finalAction("Delete", about, "Runs that it holds back start at once.", () =>
+    action("Edit", "PutLimit", () => askLimit(limit), { about }),
+    finalAction("Delete", "DeleteLimit", about, "Runs that it holds back start at once.", () =>
       change("DELETE /api/limits/{scope}/{name}", { scope, name }),
     ),
   ];

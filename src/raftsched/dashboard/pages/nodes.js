@@ -1,6 +1,7 @@
 // The cluster's members, each by its own account.
 
 import { members, status } from "../api/cluster.js";
+import { ownNamespace } from "../api/rights.js";
 import { h } from "../lib/dom.js";
 import { count, plural, sentence } from "../lib/format.js";
 import { card, code, facts, heading, NOTHING, notice, prose, sheet } from "../ui/layout.js";
@@ -41,7 +42,7 @@ export function nodesPage() {
           Term: count(seen.term),
           Log: `Entries ${count(seen.first_log_index)} to ${count(seen.commit_index)}`,
           Level: `${seen.level} of ${seen.highest_level}`,
-          Stored: `${plural(seen.jobs, "job")}, ${plural(seen.executions, "run")}`,
+          Stored: !ownNamespace() && `${plural(seen.jobs, "job")}, ${plural(seen.executions, "run")}`,
           "Time zone data": seen.time_zone_database,
         }),
       ),

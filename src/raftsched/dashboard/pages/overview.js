@@ -1,16 +1,19 @@
 // The overview: is the cluster healthy, and what waits, fails and runs?
 
-import { status } from "../api/cluster.js";
+import { openAlerts, status } from "../api/cluster.js";
 import { read } from "../api/readings.js";
+import { ownNamespace } from "../api/rights.js";
 import { h } from "../lib/dom.js";
 import { count, plural, rate } from "../lib/format.js";
 import { href } from "../lib/route.js";
 import { clock, duration, durationMs, MINUTE_MS, ms, now } from "../lib/time.js";
+import { alertGroups } from "../panels/alert-groups.js";
 import { backlog } from "../panels/backlog.js";
 import { health } from "../panels/health.js";
 import { loadAhead } from "../panels/load-ahead.js";
 import { queueTable } from "../panels/queue-table.js";
-import { card, empty, heading, link, sheet } from "../ui/layout.js";
+import { runTable } from "../panels/run-table.js";
+import { card, empty, heading, link, notice, sheet } from "../ui/layout.js";
 import { loaded } from "../ui/loaded.js";
 import { className, latestMessage, runName } from "../ui/names.js";
 import { table, twoLines } from "../ui/table.js";
@@ -22,6 +25,7 @@ const ROWS = 5;
 const RARELY = { everyMs: 9000, pages: 1 };
 
 export function overviewPage() {
+  if (ownNamespace()) return namespaceOverview();
   const load = read("GET /api/load", {});
   const queues = read("GET /api/queues", { busy: true, limit: 200 }, { pages: 3 });
   const longest =
@@ -48,6 +52,30 @@ export function overviewPage() {
       card("Failures by cause", link("All failures", "failures"), failing()),
       card("Running now", link("All running", "runs", { status: "running" }), running(load.data?.running)),
       card("Busiest workers", link("All workers", "workers"), loaded(status(), busiest)),
+    ),
+  ];
+}
+
+/** The verdict, the load, the queues and the workers belong to all namespaces, so this overview does without them. */
+function namespaceOverview() {
+  const latest = read("GET /api/executions", { limit: 2 * ROWS }, RARELY);
+  return [
+    heading("Overview", { detail: `In the namespace ${ownNamespace()}` }),
+    loaded(openAlerts(), ({ items }) =>
+      items.length
+        ? card("Open alerts", link("All alerts", "alerts"), alertGroups(items))
+        : notice("good", "No open alerts"),
+    ),
+    h(
+      "div.pairs",
+      {},
+      card("Failures by cause", link("All failures", "failures"), failing()),
+      card("Running now", link("All running", "runs", { status: "running" }), running(undefined)),
+    ),
+    card(
+      "Latest runs",
+      link("All runs", "runs"),
+      loaded(latest, ({ items }) => (items.length ? runTable(items) : empty("No runs yet"))),
     ),
   ];
 }

@@ -3,7 +3,7 @@
 import { change } from "../api/change.js";
 import { read } from "../api/readings.js";
 import { finalAction } from "../dialogs/final.js";
-import { askTrigger } from "../dialogs/trigger.js";
+import { askTrigger, WITH_PAYLOAD } from "../dialogs/trigger.js";
 import { words } from "../lib/format.js";
 import { go } from "../lib/route.js";
 import { HOUR_MS, MINUTE_MS } from "../lib/time.js";
@@ -80,25 +80,30 @@ function actions(run, job) {
   const name = `run ${execution_id}`;
   if (!["SUCCEEDED", "DEAD_LETTER", "CANCELLED"].includes(status ?? "")) {
     return [
-      isWaiting(run) && action("Retry now", () => retryRun(run), { look: "primary" }),
-      finalAction("Cancel", name, "A running handler is asked to stop.", () =>
+      isWaiting(run) && action("Retry now", "RetryExecution", () => retryRun(run), { look: "primary" }),
+      finalAction("Cancel", "CancelExecution", name, "A running handler is asked to stop.", () =>
         change("POST /api/executions/{execution_id}:cancel", { execution_id }),
       ),
     ];
   }
   const isUnresolved = status === "DEAD_LETTER" && !run.replayed_as && !run.discarded;
+  const hasOwnPayload = job && dataOf(run, "payload")?.text !== dataOf(job, "payload")?.text;
   async function replay() {
     const { new_execution_ids } = await change("POST /api/dead-letter:replay", { execution_ids });
     tell(`Replayed ${name}.`);
     go(`runs/${new_execution_ids[0]}`);
   }
   return [
-    isUnresolved && action("Replay", replay, { look: "primary" }),
+    isUnresolved && action("Replay", "ReplayDeadLetters", replay, { look: "primary" }),
     job &&
       job.status !== "CANCELLED" &&
-      action(isUnresolved ? "Run with another payload" : "Run again", () => askTrigger(job, dataOf(run, "payload"))),
+      action(
+        isUnresolved ? "Run with another payload" : "Run again",
+        hasOwnPayload || isUnresolved ? WITH_PAYLOAD : "TriggerJob",
+        () => askTrigger(job, dataOf(run, "payload")),
+      ),
     isUnresolved &&
-      finalAction("Discard", name, "The dead letter can no longer be replayed.", () =>
+      finalAction("Discard", "DiscardDeadLetters", name, "The dead letter can no longer be replayed.", () =>
         change("POST /api/dead-letter:discard", { execution_ids }),
       ),
   ];

@@ -137,12 +137,12 @@ function actions(workflow) {
       },
     });
   return [
-    status === "SCHEDULED" && action("Run now", trigger, { look: "primary" }),
+    status === "SCHEDULED" && action("Run now", "TriggerWorkflow", trigger, { look: "primary" }),
     status === "PAUSED"
-      ? action("Resume", () => change("POST /api/workflows/{workflow_id}:resume", { workflow_id }))
-      : isOpen && action("Pause", pause),
+      ? action("Resume", "ResumeWorkflow", () => change("POST /api/workflows/{workflow_id}:resume", { workflow_id }))
+      : isOpen && action("Pause", "PauseWorkflow", pause),
     isOpen &&
-      finalAction("Cancel", name, "Every step and its unfinished runs are cancelled.", () =>
+      finalAction("Cancel", "CancelWorkflow", name, "Every step and its unfinished runs are cancelled.", () =>
         change("DELETE /api/workflows/{workflow_id}", { workflow_id }),
       ),
   ];

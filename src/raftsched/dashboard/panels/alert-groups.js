@@ -1,5 +1,6 @@
 // The open alerts, one line for each rule and cause. A line opens to show its alerts.
 
+import { may } from "../api/rights.js";
 import { h } from "../lib/dom.js";
 import { count, plural, words } from "../lib/format.js";
 import { code, link, prose } from "../ui/layout.js";
@@ -71,7 +72,7 @@ function member({ id, message, next_step, execution_id, job_id, queue, node, rai
   const path =
     (execution_id && `runs/${execution_id}`) ||
     (job_id && `jobs/${job_id}`) ||
-    (queue && `queues/${queue}`) ||
+    (queue && may("GetQueue") && `queues/${queue}`) ||
     (node ? "nodes" : "");
   return h(
     "li",

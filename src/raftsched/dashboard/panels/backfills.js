@@ -17,7 +17,7 @@ export function backfills(job) {
   const reading = read("GET /api/backfills", { job_id: job.job_id, limit: 10 });
   return card(
     "Backfills",
-    action("Backfill", () => askBackfill(job)),
+    action("Backfill", "CreateBackfill", () => askBackfill(job)),
     loaded(reading, ({ items }) =>
       items.length
         ? h("ul.lines", {}, items.map(line))
@@ -30,7 +30,9 @@ export function backfills(job) {
 function line({ id, start, end, status, total, fired, passed_over }) {
   const stop =
     status === "RUNNING" &&
-    action("Stop", () => change("POST /api/backfills/{id}:cancel", { id }), { about: `backfill ${id}` });
+    action("Stop", "CancelBackfill", () => change("POST /api/backfills/{id}:cancel", { id }), {
+      about: `backfill ${id}`,
+    });
   return h(
     "li",
     { key: id },

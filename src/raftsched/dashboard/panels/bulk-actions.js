@@ -28,7 +28,9 @@ export const bulkList = (actions) => h("ul.lines", {}, actions.map(line));
 function line({ id, kind, status, changed, expected, refused, refusals, progress, caller, create_time }) {
   const stop =
     status === "RUNNING" &&
-    action("Stop", () => change("POST /api/bulk-actions/{id}:cancel", { id }), { about: `bulk action ${id}` });
+    action("Stop", "CancelBulkAction", () => change("POST /api/bulk-actions/{id}:cancel", { id }), {
+      about: `bulk action ${id}`,
+    });
   return h(
     "li",
     { key: id },

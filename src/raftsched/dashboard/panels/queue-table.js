@@ -1,6 +1,7 @@
 // Queues with their backlog, and the button that pauses or resumes a queue.
 
-import { change, mayChange } from "../api/change.js";
+import { change } from "../api/change.js";
+import { may } from "../api/rights.js";
 import { askPause } from "../dialogs/pause.js";
 import { h } from "../lib/dom.js";
 import { count, rate } from "../lib/format.js";
@@ -23,10 +24,12 @@ export function oldestWait({ oldest_ready_age }) {
 
 /** @param {Api.QueueStatus} queue */
 export function queueSwitch({ name, pause }) {
-  if (pause) return action("Resume", () => change("POST /api/queues/{name}:resume", { name }), { about: name });
+  if (pause)
+    return action("Resume", "ResumeQueue", () => change("POST /api/queues/{name}:resume", { name }), { about: name });
   const effect = "Workers take nothing more from this queue. Its jobs still fire, and runs under way go on.";
   return action(
     "Pause",
+    "PauseQueue",
     () => askPause(name, effect, (note) => change("POST /api/queues/{name}:pause", { name, note })),
     { about: name },
   );
@@ -42,6 +45,6 @@ export function queueTable(queues, whole = true) {
     whole && ["Workers", ({ workers }) => count(workers), "number"],
     whole && ["Succeeding", ({ rates }) => rate(rates?.succeeded_per_s ?? 0), "number"],
     whole && ["Failing", ({ rates }) => rate(rates?.failed_per_s ?? 0), "number"],
-    whole && mayChange() && ["Actions", queueSwitch, "actions"],
+    whole && may("PauseQueue") && ["Actions", queueSwitch, "actions"],
   ]);
 }

@@ -1,5 +1,6 @@
 // The table of pages, in the groups and the order of the navigation.
 
+import { may } from "../api/rights.js";
 import { decoded, route } from "../lib/route.js";
 import { alertsPage } from "../pages/alerts.js";
 import { calendarsPage } from "../pages/calendars.js";
@@ -21,9 +22,9 @@ import { empty, heading, link, sheet } from "../ui/layout.js";
 
 /** @import {Child} from "../lib/dom.js" */
 /**
- * `page` shows the path itself, and `item` a path with an id after it.
+ * `page` shows the path itself, and `item` a path with an id after it. `needs` is a call that not every viewer may make.
  * @typedef {{path: string, title: string, shape: import("../ui/icon.js").IconName, page: () => Child,
- *   item?: (id: string) => Child}} Section
+ *   item?: (id: string) => Child, needs?: Api.CallName}} Section
  */
 
 /** @type {Section[][]} */
@@ -40,17 +41,26 @@ export const SECTIONS = [
     { path: "calendars", title: "Calendars", shape: "calendar", page: calendarsPage },
   ],
   [
-    { path: "queues", title: "Queues", shape: "stack", page: queuesPage, item: queuePage },
-    { path: "workers", title: "Workers", shape: "chip", page: workersPage },
-    { path: "limits", title: "Limits", shape: "gauge", page: limitsPage },
+    { path: "queues", title: "Queues", shape: "stack", page: queuesPage, item: queuePage, needs: "ListQueues" },
+    { path: "workers", title: "Workers", shape: "chip", page: workersPage, needs: "ListWorkers" },
+    { path: "limits", title: "Limits", shape: "gauge", page: limitsPage, needs: "ListLimits" },
     { path: "nodes", title: "Nodes", shape: "server", page: nodesPage },
     { path: "changes", title: "Changes", shape: "pen", page: changesPage },
   ],
 ];
 
+/** @param {Section} section */
+export const isOffered = ({ needs }) => !needs || may(needs);
+
 export function currentPage() {
   const [first, id] = route().path.split("/");
   const section = SECTIONS.flat().find(({ path }) => path === first);
+  if (section && !isOffered(section)) {
+    return [
+      heading(section.title),
+      sheet(empty("This page needs a role for all namespaces", link("Go to the overview", ""))),
+    ];
+  }
   const page = id ? section?.item?.(decoded(id)) : section?.page();
   return (
     page ?? [heading("Page not found"), sheet(empty("This address leads nowhere", link("Go to the overview", "")))]

@@ -1,17 +1,17 @@
 // The navigation and the reader's preferences. On a phone they fold into a menu.
 
-import { access } from "../api/change.js";
 import { openAlerts, status } from "../api/cluster.js";
-import { useToken } from "../api/session.js";
+import { ownNamespace, reader } from "../api/rights.js";
+import { session, useToken } from "../api/session.js";
 import { h } from "../lib/dom.js";
-import { roughly } from "../lib/format.js";
+import { roughly, words } from "../lib/format.js";
 import { prefer, preferences } from "../lib/preferences.js";
 import { redraw } from "../lib/redraw.js";
 import { href, route } from "../lib/route.js";
 import { SYSTEM_ZONE } from "../lib/time.js";
 import { control } from "../ui/fields.js";
 import { icon } from "../ui/icon.js";
-import { SECTIONS } from "./routes.js";
+import { isOffered, SECTIONS } from "./routes.js";
 
 const THEMES = { "": "System theme", light: "Light theme", dark: "Dark theme" };
 const ZONES = { "": `${SYSTEM_ZONE.split("/").at(-1)?.replaceAll("_", " ")} time (local)`, UTC: "UTC" };
@@ -32,12 +32,26 @@ export function sidebar() {
       h(
         "nav",
         { "aria-label": "Main", onclick: () => setOpen(false) },
-        SECTIONS.map((group) => h("ul", {}, group.map(entry))),
+        SECTIONS.map((group) => h("ul", {}, group.filter(isOffered).map(entry))),
       ),
       control(preferences.zone, (zone) => prefer("zone", zone), { "aria-label": "Show times in", choices: ZONES }),
       control(preferences.theme, (theme) => prefer("theme", theme), { "aria-label": "Theme", choices: THEMES }),
-      access()?.tokens && h("button", { onclick: () => useToken("") }, "Sign out"),
+      signedIn(),
+      session.token && h("button", { onclick: () => useToken("") }, "Sign out"),
     ),
+  );
+}
+
+function signedIn() {
+  const { caller, grant } = reader() ?? {};
+  if (!caller || !grant) return undefined;
+  const role = [words(grant.role ?? ""), ownNamespace() && ` in ${ownNamespace()}`];
+  return h(
+    "p.reader",
+    {},
+    h("span.unseen", {}, "Signed in as "),
+    h("strong", {}, caller.name),
+    h("span.detail", {}, role),
   );
 }
 

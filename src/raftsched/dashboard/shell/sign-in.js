@@ -1,6 +1,7 @@
-// Asks for a token, if the node wants one.
+// Asks for a token, if the node wants one or the reader has no role that may look.
 
 import { asProblem, call } from "../api/client.js";
+import { reload } from "../api/readings.js";
 import { useToken } from "../api/session.js";
 import { h } from "../lib/dom.js";
 import { redraw } from "../lib/redraw.js";
@@ -11,7 +12,8 @@ import { BRAND } from "./sidebar.js";
 const form = { token: "" };
 let refusal = "";
 
-export function signIn() {
+/** @param {string} [lack] the reason why the present token or person sees nothing */
+export function signIn(lack) {
   /** @param {HTMLElement} element */
   const mounted = (element) => element.focus();
   return h(
@@ -28,9 +30,9 @@ export function signIn() {
         pattern: "[ -~]+",
         autocomplete: "current-password",
         mounted,
-        hint: "The read token lets you look. The write token also lets you act. This tab keeps the token until you close it.",
+        hint: "An admin makes tokens with raftsched token create. This tab keeps the token until you close it.",
       }),
-      refusal && h("div", { role: "alert" }, notice("bad", refusal)),
+      (refusal || lack) && h("div", { role: "alert" }, notice("bad", refusal || lack)),
       h("button.primary", {}, "Sign in"),
     ),
   );
@@ -41,9 +43,10 @@ async function onsubmit(event) {
   event.preventDefault();
   const token = form.token.trim();
   try {
-    await call("GET /api/access", {}, { token });
+    await call("GET /api/whoami", {}, { token });
     form.token = refusal = "";
     useToken(token);
+    reload();
   } catch (error) {
     const problem = asProblem(error);
     refusal = problem.status === 401 ? "The node does not know this token." : problem.message;

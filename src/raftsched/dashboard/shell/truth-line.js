@@ -1,8 +1,8 @@
 // The truth line says how far the page can be trusted. On Nodes it adds the log entry and compares the digests.
 
-import { access } from "../api/change.js";
 import { members, status } from "../api/cluster.js";
 import { live, toggleFrozen } from "../api/live.js";
+import { may } from "../api/rights.js";
 import { h } from "../lib/dom.js";
 import { count, plural } from "../lib/format.js";
 import { href, route } from "../lib/route.js";
@@ -34,7 +34,7 @@ export function truthLine() {
     h(
       "div.row",
       {},
-      access()?.role === "read" && h("span.badge.plain", {}, "Read-only"),
+      !may("PauseJob") && h("span.badge.plain", {}, "Read-only"),
       data &&
         h("span", { class: live.frozen && "badge warn" }, `${live.frozen ? "Frozen at" : "Updated"} ${clock(readMs)}`),
       h("button", { onclick: toggleFrozen }, live.frozen ? "Go live" : "Freeze"),

@@ -1,16 +1,17 @@
 // A button that changes something. Readers without that right do not see it.
 
-import { mayChange } from "../api/change.js";
 import { asProblem } from "../api/client.js";
+import { may } from "../api/rights.js";
 import { h } from "../lib/dom.js";
 import { sentence } from "../lib/format.js";
 import { tell } from "./toast.js";
 
 /**
- * @param {string} label @param {() => unknown} act opens a dialog, or makes the change
+ * @param {string} label @param {Api.CallName} needs
+ * @param {() => unknown} act opens a dialog, or makes the change
  * @param {{look?: "primary" | "bad", about?: string}} options `about` tells equal buttons apart for screen readers
  */
-export function action(label, act, { look, about } = {}) {
+export function action(label, needs, act, { look, about } = {}) {
   /** @param {MouseEvent & {currentTarget: HTMLElement}} event */
   async function onclick({ currentTarget: button, detail: clicks }) {
     if (button.ariaDisabled || clicks > 1) return;
@@ -25,7 +26,7 @@ export function action(label, act, { look, about } = {}) {
     }
   }
   return (
-    mayChange() &&
+    may(needs) &&
     h("button", { type: "button", class: look, "aria-label": about && `${label} ${about}`, onclick }, label)
   );
 }

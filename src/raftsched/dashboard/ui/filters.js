@@ -1,6 +1,7 @@
 // Controls that narrow a list. Their values live in the address.
 
 import { status } from "../api/cluster.js";
+import { ownNamespace } from "../api/rights.js";
 import { h } from "../lib/dom.js";
 import { words } from "../lib/format.js";
 import { refine, route } from "../lib/route.js";
@@ -55,6 +56,7 @@ export function chosen(name, choices) {
  * @param {string} name
  */
 export function exact(name, placeholder = words(name)) {
+  if (name === "namespace" && ownNamespace()) return undefined;
   /** @param {{target: HTMLInputElement}} event */
   const onchange = ({ target }) => refine({ [name]: target.value.trim() });
   return h("input", {

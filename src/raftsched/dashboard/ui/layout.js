@@ -24,8 +24,12 @@ export function heading(title, { parent, badge, detail, actions } = {}) {
   );
 }
 
+/** @type {Child} stands for data that the reader may not see. A card with such content is left out. */
+export const FORBIDDEN = [];
+
 /** @param {string} title @param {Child} aside shown opposite the title @param {...Child} content */
 export function card(title, aside, ...content) {
+  if (content.includes(FORBIDDEN)) return undefined;
   return h(
     "section.card",
     { "aria-label": title },

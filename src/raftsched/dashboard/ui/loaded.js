@@ -6,7 +6,7 @@ import { h } from "../lib/dom.js";
 import { sentence } from "../lib/format.js";
 import { hrefWith, route } from "../lib/route.js";
 import { clock } from "../lib/time.js";
-import { empty, heading, notice, prose } from "./layout.js";
+import { empty, FORBIDDEN, heading, notice, prose } from "./layout.js";
 
 /** @import {Reading} from "../api/readings.js" */
 /** @import {Child} from "../lib/dom.js" */
@@ -15,7 +15,8 @@ export const PAGE_SIZE = 50;
 const OLD_MS = 25_000;
 
 /** @template T @param {Reading<T>} reading @param {(data: T) => Child} show @returns {Child} */
-export function loaded({ data, problem }, show) {
+export function loaded({ data, problem, forbidden }, show) {
+  if (forbidden) return FORBIDDEN;
   if (!problem) return [undefined, data ? show(data) : h("div.loading", {}, h("span.unseen", {}, "Loading"))];
   const retry = h("button", { type: "button", onclick: () => reload() }, "Try again");
   const mayPass = ![400, 404, 422].includes(problem.status);

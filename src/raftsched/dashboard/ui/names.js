@@ -1,5 +1,6 @@
 // Names and links for the things that many pages mention.
 
+import { may } from "../api/rights.js";
 import { capitalized, plural } from "../lib/format.js";
 import { duration, durationMs } from "../lib/time.js";
 import { link } from "./layout.js";
@@ -40,7 +41,7 @@ export const jobLink = (subject) =>
 export const runLink = (id) => link(`Run ${id}`, `runs/${id}`);
 
 /** @param {string} name */
-export const queueLink = (name) => link(name, `queues/${name}`);
+export const queueLink = (name) => (may("GetQueue") ? link(name, `queues/${name}`) : name);
 
 /** @param {string} namespace @param {string} text */
 export const inNamespace = (namespace, text) => (namespace === "default" ? text : `${namespace} · ${text}`);

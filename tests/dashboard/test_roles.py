@@ -1,0 +1,128 @@
+"""The page shows who is signed in, and offers only the pages and actions of that role. Any refusal fails a test."""
+
+from collections.abc import Iterator
+from contextlib import closing
+from dataclasses import dataclass
+
+import pytest
+from playwright.sync_api import expect
+
+from tests.cluster.harness import Cluster
+from tests.dashboard.shop import Shop, quiet_hour
+from tests.dashboard.test_connection import sign_in
+from tests.dashboard.visitor import Visitor
+from tests.waiting import until
+
+pytestmark = [pytest.mark.cluster, pytest.mark.parametrize("screen", ["desktop"])]
+
+HEADER = "X-Forwarded-Email"
+SHARED_PAGES = ["Queues", "Workers", "Limits"]
+OWN_PAGES = ["Overview", "Failures", "Alerts", "Jobs", "Runs", "Workflows", "Calendars", "Nodes", "Changes"]
+
+
+@dataclass(frozen=True)
+class Teams:
+    url: str
+    tokens: dict[str, str]
+    job: str
+    dead_letter: str
+
+
+@pytest.fixture(scope="module")
+def teams(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Teams]:
+    """A node that enforces roles, with jobs in the namespaces sales and default."""
+    folder = tmp_path_factory.mktemp("teams") / "cluster"
+    with closing(Cluster(folder, nodes=1, worker_app="tests.dashboard.handlers:app")) as cluster:
+        cluster.nodes[1].command += [f"--auth-user-header={HEADER}", "--auth-trusted-proxy=127.0.0.1"]
+        shop = Shop(cluster.start())
+        until(lambda: (status := shop.get("status"))["level"] == status["highest_level"], "the level has risen")
+        shop.start_worker("worker-1")
+        shop.job("payroll", cron_expr=f"0 {quiet_hour()} * * *")
+        job = shop.job("forecast", namespace="sales", cron_expr=f"0 {quiet_hour()} * * *")
+        failing = shop.job("offer", "mail.send", namespace="sales", payload={"bounce": "no such box"}, max_attempts=1)
+        dead_letter = shop.run_of(failing, "DEAD_LETTER")
+        cluster.workers["worker-1"].kill()
+        grants = {
+            "root": {"role": "ADMIN"},
+            "robot": {"role": "WORKER"},
+            "wallboard": {"role": "VIEWER", "namespace": "sales"},
+            "ann@example.com": {"role": "OPERATOR", "namespace": "sales", "kind": "PERSON"},
+            "bob@example.com": {"role": "EDITOR", "kind": "PERSON"},
+        }
+        made = {
+            name: shop.call("POST", "grants", name=name, **{"kind": "TOKEN"} | grant) for name, grant in grants.items()
+        }
+        shop.call("PUT", "access-mode", mode="ENFORCE")
+        yield Teams(shop.url, {name: answer.get("token") for name, answer in made.items()}, job, dead_letter)
+
+
+def offers(visitor: Visitor, *actions: str) -> None:
+    expect(visitor.heading.get_by_role("button")).to_have_text(list(actions))
+
+
+def settles_without_trouble(visitor: Visitor) -> None:
+    expect(visitor.page.locator(".loading")).to_have_count(0)
+    expect(visitor.main.get_by_role("button", name="Try again")).to_have_count(0)
+    expect(visitor.main).not_to_contain_text("payroll")
+
+
+def test_a_viewer_of_one_namespace_gets_pages_without_errors(visitor: Visitor, teams: Teams) -> None:
+    visitor.expected_refusals.add(401)
+    visitor.open(teams.url)
+    sign_in(visitor, teams.tokens["robot"])
+    visitor.sees("does not include the dashboard")
+    sign_in(visitor, teams.tokens["wallboard"])
+    visitor.sees("Signed in as wallboard", "Viewer in sales", within=visitor.page.get_by_role("banner"))
+    visitor.sees("Read-only", within=visitor.truth)
+    visitor.sees("no such box", within=visitor.card("Failures by cause"))
+    visitor.sees("offer", within=visitor.card("Latest runs"))
+    visitor.inspect()
+    expect(visitor.page.get_by_role("navigation", name="Main").get_by_role("link")).to_have_text(OWN_PAGES)
+    for page in OWN_PAGES:
+        visitor.navigate(page)
+        settles_without_trouble(visitor)
+        offers(visitor)
+    for view, text in {f"jobs/{teams.job}": "forecast", f"runs/{teams.dead_letter}": "no such box"}.items():
+        visitor.open(teams.url, view)
+        visitor.sees(text)
+        settles_without_trouble(visitor)
+        offers(visitor)
+        expect(visitor.main.locator("a[href^='#/queues']")).to_have_count(0)
+    for page in SHARED_PAGES:
+        visitor.open(teams.url, page.lower())
+        visitor.sees(page, "needs a role for all namespaces")
+
+
+def test_a_proxy_signs_people_in_and_each_gets_the_actions_of_the_role(visitor: Visitor, teams: Teams) -> None:
+    def arrive(person: str, view: str) -> None:
+        visitor.page.goto("about:blank")
+        visitor.page.set_extra_http_headers({HEADER: person})
+        visitor.open(teams.url, view)
+
+    menu = visitor.page.get_by_role("banner")
+    arrive("ann@example.com", f"jobs/{teams.job}")
+    visitor.sees("ann@example.com", "Operator in sales", within=menu)
+    expect(menu.get_by_role("button", name="Sign out")).to_have_count(0)
+    offers(visitor, "Run now", "Pause", "Cancel")
+    visitor.press("Run now")
+    visitor.sees("Run forecast now", within=visitor.dialog)
+    expect(visitor.dialog.get_by_label("Payload")).to_have_count(0)
+    visitor.confirm("Run now")
+    visitor.navigate("Changes")
+    visitor.sees("ann@example.com")
+    visitor.open(teams.url, "jobs?q=forecast")
+    offers(visitor, "Pause", "Resume", "Cancel")
+    visitor.open(teams.url, f"runs/{teams.dead_letter}")
+    offers(visitor, "Replay", "Discard")
+
+    arrive("bob@example.com", f"jobs/{teams.job}")
+    offers(visitor, "Run now", "Pause", "Edit", "Cancel", "Delete")
+    visitor.navigate("Limits")
+    visitor.sees("No limits")
+    offers(visitor)
+
+    visitor.expected_refusals.add(403)
+    arrive("eve@example.com", "limits")
+    visitor.sees("eve@example.com", within=visitor.main.get_by_role("alert"))
+    sign_in(visitor, teams.tokens["root"])
+    offers(visitor, "Set a limit")
