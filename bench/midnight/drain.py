@@ -14,7 +14,7 @@ from bench.support.drain import SAMPLE_EVERY_S, SETTLE_BEFORE_DUE_S, completed, 
 from bench.support.measure import spread_ms, take_snapshot
 from bench.support.memory import PeakWatch
 from bench.support.worker_log import read_confirmations, start_columns
-from raftsched.client import LimitScope, SyncClient
+from raftsched.client import LimitScope, SyncClient, TlsFiles
 from tests.cluster.harness import Cluster
 from tests.cluster.processes import now_ms
 from tests.waiting import until
@@ -28,7 +28,9 @@ _WORKFLOWS_AT_ONCE = 16
 
 def register(cluster: Cluster, load: Load, due_ms: int) -> None:
     due_time = datetime.fromtimestamp(due_ms / 1_000, UTC)
-    with SyncClient(list(cluster.addresses.values()), timeout_s=60) as client:
+    protection = cluster.protection
+    credentials, token = (TlsFiles(protection.authority), protection.client_token) if protection else (None, None)
+    with SyncClient(list(cluster.addresses.values()), timeout_s=60, credentials=credentials, token=token) as client:
         for tenant, (concurrency, weight) in TENANT_LIMITS.items() if "limits" in load.traits else ():
             client.put_limit(LimitScope.TENANT, tenant, concurrency=concurrency, weight=weight)
         client.create_many(load.jobs(due_time))
@@ -44,9 +46,15 @@ def is_over(cluster: Cluster, load: Load, due_ms: int) -> bool:
 
 
 def one_run(
-    load: Load, folder: Path, python: str = sys.executable, creates_per_s: float = SLOWEST_CREATES_PER_S
+    load: Load,
+    folder: Path,
+    python: str = sys.executable,
+    creates_per_s: float = SLOWEST_CREATES_PER_S,
+    *,
+    protected: bool = False,
 ) -> dict[str, Any]:
-    with closing(Cluster(folder, session_ttl_ms=10_000, worker_app="bench.midnight.handlers:app")) as cluster:
+    app = "bench.midnight.handlers:app"
+    with closing(Cluster(folder, session_ttl_ms=10_000, worker_app=app, protected=protected)) as cluster:
         for node in cluster.nodes.values():
             node.command[0] = python
         cluster.start()

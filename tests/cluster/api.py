@@ -49,7 +49,7 @@ def error_of(error: grpc.RpcError) -> tuple[grpc.StatusCode, str, list[str]]:
 class Node:
     """Stubs of one node."""
 
-    def __init__(self, address: str) -> None:
+    def __init__(self, address: str, credentials: grpc.ChannelCredentials | None = None) -> None:
         self.address = address
         self.sits_out_until = 0.0
         # Without its own pool of subchannels a test would see the backoff of a node that another test killed.
@@ -61,7 +61,11 @@ class Node:
             ("grpc.max_receive_message_length", 64 << 20),
             ("grpc.max_send_message_length", 64 << 20),
         ]
-        self.channel = grpc.insecure_channel(address, options)
+        self.channel = (
+            grpc.secure_channel(address, credentials, options)
+            if credentials
+            else grpc.insecure_channel(address, options)
+        )
         self.jobs = job_pb2_grpc.JobServiceStub(self.channel)
         self.executions = execution_pb2_grpc.ExecutionServiceStub(self.channel)
         self.cluster = cluster_pb2_grpc.ClusterServiceStub(self.channel)
@@ -88,8 +92,9 @@ class Node:
 class Api:
     """Calls that go on over the nodes until one answers or the deadline passes."""
 
-    def __init__(self, addresses: Sequence[str]) -> None:
-        self.nodes = [Node(address) for address in addresses]
+    def __init__(self, addresses: Sequence[str], credentials: grpc.ChannelCredentials | None = None) -> None:
+        self._credentials = credentials
+        self.nodes = [Node(address, credentials) for address in addresses]
         self._turn = itertools.count()
         # Attempts that failed and were tried again, by their status code.
         self.retried: Counter[str] = Counter()
@@ -99,7 +104,7 @@ class Api:
             node.close()
 
     def add(self, address: str) -> None:
-        self.nodes.append(Node(address))
+        self.nodes.append(Node(address, self._credentials))
 
     def call(self, attempt: Callable[[Node], T], deadline_s: float = 40.0, node: Node | None = None) -> T:
         """Tries nodes in turn (or `node` alone). Raises what a node refused, or the last failure when time is up."""

@@ -14,6 +14,7 @@ from tests.cluster.api import Api, Node
 from tests.cluster.links import Links
 from tests.cluster.namespaces import Namespaces
 from tests.cluster.processes import Process, free_ports, now_ms
+from tests.cluster.protection import Protection
 from tests.cluster.run_log import FOLDER_VARIABLE, read_runs
 from tests.waiting import until
 
@@ -51,6 +52,7 @@ class Cluster:
         worker_app: str = WORKER_APP,
         breakable_links: bool = False,
         namespaces: bool = False,
+        protected: bool = False,
         machines: Mapping[int, Machine] | None = None,
     ) -> None:
         self.folder = folder
@@ -66,7 +68,8 @@ class Cluster:
         else:
             self.addresses = self._namespaces.addresses
         self._links = Links(peer_ports(self.addresses)) if breakable_links else None
-        self.api = Api(list(self.addresses.values()))
+        self.protection = Protection(folder / "secrets") if protected else None
+        self.api = Api(list(self.addresses.values()), self.protection and self.protection.admin_credentials())
         self._worker_app = worker_app
         self.workers: dict[str, Process] = {}
         self._settings: dict[str, object] = {"session_ttl": f"{session_ttl_ms}ms"}
@@ -94,6 +97,8 @@ class Cluster:
         config = self.folder / f"node-{number}.toml"
         config.write_text("\n".join(lines) + "\n")
         command = [python, "-m", "raftsched.cli.main", "node", f"--config={config}"]
+        if self.protection is not None:
+            command += self.protection.node_options
         if self._namespaces is not None:
             command = [*self._namespaces.enter(number), *command]
         environment = self._machine(number).environment
@@ -151,6 +156,8 @@ class Cluster:
         for node in self.nodes.values():
             node.start()
         self.wait_serving()
+        if self.protection is not None:
+            self.protection.make_tokens(self.addresses.values())
         return self
 
     def close(self) -> None:
@@ -173,7 +180,8 @@ class Cluster:
         """Returns once it has a session. It connects to `addresses`, all nodes' own by default."""
         command = [python, "-m", "raftsched.cli.main", "worker", self._worker_app, f"--name={name}", *options]
         command += [f"--node={address}" for address in addresses or self.addresses.values()]
-        environment = {**(environment or {}), FOLDER_VARIABLE: str(self.runs_folder)}
+        access = self.protection.environment(self.protection.worker_token) if self.protection else {}
+        environment = {**access, **(environment or {}), FOLDER_VARIABLE: str(self.runs_folder)}
         worker = Process(name, command, self.folder / "logs" / f"{name}.log", environment)
         self.workers[name] = worker
         worker.start()
