@@ -32,20 +32,15 @@ def guarded(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Cluster]
         yield cluster
 
 
-def sign_in(visitor: Visitor, token: str) -> None:
-    visitor.main.get_by_label("Token").fill(token)
-    visitor.press("Sign in")
-
-
 @pytest.mark.parametrize(("screen", "guarded"), [("phone", 1)], indirect=["guarded"])
 def test_a_reader_signs_in_to_an_empty_cluster(visitor: Visitor, guarded: Cluster) -> None:
     visitor.expected_refusals |= {401, 404}
     url = guarded.http_url(1)
     visitor.open(url, "limits")
-    sign_in(visitor, "wrong")
+    visitor.sign_in("wrong")
     visitor.sees("does not know this token")
     visitor.inspect()
-    sign_in(visitor, TOKENS["read"])
+    visitor.sign_in(TOKENS["read"])
     visitor.sees("No limits")
     visitor.sees("Read-only", within=visitor.truth)
     expect(visitor.main.get_by_role("button")).to_have_count(0)
@@ -72,7 +67,7 @@ def test_the_page_continues_on_another_node(visitor: Visitor, guarded: Cluster) 
     guarded.api.create(job_pb2.Job(name="leap", handler="idle", interval={"every": {"seconds": 86_400}}))
     url = guarded.http_url(1)
     visitor.open(url, "nodes")
-    sign_in(visitor, TOKENS["write"])
+    visitor.sign_in(TOKENS["write"])
     visitor.sees("confirmed by 3 of 3 · all digests equal", within=visitor.truth)
     visitor.navigate("Jobs")
     visitor.sees("Data from node 1 · 3 of 3 nodes connected", within=visitor.truth)

@@ -9,7 +9,6 @@ from playwright.sync_api import expect
 
 from tests.cluster.harness import Cluster
 from tests.dashboard.shop import Shop, quiet_hour
-from tests.dashboard.test_connection import sign_in
 from tests.dashboard.visitor import Visitor
 from tests.waiting import until
 
@@ -69,9 +68,9 @@ def settles_without_trouble(visitor: Visitor) -> None:
 def test_a_viewer_of_one_namespace_gets_pages_without_errors(visitor: Visitor, teams: Teams) -> None:
     visitor.expected_refusals.add(401)
     visitor.open(teams.url)
-    sign_in(visitor, teams.tokens["robot"])
+    visitor.sign_in(teams.tokens["robot"])
     visitor.sees("does not include the dashboard")
-    sign_in(visitor, teams.tokens["wallboard"])
+    visitor.sign_in(teams.tokens["wallboard"])
     visitor.sees("Signed in as wallboard", "Viewer in sales", within=visitor.page.get_by_role("banner"))
     visitor.sees("Read-only", within=visitor.truth)
     visitor.sees("no such box", within=visitor.card("Failures by cause"))
@@ -124,5 +123,5 @@ def test_a_proxy_signs_people_in_and_each_gets_the_actions_of_the_role(visitor: 
     visitor.expected_refusals.add(403)
     arrive("eve@example.com", "limits")
     visitor.sees("eve@example.com", within=visitor.main.get_by_role("alert"))
-    sign_in(visitor, teams.tokens["root"])
+    visitor.sign_in(teams.tokens["root"])
     offers(visitor, "Set a limit")

@@ -52,6 +52,10 @@ class Visitor:
         self.page.goto(f"{url}/#/{view}")
         self.page.evaluate("new Promise((drawn) => requestAnimationFrame(() => requestAnimationFrame(drawn)))")
 
+    def sign_in(self, token: str) -> None:
+        self.main.get_by_label("Token").fill(token)
+        self.press("Sign in")
+
     def open_menu(self) -> None:
         expect(self.page.get_by_role("banner")).to_be_visible()
         if (menu := self.page.get_by_role("button", name="Menu", expanded=False)).is_visible():

@@ -40,7 +40,7 @@ TRANSCRIPTS = [
 ]
 # The arguments of each call of `raftsched` in a shell block.
 COMMANDS = [
-    shlex.split(arguments, comments=True)
+    shlex.split(arguments.removesuffix(" &"), comments=True)
     for page in PAGES
     for block in code_blocks(page, "sh")
     for arguments in re.findall(r"(?:^|^\.venv/bin/|\| )raftsched ([^|>\n]+)", block.replace("\\\n", ""), re.MULTILINE)

@@ -104,7 +104,7 @@ class Dialogue:
             if smtp.security == "starttls":
                 connection.starttls(context=self._tls)
             if smtp.user:
-                connection.login(smtp.user, smtp.password)
+                connection.login(smtp.user, smtp.current_password())
             connection.send_message(letter)
             # The server has accepted the message, so a failed goodbye must not send it again.
             with suppress(OSError):

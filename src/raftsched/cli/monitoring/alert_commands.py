@@ -4,12 +4,14 @@ import os
 from collections.abc import Sequence
 
 import click
+from click.core import ParameterSource
 
 from raftsched.cli.connection import Connection, connects, connects_to_read
 from raftsched.cli.printing.answers import print_answer, print_list
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP, Failure
 from raftsched.cli.printing.output import document, duration_ms, harmless, local_time, print_json, print_table
 from raftsched.cli.printing.watching import connects_and_watches
+from raftsched.cli.reading.input_warnings import exposed_secret, warn
 from raftsched.cli.reading.names import JOB, any_namespace
 from raftsched.cli.reading.scope import OneValue, required_labels
 from raftsched.cli.reading.values import DURATION, GIVEN, PAIR, WholeNumber, Word, any_of
@@ -227,6 +229,10 @@ def put_channel(
       raftsched alert channel put ops --url https://example.com/hooks/ops
       raftsched alert channel put mail --email ops@example.com --cluster-alarms
     """
+    if click.get_current_context().get_parameter_source("secret") is ParameterSource.COMMANDLINE:
+        warn(exposed_secret("--secret", "RAFTSCHED_WEBHOOK_SECRET"))
+    if url and "?" in url:
+        warn(exposed_secret("the query of --url", "RAFTSCHED_WEBHOOK_URL"))
     if not url and not email:
         url = os.environ.get("RAFTSCHED_WEBHOOK_URL")
     if bool(url) == bool(email):

@@ -2,6 +2,7 @@
 
 import tomllib
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -288,13 +289,17 @@ def _alerts(key: str, value: Any, folder: Path) -> dict[str, Any]:
     return options | {key: settings}
 
 
+def _read_password(name: str) -> str:
+    return decoded(read_file(Path(name), max_mib=1)).rstrip("\r\n")
+
+
 def _smtp(key: str, value: Any, folder: Path) -> dict[str, Any]:
     settings = _parts(key, value, folder)
     if not {"server", "sender"} <= settings.keys():
         raise ValueError(f'[{key}] needs server = "HOST:PORT" and sender = "ADDRESS"')
     if path := settings.pop("password_file", None):
-        content = _with_key(f"{key}.password_file", lambda name: read_file(Path(name), max_mib=1), str(path))
-        settings["password"] = decoded(content).rstrip("\r\n")
+        settings["password"] = _with_key(f"{key}.password_file", _read_password, str(path))
+        settings["read_password"] = partial(_read_password, str(path.absolute()))
     try:
         return {key: SmtpSettings(**settings)}
     except InvalidField as error:

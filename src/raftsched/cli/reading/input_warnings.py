@@ -24,6 +24,10 @@ def warn(message: str) -> None:
         context.meta.setdefault(__name__, {})[message] = None
 
 
+def exposed_secret(option: str, variable: str) -> str:
+    return f"other users of this machine can read {option} in the process list; put a secret into {variable} instead"
+
+
 def warn_about_weekdays(expressions: Iterable[str]) -> None:
     """Warns about each cron expression whose weekday numbers may be Quartz's, and about `@every 6M`."""
     expressions = list(expressions)

@@ -3,6 +3,7 @@
 import importlib
 import logging
 import os
+import re
 import sys
 from datetime import timedelta
 
@@ -11,6 +12,7 @@ import click
 from raftsched.cli.connection import Connection, chosen_connection, node_option
 from raftsched.cli.node.settings import LOG_FORMATS, LOG_LEVELS
 from raftsched.cli.printing.exit_codes import USAGE, Failure, reported
+from raftsched.cli.reading.input_warnings import exposed_secret
 from raftsched.cli.reading.values import DURATION, WholeNumber, Word
 from raftsched.cli.reload import own_command_without, run_reloading
 from raftsched.cli.worker.bounded_exit import bounded_exit
@@ -24,13 +26,23 @@ from raftsched.client.worker.signals import surviving_sighup
 # Commands are processes: a machine runs fewer of them at once than coroutines.
 _SHELL_CONCURRENCY = 10
 _HEADERS_VARIABLE = "RAFTSCHED_HTTP_HEADERS"
+_URL_VARIABLE = "RAFTSCHED_HANDLER_URL"
+_SECRET_IN_URL = re.compile(r"//[^/]*@|\?")
+_SECRET_HEADER = re.compile(r"^[^:]*(auth|cookie|key|secret|token)", re.IGNORECASE)
 _HTTP_TIMEOUT_MS = 600_000
 
 
 @click.command("worker")
 @click.argument("application", required=False, metavar="[MODULE:APP]")
 @click.option("--shell", is_flag=True, help="Run the shell commands that jobs carry; read the warning above first.")
-@click.option("--http", "url", metavar="URL", help="Post each execution to this URL.")
+@click.option(
+    "--http",
+    "url",
+    is_flag=False,
+    flag_value="",
+    metavar="[URL]",
+    help=f"Post each execution to this URL. If it holds a secret, leave it out and set {_URL_VARIABLE}.",
+)
 @click.option(
     "--handler", "handlers", multiple=True, help="With --http: a handler to serve; repeat for several.  [default: all]"
 )
@@ -144,6 +156,7 @@ def worker(
         app.name = name or app.name
         app.grace = app.grace if grace_ms is None else timedelta(milliseconds=grace_ms)
         add_worker_logging(_if_given("log_format", log_format), _if_given("log_level", log_level), app.name)
+        _warn_about_secrets(url or "", headers)
         if log_format != "json":
             served = ", ".join(app.handler_names) or "any handler"
             click.echo(f"worker {app.name} serves {', '.join(app.queues)} with {served}", err=True)
@@ -211,11 +224,19 @@ def _http_worker(
 
     return HttpWorker(
         connection.addresses,
-        url,
+        url or os.environ.get(_URL_VARIABLE, ""),
         handlers=handlers,
         headers=(*headers, os.environ.get(_HEADERS_VARIABLE, "")),
         timeout_s=(_HTTP_TIMEOUT_MS if timeout_ms is None else timeout_ms) / 1000,
     )
+
+
+def _warn_about_secrets(url: str, headers: tuple[str, ...]) -> None:
+    log = logging.getLogger("raftsched.worker")
+    if _SECRET_IN_URL.search(url):
+        log.warning(exposed_secret("the URL of --http", _URL_VARIABLE))
+    if any(map(_SECRET_HEADER.match, headers)):
+        log.warning(exposed_secret("--http-header", _HEADERS_VARIABLE))
 
 
 def _warn(app: Worker) -> None:

@@ -1,6 +1,7 @@
 """The `[alerts]` settings of a node: the thresholds of alarms, and the addresses to which it may send."""
 
 import re
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
 from urllib.parse import unquote
@@ -63,6 +64,18 @@ class SmtpSettings:
     security: str = "starttls"
     user: str = ""
     password: str = field(default="", repr=False)
+    # Reads the password's file again. Raises ValueError.
+    read_password: Callable[[], str] | None = field(default=None, repr=False, compare=False, kw_only=True)
+
+    def current_password(self) -> str:
+        """Raises OSError, so that a letter waits while the file is unfit."""
+        try:
+            password = self.read_password() if self.read_password else self.password
+        except ValueError as error:
+            raise OSError(f"alerts.smtp.password_file: {error}") from None
+        if not password or not password.isascii():
+            raise OSError("alerts.smtp.password_file must hold a password in ASCII")
+        return password
 
     def __post_init__(self) -> None:
         check_email(self.sender, "alerts.smtp.sender")

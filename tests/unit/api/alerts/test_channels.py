@@ -197,6 +197,15 @@ async def test_a_wrong_password_stops_the_channel(server: MailServer, tmp_path: 
     assert (outcome.verdict, outcome.error[:8]) == (Verdict.CHANNEL_REFUSED, "SMTP 535")
 
 
+@pytest.mark.parametrize("content", ["", "s\N{EURO SIGN}same"])
+def test_an_unfit_password_file_is_a_passing_failure(content: str) -> None:
+    smtp = SmtpSettings(
+        "mail.example.test:587", "jobs@example.test", "tls", "ann", "old", read_password=lambda: content
+    )
+    with pytest.raises(OSError, match=r"password_file must hold a password in ASCII$"):
+        smtp.current_password()
+
+
 async def test_the_answer_to_a_letter_has_its_own_time(server: MailServer, monkeypatch: pytest.MonkeyPatch) -> None:
     assert (mail.REPLY_S, mail.REPLY_TO_LETTER_S) >= (300, 600), "RFC 5321, 4.5.3.2"
     monkeypatch.setattr(mail, "REPLY_TO_LETTER_S", 0.2)

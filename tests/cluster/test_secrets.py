@@ -1,0 +1,194 @@
+"""Secrets of every kind are planted in a real cluster, used rightly and wrongly, and then found nowhere."""
+
+import base64
+import ssl
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from http.client import HTTPSConnection
+from pathlib import Path
+from typing import Any
+
+import pytest
+from aiosmtpd.controller import Controller
+from aiosmtpd.handlers import Sink
+from aiosmtpd.smtp import AuthResult, LoginPassword
+
+from raftsched.client import SyncClient, new_webhook_secret
+from tests.cluster.commands import command
+from tests.cluster.harness import Cluster, Machine
+from tests.cluster.processes import Process, free_ports
+from tests.waiting import until
+from tests.webhook_receiver import Receiver, receiving
+
+OLD_PASSWORD, PASSWORD = "planted-old-mail-password", "planted-mail-password"
+URL_PASSWORD, URL_KEY, HEADER = "planted-url-password", "planted-url-key", "planted-header"
+WRONG_TOKEN = "planted-wrong-token-0123456789"
+# A fork would show its parent's command line, and this variable rules out a fork.
+OWN_PROCESS = {"PYTHONUNBUFFERED": "1"}
+LISTINGS = ("token list", "auth whoami", "audit", "alert list", "alert channel list", "cluster status", "failures")
+PATHS = ("grants", "whoami", "audit", "alerts", "alert-channels", "status", "health", "workers", "dead-letter")
+
+
+@contextmanager
+def mail_server(folder: Path) -> Iterator[int]:
+    def authenticate(*dialogue: Any) -> AuthResult:
+        return AuthResult(success=dialogue[-1] == LoginPassword(b"jobs", PASSWORD.encode()), handled=False)
+
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    tls.load_cert_chain(folder / "node.pem", folder / "node.key")
+    (port,) = free_ports(1)
+    server = Controller(Sink(), "127.0.0.1", port, server_hostname="m", tls_context=tls, authenticator=authenticate)
+    server.start()
+    try:
+        yield port
+    finally:
+        server.stop()
+
+
+class Scene:
+    """Keeps all that anybody was shown."""
+
+    def __init__(self, cluster: Cluster, receiver: Receiver, patch: pytest.MonkeyPatch) -> None:
+        assert cluster.protection is not None
+        self.cluster, self.protection, self.receiver, self.patch = cluster, cluster.protection, receiver, patch
+        self.files = self.protection.authority.parent
+        self.stored_secret = new_webhook_secret()
+        # An address on this machine where nothing listens.
+        self.nowhere = f"127.0.0.1:{free_ports(1)[0]}"
+        self.shown: dict[str, str] = {}
+
+    def start(self, mail_port: int) -> None:
+        (self.files / "smtp").write_text(f"{OLD_PASSWORD}\n")
+        (self.files / "hook").write_text(self.receiver.secret)
+        for number, node in self.cluster.nodes.items():
+            node.command.append("--log-level=debug")
+            with (self.cluster.folder / f"node-{number}.toml").open("a") as settings:
+                settings.write(
+                    f'[alerts]\nallow_webhooks = ["{self.receiver.origin}", "http://{self.nowhere}"]\nproxy = "none"\n'
+                    'allow_emails = ["@example.test"]\nsecrets_dir = "secrets"\nauthority = "secrets/authority.pem"\n'
+                    f'[alerts.smtp]\nserver = "127.0.0.1:{mail_port}"\nsender = "jobs@example.test"\n'
+                    'user = "jobs"\npassword_file = "secrets/smtp"\n'
+                )
+        self.cluster.start()
+        for name, value in self.protection.environment(self.protection.client_token).items():
+            self.patch.setenv(name, value)
+        self.patch.setenv("RAFTSCHED_NODES", ",".join(self.cluster.addresses.values()))
+
+    def type(self, line: str, *, succeeds: bool | None = True, **variables: str) -> str:
+        with pytest.MonkeyPatch.context() as patch:
+            for name, value in variables.items():
+                patch.setenv(f"RAFTSCHED_{name}", value)
+            outcome = command(*line.split(), exit_code=None)
+        assert succeeds in (None, outcome.exit_code == 0), outcome.output
+        self.shown[f"command {len(self.shown)}: {line}"] = outcome.output
+        return outcome.output
+
+    def get(self, path: str, token: str) -> int:
+        tls = ssl.create_default_context(cafile=self.protection.authority)
+        with closing(HTTPSConnection(self.cluster.http_url(1).removeprefix("https://"), context=tls)) as connection:
+            connection.request("GET", path, headers={"Authorization": f"Bearer {token}"})
+            with connection.getresponse() as response:
+                self.shown[f"answer {len(self.shown)}: {path}"] = f"{response.headers}{response.read().decode()}"
+                return response.status
+
+
+def send_through(scene: Scene, channel: str, state: str) -> None:
+    scene.type(f"alert channel test {channel}", succeeds=None)
+    with SyncClient() as client:
+        until(
+            lambda: any(one.name == channel and one.health.state == state for one in client.alert_channels()),
+            f"{channel} is {state}",
+        )
+    scene.type(f"alert channel history {channel}")
+
+
+def use_webhooks(scene: Scene) -> None:
+    put, url = "alert channel put", f"{scene.receiver.origin}/{URL_KEY}?key={URL_KEY}"
+    assert "warning" not in scene.type(f"{put} filed --secret-file hook", WEBHOOK_URL=url)
+    send_through(scene, "filed", "WORKING")
+    scene.receiver.usual_answer = 410
+    send_through(scene, "filed", "STOPPED")
+    dead, secret = f"http://{scene.nowhere}/{URL_KEY}", scene.stored_secret
+    assert "RAFTSCHED_WEBHOOK_SECRET" in scene.type(f"{put} stored --secret {secret}", WEBHOOK_URL=dead)
+    assert "warning" not in scene.type(f"{put} stored", WEBHOOK_URL=dead, WEBHOOK_SECRET=secret)
+    send_through(scene, "stored", "FAILING")
+    for wrong in (f"http://ann:{URL_PASSWORD}@{scene.nowhere}/", f"http://127.0.0.1:1/{URL_KEY}"):
+        scene.type(f"{put} wrong", succeeds=False, WEBHOOK_URL=wrong, WEBHOOK_SECRET=secret)
+    scene.type(f"{put} wrong", succeeds=False, WEBHOOK_URL=dead, WEBHOOK_SECRET=f"{secret}!")
+    for name in (secret, "cluster.secret", "smtp"):
+        scene.type(f"{put} wrong --secret-file {name}", succeeds=False, WEBHOOK_URL=dead)
+
+
+def use_mail(scene: Scene) -> None:
+    """The node takes a changed password without a restart."""
+    scene.type("alert channel put mail --email ops@example.test")
+    send_through(scene, "mail", "STOPPED")
+    (scene.files / "smtp").write_text(f"{PASSWORD}\n")
+    send_through(scene, "mail", "WORKING")
+
+
+def use_an_http_worker(scene: Scene) -> None:
+    python, *_ = scene.cluster.nodes[1].command
+    arguments = ["worker", "--http", "--log-level=debug", "--http-header=X-Api-Key: public"]
+    variables = OWN_PROCESS | {
+        "RAFTSCHED_TOKEN": scene.protection.worker_token,
+        "RAFTSCHED_HANDLER_URL": f"http://ann:{URL_PASSWORD}@{scene.nowhere}/{URL_KEY}",
+        "RAFTSCHED_HTTP_HEADERS": f"X-Secret: {HEADER}",
+    }
+    log = scene.cluster.folder / "logs" / "worker.log"
+    worker = Process("worker", [python, "-m", "raftsched.cli.main", *arguments], log, variables)
+    scene.cluster.workers["worker"] = worker
+    worker.start()
+    assert "no answer" in scene.type("job create post --max-attempts 1 --wait", succeeds=False)
+    assert "can read --http-header in the process list" in log.read_text()
+
+
+def use_tokens(scene: Scene) -> None:
+    protection = scene.protection
+    for token in (WRONG_TOKEN, protection.worker_token, protection.cluster_secret):
+        scene.type("job list", succeeds=False, TOKEN=token)
+        assert scene.get("/api/jobs", token) in (401, 403)
+    scene.type("job list", succeeds=False, TOKEN=f"{WRONG_TOKEN}\N{EURO SIGN} x")
+    scene.type("job list", succeeds=False, TOKEN="", TOKEN_FILE=protection.client_token)
+    scene.type("token revoke workers")
+    for listing in LISTINGS:
+        scene.type(listing, succeeds=None)
+        scene.type(f"--json {listing}", succeeds=None)
+    for path in ("/metrics", *(f"/api/{path}" for path in PATHS)):
+        assert scene.get(path, protection.admin_token) == 200
+
+
+# aiosmtpd warns about an attribute that it uses itself.
+@pytest.mark.filterwarnings("ignore:Session.login_data is deprecated")
+def test_no_secret_shows_anywhere(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    machines = {1: Machine(environment=OWN_PROCESS)}
+    with (
+        receiving() as receiver,
+        closing(Cluster(tmp_path / "cluster", nodes=2, protected=True, machines=machines)) as cluster,
+    ):
+        scene = Scene(cluster, receiver, monkeypatch)
+        with mail_server(scene.files) as port:
+            scene.start(port)
+            for use in (use_webhooks, use_mail, use_an_http_worker, use_tokens):
+                use(scene)
+        scene.type(f"cluster backup {tmp_path / 'backup'}")
+        for process in cluster.processes:
+            scene.shown[f"options of {process.name}"] = Path(f"/proc/{process.pid}/cmdline").read_text()
+            scene.shown[f"log of {process.name}"] = process.log_path.read_text()
+    assert "--cluster-secret-file" in scene.shown["options of node-1"]
+
+    def bare(secret: str) -> str:
+        return secret.removeprefix("whsec_").rstrip("=")
+
+    protection = scene.protection
+    stored = [bare(scene.stored_secret), URL_KEY]
+    never_stored = [
+        *(protection.admin_token, protection.client_token, protection.worker_token, protection.cluster_secret),
+        *(WRONG_TOKEN, OLD_PASSWORD, PASSWORD, URL_PASSWORD, HEADER, bare(receiver.secret)),
+        *(bare(base64.b64encode(login.encode()).decode()) for login in (f"ann:{URL_PASSWORD}", f"\0jobs\0{PASSWORD}")),
+        (scene.files / "node.key").read_text().splitlines()[2],
+    ]
+    shown = scene.shown.items()
+    assert [(secret, place) for secret in stored + never_stored for place, text in shown if secret in text] == []
+    backup = (tmp_path / "backup").read_bytes()
+    assert [secret for secret in stored + never_stored if secret.encode() in backup] == stored
