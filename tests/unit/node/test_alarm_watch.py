@@ -72,11 +72,14 @@ def test_the_documented_settings_are_read(tmp_path: Path) -> None:
     page = (Path(__file__).parents[3] / "docs" / "alerts.md").read_text()
     (tmp_path / "company-ca.pem").touch()
     (tmp_path / "smtp-password").write_text("sesame\n")
+    (secrets := tmp_path / "webhook-secrets").mkdir()
     settings = settings_of(tmp_path, re.findall(r"```toml\n(.*?)```", page, re.DOTALL)[-1])
     smtp = SmtpSettings("mail.example.com:587", "raftsched@example.com", "starttls", "raftsched", "sesame")
     emails = ("ann@example.org", "@example.com")
     authority, proxy = tmp_path / "company-ca.pem", "http://proxy.example.com:3128"
-    assert settings == AlertSettings(("https://example.com/hooks",), emails, smtp, authority, proxy=proxy)
+    assert settings == AlertSettings(
+        ("https://example.com/hooks",), emails, smtp, authority, proxy=proxy, secrets_dir=secrets
+    )
     assert "sesame" not in repr(settings)
 
 
