@@ -32,7 +32,7 @@ class HeadStart:
         profile = command_pb2.Profile.FromString(create.profiles[job.profile])
         if self._machine.ready_by_queue.get(profile.queue):
             return
-        if lease := self._lease_pump.lease_for(profile.queue, profile.handler):
+        if lease := self._lease_pump.lease_for(profile.queue, profile.handler, profile.namespace):
             self._in_flight = True
             # The job's shard follows from its id, which is not known yet.
             fire = command_pb2.Fire(shards=range(keys.SHARDS), limit=1)

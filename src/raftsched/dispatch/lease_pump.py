@@ -182,10 +182,13 @@ class LeasePump:
                     unclaimed -= self._claimed(crew)
         return min(waits_s, default=None)
 
-    def lease_for(self, queue: str, handler: str) -> Callable[[], None] | None:
-        """A call that asks for one execution before it is ready; None if no stream has room for the handler."""
+    def lease_for(self, queue: str, handler: str, namespace: str) -> Callable[[], None] | None:
+        """A call that asks for one execution before it is ready; None if no stream that can run it has room."""
+        if self._machine.has_suspects():
+            # A session may have to run empty for a suspect of another queue.
+            return None
         for crew in self._crews.get(queue, {}).values():
-            if crew.with_room and handler in crew.handlers:
+            if crew.with_room and crew.handlers.takes(handler, namespace):
                 return partial(self._lease, *next(iter(crew.with_room.items())), 1)
         return None
 

@@ -2,6 +2,7 @@
 
 import hashlib
 from collections.abc import Collection, Iterable
+from enum import Enum, auto
 
 # The error class with which a worker of 0.1.0, which names no handlers, fails an execution that it cannot run.
 HANDLER_MISSING_CLASS = "raftsched.client.handlers.HandlerMissing"
@@ -35,7 +36,10 @@ class HandlerSet:
         return (handler in self.names) != self.all_but
 
     def takes(self, handler: str, namespace: str) -> bool:
-        return handler in self and self.namespace in ("", namespace)
+        return handler in self and self.serves(namespace)
+
+    def serves(self, namespace: str) -> bool:
+        return self.namespace in ("", namespace)
 
     def has_all(self, handlers: Collection[str]) -> bool:
         if self.all_but:
@@ -44,3 +48,30 @@ class HandlerSet:
 
 
 ANY_HANDLER = HandlerSet((), all_but=True)
+
+
+class Lack(Enum):
+    """The reason why no worker of a queue can take an execution."""
+
+    WORKER = auto()
+    # All workers are kept to other namespaces.
+    NAMESPACE = auto()
+    HANDLER = auto()
+
+
+def lack_of(crews: Collection[HandlerSet], handler: str, namespace: str) -> Lack | None:
+    """None if one of a queue's crews can take such an execution. An empty `handler` or `namespace` stands for any."""
+    if not crews:
+        return Lack.WORKER
+    if not (serving := [crew for crew in crews if not namespace or crew.serves(namespace)]):
+        return Lack.NAMESPACE
+    return Lack.HANDLER if handler and not any(handler in crew for crew in serving) else None
+
+
+def lack_words(lack: Lack, queue: str, handler: str, namespace: str) -> str:
+    """A sentence without its capital and full stop."""
+    return {
+        Lack.WORKER: f"no worker serves the queue {queue}",
+        Lack.NAMESPACE: f"no worker of the queue {queue} has a token for the namespace {namespace}",
+        Lack.HANDLER: f"no worker of the queue {queue} has the handler {handler}",
+    }[lack]

@@ -67,6 +67,19 @@ def test_a_draining_node_asks_for_nothing(engine: Engine) -> None:
     assert create(engine)[0] == 1
 
 
+def test_the_lease_goes_to_a_worker_of_the_jobs_namespace(engine: Engine) -> None:
+    leases: dict[str, list[Leased]] = {"bank": [], "shop": []}
+    for stream, (namespace, granted) in enumerate(leases.items()):
+        session = command_pb2.OpenSession(worker="w", queues=[QUEUE], ttl_ms=60_000, namespace=namespace)
+        opened = answer_to(engine, command_pb2.Command(open_session=session))
+        assert isinstance(opened, SessionOpened)
+        engine.lease_pump.open(stream, opened.session, [QUEUE], granted.append)
+        engine.lease_pump.credit(stream, 10)
+    create(engine, namespace="shop")
+    assert (len(leases["bank"]), len(leases["shop"])) == (0, 1)
+    assert create(engine, namespace="unserved")[0] == 1
+
+
 def test_a_limit_holds_and_the_pumps_start_the_job_later(engine: Engine, granted: list[Leased]) -> None:
     def put_limit(concurrency: int) -> None:
         limit = command_pb2.PutLimit(scope=limit_pb2.LIMIT_SCOPE_TENANT, name="t", concurrency=concurrency)

@@ -7,6 +7,7 @@ from typing import Any
 
 from raftsched.api.explain.scene import MOST_BLOCKING, Scene, named, pause_words, say
 from raftsched.model import suspicion
+from raftsched.model.handler_sets import Lack, lack_of, lack_words
 from raftsched.model.phrases import counted
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.memory.catalog import Profile
@@ -24,6 +25,11 @@ _MOST_LANES = 200
 _MOST_MIXED_RANGES = 10
 _MOST_MIXED_LANES = 50_000
 _MOST_BLOCKS = 10_000
+_REMEDIES = {
+    Lack.WORKER: ("NO_WORKER", "start a worker for this queue, or correct the job's queue"),
+    Lack.NAMESPACE: ("NO_WORKER", "start a worker with such a token"),
+    Lack.HANDLER: ("NO_HANDLER", "start a worker with this handler, or correct the job's handler"),
+}
 
 
 def why_ready_waits(scene: Scene, row: rows.ExecutionRow, subject: str) -> list[Explanation]:
@@ -50,15 +56,10 @@ def missing_service(scene: Scene, queue: str, handler: str, subject: str, namesp
             "QUEUE_PAUSED", f"{because} the queue {queue} {paused}", "resume the queue", named("queue resume", queue)
         )
     sessions, show = queues.crews.sessions_of(queue, handler, namespace), named("queue workers", queue)
-    if not queues.crews.count(queue):
-        remedy = "start a worker for this queue, or correct the job's queue"
-        yield say("NO_WORKER", f"{because} no worker serves the queue {queue}", remedy, "queue list")
-    elif namespace and not queues.crews.sessions_of(queue, namespace=namespace):
-        summary = f"{because} no worker of the queue {queue} has a token for the namespace {namespace}"
-        yield say("NO_WORKER", summary, "start a worker with such a token", show)
-    elif not sessions:
-        remedy = "start a worker with this handler, or correct the job's handler"
-        yield say("NO_HANDLER", f"{because} no worker of the queue {queue} has the handler {handler}", remedy, show)
+    if lack := lack_of(scene.machine.crews_of(queue), handler, namespace):
+        summary = f"{because} {lack_words(lack, queue, handler, namespace)}"
+        reason, remedy = _REMEDIES[lack]
+        yield say(reason, summary, remedy, "queue list" if lack is Lack.WORKER else show)
     elif all(row is None or row.draining for row in map(scene.machine.sessions.get, sessions)):
         yield say("WORKERS_DRAINING", f"{because} all its workers are shutting down", "start a new worker", show)
 
@@ -67,9 +68,7 @@ def obstacle_kinds(scene: Scene, profile: Profile) -> tuple[bool, ...]:
     """A cheap summary of what holds a lane back; all false if nothing does."""
     limits, settings = scene.machine.queues.limits, profile.message
     return (
-        not any(
-            handlers.takes(settings.handler, settings.namespace) for handlers in scene.machine.crews_of(settings.queue)
-        ),
+        lack_of(scene.machine.crews_of(settings.queue), settings.handler, settings.namespace) is not None,
         _is_key_taken(scene, profile),
         *(limits.room(slot, scene.now_ms) == 0 for _, _, slot in _scopes(profile)),
     )
@@ -178,12 +177,12 @@ def _leased_under(scene: Scene, slot: int) -> Iterator[tuple[int, int]]:
 def _turn(scene: Scene, profile: Profile, subject: str) -> Explanation:
     """Higher priorities count only where they can be leased, and by the same workers."""
     settings, ahead, heads = profile.message, 0, []
-    crews = [handlers for handlers in scene.machine.crews_of(settings.queue) if settings.handler in handlers]
+    crews = [one for one in scene.machine.crews_of(settings.queue) if one.takes(settings.handler, settings.namespace)]
     for head in lane_heads(scene, profile.queue):
         other = scene.profile(head.row.profile)
         if other.message.priority <= settings.priority:
             break
-        if not any(obstacle_kinds(scene, other)) and any(other.message.handler in handlers for handlers in crews):
+        if not any(obstacle_kinds(scene, other)) and not lack_of(crews, other.message.handler, other.message.namespace):
             ahead += scene.machine.ready_in(other.lane)
             heads.append(head.id)
     show = named("queue get", settings.queue)

@@ -1,71 +1,111 @@
-"""The problems of work that no worker can take: its queue has no worker, or none with its handler."""
+"""The problems of work that no worker can take: its queue has no worker, or none with its namespace or handler."""
 
 import shlex
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from typing import NamedTuple
 
 from raftsched.api.explain.scene import named
 from raftsched.api.health.problems import first_few, problem
+from raftsched.model.handler_sets import HandlerSet, Lack, lack_of, lack_words
 from raftsched.model.phrases import counted
 from raftsched.state.machine import Machine
+from raftsched.state.memory.catalog import read_namespace
 from raftsched.state.queries.backlogs import QueueFigures
+from raftsched.store.environment import View
+from raftsched.store.queues import lane_keys
 from raftsched.v1.cluster_pb2 import HealthProblem
 
-# The queues and handlers that are looked at. A handler counts once for each crew that it is compared with.
+# The queues, handlers and lanes that are looked at. A handler counts once for each crew that it is compared with.
 MAX_WORK = 200_000
 
 
 class _Missing(NamedTuple):
+    """A handler or a namespace that the workers of a queue lack. A name that does not matter is empty."""
+
+    lack: Lack
     queue: str
     handler: str
-    lanes: Collection[bytes]
+    namespace: str
 
 
-def unserved_problems(machine: Machine, figures: QueueFigures, now_ms: int) -> tuple[list[HealthProblem], bool]:
+class _Search:
+    """Collects the ready lanes that no worker can take."""
+
+    def __init__(self, view: View) -> None:
+        self.work = 0
+        self.lanes: dict[_Missing, list[bytes]] = {}
+        self._view = view
+
+    def look_at(self, queue: str, handler: str, lanes: Collection[bytes], crews: Sequence[HandlerSet]) -> None:
+        for crew in crews:
+            self.work += 1
+            if handler in crew and not crew.namespace:
+                return
+        for namespace, own in self._by_namespace(list(lanes), crews):
+            self.work += len(crews)
+            if lack := lack_of(crews, handler, namespace):
+                missing = _Missing(lack, queue, handler if lack is Lack.HANDLER else "", namespace)
+                self.lanes.setdefault(missing, []).extend(own)
+
+    def _by_namespace(self, lanes: list[bytes], crews: Sequence[HandlerSet]) -> list[tuple[str, list[bytes]]]:
+        if not any(crew.namespace for crew in crews):
+            return [("", lanes)]
+        by_name: dict[tuple[int, int], list[bytes]] = {}
+        for lane in lanes[:MAX_WORK]:
+            by_name.setdefault(lane_keys.namespace_name(lane), []).append(lane)
+        self.work += len(lanes)
+        return sorted((read_namespace(self._view, name), own) for name, own in by_name.items())
+
+
+def unserved_problems(
+    view: View, machine: Machine, figures: QueueFigures, now_ms: int
+) -> tuple[list[HealthProblem], bool]:
     """The problems, those of the longest wait first, and whether queues were left out. A paused queue has none."""
     queues: list[str] = []
-    handlers: list[_Missing] = []
-    work = 0
+    search = _Search(view)
     for queue in figures.longest_waiting():
-        if (work := work + 1) > MAX_WORK:
+        search.work += 1
+        if search.work > MAX_WORK:
             break
         if queue in machine.queues.pauses:
             continue
         if not (crews := machine.crews_of(queue)):
             queues.append(queue)
             continue
-        lanes = machine.ready_lanes(queue)
-        missing = list(lanes)
-        for crew in crews:
-            work += len(missing)
-            if not (missing := [handler for handler in missing if handler not in crew]):
-                break
-        handlers += (_Missing(queue, handler, lanes[handler]) for handler in sorted(missing))
+        for handler, lanes in sorted(machine.ready_lanes(queue).items()):
+            if search.work <= MAX_WORK:
+                search.look_at(queue, handler, lanes, crews)
 
     def no_worker(queue: str) -> HealthProblem:
         stats = figures.stats(queue)
         return problem(
             "NO_WORKER",
-            f"No worker serves the queue {queue}, which has {counted(stats.ready, 'run')} waiting.",
+            _summary(_Missing(Lack.WORKER, queue, "", ""), counted(stats.ready, "run")),
             f"Start a worker with `--queue {shlex.quote(queue)}`, or correct the jobs' queue.",
             since_ms=now_ms - stats.oldest_ready_age_ms,
             queue=queue,
         )
 
-    def no_handler(one: _Missing) -> HealthProblem:
-        runs = counted(sum(map(machine.ready_in, list(one.lanes))), "run")
-        # Due jobs that have not fired are not counted by handler.
-        amount = f"at least {runs}" if one.queue in figures.backlogs else runs
-        return problem(
-            "NO_HANDLER",
-            f"No worker of the queue {one.queue} has the handler {one.handler}, which has {amount} waiting.",
-            "Start a worker with this handler, or correct the jobs' handler.",
-            named("queue workers", one.queue),
-            queue=one.queue,
-            handler=one.handler,
-        )
+    def unserved(one: _Missing) -> HealthProblem:
+        runs = counted(sum(map(machine.ready_in, search.lanes[one])), "run")
+        # Due jobs that have not fired are not counted by handler or namespace.
+        summary = _summary(one, f"at least {runs}" if one.queue in figures.backlogs else runs)
+        show = named("queue workers", one.queue)
+        if one.lack is Lack.NAMESPACE:
+            return problem("NO_WORKER", summary, "Start a worker with such a token.", show, queue=one.queue)
+        remedy = "Start a worker with this handler, or correct the jobs' handler."
+        return problem("NO_HANDLER", summary, remedy, show, queue=one.queue, handler=one.handler)
 
+    namespaces, handlers = (
+        [one for one in search.lanes if one.lack is lack] for lack in (Lack.NAMESPACE, Lack.HANDLER)
+    )
     return [
         *first_few(queues, no_worker, "queues without a worker", "queue list --busy"),
-        *first_few(handlers, no_handler, "missing handlers", "queue list --busy"),
-    ], work > MAX_WORK
+        *first_few(namespaces, unserved, "namespaces without a worker", "queue list --busy"),
+        *first_few(handlers, unserved, "missing handlers", "queue list --busy"),
+    ], search.work > MAX_WORK
+
+
+def _summary(one: _Missing, amount: str) -> str:
+    words = lack_words(*one) + (f" for the namespace {one.namespace}" if one.handler and one.namespace else "")
+    return f"{words[0].upper()}{words[1:]}, which has {amount} waiting."

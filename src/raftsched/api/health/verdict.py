@@ -76,7 +76,8 @@ class Judge:
         machine = self._core.machine
         with self._core.store.read() as view:
             failing = failing_jobs(view, now_ms)
-            unserved, is_partial = unserved_problems(machine, queue_figures(view, machine.queues, now_ms), now_ms)
+            figures = queue_figures(view, machine.queues, now_ms)
+            unserved, is_partial = unserved_problems(view, machine, figures, now_ms)
             problems = [
                 *alerting.channel_problems(view),
                 *failing_problems(view, failing),

@@ -17,7 +17,7 @@ from raftsched.model.limits import OVERLAP_QUEUE_DEFAULT
 from raftsched.model.sums import sums
 from raftsched.state.memory.marks import Marks
 from raftsched.store import keys, rows
-from raftsched.store.environment import level_of
+from raftsched.store.environment import Reader, level_of
 from raftsched.store.meta import meta_keys, meta_rows, sweep_rows
 from raftsched.store.queues import lane_keys
 from raftsched.store.records.feed_rows import Source
@@ -178,6 +178,12 @@ def _rules(serialized: bytes) -> tuple[Any, ...]:
     return tuple(rules[field.name] for field in fields(Profile) if field.name in rules)
 
 
+def read_namespace(reader: Reader, name: tuple[int, int]) -> str:
+    """The namespace in a `lane_keys.namespace_name`; empty if the reader knows no such name."""
+    text = reader.get(reader.tables.interned, keys.interned_text(*name)) or b""
+    return text.decode().partition("\0")[0]
+
+
 class Catalog:
     """Interns on the core thread; `cached_profile` may be called from any."""
 
@@ -301,11 +307,9 @@ class Catalog:
 
     def namespace_of(self, lane: bytes) -> str:
         """Empty for a lane that does not tell."""
-        _, concurrency_key, namespace = lane_keys.lane_limited(lane)
-        name = (keys.CONCURRENCY_KEY, concurrency_key) if concurrency_key else (keys.NAMESPACE, namespace)
+        name = lane_keys.namespace_name(lane)
         if name not in self._lane_namespaces:
-            text = self._writer.get(self._tables.interned, keys.interned_text(*name)) or b""
-            self._lane_namespaces[name] = text.decode().partition("\0")[0]
+            self._lane_namespaces[name] = read_namespace(self._writer, name)
         return self._lane_namespaces[name]
 
     def tell_namespaces_apart(self, *, moves_lanes: bool) -> None:

@@ -57,7 +57,7 @@ class Crews:
         """The sessions that serve a queue, and have the handler and the namespace if these are given."""
         found: list[int] = []
         for handlers in self.serving(queue):
-            if (not handler or handler in handlers) and (not namespace or handlers.namespace in ("", namespace)):
+            if (not handler or handler in handlers) and (not namespace or handlers.serves(namespace)):
                 found += self.members(queue, handlers)
         return found
 

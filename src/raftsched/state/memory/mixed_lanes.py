@@ -89,6 +89,10 @@ class MixedLanes:
     def of(self, lane: bytes) -> Sequence[int]:
         return self._ids.get(lane, ())
 
+    def ready_ms(self, priority: bytes, execution: int) -> int:
+        """The time at which an execution in a mixed range became ready."""
+        return self._ranges[priority][bisect_right(self._firsts[priority], execution) - 1].ready_ms
+
     def heads(self, queue: bytes, most: int) -> list[tuple[int, bytes]]:
         """The oldest execution of each of a queue's lanes, with the lane. Looks at `most` lanes. Any thread."""
         lanes = list(self._ids)[:most]

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from functools import partial
+from heapq import nsmallest
 from itertools import groupby, islice, repeat
 from operator import ne, neg
 
@@ -22,12 +23,11 @@ from raftsched.state.memory.limits import Limits
 from raftsched.state.memory.mixed_lanes import MixedLanes
 from raftsched.state.memory.queues import Queues
 from raftsched.state.memory.selection import FrontReader, Portion, Selection, priority_of
-from raftsched.state.memory.turns import ReadTurn, Selector
+from raftsched.state.memory.turns import Deal, ReadTurn, Selector
 from raftsched.store import keys, rows
 from raftsched.store.cursors import seek_back
 from raftsched.store.executions import columns
 from raftsched.store.executions.table import ExecutionReader
-from raftsched.store.jobs.declarations import with_prefix
 from raftsched.store.meta import meta_keys
 from raftsched.store.queues import lane_keys, limit_rows
 from raftsched.store.queues.ready_rows import RANGE_COUNT, RANGE_READY_MS
@@ -160,8 +160,10 @@ class ReadyLanes:
                 seen[queue] = lanes, self._turns.__getitem__
             else:
                 seen[queue], in_part[queue] = (lanes, partial(self._crew_turns.get, handlers)), handlers
-        reader = FrontReader(self._writer.cursor(self._table), self._head, self._in_ranges, self._mixed)
-        return Selection(reader, Selector(limits, now_ms).select(seen, limit), in_part)
+        return Selection(self._front_reader(), Selector(limits, now_ms).select(seen, limit), in_part)
+
+    def _front_reader(self) -> FrontReader:
+        return FrontReader(self._writer.cursor(self._table), self._head, self._in_ranges, self._mixed)
 
     def take(self, selection: Selection) -> None:
         """Removes the selected executions, and stores the turns."""
@@ -226,13 +228,29 @@ class ReadyLanes:
         end = int.from_bytes(key[lane_keys.RANGE_FIRST]) + int.from_bytes(value[RANGE_COUNT])
         return (key.startswith(prefix) and execution < end) or execution in self._mixed.of(lane)
 
-    def without_namespace(self) -> Iterator[int]:
-        """The executions in the lanes that tell no namespace. The queue must not change meanwhile."""
-        for lane in sorted(one for one in self._crew_lanes.all_lanes() if not any(lane_keys.lane_limited(one)[1:])):
-            yield from self._mixed.of(lane)
-            for key, value in with_prefix(self._writer, self._table, self._head + lane):
-                first = keys.unpack_id(key[lane_keys.RANGE_FIRST])
-                yield from range(first, first + int.from_bytes(value[RANGE_COUNT]))
+    def take_without_namespace(self, limit: int) -> dict[int, int]:
+        """Takes up to `limit` executions out of lanes that tell no namespace, each with the time it became ready."""
+        amounts: dict[bytes, int] = {}
+        older = (lane for lane in self._crew_lanes.all_lanes() if not any(lane_keys.lane_limited(lane)[1:]))
+        for lane in nsmallest(limit, older):
+            if amount := min(self.count(lane), limit):
+                amounts[lane], limit = amount, limit - amount
+        selection = Selection(self._front_reader(), Deal(amounts, {}), {})
+        ready_ms: dict[int, int] = {}
+        for front in selection.fronts:
+            for first, taken, _, _, _, stamp in front.portions:
+                ready_ms |= dict.fromkeys(range(first, first + taken), int.from_bytes(stamp))
+            ready_ms |= {execution: self._mixed.ready_ms(front.priority, execution) for execution in front.mixed_ids}
+        self.take(selection)
+        return ready_ms
+
+    def put_back(self, lane: bytes, executions: Sequence[int], ready_ms: int) -> None:
+        """Adds ascending executions that have been ready since that time, and were counted as ready then."""
+        for first, count in columns.ranges(executions):
+            self._writer.put(self._table, *self._row(lane, first, count, keys.pack_id(ready_ms)))
+        add_count(self._in_ranges, lane, len(executions))
+        self._count(lane[: lane_keys.QUEUE_BYTES], [lane], [len(executions)])
+        self._board.add_ready(lane_keys.lane_queue(lane), ready_ms, len(executions))
 
     def _split_range(self, lane: bytes, execution: int) -> None:
         cursor, prefix = self._writer.cursor(self._table), self._head + lane

@@ -4,7 +4,7 @@ from collections.abc import Callable, Sequence
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import suspicion
-from raftsched.model.handler_sets import HandlerSet
+from raftsched.model.handler_sets import HandlerSet, lack_of, lack_words
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.executions import get_execution
 from raftsched.state.queries.jobs import JobRecord, get_profile
@@ -36,9 +36,5 @@ def job_wait_reason(view: View, crews_of: CrewsOf, job: JobRecord) -> str:
 
 
 def _lack_of_workers(crews_of: CrewsOf, profile: command_pb2.Profile) -> str:
-    crews = [handlers for handlers in crews_of(profile.queue) if handlers.namespace in ("", profile.namespace)]
-    if not crews:
-        return f"no worker serves the queue {profile.queue}"
-    if not any(profile.handler in handlers for handlers in crews):
-        return f"no worker of the queue {profile.queue} has the handler {profile.handler}"
-    return ""
+    lack = lack_of(crews_of(profile.queue), profile.handler, profile.namespace)
+    return lack_words(lack, profile.queue, profile.handler, profile.namespace) if lack else ""

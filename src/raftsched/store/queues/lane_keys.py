@@ -2,7 +2,7 @@
 
 import struct
 
-from raftsched.store.keys import ID_BYTES, unpack_small_id
+from raftsched.store.keys import CONCURRENCY_KEY, ID_BYTES, NAMESPACE, unpack_small_id
 
 _LANE = struct.Struct(">IBIIII")
 _LIMITED = struct.Struct(">9xIII")
@@ -35,6 +35,12 @@ def lane(
 def without_namespace(key: bytes) -> bytes:
     """The lane as it was before lanes told namespaces apart."""
     return key if any(key[LANE_CONCURRENCY_KEY]) else key[: LANE_CONCURRENCY_KEY.start].ljust(LANE_BYTES, b"\0")
+
+
+def namespace_name(key: bytes) -> tuple[int, int]:
+    """The kind and number of the interned name that begins with a lane's namespace; the number 0 if it tells none."""
+    _, concurrency_key, namespace = _LIMITED.unpack_from(key)
+    return (CONCURRENCY_KEY, concurrency_key) if concurrency_key else (NAMESPACE, namespace)
 
 
 def lane_queue(key: bytes) -> int:

@@ -3,6 +3,7 @@
 from dataclasses import replace
 from datetime import timedelta
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -14,6 +15,7 @@ from raftsched.internal.v1 import alerting_pb2, command_pb2
 from raftsched.internal.v1.command_pb2 import Command
 from raftsched.model import levels
 from raftsched.state.queries import failing
+from raftsched.state.results import SessionOpened
 from raftsched.v1 import alert_pb2, cluster_pb2
 from tests.unit.api.desk import Desk
 from tests.unit.api.support import running_api
@@ -115,6 +117,31 @@ async def test_missing_workers_and_handlers_count_unless_the_queue_is_paused(des
     assert no_handler.summary == "No worker of the queue default has the handler digest, which has 30 runs waiting."
     await desk.client.pause_queue("exports")
     desk.core.open_session()
+    assert await problems(desk) == []
+
+
+@pytest.mark.parametrize("settings", [{}, {"concurrency_key": "k"}])
+async def test_workers_of_another_namespace_do_not_count(desk: Desk, settings: dict[str, Any]) -> None:
+    def open_session(namespace: str, handler: str) -> None:
+        opening = command_pb2.OpenSession(worker="w", queues=["default"], ttl_ms=60_000, namespace=namespace)
+        opened = desk.core.apply(Command(open_session=opening))
+        assert isinstance(opened, SessionOpened)
+        desk.core.apply(Command(name_handlers=command_pb2.NameHandlers(session=opened.session, handlers=[handler])))
+
+    open_session("bank", "send")
+    await desk.create(handler="send", namespace="bank", **settings)
+    job = await desk.create(handler="send", namespace="shop", **settings)
+    await desk.create(handler="digest", namespace="shop", **settings)
+    desk.fire_after(seconds=0)
+    lack = "worker of the queue default has a token for the namespace shop"
+    assert await summaries(desk) == await summaries(desk, "NO_WORKER") == [f"No {lack}, which has 2 runs waiting."]
+    assert lack in (await desk.client.explain(job)).summary
+    assert (await desk.client.get(job)).wait_reason == f"no {lack}"
+    open_session("shop", "digest")
+    assert await summaries(desk) == [
+        "No worker of the queue default has the handler send for the namespace shop, which has 1 run waiting."
+    ]
+    open_session("", "send")
     assert await problems(desk) == []
 
 

@@ -4,8 +4,6 @@ A cluster does so from the first session of such a worker on, and other clusters
 then move to their new lanes in bounded steps. From level 3 on.
 """
 
-from itertools import islice
-
 from raftsched.state.context import ApplyContext
 from raftsched.store import keys, rows
 
@@ -16,18 +14,21 @@ def begin(context: ApplyContext) -> None:
 
 
 def move_some(context: ApplyContext, limit: int) -> None:
-    """Moves at most `limit` executions."""
+    """Moves at most `limit` executions. They keep their age."""
     if not context.catalog.moves_lanes:
         return
     for ready in (context.ready, *context.suspects.all_ready()):
-        executions = list(islice(ready.without_namespace(), limit))
+        ready_ms = ready.take_without_namespace(limit)
+        executions = sorted(ready_ms)
         execution_rows = context.executions.get_all([keys.pack_id(execution) for execution in executions])
-        by_lane: dict[bytes, list[int]] = {}
+        alike: dict[tuple[bytes, int], list[int]] = {}
         for execution, execution_row in zip(executions, execution_rows, strict=True):
             lane = context.catalog.profile(execution_row[rows.EXECUTION_PROFILE]).lane
-            ready.remove(lane, execution)
-            by_lane.setdefault(lane, []).append(execution)
-        ready.add(by_lane)
+            # Ranges of level 1 store no time.
+            since_ms = ready_ms[execution] or rows.number_at(execution_row, rows.EXECUTION_FIRED_MS)
+            alike.setdefault((lane, since_ms), []).append(execution)
+        for (lane, since_ms), moved in alike.items():
+            ready.put_back(lane, moved, since_ms)
         limit -= len(executions)
     if limit:
         context.catalog.tell_namespaces_apart(moves_lanes=False)

@@ -69,6 +69,24 @@ def test_a_backlog_from_before_the_first_such_session_moves_in_steps(node: Node,
     assert namespaces(node, node.lease(node.open_session())) == ["bank"] * (count // 2)
 
 
+@pytest.mark.parametrize("count", [6, 60])
+def test_a_backlog_keeps_its_age_and_is_not_counted_again_when_it_moves(node: Node, count: int) -> None:
+    def figures() -> tuple[int, list[float]]:
+        queues = node.machine.queues
+        return queues.ready_since_ms[QUEUE], queues.rates(QUEUE, node.now_ms)
+
+    fire_alternating(node, count)
+    node.now_ms += 20_000
+    before = figures()
+    session_of(node, "shop")
+    while node.machine.catalog.moves_lanes:
+        node.tick(4)
+    assert figures() == before
+    node.machine.commit()
+    node.reopen()
+    assert figures()[0] == before[0]
+
+
 def test_a_report_about_another_sessions_lease_is_stale(node: Node) -> None:
     shop, bank = session_of(node, "shop"), session_of(node, "bank")
     fire_alternating(node, 2)
