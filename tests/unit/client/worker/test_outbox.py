@@ -8,17 +8,8 @@ from raftsched.client.messages.failure_reports import Report
 from raftsched.client.worker.leases import HeldBlock
 from raftsched.client.worker.outbox import Outbox, OutboxCounts, Route
 from raftsched.v1 import worker_pb2
+from tests.unit.client.worker.stream import Stream
 from tests.waiting import DEADLINE_S
-
-
-class Stream:
-    def __init__(self) -> None:
-        self.messages: list[worker_pb2.WorkerMessage] = []
-
-    def send(self, message: worker_pb2.WorkerMessage) -> None:
-        copy = worker_pb2.WorkerMessage()
-        copy.CopyFrom(message)
-        self.messages.append(copy)
 
 
 async def test_results_of_an_outage_are_told_in_few_messages_when_it_is_over() -> None:

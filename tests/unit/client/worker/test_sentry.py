@@ -13,7 +13,7 @@ from raftsched.client.worker.outbox import OutboxCounts
 from raftsched.client.worker.runners import RunnerPool
 from raftsched.client.worker.session import Session
 from raftsched.v1 import worker_pb2
-from tests.unit.client.worker.test_outbox import Stream
+from tests.unit.client.worker.stream import Stream
 
 
 @pytest.mark.parametrize(("max_attempts", "asked", "expected"), [(1, [], [4, 3, 2, 1]), (5, [4, 3, 2, 1], [3, 1])])
