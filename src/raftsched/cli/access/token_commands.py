@@ -1,16 +1,22 @@
 """`raftsched token`: creates, lists and revokes tokens."""
 
+from contextlib import suppress
+from pathlib import Path
 from typing import Any
 
 import click
 
 from raftsched.cli.access.grant_options import COLUMNS, grant_arguments, grant_options, grant_row, grant_words
 from raftsched.cli.connection import Connection, connects
+from raftsched.cli.node.http_options import read_token
 from raftsched.cli.printing.answers import print_answer, print_list, table
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP
 from raftsched.cli.printing.output import harmless
 from raftsched.cli.printing.watching import connects_and_watches
-from raftsched.cli.reading.values import GIVEN, WholeNumber
+from raftsched.cli.reading.values import GIVEN, HomePath, WholeNumber
+from raftsched.client import Grant, GrantNotFound, NameTaken, SyncClient, Unauthenticated
+from raftsched.model import grants
+from raftsched.v1 import access_pb2
 
 
 @click.group("token", epilog=EXIT_CODES_HELP)
@@ -25,8 +31,12 @@ def token() -> None:
 @token.command("create", epilog=EXIT_CODES_HELP)
 @click.argument("name", type=GIVEN)
 @grant_options
+@click.option(
+    "--from-file", "file", type=HomePath(path_type=Path), help="Take the token from this file, and do not print it."
+)
+@click.option("--replace", is_flag=True, help="Revoke another grant of this name first. An equal grant stays.")
 @connects
-def create(connection: Connection, name: str, **options: Any) -> None:
+def create(connection: Connection, name: str, file: Path | None, replace: bool, **options: Any) -> None:
     """Create a token, and print it once.
 
     NAME stands for the token in lists and in the audit trail. The standard output holds the token and nothing else.
@@ -37,11 +47,52 @@ def create(connection: Connection, name: str, **options: Any) -> None:
       raftsched token create --role editor --namespace shop --queue mail shop-api
       raftsched token create --role worker --namespace shop --queue mail --expires-in 90d shop-workers
     """
+    try:
+        given = read_token(file) if file else None
+    except ValueError as error:
+        raise click.BadParameter(str(error), param_hint="--from-file") from None
+    arguments = grant_arguments(options)
     with connection.client() as client:
-        created = client.create_token(name, **grant_arguments(options))
+        try:
+            created = client.create_token(name, token=given, **arguments)
+        except NameTaken:
+            if not replace:
+                raise
+            if given and (held := _grant_of(connection, given)) and _is_equal(held, name, arguments):
+                print_answer(connection, {"grant": held}, harmless(grant_words(held)))
+                return
+            with suppress(GrantNotFound):
+                client.revoke(name)
+            created = client.create_token(name, token=given, **arguments)
+    words = harmless(grant_words(created.grant))
+    if given:
+        print_answer(connection, {"grant": created.grant}, words)
+        return
     print_answer(connection, created, created.token)
     if not connection.as_json:
-        click.echo(f"{harmless(grant_words(created.grant))}; the token cannot be shown again", err=True)
+        click.echo(f"{words}; the token cannot be shown again", err=True)
+
+
+def _grant_of(connection: Connection, secret: str) -> Grant | None:
+    with SyncClient(connection.addresses, credentials=connection.credentials(), token=secret) as client:
+        try:
+            return client.who_am_i(linearizable=True).grant
+        except Unauthenticated:
+            return None
+
+
+def _is_equal(grant: Grant, name: str, arguments: dict[str, Any]) -> bool:
+    """A grant with an end is never equal, since a new one would end later."""
+    wanted = access_pb2.Grant(
+        role=f"ROLE_{arguments['role']}",
+        **{key: arguments[key] for key in ("namespace", "queues", "note", "calls_per_s", "streams")},
+    )
+    grants.fill_defaults(wanted)
+    return (
+        (grant.name, grant.role, set(grant.queues)) == (name, arguments["role"], set(wanted.queues))
+        and all(getattr(grant, key) == getattr(wanted, key) for key in ("namespace", "note", "calls_per_s", "streams"))
+        and not (grant.expire_time or arguments["expires_in"])
+    )
 
 
 @token.command("list", epilog=EXIT_CODES_HELP)

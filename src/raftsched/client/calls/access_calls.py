@@ -1,6 +1,7 @@
 """The client's calls about tokens, roles and the access mode."""
 
 import hashlib
+import re
 import secrets
 from collections.abc import AsyncIterator, Sequence
 from datetime import timedelta
@@ -29,6 +30,7 @@ class AccessCalls(ClientPart):
         note: str = "",
         calls_per_s: int = 0,
         streams: int = 0,
+        token: str | None = None,
     ) -> NewToken:
         """Makes a token and gives it a role. The cluster gets only its hash. Raises NameTaken.
 
@@ -40,8 +42,12 @@ class AccessCalls(ClientPart):
             expires_in: The token's life. Default: until it is revoked.
             calls_per_s: The most calls a second at each node. Default: 5,000.
             streams: The most open streams at each node. Default: 10,000 for a worker, and otherwise 200.
+            token: A random text of your own, such as one from a store of secrets. Default: a new one.
         """
-        token = f"rst_{secrets.token_hex(32)}"
+        if token is None:
+            token = f"rst_{secrets.token_hex(32)}"
+        elif not isinstance(token, str) or not re.fullmatch(r"[!-~]{32,4096}", token):
+            raise InvalidField("must be 32 to 4096 random ASCII characters without blanks", field="token")
         settings = {"name": name, "namespace": namespace, "note": note, "calls_per_s": calls_per_s, "streams": streams}
         request = _request(GrantKind.TOKEN, role, queues, expires_in, settings)
         request.token_sha256 = hashlib.sha256(token.encode()).hexdigest()
