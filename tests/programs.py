@@ -5,9 +5,9 @@ import shutil
 import pytest
 
 
-def require_program(name: str) -> str:
+def require_program(name: str, advice: str = "on Debian, .ci/tools installs it") -> str:
     """The program's path. Without the program, the test is skipped."""
     path = shutil.which(name)
     if path is None:
-        pytest.skip(f"{name} is not installed; on Debian, .ci/tools installs it")
+        pytest.skip(f"{name} is not installed; {advice}")
     return path

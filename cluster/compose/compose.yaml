@@ -1,0 +1,99 @@
+# Three nodes on one machine, with a cluster secret and tokens. See docs/operating/containers.md.
+name: raftsched
+
+x-container: &container
+  image: localhost/raftsched:0.3.0
+  pull_policy: never
+  read_only: true
+  cap_drop: [ALL]
+  security_opt: ["no-new-privileges:true"]
+
+x-node: &node
+  <<: *container
+  restart: unless-stopped
+  stop_grace_period: 30s
+  depends_on:
+    secrets: {condition: service_completed_successfully}
+  healthcheck:
+    test: [CMD, python, -c, "import http.client as h; c = h.HTTPConnection('127.0.0.1', 8100); c.request('GET', '/readyz'); raise SystemExit(c.getresponse().status != 200)"]
+    interval: 5s
+    timeout: 5s
+    start_period: 1m
+
+x-admin: &admin
+  RAFTSCHED_NODES: node-1:7100 node-2:7100 node-3:7100
+  RAFTSCHED_TOKEN_FILE: /etc/raftsched/node/admin.token
+
+x-settings: &settings
+  <<: *admin
+  RAFTSCHED_PEERS: 1=node-1:7100 2=node-2:7100 3=node-3:7100
+  RAFTSCHED_CLUSTER_SECRET_FILE: /etc/raftsched/node/cluster.secret
+  RAFTSCHED_AUTH_ADMIN_TOKEN_FILE: /etc/raftsched/node/admin.token
+  RAFTSCHED_AUTH_ENFORCE: "true"
+  RAFTSCHED_HTTP_LISTEN: 0.0.0.0:8100
+  # The ports are published on loopback alone.
+  RAFTSCHED_HTTP_INSECURE: "true"
+
+services:
+  # Makes the secrets at the first start, and keeps them from then on.
+  secrets:
+    <<: *container
+    pull_policy: build
+    build: {context: ../.., dockerfile: cluster/image/Dockerfile}
+    entrypoint: [sh, -ec]
+    command:
+      - |
+        umask 077
+        cd /etc/raftsched
+        for file in node/cluster.secret node/admin.token worker/worker.token; do
+          [ -s "$$file" ] || raftsched certs secret > "$$file"
+        done
+    volumes: ["node-secrets:/etc/raftsched/node", "worker-secrets:/etc/raftsched/worker"]
+
+  node-1:
+    <<: *node
+    environment: {<<: *settings, RAFTSCHED_NODE_ID: "1", RAFTSCHED_HTTP_URL: "http://127.0.0.1:8101"}
+    ports: ["127.0.0.1:7101:7100", "127.0.0.1:8101:8100"]
+    volumes: ["data-1:/var/lib/raftsched", "node-secrets:/etc/raftsched/node:ro"]
+
+  node-2:
+    <<: *node
+    environment: {<<: *settings, RAFTSCHED_NODE_ID: "2", RAFTSCHED_HTTP_URL: "http://127.0.0.1:8102"}
+    ports: ["127.0.0.1:7102:7100", "127.0.0.1:8102:8100"]
+    volumes: ["data-2:/var/lib/raftsched", "node-secrets:/etc/raftsched/node:ro"]
+
+  node-3:
+    <<: *node
+    environment: {<<: *settings, RAFTSCHED_NODE_ID: "3", RAFTSCHED_HTTP_URL: "http://127.0.0.1:8103"}
+    ports: ["127.0.0.1:7103:7100", "127.0.0.1:8103:8100"]
+    volumes: ["data-3:/var/lib/raftsched", "node-secrets:/etc/raftsched/node:ro"]
+
+  # Gives the workers' token its role.
+  worker-token:
+    <<: *container
+    command: [token, create, workers, --role=worker, --queue=*, --from-file=/etc/raftsched/worker/worker.token, --replace]
+    environment: *admin
+    depends_on:
+      node-1: {condition: service_healthy}
+    volumes: ["node-secrets:/etc/raftsched/node:ro", "worker-secrets:/etc/raftsched/worker:ro"]
+
+  worker:
+    <<: *container
+    profiles: [worker]
+    restart: unless-stopped
+    stop_grace_period: 45s
+    command: [worker, "${APPLICATION:-app:app}"]
+    environment:
+      RAFTSCHED_NODES: node-1:7100 node-2:7100 node-3:7100
+      RAFTSCHED_TOKEN_FILE: /etc/raftsched/worker/worker.token
+    depends_on:
+      worker-token: {condition: service_completed_successfully}
+    tmpfs: [/tmp]
+    volumes: ["${APPLICATION_FOLDER:-.}:/app:ro", "worker-secrets:/etc/raftsched/worker:ro"]
+
+volumes:
+  data-1:
+  data-2:
+  data-3:
+  node-secrets:
+  worker-secrets:

@@ -1,0 +1,17 @@
+{{- if not .Values.existingSecret }}
+{{- $name := include "raftsched.name" . }}
+{{- $kept := (lookup "v1" "Secret" .Release.Namespace $name).data | default dict }}
+apiVersion: v1
+kind: Secret
+metadata:
+  name: {{ $name }}
+  labels: {{- include "raftsched.labels" (list . "node") | nindent 4 }}
+  annotations:
+    # The volumes outlive the release, and hold the hash of the workers' token.
+    helm.sh/resource-policy: keep
+type: Opaque
+data:
+  {{- range list "cluster.secret" "admin.token" "worker.token" }}
+  {{ . }}: {{ get $kept . | default (randAlphaNum 48 | b64enc) | quote }}
+  {{- end }}
+{{- end }}

@@ -1,0 +1,1 @@
+"""Tests of the image, the compose file and the Helm chart in cluster/."""

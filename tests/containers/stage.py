@@ -1,0 +1,126 @@
+"""Stands in for a container engine: runs containers' commands as the image's user, on a read-only root.
+
+Each start gets a network namespace with a new address. Names come from a hosts file, and no name server answers.
+"""
+
+import itertools
+import json
+import shutil
+import sys
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from tests.cluster.namespaces import Namespaces
+from tests.cluster.processes import Process
+from tests.containers.tools import ROOT, instructions, output_of
+
+USER = instructions("USER")[0].partition(":")[0]
+# Runs in a mount namespace of its own. Empty folders first hide the machine's own at the mount points.
+_ENTER = """
+stage=$1; shift
+mount --bind "$stage" "$stage"
+mount -t tmpfs none /etc
+cp -a "$stage/etc/." /etc
+ln -s "$stage/hosts" /etc/hosts
+mount -t tmpfs none /var/lib
+mount -t tmpfs none /opt
+mkdir /opt/raftsched
+mount --bind -o ro "$stage/image" /opt/raftsched
+while [ "$1" != -- ]; do mkdir -p "$2"; mount --bind -o "$3" "$1" "$2"; shift 3; done; shift
+for folder in / /etc /var/lib /opt "$stage"; do mount -o remount,bind,ro "$folder"; done
+cd "$stage/app"
+exec "$@"
+"""
+
+
+@dataclass(frozen=True)
+class Container:
+    """`mounts` holds a folder, its mount point, and "ro" or "rw"."""
+
+    name: str
+    command: Sequence[str]
+    variables: Mapping[str, str]
+    mounts: Sequence[tuple[Path, str, str]] = field(default=())
+
+
+def build_image(folder: Path) -> None:
+    """Follows the Dockerfile's first stage, with the folder `image` for /opt/raftsched."""
+    source = folder / "source"
+    source.mkdir()
+    for *names, target in (line.split() for line in instructions("COPY") if "--from" not in line):
+        for name in names:
+            (shutil.copytree if (ROOT / name).is_dir() else shutil.copy)(ROOT / name, source / target)
+    steps = instructions("RUN")[0].replace("/opt/raftsched", str(folder / "image"))
+    output_of("sh", "-c", steps.replace("python -m", f"{sys.executable} -m"), cwd=source)
+
+
+class Stage:
+    """`folder` holds the image."""
+
+    def __init__(self, folder: Path) -> None:
+        self.folder = folder
+        self.running: dict[str, Process] = {}
+        self._network, self._numbers = Namespaces([]), itertools.count(1)
+        self._places: dict[str, tuple[int, str]] = {}
+        self._names: dict[str, str] = {}
+        for name in ("volumes", "logs"):
+            shutil.rmtree(folder / name, ignore_errors=True)
+        for name in ("etc", "app", "volumes"):
+            (folder / name).mkdir(exist_ok=True)
+        (folder / "etc/resolv.conf").write_text("nameserver 127.0.0.1\n")
+        (folder / "etc/nsswitch.conf").write_text("hosts: files\n")
+        (folder / "hosts").write_text("")
+
+    def volume(self, name: str, files: Mapping[str, bytes] | None = None) -> Path:
+        path = self.folder / "volumes" / name
+        path.mkdir(exist_ok=True)
+        shutil.chown(path, int(USER), int(USER))
+        for file, content in (files or {}).items():
+            if not (path / file).exists():
+                (path / file).write_bytes(content)
+        return path
+
+    def start(self, container: Container) -> Process:
+        number = next(self._numbers)
+        self._places[container.name] = number, self._network.add(number).rpartition(":")[0]
+        log = self.folder / "logs" / f"{container.name}.log"
+        process = self.running[container.name] = Process(container.name, self.inside(container), log, {})
+        process.start()
+        return process
+
+    def inside(self, container: Container, *command: str) -> list[str]:
+        """The words that run the container's command, or another one beside it."""
+        image = dict(pair.split("=") for pair in instructions("ENV")[0].replace("$PATH", "/usr/bin:/bin").split())
+        return [
+            *self._network.enter(self._places[container.name][0]),
+            *("unshare", "--mount", "--propagation=private", "sh", "-ec", _ENTER, "sh", str(self.folder)),
+            *(str(part) for mount in container.mounts for part in mount),
+            *("--", "setpriv", f"--reuid={USER}", f"--regid={USER}", "--clear-groups", "--no-new-privs"),
+            *("env", "-i", *(f"{name}={value}" for name, value in {**image, **container.variables}.items())),
+            *(command or container.command),
+        ]
+
+    def address(self, container: Container) -> str:
+        return self._places[container.name][1]
+
+    def publish(self, name: str, container: Container) -> None:
+        self._names[name] = self.address(container)
+        (self.folder / "hosts").write_text("".join(f"{address} {host}\n" for host, address in self._names.items()))
+
+    def stop(self, container: Container, *, grace_s: float = 0) -> None:
+        """The old address stays silent afterwards."""
+        process = self.running.pop(container.name)
+        if grace_s:
+            assert process.terminate(grace_s) == 0
+        self._network.unplug(self._places[container.name][0])
+        process.kill()
+
+    def close(self) -> None:
+        for process in self.running.values():
+            process.kill()
+        self._network.close()
+
+
+def entrypoint() -> list[str]:
+    return json.loads(instructions("ENTRYPOINT")[0])

@@ -1,0 +1,217 @@
+"""The rendered commands, variables and probes run as processes, through the events of a cluster's life."""
+
+import base64
+import http.client
+import json
+import shutil
+import ssl
+import subprocess
+import tempfile
+from collections.abc import Iterator
+from contextlib import closing
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.cluster.commands import command
+from tests.cluster.namespaces import require_namespaces
+from tests.containers.stage import Container, Stage, build_image, entrypoint
+from tests.containers.tools import compose_services, instructions, output_of, rendered
+from tests.waiting import until
+
+pytestmark = [pytest.mark.soak, pytest.mark.cluster]
+
+APPLICATION = """
+from raftsched.client import Worker
+
+app = Worker()
+
+@app.task
+def double(number: int) -> int:
+    return 2 * number
+"""
+# Ends at its first error.
+SENDER = """
+import itertools, app
+for number in itertools.count():
+    assert app.double.send(number).result() == 2 * number
+    print("done", flush=True)
+"""
+DOMAIN = "jobs-raftsched-nodes.shop.svc.cluster.local"
+PATIENCE_S = 90
+
+
+@pytest.fixture(scope="module")
+def image() -> Iterator[Path]:
+    require_namespaces()
+    # The image's user cannot enter pytest's folders.
+    with tempfile.TemporaryDirectory() as name:
+        Path(name).chmod(0o755)
+        build_image(Path(name))
+        yield Path(name)
+
+
+@pytest.fixture
+def stage(image: Path) -> Iterator[Stage]:
+    with closing(Stage(image)) as opened:
+        (image / "app/app.py").write_text(APPLICATION)
+        yield opened
+        print(*(f"--- {name}\n{process.tail(15)}" for name, process in opened.running.items()), sep="\n")
+
+
+class Release:
+    """Plays the StatefulSet's controller and the kubelet."""
+
+    def __init__(self, stage: Stage, values: dict[str, Any], secrets: dict[str, dict[str, bytes]]) -> None:
+        self.stage, self.objects, self._secrets = stage, rendered(values), secrets
+        made = self.objects["Secret"]
+        secrets[made["metadata"]["name"]] = {key: base64.b64decode(text) for key, text in made["data"].items()}
+
+    def container(self, kind: str, index: int = 0) -> Container:
+        pod, name = self.objects[kind]["spec"]["template"]["spec"], f"{kind}-{index}"
+        (spec,) = pod["containers"]
+        files = {
+            volume["name"]: {one["path"]: self._secrets[secret["secretName"]][one["key"]] for one in secret["items"]}
+            for volume in pod["volumes"]
+            if (secret := volume.get("secret"))
+        }
+        mounts = [
+            (self.stage.volume(f"{name}-{one['name']}", files.get(one["name"])), one["mountPath"], mode)
+            for one in spec["volumeMounts"]
+            # The stage itself lies in /tmp.
+            if one["mountPath"] != "/tmp" and (mode := "ro" if one.get("readOnly") else "rw")
+        ]
+        variables = {one["name"]: one.get("value", str(index)) for one in spec["env"]}
+        return Container(name, [*entrypoint(), *spec["args"]], variables, mounts)
+
+    def node(self, index: int) -> Container:
+        return self.container("StatefulSet", index)
+
+    def passes(self, index: int, probe: str) -> bool:
+        node = self.node(index)
+        self.stage.running[node.name].require_alive()
+        (spec,) = self.objects["StatefulSet"]["spec"]["template"]["spec"]["containers"]
+        get, address = spec[probe]["httpGet"], self.stage.address(node)
+        port = next(one["containerPort"] for one in spec["ports"] if one["name"] == get["port"])
+        connection = http.client.HTTPConnection(address, port, timeout=spec[probe]["timeoutSeconds"])
+        if get["scheme"] == "HTTPS":
+            # A kubelet checks no certificate.
+            connection = http.client.HTTPSConnection(address, port, timeout=5, context=ssl._create_unverified_context())
+        try:
+            with closing(connection):
+                connection.request("GET", get["path"])
+                return connection.getresponse().status == 200
+        except OSError:
+            return False
+
+    def start(self, *indexes: int) -> None:
+        """The names follow only once the nodes run."""
+        for index in indexes:
+            self.stage.start(self.node(index))
+        for index in indexes:
+            until(lambda index=index: self.passes(index, "startupProbe"), f"node {index} has started", PATIENCE_S)
+            self.stage.publish(f"jobs-raftsched-{index}.{DOMAIN}", self.node(index))
+
+    def wait_ready(self, *indexes: int) -> None:
+        until(lambda: all(self.passes(index, "readinessProbe") for index in indexes), "nodes are ready", PATIENCE_S)
+
+
+def finish(stage: Stage, container: Container) -> None:
+    output = stage.start(replace(container, command=["sh", "-c", '"$@" && echo succeeded', "sh", *container.command]))
+    until(lambda: not output.alive, f"{container.name} ends", PATIENCE_S)
+    assert output.tail(1) == "succeeded", output.tail()
+
+
+def wait_for_work(stage: Stage) -> None:
+    sender = stage.running["sender"]
+
+    def done() -> int:
+        sender.require_alive()
+        return sender.log_path.read_text().count("done\n")
+
+    before = done()
+    until(lambda: done() > before + 5, "more jobs have run", PATIENCE_S)
+
+
+@pytest.mark.parametrize("tls", ["", "certificate"])
+def test_the_chart_through_start_upgrade_lost_volume_and_new_addresses(stage: Stage, tmp_path: Path, tls: str) -> None:
+    command("certs", "init", "--dir", tmp_path)
+    command("certs", "issue", "nodes", *(f"--host=jobs-raftsched-{n}.{DOMAIN}" for n in (1, 2, 3)), "--dir", tmp_path)
+    files = {"ca.crt": "authority.pem", "tls.crt": "nodes.pem", "tls.key": "nodes.key"}
+    values = {"tls": {"secretName": tls}, "workers": {"args": ["app:app"]}}
+    release = Release(stage, values, {tls: {key: (tmp_path / name).read_bytes() for key, name in files.items()}})
+
+    release.start(3)
+    assert (release.passes(3, "livenessProbe"), release.passes(3, "readinessProbe")) == (True, False)
+    release.start(2, 1)
+    release.wait_ready(1, 2, 3)
+    finish(stage, release.container("Job"))
+    worker = release.container("Deployment")
+    stage.start(worker)
+    assert "WORKER" in output_of(*stage.inside(worker, "raftsched", "--json", "auth", "whoami"))
+    for line, refusal in (("raftsched --json job list", "PERMISSION_DENIED"), ("mktemp -p /var/tmp", "Read-only")):
+        assert refusal in output_of(*stage.inside(worker, "sh", "-c", f"! {line} 2>&1"))
+    sender = replace(release.container("Job"), name="sender", command=["python", "-c", SENDER])
+    stage.start(sender)
+    wait_for_work(stage)
+
+    release.objects = rendered(values | {"nodes": {"env": {"RAFTSCHED_RETENTION_MAX_AGE": "7d"}}})
+    grace_s = release.objects["StatefulSet"]["spec"]["template"]["spec"]["terminationGracePeriodSeconds"]
+    for index in (3, 2, 1):
+        stage.stop(release.node(index), grace_s=grace_s)
+        wait_for_work(stage)
+        release.start(index)
+        release.wait_ready(index)
+    finish(stage, release.container("Job"))
+
+    stage.stop(release.node(1))
+    shutil.rmtree(stage.volume("StatefulSet-1-data"))
+    release.start(1)
+    release.wait_ready(1, 2, 3)
+    wait_for_work(stage)
+
+    stage.stop(sender)
+    for index in (1, 2, 3):
+        stage.stop(release.node(index))
+    release.start(1, 2, 3)
+    release.wait_ready(1, 2, 3)
+    stage.start(sender)
+    wait_for_work(stage)
+
+    def run(line: str) -> str:
+        return output_of(*stage.inside(release.node(1), "bash", "-o", "pipefail", "-c", line))
+
+    assert "all nodes hold the same" in run("raftsched cluster verify")
+    restore = "raftsched restore - --data /var/lib/raftsched/copy --id 1 --cluster-id copy --json"
+    jobs = json.loads(run(f"raftsched cluster backup - | {restore}"))["jobs"]
+    assert jobs > 30
+
+
+def test_the_compose_file_runs_a_job(stage: Stage) -> None:
+    services = compose_services()
+
+    def container(name: str) -> Container:
+        spec = services[name]
+        words = [
+            *(spec.get("entrypoint") or entrypoint()),
+            *(spec.get("command") or json.loads(instructions("CMD")[0])),
+        ]
+        mounts = [
+            (stage.volume(one["source"]), one["target"], "ro" if one.get("read_only") else "rw")
+            for one in spec["volumes"]
+            if one["type"] == "volume"
+        ]
+        return Container(name, [word.replace("$$", "$") for word in words], spec.get("environment", {}), mounts)
+
+    finish(stage, container("secrets"))
+    for name in ("node-1", "node-2", "node-3"):
+        stage.start(container(name))
+        stage.publish(name, container(name))
+    check = stage.inside(container("node-1"), *services["node-1"]["healthcheck"]["test"][1:])
+    until(lambda: subprocess.run(check, capture_output=True, check=False).returncode == 0, "health", PATIENCE_S)
+    finish(stage, container("worker-token"))
+    stage.start(container("worker"))
+    stage.start(replace(container("worker-token"), name="sender", command=["python", "-c", SENDER]))
+    wait_for_work(stage)

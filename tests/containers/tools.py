@@ -1,0 +1,49 @@
+"""Runs the real tools over the container files."""
+
+import functools
+import json
+import subprocess
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any
+
+import yaml
+
+from tests.programs import require_program
+
+ROOT = Path(__file__).resolve().parents[2]
+CHART = ROOT / "cluster/helm/raftsched"
+DOCKERFILE = ROOT / "cluster/image/Dockerfile"
+
+
+def output_of(*command: object, **options: Any) -> str:
+    done = subprocess.run([*map(str, command)], capture_output=True, text=True, check=False, **options)
+    assert done.returncode == 0, f"{command}:\n{done.stdout}\n{done.stderr}"
+    return done.stdout
+
+
+@functools.cache
+def tools(name: str) -> Path:
+    """The folder with a set of .ci/container-tools."""
+    if name != "hadolint":
+        require_program("micromamba", advice="get it from conda-forge")
+    return Path(output_of(ROOT / ".ci/container-tools", name).strip())
+
+
+def rendered(values: Mapping[str, Any]) -> dict[str, Any]:
+    """The chart's objects by their kind; the headless Service is "Nodes"."""
+    command = (tools("render") / "helm", "template", "jobs", CHART, "--namespace=shop", "--values=-")
+    objects = yaml.safe_load_all(output_of(*command, input=json.dumps(values)))
+    return {"Nodes" if one.get("spec", {}).get("clusterIP") else one["kind"]: one for one in objects if one}
+
+
+def compose_services() -> dict[str, Any]:
+    file = ROOT / "cluster/compose/compose.yaml"
+    command = (tools("render") / "docker-compose", f"--file={file}", "--profile=worker", "config", "--format=json")
+    return json.loads(output_of(*command))["services"]
+
+
+def instructions(word: str) -> list[str]:
+    """The arguments of each such instruction of the Dockerfile."""
+    lines = DOCKERFILE.read_text().replace("\\\n", " ").splitlines()
+    return [line.removeprefix(word).strip() for line in lines if line.startswith(f"{word} ")]

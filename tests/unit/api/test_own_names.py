@@ -1,0 +1,27 @@
+"""A node waits for the name on which it listens."""
+
+import socket
+from pathlib import Path
+
+import pytest
+
+from raftsched.api import own_names
+from raftsched.node.config import NodeConfig
+
+
+@pytest.mark.parametrize(("wait_s", "looks"), [(60, 3), (0, 1)])
+async def test_the_wait_ends_with_the_name_or_the_time(
+    monkeypatch: pytest.MonkeyPatch, wait_s: int, looks: int
+) -> None:
+    asked: list[str] = []
+
+    def look_up(host: str, _port: None) -> None:
+        asked.append(host)
+        if len(asked) < 3:
+            raise socket.gaierror
+
+    monkeypatch.setattr(socket, "getaddrinfo", look_up)
+    monkeypatch.setattr(own_names, "LOOK_EVERY_S", 0)
+    monkeypatch.setattr(own_names, "WAIT_S", wait_s)
+    await own_names.wait_for_own_names(NodeConfig(1, Path("data"), "node-1:7100", {1: "node-1:7100"}))
+    assert asked == ["node-1"] * looks
