@@ -1,11 +1,15 @@
-"""A backup leaves through standard output, and arrives through standard input."""
+"""An operator outside a container has pipes and one forwarded port."""
 
 from pathlib import Path
 
 from click.testing import CliRunner, Result
 
+from raftsched.cli.cluster.node_stubs import cluster_stub
 from raftsched.cli.main import main
+from raftsched.v1.cluster_pb2 import GetVerificationRequest
+from tests.cluster.commands import command
 from tests.cluster.harness import Cluster
+from tests.waiting import until
 
 
 def test_a_piped_backup_is_restored_only_whole_and_into_another_cluster(calm_cluster: Cluster, tmp_path: Path) -> None:
@@ -20,3 +24,10 @@ def test_a_piped_backup_is_restored_only_whole_and_into_another_cluster(calm_clu
     assert restore(backup.stdout_bytes, "raftsched").exit_code == 2
     assert restore(backup.stdout_bytes, "new").exit_code == 0
     assert (tmp_path / "state" / "data.mdb").exists()
+
+
+def test_each_node_learns_the_results_of_all_others_which_a_forwarded_port_needs(calm_cluster: Cluster) -> None:
+    command("cluster", "verify", nodes=calm_cluster.addresses.values())
+    for address in calm_cluster.addresses.values():
+        with cluster_stub(address, None) as stub:
+            until(lambda: stub.GetVerification(GetVerificationRequest()).same == [1, 2, 3], "all results are there")
