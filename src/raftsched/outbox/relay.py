@@ -16,7 +16,14 @@ from datetime import timedelta
 
 import grpc
 
-from raftsched.client.errors import DisksNearlyFull, InvalidField, JobNotFound, RaftschedError, Unavailable
+from raftsched.client.errors import (
+    DisksNearlyFull,
+    InvalidField,
+    JobNotFound,
+    PermissionDenied,
+    RaftschedError,
+    Unavailable,
+)
 from raftsched.client.messages.fields import as_span
 from raftsched.client.stored_jobs import create_each
 from raftsched.client.sync import SyncClient
@@ -31,7 +38,12 @@ _LONGEST_PAUSE_S = 5.0
 _LAST_ROUND_S = 2.0
 _MILLISECOND = timedelta(milliseconds=1)
 # These answers say nothing about the job.
-_NO_VERDICTS = (grpc.StatusCode.UNAUTHENTICATED, grpc.StatusCode.INTERNAL, grpc.StatusCode.UNKNOWN)
+_NO_VERDICTS = (
+    grpc.StatusCode.UNAUTHENTICATED,
+    grpc.StatusCode.PERMISSION_DENIED,
+    grpc.StatusCode.INTERNAL,
+    grpc.StatusCode.UNKNOWN,
+)
 _IN_DOUBT = (
     "A relay took this row so long ago that the cluster may have forgotten its request id. Retry the row if its job"
     " does not exist, and discard the row if it does."
@@ -65,6 +77,7 @@ class Relay:
         self._poll_s = _positive(poll, "poll").total_seconds()
         self._claim_ms = _positive(claim, "claim") // _MILLISECOND
         self._memory_ms = _positive(memory, "memory") // _MILLISECOND
+        self._denial: PermissionDenied | None = None
 
     def hand_over(self) -> int:
         """Hands over all rows that are due, and returns their number. Raises the errors of cluster and database."""
@@ -144,7 +157,10 @@ class Relay:
                 stop.wait(_LONGEST_PAUSE_S)
 
     def _claim(self) -> Sequence[Claimed]:
-        time_ms = now_ms()
+        # A relay with a worker's token must leave the rows to those that can hand them over.
+        if self._denial is not None and "CreateJob" not in self._client.who_am_i().calls:
+            raise self._denial.with_traceback(None)
+        self._denial, time_ms = None, now_ms()
         return self._table.claim(uuid.uuid4().hex, time_ms, time_ms + self._claim_ms, ROUND_ROWS)
 
     def _settle(self, claimed: Sequence[Claimed]) -> int:
@@ -168,6 +184,8 @@ class Relay:
                 hindrance = error
         if registered:
             self._table.delete(registered)
+        if isinstance(hindrance, PermissionDenied):
+            self._denial = hindrance
         if hindrance is not None:
             raise hindrance
         return len(registered)

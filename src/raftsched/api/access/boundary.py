@@ -6,14 +6,14 @@ The boundary knows no service. It walks through any request, and goes by the nam
 |---|---|
 | `namespace` | must be the caller's, and is filled in when empty |
 | an id | must belong to the caller's namespace; otherwise it is "not found" |
-| a job, an id or a name, in a call that can get code run | its queue must be one of the caller's |
+| a job, an id or a name, in a call that can get code run | its and its followers' queues must be the caller's |
 
 A field that looks like an id and is missing in `meaning_of` stops every request that could hold it.
 """
 
 import asyncio
 import re
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from functools import cache
 from typing import Any
 
@@ -24,7 +24,7 @@ from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.core_gate import CoreGate
 from raftsched.model import grants
 from raftsched.model.bulk_kinds import ON_EXECUTIONS
-from raftsched.model.errors import PermissionDenied
+from raftsched.model.errors import PermissionDenied, RaftschedError
 from raftsched.state.queries.jobs import DEFAULT_NAME
 from raftsched.store.environment import View
 from raftsched.store.jobs.declarations import get_declaration, owned_keys
@@ -56,6 +56,8 @@ _PLAIN = re.compile(
     r".*\.(request_id|cluster_id)|BulkAction\.(id|newest_id)|DueJobs\..*|BulkRefusal\.id|Backfill\.id|Run\..*"
     r"|Job\.(last_execution_id|workflow_id)|(Add|Remove)NodeRequest\.id|ClaimRequest\.execution_id"
 )
+# These count even if unset: a missing filter matches all namespaces, and an update without a job resets its queue.
+_WITH_DEFAULTS = ("filter", "job")
 # These requests may ask about a job that has been deleted.
 _OF_HISTORY = ("ListAuditRecordsRequest", "WatchEventsRequest", "ListAlertsRequest")
 
@@ -85,7 +87,7 @@ def _matters(descriptor: Any) -> bool:
 async def confine(gate: CoreGate, grant: Grant, rule: Rule, request: Any, context: RpcContext) -> None:
     """Changes the request in place. Raises PermissionDenied, "not found", and the errors of a read."""
     walk = _Walk(grant, rule, request)
-    if not (grant.namespace or walk.checks_queues or hasattr(request, "action")):
+    if not (grant.namespace or walk.checks_queues or walk.prunes or hasattr(request, "action")):
         return
     is_large = request.ByteSize() >= _THREAD_FROM_BYTES
     if is_large:
@@ -100,12 +102,30 @@ async def confine(gate: CoreGate, grant: Grant, rule: Rule, request: Any, contex
             with gate.core.store.read() as view:
                 return walk.check(view, is_current=is_current)
 
-        return await asyncio.to_thread(look) if is_large or len(walk.subjects) > 1 else look()
+        is_quick = len(walk.subjects) <= 1 and not (is_large or walk.checks_queues)
+        return look() if is_quick else await asyncio.to_thread(look)
 
     # A job keeps its namespace for good, so any state that knows it will do. Queues and names change.
     if walk.checks_queues or walk.prunes or not await check(is_current=False):
         await gate.wait_readable(_CURRENT, context)
         await check(is_current=True)
+
+
+def check_jobs(grant: Grant, view: View, jobs: Iterable[int]) -> None:
+    """Raises PermissionDenied unless the caller may get these jobs run, and with them their followers.
+
+    A follower in another namespace does not count: somebody with a role in both has asked for it.
+    """
+    for profile in owners.with_followers(view, jobs):
+        if grant.namespace in ("", profile.namespace):
+            _check_queue(grant, profile.queue)
+
+
+def _check_queue(grant: Grant, queue: str) -> None:
+    if not grants.names_queue(grant, queue):
+        raise PermissionDenied(
+            f"{grant.name} may not use the queue {queue}; its grant names {', '.join(grant.queues)}."
+        )
 
 
 class _Walk:
@@ -121,9 +141,11 @@ class _Walk:
         self.prunes = self._name == "ApplyRequest" and request.prune and not grants.is_cluster_admin(grant)
         # Each with whether the call can get its jobs' code run.
         self.subjects: dict[tuple[Kind, Any], bool] = {}
+        # The field of each upstream. A create's JOB_NOT_FOUND without a field would mean "created, and removed since".
+        self._upstream_fields: dict[int, str] = {}
 
-    def visit(self, message: Any, inherited: str = DEFAULT_NAME) -> None:
-        """`inherited` is the namespace of the enclosing message. Raises PermissionDenied."""
+    def visit(self, message: Any, inherited: str = DEFAULT_NAME, path: str = "") -> None:
+        """`inherited` is the enclosing message's namespace, and `path` leads to the fields. Raises PermissionDenied."""
         has_namespace, ids, nested = layout_of(message.DESCRIPTOR)
         kind = message.DESCRIPTOR.name
         if has_namespace:
@@ -139,14 +161,16 @@ class _Walk:
             value = getattr(message, name)
             for number in filter(None, (value,) if isinstance(value, int) else value):
                 self.subjects[of_id, number] = runs or self.subjects.get((of_id, number), False)
+        if kind == "Dependencies":
+            for place, job in enumerate(message.job_ids):
+                self._upstream_fields.setdefault(job, f"{path}job_ids[{place}]")
         for name in nested:
             value = getattr(message, name)
             if not hasattr(value, "DESCRIPTOR"):
-                for item in value:
-                    self.visit(item, inherited)
-            # A missing filter would match all namespaces.
-            elif name == "filter" or message.HasField(name):
-                self.visit(value, inherited)
+                for place, item in enumerate(value):
+                    self.visit(item, inherited, f"{path}{name}[{place}].")
+            elif name in _WITH_DEFAULTS or message.HasField(name):
+                self.visit(value, inherited, f"{path}{name}.")
 
     def _settle_namespace(self, message: Any) -> None:
         if not self._namespace or message.namespace == self._namespace:
@@ -159,9 +183,12 @@ class _Walk:
 
     def _narrow(self, action: Any) -> None:
         """Gives a bulk action its filter. An action that gets code run is kept to the caller's queue."""
-        wanted = action.executions if action.kind in ON_EXECUTIONS else action.jobs
-        if action.WhichOneof("filter") is None:
-            wanted.SetInParent()
+        side = "executions" if action.kind in ON_EXECUTIONS else "jobs"
+        if action.WhichOneof("filter") not in (None, side):
+            # The service refuses the wrong kind of filter. Setting the right kind would erase it.
+            return
+        wanted = getattr(action, side)
+        wanted.SetInParent()
         queues = self._grant.queues
         if grants.ANY in queues or not bulk_rule(action.kind).runs:
             return
@@ -171,28 +198,25 @@ class _Walk:
         given = {field.name for field, _ in wanted.ListFields()} - {"namespace", "unresolved", "search_steps"}
         if action.all or given:
             wanted.queue = wanted.queue or queues[0]
-            self._check_queue(wanted.queue)
+            _check_queue(self._grant, wanted.queue)
 
     def _visit_queues(self, message: Any, kind: str, namespace: str) -> None:
         if kind == "Job":
             is_update = self._name == "UpdateJobRequest"
             if message.queue or not is_update or {"queue", "*"} & set(self._request.update_mask.paths):
-                self._check_queue(message.queue or DEFAULT_NAME)
+                _check_queue(self._grant, message.queue or DEFAULT_NAME)
             if message.name and self._name in ("EnsureJobRequest", "EnsureWorkflowRequest", "ApplyRequest"):
                 self.subjects[owners.JOB_NAME, (namespace, message.name)] = True
-        elif kind in ("JobName", "WorkflowDefinition") and message.name:
-            is_workflow = "Workflow" in kind + self._name
+        elif kind == "WorkflowDefinition" and message.name:
+            self.subjects[owners.DEFINED_WORKFLOW, (namespace, message.name)] = True
+        elif kind == "JobName" and message.name:
+            is_workflow = "Workflow" in self._name
             self.subjects[owners.WORKFLOW_NAME if is_workflow else owners.JOB_NAME, (namespace, message.name)] = True
         elif kind in ("PauseQueueRequest", "ResumeQueueRequest"):
-            self._check_queue(message.name)
+            _check_queue(self._grant, message.name)
         elif kind == "Hello":
             for queue in message.queues:
-                self._check_queue(queue)
-
-    def _check_queue(self, queue: str) -> None:
-        if queue not in self._grant.queues:
-            named = ", ".join(self._grant.queues)
-            raise PermissionDenied(f"{self._grant.name} may not use the queue {queue}; its grant names {named}.")
+                _check_queue(self._grant, queue)
 
     def check(self, view: View, *, is_current: bool) -> bool:
         """Raises the refusal. Returns False if only a current state can tell."""
@@ -202,7 +226,10 @@ class _Walk:
                 return False
             self._check_namespaces(view, kind, key, [profile.namespace for profile in profiles])
             for profile in profiles if runs else ():
-                self._check_queue(profile.queue)
+                _check_queue(self._grant, profile.queue)
+        started = (job for (kind, key), runs in self.subjects.items() if runs for job in kind.jobs(view, key))
+        if self.checks_queues:
+            check_jobs(self._grant, view, started)
         if self.prunes:
             self._check_prunes(view)
         return True
@@ -211,12 +238,16 @@ class _Walk:
         if not namespaces and kind.not_found is not None:
             # Ids are never used again, so a repeated delete may pass. A thing that is still to come might be anybody's.
             if not (self._takes_deleted and key <= kind.newest(view)):
-                raise kind.not_found(key)
+                raise self._placed(kind.not_found(key), key)
         elif self._namespace and set(namespaces) - {self._namespace}:
             reason = PermissionDenied(f"The request names something outside the namespace {self._namespace}.")
             if kind.not_found is None:
                 raise reason
-            raise kind.not_found(key) from reason
+            raise self._placed(kind.not_found(key), key) from reason
+
+    def _placed(self, error: RaftschedError, key: int) -> RaftschedError:
+        error.field = self._upstream_fields.get(key, "")
+        return error
 
     def _check_prunes(self, view: View) -> None:
         owner = f"{self._request.namespace or DEFAULT_NAME}/{self._request.application}"

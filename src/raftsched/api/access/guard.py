@@ -2,15 +2,15 @@
 
 import asyncio
 import copy
-from collections.abc import Awaitable, Callable, Mapping
-from contextlib import suppress
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
+from contextlib import contextmanager, suppress
 from time import monotonic
 from typing import Any, cast
 
 from google.protobuf.message import Message
 
 from raftsched.api.access import answers, table
-from raftsched.api.access.boundary import confine
+from raftsched.api.access.boundary import check_jobs, confine
 from raftsched.api.access.identities import Identity, identify
 from raftsched.api.access.quotas import Quotas
 from raftsched.api.access.refusals import RefusalLog
@@ -18,10 +18,12 @@ from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.core_gate import CoreGate
 from raftsched.model import grants
 from raftsched.model.errors import ClockUnsure, Code, NodeNotReady, RaftschedError
+from raftsched.store.environment import View
 from raftsched.v1 import cluster_pb2, job_pb2
 from raftsched.v1.access_pb2 import ACCESS_MODE_ENFORCE, ACCESS_MODE_OPEN, Grant
 
 Behaviour = Callable[[Any, RpcContext], Awaitable[Any]]
+FindJobs = Callable[[View], Iterable[int]]
 
 _CURRENT = job_pb2.ReadOptions(linearizable=True)
 _REFUSALS = (Code.UNAUTHENTICATED, Code.PERMISSION_DENIED)
@@ -53,6 +55,12 @@ def call_of(context: RpcContext) -> Call | None:
     """None for a call that the guard has had no reason to look at."""
     found: object = context
     return found if isinstance(found, Call) else None
+
+
+async def require_queues(context: RpcContext, find: FindJobs) -> None:
+    """Judges the jobs that a service has found behind a name, a plan or a filter. Raises PermissionDenied."""
+    if (call := call_of(context)) is not None:
+        await call.guard.judge_jobs(call, find)
 
 
 class Guard:
@@ -124,7 +132,7 @@ class Guard:
         call = await self._identified(method, context)
         await self.judge(call, request)
         if (grant := call.binding) is not None:
-            self._quotas.count_call(call.caller.name, grant, monotonic())
+            self._quotas.count_call(call.caller, grant, monotonic())
         return call
 
     async def preview(self, method: str, context: RpcContext) -> Call:
@@ -154,15 +162,34 @@ class Guard:
         call.request = request
         if call.mode == ACCESS_MODE_OPEN:
             return
-        is_enforced = call.mode == ACCESS_MODE_ENFORCE
+        with self._noting(call):
+            await self._check(call, request if call.mode == ACCESS_MODE_ENFORCE else copy.deepcopy(request))
+
+    async def judge_jobs(self, call: Call, find: FindJobs) -> None:
+        """See require_queues. `find` runs on a thread, and only for a caller to whom some queue is closed."""
+        grant = call.identity.grant
+        if call.mode == ACCESS_MODE_OPEN or grant is None or grants.ANY in grant.queues:
+            return
+
+        def look() -> None:
+            with self._core.store.read() as view:
+                check_jobs(grant, view, find(view))
+
+        if table.rule_of(call.method, call.request).runs:
+            with self._noting(call):
+                await asyncio.to_thread(look)
+
+    @contextmanager
+    def _noting(self, call: Call) -> Iterator[None]:
+        """Notes a refusal, and lets it out only where roles are enforced."""
         try:
-            await self._check(call, request if is_enforced else copy.deepcopy(request))
+            yield
         except RaftschedError as error:
             # The boundary keeps the true reason in the cause, where the caller gets "not found".
             reason = error.__cause__ if isinstance(error.__cause__, RaftschedError) else error
             if reason.code in _REFUSALS:
                 self.refusals.note(call.caller, table.call_name(call.method), str(reason), self.now_ms())
-            if is_enforced:
+            if call.mode == ACCESS_MODE_ENFORCE:
                 raise
 
     async def _check(self, call: Call, request: Message | None) -> None:
@@ -171,7 +198,7 @@ class Guard:
             assert call.identity.refusal is not None
             raise call.identity.refusal
         table.check_role(grant, rule, call.method)
-        if request is not None and grants.is_confined(grant):
+        if request is not None and not grants.is_cluster_admin(grant):
             await confine(self._gate, grant, rule, request, call.context)
 
     def _has_changed(self, call: Call) -> bool:
@@ -193,7 +220,7 @@ class Guard:
 
         try:
             async with asyncio.timeout(None) as scope:
-                with self._quotas.stream(call.caller.name, call.binding.streams if call.binding else 0):
+                with self._quotas.stream(call.caller, call.binding.streams if call.binding else 0):
                     self._streams[call] = end
                     expiry = asyncio.create_task(self._follow_expiry(call))
                     try:

@@ -14,7 +14,7 @@ from raftsched.store.environment import View
 from raftsched.store.executions.table import ExecutionReader
 from raftsched.store.jobs import declared_keys
 from raftsched.store.jobs import names as job_names
-from raftsched.store.jobs.declarations import find_workflow, get_declaration, workflow_size
+from raftsched.store.jobs.declarations import find_workflow, get_declaration, with_prefix, workflow_size
 from raftsched.v1 import apply_pb2, bulk_pb2
 
 
@@ -28,11 +28,31 @@ class Kind:
     not_found: Callable[[int], errors.RaftschedError] | None = None
     # The newest id that was given out, for a kind that callers delete.
     newest: Callable[[View], int] = lambda _view: 0
+    # The jobs whose followers can start when the thing runs.
+    jobs: Callable[[View, Any], Iterable[int]] = lambda _view, _key: ()
 
 
 def _of_jobs(view: View, jobs: Iterable[int]) -> list[Profile]:
     found = view.get_many(view.tables.jobs, [keys.pack_id(job) for job in jobs])
     return [get_profile(view, profile) for profile in {job_row[rows.JOB_PROFILE] for _, job_row in found}]
+
+
+def with_followers(view: View, jobs: Iterable[int]) -> list[Profile]:
+    """The profiles of these jobs, and of all that wait for them directly or through others."""
+    found = set(jobs)
+    waiting = list(found)
+    while waiting:
+        job_key = keys.pack_id(waiting.pop())
+        edges = with_prefix(view, view.tables.edges, job_key)
+        followers = {keys.unpack_id(key.removeprefix(job_key)) for key, _ in edges} - found - {0}
+        found |= followers
+        waiting += followers
+    return _of_jobs(view, found)
+
+
+def _job_of_execution(view: View, execution: int) -> list[int]:
+    row = ExecutionReader(view).get(keys.pack_id(execution))
+    return [] if row is None else [rows.number_at(row, rows.EXECUTION_JOB)]
 
 
 def _of_execution(view: View, execution: int) -> list[Profile]:
@@ -43,8 +63,8 @@ def _of_execution(view: View, execution: int) -> list[Profile]:
     return [get_profile(view, row[rows.EXECUTION_PROFILE]), *_of_jobs(view, [rows.number_at(row, rows.EXECUTION_JOB)])]
 
 
-def _of_workflow(view: View, workflow: int) -> list[Profile]:
-    return _of_jobs(view, range(workflow, workflow + (workflow_size(view, workflow) or 0)))
+def _steps(view: View, workflow: int) -> range:
+    return range(workflow, workflow + (workflow_size(view, workflow) or 0))
 
 
 def _of_backfill(view: View, backfill: int) -> list[Profile]:
@@ -68,27 +88,34 @@ def _of_job_name(view: View, name: tuple[str, str]) -> list[Profile]:
     return _of_jobs(view, {int.from_bytes(job_names.holder(view, *name) or b""), declared.id if declared else 0})
 
 
-def _of_workflow_name(view: View, name: tuple[str, str]) -> list[Profile]:
+def _steps_by_name(view: View, name: tuple[str, str]) -> range:
     try:
-        return _of_workflow(view, find_workflow(view, WorkflowKey(namespace=name[0], name=name[1])))
+        return _steps(view, find_workflow(view, WorkflowKey(namespace=name[0], name=name[1])))
     except errors.WorkflowNotFound:
-        return []
+        return range(0)
 
 
 JOB = Kind(
     lambda view, job: _of_jobs(view, [job]),
     lambda job: errors.JobNotFound(job_id=str(job)),
     lambda view: view.state().jobs,
+    lambda _view, job: [job],
 )
 EXECUTION = Kind(
     _of_execution,
     lambda execution: errors.ExecutionNotFound(execution_id=str(execution)),
     lambda view: view.state().executions,
+    _job_of_execution,
 )
 WORKFLOW = Kind(
-    _of_workflow, lambda workflow: errors.WorkflowNotFound(workflow_id=str(workflow)), lambda view: view.state().jobs
+    lambda view, workflow: _of_jobs(view, _steps(view, workflow)),
+    lambda workflow: errors.WorkflowNotFound(workflow_id=str(workflow)),
+    lambda view: view.state().jobs,
+    _steps,
 )
 BACKFILL = Kind(_of_backfill, lambda backfill: errors.BackfillNotFound(id=str(backfill)))
 BULK_ACTION = Kind(_of_bulk_action, lambda action: errors.BulkActionNotFound(id=str(action)))
 JOB_NAME = Kind(_of_job_name)
-WORKFLOW_NAME = Kind(_of_workflow_name)
+WORKFLOW_NAME = Kind(lambda view, name: _of_jobs(view, _steps_by_name(view, name)), jobs=_steps_by_name)
+# An apply may leave the workflow as it is, so its followers count only once there is a plan.
+DEFINED_WORKFLOW = Kind(WORKFLOW_NAME.profiles)

@@ -6,9 +6,12 @@ from contextlib import contextmanager
 
 from raftsched.model.errors import TooManyRequests
 from raftsched.v1.access_pb2 import Grant
+from raftsched.v1.audit_pb2 import Caller
 
 # The number of callers from which the idle ones are forgotten.
 _MOST_KEPT = 20_000
+# A token may have the name of a person, so the proof counts too.
+_Key = tuple[int, str]
 
 
 class Quotas:
@@ -16,30 +19,32 @@ class Quotas:
 
     def __init__(self) -> None:
         # The calls that each caller has left, and the time of that count. A bucket holds the calls of one second.
-        self._buckets: dict[str, tuple[float, float]] = {}
-        self._streams = Counter[str]()
+        self._buckets: dict[_Key, tuple[float, float]] = {}
+        self._streams = Counter[_Key]()
 
-    def count_call(self, name: str, grant: Grant, now_s: float) -> None:
+    def count_call(self, caller: Caller, grant: Grant, now_s: float) -> None:
         """Raises TooManyRequests."""
         if not (rate := grant.calls_per_s):
             return
         if len(self._buckets) >= _MOST_KEPT:
             self._buckets = {other: bucket for other, bucket in self._buckets.items() if bucket[1] > now_s - 1}
-        left, counted_s = self._buckets.get(name, (rate, now_s))
+        key = caller.proof, caller.name
+        left, counted_s = self._buckets.get(key, (rate, now_s))
         left = min(rate, left + (now_s - counted_s) * rate)
         if left < 1:
-            raise TooManyRequests(f"{name} may make {rate:,} calls a second at each node.", limit=str(rate))
-        self._buckets[name] = left - 1, now_s
+            raise TooManyRequests(f"{caller.name} may make {rate:,} calls a second at each node.", limit=str(rate))
+        self._buckets[key] = left - 1, now_s
 
     @contextmanager
-    def stream(self, name: str, most: int) -> Iterator[None]:
+    def stream(self, caller: Caller, most: int) -> Iterator[None]:
         """Counts an open stream. Raises TooManyRequests."""
-        if 0 < most <= self._streams[name]:
-            raise TooManyRequests(f"{name} may have {most:,} streams open at each node.", limit=str(most))
-        self._streams[name] += 1
+        key = caller.proof, caller.name
+        if 0 < most <= self._streams[key]:
+            raise TooManyRequests(f"{caller.name} may have {most:,} streams open at each node.", limit=str(most))
+        self._streams[key] += 1
         try:
             yield
         finally:
-            self._streams[name] -= 1
-            if not self._streams[name]:
-                del self._streams[name]
+            self._streams[key] -= 1
+            if not self._streams[key]:
+                del self._streams[key]

@@ -184,5 +184,7 @@ def _keep_within(grant: Grant, own: Grant) -> None:
     if others := [queue for queue in grant.queues if not grants.names_queue(own, queue)]:
         raise PermissionDenied(f"{own.name} may not use the queue {others[0]}, so it cannot pass it on.")
     grant.calls_per_s = min(grant.calls_per_s, own.calls_per_s)
+    of_workers = grants.DEFAULT_WORKER_STREAMS if grant.role == access_pb2.ROLE_WORKER else 0
+    grant.streams = min(grant.streams, max(own.streams, of_workers))
     if own.HasField("expire_time") and not grants.has_expired(grant, own.expire_time.ToMilliseconds()):
         grant.expire_time.CopyFrom(own.expire_time)

@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import Callable, Iterator
 from typing import TypeVar
 
+from raftsched.api.access.guard import require_queues
 from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.ensure.plans import Ground, Plan, Upstream
@@ -51,6 +52,7 @@ class Rollout:
         """Returns the effect on each resource."""
         await self._gate.wait_readable(job_pb2.ReadOptions(linearizable=True), self._context)
         steps, followers = await self._on_thread(self._plan_all)
+        await self._require_queues(steps)
         if self._request.dry_run:
             return list(self._results.values())
         await self._hold(steps, followers)
@@ -128,7 +130,15 @@ class Rollout:
             ground.listed, ground.pruned, ground.planned = self._listed, self._pruned, dict(self._removed)
             return self._noted([(one, one.plan(ground)) for one, _ in steps])
 
-        return await self._on_thread(plan)
+        steps = await self._on_thread(plan)
+        await self._require_queues(steps)
+        return steps
+
+    async def _require_queues(self, steps: list[Step]) -> None:
+        changed = [plan.declared for _, plan in steps if not plan.change.prunes]
+        await require_queues(
+            self._context, lambda _view: (job for one in changed for job in range(one.id, one.id + one.count))
+        )
 
     def _noted(self, steps: list[Step]) -> list[Step]:
         """Keeps the results, and returns the steps that write."""

@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+from raftsched.api.access.guard import require_queues
 from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.calls.level_wait import require_level
 from raftsched.api.calls.validate import check_id, check_job_name, check_namespace
@@ -65,6 +66,8 @@ async def resolve_job(gate: CoreGate, request: Any, id_path: str, context: RpcCo
         raise InvalidField("give either the job's id or its name", field=field)
     name = checked_name(getattr(request, field), field)
     ids, naming = await _look_up(gate, request, {name: ""}, context)
+    # The name may have passed to another job since the guard looked.
+    await require_queues(context, lambda _view: ids.values())
     request.ClearField(field)
     setattr(holder, id_field, ids[name])
     return naming

@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from itertools import islice
 
+from raftsched.api.access.guard import call_of, require_queues
 from raftsched.api.calls.canonical import canonical_bytes
 from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.calls.level_wait import require_level
@@ -24,7 +25,7 @@ from raftsched.state.queries.search.steps import Step, take
 from raftsched.state.results import BulkActionCreated
 from raftsched.state.rules.jobs import bulk_actions
 from raftsched.state.rules.requests.idempotency_keys import FINGERPRINT_BYTES
-from raftsched.store import keys
+from raftsched.store import keys, rows
 from raftsched.store.environment import View, level_of
 from raftsched.v1 import bulk_pb2, bulk_pb2_grpc, execution_pb2, job_pb2
 
@@ -97,15 +98,16 @@ class BulkService(bulk_pb2_grpc.BulkServiceServicer):
         action = _checked(request.action)
         key = key_of(request)
         check_request_id(key)
-        create = command_pb2.CreateBulkAction(key=key, fingerprint=_fingerprint(action))
+        create = command_pb2.CreateBulkAction(key=_own_key(key, context), fingerprint=_fingerprint(action))
         await self._gate.wait_readable(job_pb2.ReadOptions(linearizable=True), context)
         await require_level(levels.LEVEL_2, self._gate, context)
         with self._core.store.read() as view:
             # The names in a repeated request may be gone by now.
-            if known := bulk_actions.action_of_request(view, key, create.fingerprint):
+            if known := bulk_actions.action_of_request(view, create.key, create.fingerprint):
                 return bulk_pb2.CreateBulkActionResponse(action=_message(view, known), index=self._gate.answered_index)
             _resolve(view, action)
             self._add_due_jobs(view, action)
+        await require_queues(context, lambda view: _jobs_of(view, action))
         create.action = action.SerializeToString(deterministic=True)
         created = await self._gate.submit(command_pb2.Command(create_bulk_action=create), context)
         assert isinstance(created, BulkActionCreated)
@@ -160,6 +162,23 @@ class BulkService(bulk_pb2_grpc.BulkServiceServicer):
         await self._gate.wait_readable(options, context)
         with self._core.store.read() as view:
             return _message(view, number), view.state().applied_index
+
+
+def _own_key(request_id: str, context: RpcContext) -> str:
+    """The request ids of bulk actions are shared by the whole cluster, so a namespace's callers get their own."""
+    grant = call.identity.grant if (call := call_of(context)) else None
+    if grant is None or not grant.namespace:
+        return request_id
+    return keys.digest_key((grant.namespace.encode(), request_id.encode())).hex()
+
+
+def _jobs_of(view: View, action: bulk_pb2.BulkAction) -> Iterator[int]:
+    """The jobs of the action's items. A filter finds a dead letter by its old queue, while a replay takes its job's."""
+    state, is_on_executions = view.state(), action.kind in ON_EXECUTIONS
+    for step in bulk_search.newest_first(view, action, state.executions if is_on_executions else state.jobs):
+        if step.found is not None:
+            item, row = step.found
+            yield rows.number_at(row, rows.EXECUTION_JOB) if is_on_executions else item
 
 
 def _counted(view: View, action: bulk_pb2.BulkAction, position: int) -> Iterator[Step[int]]:
