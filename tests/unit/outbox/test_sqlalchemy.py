@@ -7,10 +7,10 @@ import sqlalchemy as sql
 from sqlalchemy.dialects import mysql
 from sqlalchemy.orm import Session
 
-from raftsched.client import InvalidField, JobSpec, SyncClient, Unavailable, Worker
+from raftsched.client import AccessMode, InvalidField, JobSpec, PermissionDenied, Role, SyncClient, Unavailable, Worker
 from raftsched.outbox.sqlalchemy import Outbox
 from raftsched.testing import LocalCluster
-from tests.unit.outbox.contract import RelayContract
+from tests.unit.outbox.contract import RelayContract, later
 from tests.waiting import until
 
 app = Worker(namespace="shop")
@@ -59,6 +59,22 @@ class TestSessions(WithSqlite):
             metadata.create_all(self.engine)
             self.write(JobSpec("mail"))
             until(cluster.jobs, "the job arrives")
+
+    def test_a_relay_with_a_workers_token_leaves_the_rows_to_others(self):
+        cluster = self.enterContext(LocalCluster())
+        tokens = [cluster.client.create_token(role.name, role).token for role in (Role.WORKER, Role.EDITOR, Role.ADMIN)]
+        cluster.client.set_access_mode(AccessMode.ENFORCE)
+        clients = [self.enterContext(SyncClient(token=token)) for token in tokens[:2]]
+        of_worker, of_editor = (outbox.relay(self.engine, client) for client in clients)
+        for _ in range(2):
+            self.write(JobSpec("mail", delay=60))
+            with pytest.raises(PermissionDenied):
+                of_worker.hand_over()
+        assert of_editor.hand_over() == 1
+        self.write(JobSpec("mail", depends_on=[999]))
+        with later(minutes=1), self.assertLogs("raftsched", "ERROR"):
+            assert of_editor.hand_over() == 1
+        assert [row.error.partition(":")[0] for row in of_editor.set_aside()] == ["JobNotFound"]
 
     def test_rows_wait_while_the_cluster_is_away(self):
         self.write(JobSpec("mail"))
