@@ -39,14 +39,14 @@ def _of_jobs(view: View, jobs: Iterable[int]) -> list[Profile]:
 
 def with_followers(view: View, jobs: Iterable[int]) -> list[Profile]:
     """The profiles of these jobs, and of all that wait for them directly or through others."""
-    found = set(jobs)
-    waiting = list(found)
-    while waiting:
-        job_key = keys.pack_id(waiting.pop())
-        edges = with_prefix(view, view.tables.edges, job_key)
-        followers = {keys.unpack_id(key.removeprefix(job_key)) for key, _ in edges} - found - {0}
-        found |= followers
-        waiting += followers
+    found: set[int] = set()
+    newest, table = set(jobs), view.tables.edges
+    while newest:
+        found |= newest
+        marks = view.get_many(table, [keys.edges_of(keys.pack_id(job)) for job in newest])
+        edges = (edge for mark, _ in marks for edge, _ in with_prefix(view, table, mark[: keys.ID_BYTES]))
+        # The mark itself reads like an edge to the job 0.
+        newest = {keys.unpack_id(edge[keys.ID_BYTES :]) for edge in edges} - found - {0}
     return _of_jobs(view, found)
 
 
