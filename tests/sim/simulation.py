@@ -7,12 +7,12 @@ import shutil
 import subprocess
 import tempfile
 from collections.abc import Iterator
-from contextlib import AbstractContextManager, contextmanager, nullcontext
+from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass, field
 from pathlib import Path
 from unittest import mock
 
-from raftsched.dispatch import sweep_pump, tick_pump
+from raftsched.dispatch import tick_pump
 from raftsched.model import levels
 from raftsched.model.retention import RetentionSettings
 from raftsched.v1.cluster_pb2 import NODE_HEALTH_SERVING as SERVING
@@ -25,13 +25,14 @@ from tests.sim.actors.on_call import OnCall
 from tests.sim.actors.readers import Readers
 from tests.sim.actors.service_worker import FIRST_WORKER, ServiceWorker
 from tests.sim.actors.specs import CHANGES_MS
+from tests.sim.actors.teams import Teams, slow_moves
 from tests.sim.actors.worker import SimWorker
 from tests.sim.checks.bulk_watch import small_steps
 from tests.sim.checks.ledger import Ledger
 from tests.sim.checks.searches import check_searches
 from tests.sim.checks.settlement import StateView, is_drained, settle
 from tests.sim.checks.witness import Witness
-from tests.sim.faults.backlogs import small_backlogs
+from tests.sim.faults.backlogs import small_backlogs, small_sweeps
 from tests.sim.faults.corrections import AHEAD_MS, Corrections
 from tests.sim.faults.plan import GROUPS, FaultPlan, Faults
 from tests.sim.faults.upgrades import Upgrades
@@ -101,6 +102,8 @@ class Settings:
     verify_every_ms: int = 0
     # Whether alert rules come and go.
     has_alerts: bool = False
+    # Whether jobs have two namespaces, and workers get tokens for one. There are two workers or more then.
+    has_namespaces: bool = False
     # The seconds between two linearizable reads on each node; None: only clients read.
     read_pause_s: tuple[float, float] | None = None
 
@@ -138,12 +141,9 @@ class Settings:
             sweeps_always=rng.random() < 0.4,
             verify_every_ms=rng.choice((0, 0, 25_000)),
             read_pause_s=(0.0, 6.0),
+            has_namespaces=rng.random() < 0.4 and seed % 20 != 19 and not corrected,
+            favoured=("_create_due",) if rng.random() < 0.3 and seed % 20 != 19 else (),
         )
-
-
-def _small_sweeps() -> AbstractContextManager[object]:
-    waits = {"LOOKING_WAIT_S": 0.1, "REMOVING_WAIT_S": 0.1, "LEAST_PAUSE_S": 0.5, "PAUSE_PER_LOOK_S": 0.0}
-    return mock.patch.multiple(sweep_pump, LIMIT=60, **waits)
 
 
 def _drawn_retention(rng: random.Random) -> RetentionSettings:
@@ -211,7 +211,7 @@ class Simulation:
                 ledger=self.ledger,
                 cluster_ms=lambda: self.witness.cluster_ms,
             )
-            for at in range(settings.workers)
+            for at in range(max(settings.workers, 2 * settings.has_namespaces))
         ]
         for worker in self.workers[: settings.bad_workers]:
             worker.misbehaves = True
@@ -232,7 +232,7 @@ class Simulation:
         for client in self.clients:
             client.pause_s, client.favoured = settings.client_pause_s, settings.favoured
             client.favoured += ("_create_block",) if settings.has_blocks else ()
-            client.has_bursts = settings.has_bursts
+            client.has_bursts, client.has_namespaces = settings.has_bursts, settings.has_namespaces
         self.faults = Faults(
             settings.plan,
             timeline=self.timeline,
@@ -284,6 +284,8 @@ class Simulation:
         if self.settings.pauses_queues:
             self._on_call.start()
             self._keeper.start()
+        if self.settings.has_namespaces:
+            Teams(self.nodes, self.timeline, self._rng("teams")).start(self.workers, self.settings.fault_s / 2)
         if self._upgrades:
             self._upgrades.start()
         end_us = int(self.settings.fault_s * SECOND_US)
@@ -324,8 +326,8 @@ class Simulation:
             f"{counts.snapshots} snapshots, removed {self.witness.archive.summary()}, "
             f"ticks replaced {self.witness.history.replaced}, early {self.witness.due_times.early}, "
             f"culprits {self.witness.crews.culprits}, alerts {dict(self.witness.feed.raised)}, "
-            f"ahead {counts.ahead}, reads {self._readers.answered}, calls {self.ledger.calls}, "
-            f"faults {self.faults.begun}"
+            f"ahead {counts.ahead}, confined {self.witness.crews.confined}, reads {self._readers.answered}, "
+            f"calls {self.ledger.calls}, faults {self.faults.begun}"
         )
 
     def leader(self) -> SimNode | None:
@@ -445,10 +447,11 @@ def simulate(seed: int, *, fault_s: float = 240.0, settings: Settings | None = N
     try:
         margin_ms = simulation.settings.replace_margin_ms
         backlogs = small_backlogs() if simulation.settings.has_bursts else nullcontext()
-        sweeps = _small_sweeps() if simulation.settings.sweeps_always else nullcontext()
+        sweeps = small_sweeps() if simulation.settings.sweeps_always else nullcontext()
         with (
             quiet_logs(),
             small_steps(),
+            slow_moves(),
             backlogs,
             in_blocks() if simulation.settings.has_blocks else nullcontext(),
             sweeps,

@@ -74,6 +74,8 @@ class Asking:
         """Claims a key, does what takes a moment, and completes it. `then(whether it is done)`."""
         rng = self._rng
         key = f"{held.key}/{held.scheduled_for_ms}" if rng.random() < 0.5 else f"shared-{rng.randrange(SHARED_KEYS)}"
+        # Each namespace has keys of its own.
+        key += self._ledger.jobs[held.key].settings.namespace
         keep_ms = rng.choice(KEEP_MS)
         known = self._ledger.keys.done.get(key)
         request = dedup_pb2.ClaimRequest(key=key, token=held.token, execution_id=held.execution)

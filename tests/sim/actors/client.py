@@ -25,7 +25,7 @@ from raftsched.model.errors import (
 from raftsched.v1 import execution_pb2, job_pb2, limit_pb2
 from tests.sim.actors.blocks import BLOCK, BLOCK_EVERY_S, MOST_BLOCKS
 from tests.sim.actors.change_calls import ChangeCalls, check_came_late, draw_policies, draw_series
-from tests.sim.actors.create_requests import creation, draw_settings
+from tests.sim.actors.create_requests import creation, draw_namespace, draw_settings
 from tests.sim.actors.handlers import FAILING, HANDLERS
 from tests.sim.actors.specs import Spec
 from tests.sim.checks.graphs import RULES
@@ -75,7 +75,7 @@ class SimClient(ChangeCalls):
         self.pause_s = PAUSE_S
         # Names of what is asked for more often than anything else.
         self.favoured: tuple[str, ...] = ()
-        self.has_bursts = False
+        self.has_bursts = self.has_namespaces = False
         self._nodes = nodes
         self._timeline = timeline
         self._network = network
@@ -137,6 +137,13 @@ class SimClient(ChangeCalls):
             record.name = self._rng.choice(NAMES)
         await self._submit_creation([record])
 
+    async def _create_due(self) -> None:
+        """A lone job that is due at once, which its node fires and leases in the entry that creates it."""
+        record = self._record(depends=True)
+        record.due_ms = record.asked_ms - self._rng.randint(0, 500)
+        draw_settings(record, self._rng)
+        await self._submit_creation([record])
+
     async def _create_batch(self) -> None:
         await self._submit_creation([self._record() for _ in range(self._rng.randint(2, 12))])
 
@@ -173,6 +180,8 @@ class SimClient(ChangeCalls):
         if not chosen:
             return
         record = self._record(depends=True)
+        record.settings.namespace = chosen[0].settings.namespace
+        chosen = [one for one in chosen if one.settings.namespace == record.settings.namespace]
         record.upstreams = [one.key for one in chosen]
         record.upstream_ids = [one.job_id for one in chosen]
         record.rule = rng.choice(RULES)
@@ -377,6 +386,8 @@ class SimClient(ChangeCalls):
         self._requests += 1
         for record in records:
             record.request_id = f"{self.number}-{self._requests}"
+        if self.has_namespaces and not records[0].upstream_ids:
+            draw_namespace(records, self._rng)
         await self._put_calendars(record.spec for record in records if record.spec is not None)
         try:
             response = await self._call(*creation(records))

@@ -8,6 +8,9 @@ from tests.sim.actors.change_calls import draw_jitter, set_schedule
 from tests.sim.actors.handlers import FATAL, RUN_TIMEOUT_MS, max_attempts
 from tests.sim.checks.ledger import JobRecord
 
+# The namespace beside the default.
+SHOP = "shop"
+
 
 def creation(records: list[JobRecord]) -> tuple[str, Any]:
     """The request for these jobs."""
@@ -37,6 +40,13 @@ def draw_settings(record: JobRecord, rng: random.Random) -> None:
     if rng.random() < 0.1:
         settings.retention.max_executions = rng.choice((1, 2, 8))
     draw_jitter(settings, rng, often=record.is_recurring)
+
+
+def draw_namespace(records: list[JobRecord], rng: random.Random) -> None:
+    """Puts the jobs of one request into the shop, half of the time. Names and calendars stay in the default."""
+    if rng.random() < 0.5 and not any(one.name or (one.spec and one.spec.calendar_names) for one in records):
+        for record in records:
+            record.settings.namespace = SHOP
 
 
 def job_of(record: JobRecord) -> job_pb2.Job:

@@ -32,7 +32,7 @@ class Keeper:
         if not self.is_open or not node.is_answering or node.damaged:
             return
         machine = node.live.engine.machine
-        names = sorted(machine.access.by_name)
+        names = sorted(name for name in machine.access.by_name if name.startswith("token-"))
         if back := [name for name in names if name in self._revoked and self._revoked[name] <= machine.applied_index]:
             raise Violation(f"node {node.number} knows the revoked tokens {back}")
         if names and self._rng.random() < 0.4:

@@ -50,9 +50,9 @@ class SimWorker:
     ) -> None:
         self.number = number
         self.wall_offset_ms = 0
-        self.misbehaves = False
-        self.is_up = False
-        self.is_stalled = False
+        self.misbehaves = self.is_up = self.is_stalled = False
+        # See teams.py.
+        self.token = ""
         self.life = 0
         self._nodes = nodes
         self._timeline = timeline
@@ -171,11 +171,11 @@ class SimWorker:
                 self._awake(lambda: self._lost(stream))
 
         connection.listen(self.number, message, lost)
-        node.take_stream(connection)
+        node.take_stream(connection, self.token)
         if not self.session:
             self._opening = stream
             self._opened_us = self._timeline.now_us
-        hello = worker_pb2.Hello(worker=f"w{self.number}", session=self.session, queues=[QUEUE])
+        hello = worker_pb2.Hello(worker=self.token or f"w{self.number}", session=self.session, queues=[QUEUE])
         self._send(stream, worker_pb2.WorkerMessage(hello=hello))
 
         def no_welcome() -> None:

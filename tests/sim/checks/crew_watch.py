@@ -1,4 +1,4 @@
-"""Checks that workers get only their own handlers, and that a job which kills them dies alone and soon."""
+"""Checks that workers get only their own handlers and namespace, and that a job that kills them dies alone, soon."""
 
 from collections import Counter, defaultdict
 
@@ -19,6 +19,8 @@ class CrewWatch:
     def __init__(self) -> None:
         # Executions that were given up for killing workers.
         self.culprits = 0
+        # Leases to workers that are kept to a namespace.
+        self.confined = 0
         self._held: defaultdict[int, set[int]] = defaultdict(set)
         # Executions that have had company under their present lease.
         self._accompanied: set[int] = set()
@@ -32,9 +34,7 @@ class CrewWatch:
             return
         held = self._held[after.session]
         if after.status in _HELD:
-            handler = context.catalog.profile(new[rows.EXECUTION_PROFILE]).message.handler
-            if handler not in context.crews.handlers_of(after.session):
-                raise Violation(f"execution {execution} was leased to a worker without the handler {handler}")
+            self._check_worker(context, execution, after.session, new[rows.EXECUTION_PROFILE])
             if self._crashes[execution] >= MOST_CRASHES:
                 raise Violation(f"execution {execution} runs again after {MOST_CRASHES} crashes")
             held.add(execution)
@@ -47,6 +47,16 @@ class CrewWatch:
             del self._crashes[execution]
         held.discard(execution)
         self._accompanied.discard(execution)
+
+    def _check_worker(self, context: ApplyContext, execution: int, session: int, profile: bytes) -> None:
+        settings = context.catalog.profile(profile).message
+        if settings.handler not in context.crews.handlers_of(session):
+            raise Violation(f"execution {execution} was leased to a worker without the handler {settings.handler}")
+        # The worker's name tells its token's namespace, whatever the state has made of the token.
+        if namespace := context.sessions[session].worker.partition("@")[2]:
+            self.confined += 1
+            if namespace != settings.namespace:
+                raise Violation(f"execution {execution} was leased to a worker of another namespace, {namespace}")
 
     def _lost(self, context: ApplyContext, execution: int, row: rows.ExecutionRow) -> None:
         self._crashes[execution] += context.sessions[row.session].expiry_ms <= context.now_ms

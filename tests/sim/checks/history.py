@@ -7,6 +7,7 @@ from raftsched.state.context import ApplyContext
 from raftsched.state.memory.catalog import Schedule
 from raftsched.store import keys, rows
 from raftsched.store.jobs.backfill_rows import backfill_key
+from raftsched.store.jobs.declarations import with_prefix
 from raftsched.store.meta import meta_keys, meta_rows
 from raftsched.v1 import calendar_pb2, execution_pb2
 from tests.sim.actors.specs import Spec, decoded
@@ -69,6 +70,9 @@ class History:
             return (get(tables.queue_pauses, asked.queue.encode()),)
         if kind in ("ensure", "change_workflow"):
             return tuple(key + value for key, value in context.writer.cursor(tables.declared))
+        if kind in ("put_grant", "revoke_grant", "set_access_mode"):
+            grants = with_prefix(context.writer, tables.meta, meta_keys.META_GRANT)
+            return (get(tables.meta, meta_keys.META_ACCESS_MODE), *(value for _, value in grants))
         if kind == "cancel_backfill":
             return (get(tables.backfills, backfill_key(asked.backfill)),)
         if kind == "cancel_execution":

@@ -2,10 +2,10 @@
 what is large is smaller."""
 
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import AbstractContextManager, ExitStack, contextmanager
 from unittest import mock
 
-from raftsched.dispatch import fire_ahead, fire_pump
+from raftsched.dispatch import fire_ahead, fire_pump, sweep_pump
 from raftsched.state.memory import lanes, mixed_lanes, ready
 from raftsched.state.rules.firing import fire_order
 
@@ -39,3 +39,9 @@ def small_backlogs() -> Iterator[None]:
         for module, name, value in _SMALL:
             stack.enter_context(mock.patch.object(module, name, value))
         yield
+
+
+def small_sweeps() -> AbstractContextManager[object]:
+    """Sweeps follow each other at once, in small steps."""
+    waits = {"LOOKING_WAIT_S": 0.1, "REMOVING_WAIT_S": 0.1, "LEAST_PAUSE_S": 0.5, "PAUSE_PER_LOOK_S": 0.0}
+    return mock.patch.multiple(sweep_pump, LIMIT=60, **waits)

@@ -1,10 +1,14 @@
 """What a node's services see of gRPC: the context of a call, that of a worker's stream, and what a call came to."""
 
+import math
 from dataclasses import dataclass
 from typing import Any
 
 from google.protobuf.message import Message
 
+from raftsched.api.access.guard import Guard
+from raftsched.api.access.identities import AUTHORIZATION_KEY
+from raftsched.api.access.table import CONNECT
 from raftsched.api.calls.callers import CALLER_KEY
 from raftsched.model.errors import RaftschedError
 from tests.sim.checks.audit_watch import CALLER
@@ -32,15 +36,23 @@ class CallContext:
         return {}
 
 
-class StreamContext:
+class StreamContext(CallContext):
     """A worker's stream as its node's service sees it."""
 
-    def __init__(self, loop: SimLoop, connection: Connection, node: int) -> None:
-        self._loop = loop
+    def __init__(self, loop: SimLoop, connection: Connection, node: int, token: str) -> None:
+        super().__init__(loop, math.inf)
+        self._token = token
         self._connection = connection
         self._node = node
         self._arrived: list[Any] = []
         self._waiter: Any = None
+
+    def invocation_metadata(self) -> tuple[tuple[str, str], ...]:
+        return ((AUTHORIZATION_KEY, f"Bearer {self._token}"),)
+
+    async def admitted(self, guard: Guard) -> Any:
+        """The context that the service gets. Only a stream with a token passes the guard."""
+        return await guard.admit(CONNECT, self) if self._token else self  # type: ignore[arg-type]
 
     def put(self, message: Any) -> None:
         self._arrived.append(message)

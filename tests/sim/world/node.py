@@ -199,9 +199,9 @@ class SimNode:
         self._jobs, self._executions = JobService(gate, self.core.wall_ms), ExecutionService(gate)
         self._queues = QueueService(gate, self.core.wall_ms)
         self._explain = ExplainService(gate, self.core.wall_ms)
-        self._limits = LimitService(gate)
-        self._access = AccessService(gate, Guard(gate, self.core.wall_ms, {}, enforces=False))
-        self._calendars = CalendarService(gate)
+        self._limits, self._calendars = LimitService(gate), CalendarService(gate)
+        self._guard = Guard(gate, self.core.wall_ms, {}, enforces=False)
+        self._access = AccessService(gate, self._guard)
         self._bulk = BulkService(gate, self.core.wall_ms)
         self._change_key = partial(change_key, DedupService(gate))
         self._backfills = BackfillService(gate, self.core.wall_ms)
@@ -416,9 +416,9 @@ class SimNode:
         self._witness.taken(source, to, message)
         take_watched(self.live.engine.replica, source, message, take)
 
-    def take_stream(self, connection: Connection) -> None:
+    def take_stream(self, connection: Connection, token: str) -> None:
         """A worker's stream."""
-        context = StreamContext(self.loop, connection, self.number)
+        context = StreamContext(self.loop, connection, self.number, token)
         task = self.loop.create_task(self._serve_stream(context, connection))
         self._streams[connection] = task
 
@@ -433,7 +433,7 @@ class SimNode:
 
     async def _serve_stream(self, context: StreamContext, connection: Connection) -> None:
         try:
-            await self._workers.Connect(None, context)  # type: ignore[arg-type]
+            await self._workers.Connect(None, await context.admitted(self._guard))
         except (RaftschedError, TimeoutError) as error:
             self._timeline.note("refuses a stream", self.number, f"{connection.parties} {error}", show=False)
         finally:

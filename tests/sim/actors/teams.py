@@ -1,0 +1,74 @@
+"""An admin who gives running workers tokens that keep them to a namespace."""
+
+import random
+from collections.abc import Sequence
+from contextlib import AbstractContextManager
+from functools import partial
+from unittest import mock
+
+from raftsched.model import grants
+from raftsched.state.rules.executions import namespace_lanes
+from raftsched.v1 import access_pb2
+from tests.sim.actors.create_requests import SHOP
+from tests.sim.actors.service_worker import ServiceWorker
+from tests.sim.actors.worker import SimWorker
+from tests.sim.world.calls import Answer
+from tests.sim.world.node import SimNode
+from tests.sim.world.timeline import SECOND_US, Timeline
+
+_ASK_AGAIN_US = 2 * SECOND_US
+# A token waits a while for so many ready executions, which then have to move.
+_BACKLOG = 3
+
+
+def slow_moves() -> AbstractContextManager[object]:
+    """A backlog moves to its new lanes one execution at a time, so that other commands come between the steps."""
+    move_some = namespace_lanes.move_some
+    return mock.patch.object(namespace_lanes, "move_some", lambda context, limit: move_some(context, min(limit, 1)))
+
+
+class Teams:
+    """Every namespace keeps a worker with all handlers. A token, WORKER@NAMESPACE, is also its worker's name."""
+
+    def __init__(self, nodes: Sequence[SimNode], timeline: Timeline, rng: random.Random) -> None:
+        self._nodes = nodes
+        self._timeline = timeline
+        self._rng = rng
+
+    def start(self, workers: Sequence[SimWorker], within_s: float) -> None:
+        """Needs two workers. The first stays free in half of the seeds, and wherever workers differ in handlers."""
+        binds_all = not isinstance(workers[0], ServiceWorker) and self._rng.random() < 0.5
+        for at, worker in enumerate(workers):
+            if at or binds_all:
+                token = f"w{worker.number}@{SHOP if at % 2 else 'default'}"
+                at_us = self._rng.randint(0, int(within_s * SECOND_US))
+                self._timeline.after(at_us, partial(self._await_backlog, worker, token, 2 * at_us))
+
+    def _await_backlog(self, worker: SimWorker, token: str, until_us: int) -> None:
+        if self._timeline.now_us >= until_us or any(
+            node.is_up and node.live.machine.queues.total_ready >= _BACKLOG for node in self._nodes
+        ):
+            self._ask(worker, token)
+        else:
+            self._timeline.after(SECOND_US // 5, partial(self._await_backlog, worker, token, until_us))
+
+    def _ask(self, worker: SimWorker, token: str) -> None:
+        """Asks until the grant is confirmed, which needs a leader and level 3."""
+        if worker.token:
+            return
+        self._timeline.after(_ASK_AGAIN_US, partial(self._ask, worker, token))
+        if (node := self._rng.choice(self._nodes)).is_answering:
+            name, _, namespace = token.partition("@")
+            grant = access_pb2.Grant(name=name, role=access_pb2.ROLE_WORKER, namespace=namespace)
+            hashed = grants.token_hash(token).hex()
+            request = access_pb2.CreateGrantRequest(grant=grant, token_sha256=hashed, request_id=name)
+            node.serve("CreateGrant", request, node.loop.time() + 3, partial(self._hand_over, worker, token))
+
+    def _hand_over(self, worker: SimWorker, token: str, answer: Answer) -> None:
+        if answer.response is None or worker.token:
+            return
+        self._timeline.note("gets a token", worker.number, token)
+        worker.token = token
+        if worker.is_up:
+            worker.crash()
+            worker.start()

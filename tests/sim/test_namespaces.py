@@ -1,0 +1,36 @@
+"""Workers with a token for one namespace, and lone jobs that are leased by the entry that creates them."""
+
+from dataclasses import replace
+from unittest import mock
+
+import pytest
+
+from raftsched.dispatch.head_start import HeadStart
+from raftsched.state.memory.crews import Crews
+from raftsched.state.memory.ready import ReadyLanes
+from tests.sim.faults.plan import FaultPlan
+from tests.sim.simulation import Settings, simulate
+from tests.sim.world.timeline import Violation
+
+SETTINGS = Settings(fault_s=12.0, plan=FaultPlan(groups=()), client_pause_s=(0.1, 0.8), has_namespaces=True)
+
+
+def test_a_backlog_moves_to_its_namespaces_and_all_of_it_runs() -> None:
+    with mock.patch.object(ReadyLanes, "put_back", autospec=True, side_effect=ReadyLanes.put_back) as moved:
+        outcome = simulate(1, settings=replace(SETTINGS, has_bursts=True, favoured=("_create_burst",)))
+    assert moved.called
+    assert "confined 0," not in outcome.summary
+
+
+def test_a_lease_of_another_namespace_is_noticed() -> None:
+    def forgetful(crews: Crews, session: int) -> object:
+        return crews.row_of(session).handlers
+
+    with mock.patch.object(Crews, "handlers_of", forgetful), pytest.raises(Violation, match="of another namespace"):
+        simulate(1, settings=SETTINGS)
+
+
+def test_lone_jobs_get_a_head_start() -> None:
+    with mock.patch.object(HeadStart, "_on_fired", autospec=True, side_effect=HeadStart._on_fired) as fired:
+        simulate(1, settings=replace(SETTINGS, favoured=("_create_due",)))
+    assert fired.call_count >= 3
