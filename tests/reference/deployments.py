@@ -254,8 +254,8 @@ class Deployments(Model):
                 self._hand_over_ticks(job, heirs)
             elif job.upstreams and not job.workflow:
                 self._hand_over_occurrences(job, new[0])
-        if old and not old[0].workflow and not old[0].is_retired:
-            old[0].successor = new[0]
+        if old and not old[0].workflow and not (old[0].is_retired or old[0].is_gone):
+            old[0].replaced_by = new[0]
         self._retire(old)
 
     def _hand_over_ticks(self, job: Job, heirs: list[Job]) -> None:

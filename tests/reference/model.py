@@ -73,8 +73,7 @@ class Job:
     was_unmet: bool = False
     # The earlier holders of its name. Their executions count for its overlap policy.
     forerunners: list["Job"] = field(default_factory=list)
-    # The job that has replaced this single job. Its followers hear of this job's last runs.
-    successor: "Job | None" = None
+    replaced_by: "Job | None" = None
     # Upstreams whose results retention had removed before this job was created.
     lost_results: list["Job"] = field(default_factory=list)
     executions: list[Execution] = field(default_factory=list)
@@ -91,6 +90,14 @@ class Job:
     @property
     def recurs(self) -> bool:
         return bool(self.spec.every) or any(upstream.recurs for upstream in self.upstreams)
+
+    @property
+    def successor(self) -> "Job | None":
+        """The next holder of a single job's name that is still there. Its followers hear of this job's last runs."""
+        heir = None if self.is_gone else self.replaced_by
+        while heir and heir.is_gone:
+            heir = heir.replaced_by
+        return heir
 
     @property
     def unfinished(self) -> list[Execution]:
@@ -425,7 +432,7 @@ class Model:
                 del job.heard[key], job.decided[key]
             if may_begin or key == ONCE or key in job.heard:
                 job.heard.setdefault(key, {})[upstream] = end
-                self._judge(job, key)
+                self.judge(job)
         heir = upstream.successor
         while heir and heir.recurs and not self.followers(heir):
             heir = heir.successor
@@ -439,7 +446,8 @@ class Model:
 
     def _stays_out(self, job: Job, time_ms: int) -> bool:
         """Whether a recurring job will have no execution for a tick: it or its upstreams have skipped, or are gone."""
-        if not job.recurs or any(one.time_ms == time_ms for one in [*job.unfinished, *job.queued]):
+        is_untold = any(news[:2] == (job, time_ms) for news in self._news)
+        if not job.recurs or is_untold or any(one.time_ms == time_ms for one in [*job.unfinished, *job.queued]):
             return False
         if job.is_cancelled or not job.upstreams:
             return job.is_cancelled or time_ms in job.skipped

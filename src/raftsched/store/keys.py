@@ -222,8 +222,9 @@ EXTRA_UNSEARCHED = 14
 EXTRA_DELAYED = 15
 EXTRA_READERS = 16
 EXTRA_LEAVING = 17
+EXTRA_PREDECESSOR = 18
 # The highest of these.
-EXTRA_LAST = 17
+EXTRA_LAST = 18
 
 
 def extra(job_key: bytes, kind: int) -> bytes:

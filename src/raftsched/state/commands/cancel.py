@@ -69,8 +69,7 @@ def cancel_unended(context: ApplyContext, job: Unended) -> None:
     """Cancels a job none of whose executions has begun."""
     # First of all, or the end of the one before would start the next.
     overlap.drop_waiting(context, job.job_key, job.job_row, execution_pb2.SKIP_REASON_CANCELLED)
-    # Followers hear of the ends in this order, and their overlap policies need the oldest tick first.
-    for execution_key, execution_row in reversed(job.under_way) if context.level >= levels.LEVEL_3 else job.under_way:
+    for execution_key, execution_row in job.under_way:
         _cancel_execution(context, execution_key, execution_row)
     if job.has_older:
         cancel_when_leased(context, job.job_key)

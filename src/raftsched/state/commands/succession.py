@@ -69,7 +69,7 @@ def _stop(context: ApplyContext, declared: command_pb2.Declaration, jobs: Mappin
     roots = {key: row for key, row in jobs.items() if not context.catalog.profile(row[rows.JOB_PROFILE]).depends}
     unbegun, has_others = ({}, True) if is_single else _unbegun_runs(context, roots)
     for job_key, job_row in jobs.items():
-        retired.mark(context, job_key, leaving.PRUNED)
+        retired.mark(context, job_key, leaving.PRUNED, leaving.successor_of(context.writer, job_key))
         retired.wake_drain(context, job_key)
         # The later steps of a workflow work for runs that are under way.
         if is_single or job_key in roots:
@@ -135,7 +135,7 @@ def replace(context: ApplyContext, declared: command_pb2.Declaration, created: S
     for job_key, job_row in jobs.items():
         if leaving.is_retired(context.writer, job_key):
             continue
-        retired.mark(context, job_key, leaving.REPLACED + (keys.pack_id(created[0]) if is_single else b""))
+        retired.mark(context, job_key, leaving.REPLACED, keys.pack_id(created[0]) if is_single else b"")
         if not _is_series(job_row):
             stop_one_off(context, declared, job_key, job_row)
             continue

@@ -206,7 +206,7 @@ def _every_ms(context: ApplyContext, job_row: bytes) -> int:
 
 
 def _with_its_payload(context: ApplyContext, job_key: bytes, job_row: bytes) -> list[bytes]:
-    """The executions of a job that are not finished and have its payload, newest first."""
+    """The executions of a job that are not finished and have its payload."""
     found, _ = unfinished.under_way(context, job_key, job_row)
     return [
         execution_key

@@ -1,6 +1,7 @@
 """The marks of jobs that a deployment replaces or prunes. They exist from level 3 on.
 
-A mark is the extra EXTRA_LEAVING: one of the bytes below. The key of a single job's successor follows REPLACED.
+A mark is the extra EXTRA_LEAVING: one of the bytes below. The key of a single job's successor follows it. The
+successor's EXTRA_PREDECESSOR is the key of that job.
 """
 
 from raftsched.store import keys

@@ -1,7 +1,7 @@
 """Followers hear of a cancelled upstream in the order of its ticks, and no run waits for it afterwards."""
 
 from raftsched.client import Client, DependencyRule, JobSpec, Node, OverlapPolicy
-from tests.unit.api.ensure.ensure_support import lease, run_all
+from tests.unit.api.ensure.ensure_support import follower, lease, outcomes, run_all
 from tests.unit.api.support import Api
 
 ALL_DONE = DependencyRule.ALL_DONE
@@ -29,3 +29,24 @@ async def test_a_join_does_not_wait_for_a_paused_step_below_a_cancelled_step(api
     assert run_all(api) == []
     await sdk.cancel(2)
     assert run_all(api) == [("join", 60)]
+
+
+async def test_a_cancelled_workflow_tells_of_its_oldest_tick_first(api: Api, sdk: Client) -> None:
+    workflow = await sdk.create_workflow([Node("root", ROOT)])
+    await sdk.create_spec(follower("after", 1, rule=ALL_DONE, overlap=OverlapPolicy.REPLACE))
+    for _ in range(2):
+        api.core.now_ms += 60_000
+        api.core.fire()
+    await sdk.cancel_workflow(workflow.id)
+    assert run_all(api) == [("after", 120)]
+
+
+async def test_a_pruned_job_that_still_runs_tells_of_its_oldest_tick_first(api: Api, sdk: Client) -> None:
+    await sdk.create_spec(ROOT)
+    await outcomes(sdk, [follower("upper", 1, queue="slow")])
+    await sdk.create_spec(follower("lower", 2, rule=ALL_DONE, overlap=OverlapPolicy.QUEUE))
+    for _ in range(3):
+        run_all(api, 60)
+    api.core.lease(api.core.open_session(queues=("slow",)), ("slow",), limit=1)
+    await outcomes(sdk, [])
+    assert run_all(api) == [("lower", 120), ("lower", 180)]

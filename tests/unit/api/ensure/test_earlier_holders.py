@@ -239,3 +239,36 @@ async def test_a_success_among_many_counts_for_the_successor_of_its_job(api: Api
     await sdk.pause("a")
     api.core.succeed(leased)
     assert sorted(run_all(api)) == [("b", 60), ("outside", 60), ("y", 60)]
+
+
+@pytest.mark.parametrize("ends_first", [False, True])
+async def test_a_last_run_counts_for_the_newest_holder_after_the_one_between_is_gone(
+    api: Api, sdk: Client, ends_first: bool
+) -> None:
+    await outcomes(sdk, [A, follower("b", "a"), follower("c", "b")])
+    api.core.succeed(lease(api, 60))
+    leased = lease(api)
+    for rule in (ALL_DONE, DependencyRule.NONE_FAILED):
+        await outcomes(sdk, [A, follower("b", "a", rule=rule), follower("c", "b")])
+    for name in ("a", "c"):
+        await sdk.pause(name)
+    if ends_first:
+        api.core.succeed(leased)
+    await sdk.delete(4)
+    if not ends_first:
+        api.core.succeed(leased)
+    expire(api)
+    await sdk.resume("c")
+    assert run_all(api) == [("c", 60)]
+    assert (await sdk.get_execution(leased.executions[0])).state == "SUCCEEDED"
+
+
+async def test_a_last_run_counts_for_a_successor_that_is_pruned(api: Api, sdk: Client) -> None:
+    await outcomes(sdk, [A, follower("b", "a"), follower("c", "b")])
+    api.core.succeed(lease(api, 60))
+    leased = lease(api)
+    await outcomes(sdk, [A, follower("b", "a", rule=ALL_DONE)])
+    await sdk.create_spec(follower("outside", "b"))
+    await outcomes(sdk, [A])
+    api.core.succeed(leased)
+    assert run_all(api) == [("outside", 60)]

@@ -1,5 +1,7 @@
 """Jobs that were replaced or pruned: they take no new work, and a drain waits for the work that they still owe."""
 
+from collections.abc import Iterable
+
 from raftsched.model.errors import JobStateForbids
 from raftsched.state.context import ApplyContext
 from raftsched.store import keys
@@ -7,9 +9,20 @@ from raftsched.store.jobs import declared_keys, leaving
 from raftsched.store.jobs.graph_rows import Work, WorkKind
 
 
-def mark(context: ApplyContext, job_key: bytes, value: bytes) -> None:
+def mark(context: ApplyContext, job_key: bytes, value: bytes, successor: bytes = b"") -> None:
     """See store/jobs/leaving.py."""
-    context.writer.put(context.tables.extras, keys.extra(job_key, keys.EXTRA_LEAVING), value)
+    context.writer.put(context.tables.extras, keys.extra(job_key, keys.EXTRA_LEAVING), value + successor)
+    if successor:
+        context.writer.put(context.tables.extras, keys.extra(successor, keys.EXTRA_PREDECESSOR), job_key)
+
+
+def leave_line(context: ApplyContext, job_keys: Iterable[bytes]) -> None:
+    """Call before jobs are removed. Links each job's predecessor to its successor, for which the last runs count."""
+    writer = context.writer
+    for job_key in job_keys:
+        predecessor = writer.get(context.tables.extras, keys.extra(job_key, keys.EXTRA_PREDECESSOR))
+        if predecessor is not None and leaving.successor_of(writer, predecessor) == job_key:
+            mark(context, predecessor, leaving.mark_of(writer, predecessor), leaving.successor_of(writer, job_key))
 
 
 def refuse_new_work(context: ApplyContext, job_key: bytes) -> None:

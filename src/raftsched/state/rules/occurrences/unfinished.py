@@ -4,7 +4,7 @@ A job needs that if its overlap policy asks at every occurrence (Profile.tracks_
 `context.tracked`. Any other job with the policy SKIP can have only its newest execution unfinished.
 """
 
-from raftsched.model import limits
+from raftsched.model import levels, limits
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.executions.transitions import IS_TERMINAL
@@ -21,10 +21,17 @@ Execution = tuple[bytes, bytes]
 
 
 def under_way(context: ApplyContext, job_key: bytes, job_row: bytes) -> tuple[list[Execution], bool]:
-    """The executions of a job, whose row this is, that are not finished, newest first; whether there may be more.
+    """The executions of a job, whose row this is, that are not finished; whether there may be more.
 
-    Only where any number may overlap, or might until the policy changed, the job's history has to be searched.
+    From level 3 on, the oldest comes first. A cancel ends them in this order, and the overlap policies of followers
+    need the oldest tick first.
     """
+    found, has_more = _newest_first(context, job_key, job_row)
+    return found[::-1] if context.level >= levels.LEVEL_3 else found, has_more
+
+
+def _newest_first(context: ApplyContext, job_key: bytes, job_row: bytes) -> tuple[list[Execution], bool]:
+    """Only where any number may overlap, or might until the policy changed, the job's history has to be searched."""
     settings = context.catalog.profile(job_row[rows.JOB_PROFILE])
     if context.writer.get(context.tables.extras, keys.extra(job_key, keys.EXTRA_UNSEARCHED)) is not None:
         return _search(context, job_row[rows.JOB_LAST_EXECUTION], MAX_EXECUTIONS)

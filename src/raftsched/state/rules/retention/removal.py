@@ -7,7 +7,7 @@ import lmdb
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.firing import backfills
 from raftsched.state.rules.graphs import work_list
-from raftsched.state.rules.jobs import declarations
+from raftsched.state.rules.jobs import declarations, retired
 from raftsched.state.rules.records import traces
 from raftsched.store import keys, rows
 from raftsched.store.executions import shared_attempts
@@ -59,6 +59,7 @@ def remove_closed_jobs(context: ApplyContext, jobs: Mapping[bytes, bytes], last_
     executions that have just been removed, by key.
     """
     job_keys = sorted(jobs)
+    retired.leave_line(context, [key for key in job_keys if jobs[key][rows.JOB_NAME_BYTES] != rows.NO_NAME])
     declarations.jobs_leave(context, jobs, last_rows)
     context.catalog.marks.user_left()
     _delete_ranges(context, context.tables.jobs, job_keys)
