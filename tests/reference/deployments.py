@@ -182,7 +182,8 @@ class Deployments(Model):
 
     def _ensure_job(self, key: Key, spec: JobSpec, told: Ensured) -> str:
         spec, old = replace(spec, namespace=key[0]), self.named(key)
-        known = self._followed(key) | {name: job for name in spec.depends_on for job in self.named((key[0], name))}
+        named = {name: job for name in spec.depends_on for job in self.named((key[0], name)) if _is_remembered(job)}
+        known = self._followed(key) | named
         upstreams = [known[name] for name in spec.depends_on if name in known]
         outcome = self._outcome_of_ended(old, recurs=bool(spec.every) or any(one.recurs for one in upstreams))
         if outcome is None:

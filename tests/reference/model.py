@@ -451,7 +451,10 @@ class Model:
             return False
         if job.is_cancelled or not job.upstreams:
             return job.is_cancelled or time_ms in job.skipped
-        return time_ms not in job.heard and all(self._stays_out(one, time_ms) for one in job.upstreams if one.recurs)
+        if time_ms in job.heard:
+            # A follower that came after this job's end for the tick has not heard of it.
+            return job.is_dry and not job.is_held and time_ms in job.decided
+        return all(self._stays_out(one, time_ms) for one in job.upstreams if one.recurs)
 
     def judge(self, job: Job) -> None:
         for key in sorted(job.heard):
