@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterator
 
 from raftsched.client import Explanation
-from tests.reference.model import Execution, Job
+from tests.reference.jobs import Execution, Job
 from tests.reference.world import Step, World
 
 # A backlog has many jobs that are alike.

@@ -1,6 +1,6 @@
 """Compares the jobs and executions that callers see with those of the model, and names the rule behind a difference."""
 
-from tests.reference.model import ENDS, Job, ms
+from tests.reference.jobs import ENDS, Job, ms
 from tests.reference.node import READY_ENOUGH
 from tests.reference.world import Broken, Step, World
 

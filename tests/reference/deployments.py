@@ -5,7 +5,8 @@ from dataclasses import replace
 from typing import TypeVar
 
 from raftsched.client import Ensured, JobSpec, Node, WorkflowSpec
-from tests.reference.model import ONCE, Job, Model
+from tests.reference.jobs import ONCE, Job
+from tests.reference.model import Model
 
 Resource = JobSpec | WorkflowSpec
 Named = TypeVar("Named", Resource, Node)

@@ -11,7 +11,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.store import id_columns
 from tests.reference import rules
 from tests.reference.deployments import Resource
-from tests.reference.model import MINUTE_MS, Execution, Job, ms
+from tests.reference.jobs import MINUTE_MS, Execution, Job, ms
 from tests.reference.node import READY_ENOUGH
 from tests.reference.specs import LABELS, WORKFLOW_NAMES, Specs, words
 from tests.reference.world import Broken, Step, World, attempt, expect

@@ -7,7 +7,7 @@ from itertools import takewhile
 from raftsched.client import Ensured, RaftschedError
 from raftsched.state.results import Leased
 from tests.reference import advice
-from tests.reference.model import ONCE, Execution, Job, ms
+from tests.reference.jobs import ONCE, Execution, Job, ms
 from tests.reference.specs import SECRET
 from tests.reference.world import Broken, Step, World, attempt
 

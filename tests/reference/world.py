@@ -7,8 +7,8 @@ from typing import Any
 
 from raftsched.client import Event, EventBatch, Execution, Job, RaftschedError, SyncClient
 from raftsched.state.queries.feed import FeedFilter, read_batch
-from tests.reference import model
 from tests.reference.deployments import Deployments, Resource
+from tests.reference.jobs import Job as ModelJob
 from tests.reference.node import Wire
 
 NAMESPACES = ("default", "staging")
@@ -31,7 +31,7 @@ class Step:
     text: str = ""
     # The rule that a wrong effect on `targets` breaks.
     rule: int = 0
-    targets: list[model.Job] = field(default_factory=list)
+    targets: list[ModelJob] = field(default_factory=list)
     # The call ends its targets or their executions.
     ends: bool = False
     # The call changes something, and so belongs in the audit trail.

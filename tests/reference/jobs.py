@@ -1,0 +1,147 @@
+"""The jobs and executions of the reference model, and the facts that follow from their fields."""
+
+from dataclasses import dataclass, field
+from datetime import datetime, timedelta
+
+from raftsched.client import JobSpec
+
+MINUTE_MS = 60_000
+# The key of the only occurrence of a job that runs once.
+ONCE = 0
+ENDS = {"SUCCEEDED": "succeeded", "DEAD_LETTER": "failed", "CANCELLED": "skipped"}
+
+
+def ms(value: datetime | timedelta) -> int:
+    return round(1000 * (value.timestamp() if isinstance(value, datetime) else value.total_seconds()))
+
+
+@dataclass(eq=False)
+class Execution:
+    job: "Job"
+    time_ms: int
+    payload: str
+    # The payload came with a trigger, so a replay keeps it.
+    has_own_payload: bool = False
+    deadline_ms: int | None = None
+    # The settings that it was fired with. A replay keeps them, except for the payload.
+    spec: JobSpec | None = None
+    # Whether its end may begin an occurrence of a follower. The work that a replay causes does not.
+    may_begin: bool = True
+    # The id is learned from the cluster.
+    id: int = 0
+    # WAITING (for a worker or a retry), RUNNING, or a key of ENDS.
+    state: str = "WAITING"
+    attempts: int = 0
+    is_told_to_stop: bool = False
+    # A dead letter that was replayed or discarded.
+    is_resolved: bool = False
+    is_removed: bool = False
+
+
+@dataclass(eq=False)
+class Job:
+    id: int
+    spec: JobSpec
+    upstreams: list["Job"]
+    # The id of its workflow, and its name there.
+    workflow: int = 0
+    step: str = ""
+    # The next scheduled time; None if no time is to come.
+    next_ms: int | None = None
+    fired: int = 0
+    is_paused: bool = False
+    # The start and the end of its last pause.
+    paused_ms: int = 0
+    resumed_ms: int = 0
+    is_cancelled: bool = False
+    # Replaced or pruned: it finishes its work, and is then cancelled.
+    is_retired: bool = False
+    is_pruned: bool = False
+    is_drained: bool = False
+    # Deleted, or removed by retention.
+    is_gone: bool = False
+    is_deleted: bool = False
+    # The recurring upstreams that will bring no further tick. The job is dry once that holds for all of them.
+    dried_up: set["Job"] = field(default_factory=set)
+    is_dry: bool = False
+    was_unmet: bool = False
+    # The earlier holders of its name. Their executions count for its overlap policy.
+    forerunners: list["Job"] = field(default_factory=list)
+    replaced_by: "Job | None" = None
+    # Upstreams whose results retention had removed before this job was created.
+    lost_results: list["Job"] = field(default_factory=list)
+    executions: list[Execution] = field(default_factory=list)
+    queued: list[Execution] = field(default_factory=list)
+    skipped: set[int] = field(default_factory=set)
+    # By occurrence: how each upstream has ended, and whether the rule has "started" the job or is "unmet".
+    heard: dict[int, dict["Job", str]] = field(default_factory=dict)
+    decided: dict[int, str] = field(default_factory=dict)
+    revived: set[int] = field(default_factory=set)
+
+    def __repr__(self) -> str:
+        return f"job {self.id} ({self.spec.namespace}/{self.step or self.spec.name or ''})"
+
+    @property
+    def recurs(self) -> bool:
+        return bool(self.spec.every) or any(upstream.recurs for upstream in self.upstreams)
+
+    @property
+    def successor(self) -> "Job | None":
+        """The next holder of a single job's name that is still there. Its followers hear of this job's last runs."""
+        heir = None if self.is_gone else self.replaced_by
+        while heir and heir.is_gone:
+            heir = heir.replaced_by
+        return heir
+
+    @property
+    def unfinished(self) -> list[Execution]:
+        return [one for one in self.executions if one.state not in ENDS]
+
+    @property
+    def in_the_way(self) -> list[Execution]:
+        return [one for job in (self, *self.forerunners) if job is self or not job.is_drained for one in job.unfinished]
+
+    @property
+    def is_running(self) -> bool:
+        return any(one.state == "RUNNING" for one in self.executions)
+
+    @property
+    def has_fired(self) -> bool:
+        """Whether a job that runs once has had its run."""
+        return not self.recurs and (self.decided.get(ONCE) == "started" if self.upstreams else self.fired > 0)
+
+    @property
+    def unstarted(self) -> list[int]:
+        """The occurrences that an upstream's end has begun, and that have yet to start."""
+        waiting = [key for key in self.heard if key not in self.decided and self.recurs != (key == ONCE)]
+        return sorted(waiting + [one.time_ms for one in self.queued if self.upstreams])
+
+    def is_through_with(self, time_ms: int) -> bool:
+        """Whether all upstreams have ended for a tick, and nothing of this job is left to run or to replay."""
+        states = [one.state for one in [*self.executions, *self.queued] if one.time_ms == time_ms]
+        is_heard = all((self.heard.get(ONCE, {}) | self.heard.get(time_ms, {})).get(one) for one in self.upstreams)
+        return self.decided.get(time_ms) == "started" and is_heard and {*states[-1:]} <= {"SUCCEEDED", "CANCELLED"}
+
+    @property
+    def owes_run(self) -> bool:
+        """Whether a replaced workflow waits for this step's resume."""
+        is_reached = self.unstarted if self.recurs else self.heard
+        return bool(self.workflow and self.state == "PAUSED" and not self.is_pruned and is_reached)
+
+    @property
+    def is_held(self) -> bool:
+        """Whether the ends of upstreams start nothing. The steps of a retired workflow finish its runs."""
+        return self.is_paused or (self.is_retired and not self.workflow)
+
+    @property
+    def state(self) -> str:
+        if self.is_cancelled:
+            return "CANCELLED"
+        if self.has_fired:
+            return self.executions[-1].state if self.executions[-1].state in ENDS else "ACTIVE"
+        if self.is_paused:
+            return "PAUSED"
+        if self.upstreams:
+            is_unmet = self.is_dry if self.recurs else self.decided.get(ONCE) == "unmet"
+            return "UPSTREAM_FAILED" if is_unmet else "BLOCKED"
+        return "COMPLETED" if self.next_ms is None else "SCHEDULED"
