@@ -5,9 +5,8 @@ side, so a batch replaces one named slice of each row. Other layouts are in the 
 """
 
 import struct
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
-from itertools import chain
 
 # jobs: job -> row
 #   0 state u8 | 1 last_execution u64 | 9 scheduled_for_ms u64 | 17 payload_bytes u32 | 21 profile u32
@@ -399,8 +398,8 @@ class LeaseRow:
     leased_ms: int
     run_timeouts_ms: tuple[int, ...]
     executions: bytes
-    # (profile, how many of the executions have it); every profile once.
-    profiles: tuple[tuple[int, int], ...] = ()
+    # The number of its executions that have each profile.
+    profiles: Mapping[int, int] = field(default_factory=dict)
 
     @classmethod
     def unpack(cls, value: bytes) -> "LeaseRow":
@@ -408,10 +407,11 @@ class LeaseRow:
         numbers = struct.unpack_from(f">{timeouts}Q{2 * profiles}I", value, LEASE_HEAD.size)
         start = LEASE_HEAD.size + 8 * timeouts + 8 * profiles
         tallies = numbers[timeouts:]
-        return cls(leased_ms, numbers[:timeouts], value[start:], tuple(zip(tallies[::2], tallies[1::2], strict=True)))
+        return cls(leased_ms, numbers[:timeouts], value[start:], dict(zip(tallies[::2], tallies[1::2], strict=True)))
 
     def pack(self) -> bytes:
-        timeouts, tallies = self.run_timeouts_ms, list(chain.from_iterable(self.profiles))
+        timeouts, tallies = self.run_timeouts_ms, [0, 0] * len(self.profiles)
+        tallies[::2], tallies[1::2] = self.profiles, self.profiles.values()
         head = LEASE_HEAD.pack(self.leased_ms, len(timeouts), len(self.profiles))
         return head + struct.pack(f">{len(timeouts)}Q{len(tallies)}I", *timeouts, *tallies) + self.executions
 

@@ -63,7 +63,7 @@ def test_an_execution_row_reads_back_and_its_slices_are_where_they_say(
 def test_a_lease_row_reads_back(
     leased_ms: int, timeouts: list[int], executions: list[int], profiles: list[tuple[int, int]]
 ) -> None:
-    row = rows.LeaseRow(leased_ms, tuple(timeouts), id_columns.pack_ids(executions), tuple(profiles))
+    row = rows.LeaseRow(leased_ms, tuple(timeouts), id_columns.pack_ids(executions), dict(profiles))
     assert rows.LeaseRow.unpack(row.pack()) == row
 
 

@@ -166,7 +166,7 @@ def _leased_under(scene: Scene, slot: int) -> Iterator[tuple[int, int]]:
     counts = cache(lambda profile: slot in slots_of(scene.profile(profile)))
     for _, value in islice(scene.view.cursor(scene.view.tables.leases), _MOST_BLOCKS):
         block = rows.LeaseRow.unpack(value)
-        if any(counts(profile) for profile, _ in block.profiles):
+        if any(map(counts, block.profiles)):
             for execution_key, execution_row in ExecutionReader(scene.view).get_many(
                 id_columns.split_ids(block.executions)
             ):

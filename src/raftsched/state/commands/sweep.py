@@ -160,8 +160,7 @@ def _mark_executions(context: ApplyContext, found: list[_Row], _step: _Step) -> 
 
 
 def _mark_leases(context: ApplyContext, found: list[_Row], _step: _Step) -> None:
-    tallies = (tally for _, value in found for tally in rows.LeaseRow.unpack(value).profiles)
-    context.catalog.marks.keep(PROFILE, [profile for profile, _ in tallies])
+    context.catalog.marks.keep(PROFILE, [one for _, value in found for one in rows.LeaseRow.unpack(value).profiles])
 
 
 # --- removing ---

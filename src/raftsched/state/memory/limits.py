@@ -83,9 +83,9 @@ class Limits:
         for profiles in self._blocks():
             self._count(self._by_slot(profiles), 1)
 
-    def _blocks(self) -> Iterator[dict[int, int]]:
+    def _blocks(self) -> Iterator[Mapping[int, int]]:
         for _, value in self._writer.cursor(self._writer.tables.leases):
-            yield dict(rows.LeaseRow.unpack(value).profiles)
+            yield rows.LeaseRow.unpack(value).profiles
 
     def __len__(self) -> int:
         return len(self._limits)

@@ -70,7 +70,7 @@ class Queues:
         # The interned numbers of queues that may have leases.
         self._numbers: dict[str, int] = {}
         for _, value in writer.cursor(writer.tables.leases):
-            for number, _ in rows.LeaseRow.unpack(value).profiles:
+            for number in rows.LeaseRow.unpack(value).profiles:
                 profile = catalog.profile(keys.pack_small_id(number))
                 self._numbers[profile.message.queue] = profile.queue
 

@@ -26,7 +26,7 @@ def check_queue_stats(machine: Machine) -> None:
         ready[name] += int.from_bytes(value[RANGE_COUNT])
         times_ms[name].append(int.from_bytes(value[RANGE_READY_MS]))
     for _, value in view.cursor(view.tables.leases):
-        for profile, count in rows.LeaseRow.unpack(value).profiles:
+        for profile, count in rows.LeaseRow.unpack(value).profiles.items():
             running[get_profile(view, keys.pack_small_id(profile)).queue] += count
     workers = Counter(name for session in machine.sessions.values() for name in set(session.queues))
     assert (set(queues.ready_since_ms), queues.total_ready) == (set(ready), ready.total()), "the statistics of queues"

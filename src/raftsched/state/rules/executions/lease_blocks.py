@@ -7,7 +7,6 @@ from collections.abc import Mapping, Sequence
 from itertools import filterfalse
 
 from raftsched.model.errors import ImpossibleState
-from raftsched.model.sums import add_count
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.queue_meters import Flow
 from raftsched.store import id_columns, keys, rows
@@ -17,7 +16,7 @@ from raftsched.store.executions.groups import Group, tally
 def add(context: ApplyContext, session: int, executions: bytes, profiles: Mapping[int, int]) -> None:
     """A new block under the token of this command. `profiles` counts its executions by the id of their profile."""
     timeouts = tuple(sorted({traits.run_timeout_ms for traits in context.catalog.traits(profiles)} - {0}))
-    block = rows.LeaseRow(context.now_ms, timeouts, executions, tuple(profiles.items()))
+    block = rows.LeaseRow(context.now_ms, timeouts, executions, profiles)
     context.writer.put(context.tables.leases, keys.lease(session, context.token), block.pack())
     for timeout_ms in timeouts:
         key = keys.deadline(keys.RUN_TIMEOUT, context.now_ms + timeout_ms, session, context.token)
@@ -66,13 +65,16 @@ def remove(context: ApplyContext, key: bytes, executions: bytes, found: Sequence
     if context.suspects.any_held_by(session):
         (execution_row,) = context.executions.get_all([executions[: keys.ID_BYTES]])
         context.suspects.hold(session, execution_row[rows.EXECUTION_SUSPICION], -(removed // keys.ID_BYTES))
-    gone = _gone(context, block, executions, found) if left or found else dict(block.profiles)
+    gone = _gone(context, block, executions, found) if left or found else block.profiles
     context.limits_eased(context.limits.ended(gone))
     if left:
         kept = dict(block.profiles)
         for number, count in gone.items():
-            add_count(kept, number, -count)
-        value = rows.LeaseRow(block.leased_ms, block.run_timeouts_ms, left, tuple(kept.items())).pack()
+            if kept[number] > count:
+                kept[number] -= count
+            else:
+                del kept[number]
+        value = rows.LeaseRow(block.leased_ms, block.run_timeouts_ms, left, kept).pack()
         context.writer.put(context.tables.leases, key, value)
         return
     context.writer.delete(context.tables.leases, key)
@@ -93,7 +95,7 @@ def _existing(context: ApplyContext, key: bytes) -> rows.LeaseRow:
 def _gone(context: ApplyContext, block: rows.LeaseRow, executions: bytes, found: Sequence[Group]) -> Mapping[int, int]:
     """How many of these executions of a block have which profile."""
     if len(block.profiles) == 1:
-        return {block.profiles[0][0]: len(executions) // keys.ID_BYTES}
+        return dict.fromkeys(block.profiles, len(executions) // keys.ID_BYTES)
     found = found or context.executions.gather(id_columns.unpack_ids(executions))
     return tally(found)
 
