@@ -6,6 +6,8 @@ from collections.abc import Callable
 PERIOD_S = 10.0
 # Events of one kind that are logged in each period.
 IN_FULL = 20
+# All kinds together log so many events beyond their first. A traceback costs as much as fifty executions.
+REPEATS_IN_FULL = 60
 # Further kinds in a period count as OTHERS.
 MAX_KINDS = 100
 OTHERS = "other kinds"
@@ -17,7 +19,9 @@ class Repeats:
     def __init__(self, sum_up: Callable[[str, int, str], None]) -> None:
         self._sum_up = sum_up
         self._counts: dict[str, int] = {}
-        self._last: dict[str, str] = {}
+        self._repeats = 0
+        # By kind: the number of events that were left out, and the last of them.
+        self._left_out: dict[str, tuple[int, str]] = {}
         self._timer: asyncio.TimerHandle | None = None
 
     def admits(self, kind: str, text: str) -> bool:
@@ -27,16 +31,17 @@ class Repeats:
         if kind not in self._counts and len(self._counts) >= MAX_KINDS:
             kind = OTHERS
         count = self._counts[kind] = self._counts.get(kind, 0) + 1
-        if count <= IN_FULL:
+        if count == 1 or (count <= IN_FULL and self._repeats < REPEATS_IN_FULL):
+            self._repeats += count > 1
             return True
-        self._last[kind] = text
+        self._left_out[kind] = self._left_out.get(kind, (0, ""))[0] + 1, text
         return False
 
     def end_period(self) -> None:
         """Sums up the events that were left out. Call it before closing."""
         if self._timer is not None:
             self._timer.cancel()
-        counts, last = self._counts, self._last
-        self._counts, self._last, self._timer = {}, {}, None
-        for kind, text in last.items():
-            self._sum_up(kind, counts[kind] - IN_FULL, text.partition("\n")[0][:200])
+        left_out = self._left_out
+        self._counts, self._repeats, self._left_out, self._timer = {}, 0, {}, None
+        for kind, (count, text) in left_out.items():
+            self._sum_up(kind, count, text.partition("\n")[0][:200])

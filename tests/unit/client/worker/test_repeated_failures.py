@@ -9,7 +9,7 @@ import pytest
 from raftsched.client import Context, Worker
 from raftsched.client.messages.failure_reports import describe
 from raftsched.client.worker import log_repeats, runners
-from raftsched.client.worker.log_repeats import IN_FULL, MAX_KINDS, OTHERS, Repeats
+from raftsched.client.worker.log_repeats import IN_FULL, MAX_KINDS, OTHERS, REPEATS_IN_FULL, Repeats
 from tests.unit.client.scripted_cluster import ScriptedCluster, serving
 
 
@@ -47,6 +47,16 @@ async def test_countless_kinds_are_summed_up_together_and_each_period_begins_ane
         assert sum(repeats.admits(str(kind), f"{kind}\nframes") for kind in range(500)) == MAX_KINDS + IN_FULL
         repeats.end_period()
     assert told == [(OTHERS, 500 - MAX_KINDS - IN_FULL, "499")] * 2
+
+
+async def test_a_flood_of_many_kinds_shows_each_kind_and_counts_every_event() -> None:
+    left_out: dict[str, int] = {}
+    repeats = Repeats(lambda kind, count, _last: left_out.update({kind: count}))
+    logged = [number % 20 for number in range(1_000) if repeats.admits(str(number % 20), "")]
+    assert repeats.admits("new", "")
+    repeats.end_period()
+    assert len(logged) == 20 + REPEATS_IN_FULL
+    assert left_out == {str(kind): 50 - logged.count(kind) for kind in range(20)}
 
 
 def test_an_error_is_named_as_python_names_it() -> None:
