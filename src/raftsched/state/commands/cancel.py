@@ -43,7 +43,7 @@ def apply_cancel_job(context: ApplyContext, command: command_pb2.CancelJob) -> J
     jobs = [one for one in (unended(context, *item) for item in named.items()) if one is not None]
     if not jobs and job_row[rows.JOB_STATE] != rows.JOB_CANCELLED:
         raise JobFinished(job=str(command.job))
-    under_way = [execution for one in jobs for execution in one.under_way]
+    under_way = sorted((execution for one in jobs for execution in one.under_way), reverse=True)
     for execution_key, execution_row in under_way:
         if execution_row[rows.EXECUTION_STATUS] == ExecutionState.RUNNING:
             raise JobRunning(job=str(command.job), execution=str(keys.unpack_id(execution_key)))
