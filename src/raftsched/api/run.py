@@ -15,14 +15,13 @@ import lmdb
 
 from raftsched.api.alerts.courier import Courier
 from raftsched.api.alerts.sender import Sender
-from raftsched.api.executions.worker_service import WorkerService
+from raftsched.api.executions.worker_service import WorkerService, worker_settings
 from raftsched.api.http.listener import open_listener
 from raftsched.api.http.server import HttpServer
 from raftsched.api.own_names import wait_for_own_names
 from raftsched.api.renewal import follow_files, grpc_credentials, https_context
 from raftsched.api.server import ApiServer, Service
 from raftsched.dispatch.worker_hub import WorkerHub
-from raftsched.dispatch.worker_stream import WorkerSettings
 from raftsched.internal.v1 import command_pb2
 from raftsched.node.config import NodeConfig
 from raftsched.node.core import Core
@@ -79,14 +78,7 @@ class Node:
             routes=config.routes,
         )
         self._core = Core(config, peers, loop, self, credentials.status)
-        settings = WorkerSettings(
-            node_id=config.node_id,
-            cluster_id=config.cluster_id,
-            session_ttl_ms=config.session_ttl_ms,
-            heartbeat_interval_ms=config.heartbeat_interval_ms,
-            grant_timeout_ms=config.grant_timeout_ms,
-            started_after_ms=config.started_after_ms,
-        )
+        settings = worker_settings(config)
         self._workers = WorkerService(self._core, self._hub, settings, raise_open_files_limit())
         await self._core.start()
         server = ApiServer(

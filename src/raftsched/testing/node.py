@@ -11,10 +11,10 @@ from pathlib import Path
 from typing import cast
 
 from raftsched.api.calls.local_handlers import LocalHandlers
-from raftsched.api.executions.worker_service import WorkerService
+from raftsched.api.executions.worker_service import WorkerService, worker_settings
 from raftsched.api.server import Api
 from raftsched.dispatch.worker_hub import WorkerHub
-from raftsched.dispatch.worker_stream import WorkerSettings, WorkerStream
+from raftsched.dispatch.worker_stream import WorkerStream
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.limits import DAY_MS
@@ -142,14 +142,7 @@ class LocalNode:
         self._clock = _Clock(now_ms)
         self._hub: WorkerHub = WorkerHub(lambda relayed: self.core.relay_cancel(relayed))
         self.core: _SteppedCore = _SteppedCore(config, self._clock, self)
-        self._settings = WorkerSettings(
-            node_id=config.node_id,
-            cluster_id=config.cluster_id,
-            session_ttl_ms=config.session_ttl_ms,
-            heartbeat_interval_ms=config.heartbeat_interval_ms,
-            grant_timeout_ms=config.grant_timeout_ms,
-            started_after_ms=config.started_after_ms,
-        )
+        self._settings = worker_settings(config)
         api = Api(self.core, (), self.core.wall_ms, config.alerts, config.auth)
         api.guard.start()
         self.handlers = LocalHandlers(api.interceptor)

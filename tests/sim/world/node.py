@@ -17,7 +17,7 @@ from raftsched.api.core_gate import CoreGate
 from raftsched.api.ensure.service import ApplyService
 from raftsched.api.executions.dedup_service import DedupService
 from raftsched.api.executions.service import ExecutionService
-from raftsched.api.executions.worker_service import END_OF_STREAM, WorkerService
+from raftsched.api.executions.worker_service import END_OF_STREAM, WorkerService, worker_settings
 from raftsched.api.explain.service import ExplainService
 from raftsched.api.jobs.service import JobService
 from raftsched.api.queues.limit_service import LimitService
@@ -27,7 +27,6 @@ from raftsched.api.schedules.calendar_service import CalendarService
 from raftsched.api.search.bulk_service import BulkService
 from raftsched.api.workflows.service import WorkflowService
 from raftsched.dispatch.worker_hub import WorkerHub
-from raftsched.dispatch.worker_stream import WorkerSettings
 from raftsched.internal.v1 import command_pb2, peer_pb2
 from raftsched.model.errors import RaftschedError, StoreCorrupt
 from raftsched.model.levels import Release
@@ -207,7 +206,7 @@ class SimNode:
         self._backfills = BackfillService(gate, self.core.wall_ms)
         self._apply = ApplyService(gate, self.core.wall_ms)
         self._workflows = WorkflowService(gate, self.core.wall_ms)
-        self._workers = WorkerService(self.core, self._hub, self._worker_settings())
+        self._workers = WorkerService(self.core, self._hub, worker_settings(self._config))
         self._peers.start()
         self.wake(0)
 
@@ -240,17 +239,6 @@ class SimNode:
             snapshot_background=self._snapshot_work,
             listener=self._core,
             release=self.release,
-        )
-
-    def _worker_settings(self) -> WorkerSettings:
-        config = self._config
-        return WorkerSettings(
-            node_id=config.node_id,
-            cluster_id=config.cluster_id,
-            session_ttl_ms=config.session_ttl_ms,
-            heartbeat_interval_ms=config.heartbeat_interval_ms,
-            grant_timeout_ms=config.grant_timeout_ms,
-            started_after_ms=config.started_after_ms,
         )
 
     def crash(self, *, loses_power: bool = False) -> None:

@@ -11,6 +11,7 @@ from raftsched.api.calls.validate import check_hello
 from raftsched.dispatch.worker_hub import WorkerHub
 from raftsched.dispatch.worker_stream import StreamCore, WorkerSettings, WorkerStream
 from raftsched.model.errors import HelloTimeout, TooManyRequests
+from raftsched.node.config import NodeConfig
 from raftsched.node.open_files import WANTED_OPEN_FILES
 from raftsched.v1 import worker_pb2_grpc
 
@@ -22,6 +23,18 @@ LAST_ANSWERS_TIMEOUT_S = 10.0
 # Workers leave some of the server's MAX_RPCS, and of the process's open files, to clients, peers and the store.
 MAX_WORKERS = 16_000
 WORKERS_SHARE_OF_FILES = 0.75
+
+
+def worker_settings(config: NodeConfig) -> WorkerSettings:
+    """The part of a node's settings that its workers' streams need."""
+    return WorkerSettings(
+        node_id=config.node_id,
+        cluster_id=config.cluster_id,
+        session_ttl_ms=config.session_ttl_ms,
+        heartbeat_interval_ms=config.heartbeat_interval_ms,
+        grant_timeout_ms=config.grant_timeout_ms,
+        started_after_ms=config.started_after_ms,
+    )
 
 
 class WorkerService(worker_pb2_grpc.WorkerServiceServicer):

@@ -1,18 +1,16 @@
 """The options that describe a role, and the way in which commands show a grant."""
 
-from collections.abc import Callable
 from datetime import timedelta
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
+from raftsched.cli.option_groups import option_group
 from raftsched.cli.reading.values import DURATION, GIVEN, WholeNumber, Word
 from raftsched.client import Grant, Role
 
-F = TypeVar("F", bound=Callable[..., Any])
-
 COLUMNS = ("name", "kind", "role", "namespace", "queues", "expires", "note")
-_OPTIONS = (
+grant_options = option_group(
     click.option(
         "--role",
         type=Word([role.lower() for role in Role if role != Role.UNSPECIFIED]),
@@ -42,12 +40,6 @@ _OPTIONS = (
         help="Open streams at each node.  [default: 10000 for a worker, else 200]",
     ),
 )
-
-
-def grant_options(command: F) -> F:
-    for option in reversed(_OPTIONS):
-        command = option(command)
-    return command
 
 
 def grant_arguments(options: dict[str, Any]) -> dict[str, Any]:

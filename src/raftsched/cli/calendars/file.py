@@ -1,10 +1,8 @@
 """Opens a calendar file for `calendar put` and `schedule next`, and picks the reader by the file's content."""
 
 import re
-from collections.abc import Callable
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import Any, TypeVar
 
 import click
 
@@ -12,12 +10,11 @@ from raftsched.cli.calendars.content import CalendarContent
 from raftsched.cli.calendars.share import share_warning
 from raftsched.cli.calendars.table import parse_condition
 from raftsched.cli.calendars.text import TextOptions, read_text
+from raftsched.cli.option_groups import option_group
 from raftsched.cli.reading.dates import DATE_ORDERS
 from raftsched.cli.reading.input_warnings import warn
 from raftsched.cli.reading.text_files import decoded, read_file, with_unix_line_ends, without_undecoded
 from raftsched.cli.reading.values import Word, click_type
-
-F = TypeVar("F", bound=Callable[..., Any])
 
 # An exported calendar takes one or two KiB for each event.
 _MAX_FILE_MIB = 16
@@ -29,7 +26,8 @@ _OTHER_FORMATS = (
     (re.compile(r"PK\x03\x04|%PDF|[^\0]*\0"), "not text", "save a spreadsheet as CSV first"),
 )
 
-_OPTIONS = (
+# The options that TextOptions holds under the same names.
+text_options = option_group(
     click.option(
         "--date-order",
         type=Word(DATE_ORDERS),
@@ -46,13 +44,6 @@ _OPTIONS = (
     ),
     click.option("--every-row", is_flag=True, help="Close the day of every row, though a column seems to mark some."),
 )
-
-
-def text_options(command: F) -> F:
-    """Adds the options that TextOptions holds under the same names."""
-    for option in reversed(_OPTIONS):
-        command = option(command)
-    return command
 
 
 def read_calendar(file: Path, options: TextOptions) -> CalendarContent:

@@ -4,18 +4,17 @@ import re
 from collections.abc import Callable, Mapping
 from ipaddress import ip_network
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
 from raftsched.cli.node.http_options import read_token
+from raftsched.cli.option_groups import option_group
 from raftsched.cli.reading.values import HomePath
 from raftsched.model.errors import InvalidField
 from raftsched.node.auth_settings import AuthSettings
 
-F = TypeVar("F", bound=Callable[..., Any])
-
-_OPTIONS = (
+auth_options = option_group(
     click.option(
         "--auth-admin-token-file", type=HomePath(path_type=Path), help="File with an admin's token for this node."
     ),
@@ -32,12 +31,6 @@ _OPTIONS = (
         help="IP address or network of a proxy whose header is believed; repeat for each.",
     ),
 )
-
-
-def auth_options(command: F) -> F:
-    for option in reversed(_OPTIONS):
-        command = option(command)
-    return command
 
 
 def auth_settings(settings: Mapping[str, Any]) -> AuthSettings:

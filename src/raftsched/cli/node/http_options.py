@@ -3,20 +3,19 @@
 import re
 from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
+from raftsched.cli.option_groups import option_group
 from raftsched.cli.reading.text_files import decoded, read_file
 from raftsched.cli.reading.values import HomePath, parse_address
 from raftsched.model.errors import InvalidField
 from raftsched.node.http_settings import OFF, HttpSettings, origin_of
 
-F = TypeVar("F", bound=Callable[..., Any])
-
 MIN_TOKEN_LENGTH = 16
 _PATH = HomePath(path_type=Path)
-_OPTIONS = (
+http_options = option_group(
     click.option(
         "--http-listen",
         metavar="HOST:PORT",
@@ -39,12 +38,6 @@ _OPTIONS = (
         "--http-insecure/--no-http-insecure", default=None, help="Allow an HTTP port that lacks TLS or tokens."
     ),
 )
-
-
-def http_options(command: F) -> F:
-    for option in reversed(_OPTIONS):
-        command = option(command)
-    return command
 
 
 def http_settings(settings: Mapping[str, Any]) -> HttpSettings:

@@ -1,20 +1,18 @@
 """How a job's schedule is written on the command line, and shown."""
 
-from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
-from typing import Any, TypeVar
+from typing import Any
 from zoneinfo import ZoneInfo
 
 import click
 
+from raftsched.cli.option_groups import option_group
 from raftsched.cli.printing.output import duration_ms
 from raftsched.cli.reading.input_warnings import warn_about_weekdays
 from raftsched.cli.reading.moments import parse_moment_ms
 from raftsched.cli.reading.values import DURATION, ZONE, Word, wall_clock_ms
 from raftsched.client import CalendarRule, CalendarUse, FoldPolicy, GapPolicy, Job
 from raftsched.model.durations import format_duration
-
-F = TypeVar("F", bound=Callable[..., Any])
 
 GAPS = ("shift", "skip")
 FOLDS = ("first", "last", "both")
@@ -37,7 +35,8 @@ EXCLUDE = click.option(
 GAP = click.option("--gap", type=Word(GAPS), help="Policy for a fixed time that the clocks skip.  [default: shift]")
 FOLD = click.option("--fold", type=Word(FOLDS), help="Policy for a fixed time that comes twice.  [default: first]")
 
-_OPTIONS = (
+# The options that `schedule_fields` reads.
+schedule_options = option_group(
     click.option(
         "--cron",
         multiple=True,
@@ -70,13 +69,6 @@ _OPTIONS = (
         help="Time zone of times without an offset, and of --cron.  [default for --cron: UTC]",
     ),
 )
-
-
-def schedule_options(command: F) -> F:
-    """Adds the options that `schedule_fields` reads."""
-    for option in reversed(_OPTIONS):
-        command = option(command)
-    return command
 
 
 def schedule_fields(options: dict[str, Any]) -> dict[str, Any]:
