@@ -128,8 +128,8 @@ def fires_until_quiet(node: Node, limit: int = 2_000) -> tuple[list[int], int]:
 
 
 def test_jobs_that_are_fired_one_by_one_wait_their_turn_oldest_first(node: Node) -> None:
-    first = node.create(500, due_ms=node.now_ms + 2_000, start_deadline_ms=60_000)
-    second = node.create(1_000, due_ms=node.now_ms + 1_000, start_deadline_ms=60_000)
+    first = node.create(500, due_ms=node.now_ms + 2_000, every_ms=MINUTE_MS, max_runs=5)
+    second = node.create(1_000, due_ms=node.now_ms + 1_000, every_ms=MINUTE_MS, max_runs=5)
     node.advance(2_000)
     written, count = fires_until_quiet(node)
     assert len(written) > 1
