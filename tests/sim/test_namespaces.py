@@ -16,8 +16,13 @@ SETTINGS = Settings(fault_s=12.0, plan=FaultPlan(groups=()), client_pause_s=(0.1
 
 
 def test_a_backlog_moves_to_its_namespaces_and_all_of_it_runs() -> None:
+    """Only some seeds have a backlog when the first token arrives."""
+    settings = replace(SETTINGS, fault_s=8.0, has_bursts=True, favoured=("_create_burst",))
     with mock.patch.object(ReadyLanes, "put_back", autospec=True, side_effect=ReadyLanes.put_back) as moved:
-        outcome = simulate(1, settings=replace(SETTINGS, has_bursts=True, favoured=("_create_burst",)))
+        for seed in range(4, 16):
+            outcome = simulate(seed, settings=settings)
+            if moved.called:
+                break
     assert moved.called
     assert "confined 0," not in outcome.summary
 
