@@ -169,6 +169,8 @@ class Deployments(Model):
         roots = [job for job in jobs if not (job.is_gone or (job.workflow and job.upstreams))]
         touched = [one for job in roots for one in job.executions if one.attempts or one.state != "WAITING"]
         begun = {one.time_ms if one.job.recurs else ONCE for one in touched if not one.is_removed}
+        if any(job.has_fired and not (job in roots or job.is_cancelled or job.is_gone) for job in jobs):
+            begun.add(ONCE)
         for job in jobs:
             job.is_pruned = True
         for job in roots:

@@ -330,8 +330,7 @@ def _report(world: World, step: Step, executions: list[Execution]) -> None:
         failure = command.fail.failures.add(token=token, execution=number, started_ms=now_ms, ended_ms=now_ms)
         failure.error, failure.permanent = "no such host", outcome == "permanent failure"
     world.node.apply(command)
-    for one in executions:
-        world.model.report(one, outcome)
+    world.model.report(executions, outcome)
 
 
 def wait(world: World, step: Step) -> None:

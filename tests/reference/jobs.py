@@ -23,7 +23,7 @@ class Execution:
     # The payload came with a trigger, so a replay keeps it.
     has_own_payload: bool = False
     deadline_ms: int | None = None
-    # The settings that it was fired with. A replay keeps them, except for the payload.
+    # The settings that it was fired with. A replay keeps them, except for the handler and the payload.
     spec: JobSpec | None = None
     # Whether its end may begin an occurrence of a follower. The work that a replay causes does not.
     may_begin: bool = True

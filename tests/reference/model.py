@@ -11,6 +11,8 @@ from raftsched.client import JobSpec
 from tests.reference.jobs import ENDS, MINUTE_MS, ONCE, Execution, Job, ms
 
 MISSED_AFTER_MS = 1_000
+# Successes that are reported together count as finished only after followers have heard of them all.
+_FINISHED = "finished"
 
 
 def verdict(rule: str, ends: list[str | None]) -> str | None:
@@ -149,7 +151,7 @@ class Model:
             return False
         execution.is_resolved = True
         fresh = Execution(execution.job, execution.time_ms, execution.payload, execution.has_own_payload)
-        self._start(replace(fresh, spec=execution.spec, may_begin=False))
+        self._start(replace(fresh, spec=replace(execution.spec, handler=execution.job.spec.handler), may_begin=False))
         return True
 
     def discard(self, execution: Execution) -> bool:
@@ -162,16 +164,18 @@ class Model:
         execution.state, execution.deadline_ms = "RUNNING", None
         execution.attempts += 1
 
-    def report(self, execution: Execution, outcome: str) -> None:
+    def report(self, executions: list[Execution], outcome: str) -> None:
         """`outcome` is "success", "failure" or "permanent failure"."""
-        if outcome == "success":
-            self._end(execution, "SUCCEEDED")
-        elif execution.is_told_to_stop:
-            self._end(execution, "CANCELLED")
-        elif outcome == "failure" and execution.attempts < execution.spec.retry.max_attempts:
-            execution.state = "WAITING"
-        else:
-            self._end(execution, "DEAD_LETTER")
+        for one in executions:
+            if outcome == "success":
+                self._end(one, "SUCCEEDED")
+            elif one.is_told_to_stop:
+                self._end(one, "CANCELLED")
+            elif outcome == "failure" and one.attempts < one.spec.retry.max_attempts:
+                one.state = "WAITING"
+            else:
+                self._end(one, "DEAD_LETTER")
+        self._news += [(one.job, one.time_ms, _FINISHED, False) for one in executions if outcome == "success"]
 
     def expire(self) -> None:
         """Skips the occurrences that have missed their start deadline."""
@@ -210,6 +214,8 @@ class Model:
         """Tells followers of every end, and cancels the retired jobs that have nothing left to do."""
         while True:
             while self._news:
+                for job in self.present():
+                    self._start_queued(job)
                 self._tell(*self._news.popleft())
             for job in self.present():
                 self._start_queued(job)
@@ -284,10 +290,12 @@ class Model:
     # --- dependencies ---
 
     def _tell(self, upstream: Job, time_ms: int, end: str | None, may_begin: bool) -> None:
+        if end == _FINISHED:
+            return
         key = time_ms if upstream.recurs else ONCE
         followers = self.followers(upstream)
         for job in followers:
-            if may_begin and key != ONCE and job.is_through_with(key):
+            if may_begin and key != ONCE and job.is_through_with(key) and not self._is_untold(job, key):
                 # Both a replaced upstream and its successor have had this tick.
                 del job.heard[key], job.decided[key]
             if may_begin or key == ONCE or key in job.heard:
@@ -299,6 +307,9 @@ class Model:
         if followers and upstream.recurs and heir and heir.recurs:
             self._news.append((heir, time_ms, end, may_begin))
 
+    def _is_untold(self, job: Job, time_ms: int) -> bool:
+        return any(news[:2] == (job, time_ms) for news in self._news)
+
     def ends(self, job: Job, key: int) -> list[str | None]:
         """How each upstream has ended for an occurrence; None while it may still run."""
         heard = job.heard.get(ONCE, {}) | job.heard.get(key, {})
@@ -306,8 +317,8 @@ class Model:
 
     def _stays_out(self, job: Job, time_ms: int) -> bool:
         """Whether a recurring job will have no execution for a tick: it or its upstreams have skipped, or are gone."""
-        is_untold = any(news[:2] == (job, time_ms) for news in self._news)
-        if not job.recurs or is_untold or any(one.time_ms == time_ms for one in [*job.unfinished, *job.queued]):
+        is_under_way = any(one.time_ms == time_ms for one in [*job.unfinished, *job.queued])
+        if not job.recurs or is_under_way or self._is_untold(job, time_ms):
             return False
         if job.is_cancelled or not job.upstreams:
             return job.is_cancelled or time_ms in job.skipped

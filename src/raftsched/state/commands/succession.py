@@ -82,7 +82,9 @@ def _stop(context: ApplyContext, declared: command_pb2.Declaration, jobs: Mappin
             update.end_schedule(context, job_key, job_row, _CANCELLED)
         else:
             stop_one_off(context, declared, job_key, job_row)
-    return not has_others
+    # A later step of a one-off workflow can fire before the roots, after the cancel of a step between them.
+    has_later = any(row[rows.JOB_STATE] == rows.JOB_FIRED for key, row in jobs.items() if key not in roots)
+    return not (has_others or has_later)
 
 
 def _unbegun_runs(

@@ -272,3 +272,14 @@ async def test_a_last_run_counts_for_a_successor_that_is_pruned(api: Api, sdk: C
     await outcomes(sdk, [A])
     api.core.succeed(leased)
     assert run_all(api) == [("outside", 60)]
+
+
+async def test_a_pruned_one_off_workflow_finishes_a_run_that_a_later_step_has_begun(api: Api, sdk: Client) -> None:
+    await outcomes(sdk, [etl(delay=MINUTE)])
+    await sdk.cancel(2)
+    mail = lease(api)
+    api.core.now_ms += 60_000
+    api.core.fire()
+    await outcomes(sdk, [])
+    api.core.succeed(mail)
+    assert run_all(api) == [("extract", 60)]
