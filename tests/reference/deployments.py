@@ -157,7 +157,7 @@ class Deployments(Model):
     def prune(self, key: Key) -> None:
         """Ends the holder of a name, and the earlier holders that still work."""
         self.owned.discard(key)
-        earlier = sorted({job.workflow or job.id for job in self.predecessors(key)})
+        earlier = sorted({job.workflow or job.id for job in self.predecessors(key)}, reverse=True)
         for jobs in [self.named(key), *map(self.members, earlier)]:
             self._drop_unbegun(jobs)
             self._retire(jobs)
@@ -169,7 +169,8 @@ class Deployments(Model):
         roots = [job for job in jobs if not (job.is_gone or (job.workflow and job.upstreams))]
         touched = [one for job in roots for one in job.executions if one.attempts or one.state != "WAITING"]
         begun = {one.time_ms if one.job.recurs else ONCE for one in touched if not one.is_removed}
-        if any(job.has_fired and not (job in roots or job.is_cancelled or job.is_gone) for job in jobs):
+        has_replay = any(not one.may_begin for job in roots for one in job.unfinished)
+        if has_replay or any(job.has_fired and not (job in roots or job.is_cancelled or job.is_gone) for job in jobs):
             begun.add(ONCE)
         for job in jobs:
             job.is_pruned = True

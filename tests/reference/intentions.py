@@ -167,7 +167,7 @@ def _change_job(world: World, step: Step, verb: str, job: Job, key: int | str) -
     step.targets, step.rule = step.targets + earlier, 7 if earlier else step.rule
     if (step.ends and job.is_running) or any(one.is_running for one in earlier):
         return False
-    return any([getattr(world.model, verb)(job), *map(world.model.cancel, earlier)])
+    return any([getattr(world.model, verb)(job), *map(world.model.cancel, reversed(earlier))])
 
 
 def update_job(world: World, step: Step) -> None:

@@ -27,6 +27,7 @@ HOLD_MAX_JOBS = 1_000
 
 _CANCELLED = execution_pb2.SKIP_REASON_CANCELLED
 _UPDATED = execution_pb2.SKIP_REASON_UPDATED
+_REPLAY = execution_pb2.EXECUTION_CAUSE_REPLAY
 _NOTE = "replaced or pruned"
 
 
@@ -59,7 +60,8 @@ def prune(context: ApplyContext, declared: command_pb2.Declaration) -> None:
         walks.drain(context, declared, drops_unbegun=_stop(context, declared, jobs))
         if not is_single:
             context.writer.put(context.tables.declared, declared_keys.pruned(name), keys.pack_id(declared.id))
-    for first in earlier:
+    # The end of a holder's run would start an occurrence that waits in a later holder's overlap queue.
+    for first in reversed(earlier):
         _stop(context, declared, _jobs(context, first, 1 if is_single else workflow_size(context.writer, first) or 0))
 
 
@@ -105,7 +107,7 @@ def _unbegun_runs(
         run_of(execution_row)
         for job_row in (roots.values() if runs and (len(roots) > 1 or not recurs) else ())
         for execution_row in _history(context, job_row, min(runs))
-        if not unfinished.is_unbegun(execution_row)
+        if not unfinished.is_unbegun(execution_row) or (not recurs and rows.cause_of(execution_row) == _REPLAY)
     }
     dropped = {job_key: [one for one in found if run_of(one[1]) not in begun] for job_key, found in waiting.items()}
     return dropped, not runs.isdisjoint(begun)

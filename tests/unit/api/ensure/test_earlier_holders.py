@@ -283,3 +283,31 @@ async def test_a_pruned_one_off_workflow_finishes_a_run_that_a_later_step_has_be
     await outcomes(sdk, [])
     api.core.succeed(mail)
     assert run_all(api) == [("extract", 60)]
+
+
+@pytest.mark.parametrize("way", ["cancel", "delete", "prune"])
+async def test_ending_a_name_starts_no_tick_that_waits_behind_an_earlier_holder(
+    api: Api, sdk: Client, way: str
+) -> None:
+    root = Node("a", replace(A, overlap=OverlapPolicy.QUEUE))
+    for count in range(3):
+        steps = [Node(f"s{at}", JobSpec("s"), depends_on=["a"]) for at in range(count)]
+        await outcomes(sdk, [WorkflowSpec("w", [root, *steps])])
+        api.core.now_ms += 60_000
+        api.core.fire()
+    await (outcomes(sdk, []) if way == "prune" else getattr(sdk, way)("a"))
+    api.core.machine.commit()
+    assert [(one.job_id, one.state) async for one in sdk.find_executions()] == [(1, "CANCELLED")]
+    assert run_all(api) == []
+
+
+async def test_a_pruned_one_off_workflow_finishes_a_run_whose_replay_waits(api: Api, sdk: Client) -> None:
+    roots = [Node("r", JobSpec("r")), Node("s", JobSpec("s", delay=MINUTE))]
+    await outcomes(sdk, [WorkflowSpec("w", roots)])
+    api.core.fail(lease(api))
+    await sdk.replay([1])
+    expire(api)
+    api.core.fire()
+    await outcomes(sdk, [])
+    api.core.succeed(api.core.lease(api.core.open_session(), limit=1))
+    assert len(run_all(api)) == 1

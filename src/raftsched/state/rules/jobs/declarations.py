@@ -90,12 +90,15 @@ def workflow_left(context: ApplyContext, workflow: int) -> None:
 
 
 def earlier_jobs(context: ApplyContext, job_key: bytes, job_row: bytes) -> dict[bytes, bytes]:
-    """The keys and rows of the other jobs of this job's name that are being drained."""
+    """The keys and rows of the other jobs of this job's name that are being drained.
+
+    The newest comes first, since the end of a job's run starts an occurrence that waits in its heir's overlap queue.
+    """
     if job_row[rows.JOB_NAME_BYTES] == rows.NO_NAME:
         return {}
     namespace = context.catalog.profile(job_row[rows.JOB_PROFILE]).message.namespace
     found = namesakes.of_job(context.writer, namespace, rows.JobRow.unpack(job_row).name, keys.unpack_id(job_key))
-    return dict(context.writer.get_many(context.tables.jobs, [*map(keys.pack_id, found)]))
+    return dict(sorted(context.writer.get_many(context.tables.jobs, [*map(keys.pack_id, found)]), reverse=True))
 
 
 def _outlive(context: ApplyContext, declared: command_pb2.Declaration) -> None:
