@@ -88,7 +88,7 @@ class Model:
 
     def cancel(self, job: Job) -> bool:
         if not job.is_cancelled:
-            if job.is_running or ((job.has_fired or job.state == "COMPLETED") and not job.unfinished):
+            if job.is_running or ((job.has_fired or job.state == "COMPLETED") and not (job.unfinished or job.queued)):
                 return False
             self.stop(job)
             job.is_cancelled = True
@@ -357,7 +357,7 @@ class Model:
         """Cancels one retired job or workflow whose work is done. Returns whether there was any."""
         for job in [job for job in among if job.is_retired and not job.is_drained]:
             jobs = self.steps(job.workflow) if job.workflow else [job]
-            if not any(step.unfinished or step.owes_run for step in jobs):
+            if not any(step.unfinished or step.owes_run or (step.queued and not step.is_paused) for step in jobs):
                 for step in jobs:
                     self.stop(step)
                     step.is_drained = True

@@ -13,7 +13,7 @@ from raftsched.state.rules.executions.transitions import CANCEL
 from raftsched.state.rules.firing import due, due_place
 from raftsched.state.rules.graphs import work_list
 from raftsched.state.rules.jobs import declarations, retired
-from raftsched.state.rules.occurrences import catch_up, overlap, skipped, unfinished
+from raftsched.state.rules.occurrences import catch_up, heirs, overlap, skipped, unfinished
 from raftsched.state.rules.retention import gaps
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.meta import meta_keys
@@ -61,7 +61,8 @@ def unended(context: ApplyContext, job_key: bytes, job_row: bytes) -> Unended | 
     if job_row[rows.JOB_STATE] == rows.JOB_CANCELLED:
         return None
     under_way, has_older = unfinished.under_way(context, job_key, job_row)
-    is_over = job_row[rows.JOB_STATE] in (rows.JOB_FIRED, rows.JOB_COMPLETED) and not under_way
+    has_work = under_way or heirs.has_queue(context, job_key)
+    is_over = job_row[rows.JOB_STATE] in (rows.JOB_FIRED, rows.JOB_COMPLETED) and not has_work
     return None if is_over else Unended(job_key, job_row, under_way, has_older)
 
 

@@ -43,7 +43,7 @@ def apply_delete_job(context: ApplyContext, command: command_pb2.DeleteJob) -> J
                 job=str(command.job),
                 execution=str(keys.unpack_id(execution_key)),
             )
-    if job_row[rows.JOB_STATE] != rows.JOB_CANCELLED and (under_way or not _is_over(job_row)):
+    if unended(context, job_key, job_row) is not None:
         apply_cancel_job(context, command_pb2.CancelJob(job=command.job))
         job_row = context.writer.get_all(context.tables.jobs, [job_key])[0]
     for one in earlier:
@@ -101,10 +101,6 @@ def _remove_some(context: ApplyContext, rest: bytes, limit: int) -> bool:
     if execution_key != newest:
         context.writer.put(context.tables.deadlines, rest, execution_key)
     return False
-
-
-def _is_over(job_row: bytes) -> bool:
-    return job_row[rows.JOB_STATE] in (rows.JOB_FIRED, rows.JOB_COMPLETED)
 
 
 def _ended(context: ApplyContext, execution_key: bytes, execution_row: bytes) -> bytes:

@@ -171,6 +171,7 @@ def _pause(context: ApplyContext, job_key: bytes, job_row: bytes, note: str) -> 
     context.feed.job(event_pb2.EVENT_TYPE_JOB_PAUSED, job_key, job_row)
     pause = rows.PAUSE.pack(context.now_ms, 0) + note.encode()
     context.writer.put(context.tables.extras, keys.extra(job_key, keys.EXTRA_PAUSE), pause)
+    retired.wake_drain(context, job_key)
 
 
 def _note_again(context: ApplyContext, job_key: bytes, note: str) -> None:

@@ -158,7 +158,12 @@ def _parks(context: ApplyContext, walk: command_pb2.Walk, job_key: bytes, job_ro
 
 
 def _owes_runs(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
-    """Whether a step awaits the end of a hold. A replaced job also finishes its backfills and its paused runs."""
+    """Whether a job awaits the end of a hold, or its turn behind an earlier holder's run.
+
+    A replaced job also finishes its backfills and its paused runs.
+    """
+    if job_row[rows.JOB_STATE] not in rows.PAUSED_STATES and heirs.has_queue(context, job_key):
+        return True
     if job_row[rows.JOB_STATE] in _WAITS and holds.is_held_in_bulk(context, job_key):
         return True
     if leaving.mark_of(context.writer, job_key) != leaving.REPLACED:

@@ -27,7 +27,7 @@ STATES: dict[int, frozenset[int]] = {
     bulk_pb2.BULK_KIND_CANCEL_EXECUTIONS: frozenset(ExecutionState).difference(TERMINAL),
     bulk_pb2.BULK_KIND_PAUSE_JOBS: frozenset(_WAITING),
     bulk_pb2.BULK_KIND_RESUME_JOBS: frozenset({job_pb2.JOB_STATE_PAUSED}),
-    # A COMPLETED job is taken only while it has an unfinished execution.
+    # A COMPLETED job is taken only while it has an unfinished execution, or an occurrence in its overlap queue.
     bulk_pb2.BULK_KIND_CANCEL_JOBS: frozenset(
         {*_WAITING, job_pb2.JOB_STATE_PAUSED, job_pb2.JOB_STATE_ACTIVE, job_pb2.JOB_STATE_COMPLETED}
     ),
@@ -66,7 +66,8 @@ def newest_first(view: View, action: bulk_pb2.BulkAction, newest_id: int) -> Ite
 def _has_unfinished(view: View, job: int, job_row: bytes) -> tuple[bool, int]:
     """Looks as far as a cancel does. Also returns the number of executions read."""
     job_key = keys.pack_id(job)
-    if any(with_prefix(view, view.tables.unfinished, job_key)):
+    queued = with_prefix(view, view.tables.extras, keys.extra(job_key, keys.EXTRA_WAITING))
+    if any(with_prefix(view, view.tables.unfinished, job_key)) or any(queued):
         return True, 0
     overlaps = get_profile(view, job_row[rows.JOB_PROFILE]).overlap == job_pb2.OVERLAP_POLICY_ALLOW
     is_searched = overlaps or view.get(view.tables.extras, keys.extra(job_key, keys.EXTRA_UNSEARCHED)) is not None

@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from raftsched.client import CatchUpPolicy, Client, DependencyRule, JobSpec, Node, OverlapPolicy, WorkflowSpec
+from raftsched.client import BulkKind, CatchUpPolicy, Client, DependencyRule, JobSpec, Node, OverlapPolicy, WorkflowSpec
 from raftsched.internal.v1 import command_pb2
 from tests.unit.api.ensure.ensure_support import (
     MINUTE,
@@ -285,16 +285,28 @@ async def test_a_pruned_one_off_workflow_finishes_a_run_that_a_later_step_has_be
     assert run_all(api) == [("extract", 60)]
 
 
-@pytest.mark.parametrize("way", ["cancel", "delete", "prune"])
-async def test_ending_a_name_starts_no_tick_that_waits_behind_an_earlier_holder(
-    api: Api, sdk: Client, way: str
-) -> None:
+async def queue_in_three_holders(api: Api, sdk: Client) -> None:
+    """The first workflow's tick waits for a worker, and the ticks of the two later workflows wait behind it."""
     root = Node("a", replace(A, overlap=OverlapPolicy.QUEUE))
     for count in range(3):
         steps = [Node(f"s{at}", JobSpec("s"), depends_on=["a"]) for at in range(count)]
         await outcomes(sdk, [WorkflowSpec("w", [root, *steps])])
         api.core.now_ms += 60_000
         api.core.fire()
+
+
+async def test_a_replaced_workflow_runs_the_tick_that_waits_behind_an_earlier_holder(api: Api, sdk: Client) -> None:
+    await queue_in_three_holders(api, sdk)
+    assert (await sdk.preview_bulk_action(BulkKind.CANCEL_JOBS, handler="a")).count == 3
+    assert [time_s for handler, time_s in run_all(api) if handler == "a"] == [60, 120, 180]
+    assert (await sdk.get_workflow(2)).state == "CANCELLED"
+
+
+@pytest.mark.parametrize("way", ["cancel", "delete", "prune"])
+async def test_ending_a_name_starts_no_tick_that_waits_behind_an_earlier_holder(
+    api: Api, sdk: Client, way: str
+) -> None:
+    await queue_in_three_holders(api, sdk)
     await (outcomes(sdk, []) if way == "prune" else getattr(sdk, way)("a"))
     api.core.machine.commit()
     assert [(one.job_id, one.state) async for one in sdk.find_executions()] == [(1, "CANCELLED")]

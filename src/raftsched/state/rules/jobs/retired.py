@@ -32,7 +32,7 @@ def refuse_new_work(context: ApplyContext, job_key: bytes) -> None:
 
 
 def wake_drain(context: ApplyContext, job_key: bytes) -> None:
-    """Call when a job's pause, hold or backfill ends."""
+    """Call when a job's pause begins or ends, its hold or backfill ends, or an occurrence leaves its overlap queue."""
     place = declared_keys.awaited(job_key)
     if (walk_key := context.writer.get(context.tables.declared, place)) is not None:
         context.writer.delete(context.tables.declared, place)

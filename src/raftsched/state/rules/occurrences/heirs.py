@@ -6,7 +6,7 @@ The link between the two lasts until the earlier job is cancelled. From level 3 
 from collections.abc import Iterable
 
 from raftsched.state.context import ApplyContext
-from raftsched.state.rules.occurrences import unfinished
+from raftsched.state.rules.occurrences import overlap_queue, unfinished
 from raftsched.store import id_columns, keys
 from raftsched.store.jobs import declared_keys
 from raftsched.store.jobs.declarations import draining, with_prefix
@@ -46,6 +46,11 @@ def inherited(context: ApplyContext, job_key: bytes) -> list[unfinished.Executio
         return []
     found = context.writer.get_many(context.tables.jobs, _predecessors(context, job_key))
     return [execution for key, job_row in found for execution in unfinished.under_way(context, key, job_row)[0]]
+
+
+def has_queue(context: ApplyContext, job_key: bytes) -> bool:
+    """Whether occurrences of an heir wait. Only an heir can owe runs that no execution of its own holds back."""
+    return job_key in context.heirs and bool(overlap_queue.of_job(context, job_key, 1))
 
 
 def _predecessors(context: ApplyContext, job_key: bytes) -> list[bytes]:

@@ -3,6 +3,7 @@
 from dataclasses import dataclass
 
 from raftsched.state.context import ApplyContext
+from raftsched.state.rules.jobs import retired
 from raftsched.store import keys, rows
 from raftsched.store.writer import has_so_many
 
@@ -77,3 +78,4 @@ def add(
 def remove(context: ApplyContext, job_key: bytes, place: int) -> None:
     context.writer.delete(context.tables.extras, keys.extra_waiting(job_key, place))
     context.catalog.marks.user_left()
+    retired.wake_drain(context, job_key)
