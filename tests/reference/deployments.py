@@ -239,6 +239,9 @@ class Deployments(Model):
         if outcome == "CREATED":
             # The owner was forgotten with the last job of the name.
             self.owned.discard(key)
+        for job in old if outcome == "REPLACED" else ():
+            # A pruned one-off may have been replayed since.
+            job.is_drained = False
         live = {job.step: job for job in old if not job.is_retired and job.state in ("SCHEDULED", "BLOCKED", "PAUSED")}
         roots = [job for job in live.values() if not job.upstreams]
         is_paused = bool(live) and all(job.is_paused for job in roots or live.values())
