@@ -38,7 +38,8 @@ class Postgres:
         assert self._run("initdb", *options).wait(DEADLINE_S) == 0, self._log()
 
     def start(self) -> None:
-        server = self._server = self._run("postgres", "-F", "-k", str(self.folder), "-c", "listen_addresses=")
+        settings = ["--listen_addresses=", "--max_prepared_transactions=1"]
+        server = self._server = self._run("postgres", "-F", "-k", str(self.folder), *settings)
 
         def answers() -> bool:
             assert server.poll() is None, self._log()

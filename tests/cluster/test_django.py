@@ -77,7 +77,8 @@ def test_300_jobs_leave_connections_free_for_others(shop: Shop) -> None:
 def test_a_restart_of_the_database_makes_no_dead_letter(shop: Shop) -> None:
     shop.client.wait_result(shop.send("work-in-process", 1, 0, "heavy")[0], DEADLINE_S)
     with shop.postgres.connect(DATABASE) as blocker:
-        blocker.execute("BEGIN; LOCK shop_order IN EXCLUSIVE MODE")
+        # A prepared transaction keeps its lock through the stop, so no job slips through as the connections end.
+        blocker.execute("BEGIN; LOCK shop_order IN EXCLUSIVE MODE; PREPARE TRANSACTION 'blocker'")
         cut_off = (
             shop.send("work", 3, 0) + shop.send("work-on-loop", 3, 0) + shop.send("work-in-process", 1, 0, "heavy")
         )
@@ -97,6 +98,8 @@ def test_a_restart_of_the_database_makes_no_dead_letter(shop: Shop) -> None:
         until(lambda: all(map(is_put_off_twice, cut_off + refused)), "the jobs wait for the database", every_s=0.2)
     finally:
         shop.postgres.start()
+        with shop.postgres.connect(DATABASE) as blocker:
+            blocker.execute("ROLLBACK PREPARED 'blocker'")
     until(lambda: shop.have_succeeded(cut_off + refused), "all jobs succeed", every_s=0.2)
 
 

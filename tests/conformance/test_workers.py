@@ -145,7 +145,8 @@ async def test_each_kind_of_failure_is_reported_with_its_meaning(stage: Stage) -
 
 
 async def test_large_batches_arrive_and_reports_stay_small(stage: Stage) -> None:
-    async with stage() as scene:
+    # A lease that two heartbeats do not list is taken back, and these take a while to arrive.
+    async with stage(heartbeat_ms=7_500) as scene:
         stream = scene.connections[0]
         stream.send(lease_batch=worker_pb2.LeaseBatch(token=5, wants_receipt=True))
         await scene.until(lambda: [receipt.token for receipt in scene.all_messages("receipt")] == [5])

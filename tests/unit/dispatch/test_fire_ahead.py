@@ -265,7 +265,7 @@ def test_what_one_command_does_not_get_through_is_named_again(node: Node, monkey
     monkeypatch.setattr("raftsched.state.rules.row_budget.Budget.is_spent", True)
     limit_tenant(node, "a")
     node.create(2_000, due_ms=START_MS, tenant="a")
-    jobs = node.create(4, due_ms=START_MS + 1_000, tenant="b", start_deadline_ms=60_000)
+    jobs = node.create(4, due_ms=START_MS + 1_000, tenant="b", every_ms=60_000, max_runs=5)
     pumped = Pumped(node)
     pumped.advance(1_000)
     pumped.steps_until_fired(jobs[-1])
