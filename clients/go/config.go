@@ -8,7 +8,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/tls"
-	"crypto/x509"
+	"errors"
 	"fmt"
 	"net"
 	"net/url"
@@ -22,7 +22,6 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/credentials"
-	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/metadata"
 )
@@ -41,14 +40,15 @@ type Config struct {
 	// replaced while the program runs.
 	Token string
 	// TLS encrypts the connections. Default: the files RAFTSCHED_TLS_AUTHORITY, RAFTSCHED_TLS_CERTIFICATE and
-	// RAFTSCHED_TLS_KEY, or else no encryption.
+	// RAFTSCHED_TLS_KEY, or else no encryption. Each new connection reads the files again.
 	TLS *tls.Config
 	// Caller is the name in the audit trail. Default: RAFTSCHED_CALLER, or else user@host.
 	Caller string
 	// Timeout bounds a call with all its retries, unless the call's context has a deadline. Default: 30 s.
 	Timeout time.Duration
 
-	tokens *tokenSource
+	tokens   *tokenSource
+	security credentials.TransportCredentials
 }
 
 // complete fills in the defaults, and checks the result.
@@ -74,8 +74,8 @@ func (c Config) complete() (Config, error) {
 	c.Caller = cmp.Or(c.Caller, os.Getenv("RAFTSCHED_CALLER"), userName()+"@"+hostName())
 	var err error
 	c.tokens, err = newTokenSource(c.Token)
-	if err == nil && c.TLS == nil {
-		c.TLS, err = tlsFromEnvironment()
+	if err == nil {
+		c.security, err = newSecurity(c.TLS)
 	}
 	return c, err
 }
@@ -91,12 +91,8 @@ func (c Config) withIdentity(ctx context.Context) context.Context {
 
 // dial returns a channel to one node. The channel connects at its first call.
 func (c Config) dial(address string) (*grpc.ClientConn, error) {
-	security := insecure.NewCredentials()
-	if c.TLS != nil {
-		security = credentials.NewTLS(c.TLS)
-	}
 	return grpc.NewClient("passthrough:///"+address,
-		grpc.WithTransportCredentials(security),
+		grpc.WithTransportCredentials(c.security),
 		grpc.WithNoProxy(),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxMessageBytes)),
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 10 * time.Second, PermitWithoutStream: true}),
@@ -108,33 +104,13 @@ func (c Config) dial(address string) (*grpc.ClientConn, error) {
 	)
 }
 
-func tlsFromEnvironment() (*tls.Config, error) {
-	authority := os.Getenv("RAFTSCHED_TLS_AUTHORITY")
-	certificate, key := os.Getenv("RAFTSCHED_TLS_CERTIFICATE"), os.Getenv("RAFTSCHED_TLS_KEY")
-	if authority == "" && certificate == "" && key == "" {
-		return nil, nil
+// readNamedFile leaves the path out of its error, because the variable may hold the secret in place of a path.
+func readNamedFile(variable, path string) ([]byte, error) {
+	content, err := os.ReadFile(path)
+	if err != nil {
+		return nil, invalid(variable, "must name a file that can be read: %v", errors.Unwrap(err))
 	}
-	config := &tls.Config{}
-	if authority != "" {
-		content, err := os.ReadFile(authority)
-		if err != nil {
-			return nil, invalid("RAFTSCHED_TLS_AUTHORITY", "%v", err)
-		}
-		if config.RootCAs = x509.NewCertPool(); !config.RootCAs.AppendCertsFromPEM(content) {
-			return nil, invalid("RAFTSCHED_TLS_AUTHORITY", "%s holds no PEM certificate", authority)
-		}
-	}
-	if certificate != "" || key != "" {
-		// Each connection reads the files, so a renewed certificate needs no restart.
-		config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
-			pair, err := tls.LoadX509KeyPair(certificate, key)
-			return &pair, err
-		}
-		if _, err := config.GetClientCertificate(nil); err != nil {
-			return nil, invalid("RAFTSCHED_TLS_CERTIFICATE", "must be a PEM file that fits RAFTSCHED_TLS_KEY: %v", err)
-		}
-	}
-	return config, nil
+	return content, nil
 }
 
 func userName() string {

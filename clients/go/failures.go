@@ -1,8 +1,10 @@
 package raftsched
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
+	"reflect"
 	"strings"
 	"time"
 
@@ -78,19 +80,24 @@ func failureOf(err error) *pb.Failure {
 
 // describe applies the marks of an error's tree from the inside out, so that outer marks win.
 func describe(err error, failure *pb.Failure) {
-	if joined, ok := err.(interface{ Unwrap() []error }); ok {
+	if value := reflect.ValueOf(err); value.Kind() == reflect.Pointer && value.IsNil() {
+		// Unwrap would panic.
+		failure.ErrorClass = cmp.Or(failure.ErrorClass, classOf(err))
+	} else if joined, ok := err.(interface{ Unwrap() []error }); ok {
 		for _, inner := range joined.Unwrap() {
 			describe(inner, failure)
 		}
 	} else if inner := errors.Unwrap(err); inner != nil {
 		describe(inner, failure)
-	} else if failure.ErrorClass == "" {
-		failure.ErrorClass = strings.TrimPrefix(fmt.Sprintf("%T", err), "*")
+	} else {
+		failure.ErrorClass = cmp.Or(failure.ErrorClass, classOf(err))
 	}
 	if marked, ok := err.(*marked); ok {
 		marked.apply(failure)
 	}
 }
+
+func classOf(err error) string { return strings.TrimPrefix(fmt.Sprintf("%T", err), "*") }
 
 // cut shortens a text, and removes the bytes that protobuf would refuse.
 func cut(text string, bytes int) string {

@@ -2,7 +2,6 @@ package raftsched
 
 import (
 	"cmp"
-	"errors"
 	"os"
 	"strings"
 	"sync"
@@ -43,10 +42,9 @@ func (s *tokenSource) get() string {
 }
 
 func readToken(path string) (string, error) {
-	content, err := os.ReadFile(path)
+	content, err := readNamedFile("RAFTSCHED_TOKEN_FILE", path)
 	if err != nil {
-		// The path is left out, because it may be a token in the wrong variable.
-		return "", invalid("RAFTSCHED_TOKEN_FILE", "names a file that cannot be read: %v", errors.Unwrap(err))
+		return "", err
 	}
 	var words []string
 	for line := range strings.Lines(strings.TrimPrefix(string(content), "\ufeff")) {

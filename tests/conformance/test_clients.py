@@ -74,3 +74,15 @@ async def test_the_token_and_the_caller_come_from_the_environment(sdk: list[str]
 @pytest.mark.parametrize("variable", ["RAFTSCHED_NODES", "RAFTSCHED_TOKEN_FILE", "RAFTSCHED_TLS_AUTHORITY"])
 async def test_a_wrong_variable_is_named(sdk: list[str], variable: str) -> None:
     assert await output([*sdk, *PATIENT], [nowhere()], **{variable: "nothing"}) == [f"error INVALID_FIELD {variable}"]
+
+
+@pytest.mark.parametrize("variable", ["RAFTSCHED_TOKEN_FILE", "RAFTSCHED_TLS_KEY"])
+async def test_a_secret_in_place_of_a_path_is_not_shown(
+    sdk: list[str], variable: str, capfd: pytest.CaptureFixture[str]
+) -> None:
+    variables = {"RAFTSCHED_TLS_CERTIFICATE": __file__, "RAFTSCHED_TLS_KEY": __file__} if "TLS" in variable else {}
+    lines = await output([*sdk, *PATIENT], [nowhere()], **variables | {variable: "a-secret"})
+    assert lines == [f"error INVALID_FIELD {variable}"]
+    log = capfd.readouterr().err
+    assert "must name a file that can be read" in log
+    assert "a-secret" not in log

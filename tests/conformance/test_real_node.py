@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import itertools
+import shutil
 from collections.abc import AsyncIterator, Iterator
 from dataclasses import dataclass
 from pathlib import Path
@@ -28,6 +29,11 @@ class Guarded:
     nodes: list[str]
     certs: Path
 
+    def make_certificates(self) -> None:
+        for arguments in ("init", "issue node --host 127.0.0.1", "issue program"):
+            done = CliRunner().invoke(main, ["certs", *arguments.split(), f"--dir={self.certs}"])
+            assert done.exit_code == 0, done.output
+
     def tls(self, name: str = "program") -> dict[str, str]:
         files = {"AUTHORITY": "authority.pem", "CERTIFICATE": f"{name}.pem", "KEY": f"{name}.key"}
         return {f"RAFTSCHED_TLS_{kind}": str(self.certs / file) for kind, file in files.items()}
@@ -37,9 +43,7 @@ class Guarded:
 def guarded(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Guarded]:
     folder = tmp_path_factory.mktemp("guarded")
     place = Guarded([], folder / "certs")
-    for arguments in ("init", "issue node --host 127.0.0.1", "issue program"):
-        done = CliRunner().invoke(main, ["certs", *arguments.split(), f"--dir={place.certs}"])
-        assert done.exit_code == 0, done.output
+    place.make_certificates()
     (folder / "token").write_text(ADMIN_TOKEN)
     access = {"RAFTSCHED_AUTH_ENFORCE": "true", "RAFTSCHED_AUTH_ADMIN_TOKEN_FILE": str(folder / "token")}
     machine = Machine(environment=place.tls("node") | access)
@@ -107,6 +111,33 @@ async def test_a_worker_follows_its_token_file(sdk: list[str], guarded: Guarded,
         assert (await result(admin, "once", {"key": "", "ms": 0, "failures": 0})).count(b"/") == 1
 
 
+@pytest.mark.parametrize("mode", ["worker", "create"])
+async def test_renewed_tls_files_need_no_restart(
+    sdk: list[str], mode: str, guarded: Guarded, admin: Client, tmp_path: Path
+) -> None:
+    outdated = Guarded([], tmp_path / "certs")
+    outdated.make_certificates()
+    token = await new_token(admin, Role.WORKER if mode == "worker" else Role.EDITOR)
+    command = [*sdk, mode, f"renewed-{next(_numbers)}", str(int(DEADLINE_S * 1000))]
+    # A connection to this second address shows that the program has read the outdated files.
+    connected = asyncio.Event()
+
+    def hang_up(_: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        connected.set()
+        writer.close()
+
+    async with await asyncio.start_server(hang_up, "127.0.0.1") as witness:
+        nodes = [*guarded.nodes, f"127.0.0.1:{witness.sockets[0].getsockname()[1]}"]
+        async with running(command, nodes, RAFTSCHED_TOKEN=token, **outdated.tls()) as program:
+            await eventually(connected.is_set, "a first connection")
+            for variable, path in outdated.tls().items():
+                shutil.copy(guarded.tls()[variable], path)
+            if mode == "worker":
+                assert await result(admin, "echo", b"renewed") == b"renewed"
+            else:
+                assert await program.exit_code() == 0
+
+
 async def test_workers_resume_stop_and_share_their_keys(guarded: Guarded, admin: Client, tmp_path: Path) -> None:
     variables = {"RAFTSCHED_TOKEN": await new_token(admin, Role.WORKER), **guarded.tls()}
     commands = {language: await asyncio.to_thread(builds.command, language) for language in builds.LANGUAGES}
@@ -116,10 +147,11 @@ async def test_workers_resume_stop_and_share_their_keys(guarded: Guarded, admin:
         async with running([*command, "worker"], guarded.nodes, **variables) as worker:
             assert b"".join((await result(admin, "resume")).split()) == b'{"cursor":7}'
             steps = [
-                Node("first", JobSpec("echo", payload="hi", queue="conformance")),
+                Node("first", JobSpec("echo", payload="\ufeffhi", queue="conformance")),
                 Node("second", JobSpec("follow", payload="first", queue="conformance"), depends_on=["first"]),
             ]
-            assert await admin.wait_result((await admin.create_workflow(steps)).job_ids["second"], DEADLINE_S) == b"hi!"
+            second = (await admin.create_workflow(steps)).job_ids["second"]
+            assert (await admin.wait_result(second, DEADLINE_S)).decode() == "\ufeffhi!"
 
             # The second attempt finds the first one's key done.
             order = {"key": "", "ms": 0, "failures": 1}

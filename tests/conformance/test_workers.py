@@ -306,6 +306,14 @@ async def test_a_payload_that_does_not_fit_a_typed_handler_fails_for_good(sdk: l
         assert "the payload does not fit" in entry.errors[0]
 
 
+async def test_a_wrapped_error_is_reported_with_its_text_alone(sdk: list[str]) -> None:
+    async with Scene() as scene, running([*sdk, "worker"], scene.addresses) as scene.program:
+        [entry] = scene.offer("fail", b"odd")
+        await scene.until(lambda: entry.id in scene.failures())
+        assert "declined" in scene.failures()[entry.id].error
+        assert "a-secret" not in scene.failures()[entry.id].error
+
+
 async def test_a_refused_worker_ends_with_the_error(worker: list[str]) -> None:
     async with ScriptedCluster() as cluster:
         cluster.refuse_hello = "no such queue"

@@ -14,7 +14,7 @@ import {
   type MessageShape,
   toBinary,
 } from "@bufbuild/protobuf";
-import { type Client as Channel, type ServiceError, status } from "@grpc/grpc-js";
+import { type Client as Channel, type ChannelCredentials, type ServiceError, status } from "@grpc/grpc-js";
 import { type Config, checkedMs, Dialer } from "./config.js";
 import { fromRpc, invalid, isFromNetwork, isRetryable, RaftschedError } from "./errors.js";
 import { type BulkCreateJobsRequest, ReadOptionsSchema } from "./gen/raftsched/v1/job_pb.js";
@@ -34,10 +34,13 @@ export const LONGEST_PAUSE_MS = 2_000;
 const SIT_OUT_AFTER_ERROR_MS = 1_000;
 const SIT_OUT_AFTER_SILENCE_MS = 15_000;
 /** grpc-js tells only by its text that a call had no connection. */
-const NEVER_SENT = /^No connection established|^Name resolution failed|Waiting for (LB pick|name resolution)/;
+const NEVER_SENT =
+  /^No connection established|^Name resolution failed|^Channel closed|Waiting for (LB pick|name resolution)/;
 
 interface Node {
+  address: string;
   channel: Channel;
+  credentials: ChannelCredentials;
   sitsOutUntilMs: number;
 }
 
@@ -52,7 +55,13 @@ export class Channels {
   /** Throws a RaftschedError for a wrong option. The client connects at its first call. */
   constructor(config: Config = {}) {
     this.#dialer = new Dialer(config);
-    this.#nodes = this.#dialer.addresses.map((address) => ({ channel: this.#dialer.dial(address), sitsOutUntilMs: 0 }));
+    const credentials = this.#dialer.credentials();
+    this.#nodes = this.#dialer.addresses.map((address) => ({
+      address,
+      channel: this.#dialer.dial(address, credentials),
+      credentials,
+      sitsOutUntilMs: 0,
+    }));
     this.#turn = randomInt(this.#nodes.length);
   }
 
@@ -100,7 +109,7 @@ export class Channels {
         telling = answer;
       }
       const silent = answer.code === status.DEADLINE_EXCEEDED;
-      node.sitsOutUntilMs = performance.now() + (silent ? SIT_OUT_AFTER_SILENCE_MS : SIT_OUT_AFTER_ERROR_MS);
+      this.#sitOut(node, silent ? SIT_OUT_AFTER_SILENCE_MS : SIT_OUT_AFTER_ERROR_MS);
       if (silent) patienceMs *= 2;
       if (attempt % this.#nodes.length === 0) {
         pauseMs = await backOff(Math.min(pauseMs, Math.max(deadlineMs - performance.now(), 0) * 2), signal);
@@ -137,7 +146,7 @@ export class Channels {
         signal?.throwIfAborted();
         const error = cause instanceof Error && "metadata" in cause ? fromRpc(cause as ServiceError) : cause;
         if (!nodesLeft || !(error instanceof RaftschedError && isRetryable(error))) throw error;
-        node.sitsOutUntilMs = performance.now() + SIT_OUT_AFTER_ERROR_MS;
+        this.#sitOut(node, SIT_OUT_AFTER_ERROR_MS);
       } finally {
         signal?.removeEventListener("abort", cancel);
         // The cancel of a stream that the caller has left arrives as an error.
@@ -191,6 +200,16 @@ export class Channels {
 
   #saw(index: bigint): void {
     if (index > this.#index) this.#index = index;
+  }
+
+  /** The failure may come from outdated TLS files, and a channel cannot take new ones. Calls under way go on. */
+  #sitOut(node: Node, forMs: number): void {
+    node.sitsOutUntilMs = performance.now() + forMs;
+    const credentials = this.#dialer.credentials();
+    if (credentials === node.credentials || this.#closed) return;
+    node.channel.close();
+    node.channel = this.#dialer.dial(node.address, credentials);
+    node.credentials = credentials;
   }
 
   /** The next node in turn that does not sit out. If all do, each gets its turn. */

@@ -1,9 +1,9 @@
 /** The way to a cluster: addresses, token and TLS, from options or the environment. */
 
-import { readFileSync } from "node:fs";
 import { hostname, userInfo } from "node:os";
-import { type ChannelCredentials, type ChannelOptions, Client, credentials, Metadata } from "@grpc/grpc-js";
+import { type ChannelCredentials, type ChannelOptions, Client, Metadata } from "@grpc/grpc-js";
 import { invalid } from "./errors.js";
+import { credentialsSource, type Tls } from "./tls.js";
 import { tokenSource } from "./token.js";
 
 /** An option that is not set comes from the environment. */
@@ -18,13 +18,6 @@ export interface Config {
   caller?: string;
   /** The time for a call with all its retries. Default: 30,000. */
   timeoutMs?: number;
-}
-
-/** The contents of PEM files. Without an authority, the system's authorities are trusted. */
-export interface Tls {
-  authority?: Buffer;
-  certificate?: Buffer;
-  key?: Buffer;
 }
 
 const DEV_NODES = ["127.0.0.1:7101", "127.0.0.1:7102", "127.0.0.1:7103"];
@@ -47,25 +40,26 @@ const CHANNEL_OPTIONS: ChannelOptions = {
 export class Dialer {
   readonly addresses: readonly string[];
   readonly timeoutMs: number;
-  readonly #credentials: ChannelCredentials;
+  /** Gives the same object until the TLS files change. */
+  readonly credentials: () => ChannelCredentials;
   readonly #caller: string;
   readonly #token: () => string;
 
-  constructor({ nodes, token, tls = tlsFromEnvironment(), caller, timeoutMs = 30_000 }: Config) {
+  constructor({ nodes, token, tls, caller, timeoutMs = 30_000 }: Config) {
     const named = nodes ?? process.env.RAFTSCHED_NODES?.match(/[^\s,]+/g) ?? DEV_NODES;
     if (!named.length || !named.every((address) => /^[^\s"';/]+:\d+$/.test(address))) {
       throw invalid(nodes ? "nodes" : "RAFTSCHED_NODES", `${JSON.stringify(named)} is not a list of "host:port"`);
     }
     this.addresses = [...new Set(named)];
     this.timeoutMs = checkedMs("timeoutMs", timeoutMs);
-    this.#credentials = credentialsOf(tls);
-    this.#caller = encodeURIComponent(caller ?? process.env.RAFTSCHED_CALLER ?? `${userName()}@${hostname()}`);
+    this.credentials = credentialsSource(tls);
+    this.#caller = encodeURIComponent(caller || process.env.RAFTSCHED_CALLER || `${userName()}@${hostname()}`);
     this.#token = tokenSource(token);
   }
 
   /** A channel to one node. The channel connects at its first call. */
-  dial(address: string): Client {
-    return new Client(`dns:${address}`, this.#credentials, CHANNEL_OPTIONS);
+  dial(address: string, credentials = this.credentials()): Client {
+    return new Client(`dns:${address}`, credentials, CHANNEL_OPTIONS);
   }
 
   /** The caller's name and the token. */
@@ -81,30 +75,6 @@ export class Dialer {
 export function checkedMs(field: string, value: number): number {
   if (!Number.isFinite(value) || value < 0) throw invalid(field, `${value} is not a number of milliseconds from 0 on`);
   return value;
-}
-
-function credentialsOf(tls: Tls | undefined): ChannelCredentials {
-  try {
-    return tls ? credentials.createSsl(tls.authority, tls.key, tls.certificate) : credentials.createInsecure();
-  } catch (error) {
-    throw invalid("tls", `needs PEM files, and a key that fits the certificate: ${error}`);
-  }
-}
-
-function tlsFromEnvironment(): Tls | undefined {
-  const authority = fileNamedBy("RAFTSCHED_TLS_AUTHORITY");
-  const certificate = fileNamedBy("RAFTSCHED_TLS_CERTIFICATE");
-  const key = fileNamedBy("RAFTSCHED_TLS_KEY");
-  return (authority ?? certificate ?? key) && { authority, certificate, key };
-}
-
-function fileNamedBy(variable: string): Buffer | undefined {
-  const path = process.env[variable];
-  try {
-    return path ? readFileSync(path) : undefined;
-  } catch (error) {
-    throw invalid(variable, String(error));
-  }
 }
 
 function userName(): string {

@@ -1,8 +1,9 @@
 /** The errors with which handlers steer their retries, and the report of any error. */
 
-import { inspect } from "node:util";
+import { inspect, types } from "node:util";
 
 const LONGEST_DELAY_MS = 30 * 24 * 3_600_000;
+const MOST_CAUSES = 4;
 
 /** Throw this for an error that is not worth a retry: the execution becomes a dead letter at once. */
 export class PermanentError extends Error {}
@@ -60,11 +61,25 @@ export function failureOf(thrown: unknown) {
   const [errorClass, ...bases] = [...classes.add("Error")].filter(Boolean).map((name) => name.slice(0, 200));
   const delayMs = thrown instanceof RetryAfter || thrown instanceof Snooze ? Math.ceil(thrown.delayMs) || 1 : 0;
   return {
-    error: (thrown instanceof Snooze ? thrown.message : inspect(thrown)).slice(0, 4096),
+    error: (thrown instanceof Snooze ? thrown.message : textOf(thrown)).slice(0, 4096),
     errorClass,
     errorBases: bases.slice(0, 15),
     permanent: thrown instanceof PermanentError,
     snooze: thrown instanceof Snooze,
     retryAfterMs: BigInt(delayMs && Math.min(Math.max(delayMs, 1), LONGEST_DELAY_MS)),
   };
+}
+
+/** The stacks of an error and its causes. Other properties stay out: those of HTTP clients' errors hold credentials. */
+function textOf(thrown: unknown, depth = 0): string {
+  if (!isError(thrown)) return inspect(thrown, { depth: 0 });
+  const inner = [thrown.cause, ...(thrown instanceof AggregateError ? thrown.errors.slice(0, MOST_CAUSES) : [])];
+  const causes = depth < MOST_CAUSES ? inner.filter((cause) => cause !== undefined) : [];
+  const frames = String(thrown.stack).match(/^ +at .*/gm) ?? [];
+  const own = [`${thrown.name === "Error" ? thrown.constructor.name : thrown.name}: ${thrown.message}`, ...frames];
+  return [own.join("\n"), ...causes.map((cause) => textOf(cause, depth + 1))].join("\nCaused by: ");
+}
+
+function isError(value: unknown): value is Error {
+  return value instanceof Error || types.isNativeError(value);
 }

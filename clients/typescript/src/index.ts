@@ -2,10 +2,11 @@
 
 export type { CallOptions } from "./channels.js";
 export { Client, type JobOptions, type Step } from "./client.js";
-export type { Config, Tls } from "./config.js";
+export type { Config } from "./config.js";
 export { RaftschedError, type Reason } from "./errors.js";
 export type { Execution, Key } from "./execution.js";
 export { ExecutionStopped, KeyBusy, PermanentError, RetryAfter, Snooze, type StopReason } from "./failures.js";
 export { type Job, JobState } from "./gen/raftsched/v1/job_pb.js";
+export type { Tls } from "./tls.js";
 export { bytes, type Decoder, json, text } from "./values.js";
 export { type Logger, Worker, type WorkerOptions } from "./worker/worker.js";

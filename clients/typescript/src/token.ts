@@ -26,14 +26,17 @@ export function tokenSource(given: string | undefined): () => string {
   };
 }
 
-function readToken(path: string): string {
-  let content: string;
+/** The error leaves the path out, because the variable may hold the secret in place of a path. */
+export function readNamedFile(variable: string, path: string): Buffer {
   try {
-    content = readFileSync(path, "utf8");
+    return readFileSync(path);
   } catch (error) {
-    // The path is left out, because it may be a token in the wrong variable.
-    throw invalid(FILE_VARIABLE, `names a file that cannot be read: ${(error as NodeJS.ErrnoException).code}`);
+    throw invalid(variable, `must name a file that can be read: ${(error as NodeJS.ErrnoException).code}`);
   }
+}
+
+function readToken(path: string): string {
+  const content = readNamedFile(FILE_VARIABLE, path).toString();
   const [token, ...more] = content.replace(/^\s*#([ \t].*)?$/gm, "").match(/\S+/g) ?? [];
   if (!token || more.length || !TOKEN.test(token)) {
     throw invalid(FILE_VARIABLE, "must name a file that holds one token and nothing else");

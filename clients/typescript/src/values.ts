@@ -9,7 +9,7 @@ export type Decoder<T> = (encoded: Uint8Array) => T;
 
 export const bytes: Decoder<Uint8Array> = (encoded) => encoded;
 
-export const text: Decoder<string> = (encoded) => new TextDecoder().decode(encoded);
+export const text: Decoder<string> = (encoded) => new TextDecoder("utf-8", { ignoreBOM: true }).decode(encoded);
 
 /**
  * Reads JSON; no bytes are `undefined`. Pass a function, such as a schema's `parse`, to check the value too.
@@ -17,7 +17,7 @@ export const text: Decoder<string> = (encoded) => new TextDecoder().decode(encod
  * @example json<{ name: string }>()
  */
 export function json<T = unknown>(check: (value: unknown) => T = (value) => value as T): Decoder<T> {
-  return (encoded) => check(encoded.length ? JSON.parse(text(encoded)) : undefined);
+  return (encoded) => check(encoded.length ? JSON.parse(new TextDecoder().decode(encoded)) : undefined);
 }
 
 export function encode(value: unknown): { payload: Uint8Array; contentType: string } {

@@ -18,6 +18,8 @@ It prints `begin ID` when a handler begins. If the cluster refuses it, it prints
 `once` claims the key, or else its idempotency key. The work prints `effect KEY`, takes `ms`, and gives
 "LANGUAGE/TOKEN". The handler prints `saw KEY RESULT`, fails its first attempts, and then returns the result.
 
+In Go and TypeScript, `fail` also takes "odd". Its error wraps a nil pointer, or an error with "a-secret" in a property.
+
 The programs in Go and TypeScript are clients too, and print `error REASON FIELD` when a call fails:
 
 * `PROGRAM create NAME TIMEOUT_MS` creates a cron job, reads it back, and prints its id and name.

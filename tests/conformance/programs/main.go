@@ -78,6 +78,8 @@ func worker() *raftsched.Worker {
 			return nil, raftsched.RetryAfter(declined, 90*time.Second)
 		case "snooze":
 			return nil, raftsched.Snooze(time.Minute)
+		case "odd":
+			return nil, fmt.Errorf("declined: %w", (*os.PathError)(nil))
 		case "crash":
 			panic("declined \xff")
 		}

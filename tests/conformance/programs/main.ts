@@ -24,6 +24,7 @@ const say = (...words: unknown[]) => console.log(words.join(" "));
 
 class Declined extends Error {
   override name = "app.Declined";
+  request = { headers: { authorization: "a-secret" } };
 }
 
 function worker(): Worker {
@@ -50,6 +51,7 @@ function worker(): Worker {
       permanent: new PermanentError("declined"),
       later: new RetryAfter(90_000, "declined"),
       snooze: new Snooze(60_000),
+      odd: new Error("wrapped", { cause: new Declined("declined") }),
       crash: "declined \ud800",
     }[how];
   });

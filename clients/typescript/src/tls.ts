@@ -1,0 +1,46 @@
+/** Gives the TLS credentials of the options or the environment, and follows the files that the environment names. */
+
+import { isDeepStrictEqual } from "node:util";
+import { type ChannelCredentials, credentials } from "@grpc/grpc-js";
+import { invalid } from "./errors.js";
+import { readNamedFile } from "./token.js";
+
+/** The contents of PEM files. Without an authority, the system's authorities are trusted. */
+export interface Tls {
+  authority?: Buffer;
+  certificate?: Buffer;
+  key?: Buffer;
+}
+
+const VARIABLES = ["RAFTSCHED_TLS_AUTHORITY", "RAFTSCHED_TLS_CERTIFICATE", "RAFTSCHED_TLS_KEY"];
+
+export function credentialsSource(given: Tls | undefined): () => ChannelCredentials {
+  const files = VARIABLES.map((variable) => ({ variable, path: process.env[variable] }));
+  if (given || !files.some(({ path }) => path)) {
+    const fixed = given ? credentialsOf(given) : credentials.createInsecure();
+    return () => fixed;
+  }
+  const read = (): Tls => {
+    const contents = files.map(({ variable, path }) => (path ? readNamedFile(variable, path) : undefined));
+    return { authority: contents[0], certificate: contents[1], key: contents[2] };
+  };
+  let tls = read();
+  let current = credentialsOf(tls);
+  return () => {
+    try {
+      const found = read();
+      if (!isDeepStrictEqual(found, tls)) [tls, current] = [found, credentialsOf(found)];
+    } catch {
+      // The files are being replaced. The last ones serve until the next look.
+    }
+    return current;
+  };
+}
+
+function credentialsOf({ authority, key, certificate }: Tls): ChannelCredentials {
+  try {
+    return credentials.createSsl(authority, key, certificate);
+  } catch (error) {
+    throw invalid("tls", `needs PEM files, and a key that fits the certificate: ${error}`);
+  }
+}
