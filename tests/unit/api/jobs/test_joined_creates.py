@@ -22,7 +22,7 @@ TRACE = f"00-{'1' * 32}-{'2' * 16}-01"
 class Call:
     """The context of a call."""
 
-    caller: str = "ann"
+    name: str = "ann"
     trace: str = ""
     remaining_s: float = 10
 
@@ -33,7 +33,7 @@ class Call:
         return "test"
 
     def invocation_metadata(self) -> list[tuple[str, str]]:
-        return [(CALLER_KEY, self.caller), ("traceparent", self.trace)]
+        return [(CALLER_KEY, self.name), ("traceparent", self.trace)]
 
     def auth_context(self) -> dict[str, list[bytes]]:
         return {}
@@ -84,7 +84,7 @@ async def test_repeats_and_conflicts_within_a_command_are_told(held: Held) -> No
 
 
 async def test_callers_traces_and_deadlines_are_not_mixed(held: Held) -> None:
-    calls = [Call(), Call(caller="bob"), Call(trace=TRACE), Call(remaining_s=3)] * 2
+    calls = [Call(), Call(name="bob"), Call(trace=TRACE), Call(remaining_s=3)] * 2
     await held.finish(*(held.create(str(number), call) for number, call in enumerate(calls)))
     signed = [(command.audit.caller.name, command.trace) for command in held.commands]
     assert signed == [("ann", ""), ("bob", ""), ("ann", TRACE), ("ann", "")]
