@@ -1,7 +1,7 @@
 """`raftsched dev`: a cluster of real nodes and a worker on this machine, to develop against."""
 
 import signal
-import threading
+import time
 from collections.abc import Sequence
 from pathlib import Path
 from types import FrameType
@@ -83,20 +83,22 @@ def dev(
                 exit_code=USAGE,
                 advice="choose another folder with --data",
             ) from error
-        stop = threading.Event()
+        # The signals so far. Setting an Event would deadlock if the signal came within its `wait`.
+        stop: list[int] = []
 
-        def ask_to_stop(_number: int, _frame: FrameType | None) -> None:
-            if stop.is_set():
+        def ask_to_stop(number: int, _frame: FrameType | None) -> None:
+            if stop:
                 raise KeyboardInterrupt
-            stop.set()
+            stop.append(number)
 
         for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
             signal.signal(number, ask_to_stop)
         with cluster:
             try:
                 _start(cluster, application, reload, shell, stop)
-                while not stop.wait(_LOOK_EVERY_S):
+                while not stop:
                     cluster.check()
+                    time.sleep(_LOOK_EVERY_S)
             except OtherPorts as error:
                 raise Failure(str(error), exit_code=USAGE, advice=_other_ports_advice(error.ports)) from error
             except PortTaken as error:
@@ -123,13 +125,13 @@ def _other_ports_advice(ports: Sequence[int]) -> str:
     return f"say --base-port {ports[0]} --nodes {len(ports)}, or {other}"
 
 
-def _start(cluster: LocalCluster, application: str | None, reload: bool, shell: bool, stop: threading.Event) -> None:
+def _start(cluster: LocalCluster, application: str | None, reload: bool, shell: bool, stop: list[int]) -> None:
     cluster.start_nodes()
     for number, address in cluster.addresses.items():
         node = cluster.nodes[number]
         click.echo(f"node {number}   {address}   process {node.pid}   log {node.log_path}")
-    cluster.wait_for(lambda: stop.is_set() or cluster.serving(), _START_WITHIN_S, "the start of the cluster")
-    if stop.is_set():
+    cluster.wait_for(lambda: stop or cluster.serving(), _START_WITHIN_S, "the start of the cluster")
+    if stop:
         return
     if application:
         cluster.start_worker("worker", [application, "--name", "dev", *(["--reload"] if reload else [])])
