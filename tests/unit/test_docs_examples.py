@@ -20,7 +20,7 @@ import raftsched.client
 from raftsched.cli.local.cluster import LocalCluster
 from raftsched.cli.local.processes import free_ports
 from raftsched.cli.main import main
-from raftsched.client import Calendar, Client, SyncClient, Worker
+from raftsched.client import Calendar, Client, SyncClient, Worker, tracing
 from raftsched.model import levels
 from tests.unit.pages import PAGES, ROOT, code_blocks, relative
 from tests.waiting import DEADLINE_S
@@ -29,8 +29,9 @@ PROGRAMS = sorted((ROOT / "examples").glob("*.py"))
 SDK = {name: getattr(raftsched.client, name) for name in raftsched.client.__all__}
 README = ROOT / "README.md"
 QUICK_START = ROOT / "docs" / "quickstart.md"
-# tests/cluster/test_django_pages.py runs the last two.
-WITH_OWN_TESTS = {README, QUICK_START, ROOT / "docs" / "django.md", ROOT / "docs" / "outbox.md"}
+# The examples of these pages consist of several files, and their subjects' tests run them.
+PROJECTS = {ROOT / "docs" / f"{name}.md" for name in ("django", "outbox", "fastapi", "testing-applications")}
+WITH_OWN_TESTS = {README, QUICK_START, *PROJECTS}
 # Each command of a console block, with the lines that follow it.
 TRANSCRIPTS = [
     found
@@ -153,8 +154,10 @@ def test_the_cluster_accepts_the_jobs_of_shell_blocks() -> None:
 @pytest.mark.parametrize(
     "page", [page for page in PAGES if page not in WITH_OWN_TESTS and code_blocks(page, "python")], ids=relative
 )
-async def test_the_python_blocks_of_a_page_run(page: Path) -> None:
+async def test_the_python_blocks_of_a_page_run(page: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A block may use the names of the SDK and of datetime, a `client` and a worker `app` without defining them."""
+    # A page may switch traces on, which would last for the tests after it.
+    monkeypatch.setattr(tracing, "spans", None)
     for block in code_blocks(page, "python"):
         code = compile(block, relative(page), "exec", ast.PyCF_ALLOW_TOP_LEVEL_AWAIT)
         names = {**SDK, **vars(datetime), "__name__": "example", "json": json, "app": Worker()}

@@ -80,10 +80,11 @@ async def test_bytes_that_are_no_message_end_the_connection_and_run_nothing(tmp_
 
 @pytest.mark.parametrize("address", ["", "h", "h:", "h:x", "h:0", "h:70000", "h:²", "\0:1", "a" * 1_000 + ":1", ".:1"])
 async def test_where_a_caller_says_it_can_be_reached_may_be_anything(tmp_path: Path, address: str) -> None:
-    addresses = free_addresses(1)
-    node = LiveNode(1, tmp_path, addresses)
-    await node.start()
-    hello = peer_pb2.Hello(node=2, cluster="test", to=1, address=address, membership_index=1_000)
+    # A sole member would stop when it hears of a later membership.
+    addresses = free_addresses(2)
+    node, other = (LiveNode(number, tmp_path / str(number), addresses) for number in addresses)
+    await asyncio.gather(node.start(), other.start())
+    hello = peer_pb2.Hello(node=3, cluster="test", to=1, address=address, membership_index=1_000)
     try:
         connection = call(addresses[1], peer_pb2.PeerMessage(hello=hello))
         assert connection.hear().HasField("welcome" if address else "refusal")
@@ -92,7 +93,7 @@ async def test_where_a_caller_says_it_can_be_reached_may_be_anything(tmp_path: P
         await propose(node)
         assert node.error is None
     finally:
-        await node.stop()
+        await asyncio.gather(node.stop(), other.stop())
 
 
 async def test_a_newer_connection_of_a_node_replaces_the_older_one(tmp_path: Path) -> None:

@@ -153,7 +153,7 @@ def test_a_local_time_is_read_in_the_jobs_zone() -> None:
 
 
 def test_a_file_is_refused_at_the_first_node_beyond_the_limit() -> None:
-    with pytest.raises(ValueError, match="at most 10,000 nodes"):
+    with pytest.raises(ValueError, match="at most 10,000 steps"):
         parse_workflow('{"nodes": [' + '{"name": "a", "job": {"handler": "h"}},' * 10_001 + "never read")
 
 
