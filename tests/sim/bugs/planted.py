@@ -233,7 +233,7 @@ BUGS = (
         workers=1,
         client_pause_s=(0.02, 0.2),
         fault_s=12.0,
-        first_seed=10,
+        first_seed=15,
     ),
     Bug(
         "forgets request ids",
@@ -252,7 +252,7 @@ BUGS = (
         client_pause_s=(0.1, 0.3),
         fault_s=20.0,
         favoured=("_create_batch",),
-        first_seed=30,
+        first_seed=33,
     ),
     Bug(
         "takes failures for successes",

@@ -78,7 +78,7 @@ GUARD_BUGS = (
     _without("missing_answers", lambda *_, **__: frozenset(), _LOST, "losses", first_seed=3, **_READING),
     _without("contact_time", lambda _, now_s, __: now_s, "which does not know the term", "losses"),
     _without("counted_round", lambda _, number: number, _STALE_ROUND, "delays", first_seed=19, **_READING),
-    _without("first_question", lambda _: 1, "a stale read", "restarts", **_READING),
+    _without("first_question", lambda _: 1, "a stale read", "restarts", first_seed=11, **_READING),
 )
 
 RAFT_BUGS = (

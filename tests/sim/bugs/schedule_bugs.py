@@ -114,7 +114,7 @@ SCHEDULE_BUGS = (
         client_pause_s=(0.05, 0.4),
         fault_s=12.0,
         favoured=("_create_batch", "_create_dependent", "_replay"),
-        first_seed=36,
+        first_seed=42,
     ),
     Bug(
         "waits for ticks that are gone",
@@ -135,6 +135,7 @@ SCHEDULE_BUGS = (
         (),
         client_pause_s=(0.02, 0.1),
         fault_s=30.0,
+        first_seed=2,
     ),
     Bug(
         "keeps ticks that are gone",

@@ -19,7 +19,6 @@ from raftsched.client import (
     GrantKind,
     InvalidField,
     NodeTooOld,
-    NoQuorum,
     PermissionDenied,
     Role,
     Unauthenticated,
@@ -119,10 +118,9 @@ async def test_a_node_that_may_not_know_the_rules_makes_no_change(api: Api, monk
         raise errors.NoQuorum
 
     monkeypatch.setattr(api.core, "read_barrier", no_barrier)
-    async with another_node(api.core) as fresh, Client([fresh.address], timeout_s=0.2) as client:
-        with pytest.raises(NoQuorum):
-            await client.create("h")
-    assert api.core.submitted == 0
+    async with another_node(api.core) as fresh, refused() as told:
+        await fresh.jobs.CreateJob(job_pb2.CreateJobRequest(job={"handler": "h", "run_at": {}}), timeout=DEADLINE_S)
+    assert (told.reason, api.core.submitted) == ("NO_QUORUM", 0)
 
 
 async def test_each_caller_has_its_own_limits(teams: Teams) -> None:
@@ -154,13 +152,16 @@ async def test_who_am_i_tells_the_role_and_the_calls(teams: Teams) -> None:
     assert found.calls == ("BulkChangeKeys", "Claim", "Complete", "Connect", "GetResult", "WhoAmI")
 
 
-async def test_a_nodes_settings_protect_it_from_the_start_at_any_level(tmp_path: Path) -> None:
+async def test_a_nodes_settings_protect_it_from_the_start_at_any_level(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("raftsched.api.calls.level_wait._PATIENCE_S", 0.0)
     auth = AuthSettings(admin_token=FILE_TOKEN, enforce=True)
     async with running_api(tmp_path, auth=auth, level=levels.LEVEL_2) as api:
         async with Client([api.address]) as stranger:
             with pytest.raises(Unauthenticated):
                 await stranger.create_token("mine", Role.ADMIN)
-        async with Client([api.address], token=FILE_TOKEN, timeout_s=0.4) as admin:
+        async with Client([api.address], token=FILE_TOKEN) as admin:
             await admin.create("h")
             with pytest.raises(NodeTooOld):
                 await admin.create_token("early", Role.ADMIN)
