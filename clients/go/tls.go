@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/tls"
 	"crypto/x509"
+	"errors"
 	"net"
 	"os"
 
@@ -36,7 +37,8 @@ func newSecurity(given *tls.Config) (credentials.TransportCredentials, error) {
 func (r renewingTLS) ClientHandshake(ctx context.Context, host string, raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
 	current, err := r.files.read()
 	if err != nil {
-		return nil, nil, err
+		// An error with a gRPC status would end the call.
+		return nil, nil, errors.New(err.Error())
 	}
 	return current.ClientHandshake(ctx, host, raw)
 }
