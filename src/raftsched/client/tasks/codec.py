@@ -68,6 +68,7 @@ class Codec:
         # The worker's path for every execution goes past the Python layer of TypeAdapter.
         self._read = self._arguments.validator.validate_json
         self._write = self._result.serializer.to_json
+        self._read_result = self._result.validator.validate_json
         self._may_return_none = _accepts_none(self._result)
 
     def encode_arguments(self, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> bytes:
@@ -114,7 +115,7 @@ class Codec:
         if result is None and self._may_return_none:
             return None
         try:
-            encoded = self._write(result, by_alias=True, round_trip=True, warnings="error")
+            encoded = self._plainly(result) or self._write(result, by_alias=True, round_trip=True, warnings="error")
         except (PydanticSerializationError, UnicodeError):
             encoded = b""
         if not encoded or result is None:
@@ -128,6 +129,17 @@ class Codec:
         except ValidationError as error:
             told = _told(_violations(error, "result"))
             raise InvalidField(f"{told}; {self._name} has another result type here", field="result") from None
+
+    def _plainly(self, result: object) -> bytes:
+        """The JSON of a result that reads back as itself; empty for any other.
+
+        warnings="error" checks a result too, but gives up the GIL, which costs a thread more than all the rest.
+        """
+        encoded = self._write(result, by_alias=True, round_trip=True, warnings=False)
+        try:
+            return encoded if self._read_result(encoded, strict=True) == result else b""
+        except Exception:  # noqa: BLE001 - the type's own validators and comparison may raise anything
+            return b""
 
     def _converted(self, result: object) -> bytes:
         """The work is done, so a result that can be converted counts: a dict for a dataclass, say."""
