@@ -4,6 +4,7 @@ The log holds this node's promises to the others: as long as it is whole it stay
 state can always be had again. A node without its log counts for nothing until it has recovered (raft/recovery.py).
 """
 
+import tempfile
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -62,8 +63,8 @@ def set_aside(data_dir: Path, *, everything: bool) -> Repaired:
     if not present:
         damage_note.remove(data_dir)
         return Repaired(None, (), 0, findings)
-    folder = data_dir / time.strftime("damaged-%Y%m%dT%H%M%SZ", time.gmtime())
-    folder.mkdir(mode=0o700)
+    prefix = time.strftime("damaged-%Y%m%dT%H%M%SZ-", time.gmtime())
+    folder = data_dir / Path(tempfile.mkdtemp(prefix=prefix, dir=data_dir)).name
     for name in present:
         # A rename within one file system is atomic.
         (data_dir / name).rename(folder / name)

@@ -76,6 +76,13 @@ def test_a_whole_log_goes_when_everything_is_to(data_dir: Path) -> None:
     assert set_aside(data_dir, everything=True).moved == ("snapshots", "state", "log")
 
 
+def test_two_repairs_in_one_second_keep_both_folders(data_dir: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("time.gmtime", lambda: (2030, 1, 1, 0, 0, 0, 1, 1, 0))
+    folders = {set_aside(data_dir, everything=everything).folder for everything in (False, True)}
+    assert folders == set(data_dir.glob("damaged-20300101T000000Z*"))
+    assert len(folders) == 2
+
+
 def test_damage_in_the_structure_of_the_state_is_found(data_dir: Path) -> None:
     state = data_dir / "state" / "data.mdb"
     data = bytearray(state.read_bytes())
