@@ -161,9 +161,12 @@ async def refuse_a_worker(cluster: Cluster, tokens: dict[str, str]) -> None:
         async with working([cluster.addresses[1]], "wrong", []) as serving:
             await asyncio.wait([serving], timeout=DEADLINE_S)
     async with grpc.aio.insecure_channel(cluster.addresses[1]) as channel:
-        for name, queue in (("api", "default"), ("early", "default"), ("workers", "shell")):
-            assert await answer_to(connect(channel, tokens[name]), queues=[queue]) == grpc.StatusCode.PERMISSION_DENIED
-        assert await answer_to(connect(channel, ""), queues=["default"]) == grpc.StatusCode.UNAUTHENTICATED
+        # These refusals come before the Hello. If a write meets one, gRPC reports INTERNAL instead.
+        for name in ("api", "early"):
+            assert await connect(channel, tokens[name]).code() == grpc.StatusCode.PERMISSION_DENIED
+        assert await connect(channel, "").code() == grpc.StatusCode.UNAUTHENTICATED
+        refusal = await answer_to(connect(channel, tokens["workers"]), queues=["shell"])
+        assert refusal == grpc.StatusCode.PERMISSION_DENIED
         session = (await answer_to(connect(channel, tokens["ann"]), queues=["default"])).welcome.session
         joined = await answer_to(connect(channel, tokens["workers"]), queues=["default"], session=session)
         assert joined.HasField("session_lost")
