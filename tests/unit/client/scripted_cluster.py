@@ -118,10 +118,11 @@ class ScriptedNode(worker_pb2_grpc.WorkerServiceServicer):
         finally:
             for task in (reader, writer):
                 task.cancel()
-            await asyncio.gather(reader, writer, return_exceptions=True)
+            # The node's stop may cancel the wait below.
             if connection in self.connections:
                 self.connections.remove(connection)
             self.cluster.changed()
+            await asyncio.gather(reader, writer, return_exceptions=True)
 
     async def _write(self, connection: Connection, context: Any) -> None:
         while (message := await connection.outbox.get()) is not None:
