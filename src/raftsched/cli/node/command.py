@@ -184,8 +184,8 @@ def node(config_file: Path | None, peers: tuple[tuple[int, str], ...], **options
 
 
 def _run(config: NodeConfig) -> None:
-    # A node that is still starting has its files yet to read.
-    signal.signal(signal.SIGHUP, signal.SIG_IGN)
+    # A node that is still starting has its files yet to read. Child processes would inherit SIG_IGN.
+    signal.signal(signal.SIGHUP, lambda _number, _frame: None)
     # Imported here so that the commands which only ask a cluster start without Raft and the store.
     from raftsched.api.run import run_node
 
