@@ -167,8 +167,9 @@ type BulkAction struct {
 	NewestId *uint64 `protobuf:"varint,7,opt,name=newest_id,json=newestId,proto3,oneof" json:"newest_id,omitempty"`
 	// The preview's count, for showing progress; 0 if unknown. It does not limit the action.
 	Expected uint64 `protobuf:"varint,8,opt,name=expected,proto3" json:"expected,omitempty"`
-	// Only for CANCEL_EXECUTIONS; needs level 3. Pass the preview's value together with newest_id, or else jobs that have
-	// not fired are left alone. Without both fields, the action takes the jobs that are due at its start.
+	// Only for CANCEL_EXECUTIONS; needs level 3. Pass the preview's value together with newest_id. With newest_id alone,
+	// only the node that gave the preview knows these jobs, and any other node leaves them alone. Without both fields,
+	// the action takes the jobs that are due at its start.
 	DueJobs *DueJobs `protobuf:"bytes,9,opt,name=due_jobs,json=dueJobs,proto3" json:"due_jobs,omitempty"`
 	// Output only, from here on.
 	State BulkState `protobuf:"varint,10,opt,name=state,proto3,enum=raftsched.v1.BulkState" json:"state,omitempty"`

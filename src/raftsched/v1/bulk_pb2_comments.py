@@ -19,7 +19,7 @@ COMMENTS = {
     'raftsched.v1.BulkAction.note': 'The note of paused jobs; only for PAUSE_JOBS.',
     'raftsched.v1.BulkAction.newest_id': "Jobs or executions with a larger id are left alone. Pass the preview's value to spare the items that came after the count. The default, and the upper bound, is the newest id at the start.",
     'raftsched.v1.BulkAction.expected': "The preview's count, for showing progress; 0 if unknown. It does not limit the action.",
-    'raftsched.v1.BulkAction.due_jobs': "Only for CANCEL_EXECUTIONS; needs level 3. Pass the preview's value together with newest_id, or else jobs that have not fired are left alone. Without both fields, the action takes the jobs that are due at its start.",
+    'raftsched.v1.BulkAction.due_jobs': "Only for CANCEL_EXECUTIONS; needs level 3. Pass the preview's value together with newest_id. With newest_id alone, only the node that gave the preview knows these jobs, and any other node leaves them alone. Without both fields, the action takes the jobs that are due at its start.",
     'raftsched.v1.BulkAction.state': 'Output only, from here on.',
     'raftsched.v1.BulkAction.changed': 'The number of items that were changed, and of those that could not be.',
     'raftsched.v1.BulkAction.refusals': 'The first 20 refusals.',

@@ -15,6 +15,7 @@ from raftsched.api.calls.validate import check_id, check_request_id, check_text
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.search import filters
 from raftsched.api.search.paging import Listing, Paging, decode_token, encode_token
+from raftsched.api.search.recent_previews import RecentPreviews
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels, limits
 from raftsched.model.bulk_kinds import ON_EXECUTIONS
@@ -57,17 +58,18 @@ class BulkService(bulk_pb2_grpc.BulkServiceServicer):
         self._wall_ms = wall_ms
         self._gate = gate
         self._core = gate.core
+        self._previews = RecentPreviews()
 
     async def PreviewBulkAction(
         self, request: bulk_pb2.PreviewBulkActionRequest, context: RpcContext
     ) -> bulk_pb2.PreviewBulkActionResponse:
         action = _checked(request.action)
-        scope = canonical_bytes(action)
+        scope, fingerprint = canonical_bytes(action), _fingerprint(action)
         place = decode_token(request.page_token, Listing.BULK_PREVIEW, scope)
         await self._gate.wait_readable(request.read, context)
         with self._core.store.read() as view:
             _resolve(view, action)
-            self._add_due_jobs(view, action)
+            self._add_due_jobs(view, action, fingerprint)
             state = view.state()
         newest_id = state.executions if action.kind in ON_EXECUTIONS else state.jobs
         if action.HasField("newest_id"):
@@ -86,10 +88,12 @@ class BulkService(bulk_pb2_grpc.BulkServiceServicer):
             examples = [item for item, _ in page.items[: EXAMPLES - len(answer.example_ids)]]
             answer.example_ids.extend(filter(None, examples))
             if not page.next:
-                return answer
+                break
             position = page.next
             await asyncio.sleep(0)
-        answer.next_page_token = encode_token(Listing.BULK_PREVIEW, scope, position, first_position)
+        else:
+            answer.next_page_token = encode_token(Listing.BULK_PREVIEW, scope, position, first_position)
+        self._previews.note(fingerprint, answer, is_first=not place)
         return answer
 
     async def CreateBulkAction(
@@ -106,7 +110,7 @@ class BulkService(bulk_pb2_grpc.BulkServiceServicer):
             if known := bulk_actions.action_of_request(view, create.key, create.fingerprint):
                 return bulk_pb2.CreateBulkActionResponse(action=_message(view, known), index=self._gate.answered_index)
             _resolve(view, action)
-            self._add_due_jobs(view, action)
+            self._add_due_jobs(view, action, create.fingerprint)
         await require_queues(context, lambda view: _jobs_of(view, action))
         create.action = action.SerializeToString(deterministic=True)
         created = await self._gate.submit(command_pb2.Command(create_bulk_action=create), context)
@@ -148,12 +152,17 @@ class BulkService(bulk_pb2_grpc.BulkServiceServicer):
         action, index = await self._read(request.id, job_pb2.ReadOptions(), context)
         return bulk_pb2.CancelBulkActionResponse(action=action, index=index)
 
-    def _add_due_jobs(self, view: View, action: bulk_pb2.BulkAction) -> None:
-        """Adds the jobs that are due now, unless the caller has passed the bounds of an earlier count."""
+    def _add_due_jobs(self, view: View, action: bulk_pb2.BulkAction, fingerprint: bytes) -> None:
+        """Adds the jobs that were due at the caller's count, or else those that are due now."""
         state = view.state()
         check_due_jobs(action, state.jobs, level_of(view))
-        is_counted = action.HasField("newest_id") or action.HasField("due_jobs")
-        if not is_counted and (due := bulk_due_jobs.due_now(view, action, max(self._wall_ms(), state.now_ms))):
+        if action.HasField("due_jobs"):
+            return
+        if action.HasField("newest_id"):
+            due = self._previews.due_jobs(fingerprint, action)
+        else:
+            due = bulk_due_jobs.due_now(view, action, max(self._wall_ms(), state.now_ms))
+        if due is not None:
             action.due_jobs.CopyFrom(due)
 
     async def _read(

@@ -18,9 +18,9 @@ MINUTE = timedelta(minutes=1)
 
 
 @pytest.mark.parametrize("max_rows", [1, 40_000])
-@pytest.mark.parametrize("fired", [0, 120])
+@pytest.mark.parametrize(("fired", "passes_due_jobs"), [(0, True), (120, True), (120, False)])
 async def test_a_queue_is_emptied_while_fire_goes_on(
-    api: Api, desk: Desk, monkeypatch: pytest.MonkeyPatch, max_rows: int, fired: int
+    api: Api, desk: Desk, monkeypatch: pytest.MonkeyPatch, max_rows: int, fired: int, passes_due_jobs: bool
 ) -> None:
     monkeypatch.setattr(backlogs, "MAX_ROWS", max_rows)
     monkeypatch.setattr(bulk_service, "PREVIEW_TURNS", 2)
@@ -32,6 +32,7 @@ async def test_a_queue_is_emptied_while_fire_goes_on(
     preview = await client.preview_bulk_action(CANCEL, queue="mail")
     desk.advance(minutes=1)
     new = await desk.create(queue="mail")
+    preview = preview if passes_due_jobs else replace(preview, due_jobs="")
     action = await client.create_bulk_action(CANCEL, queue="mail", preview=preview)
     while Leader(api).step():
         api.core.fire(limit=50)
@@ -78,3 +79,17 @@ async def test_the_due_jobs_of_a_preview_go_only_with_a_cancel_of_executions(des
         await desk.client.create_bulk_action(BulkKind.DELETE_JOBS, all=True, preview=preview)
     with pytest.raises(InvalidField, match="preview"):
         await desk.client.create_bulk_action(CANCEL, all=True, preview=replace(preview, due_jobs="08011063"))
+
+
+@pytest.mark.parametrize(("taken", "left"), [(0, [1, 2]), (1, [2]), (2, [])])
+async def test_a_newest_id_alone_takes_the_due_jobs_of_its_own_preview(
+    api: Api, desk: Desk, taken: int, left: list[int]
+) -> None:
+    previews = [await desk.client.preview_bulk_action(CANCEL, all=True)]
+    for _ in range(2):
+        await desk.create()
+        previews.append(await desk.client.preview_bulk_action(CANCEL, all=True))
+    await desk.client.create_bulk_action(CANCEL, all=True, preview=replace(previews[taken], due_jobs=""))
+    while Leader(api).step():
+        pass
+    assert sorted(desk.lease_after().jobs) == left
