@@ -77,6 +77,8 @@ class Job:
     heard: dict[int, dict["Job", str]] = field(default_factory=dict)
     decided: dict[int, str] = field(default_factory=dict)
     revived: set[int] = field(default_factory=set)
+    # By occurrence: the upstreams that stay out of it, and whether each had ended for good by then.
+    absent: dict[int, dict["Job", bool]] = field(default_factory=dict)
 
     def __repr__(self) -> str:
         return f"job {self.id} ({self.spec.namespace}/{self.step or self.spec.name or ''})"
@@ -119,7 +121,8 @@ class Job:
     def is_through_with(self, time_ms: int) -> bool:
         """Whether all upstreams have ended for a tick, and nothing of this job is left to run or to replay."""
         states = [one.state for one in [*self.executions, *self.queued] if one.time_ms == time_ms]
-        is_heard = all((self.heard.get(ONCE, {}) | self.heard.get(time_ms, {})).get(one) for one in self.upstreams)
+        ended = self.absent.get(time_ms, {}) | self.heard.get(ONCE, {}) | self.heard.get(time_ms, {})
+        is_heard = all(ended.get(one) for one in self.upstreams)
         return self.decided.get(time_ms) == "started" and is_heard and {*states[-1:]} <= {"SUCCEEDED", "CANCELLED"}
 
     @property

@@ -293,18 +293,17 @@ class Model:
         if end == _FINISHED:
             return
         key = time_ms if upstream.recurs else ONCE
-        followers = self.followers(upstream)
-        for job in followers:
+        for job in self.followers(upstream):
             if may_begin and key != ONCE and job.is_through_with(key) and not self._is_untold(job, key):
                 # Both a replaced upstream and its successor have had this tick.
-                del job.heard[key], job.decided[key]
+                del job.heard[key], job.decided[key], job.absent[key]
             if may_begin or key == ONCE or key in job.heard:
                 job.heard.setdefault(key, {})[upstream] = end
                 self.judge(job)
         heir = upstream.successor
         while heir and heir.recurs and not self.followers(heir):
             heir = heir.successor
-        if followers and upstream.recurs and heir and heir.recurs:
+        if upstream.recurs and heir and heir.recurs:
             self._news.append((heir, time_ms, end, may_begin))
 
     def _is_untold(self, job: Job, time_ms: int) -> bool:
@@ -332,7 +331,10 @@ class Model:
             self._judge(job, key)
 
     def _judge(self, job: Job, key: int) -> None:
-        before = job.decided.get(key)
+        before, absent = job.decided.get(key), job.absent.setdefault(key, {})
+        for one in job.upstreams:
+            if one not in absent and one not in job.heard[key] and self._stays_out(one, key):
+                absent[one] = one.is_cancelled or one in job.dried_up
         if job.is_cancelled or before == "started" or job.recurs == (key == ONCE):
             return
         now = verdict(job.spec.rule, self.ends(job, key))

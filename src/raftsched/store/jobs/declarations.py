@@ -45,6 +45,10 @@ def draining(reader: View | Writer, key: bytes) -> list[int]:
     return [keys.unpack_id(row.removeprefix(prefix)) for row, _ in with_prefix(reader, reader.tables.declared, prefix)]
 
 
+def is_any_draining(reader: View | Writer) -> bool:
+    return any(with_prefix(reader, reader.tables.declared, declared_keys.DRAINING))
+
+
 def workflow_size(view: Reader, workflow: int) -> int | None:
     """How many steps the workflow has; None when there is no such workflow."""
     value = view.get(view.tables.workflows, keys.pack_id(workflow))

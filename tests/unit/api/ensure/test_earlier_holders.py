@@ -323,3 +323,20 @@ async def test_a_pruned_one_off_workflow_finishes_a_run_whose_replay_waits(api: 
     await outcomes(sdk, [])
     api.core.succeed(api.core.lease(api.core.open_session(), limit=1))
     assert len(run_all(api)) == 1
+
+
+@pytest.mark.parametrize("is_cancelled", [False, True])
+async def test_a_follower_repeats_a_tick_with_a_successor_only_if_its_rule_is_met_anew(
+    api: Api, sdk: Client, is_cancelled: bool
+) -> None:
+    slow, other = replace(A, name="slow", queue="slow"), replace(A, name="other", handler="other")
+    join = follower("c", "a", "other", rule=ALL_DONE)
+    await outcomes(sdk, [A, slow, other, join])
+    leased = lease(api, 60)
+    await outcomes(sdk, [follower("a", "slow"), slow, other, join])
+    api.core.succeed(leased)
+    assert run_all(api) == [("c", 60)]
+    if is_cancelled:
+        await sdk.cancel("other")
+    api.core.succeed(api.core.lease(api.core.open_session(queues=("slow",)), ("slow",)))
+    assert run_all(api) == [("a", 60), *[("c", 60)] * is_cancelled]

@@ -174,8 +174,9 @@ async def test_a_policy_that_a_successor_gets_later_counts_the_old_run(api: Api,
     assert run_all(api, 60) == []
 
 
-async def test_a_new_follower_hears_of_the_last_run_of_a_replaced_job(api: Api, sdk: Client) -> None:
-    await outcomes(sdk, [A, follower("b", "a"), follower("c", "b")])
+@pytest.mark.parametrize("before", [[follower("c", "b")], []])
+async def test_a_new_follower_hears_of_the_last_run_of_a_replaced_job(api: Api, sdk: Client, before: Any) -> None:
+    await outcomes(sdk, [A, follower("b", "a"), *before])
     api.core.succeed(lease(api, 60))
     leased = lease(api)
     await outcomes(sdk, [A, follower("b", "a", rule=ALL_DONE), follower("c", "b")])

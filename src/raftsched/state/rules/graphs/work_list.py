@@ -15,11 +15,12 @@ from raftsched.model import levels
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext, grouped
 from raftsched.state.memory.ended_executions import EndedExecutions
-from raftsched.state.rules.graphs import instances, one_off_successes, recurring_successes, workflows
+from raftsched.state.rules.graphs import dependents, instances, one_off_successes, recurring_successes, workflows
 from raftsched.state.rules.jobs import declarations
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.executions import groups
 from raftsched.store.jobs import leaving
+from raftsched.store.jobs.declarations import is_any_draining
 from raftsched.store.jobs.graph_rows import (
     EDGES_ONCE,
     EDGES_RECURRING,
@@ -53,12 +54,23 @@ def follow(context: ApplyContext, ended: EndedExecutions, status: ExecutionState
     job_keys = id_columns.split_ids(groups.jobs(ended.groups))
     found = context.writer.get_each(context.tables.edges, [job_key + keys.NO_JOB for job_key in job_keys])
     marks = {job_key: mark for job_key, mark in zip(job_keys, found, strict=True) if mark}
+    if context.level >= levels.LEVEL_3 and is_any_draining(context.writer):
+        marks |= dict.fromkeys(_replaced_recurring(context, job_keys), EDGES_RECURRING)
     in_batches = status is ExecutionState.SUCCEEDED and context.level >= levels.LEVEL_2
     if marks:
         _add(context, _to_tell(context, ended, marks, status), in_batches=in_batches)
     if status is not ExecutionState.DEAD_LETTER:
         may_recur = [job_key for job_key in job_keys if marks.get(job_key) != EDGES_ONCE]
         _add(context, _to_close(context, ended, may_recur), in_batches=in_batches)
+
+
+def _replaced_recurring(context: ApplyContext, job_keys: Sequence[bytes]) -> list[bytes]:
+    """The jobs whose ends count for a successor's followers, even if they have none of their own."""
+    places = {keys.extra(job_key, keys.EXTRA_LEAVING): job_key for job_key in job_keys}
+    marked = [places[key] for key, _ in context.writer.get_many(context.tables.extras, places)]
+    replaced = [job_key for job_key in marked if leaving.successor_of(context.writer, job_key)]
+    found = context.writer.get_many(context.tables.jobs, replaced)
+    return [job_key for job_key, job_row in found if dependents.mark_of(context, job_key, job_row) == EDGES_RECURRING]
 
 
 def _add(context: ApplyContext, items: Sequence[Work], *, in_batches: bool) -> None:

@@ -77,7 +77,8 @@ class Readers:
         if (first := writer.get(tables.extras, place)) is not None:
             writer.delete(tables.extras, place)
         if mark is None:
-            return False
+            is_replaced = bool(leaving.successor_of(writer, job_key))
+            return is_replaced and self._is_untold(job_key, execution_row[rows.EXECUTION_SCHEDULED_FOR])
         instance = execution_row[rows.EXECUTION_SCHEDULED_FOR] if mark == EDGES_RECURRING else keys.NO_INSTANCE
         if self._is_untold(job_key, instance):
             return True
