@@ -125,6 +125,7 @@ def apply_reschedule_job(context: ApplyContext, command: command_pb2.RescheduleJ
         rows.JOB_PAUSED,
     ):
         raise JobStateForbids("only a job that runs once, and has not yet, can be rescheduled", job=str(command.job))
+    retired.refuse_new_work(context, job_key)
     if job_row[rows.JOB_STATE] == rows.JOB_WAITING:
         due_place.remove(context, job_key, job_row)
     context.feed.job(event_pb2.EVENT_TYPE_JOB_UPDATED, job_key, job_row)

@@ -277,3 +277,11 @@ async def test_a_queue_waits_only_for_the_old_step_of_its_name(api: Api, sdk: Cl
     assert run_all(api, 60) == []
     api.core.succeed(leased)
     assert run_all(api) == [("a", 180)]
+
+
+async def test_a_pruned_root_that_will_never_run_takes_no_new_time(api: Api, sdk: Client) -> None:
+    await outcomes(sdk, [WorkflowSpec("w", [Node("now", JobSpec("now")), Node("later", LATER)])])
+    lease(api)
+    await outcomes(sdk, [])
+    with pytest.raises(JobStateForbids, match="replaced or pruned"):
+        await sdk.reschedule(2, run_at=START + MINUTE)
