@@ -5,24 +5,28 @@ from typing import Any
 
 from raftsched.api.http.mapping.reading import read_into
 from raftsched.api.http.problems import invalid
-from raftsched.v1 import bulk_pb2
+from raftsched.v1 import apply_pb2, bulk_pb2
 
 _WITH_FILTER = (bulk_pb2.CreateBulkActionRequest, bulk_pb2.PreviewBulkActionRequest)
 _EMPTY = "is empty; give a value, or leave it out"
 
 
 def refuse_empty_conditions(message: Any, document: Mapping[str, Any]) -> None:
-    """Raises Problem for a part of a bulk action's filter that has left no trace in the message."""
+    """Raises Problem for a part of a bulk action's filter, or a prune's namespace, that the message has lost."""
+    if isinstance(message, apply_pb2.ApplyRequest) and message.prune:
+        refuse_empty_namespace(document)
     if not isinstance(message, _WITH_FILTER) or not (side := message.action.WhichOneof("filter")):
         return
     for key, value in document[side].items():
         alone = type(getattr(message.action, side))()
         read_into(alone, {key: value})
+        if key == "recurring" and value is False:
+            raise invalid((side, key), "false does not choose the one-off jobs; leave it out to take both kinds")
         if value is not None and value is not False and not alone.ListFields():
             raise invalid((side, key), _EMPTY)
 
 
-def refuse_empty_namespace(query: Mapping[str, str]) -> None:
+def refuse_empty_namespace(given: Mapping[str, Any]) -> None:
     """Raises Problem. An empty namespace usually comes from a variable that was not set."""
-    if query.get("namespace") == "":
+    if given.get("namespace") == "":
         raise invalid(("namespace",), _EMPTY)

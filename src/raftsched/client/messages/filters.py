@@ -111,6 +111,8 @@ def whole_filter(build: Callable[[Any, str], F], where: Mapping[str, Any], names
     """
     if not (namespace if where.get("namespace") is None else where["namespace"]):
         raise InvalidField(f"is empty; name one, or {ALL_NAMESPACES!r} for all", field="namespace")
+    if where.get("recurring") is False:
+        raise InvalidField("False does not choose the one-off jobs; leave it out to take both kinds", field="recurring")
     # An iterator can be read only once.
     where = {name: list(value) if isinstance(value, Iterator) else value for name, value in where.items()}
     message = build(where, namespace)

@@ -14,7 +14,7 @@ REFUSED = (400, "INVALID_FIELD")
 async def test_a_bulk_action_refuses_empty_conditions(http: Http) -> None:
     await http.ok("POST /api/jobs", NIGHTLY)
     empty: dict[str, Any] = {"namespace": "", "queue": "", "labels": {}, "last_outcomes": [], "name_contains": ""}
-    for key, value in empty.items():
+    for key, value in (*empty.items(), ("recurring", False)):
         for path in ("bulk-actions", "bulk-actions:preview"):
             action = {"kind": "DELETE_JOBS", "jobs": {"handler": NIGHTLY["handler"], key: value}}
             answer = await http.send(f"POST /api/{path}", action)
@@ -32,6 +32,7 @@ async def test_the_client_refuses_empty_conditions(api: Api, sdk: Client) -> Non
         "labels": {},
         "last_outcome": iter(()),
         "state": JobState.UNSPECIFIED,
+        "recurring": False,
     }
     for name, value in empty.items():
         with pytest.raises(InvalidField) as refusal:
@@ -41,6 +42,13 @@ async def test_the_client_refuses_empty_conditions(api: Api, sdk: Client) -> Non
         with pytest.raises(InvalidField, match="namespace"):
             await nowhere.create_bulk_action(BulkKind.DELETE_JOBS, all=True)
     assert (await sdk.preview_bulk_action(BulkKind.DELETE_JOBS, handler="h", state=None)).count == 1
+
+
+async def test_a_prune_refuses_an_empty_namespace(http: Http) -> None:
+    await http.ok("POST /api/apply", {"application": "shop", "jobs": [NIGHTLY | {"name": "nightly"}]})
+    answer = await http.send("POST /api/apply", {"application": "shop", "namespace": "", "prune": True})
+    assert answer.refusal == REFUSED
+    assert (await http.ok("GET /api/jobs/nightly"))["status"] == "SCHEDULED"
 
 
 async def test_a_change_keeps_to_the_namespace_of_its_url(http: Http, sdk: Client) -> None:
