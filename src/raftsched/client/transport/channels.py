@@ -31,7 +31,7 @@ from raftsched.client.transport import stand_in
 from raftsched.client.transport.caller import caller_metadata
 from raftsched.client.transport.compatibility import ask_any_release
 from raftsched.client.transport.host import check_host, note_channel
-from raftsched.client.transport.network import CHANNEL_OPTIONS, explained, no_node_answers, was_never_sent
+from raftsched.client.transport.network import CHANNEL_OPTIONS, explained, in_time, no_node_answers, was_never_sent
 from raftsched.client.transport.stubs import Answer, Method, Request, Stubs
 from raftsched.client.transport.tls import NO_TLS, TlsFiles, chosen_credentials
 from raftsched.client.transport.token import TokenSource
@@ -304,8 +304,9 @@ class ChannelPool:
         connection.calls += 1
         asked_s = time.monotonic()
         metadata = (*self._metadata, *self._token.metadata(), *tracing.trace_headers().items())
+        rpc = partial(method(connection.stubs), metadata=metadata)
         try:
-            answer = await ask_any_release(partial(method(connection.stubs), metadata=metadata), request, timeout_s)
+            answer = await in_time(ask_any_release(rpc, request, timeout_s), timeout_s)
         except grpc.aio.AioRpcError as failure:
             if failure.code() is not grpc.StatusCode.DEADLINE_EXCEEDED:
                 connection.answered()

@@ -1,16 +1,21 @@
 """The gRPC options of every connection to a node, and the meaning of errors that come from the network."""
 
-from collections.abc import Sequence
+import asyncio
+from collections.abc import Awaitable, Sequence
 from typing import Any
 
 import grpc
+import grpc.aio
 
 from raftsched.client.errors import RaftschedError, Unavailable
+from raftsched.client.transport.stubs import Answer
 
 # A page of jobs with payloads is larger than gRPC's default of 4 MiB.
 MAX_MESSAGE_BYTES = 64 * 1024 * 1024
 # For TCP, TLS and the first HTTP/2 frame together: three round trips.
 CONNECT_TIMEOUT_MS = 5_000
+# gRPC gets so long after a call's deadline to end the call.
+_GRACE_S = 0.5
 
 CHANNEL_OPTIONS: tuple[tuple[str, Any], ...] = (
     ("grpc.max_receive_message_length", MAX_MESSAGE_BYTES),
@@ -74,3 +79,20 @@ def explained(error: RaftschedError) -> RaftschedError:
     if any(text in error.message for text in _CUT_OFF):
         return Unavailable(error.message, code=error.code)
     return error
+
+
+async def in_time(call: Awaitable[Answer], timeout_s: float) -> Answer:
+    """Awaits a call that has this timeout, and ends it as gRPC would if gRPC does not: its timers need its threads."""
+    loop, limit = asyncio.get_running_loop(), asyncio.timeout(None)
+    # The grace begins when the loop sees the deadline, so a loop that was held up still takes an answer that has come.
+    timer = loop.call_later(timeout_s, lambda: limit.reschedule(loop.time() + _GRACE_S))
+    try:
+        async with limit:
+            return await call
+    except TimeoutError:
+        nothing = grpc.aio.Metadata()
+        raise grpc.aio.AioRpcError(
+            grpc.StatusCode.DEADLINE_EXCEEDED, nothing, nothing, "gRPC did not end the call at its deadline", ""
+        ) from None
+    finally:
+        timer.cancel()

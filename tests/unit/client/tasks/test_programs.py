@@ -66,12 +66,7 @@ def test_sentry_gets_each_dead_letter_once_with_its_traceback(setup: str) -> Non
 
 @pytest.mark.parametrize(
     "forks",
-    [
-        ["ctypes.PyDLL(None).fork"],
-        ["os.fork"],
-        # A known fault: on a busy machine, the child of a process that has sent can hang in its first send.
-        pytest.param(["ctypes.PyDLL(None).fork", "os.fork", "os.fork"], marks=pytest.mark.soak),
-    ],
+    [["ctypes.PyDLL(None).fork"], ["os.fork"], ["ctypes.PyDLL(None).fork", "os.fork", "os.fork"]],
     ids=["uwsgi", "gunicorn", "after a send"],
 )
 def test_tasks_are_sent_on_both_sides_of_a_fork(forks: list[str]) -> None:

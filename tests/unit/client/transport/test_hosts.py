@@ -104,6 +104,65 @@ async def test_a_fork_without_pythons_hooks_is_noticed(tmp_path: Path) -> None:
         assert await output_of(tmp_path, node, source) == ["3", "refused"]
 
 
+async def test_a_fork_after_a_close_finds_grpc_ended(tmp_path: Path) -> None:
+    """gRPC ends in threads of its own. A child that was forked before their end only sometimes hangs."""
+    source = """
+        import contextlib, gc, os
+        os.environ["GRPC_ENABLE_FORK_SUPPORT"] = "0"
+        from raftsched.client import NodeTooOld, SyncClient
+
+        def has_grpc_files():
+            files = [f"/proc/self/fd/{number}" for number in os.listdir("/proc/self/fd")]
+            return any("eventfd" in os.readlink(file) for file in files if os.path.exists(file))
+
+        gc.disable()
+        for turn in range(40):
+            with SyncClient() as client:
+                client.status()
+                if turn == 0:
+                    # A refusal leaves its channel to the garbage collector.
+                    with contextlib.suppress(NodeTooOld):
+                        client.get_calendar("holidays")
+                assert has_grpc_files()
+            if os.fork() == 0:
+                os.write(1, b"%a\\n" % [has_grpc_files(), SyncClient().status().leader])
+                os._exit(0)
+            os.wait()
+    """
+    async with JobsNode() as node:
+        assert await output_of(tmp_path, node, source) == ["[False, 3]"] * 40
+
+
+async def test_only_one_fork_waits_for_a_grpc_that_other_code_keeps_running(tmp_path: Path) -> None:
+    source = """
+        import os, time
+        os.environ["GRPC_ENABLE_FORK_SUPPORT"] = "0"
+        import grpc
+        from raftsched.client import SyncClient
+        other = grpc.insecure_channel(os.environ["RAFTSCHED_NODES"])
+        pauses = []
+        time.sleep = pauses.append
+        for _ in range(2):
+            with SyncClient() as client:
+                client.status()
+            if os.fork() == 0:
+                os._exit(0)
+            os.wait()
+            print(round(sum(pauses)))
+    """
+    async with JobsNode() as node:
+        assert await output_of(tmp_path, node, source) == ["2", "2"]
+
+
+async def test_a_call_ends_at_its_timeout_when_grpc_keeps_no_deadline() -> None:
+    async def stands_still(request: object, **_options: object) -> None:
+        await hang(request)
+
+    async with JobsNode() as node, Client([node.address]) as client:
+        with pytest.raises(DeadlineExceeded, match="gRPC did not end the call"):
+            await client._pool.call(lambda _stubs: stands_still, job_pb2.GetJobRequest(), timeout_s=0.01)
+
+
 async def test_a_client_whose_thread_is_held_up_raises_and_recovers() -> None:
     refused, release = threading.Event(), threading.Event()
 
