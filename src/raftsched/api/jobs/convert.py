@@ -186,8 +186,8 @@ class CommandBuilder:
     def _place(self, job: job_pb2.Job, waits_for: WaitsFor | None = None) -> Placement:
         """Checks everything but the job's name, payload, labels and upstreams, and adds its profile and schedule."""
         refuse_output_fields(job)
-        bounds = delays.NO_BOUNDS
-        if job.HasField("start_delay") or job.HasField("end_delay"):
+        bounds, is_tied = delays.NO_BOUNDS, ties_settings_to_schedule(job)
+        if is_tied and (job.HasField("start_delay") or job.HasField("end_delay")):
             bounds, job = delays.bounds_of(job), delays.with_times(job, self._now_ms)
         schedule, asked_ms, due_ms = self._times(job, bounds, waits_for)
         settings = job_settings(job, recurring=schedule != 0)
@@ -196,10 +196,11 @@ class CommandBuilder:
         profile = self._profiles.get(settings)
         if profile is None:
             profile = self._add_profile(settings)
-        if schedule and job.HasField("catch_up_interval"):
-            check_pace(job)
-        if schedule and job.jitter_mode == AROUND:
-            check_window(job, self._create.schedules[schedule - 1], self._now_ms)
+        if is_tied and schedule:
+            if job.HasField("catch_up_interval"):
+                check_pace(job)
+            if job.jitter_mode == AROUND:
+                check_window(job, self._create.schedules[schedule - 1], self._now_ms)
         return profile, schedule, asked_ms, due_ms
 
     def _times(self, job: job_pb2.Job, bounds: delays.Bounds, waits_for: WaitsFor | None = None) -> Times:
@@ -320,6 +321,12 @@ def future_or_now_ms(time: Timestamp, field: str, now_ms: int) -> int:
     asked_ms = validate.timestamp_ms(time, field)
     _refuse_far_future(asked_ms, now_ms, field)
     return max(asked_ms, now_ms)
+
+
+def ties_settings_to_schedule(job: job_pb2.Job) -> bool:
+    """Whether the job has a setting that must be checked together with its schedule."""
+    has = job.HasField
+    return has("start_delay") or has("end_delay") or has("catch_up_interval") or job.jitter_mode == AROUND
 
 
 def refuse_output_fields(job: job_pb2.Job) -> None:

@@ -16,10 +16,10 @@ from raftsched.api.jobs.convert import (
     Placement,
     Times,
     refuse_output_fields,
+    ties_settings_to_schedule,
     with_length,
 )
 from raftsched.api.jobs.settings import DEFAULT_NAMESPACE, job_settings, profile_bytes
-from raftsched.api.schedules.jitter import AROUND
 from raftsched.api.schedules.recurrence import is_hashed_cron
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits
@@ -137,7 +137,7 @@ def _profile_alone(serialized: bytes) -> bytes | None:
     # A name that is still there is empty.
     if job.HasField("name"):
         raise _UnfitError
-    if job.jitter_mode == AROUND or any(map(job.HasField, ("start_delay", "end_delay", "catch_up_interval"))):
+    if ties_settings_to_schedule(job):
         return None
     refuse_output_fields(job)
     return profile_bytes(job_settings(job, recurring=job.WhichOneof("schedule") in ("cron", "interval")))
