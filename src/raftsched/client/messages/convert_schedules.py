@@ -24,16 +24,16 @@ from raftsched.client.messages.fields import (
 from raftsched.client.schedules import Calendar, CalendarRule, CalendarUse, FoldPolicy, GapPolicy
 from raftsched.v1 import calendar_pb2, job_pb2
 
+_KINDS = ("run_at", "delay", "cron", "every")
+_OF_CRON = ("more_crons", "exclude", "gap", "fold", "calendars")
+_BOUNDS = ("start", "end")
 # The fields of a JobSpec that `set_schedule` reads.
-SCHEDULE_FIELDS = (
-    *("run_at", "delay", "cron", "every", "depends_on", "rule", "start", "end"),
-    *("time_zone", "more_crons", "exclude", "gap", "fold", "calendars"),
-)
+SCHEDULE_FIELDS = (*_KINDS, "depends_on", "rule", "time_zone", *_OF_CRON, *_BOUNDS)
 
 
 def set_schedule(job: job_pb2.Job, spec: values.JobSpec, *, is_needed: bool) -> None:
     """With `is_needed`, a job that names no schedule runs now. Raises InvalidField."""
-    given = [name for name in ("run_at", "delay", "cron", "every") if getattr(spec, name) is not None]
+    given = [name for name in _KINDS if getattr(spec, name) is not None]
     if len(given) + bool(spec.depends_on) > 1:
         hint = "; to put off a series, give start a timedelta" if given[0] == "delay" and given[1:] else ""
         raise InvalidField(f"give at most one of run_at, delay, cron, every and depends_on{hint}", field="schedule")
@@ -41,12 +41,12 @@ def set_schedule(job: job_pb2.Job, spec: values.JobSpec, *, is_needed: bool) -> 
         raise InvalidField("only a job with depends_on has a rule", field="rule")
     if spec.time_zone and spec.cron is None:
         raise InvalidField("only a cron schedule has a time zone", field="time_zone")
-    for field in ("more_crons", "exclude", "gap", "fold", "calendars"):
+    for field in _OF_CRON:
         if getattr(spec, field) not in ((), [], "UNSPECIFIED") and spec.cron is None:
             raise InvalidField("only a cron schedule has that", field=field)
-    for field in ("start", "end"):
-        if getattr(spec, field) is not None and spec.every is None and spec.cron is None:
-            raise InvalidField("only a cron or interval schedule has that", field=field)
+    bounds = [bound for bound in _BOUNDS if getattr(spec, bound) is not None]
+    if bounds and spec.every is None and spec.cron is None:
+        raise InvalidField("only a cron or interval schedule has that", field=bounds[0])
     if spec.cron is not None:
         _set_cron(job.cron, spec)
     elif spec.depends_on:
@@ -56,9 +56,8 @@ def set_schedule(job: job_pb2.Job, spec: values.JobSpec, *, is_needed: bool) -> 
         set_duration(job.interval.every, spec.every, "every")
     elif is_needed or given:
         set_one_off(job, spec)
-    for bound, value in (("start", spec.start), ("end", spec.end)):
-        if value is not None:
-            _set_bound(job, bound, value)
+    for bound in bounds:
+        _set_bound(job, bound, getattr(spec, bound))
 
 
 def set_one_off(job: job_pb2.Job, spec: values.JobSpec) -> None:
