@@ -49,10 +49,8 @@ class Outgoing:
 
     def deliver(self) -> None:
         """Registers the jobs through their application's client."""
-        if len(self.specs) == 1:
-            self.job_ids = [self.origin.client.create_spec(self.specs[0], request_id=self.request_id).id]
-        else:
-            self.job_ids = self.origin.client.create_many(self.specs, request_id=self.request_id)
+        client = self.origin.client
+        self.job_ids = client._run(self._create(client._client))
 
     async def adeliver(self) -> None:
         """The awaitable form of `deliver`, for any event loop."""
