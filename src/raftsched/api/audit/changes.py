@@ -10,7 +10,7 @@ from google.protobuf.duration_pb2 import Duration
 from google.protobuf.message import Message
 from google.protobuf.timestamp_pb2 import Timestamp
 
-from raftsched.api.jobs.messages import job_message
+from raftsched.api.jobs.messages import comparable_message
 from raftsched.descriptors import is_list
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.durations import format_duration
@@ -57,7 +57,7 @@ def job_differences(stored: JobRecord, update: command_pb2.UpdateJob) -> list[Au
     profile = command_pb2.Profile.FromString(update.settings.profiles[0])
     payload = new.payload if update.changes_payload else stored.payload
     updated = replace(stored, row=row, profile=profile, schedule=schedule, payload=payload)
-    return differences(job_message(stored), job_message(updated), "next_run_time", "cron_words")
+    return differences(comparable_message(stored), comparable_message(updated))
 
 
 def size_text(size_bytes: int) -> str:

@@ -12,7 +12,7 @@ from raftsched.api.ensure import differences
 from raftsched.api.ensure.plans import Ground
 from raftsched.api.jobs import delays
 from raftsched.api.jobs.convert import CommandBuilder, refuse_output_fields
-from raftsched.api.jobs.messages import job_message, timestamp
+from raftsched.api.jobs.messages import comparable_message, job_message, timestamp
 from raftsched.api.jobs.settings import job_settings, profile_bytes
 from raftsched.api.jobs.update import update_command
 from raftsched.api.schedules.recurrence import schedule_of_cron
@@ -116,8 +116,8 @@ class Comparison:
             return []
         row = replace(stored.row, labels=labels)
         wait = stored.wait if depends else None
-        old = job_message(stored)
-        new = job_message(
+        old = comparable_message(stored)
+        new = comparable_message(
             replace(stored, row=row, profile=profile, schedule=self._schedule, payload=job.payload, wait=wait)
         )
         if job.HasField("run_at"):
@@ -125,7 +125,6 @@ class Comparison:
         elif self._moves:
             old.interval.start.FromMilliseconds(stored.row.scheduled_for_ms)
             new.interval.start.CopyFrom(job.interval.start)
-        old.cron_words = new.cron_words
         found = differences.of_messages(old, new)
         # A byte that is not UTF-8 reads like its own escape.
         if not found and job.payload != stored.payload:

@@ -106,6 +106,14 @@ def job_message(record: JobRecord) -> job_pb2.Job:
     return job
 
 
+def comparable_message(record: JobRecord) -> job_pb2.Job:
+    """The job without the fields that only restate its schedule."""
+    job = job_message(record)
+    job.ClearField("next_run_time")
+    job.ClearField("cron_words")
+    return job
+
+
 def run_message(run: Found | rows.SkippedRow) -> job_pb2.Run:
     if isinstance(run, rows.SkippedRow):
         return job_pb2.Run(
