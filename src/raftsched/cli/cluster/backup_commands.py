@@ -3,10 +3,11 @@
 import os
 import sys
 import tempfile
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager, redirect_stdout, suppress
 from dataclasses import asdict
 from pathlib import Path
+from typing import NamedTuple
 
 import click
 import grpc
@@ -70,7 +71,7 @@ def backup(connection: Connection, file: Path, without_quorum: bool) -> None:
             request = cluster_pb2.BackupRequest(without_quorum=without_quorum)
             with progress(connection, "a node copies its data") as show:
                 write = _to_pipe if is_piped else _to_file
-                address, header = write(request, addresses, connection.credentials(), file, show)
+                address, header = write(_Source(request, connection.credentials(), show), addresses, file)
         except OSError as error:
             raise Failure(str(error)) from error
         except RaftschedError as error:
@@ -83,16 +84,36 @@ def backup(connection: Connection, file: Path, without_quorum: bool) -> None:
         )
 
 
-def _to_file(
-    request: cluster_pb2.BackupRequest,
-    addresses: Sequence[str],
-    credentials: grpc.ChannelCredentials | None,
-    file: Path,
-    show: Show,
-) -> tuple[str, BackupHeader]:
+class _Source(NamedTuple):
+    request: cluster_pb2.BackupRequest
+    credentials: grpc.ChannelCredentials | None
+    show: Show
+
+    @contextmanager
+    def pieces(self, address: str) -> Iterator[Iterator[bytes]]:
+        """The backup that this node makes. A failed call raises the client's errors."""
+        with cluster_stub(address, self.credentials) as stub:
+            yield self._counted(stub.Backup(self.request, metadata=token_metadata()))
+
+    def _counted(self, pieces: Iterable[cluster_pb2.BackupResponse]) -> Iterator[bytes]:
+        received_bytes = 0
+        for piece in pieces:
+            received_bytes += len(piece.data)
+            self.show(f"received {received_bytes >> 20:,} MiB")
+            yield piece.data
+
+
+def _to_file(source: _Source, addresses: Sequence[str], file: Path) -> tuple[str, BackupHeader]:
+    def ask(address: str) -> str:
+        with source.pieces(address) as pieces, partial.open("wb") as opened:
+            opened.writelines(pieces)
+            opened.flush()
+            os.fsync(opened.fileno())
+        return address
+
     with _beside(file) as partial:
-        address = _fetch(request, addresses, credentials, partial, show)
-        show("checking the backup")
+        address = first_answer(addresses, ask)
+        source.show("checking the backup")
         header = read_backup(partial)
         if file.exists():
             raise Failure(f"another command has written {file} meanwhile; the file is left unchanged")
@@ -101,29 +122,21 @@ def _to_file(
     return address, header
 
 
-def _to_pipe(
-    request: cluster_pb2.BackupRequest,
-    addresses: Sequence[str],
-    credentials: grpc.ChannelCredentials | None,
-    file: Path,
-    show: Show,
-) -> tuple[str, BackupHeader]:
+def _to_pipe(source: _Source, addresses: Sequence[str], file: Path) -> tuple[str, BackupHeader]:
     """Needs no disk. The next node is asked only while the pipe is still empty."""
-    sent_bytes = 0
+    has_sent = False
 
     def send(data: bytes) -> None:
-        nonlocal sent_bytes
+        nonlocal has_sent
         pipe.write(data)
-        sent_bytes += len(data)
-        show(f"received {sent_bytes >> 20:,} MiB")
+        has_sent = True
 
     def ask(address: str) -> tuple[str, BackupHeader]:
         try:
-            with cluster_stub(address, credentials) as stub:
-                pieces = (piece.data for piece in stub.Backup(request, metadata=token_metadata()))
+            with source.pieces(address) as pieces:
                 return address, read_backup_from(pass_on(pieces, send), file)
         except CallFailed as error:
-            if sent_bytes:
+            if has_sent:
                 raise Failure(f"the backup broke off: {error.message}", advice="discard it, and repeat") from error
             raise
 
@@ -167,27 +180,6 @@ def _knows_most(connection: Connection, client: SyncClient) -> str:
     if not applied:
         raise Failure("no undamaged node answers", exit_code=UNAVAILABLE, advice="name a running node with --node")
     return max(applied, key=applied.__getitem__)
-
-
-def _fetch(
-    request: cluster_pb2.BackupRequest,
-    addresses: Sequence[str],
-    credentials: grpc.ChannelCredentials | None,
-    file: Path,
-    show: Show,
-) -> str:
-    """Writes the backup of the first node that can make one; returns that node's address."""
-
-    def ask(address: str) -> str:
-        with cluster_stub(address, credentials) as stub, file.open("wb") as opened:
-            for piece in stub.Backup(request, metadata=token_metadata()):
-                opened.write(piece.data)
-                show(f"received {opened.tell() >> 20:,} MiB")
-            opened.flush()
-            os.fsync(opened.fileno())
-        return address
-
-    return first_answer(addresses, ask)
 
 
 @click.command("restore")
