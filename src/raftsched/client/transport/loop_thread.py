@@ -6,7 +6,7 @@ import functools
 import math
 import os
 import threading
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Iterator
 from typing import Any, Generic, TypeVar
 
 from raftsched.client.errors import CannotCallHere, ClientClosed, DeadlineExceeded
@@ -39,7 +39,7 @@ class Call(Generic[T]):
         Raises DeadlineExceeded when the loop stands still for `patience_s`, or for a second once the call's `timeout_s`
         is over. Raises ClientClosed when the loop is closed.
         """
-        try:
+        with self._cancelled_with_caller():
             while not self._done.wait(_LOOK_EVERY_S):
                 # Counted, not timed: a process that was frozen as a whole has not tried the loop.
                 self._unanswered_looks += 1
@@ -48,13 +48,7 @@ class Call(Generic[T]):
                 if still_s >= _LEAST_PATIENCE_S and (still_s >= patience_s or timeout_s <= 0):
                     raise DeadlineExceeded("the client's thread does not run; a mutation may still be carried out")
                 self._soon(self._answer_look)
-        except BaseException:
-            # Ctrl-C, above all: the call must not go on when nobody waits for it.
-            self._soon(lambda: self._task.cancel())
-            raise
-        if self._task.cancelled():
-            raise ClientClosed
-        return self._task.result()
+        return self._outcome()
 
     async def awaited(self) -> T:
         """Waits for the coroutine on another event loop, and cancels it with the caller. Raises ClientClosed."""
@@ -70,11 +64,20 @@ class Call(Generic[T]):
         except RuntimeError:
             # A closed loop has ended all its tasks.
             done.set()
-        try:
+        with self._cancelled_with_caller():
             await done.wait()
+        return self._outcome()
+
+    @contextlib.contextmanager
+    def _cancelled_with_caller(self) -> Iterator[None]:
+        try:
+            yield
         except BaseException:
+            # Ctrl-C, above all: the call must not go on when nobody waits for it.
             self._soon(lambda: self._task.cancel())
             raise
+
+    def _outcome(self) -> T:
         if self._task.cancelled():
             raise ClientClosed
         return self._task.result()
