@@ -11,12 +11,14 @@ from typing import Any
 import grpc
 import pytest
 
-from raftsched.client import Client, Context, ExecutionState, RaftschedError, Unauthenticated, Worker
+from raftsched.client import Client, Context, ExecutionState, Unauthenticated, Worker
+from raftsched.client.errors import from_rpc
+from raftsched.client.transport.token import TokenSource
 from raftsched.node.identity import Identity
 from raftsched.node.restore import restore
 from raftsched.state.machine import Machine
 from raftsched.store.environment import Store
-from raftsched.v1 import access_pb2, event_pb2, event_pb2_grpc, worker_pb2, worker_pb2_grpc
+from raftsched.v1 import access_pb2, event_pb2, event_pb2_grpc, job_pb2, job_pb2_grpc, worker_pb2, worker_pb2_grpc
 from tests.cluster.commands import command
 from tests.cluster.harness import Cluster
 from tests.waiting import DEADLINE_S, PATIENCE, until
@@ -78,11 +80,14 @@ async def test_protection_from_switching_it_on_to_a_last_backup(
     # A node that is cut off answers reads by its old state, changes nothing, and gives a backup.
     cluster.links.isolate(3)
     await typed(nodes[:2], "token revoke late")
-    async with Client(nodes[2:], token=tokens["late"]) as late, Client(nodes[2:], timeout_s=0.5) as admin:
+    async with Client(nodes[2:], token=tokens["late"]) as late, grpc.aio.insecure_channel(nodes[2]) as channel:
         assert (await late.who_am_i()).caller.name == "late"
-        with pytest.raises(RaftschedError) as caught:
-            await admin.create("work")
-        assert caught.value.retryable
+        # A plain call ends with the node's own answer; a client would repeat it until its timeout.
+        create = job_pb2.CreateJobRequest(job=job_pb2.Job(handler="work", cron=job_pb2.Cron(expression="@yearly")))
+        metadata = TokenSource(tokens["ann"]).metadata()
+        with pytest.raises(grpc.aio.AioRpcError) as caught:
+            await job_pb2_grpc.JobServiceStub(channel).CreateJob(create, metadata=metadata, timeout=2 * DEADLINE_S)
+        assert from_rpc(caught.value).reason in ("NO_QUORUM", "OUTCOME_UNKNOWN")
         await typed(nodes[2:], f"cluster backup --without-quorum {tmp_path / 'last.backup'}")
         cluster.links.mend_all()
         with pytest.raises(Unauthenticated):
