@@ -1,11 +1,12 @@
 """Tokens, roles and the access mode."""
 
-from dataclasses import dataclass, field
+from dataclasses import field
 from datetime import datetime
 from enum import StrEnum
 
 from raftsched.client.audit import Caller, caller_value
 from raftsched.client.messages.fields import enum_value, optional_time, time_value
+from raftsched.client.messages.frozen import frozen
 from raftsched.v1 import access_pb2
 
 
@@ -38,7 +39,7 @@ class GrantKind(StrEnum):
     PERSON = "PERSON"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@frozen(kw_only=True)
 class Grant:
     """A role, and its holder."""
 
@@ -56,7 +57,7 @@ class Grant:
     create_time: datetime | None
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@frozen(kw_only=True)
 class NewToken:
     """A token, which nobody can show again, and its grant."""
 
@@ -64,7 +65,7 @@ class NewToken:
     grant: Grant
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@frozen(kw_only=True)
 class Identity:
     """A caller as one node sees it. `calls` names the methods of the API that it may call."""
 
@@ -74,7 +75,7 @@ class Identity:
     calls: tuple[str, ...]
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@frozen(kw_only=True)
 class Refusal:
     """The calls of one caller to one method that one node has refused, or would have refused."""
 

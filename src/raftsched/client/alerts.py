@@ -3,11 +3,12 @@
 import base64
 import secrets
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from datetime import datetime, timedelta
 from enum import StrEnum
 
 from raftsched.client.messages.fields import enum_value, optional_time, span_value, time_value
+from raftsched.client.messages.frozen import frozen
 from raftsched.client.values import SkipReason
 from raftsched.v1 import alert_pb2, execution_pb2
 
@@ -63,7 +64,7 @@ class DeliveryState(StrEnum):
     FAILED = "FAILED"
 
 
-@dataclass(frozen=True, slots=True)
+@frozen()
 class Alert:
     """One breach of a rule, or an alarm of the cluster, which has no `rule`. It is open until `resolve_time`."""
 
@@ -93,7 +94,7 @@ class Alert:
     end: AlertEnd | None = None
 
 
-@dataclass(frozen=True, slots=True)
+@frozen()
 class AlertRule:
     """A rule; Client.put_alert_rule explains the fields."""
 
@@ -110,7 +111,7 @@ class AlertRule:
     channels: tuple[str, ...]
 
 
-@dataclass(frozen=True, slots=True)
+@frozen()
 class ChannelHealth:
     """The outcome of a channel's latest attempts: `failures` of them have failed in a row, from `since_time` on."""
 
@@ -123,7 +124,7 @@ class ChannelHealth:
     retry_time: datetime | None
 
 
-@dataclass(frozen=True, slots=True)
+@frozen()
 class AlertChannel:
     """A webhook or an e-mail address. `url` holds only the scheme, host and port."""
 
@@ -137,7 +138,7 @@ class AlertChannel:
     secret_file: str = ""
 
 
-@dataclass(frozen=True, slots=True)
+@frozen()
 class DeliveryAttempt:
     """One attempt to send a message. `error` is empty if the receiver accepted it."""
 
@@ -146,7 +147,7 @@ class DeliveryAttempt:
     error: str
 
 
-@dataclass(frozen=True, slots=True)
+@frozen()
 class AlertDelivery:
     """One message to one channel, with its last attempts. `type` is "alert.raised", "alert.resolved" or "test"."""
 

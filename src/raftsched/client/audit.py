@@ -1,10 +1,10 @@
 """The records of the audit trail."""
 
-from dataclasses import dataclass
 from datetime import datetime
 from enum import StrEnum
 
 from raftsched.client.messages.fields import enum_value, time_value
+from raftsched.client.messages.frozen import frozen
 from raftsched.v1 import audit_pb2
 
 
@@ -18,7 +18,7 @@ class CallerProof(StrEnum):
     PROXY = "PROXY"  # a person, whom a trusted proxy has named
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@frozen(kw_only=True)
 class Caller:
     """The origin of a call. `stated_name` is the client's own statement beside a certificate or a token."""
 
@@ -34,7 +34,7 @@ class Caller:
         return f"{self.name} ({self.proof.lower()}{stated})"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@frozen(kw_only=True)
 class AuditChange:
     """A setting that changed, in words. `before` is None for an argument of the call."""
 
@@ -43,7 +43,7 @@ class AuditChange:
     after: str
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@frozen(kw_only=True)
 class AuditRecord:
     """One call that changed something."""
 

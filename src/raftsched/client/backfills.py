@@ -1,10 +1,10 @@
 """Backfills as plain values, with aware datetimes in UTC and timedeltas."""
 
-from dataclasses import dataclass
 from datetime import datetime, timedelta
 from enum import StrEnum
 
 from raftsched.client.messages.fields import enum_value, optional_time, span_value, time_value
+from raftsched.client.messages.frozen import frozen
 from raftsched.v1 import backfill_pb2
 
 
@@ -17,7 +17,7 @@ class BackfillState(StrEnum):
     CANCELLED = "CANCELLED"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@frozen(kw_only=True)
 class Backfill:
     """Runs of a recurring job for past scheduled times, from `start` up to but excluding `end`."""
 
@@ -36,7 +36,7 @@ class Backfill:
     create_time: datetime | None
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@frozen(kw_only=True)
 class BackfillPreview:
     """The `total` of scheduled times in a range, and the number `passed_over` because they have run."""
 

@@ -1,7 +1,6 @@
 """The values of bulk actions."""
 
 from collections.abc import Mapping
-from dataclasses import dataclass
 from datetime import datetime
 from enum import StrEnum
 from typing import Any
@@ -10,6 +9,7 @@ from google.protobuf.json_format import MessageToDict
 
 from raftsched.client.audit import Caller, caller_value
 from raftsched.client.messages.fields import enum_value, optional_time, time_value
+from raftsched.client.messages.frozen import frozen
 from raftsched.v1 import bulk_pb2
 
 
@@ -35,7 +35,7 @@ class BulkState(StrEnum):
     CANCELLED = "CANCELLED"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@frozen(kw_only=True)
 class BulkPreview:
     """The number of items that an action would take, the newest id that existed then, and up to 10 of the items."""
 
@@ -46,7 +46,7 @@ class BulkPreview:
     due_jobs: str = ""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@frozen(kw_only=True)
 class BulkRefusal:
     """A job or an execution that an action could not change."""
 
@@ -55,7 +55,7 @@ class BulkRefusal:
     message: str
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@frozen(kw_only=True)
 class BulkAction:
     """One action for everything that matches a filter."""
 

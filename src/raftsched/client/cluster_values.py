@@ -1,8 +1,9 @@
 """A cluster and its nodes as plain values, with aware datetimes in UTC."""
 
-from dataclasses import dataclass
 from datetime import datetime, timedelta
 from enum import StrEnum
+
+from raftsched.client.messages.frozen import frozen
 
 
 class NodeHealth(StrEnum):
@@ -27,7 +28,7 @@ class NodeRole(StrEnum):
     LEARNER = "LEARNER"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@frozen(kw_only=True)
 class NodeStatus:
     """A member of the cluster, as the answering node sees it."""
 
@@ -43,7 +44,7 @@ class NodeStatus:
     http_url: str = ""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@frozen(kw_only=True)
 class QueueStatus:
     """A queue, with its numbers of ready executions and of workers."""
 
@@ -52,7 +53,7 @@ class QueueStatus:
     workers: int
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@frozen(kw_only=True)
 class WorkerStatus:
     """A worker's session."""
 
@@ -78,7 +79,7 @@ class AlarmKind(StrEnum):
     NO_NEW_WORK = "NO_NEW_WORK"  # calls that add work fail with DisksNearlyFull
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@frozen(kw_only=True)
 class Alarm:
     """A condition that needs an operator. The message is for people."""
 
@@ -86,7 +87,7 @@ class Alarm:
     message: str
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@frozen(kw_only=True)
 class Kept:
     """Rows that are kept beside jobs and executions until their time is over."""
 
@@ -98,7 +99,7 @@ class Kept:
     sessions: int
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@frozen(kw_only=True)
 class ClusterStatus:
     """One node's view of the cluster."""
 

@@ -1,9 +1,10 @@
 """The values of calls that create or update by name."""
 
 from collections.abc import Sequence
-from dataclasses import KW_ONLY, dataclass
+from dataclasses import KW_ONLY
 from enum import StrEnum
 
+from raftsched.client.messages.frozen import frozen
 from raftsched.client.values import Job, LimitScope, Node
 
 
@@ -31,7 +32,7 @@ class EnsureOutcome(StrEnum):
     IN_USE = "IN_USE"
 
 
-@dataclass(frozen=True, slots=True)
+@frozen()
 class FieldDifference:
     """A setting that differs. The values are for people: long ones are cut, and an unset one is empty."""
 
@@ -40,7 +41,7 @@ class FieldDifference:
     after: str
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@frozen(kw_only=True)
 class Ensured:
     """The effect of a call on one resource."""
 
@@ -61,7 +62,7 @@ class Ensured:
         return self.outcome not in (EnsureOutcome.UNCHANGED, EnsureOutcome.ALREADY_RAN, EnsureOutcome.IN_USE)
 
 
-@dataclass(frozen=True, slots=True)
+@frozen()
 class WorkflowSpec:
     """A workflow with a name. `adopt_id` is a workflow without a name to take over, unless the name is in use."""
 
@@ -71,7 +72,7 @@ class WorkflowSpec:
     adopt_id: int = 0
 
 
-@dataclass(frozen=True, slots=True)
+@frozen()
 class LimitSpec:
     """A limit to set; see Client.put_limit."""
 

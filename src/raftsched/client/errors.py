@@ -4,7 +4,6 @@ The docstring of a class is its default message. `reason` is stable and meant fo
 """
 
 from collections.abc import Iterable
-from dataclasses import dataclass
 from typing import Any
 
 import grpc
@@ -12,6 +11,7 @@ import grpc.aio
 from google.protobuf.message import DecodeError
 from google.rpc import error_details_pb2, status_pb2
 
+from raftsched.client.messages.frozen import frozen
 from raftsched.v1 import job_pb2
 
 # Where gRPC carries google.rpc.Status.
@@ -24,7 +24,7 @@ _NEW_CRON_FORMS = (
 )
 
 
-@dataclass(frozen=True, slots=True)
+@frozen()
 class FieldViolation:
     """One field of the request and what is wrong with it."""
 

@@ -1,12 +1,12 @@
 """The events of the change feed, as the client returns them."""
 
 from collections.abc import Iterator
-from dataclasses import dataclass
 from datetime import datetime
 from enum import StrEnum
 
 from raftsched.client.alerts import Alert, alert_value, skip_reason_value
 from raftsched.client.messages.fields import enum_value, time_value
+from raftsched.client.messages.frozen import frozen
 from raftsched.client.values import SkipReason
 from raftsched.v1 import event_pb2
 
@@ -39,7 +39,7 @@ class EventType(StrEnum):
     ALERT_RESOLVED = "ALERT_RESOLVED"
 
 
-@dataclass(frozen=True, slots=True)
+@frozen()
 class Event:
     """One change of one job, execution or alert. All events of a Raft entry share its `index`."""
 

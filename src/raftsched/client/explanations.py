@@ -1,10 +1,10 @@
 """The answers to why something does not run."""
 
-from dataclasses import dataclass
 from datetime import datetime
 from enum import StrEnum
 
 from raftsched.client.messages.fields import enum_value, optional_time
+from raftsched.client.messages.frozen import frozen
 from raftsched.v1 import explain_pb2
 
 
@@ -54,7 +54,7 @@ class ExplainReason(StrEnum):
     NO_RECORD = "NO_RECORD"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@frozen(kw_only=True)
 class Explanation:
     """The answer to a why. Programs switch on `reason`; the sentences may change between releases."""
 

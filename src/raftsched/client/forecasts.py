@@ -1,9 +1,9 @@
 """The values of previews and forecasts."""
 
-from dataclasses import dataclass
 from datetime import datetime, timedelta
 from enum import StrEnum
 
+from raftsched.client.messages.frozen import frozen
 from raftsched.client.queues import QueueRates
 
 
@@ -21,7 +21,7 @@ class ScheduleMarkKind(StrEnum):
     EXCLUDED = "EXCLUDED"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@frozen(kw_only=True)
 class ScheduleMark:
     """A place where a schedule does not do what its cron expression alone suggests."""
 
@@ -36,7 +36,7 @@ class ScheduleMark:
     cause: str
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@frozen(kw_only=True)
 class SchedulePreview:
     """A schedule in words, its coming ticks, and the marks up to the last of them."""
 
@@ -47,7 +47,7 @@ class SchedulePreview:
     marks_incomplete: bool
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@frozen(kw_only=True)
 class ComparedTick:
     """A time at which the old schedule ticks, or the new one, or both."""
 
@@ -56,7 +56,7 @@ class ComparedTick:
     in_new: bool
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@frozen(kw_only=True)
 class ScheduleComparison:
     """The first times at which either schedule ticks, and a preview of each."""
 
@@ -65,7 +65,7 @@ class ScheduleComparison:
     new: SchedulePreview
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@frozen(kw_only=True)
 class LoadMinute:
     """The number of runs that come due in one minute."""
 
@@ -73,7 +73,7 @@ class LoadMinute:
     due: int
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@frozen(kw_only=True)
 class Load:
     """The present backlog and the coming minutes. If `estimated`, `minutes` and `overdue` come from a sample."""
 
@@ -89,7 +89,7 @@ class Load:
     rates: QueueRates
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@frozen(kw_only=True)
 class AffectedSchedule:
     """A schedule with ticks in the time that a clock change skips or repeats, and its number of jobs."""
 
@@ -99,7 +99,7 @@ class AffectedSchedule:
     mark: ScheduleMark
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@frozen(kw_only=True)
 class ClockChange:
     """A coming clock change in a zone that `jobs` jobs use. `shift` is positive if clocks go forward."""
 

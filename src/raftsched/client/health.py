@@ -1,10 +1,10 @@
 """The verdict on the cluster's health, with its problems."""
 
-from dataclasses import dataclass
 from datetime import datetime
 from enum import StrEnum
 
 from raftsched.client.messages.fields import enum_value, optional_time
+from raftsched.client.messages.frozen import frozen
 from raftsched.v1 import cluster_pb2
 
 
@@ -31,7 +31,7 @@ class HealthProblemKind(StrEnum):
     ALERT = "ALERT"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@frozen(kw_only=True)
 class HealthProblem:
     """The fields from `node` on are set where they apply. For many jobs, they describe the latest failure."""
 
@@ -57,7 +57,7 @@ class HealthProblem:
     error: str
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@frozen(kw_only=True)
 class ClusterHealth:
     """The verdict on the nodes and the work. A kind of problem has at most five entries."""
 

@@ -1,13 +1,13 @@
 """The policies that a job chooses from: retries, overlap, catching up, jitter, dependencies and retention."""
 
 from contextlib import suppress
-from dataclasses import dataclass
 from datetime import timedelta
 from enum import StrEnum
 from typing import TYPE_CHECKING
 
 from raftsched.client.errors import InvalidField
 from raftsched.client.messages.fields import as_span
+from raftsched.client.messages.frozen import frozen
 
 
 class Backoff(StrEnum):
@@ -62,7 +62,7 @@ class DependencyRule(StrEnum):
     NONE_FAILED = "NONE_FAILED"
 
 
-@dataclass(frozen=True, slots=True)
+@frozen()
 class Retention:
     """Bounds on a job's finished executions and skipped ranges. History past either bound is removed.
 
@@ -83,7 +83,7 @@ class Retention:
         _read_seconds(self, "max_age")
 
 
-@dataclass(frozen=True, slots=True)
+@frozen()
 class RetryPolicy:
     """The rules for retrying a failed attempt. An execution that may not be retried becomes a dead letter.
 

@@ -2,11 +2,11 @@
 
 import json
 import math
-from dataclasses import dataclass
 from datetime import datetime
 from typing import Any
 
 from raftsched.client.errors import InvalidField
+from raftsched.client.messages.frozen import frozen
 from raftsched.v1 import execution_pb2, worker_pb2
 
 # See ProgressReport in worker.proto.
@@ -16,7 +16,7 @@ MAX_MESSAGE_LENGTH = 500
 _to_json = json.JSONEncoder(ensure_ascii=False, allow_nan=False).encode
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@frozen(kw_only=True)
 class Progress:
     """The arguments of an execution's last `Context.progress` call that has reached the cluster."""
 

@@ -1,13 +1,13 @@
 """A queue, with its counts and rates."""
 
-from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 
 from raftsched.client.messages.fields import optional_time, span_value
+from raftsched.client.messages.frozen import frozen
 from raftsched.v1 import queue_pb2
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@frozen(kw_only=True)
 class QueueRates:
     """Executions a second in the whole cluster. `failed_per_s` counts attempts."""
 
@@ -17,7 +17,7 @@ class QueueRates:
     failed_per_s: float
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@frozen(kw_only=True)
 class Queue:
     """A queue. Jobs that wait for their time, and retries in their backoff, are not ready."""
 
@@ -35,7 +35,7 @@ class Queue:
     pause_note: str
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@frozen(kw_only=True)
 class QueueHistoryStep:
     """A queue in one step of time. Waits and durations are None if none was measured."""
 
@@ -51,7 +51,7 @@ class QueueHistoryStep:
     longest_duration: timedelta | None
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@frozen(kw_only=True)
 class QueueOutlook:
     """A queue's work that is not due yet. A partial count stopped early, so the true number may be larger."""
 

@@ -1,10 +1,10 @@
 """The entries of a job's short history."""
 
-from dataclasses import dataclass
 from datetime import datetime
 from enum import StrEnum
 
 from raftsched.client.messages.fields import enum_value, optional_time, time_value
+from raftsched.client.messages.frozen import frozen
 from raftsched.v1 import job_pb2
 
 
@@ -23,7 +23,7 @@ class RunOutcome(StrEnum):
     SKIPPED = "SKIPPED"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@frozen(kw_only=True)
 class Run:
     """An execution in brief, or occurrences that were skipped."""
 

@@ -1,9 +1,11 @@
 """Values that tell when a schedule ticks where clocks change, and on which days it does not."""
 
 from collections.abc import Sequence
-from dataclasses import KW_ONLY, dataclass
+from dataclasses import KW_ONLY
 from datetime import date, datetime
 from enum import StrEnum
+
+from raftsched.client.messages.frozen import frozen
 
 
 class GapPolicy(StrEnum):
@@ -31,7 +33,7 @@ class CalendarRule(StrEnum):
     NEXT_OPEN_DAY = "NEXT_OPEN_DAY"  # it moves to the same time of the next day that is open
 
 
-@dataclass(frozen=True, slots=True)
+@frozen()
 class CalendarUse:
     """The name of a calendar in the job's namespace, and the rule for ticks within it."""
 
@@ -39,7 +41,7 @@ class CalendarUse:
     rule: CalendarRule = CalendarRule.EXCLUDE
 
 
-@dataclass(frozen=True, slots=True)
+@frozen()
 class Calendar:
     """A named set of days and time windows for schedules to avoid.
 

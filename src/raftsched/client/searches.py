@@ -1,11 +1,12 @@
 """The order of a search for jobs, and the groups that a search for failures finds."""
 
-from dataclasses import dataclass, field
+from dataclasses import field
 from datetime import datetime
 from enum import StrEnum
 
 from raftsched.client.messages import convert
 from raftsched.client.messages.fields import time_value
+from raftsched.client.messages.frozen import frozen
 from raftsched.client.values import Execution
 from raftsched.v1 import execution_pb2
 
@@ -19,7 +20,7 @@ class JobOrder(StrEnum):
     NEXT_RUN = "NEXT_RUN"  # jobs without a next run come last
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@frozen(kw_only=True)
 class FailedStep:
     """A workflow's step in a FailureGroup."""
 
@@ -31,7 +32,7 @@ class FailedStep:
     scheduled_for: datetime = field(compare=False)
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@frozen(kw_only=True)
 class FailureGroup:
     """Failures of one error class whose messages differ only in numbers, ids and the like."""
 
@@ -52,7 +53,7 @@ class FailureGroup:
     steps: tuple[FailedStep, ...] = ()
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@frozen(kw_only=True)
 class Failures:
     """Groups of failures, the largest first. Unless `complete`, older failures were not counted."""
 

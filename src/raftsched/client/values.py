@@ -1,11 +1,12 @@
 """The plain values that the client takes and returns, with aware datetimes in UTC and timedeltas."""
 
 from collections.abc import Mapping, Sequence
-from dataclasses import KW_ONLY, dataclass, field
+from dataclasses import KW_ONLY, field
 from datetime import datetime, timedelta
 from enum import StrEnum
 from typing import Any
 
+from raftsched.client.messages.frozen import frozen
 from raftsched.client.policies import Backoff as Backoff
 from raftsched.client.policies import CatchUpPolicy as CatchUpPolicy
 from raftsched.client.policies import DependencyRule as DependencyRule
@@ -83,7 +84,7 @@ class SkipReason(StrEnum):
     UPSTREAM = "UPSTREAM"  # the dependency rule could not be met, or an upstream had no execution for that time
 
 
-@dataclass(frozen=True, slots=True)
+@frozen()
 class JobSpec:
     """A job to register. Client.create takes the same arguments.
 
@@ -190,7 +191,7 @@ class JobSpec:
     jitter_mode: JitterMode = JitterMode.UNSPECIFIED
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@frozen(kw_only=True)
 class Job:
     """A registered job."""
 
@@ -261,11 +262,11 @@ class Job:
     catch_up_interval: timedelta | None = None
     max_runs: int = 0
     start_deadline: timedelta | None = None
-    retention: Retention = Retention()  # noqa: RUF009 (frozen)
+    retention: Retention = Retention()
     jitter_mode: JitterMode = JitterMode.UNSPECIFIED
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@frozen(kw_only=True)
 class Attempt:
     """One try at an execution, from its lease on."""
 
@@ -284,7 +285,7 @@ class Attempt:
     output: str = field(default="", compare=False)
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@frozen(kw_only=True)
 class Execution:
     """The record of running one occurrence of a job."""
 
@@ -334,7 +335,7 @@ class Execution:
     progress: Progress | None = field(default=None, compare=False)
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@frozen(kw_only=True)
 class Triggered:
     """The outcome of a trigger."""
 
@@ -355,7 +356,7 @@ class UpstreamState(StrEnum):
     UNFINISHED = "UNFINISHED"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@frozen(kw_only=True)
 class Upstream:
     """The execution of an upstream job that a dependent execution follows."""
 
@@ -368,7 +369,7 @@ class Upstream:
     state: UpstreamState = field(default=UpstreamState.UNSPECIFIED, compare=False)
 
 
-@dataclass(frozen=True, slots=True)
+@frozen()
 class Node:
     """A step of a workflow to register. `job` has a schedule only if `depends_on`, names of other steps, is empty."""
 
@@ -379,7 +380,7 @@ class Node:
     rule: DependencyRule = DependencyRule.UNSPECIFIED
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@frozen(kw_only=True)
 class NodeState:
     """A step of a registered workflow. `job` is None once the job has been removed."""
 
@@ -389,7 +390,7 @@ class NodeState:
     rule: DependencyRule
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@frozen(kw_only=True)
 class Workflow:
     """A registered workflow."""
 
@@ -400,7 +401,7 @@ class Workflow:
     existed: bool = False
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@frozen(kw_only=True)
 class SkippedOccurrence:
     """A range of occurrences of one job that did not run, and why."""
 
@@ -410,7 +411,7 @@ class SkippedOccurrence:
     reason: SkipReason
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@frozen(kw_only=True)
 class Occurrence:
     """The outcome of one scheduled time, or of neighbouring times that were skipped for the same reason."""
 
@@ -424,7 +425,7 @@ class Occurrence:
     queued: bool = False
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@frozen(kw_only=True)
 class KeyClaim:
     """The answer to a claim: the key is `claimed`, `completed` with a `result`, or held by another run."""
 
@@ -435,7 +436,7 @@ class KeyClaim:
     expire_time: datetime | None
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@frozen(kw_only=True)
 class DeadLetter:
     """An execution that ran out of attempts, or failed for good, and was not replayed."""
 
@@ -455,7 +456,7 @@ class LimitScope(StrEnum):
     HANDLER = "HANDLER"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@frozen(kw_only=True)
 class Limit:
     """Bounds on the leases of a queue, tenant or handler; see Client.put_limit."""
 

@@ -1,12 +1,12 @@
 """Workflows and their runs, as the client returns them."""
 
 from collections.abc import Mapping
-from dataclasses import dataclass
 from datetime import datetime, timedelta
 from enum import StrEnum
 
 from raftsched.client.messages.convert import execution_value
 from raftsched.client.messages.fields import enum_value, optional_time, span_value, time_value
+from raftsched.client.messages.frozen import frozen
 from raftsched.client.policies import DependencyRule
 from raftsched.client.values import Execution, SkipReason
 from raftsched.v1 import execution_pb2, job_pb2, workflow_pb2
@@ -40,7 +40,7 @@ class RunState(StrEnum):
     NO_RECORD = "NO_RECORD"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@frozen(kw_only=True)
 class NodeRun:
     """A step in one run."""
 
@@ -54,7 +54,7 @@ class NodeRun:
     skip_reason: SkipReason | None
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@frozen(kw_only=True)
 class WorkflowRun:
     """One pass through a workflow's graph."""
 
@@ -70,7 +70,7 @@ class WorkflowRun:
     nodes: tuple[NodeRun, ...] = ()
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@frozen(kw_only=True)
 class WorkflowInfo:
     """A workflow as a whole. Workflows of create_workflow have no name."""
 

@@ -1,1 +1,1 @@
-"""Conversions between the SDK's values and protobuf messages."""
+"""Conversions between the SDK's values and protobuf messages, and the decorator of those values' classes."""
