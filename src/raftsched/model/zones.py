@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from difflib import get_close_matches
 from functools import cache, lru_cache
-from importlib import resources
+from io import BytesIO
 from typing import Protocol
 from zoneinfo import ZoneInfo
 
@@ -38,14 +38,13 @@ class Span:
 @cache
 def database_version() -> str:
     """The release of the tz database in use, such as "2026a"."""
-    with resources.files("tzdata").joinpath("zoneinfo", "tzdata.zi").open(encoding="ascii") as file:
-        return file.readline().removeprefix("# version ").strip()
+    return _read("zoneinfo", "tzdata.zi").partition(b"\n")[0].decode("ascii").removeprefix("# version ").strip()
 
 
 @cache
 def zone_names() -> frozenset[str]:
     """Every name the database knows."""
-    return frozenset(resources.files("tzdata").joinpath("zones").read_text(encoding="ascii").split())
+    return frozenset(_read("zones").decode("ascii").split())
 
 
 @cache
@@ -53,8 +52,14 @@ def zone(name: str) -> ZoneInfo:
     """Raises InvalidField, field "time_zone", if the database has no zone of that name."""
     if len(name) > TIME_ZONE_MAX_LENGTH or name not in zone_names():
         raise InvalidField(_unknown(name[:TIME_ZONE_MAX_LENGTH]), field="time_zone")
-    with resources.files("tzdata").joinpath("zoneinfo", *name.split("/")).open("rb") as file:
-        return ZoneInfo.from_file(file, key=name)
+    return ZoneInfo.from_file(BytesIO(_read("zoneinfo", *name.split("/"))), key=name)
+
+
+def _read(*path: str) -> bytes:
+    # Imported late: most commands need no zone, and this module brings tempfile, shutil and the compressors along.
+    from importlib import resources
+
+    return resources.files("tzdata").joinpath(*path).read_bytes()
 
 
 @lru_cache(maxsize=1_000)
