@@ -312,9 +312,9 @@ class Model:
     def ends(self, job: Job, key: int) -> list[str | None]:
         """How each upstream has ended for an occurrence; None while it may still run."""
         heard = job.heard.get(ONCE, {}) | job.heard.get(key, {})
-        return [heard.get(one) or ("skipped" if self._stays_out(one, key) else None) for one in job.upstreams]
+        return [heard.get(one) or ("skipped" if self._stays_out(one, key, job) else None) for one in job.upstreams]
 
-    def _stays_out(self, job: Job, time_ms: int) -> bool:
+    def _stays_out(self, job: Job, time_ms: int, follower: Job) -> bool:
         """Whether a recurring job will have no execution for a tick: it or its upstreams have skipped, or are gone."""
         is_under_way = any(one.time_ms == time_ms for one in [*job.unfinished, *job.queued])
         if not job.recurs or is_under_way or self._is_untold(job, time_ms):
@@ -323,8 +323,8 @@ class Model:
             return job.is_cancelled or time_ms in job.skipped
         if time_ms in job.heard:
             # A follower that came after this job's end for the tick has not heard of it.
-            return job.is_dry and not job.is_held and time_ms in job.decided
-        return all(self._stays_out(one, time_ms) for one in job.upstreams if one.recurs)
+            return (job in follower.dried_up or (job.is_dry and not job.is_held)) and time_ms in job.decided
+        return all(self._stays_out(one, time_ms, job) for one in job.upstreams if one.recurs)
 
     def judge(self, job: Job) -> None:
         for key in sorted(job.heard):
@@ -333,7 +333,7 @@ class Model:
     def _judge(self, job: Job, key: int) -> None:
         before, absent = job.decided.get(key), job.absent.setdefault(key, {})
         for one in job.upstreams:
-            if one not in absent and one not in job.heard[key] and self._stays_out(one, key):
+            if one not in absent and one not in job.heard[key] and self._stays_out(one, key, job):
                 absent[one] = one.is_cancelled or one in job.dried_up
         if job.is_cancelled or before == "started" or job.recurs == (key == ONCE):
             return

@@ -62,7 +62,12 @@ def prune(context: ApplyContext, declared: command_pb2.Declaration) -> None:
             context.writer.put(context.tables.declared, declared_keys.pruned(name), keys.pack_id(declared.id))
     # The end of a holder's run would start an occurrence that waits in a later holder's overlap queue.
     for first in reversed(earlier):
-        _stop(context, declared, _jobs(context, first, 1 if is_single else workflow_size(context.writer, first) or 0))
+        holder = command_pb2.Declaration(kind=declared.kind, namespace=declared.namespace, name=declared.name, id=first)
+        holder.count = 1 if is_single else workflow_size(context.writer, first) or 0
+        jobs = _jobs(context, first, holder.count)
+        # The drain of a one-off workflow would wait for the executions that no worker has begun.
+        if _stop(context, holder, jobs) and not any(map(_is_series, jobs.values())):
+            walks.drain(context, holder, drops_unbegun=True)
 
 
 def _stop(context: ApplyContext, declared: command_pb2.Declaration, jobs: Mapping[bytes, bytes]) -> bool:

@@ -340,3 +340,20 @@ async def test_a_follower_repeats_a_tick_with_a_successor_only_if_its_rule_is_me
         await sdk.cancel("other")
     api.core.succeed(api.core.lease(api.core.open_session(queues=("slow",)), ("slow",)))
     assert run_all(api) == [("a", 60), *[("c", 60)] * is_cancelled]
+
+
+@pytest.mark.parametrize(("is_begun", "ran"), [(False, []), (True, ["load", "mail"])])
+async def test_a_prune_finishes_the_run_of_a_replaced_one_off_workflow_only_if_it_has_begun(
+    api: Api, sdk: Client, is_begun: bool, ran: list[str]
+) -> None:
+    await outcomes(sdk, [etl(delay=MINUTE)])
+    api.core.now_ms += 60_000
+    api.core.fire()
+    leased = lease(api) if is_begun else None
+    for specs in ([etl()], []):
+        await outcomes(sdk, specs)
+    if leased:
+        api.core.succeed(leased)
+    assert [handler for handler, _ in run_all(api)] == ran
+    expire(api)
+    assert declared_rows(api) == 0
