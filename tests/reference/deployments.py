@@ -144,14 +144,14 @@ class Deployments(Model):
         for one in in_order(resources):
             ensure = self._ensure_job if isinstance(one, JobSpec) else self._ensure_workflow
             outcomes[one.name] = ensure((namespace, one.name), one, told[one.name])
+            for job in self.named((namespace, one.name)):
+                job.is_pruned = False
         return outcomes
 
     def own(self, key: Key, outcome: str) -> str:
         """Returns the outcome of a resource that the application has applied: a new owner is a change."""
         is_new = key not in self.owned
         self.owned.add(key)
-        for job in self.named(key):
-            job.is_pruned = False
         return "UPDATED" if is_new and outcome == "UNCHANGED" else outcome
 
     def prune(self, key: Key) -> None:
