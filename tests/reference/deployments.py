@@ -260,7 +260,8 @@ class Deployments(Model):
             if job.spec.every:
                 heirs = [one for one in new if one.spec.every and namesakes.get(one.step, roots[0]) is job]
                 self._hand_over_ticks(job, heirs)
-            elif job.upstreams and not job.workflow:
+        for job in old:
+            if job.upstreams and not (job.workflow or job.is_retired or job.is_cancelled or job.has_fired):
                 self._hand_over_occurrences(job, new[0])
         if old and not old[0].workflow and not (old[0].is_retired or old[0].is_gone):
             old[0].replaced_by = new[0]

@@ -205,6 +205,8 @@ class Model:
             self.expire()
         elif not is_kept or (execution.deadline_ms or self.now_ms + 1) <= self.now_ms:
             self.skip(job, time_ms)
+            if not (is_kept or is_latest):
+                self.fire(job)
         elif self._offer(execution):
             job.fired += bool(spec.max_runs)
             if 0 < spec.max_runs <= job.fired:
