@@ -117,7 +117,8 @@ class Model:
     def update(self, job: Job, spec: JobSpec) -> bool:
         if job.is_cancelled:
             return False
-        if spec.delay != job.spec.delay:
+        # A job that is due keeps its time, unless the new one lies in the future.
+        if spec.delay != job.spec.delay and (spec.delay or job.next_ms > self.now_ms):
             job.next_ms = self.now_ms + ms(spec.delay)
         job.spec = spec
         if spec.overlap != "QUEUE":
