@@ -8,6 +8,7 @@ from raftsched.api.ensure.plans import Ground, Plan, Upstream
 from raftsched.api.ensure.upstreams import Upstreams, find_upstreams, require_existing
 from raftsched.api.jobs.convert import CommandBuilder
 from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
 from raftsched.model.errors import JobStateForbids, NameTaken
 from raftsched.state.queries.jobs import JobRecord, find_job_by_name, get_job
 from raftsched.store import id_columns, keys, rows
@@ -27,12 +28,12 @@ def plan_job(job: job_pb2.Job, ground: Ground) -> Plan:
         stored = None
     elif stored is not None and stored.row.state != rows.JOB_FIRED and _is_retired(stored, ground):
         stored = None
-    upstreams = find_upstreams(job, stored, ground)
-    job = upstreams.job
     if stored is not None:
         plan.adopt(stored.id, 1)
     elif not plan.declared.has_run:
         plan.adopt(0, 0)
+    upstreams = find_upstreams(job, stored, plan.declared.upstream_names, ground)
+    job, names = upstreams.job, sorted(job.dependencies.job_names)
 
     if plan.declared.has_run or (stored is not None and stored.row.state == rows.JOB_FIRED):
         command = _creation(job, ground)
@@ -56,6 +57,8 @@ def plan_job(job: job_pb2.Job, ground: Ground) -> Plan:
         plan.is_draft = bool(upstreams.coming)
         ground.planned[job.name] = Upstream(0, recurs(job) or upstreams.recurs)
     plan.keep_times([asked])
+    if ground.level >= levels.LEVEL_3 and names != plan.declared.upstream_names:
+        plan.declared.upstream_names[:], plan.writes = names, True
     return plan.finish(ground)
 
 

@@ -1,5 +1,6 @@
 """Finds the upstreams of a requested job, as they will be once the whole request is carried out."""
 
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 
 from raftsched.api.ensure.plans import Ground, Upstream
@@ -27,8 +28,10 @@ class Upstreams:
     error: InvalidField | JobNotFound | None = None
 
 
-def find_upstreams(job: job_pb2.Job, stored: JobRecord | None, ground: Ground) -> Upstreams:
-    """Raises InvalidField for bad names."""
+def find_upstreams(
+    job: job_pb2.Job, stored: JobRecord | None, names_before: Sequence[str], ground: Ground
+) -> Upstreams:
+    """`names_before` are those of the last request, empty if they are unknown. Raises InvalidField for bad names."""
     found = Upstreams(job)
     for place, number in enumerate(job.dependencies.job_ids):
         if number in ground.pruned:
@@ -44,7 +47,8 @@ def find_upstreams(job: job_pb2.Job, stored: JobRecord | None, ground: Ground) -
     had = id_columns.unpack_ids(stored.wait.upstreams) if stored is not None and stored.wait else ()
     gone = [one for one in had if one not in known and not _exists(ground, one)]
     for place, ((name, path), upstream) in enumerate(named.items()):
-        number = upstream.id if upstream is not None else gone.pop() if gone else 0
+        may_be_gone = gone and (not names_before or name in names_before)
+        number = upstream.id if upstream is not None else gone.pop() if may_be_gone else 0
         if upstream is None and not number:
             message = f"There is no job named {name!r} in the namespace {job.namespace}."
             found.error = JobNotFound(message, field=path, namespace=job.namespace, name=name)

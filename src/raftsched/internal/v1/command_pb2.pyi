@@ -981,7 +981,7 @@ class RecordTimings(_message.Message):
     def __init__(self, batch: _Optional[int] = ..., step_ms: _Optional[int] = ..., queues: _Optional[_Iterable[str]] = ..., figures: _Optional[_Iterable[bytes]] = ...) -> None: ...
 
 class Declaration(_message.Message):
-    __slots__ = ("kind", "namespace", "name", "owner", "version", "id", "count", "times", "has_run", "remembered", "ended")
+    __slots__ = ("kind", "namespace", "name", "owner", "version", "id", "count", "times", "has_run", "remembered", "ended", "upstream_names")
     KIND_FIELD_NUMBER: _ClassVar[int]
     NAMESPACE_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
@@ -993,6 +993,7 @@ class Declaration(_message.Message):
     HAS_RUN_FIELD_NUMBER: _ClassVar[int]
     REMEMBERED_FIELD_NUMBER: _ClassVar[int]
     ENDED_FIELD_NUMBER: _ClassVar[int]
+    UPSTREAM_NAMES_FIELD_NUMBER: _ClassVar[int]
     kind: int
     namespace: str
     name: str
@@ -1004,7 +1005,8 @@ class Declaration(_message.Message):
     has_run: bool
     remembered: int
     ended: int
-    def __init__(self, kind: _Optional[int] = ..., namespace: _Optional[str] = ..., name: _Optional[str] = ..., owner: _Optional[str] = ..., version: _Optional[int] = ..., id: _Optional[int] = ..., count: _Optional[int] = ..., times: _Optional[_Iterable[_Union[AskedTimes, _Mapping]]] = ..., has_run: bool = ..., remembered: _Optional[int] = ..., ended: _Optional[int] = ...) -> None: ...
+    upstream_names: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, kind: _Optional[int] = ..., namespace: _Optional[str] = ..., name: _Optional[str] = ..., owner: _Optional[str] = ..., version: _Optional[int] = ..., id: _Optional[int] = ..., count: _Optional[int] = ..., times: _Optional[_Iterable[_Union[AskedTimes, _Mapping]]] = ..., has_run: bool = ..., remembered: _Optional[int] = ..., ended: _Optional[int] = ..., upstream_names: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class AskedTimes(_message.Message):
     __slots__ = ("run", "start", "end")

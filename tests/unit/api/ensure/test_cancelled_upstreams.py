@@ -1,6 +1,8 @@
 """Followers hear of a cancelled upstream in the order of its ticks, and no run waits for it afterwards."""
 
-from raftsched.client import Client, DependencyRule, JobSpec, Node, OverlapPolicy
+import pytest
+
+from raftsched.client import Client, DependencyRule, JobNotFound, JobSpec, Node, OverlapPolicy
 from tests.unit.api.ensure.ensure_support import follower, lease, outcomes, run_all
 from tests.unit.api.support import Api
 
@@ -50,3 +52,12 @@ async def test_a_pruned_job_that_still_runs_tells_of_its_oldest_tick_first(api: 
     api.core.lease(api.core.open_session(queues=("slow",)), ("slow",), limit=1)
     await outcomes(sdk, [])
     assert run_all(api) == [("lower", 120), ("lower", 180)]
+
+
+async def test_only_its_own_name_stands_for_a_deleted_upstream(sdk: Client) -> None:
+    await sdk.create("a", name="a", cron="* * * * *")
+    await sdk.ensure_job(follower("b", "a"))
+    await sdk.delete("a")
+    assert (await sdk.ensure_job(follower("b", "a"))).outcome == "UNCHANGED"
+    with pytest.raises(JobNotFound, match="no job named 'other'"):
+        await sdk.ensure_job(follower("b", "other"))
