@@ -20,6 +20,7 @@ from raftsched.v1 import worker_pb2
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _event_lock = threading.Lock()
+_scan_json = json.JSONDecoder().raw_decode
 
 
 class StopReason(StrEnum):
@@ -242,7 +243,13 @@ class Context:
 
     def json(self) -> Any:
         """The payload, decoded from JSON. Raises ValueError."""
-        return json.loads(self.payload)
+        payload = self.payload
+        try:
+            value, end = _scan_json(text := payload.decode())
+        except ValueError:
+            return json.loads(payload)
+        # `json.loads` takes twice as long, since it allows for other encodings and for surrounding spaces.
+        return value if end == len(text) else json.loads(payload)
 
     @property
     def cancelled(self) -> threading.Event:

@@ -3,6 +3,10 @@
 from raftsched.raft.config import RaftConfig
 from raftsched.raft.ports import StateMachine
 
+# With so many rows written, a commit waits while entries keep coming, for up to so many intervals. Scattered writes
+# change the same pages again and again, and a commit writes each page once.
+BUSY_OPS, BUSY_INTERVALS = 10_000, 3
+
 
 class StateCommits:
     """The log makes applied entries durable already, so a commit serves readers and bounds what a restart replays.
@@ -16,6 +20,7 @@ class StateCommits:
         self._max_ops = config.state_commit_max_ops
         self._machine = machine
         self._dirty_since_s: float | None = None
+        self._applied_s = 0.0
         self._is_requested = False
         # The state found at the start may be in the operating system's memory only, until a commit here.
         self._last_index = 0
@@ -31,6 +36,7 @@ class StateCommits:
         self._is_requested = True
 
     def applied(self, now_s: float) -> None:
+        self._applied_s = now_s
         if self._dirty_since_s is None:
             self._dirty_since_s = now_s
 
@@ -55,5 +61,8 @@ class StateCommits:
         """When the next commit is due, by the clock given; infinite when there is nothing to commit."""
         if self._dirty_since_s is None:
             return float("inf")
-        is_awaited = is_idle and self._is_requested
-        return self._dirty_since_s if is_awaited else self._dirty_since_s + self._interval_s
+        if self._is_requested and is_idle:
+            return self._dirty_since_s
+        if self._is_requested or self._machine.dirty_ops < BUSY_OPS:
+            return self._dirty_since_s + self._interval_s
+        return min(self._applied_s + self._interval_s, self._dirty_since_s + BUSY_INTERVALS * self._interval_s)

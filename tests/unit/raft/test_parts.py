@@ -11,7 +11,7 @@ from raftsched.raft.command_queue import CommandQueue
 from raftsched.raft.config import RaftConfig
 from raftsched.raft.progress import Mode, Progress
 from raftsched.raft.reads import ReadBarriers
-from raftsched.raft.state_commits import StateCommits
+from raftsched.raft.state_commits import BUSY_OPS, StateCommits
 from tests.unit.raft.support import ChainMachine
 from tests.waiting import DEADLINE_S
 
@@ -123,6 +123,23 @@ def test_state_is_committed_after_the_interval_or_when_a_reader_waits_and_nothin
     machine.dirty_ops = 200_000
     commits.step(1.3, is_idle=False)
     assert machine.committed_index == 4, "it is much by now"
+
+
+@pytest.mark.parametrize(
+    ("last_applied_s", "is_read", "due_s"),
+    [(1.0, False, 1.2), (1.15, False, 1.35), (1.55, False, 1.6), (1.15, True, 1.2)],
+)
+def test_a_busy_state_is_committed_later_while_entries_keep_coming_and_no_reader_waits(
+    tmp_path: Path, last_applied_s: float, is_read: bool, due_s: float
+) -> None:
+    machine = ChainMachine(tmp_path / "state.json")
+    commits = StateCommits(RaftConfig(node_id=1, peers=[1], snapshot_dir=tmp_path), machine)
+    machine.dirty_ops = BUSY_OPS
+    commits.applied(1.0)
+    commits.applied(last_applied_s)
+    if is_read:
+        commits.request()
+    assert commits.due_s(is_idle=False) == pytest.approx(due_s)
 
 
 def test_progress_allows_one_probe_and_then_a_window() -> None:

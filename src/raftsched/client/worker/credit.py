@@ -11,7 +11,9 @@ _WINDOW_S = 0.5
 _QUICK_PER_SLOT = 4
 # Smaller grants are not worth waiting for, and larger ones save little more.
 _SMALLEST_LUMP = 128
-_LARGEST_LUMP = 1_000
+_LARGEST_LUMP = 2_000
+# One lump runs while the others are on their way.
+_FEWEST_LUMPS = 3
 
 
 class CreditPolicy:
@@ -60,7 +62,9 @@ def lump(target: int, *, slots: int, streams: int) -> int:
 
     A grant comes back as a lease, whose ack frees the same credit again. Small grants would therefore stay small.
     """
-    size = min(2 * target // (3 * streams), _LARGEST_LUMP)
+    lumps = max(streams, _FEWEST_LUMPS)
+    # `spread` rounds up, which leaves the last stream a little less than its share.
+    size = min((target - slots) // lumps - lumps, _LARGEST_LUMP)
     return size if size >= _SMALLEST_LUMP and target >= _QUICK_PER_SLOT * slots else 0
 
 
@@ -69,7 +73,7 @@ def spread(free: int, lines: Sequence[CreditLine], *, least: int = 1) -> list[Cr
 
     Returns the lines raised. None is raised by less than `least`: each takes a message.
     """
-    by_need = sorted(lines, key=lambda line: line.outstanding)
+    by_need = sorted(lines, key=lambda line: line.outstanding)[: max(1, free // least)]
     height = _height(free, by_need)
     raised: list[CreditLine] = []
     for line in by_need:

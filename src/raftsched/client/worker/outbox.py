@@ -20,9 +20,8 @@ logger = logging.getLogger(__name__)
 
 # A message and its log entry cost the cluster as much as a hundred executions, so results gather for a moment.
 _FLUSH_AFTER_S = 0.002
-# A worker with work in stock puts the flush off, by so long and so often.
-_LINGER_S = 0.01
-_MOST_LINGERS = 5
+# The flush is put off for up to so long while results stream in. The cluster ends a whole lease at the least cost.
+_LONGEST_LINGER_S = 0.05
 _FLUSH_AT = 2_000
 # Bytes of results and error texts. A heartbeat cannot overtake a message that is being sent, and a proxy may end a
 # stream after 1 MiB.
@@ -78,9 +77,9 @@ class OutboxCounts:
 class Outbox:
     """The results under one session.
 
-    `settled(block, count)` is called for confirmed results, accepted or stale. `on_flush` is called after results have
-    left, when new work may be asked for. Results gather for longer while `has_stock(their number)` is true. A result
-    leaves at once if all earlier ones are confirmed and `is_idle()` says that no other will follow.
+    `settled(block, count)` is called for confirmed results, accepted or stale. `on_flush` is called when new work may
+    be asked for. Results gather for longer while `is_streaming(their number)` is true. A result leaves at once if all
+    earlier ones are confirmed and `is_idle()` says that no other will follow.
     """
 
     def __init__(
@@ -91,7 +90,7 @@ class Outbox:
         on_flush: Callable[[], None],
         counts: OutboxCounts,
         heartbeat_interval_s: float = 2.5,
-        has_stock: Callable[[int], bool] = lambda _count: False,
+        is_streaming: Callable[[int], bool] = lambda _count: False,
         is_idle: Callable[[], bool] = lambda: False,
     ) -> None:
         self.counts = counts
@@ -101,7 +100,7 @@ class Outbox:
         self._choose_route = choose_route
         self._settled = settled
         self._on_flush = on_flush
-        self._has_stock = has_stock
+        self._is_streaming = is_streaming
         self._is_idle = is_idle
         self._dirty: list[HeldBlock] = []
         self._result_bytes = 0
@@ -284,11 +283,14 @@ class Outbox:
 
     def _start_timer(self) -> None:
         wait_s = 0.0 if not self._sent and self._is_idle() else _FLUSH_AFTER_S
-        self._timer = asyncio.get_running_loop().call_later(wait_s, self._flush_or_linger, _MOST_LINGERS)
+        loop = asyncio.get_running_loop()
+        self._timer = loop.call_later(wait_s, self._flush_or_linger, loop.time() + _LONGEST_LINGER_S)
 
-    def _flush_or_linger(self, lingers: int) -> None:
-        if lingers and self._has_stock(self.pending):
-            self._timer = asyncio.get_running_loop().call_later(_LINGER_S, self._flush_or_linger, lingers - 1)
+    def _flush_or_linger(self, until_s: float) -> None:
+        loop = asyncio.get_running_loop()
+        if loop.time() < until_s and self._is_streaming(self.pending):
+            self._timer = loop.call_later(_FLUSH_AFTER_S, self._flush_or_linger, until_s)
+            self._on_flush()
         else:
             self.flush()
 

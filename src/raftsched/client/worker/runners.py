@@ -11,7 +11,8 @@ import contextvars
 import logging
 import time
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Callable
+from functools import partial
 
 from raftsched.client import tracing
 from raftsched.client.context import Context, StopReason, log_fields
@@ -21,10 +22,11 @@ from raftsched.client.worker.failures import Failures, timeout_report
 from raftsched.client.worker.handlers import Handler, Mode
 from raftsched.client.worker.leases import HeldBlock, Released
 from raftsched.client.worker.logs import current_execution
+from raftsched.client.worker.lookout import Lookout, Runner
 from raftsched.client.worker.processes import HandlerProcesses
 from raftsched.client.worker.stacks import awaiting_places
-from raftsched.client.worker.threads import DaemonThreads
-from raftsched.client.worker.watcher import Running, Watcher
+from raftsched.client.worker.threads import Call, DaemonThreads
+from raftsched.client.worker.watcher import Watcher
 
 logger = logging.getLogger(__name__)
 
@@ -32,16 +34,8 @@ logger = logging.getLogger(__name__)
 _SLICE_MS = 5
 # New runners per turn of the loop, doubled from turn to turn while work keeps waiting.
 _MOST_AT_ONCE = 64
-# How often running handlers are looked at for their run timeout and for being reported as started.
-_LOOK_EVERY_S = 0.05
-# Executions reported as started at one look: each may take a message, and a node takes only so many a second.
-_MOST_REPORTED = 100
 _LEAST_STOCK = 128
 _MOST_BLOCKERS = 1_000
-# A handler that goes on for so long after it was stopped is told of.
-_STUCK_AFTER_S = 60.0
-# If such handlers hold all slots for so long, the worker ends: a new process can work again.
-_HOPELESS_AFTER_S = 600.0
 # How long handlers that were told to end may take to do so when the worker closes.
 _CLOSE_TIMEOUT_S = 2.0
 
@@ -55,24 +49,6 @@ class EventLoopBlocked(PlainFailure):
 
 # (execution id, attempt) of the handler that the event loop is running.
 OnLoop = tuple[int, int]
-
-
-class _Runner:
-    __slots__ = ("block", "current", "index", "mode", "noticed", "noticed_s", "reported", "stopped_s", "task")
-
-    def __init__(self) -> None:
-        # The execution and its place; `current` is None between two handlers, and `block` unset before the first.
-        self.current: Context | None = None
-        self.block: HeldBlock
-        self.index = 0
-        self.mode = Mode.ASYNC
-        # The execution that was running at the last look, since when, and whether that was reported.
-        self.noticed: Context | None = None
-        self.noticed_s = 0.0
-        self.reported = False
-        # The time at which an execution was last stopped here.
-        self.stopped_s = 0.0
-        self.task: asyncio.Task[None] | None = None
 
 
 class RunnerPool:
@@ -92,19 +68,17 @@ class RunnerPool:
         self._waiting: deque[HeldBlock] = deque()
         # Executions whose turn came while no process was free, the oldest first: they have not begun either.
         self._passed_over: deque[tuple[HeldBlock, int]] = deque()
-        self._runners: set[_Runner] = set()
+        self._runners: set[Runner] = set()
         # Attempts that blocked the event loop until their lease ended, and where: they would do so again.
         self._blockers: dict[OnLoop, str] = {}
         # Handlers that were stopped while the event loop was blocked, until it hears of them.
         self._stopped_elsewhere: Released = []
-        # How many handlers were stuck at the last look.
-        self._stuck = 0
         self._breathing = 0
         # The time of the latest check for a suspended machine.
         self._awake_ms = 0
         self._burst = 1
         self._spawn_soon = False
-        self._look_timer: asyncio.TimerHandle | None = None
+        self._lookout = Lookout(self._runners, concurrency, watcher, self._time_out)
         self._context = contextvars.copy_context()
         self._context.run(current_execution.set, None)
         self._idle = asyncio.Event()
@@ -121,8 +95,12 @@ class RunnerPool:
         return sum(runner.current is not None for runner in self._runners)
 
     def has_stock(self, count: int) -> bool:
-        """Whether many executions wait for a slot, and more than `count`. Acks and credit are not urgent then."""
+        """Whether many executions wait for a slot, and more than `count`. Credit is not urgent then."""
         return self.unfinished - self._concurrency > max(count, _LEAST_STOCK)
+
+    def is_streaming(self, results: int) -> bool:
+        """Whether so many results are part of a long stream that goes on. They are not urgent then."""
+        return self.unfinished - self._concurrency > max(0, _LEAST_STOCK - results)
 
     def running_contexts(self) -> list[Context]:
         """Returns the executions whose handlers have begun and not ended."""
@@ -224,8 +202,7 @@ class RunnerPool:
     async def close(self) -> None:
         """Ends the runners. Threads that do not look at `cancelled` are left behind."""
         self._closing = True
-        if self._look_timer is not None:
-            self._look_timer.cancel()
+        self._lookout.close()
         self._passed_over.clear()
         self._waiting.clear()
         self._processes.close()
@@ -241,7 +218,7 @@ class RunnerPool:
         self._threads.close()
         self._failures.close()
 
-    def _stop(self, runner: _Runner, context: Context, reason: StopReason) -> bool:
+    def _stop(self, runner: Runner, context: Context, reason: StopReason) -> bool:
         if context.stop_reason is not None and (
             context.stop_reason is not StopReason.CANCELLED or reason is StopReason.CANCELLED
         ):
@@ -283,11 +260,10 @@ class RunnerPool:
             self._burst = min(self._burst * 2, _MOST_AT_ONCE)
         self._spawn_soon = True
         asyncio.get_running_loop().call_soon(self._spawn)
-        if self._look_timer is None:
-            self._look_timer = asyncio.get_running_loop().call_later(_LOOK_EVERY_S, self._look)
+        self._lookout.begin()
 
     def _begin_runner(self) -> None:
-        runner = _Runner()
+        runner = Runner()
         # A copy for each: the task runs in it, and changes to it end with the runner.
         context = self._context.copy()
         runner.task = asyncio.get_running_loop().create_task(self._run(runner), context=context)
@@ -295,7 +271,7 @@ class RunnerPool:
         self._idle.clear()
         runner.task.add_done_callback(lambda _task: self._runner_ended(runner))
 
-    def _runner_ended(self, runner: _Runner) -> None:
+    def _runner_ended(self, runner: Runner) -> None:
         self._runners.discard(runner)
         if not self._spawn_soon:
             self._spawn()
@@ -305,7 +281,7 @@ class RunnerPool:
         if task is not None and not task.cancelled() and (error := task.exception()) is not None:
             logger.error("a runner failed", exc_info=error)
 
-    async def _run(self, runner: _Runner) -> None:
+    async def _run(self, runner: Runner) -> None:
         """Runs handlers until nothing waits. Per execution, this is the hot path of a worker."""
         waiting, passed_over, processes = self._waiting, self._passed_over, self._processes
         clean, blockers, set_current = self._context, self._blockers, current_execution.set
@@ -352,13 +328,18 @@ class RunnerPool:
                 elif mode is INLINE:
                     returned = handler.function(context, block.payloads[index] if block.payloads else b"")
                 elif mode is THREAD:
-                    returned = await self._threads.run(handler.function, context, context.payload)
+                    call = partial(clean.copy().run, _call_as_current, handler.function, context)
+                    returned = await self._threads.run_series(call, partial(self._go_on_in_thread, runner))
                 else:
                     returned = await self._call(handler, context)
                 if returned is not None:
                     result = encode_result(returned)
             except BaseException as raised:  # noqa: BLE001 - whatever a handler raises is its failure, SystemExit too
                 error = as_raised(raised)
+            if mode is THREAD and runner.current is not None:
+                # The series may have gone on to other executions.
+                context, block, index = runner.current, runner.block, runner.index
+                started_ms = context.started_ms
             set_current(None)
             runner.current = None
             ended_ms = time_ns() // 1_000_000
@@ -393,6 +374,31 @@ class RunnerPool:
                     await self._breathe()
                 started_ms = slice_began_ms = time_ns() // 1_000_000
 
+    def _go_on_in_thread(self, runner: Runner, returned: object) -> Call | None:
+        """Ends a plain success and begins the next execution, if that runs in a thread too. `_run` does all else."""
+        done, now_ms = runner.current, time.time_ns() // 1_000_000
+        if now_ms != self._awake_ms:
+            self._awake_ms = now_ms
+            self._watcher.notice_sleep()
+        if done is None or done.stop_reason is not None or done.notes is not None:
+            return None
+        if not self._waiting or self._passed_over or self._blockers or (block := self._waiting[0]).dropped:
+            return None
+        index = block.next
+        handler = block.handlers[block.kind_indexes[index] if block.kind_indexes else 0]
+        if handler.mode is not THREAD:
+            return None
+        result, done_block = b"" if returned is None else encode_result(returned), runner.block
+        done_id = done_block.ids[runner.index]
+        block.next = index + 1
+        if index + 1 >= block.count:
+            self._waiting.popleft()
+        runner.block, runner.index = block, index
+        runner.current = context = Context(block, index, now_ms)
+        self.finished += 1
+        done_block.outbox.succeeded(done_block, done_id, done.started_ms, now_ms, result)
+        return partial(self._context.copy().run, _call_as_current, handler.function, context)
+
     async def _breathe(self) -> None:
         self._breathing += 1
         try:
@@ -416,7 +422,7 @@ class RunnerPool:
         returned = handler.function(context, context.payload)
         return await returned if handler.mode is Mode.ASYNC else returned
 
-    def _failed(self, runner: _Runner, context: Context, error: BaseException, ended_ms: int) -> None:
+    def _failed(self, runner: Runner, context: Context, error: BaseException, ended_ms: int) -> None:
         block, index = runner.block, runner.index
         if self._closing and isinstance(error, asyncio.CancelledError | GeneratorExit):
             # The handler is not to blame: the event loop is being shut down. The session gives the execution back.
@@ -428,53 +434,7 @@ class RunnerPool:
         block.outbox.failed(block, block.ids[index], context.started_ms, ended_ms, report)
         self._failures.add(block, context, error, report)
 
-    def _look(self) -> None:
-        """Finds handlers that have run for long: to report them, and to end those whose time is up."""
-        self._look_timer = None
-        if self._runners:
-            self._look_timer = asyncio.get_running_loop().call_later(_LOOK_EVERY_S, self._look)
-        self._watcher.notice_sleep()
-        now_s = time.monotonic()
-        started: list[Running] = []
-        stuck: list[_Runner] = []
-        for runner in self._runners:
-            context = runner.current
-            if context is None:
-                continue
-            if context.stop_reason not in (None, StopReason.CANCELLED):
-                if now_s - runner.stopped_s >= _STUCK_AFTER_S:
-                    stuck.append(runner)
-                continue
-            if context.notes is not None and not runner.block.outbox.is_backed_up:
-                runner.block.send_note(runner.index, context.notes.take_interim(now_s))
-            if runner.noticed is not context:
-                runner.noticed, runner.noticed_s, runner.reported = context, now_s, False
-            long = now_s - runner.noticed_s >= self._watcher.started_after_s
-            if long and not runner.reported and len(started) < _MOST_REPORTED:
-                runner.reported = True
-                started.append(Running(runner.block, runner.index, context.started_ms))
-            timeout_ms = runner.block.kind(runner.index).run_timeout_ms
-            if timeout_ms and now_s >= runner.block.received_s + timeout_ms / 1000:
-                self._time_out(runner, context, timeout_ms)
-        if started:
-            self._watcher.report_started(started)
-        if stuck:
-            self._tell_stuck(stuck, now_s)
-        self._stuck = len(stuck)
-
-    def _tell_stuck(self, stuck: Sequence[_Runner], now_s: float) -> None:
-        names = ", ".join(sorted({runner.block.kind(runner.index).handler for runner in stuck}))
-        if len(stuck) > self._stuck:
-            logger.error(
-                "%d of %d handler slots are held by handlers that were stopped and do not end: %s",
-                len(stuck),
-                self._concurrency,
-                names,
-            )
-        if len(stuck) >= self._concurrency and all(now_s - runner.stopped_s >= _HOPELESS_AFTER_S for runner in stuck):
-            self._watcher.all_stuck(names)
-
-    def _time_out(self, runner: _Runner, context: Context, timeout_ms: int) -> None:
+    def _time_out(self, runner: Runner, context: Context, timeout_ms: int) -> None:
         block, index = runner.block, runner.index
         # The cluster does the same by its own clock; whichever is first counts.
         _send_notes(runner, context, precedes_failure=True)
@@ -482,7 +442,12 @@ class RunnerPool:
         self._stop(runner, context, StopReason.RUN_TIMEOUT)
 
 
-def _send_notes(runner: _Runner, context: Context, *, with_output: bool = True, precedes_failure: bool = False) -> None:
+def _call_as_current(function: Callable[[Context, bytes], object], context: Context) -> object:
+    current_execution.set(context)
+    return function(context, context.payload)
+
+
+def _send_notes(runner: Runner, context: Context, *, with_output: bool = True, precedes_failure: bool = False) -> None:
     if context.notes is not None:
         note = context.notes.take_final(with_output=with_output)
         runner.block.send_note(runner.index, note, precedes_failure=precedes_failure)

@@ -83,7 +83,7 @@ class Session:
             settled=self._book.settle,
             on_flush=on_flush,
             counts=counts,
-            has_stock=pool.has_stock,
+            is_streaming=pool.is_streaming,
             is_idle=lambda: not pool.unfinished,
             heartbeat_interval_s=self.heartbeat_interval_s,
         )

@@ -17,12 +17,15 @@ from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from functools import partial
 from types import FrameType
-from typing import Any, ParamSpec, TypeVar
+from typing import Any, ParamSpec, TypeVar, cast
 
 from raftsched.client.messages.failure_reports import REPLACED_STOP_ITERATION
 
 P = ParamSpec("P")
 T = TypeVar("T")
+Call = Callable[[], Any]
+# Takes a call's result on the event loop, and may return another call to make in its place.
+Follow = Callable[[Any], Call | None]
 
 
 class DaemonThreads:
@@ -35,8 +38,8 @@ class DaemonThreads:
     def __init__(self, limit: int, name: str) -> None:
         self._limit = limit
         self._name = name
-        self._calls: deque[tuple[asyncio.Future[Any], Callable[[], Any]]] = deque()
-        self._ended: deque[tuple[asyncio.Future[Any], Any, BaseException | None]] = deque()
+        self._calls: deque[tuple[asyncio.Future[Any], Follow | None, Call]] = deque()
+        self._ended: deque[tuple[asyncio.Future[Any], Follow | None, Any, BaseException | None]] = deque()
         # True wakes a thread, and False ends one.
         self._bell: queue.SimpleQueue[bool] = queue.SimpleQueue()
         # The side that was woken clears its flag before it looks for work, so no wake-up is lost.
@@ -47,14 +50,20 @@ class DaemonThreads:
 
     async def run(self, function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
         """The function's result, from a thread, in the caller's context. Cancelling this does not stop the thread."""
-        loop = asyncio.get_running_loop()
-        future: asyncio.Future[tuple[T, BaseException | None]] = loop.create_future()
+        return cast("T", await self.run_series(partial(contextvars.copy_context().run, function, *args, **kwargs)))
+
+    async def run_series(self, call: Call, follow: Follow | None = None) -> object:
+        """The result of the last call that `follow` returns. An error ends the series, also an error of `follow`.
+
+        Resuming a task costs more than a short handler, and a series resumes its task only once.
+        """
+        future: asyncio.Future[tuple[object, BaseException | None]] = asyncio.get_running_loop().create_future()
         if self._busy >= self._threads and self._threads < self._limit:
             # Raises when the system has no more threads.
             threading.Thread(target=self._serve, name=f"{self._name}-{self._threads + 1}", daemon=True).start()
             self._threads += 1
         self._busy += 1
-        self._calls.append((future, partial(contextvars.copy_context().run, function, *args, **kwargs)))
+        self._calls.append((future, follow, call))
         if not self._is_thread_coming:
             self._wake_thread()
         result, error = await future
@@ -95,7 +104,7 @@ class DaemonThreads:
 
     def _call_next(self) -> None:
         try:
-            future, call = self._calls.popleft()
+            future, follow, call = self._calls.popleft()
         except IndexError:
             # Another thread was quicker.
             return
@@ -103,11 +112,11 @@ class DaemonThreads:
             self._wake_thread()
         loop = future.get_loop()
         try:
-            self._ended.append((future, call(), None))
+            self._ended.append((future, follow, call(), None))
         except BaseException as error:  # noqa: BLE001 - it is the handler's, and is raised where that is awaited
-            self._ended.append((future, None, error))
+            self._ended.append((future, None, None, error))
         # The traceback refers to this frame, and the future will refer to the error.
-        del future, call
+        del future, follow, call
         if not self._is_loop_coming:
             self._is_loop_coming = True
             # The loop may be closed if the worker did not wait for this handler; nobody needs the result then.
@@ -116,12 +125,21 @@ class DaemonThreads:
 
     def _settle(self) -> None:
         self._is_loop_coming = False
-        while self._ended:
-            future, result, error = self._ended.popleft()
+        # Calls that end meanwhile ask for another turn, so the loop is never held for long.
+        for _ in range(len(self._ended)):
+            future, follow, result, error = self._ended.popleft()
+            try:
+                if follow is not None and not future.cancelled() and (call := follow(result)) is not None:
+                    self._calls.append((future, follow, call))
+                    continue
+            except Exception as raised:  # noqa: BLE001 - it is raised where the series is awaited
+                error = raised
             self._busy -= 1
             if not future.cancelled():
                 # Not set_exception: a future refuses StopIteration, and GeneratorExit would close awaiting coroutines.
                 future.set_result((result, error))
+        if self._calls and not self._is_thread_coming:
+            self._wake_thread()
 
 
 class ThreadsLeftBehind(ThreadPoolExecutor):

@@ -57,8 +57,13 @@ def test_all_that_is_free_is_granted_and_as_evenly_as_it_can_be(free: int, outst
 
 
 def test_only_quick_workers_wait_for_a_lump_of_credit() -> None:
-    assert lump(4_096, slots=100, streams=3) == 910
+    assert lump(4_096, slots=100, streams=3) == 1_329
     assert lump(4_096, slots=2_000, streams=3) == lump(50, slots=1, streams=1) == 0
+
+
+def test_a_lump_goes_whole_to_one_stream_though_others_are_empty_too() -> None:
+    lines = [CreditLine(), CreditLine(), CreditLine(granted=1_300)]
+    assert spread(1_400, lines, least=1_332) == [CreditLine(granted=1_400)]
 
 
 def test_every_empty_stream_gets_a_lump_even_while_all_slots_are_taken() -> None:

@@ -54,22 +54,25 @@ async def test_results_of_an_outage_are_told_in_few_messages_when_it_is_over() -
     assert settled == {1: 3_000, 2: 3_000}
 
 
-@pytest.mark.parametrize(("stock", "together"), [(0, 1), (3, 3), (1_000, 6)])
-async def test_results_gather_for_a_bounded_time_while_work_is_in_stock(stock: int, together: int) -> None:
+@pytest.mark.parametrize(("longest_s", "together"), [(DEADLINE_S, 3), (0, 1)])
+async def test_results_gather_for_a_bounded_time_while_they_stream_in_and_work_is_asked_for_meanwhile(
+    monkeypatch: pytest.MonkeyPatch, longest_s: float, together: int
+) -> None:
+    monkeypatch.setattr("raftsched.client.worker.outbox._LONGEST_LINGER_S", longest_s)
     route, flushed = Stream(), asyncio.Event()
 
-    def has_stock(count: int) -> bool:
-        if count < stock:
-            # Another handler ends before the next look.
-            asyncio.get_running_loop().call_soon(outbox.succeeded, block, count + 1, 1_000, 2_000)
-        return count < stock
+    def ask_for_work() -> None:
+        if route.messages:
+            flushed.set()
+        else:
+            outbox.succeeded(block, outbox.pending + 1, 1_000, 2_000)
 
     outbox = Outbox(
         choose_route=lambda _avoid: route,
         settled=lambda _block, _count: None,
-        on_flush=flushed.set,
+        on_flush=ask_for_work,
         counts=OutboxCounts(),
-        has_stock=has_stock,
+        is_streaming=lambda count: count < 3,
     )
     block = HeldBlock(worker_pb2.LeaseBatch(token=1), handlers=(), outbox=outbox, received_ms=0, received_s=0.0)
     outbox.succeeded(block, 1, 1_000, 2_000)

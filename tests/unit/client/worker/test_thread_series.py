@@ -1,0 +1,71 @@
+"""Plain functions that follow each other in one runner behave like those that have a runner to themselves."""
+
+import contextvars
+import json
+import random
+
+import pytest
+
+from raftsched.client import Context, Worker, current_context
+from raftsched.client.messages.lease_block import Block
+from raftsched.v1 import worker_pb2
+from tests.unit.client.scripted_cluster import ScriptedCluster, serving
+
+variable = contextvars.ContextVar("variable", default="clean")
+
+
+@pytest.mark.parametrize("concurrency", [1, 7])
+async def test_each_of_many_mixed_executions_runs_once_in_a_clean_context_and_gets_its_own_outcome(
+    concurrency: int,
+) -> None:
+    async with ScriptedCluster() as cluster:
+        worker = Worker(cluster.addresses, concurrency=concurrency)
+        seen: list[tuple[int, int, str]] = []
+
+        def in_thread(context: Context, _payload: bytes) -> object:
+            seen.append((context.execution_id, current_context().execution_id, variable.get()))
+            variable.set("used")
+            match context.handler:
+                case "raises":
+                    raise ValueError(context.execution_id)
+                case "unfit":
+                    return {object()}
+                case "reports":
+                    context.progress(1)
+            return context.execution_id
+
+        async def on_loop(context: Context, payload: bytes) -> object:
+            return in_thread(context, payload)
+
+        names = ("returns", "raises", "unfit", "reports")
+        for name in names:
+            worker.handler(name)(in_thread)
+        worker.handler("awaits")(on_loop)
+        drawn = random.Random(1).choices([*names, "awaits"], [20, 1, 1, 1, 1], k=1_000)
+        entries = [entry for name in drawn for entry in cluster.add(name, 1)]
+        async with serving(worker):
+            await cluster.until(lambda: worker.stats.confirmed >= len(entries))
+        assert set(seen) == {(entry.id, entry.id, "clean") for entry in entries}
+        acked = [
+            pair
+            for ack in cluster.all_messages("ack")
+            for lease in ack.leases
+            for pair in zip(lease.execution_ids, map(int, lease.results), strict=True)
+        ]
+        failing = {entry.id for entry, name in zip(entries, drawn, strict=True) if name in ("raises", "unfit")}
+        assert sorted(acked) == [(entry.id, entry.id) for entry in entries if entry.id not in failing]
+        assert {one.execution_id for fail in cluster.all_messages("fail") for one in fail.failures} == failing
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-le", "utf-32-be"])
+@pytest.mark.parametrize("text", ['{"é": [1, NaN]}', " 12 ", "1", "[]\r\n", "", "1 2", '{"a": 1} x'])
+def test_a_payload_is_read_as_json_loads_reads_it(text: str, encoding: str) -> None:
+    payload = text.encode(encoding)
+    context = Context(Block(worker_pb2.LeaseBatch(execution_ids=[1], payloads=[payload]), received_ms=0), 0, 0)
+    try:
+        expected = json.loads(payload)
+    except ValueError as error:
+        with pytest.raises(type(error)):
+            context.json()
+    else:
+        assert repr(context.json()) == repr(expected)
