@@ -28,8 +28,8 @@ from raftsched.v1 import job_pb2, limit_pb2, worker_pb2
 
 DUE_MS = START_MS + 60_000
 STAGES = ("fire", "lease", "ack", "fail", "commit")
-# The simulated clock moves as if so many executions ended in a second, and the state is committed every 200 ms.
-PACE_PER_S = 30_000
+# The simulated clock moves as if so many executions ended in a second, and the state is committed every 600 ms.
+PACE_PER_S = 20_000
 # Workers hold so many leases at once.
 HELD_LEASES = 6
 _CREATED_AT_ONCE = 5_000
@@ -109,7 +109,7 @@ def measure(load: Load, arguments: argparse.Namespace, scratch: Path) -> dict[st
         register(filling, load)
         filling.machine.close()
         shutil.move(scratch / "filling", registry)
-    bench = Bench(Path(shutil.copytree(registry, scratch / "draining")), PACE_PER_S // 5)
+    bench = Bench(Path(shutil.copytree(registry, scratch / "draining")), PACE_PER_S * 3 // 5)
     if arguments.profile:
         with profiler() as profile:
             drain(bench, load, arguments.lease_size)
@@ -124,7 +124,7 @@ def measure(load: Load, arguments: argparse.Namespace, scratch: Path) -> dict[st
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     add_options(parser)
-    parser.add_argument("--lease-size", type=int, default=300, help="each lease is reported in two halves (300)")
+    parser.add_argument("--lease-size", type=int, default=1_000, help="each lease is reported in two halves (1,000)")
     parser.add_argument("--registries", type=Path, help="a folder that keeps the registered jobs for later runs")
     parser.add_argument("--profile", action="store_true", help="print where the time goes")
     arguments = parser.parse_args()

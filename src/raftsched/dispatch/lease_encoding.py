@@ -1,19 +1,15 @@
 """A granted block of executions as the message a worker gets."""
 
-from functools import lru_cache
-from operator import attrgetter
-from typing import Any
-
 from raftsched.internal.v1 import command_pb2
 from raftsched.state.results import Leased
 from raftsched.v1 import worker_pb2
 
 # Tenants take turns, so each execution of a block may have a kind of its own.
 _CACHED_KINDS = 20_000
-_kinds: dict[int, tuple[command_pb2.Profile, bytes]] = {}
+# By the identity of a profile, which the entry keeps alive.
+_kinds: dict[int, tuple[bytes, command_pb2.Profile]] = {}
 # The fields of a profile that a JobKind repeats.
 _FIELDS = ("namespace", "handler", "queue", "content_type", "tenant", "run_timeout_ms", "max_attempts")
-_shown = attrgetter(*_FIELDS)
 
 
 def lease_batch(leased: Leased) -> worker_pb2.LeaseBatch:
@@ -28,7 +24,7 @@ def lease_batch(leased: Leased) -> worker_pb2.LeaseBatch:
     )
     kinds: dict[bytes, int] = {}
     index_of = {
-        profile_id: kinds.setdefault(_kind(profile_id, leased.settings[profile_id]), len(kinds))
+        profile_id: kinds.setdefault(_kind(leased.settings[profile_id]), len(kinds))
         for profile_id in dict.fromkeys(leased.profiles)
     }
     batch.MergeFromString(b"".join(kinds))
@@ -48,19 +44,11 @@ def lease_batch(leased: Leased) -> worker_pb2.LeaseBatch:
     return batch
 
 
-def _kind(profile_id: int, profile: command_pb2.Profile) -> bytes:
+def _kind(profile: command_pb2.Profile) -> bytes:
     """A serialized batch that holds only this profile's JobKind."""
-    known = _kinds.get(profile_id)
-    if known is not None and known[0] is profile:
-        return known[1]
-    if len(_kinds) >= _CACHED_KINDS:
-        _kinds.clear()
-    serialized = _serialized(_shown(profile))
-    _kinds[profile_id] = profile, serialized
-    return serialized
-
-
-@lru_cache(maxsize=_CACHED_KINDS)
-def _serialized(values: tuple[Any, ...]) -> bytes:
-    """Profiles that differ in their concurrency keys alone have the same kind."""
-    return worker_pb2.LeaseBatch(kinds=[dict(zip(_FIELDS, values, strict=True))]).SerializeToString()
+    if (known := _kinds.get(id(profile))) is None:
+        if len(_kinds) >= _CACHED_KINDS:
+            _kinds.clear()
+        kind = {name: getattr(profile, name) for name in _FIELDS}
+        known = _kinds[id(profile)] = worker_pb2.LeaseBatch(kinds=[kind]).SerializeToString(), profile
+    return known[0]

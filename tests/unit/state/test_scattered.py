@@ -233,7 +233,7 @@ def test_equal_traits_stay_one_object_when_a_commit_trims_the_catalog(
     node: Node, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """An Ack with several traits looks each execution's up among those of its lease's tally."""
-    monkeypatch.setattr(catalog, "CACHE_ENTRIES", 0)
+    monkeypatch.setattr(catalog, "CACHED_PROFILES", 0)
     session = node.open_session()
     create_mixed(node, 50)
     node.fire(50)

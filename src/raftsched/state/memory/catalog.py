@@ -24,8 +24,10 @@ from raftsched.store.records.feed_rows import Source
 from raftsched.store.writer import Writer
 from raftsched.v1 import job_pb2
 
-# Decoded profiles and schedules kept in memory; when there are more, all are forgotten and read anew.
+# Decoded schedules and names kept in memory; when there are more, all are forgotten and read anew.
 CACHE_ENTRIES = 50_000
+# The same for profiles, some 70 MB. An execution needs its profile at its firing, at its lease and at its end.
+CACHED_PROFILES = 120_000
 # The most profiles, and schedules, that there may ever be. Their ids have four bytes, as do the ids of the names that
 # come with a profile or a limit. The remaining ids are for names of limits, and for the last command.
 MOST_INTERNED = (1 << 32) - (1 << 24)
@@ -95,6 +97,8 @@ class Profile:
     fires_in_batches: bool
     # Equal for profiles whose jobs fire by the same rules.
     firing: str
+    # The serialized message without tenant and concurrency key.
+    common: bytes
     _message: command_pb2.Profile | None = None
 
     @property
@@ -174,6 +178,7 @@ def _rules(serialized: bytes) -> tuple[Any, ...]:
         "start_deadline_ms": message.start_deadline_ms,
         "fires_in_batches": fires_in_batches,
         "firing": _firing(fires_in_batches, overlap, message.jitter_ms, message.jitter_around, *catching_up),
+        "common": serialized,
     }
     return tuple(rules[field.name] for field in fields(Profile) if field.name in rules)
 
@@ -212,12 +217,14 @@ class Catalog:
         # By the profile's id, and by their values.
         self._traits: dict[int, Traits] = {}
         self._equal_traits: Callable[..., Traits] = cache(Traits)
+        # By Profile.common and tenant.
+        self._settings: dict[tuple[bytes, int], command_pb2.Profile] = {}
         # The latest tally with its traits, which several rules of one command ask for.
         self._latest: tuple[Mapping[int, int], Mapping[Traits, int]] = {}, {}
 
     def trim(self) -> None:
         """Bounds memory. Call when everything interned has been committed, so that other threads can find it."""
-        if len(self._profiles) > CACHE_ENTRIES:
+        if len(self._profiles) > CACHED_PROFILES:
             self._profiles = {}
             self._forget_traits()
         if len(self._schedules) > CACHE_ENTRIES:
@@ -253,10 +260,20 @@ class Catalog:
             missing = filterfalse(self._profiles.__contains__, dict.fromkeys(profile_keys))
             for key, value in self._writer.get_many(self._tables.profiles, missing):
                 self._profiles[key] = decode_profile(int.from_bytes(key), value, by_namespace=self.by_namespace)
-            return list(map(self.profile, profile_keys))
+            return [self._profiles.get(key) or self.profile(key) for key in profile_keys]
 
     def by_id(self, profile_ids: Collection[int]) -> list[Profile]:
         return self.profiles(list(map(keys.pack_small_id, profile_ids)))
+
+    def settings(self, profile_ids: Collection[int]) -> dict[int, command_pb2.Profile]:
+        """The message of each profile without its concurrency key. Equal messages are one object."""
+        found = {}
+        for profile in self.by_id(profile_ids):
+            if (message := self._settings.get(alike := (profile.common, profile.tenant))) is None:
+                message = self._settings[alike] = command_pb2.Profile.FromString(profile.row[rows.PROFILE.size :])
+                message.concurrency_key = ""
+            found[profile.id] = message
+        return found
 
     def traits(self, tally: Mapping[int, int]) -> Mapping[Traits, int]:
         """Turns counts by profile id into counts by traits. The tally must not change afterwards."""

@@ -11,7 +11,8 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
-from itertools import accumulate, islice, pairwise, repeat, takewhile
+from functools import cache
+from itertools import accumulate, chain, islice, pairwise, repeat, takewhile
 
 import lmdb
 
@@ -74,24 +75,24 @@ def put(context: ApplyContext, key: bytes, kind: bytes) -> None:
 
 def put_jobs(context: ApplyContext, jobs: Iterable[int], times_ms: Iterable[int], kind: bytes) -> None:
     """Jobs that are not in the index, each due at its time; those in order of id can share rows."""
-    found: list[DueRow] = []
+    # The value of each row, by its key.
+    found: dict[bytes, bytes] = {}
+    shared = _values(kind)
     first = following = at_ms = 0
-    for job, due_ms in zip(jobs, times_ms, strict=True):
+    for job, due_ms in chain(zip(jobs, times_ms, strict=True), [(0, 0)]):
         if job == following and due_ms == at_ms and job % keys.NEIGHBOURS:
             following += 1
             continue
         if first:
-            found.append(_row(first, following - first, at_ms, kind))
+            found[keys.due(first, at_ms)] = shared[following - first]
         first, following, at_ms = job, job + 1, due_ms
-    if not first:
+    if not (due_keys := sorted(found)):
         return
-    found.append(_row(first, following - first, at_ms, kind))
-    found.sort()
-    values = [value for _, value in found]
+    values = list(map(found.__getitem__, due_keys))
     if values.count(values[0]) == len(values):
-        context.writer.put_same(context.tables.due, [key for key, _ in found], values[0])
+        context.writer.put_same(context.tables.due, due_keys, values[0])
     else:
-        context.writer.put_many(context.tables.due, [key for key, _ in found], values)
+        context.writer.put_many(context.tables.due, due_keys, values)
 
 
 def put_retries(context: ApplyContext, failed: Iterable[Group]) -> None:
@@ -112,7 +113,7 @@ def put_retries(context: ApplyContext, failed: Iterable[Group]) -> None:
                 ranges.append([job, job + count, due_ms, execution - job])
             execution += count
     found += [
-        (keys.due(job, due_ms, job + distance), _value(rows.DUE_RETRY, stop - job))
+        (keys.due(job, due_ms, job + distance), _values(rows.DUE_RETRY)[stop - job])
         for first, end, due_ms, distance in ranges
         for job, stop in pairwise(
             (first, *range(first - first % keys.NEIGHBOURS + keys.NEIGHBOURS, end, keys.NEIGHBOURS), end)
@@ -260,15 +261,13 @@ def _put_part(context: ApplyContext, row: DueRow, start: int, stop: int) -> None
     """Writes a row for these places of another row, if there are any."""
     if start < stop:
         key, value = row
-        context.writer.put(context.tables.due, _key_at(key, start), _value(value[rows.DUE_KIND], stop - start))
+        context.writer.put(context.tables.due, _key_at(key, start), _values(value[rows.DUE_KIND])[stop - start])
 
 
-def _row(first: int, count: int, due_ms: int, kind: bytes) -> DueRow:
-    return keys.due(first, due_ms), _value(kind, count)
-
-
-def _value(kind: bytes, count: int) -> bytes:
-    return kind if count == 1 else kind + bytes((count,))
+@cache
+def _values(kind: bytes) -> Sequence[bytes]:
+    """The value of a row, by the number of its keys."""
+    return [kind if count == 1 else kind + bytes((count,)) for count in range(keys.NEIGHBOURS + 1)]
 
 
 def _row_of(cursor: lmdb.Cursor[bytes], key: bytes) -> DueRow | None:
@@ -292,7 +291,7 @@ def cut(context: ApplyContext, row: DueRow, surplus: int) -> DueRow:
     key, value = row
     count = value[rows.DUE_COUNT] - surplus
     _put_part(context, row, count, count + surplus)
-    return key, _value(value[rows.DUE_KIND], count)
+    return key, _values(value[rows.DUE_KIND])[count]
 
 
 def head_ms(cursor: lmdb.Cursor[bytes], shard: int) -> int | None:
