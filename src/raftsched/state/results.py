@@ -174,7 +174,7 @@ class Leased:
     payloads: Sequence[bytes] = ()
     # By execution, for those that follow others.
     upstreams: Sequence[tuple[int, Sequence[Upstream]]] = ()
-    # The profiles by their ids, without concurrency keys. The store may have lost them by the time that the block is sent.
+    # The profiles by their ids, without concurrency keys. The store may lose them before the block is sent.
     settings: Mapping[int, command_pb2.Profile] = field(default_factory=dict)
     traces: Sequence[worker_pb2.TraceContext] = ()
     # By execution, for those whose earlier attempts reported any.

@@ -2,11 +2,12 @@
 
 import asyncio
 import math
+from contextlib import suppress
 from datetime import timedelta
 from typing import Protocol
 
 from raftsched.client.calls.part import ClientPart
-from raftsched.client.errors import InvalidField, JobFailed, WaitTimeout
+from raftsched.client.errors import InvalidField, JobFailed, NoResult, WaitTimeout
 from raftsched.client.messages.fields import as_span
 from raftsched.client.transport import stand_in
 from raftsched.client.values import Execution, ExecutionState, Job, JobState, Triggered
@@ -26,7 +27,7 @@ class _Reads(Protocol):
 
     async def get(self, job_id: int | str, *, linearizable: bool = False) -> Job: ...
     async def get_execution(self, execution_id: int, *, linearizable: bool = False) -> Execution: ...
-    async def get_result(self, execution_id: int) -> bytes: ...
+    async def get_result(self, execution_id: int, *, linearizable: bool = False) -> bytes: ...
 
 
 class WaitCalls(ClientPart):
@@ -102,6 +103,9 @@ class _Watch:
             if job.state is JobState.SUCCEEDED:
                 return await self._client.get_result(job.last_execution_id)
             self._execution_id = job.last_execution_id
+            # A short handler ends during that call, and its result then takes one more call instead of two.
+            with suppress(NoResult):
+                return await self._client.get_result(self._execution_id, linearizable=True)
         execution = await self._client.get_execution(self._execution_id, linearizable=True)
         self.seen = f"execution {execution.id} of job {execution.job_id} is {execution.state}"
         if execution.wait_reason:
