@@ -62,8 +62,8 @@ class Deployments(Model):
 
     def replaced_by(self, workflow: int) -> list[Job]:
         """The steps of the earlier workflows of this workflow's name. Its pauses and resumes reach them too."""
-        keys = [key for key, ids in self.holders.items() if workflow in ids]
-        return [job for key in keys for job in self.predecessors(key) if job.workflow < workflow]
+        before = {key: ids[: ids.index(workflow)] for key, ids in self.holders.items() if workflow in ids}
+        return [job for key, ids in before.items() for job in self.predecessors(key) if job.workflow in ids]
 
     def name(self, key: Key, number: int) -> None:
         self.holders[key] = [*filter(None, self.holders.get(key, ())), number]

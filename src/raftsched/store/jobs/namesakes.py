@@ -27,8 +27,13 @@ def of_step(reader: View | Writer, job: int) -> list[int]:
 
 def of_workflow(reader: View | Writer, workflow: int) -> list[int]:
     """The workflows that had this one's name before it, and are being drained."""
-    named = get_declaration(reader, declared_keys.workflow_name(workflow))
-    return [first for first in draining(reader, declared_keys.key_of(named)) if first < workflow] if named else []
+    if (named := get_declaration(reader, declared_keys.workflow_name(workflow))) is None:
+        return []
+    name = declared_keys.key_of(named)
+    declared, pruned = get_declaration(reader, name), reader.get(reader.tables.declared, declared_keys.pruned(name))
+    # An adopted workflow may be older than the holders before it.
+    is_last = declared.id == workflow if declared is not None else pruned == keys.pack_id(workflow)
+    return [first for first in draining(reader, name) if first < workflow or (is_last and first > workflow)]
 
 
 def steps_of(reader: View | Writer, workflow: int) -> dict[bytes, int]:

@@ -357,3 +357,18 @@ async def test_a_prune_finishes_the_run_of_a_replaced_one_off_workflow_only_if_i
     assert [handler for handler, _ in run_all(api)] == ran
     expire(api)
     assert declared_rows(api) == 0
+
+
+@pytest.mark.parametrize(("kind", "key"), [("_workflow", "etl"), ("_workflow", 1), ("", 2)])
+async def test_a_pause_of_an_adopted_workflow_reaches_the_run_of_a_younger_one(
+    api: Api, sdk: Client, kind: str, key: int | str
+) -> None:
+    older = etl(cron="0 0 1 1 *")
+    await sdk.create_workflow(older.nodes)
+    await outcomes(sdk, [etl()])
+    leased = lease(api, 60)
+    for specs in ([], [replace(older, adopt_id=1)]):
+        await outcomes(sdk, specs)
+    await getattr(sdk, f"pause{kind}")(key)
+    api.core.succeed(leased)
+    assert run_all(api) == []
