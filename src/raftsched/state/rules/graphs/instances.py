@@ -11,6 +11,7 @@ from raftsched.state.context import ApplyContext
 from raftsched.state.rules.graphs import holds
 from raftsched.state.rules.graphs.left_out import LeftOut, is_on_its_way
 from raftsched.state.rules.occurrences import overlap, skipped
+from raftsched.state.rules.retention import readers
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.jobs.graph_rows import Ended, Instance, InstanceState, Kept, Outcome, Wait, Work, WorkKind
 from raftsched.v1 import event_pb2, execution_pb2
@@ -442,6 +443,8 @@ def _close_if_complete(context: ApplyContext, waiting: _Waiting, instance_ms: in
         return 1
     execution_row = context.executions.get(keys.pack_id(state.execution))
     if execution_row is not None and not _has_ended_well(context, execution_row):
+        return 1
+    if execution_row is None and state.execution and readers.has_open_replay(context, waiting.job_key, instance_ms):
         return 1
     kept = _kept(context, waiting)
     kept.count -= 1

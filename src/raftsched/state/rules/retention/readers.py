@@ -43,6 +43,15 @@ def is_finished(execution_row: bytes) -> bool:
     )
 
 
+def has_open_replay(context: ApplyContext, job_key: bytes, instance_ms: int) -> bool:
+    """Whether an instance may still run, after retention has removed the dead letter that it began with."""
+    if context.level < levels.LEVEL_3:
+        return False
+    beside = with_prefix(context.writer, context.tables.extras, keys.extra_beside(job_key, instance_ms, b""))
+    found = context.executions.get_many([key[-keys.ID_BYTES :] for key, _ in beside])
+    return not all(is_finished(execution_row) for _, execution_row in found)
+
+
 class Readers:
     """Serves one step of retention. A search through more than `limit` followers goes on in the next step."""
 
