@@ -167,7 +167,8 @@ class Model:
 
     def report(self, executions: list[Execution], outcome: str) -> None:
         """`outcome` is "success", "failure" or "permanent failure"."""
-        for one in executions:
+        # Followers hear of the successes of one-offs first.
+        for one in sorted(executions, key=lambda one: outcome == "success" and one.job.recurs):
             if outcome == "success":
                 self._end(one, "SUCCEEDED")
             elif one.is_told_to_stop:

@@ -1,9 +1,9 @@
-"""A replay reads the results of its upstreams, also after retention has removed its dead letter."""
+"""A replay reads the results of its upstreams, and its success counts for its followers."""
 
 import pytest
 
 from raftsched.client import Client, ExecutionNotFound
-from tests.unit.api.ensure.ensure_support import expire, lease
+from tests.unit.api.ensure.ensure_support import expire, lease, run_all
 from tests.unit.api.support import Api
 
 
@@ -27,3 +27,19 @@ async def test_a_resume_keeps_the_upstreams_of_a_replay(api: Api, sdk: Client, f
     ((_, (upstream,)),) = lease(api).upstreams
     assert upstream.execution == 1
     assert (await sdk.get_execution(1)).state == "SUCCEEDED"
+
+
+async def test_a_tick_that_succeeds_together_with_a_replay_is_not_counted_as_skipped(api: Api, sdk: Client) -> None:
+    await sdk.create("tick", cron="* * * * *")
+    await sdk.create("once")
+    await sdk.create("join", depends_on=[1, 2])
+    api.core.fail(lease(api))
+    api.core.now_ms += 60_000
+    api.core.fire()
+    await sdk.replay([1])
+    api.core.succeed(lease(api))
+    assert run_all(api) == [("join", 60)]
+    assert {outcome for _, outcome, _ in api.core.machine.tally.occurrences.read(api.core.now_ms)} == {
+        "dead_letter",
+        "succeeded",
+    }

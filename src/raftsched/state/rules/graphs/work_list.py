@@ -78,7 +78,11 @@ def _add(context: ApplyContext, items: Sequence[Work], *, in_batches: bool) -> N
         for work in items:
             context.graph.add(work)
         return
-    for _, alike in grouped([not work.instance for work in items], items):
+    kinds = list(grouped([not work.instance for work in items], items))
+    if context.level >= levels.LEVEL_3:
+        # One-offs go first: the replay of one takes back a failure for which a new tick would be skipped.
+        kinds.sort(key=lambda kind: not kind[0])
+    for _, alike in kinds:
         for first in range(0, len(alike), BATCH):
             context.graph.add_batch(alike[first : first + BATCH])
 
