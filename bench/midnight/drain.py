@@ -19,7 +19,7 @@ from tests.cluster.harness import Cluster
 from tests.cluster.processes import now_ms
 from tests.waiting import until
 
-# The due time leaves room to create the jobs at this rate.
+# The due time leaves room to create ordinary jobs at this rate.
 SLOWEST_CREATES_PER_S = 7_000
 # The jobs that are not due come due after 25 minutes.
 _PATIENCE_S = 1_200
@@ -60,7 +60,7 @@ def one_run(
         cluster.start()
         workers = [cluster.start_worker(f"worker-{number}", python=python) for number in (1, 2)]
         empty, began_s = take_snapshot(cluster), time.time()
-        lead_s = 4 + (load.registered + 20 * load.workflow_count) / creates_per_s
+        lead_s = 4 + load.create_effort / creates_per_s
         due_ms = math.ceil(began_s + lead_s) * 1_000
         register(cluster, load, due_ms)
         create_s, settled_ms = time.time() - began_s, due_ms - SETTLE_BEFORE_DUE_S * 1_000

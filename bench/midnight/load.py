@@ -39,6 +39,12 @@ class Load:
     def workflow_count(self) -> int:
         return int(self.due * _WORKFLOW_SHARE) // WORKFLOW_NODES if "workflows" in self.traits else 0
 
+    @property
+    def create_effort(self) -> float:
+        """The time that creating this load takes, in ordinary jobs."""
+        each = 1 + 2 * ("keys" in self.traits) + 1.5 * ("schedules" in self.traits)
+        return (self.registered + 20 * self.workflow_count) * each
+
     def jobs(self, due_time: datetime) -> Iterator[JobSpec]:
         """All jobs outside workflows. The jobs that are not due follow half an hour later."""
         chance, in_workflows = random.Random(self.seed), self.workflow_count * WORKFLOW_NODES
