@@ -132,12 +132,14 @@ class DaemonThreads:
                 if follow is not None and not future.cancelled() and (call := follow(result)) is not None:
                     self._calls.append((future, follow, call))
                     continue
-            except Exception as raised:  # noqa: BLE001 - it is raised where the series is awaited
+            except BaseException as raised:  # noqa: BLE001 - it is raised where the series is awaited
                 error = raised
             self._busy -= 1
             if not future.cancelled():
                 # Not set_exception: a future refuses StopIteration, and GeneratorExit would close awaiting coroutines.
                 future.set_result((result, error))
+            # The traceback of an error of `follow` refers to this frame.
+            del future, error
         if self._calls and not self._is_thread_coming:
             self._wake_thread()
 

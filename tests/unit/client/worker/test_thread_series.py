@@ -1,8 +1,12 @@
 """Plain functions that follow each other in one runner behave like those that have a runner to themselves."""
 
+import asyncio
 import contextvars
+import gc
 import json
 import random
+import weakref
+from typing import Any, NoReturn
 
 import pytest
 
@@ -55,6 +59,36 @@ async def test_each_of_many_mixed_executions_runs_once_in_a_clean_context_and_ge
         failing = {entry.id for entry, name in zip(entries, drawn, strict=True) if name in ("raises", "unfit")}
         assert sorted(acked) == [(entry.id, entry.id) for entry in entries if entry.id not in failing]
         assert {one.execution_id for fail in cluster.all_messages("fail") for one in fail.failures} == failing
+
+
+@pytest.mark.parametrize("error", [ValueError, StopIteration, GeneratorExit, asyncio.CancelledError, SystemExit])
+async def test_a_result_whose_encoding_raises_fails_its_execution_and_is_freed_at_once(
+    error: type[BaseException], caplog: pytest.LogCaptureFixture
+) -> None:
+    # pytest would keep the errors that are logged.
+    caplog.set_level("CRITICAL", "raftsched")
+
+    class Unreadable(dict[str, int]):
+        def items(self) -> NoReturn:
+            raise error
+
+    results: list[weakref.ref[Any]] = []
+
+    def returns(_context: Context, _payload: bytes) -> Unreadable:
+        results.append(weakref.ref(result := Unreadable(a=1)))
+        return result
+
+    async with ScriptedCluster() as cluster:
+        worker = Worker(cluster.addresses, concurrency=1)
+        worker.handler("returns")(returns)
+        entries = cluster.add("returns", 30)
+        gc.disable()
+        try:
+            async with serving(worker):
+                await cluster.until(lambda: all(entry.errors for entry in entries))
+            assert not any(result() for result in results[:-1])
+        finally:
+            gc.enable()
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-le", "utf-32-be"])
