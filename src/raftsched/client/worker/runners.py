@@ -386,7 +386,7 @@ class RunnerPool:
             return None
         index = block.next
         handler = block.handlers[block.kind_indexes[index] if block.kind_indexes else 0]
-        if handler.mode is not THREAD:
+        if handler.mode is not THREAD or tracing.spans is not None:
             return None
         result, done_block = b"" if returned is None else encode_result(returned), runner.block
         done_id = done_block.ids[runner.index]

@@ -7,11 +7,13 @@ import json
 import random
 import weakref
 from typing import Any, NoReturn
+from unittest import mock
 
 import pytest
 
-from raftsched.client import Context, Worker, current_context
+from raftsched.client import Context, Worker, current_context, enable_tracing, tracing
 from raftsched.client.messages.lease_block import Block
+from raftsched.client.spans import Spans
 from raftsched.v1 import worker_pb2
 from tests.unit.client.scripted_cluster import ScriptedCluster, serving
 
@@ -89,6 +91,25 @@ async def test_a_result_whose_encoding_raises_fails_its_execution_and_is_freed_a
             assert not any(result() for result in results[:-1])
         finally:
             gc.enable()
+
+
+async def test_tracing_that_is_switched_on_during_a_series_covers_the_next_attempt(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(tracing, "spans", None)
+    async with ScriptedCluster() as cluster:
+        worker = Worker(cluster.addresses, concurrency=1)
+        worker.handler("plain")(lambda _context, _payload: None)
+        worker.handler("switches")(lambda _context, _payload: enable_tracing())
+        with mock.patch.object(Spans, "attempt", autospec=True, side_effect=Spans.attempt) as attempt:
+            async with serving(worker):
+                await cluster.until(lambda: cluster.connections)
+                cluster.nodes[0].idle = True
+                entries = [*cluster.add("switches"), *cluster.add("plain", 5)]
+                cluster.lease_to(cluster.connections[0], entries)
+                cluster.nodes[0].idle = False
+                await cluster.until(lambda: cluster.states(entries) == {"SUCCEEDED"})
+        assert attempt.call_count == 5
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-le", "utf-32-be"])
