@@ -48,7 +48,7 @@ class BackfillRow:
     end_ms: int
     interval_ms: int
     priority: int
-    # The profile of its executions.
+    # The profile of its executions. From level 3 on, it holds only until the job is updated.
     profile: int
     total: int
     fired: int
