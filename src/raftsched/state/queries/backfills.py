@@ -12,6 +12,7 @@ from raftsched.store import keys, rows
 from raftsched.store.environment import View
 from raftsched.store.executions.table import ExecutionReader
 from raftsched.store.jobs.backfill_rows import BackfillRow, backfill_key, id_of, of_job
+from raftsched.v1 import backfill_pb2
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,6 +44,12 @@ def list_backfills(view: View, job: int, *, before: int | None, limit: int) -> P
         items.append(record)
         found = cursor.prev()
     return Page(items, None, len(items), 0)
+
+
+def running_backfill(view: View, job: int) -> BackfillRecord | None:
+    """A job has one backfill at a time, so only the newest can be running."""
+    newest = list_backfills(view, job, before=None, limit=1).items
+    return newest[0] if newest and newest[0].row.state == backfill_pb2.BACKFILL_STATE_RUNNING else None
 
 
 def times_that_ran(view: View, job: JobRecord, start_ms: int, limit: int) -> tuple[set[int], int]:

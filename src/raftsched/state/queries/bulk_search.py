@@ -10,6 +10,7 @@ from raftsched.model.bulk_kinds import ENDS_JOBS, ON_EXECUTIONS, due_job_rank
 from raftsched.model.limits import HISTORY_SEARCH_MAX
 from raftsched.model.transitions import TERMINAL, ExecutionState
 from raftsched.state.queries import bulk_due_jobs
+from raftsched.state.queries.backfills import running_backfill
 from raftsched.state.queries.jobs import derived_state, get_profile
 from raftsched.state.queries.search import executions, jobs
 from raftsched.state.queries.search.matchers import LOOKUP_COST
@@ -27,7 +28,7 @@ STATES: dict[int, frozenset[int]] = {
     bulk_pb2.BULK_KIND_CANCEL_EXECUTIONS: frozenset(ExecutionState).difference(TERMINAL),
     bulk_pb2.BULK_KIND_PAUSE_JOBS: frozenset(_WAITING),
     bulk_pb2.BULK_KIND_RESUME_JOBS: frozenset({job_pb2.JOB_STATE_PAUSED}),
-    # A COMPLETED job is taken only while it has an unfinished execution, or an occurrence in its overlap queue.
+    # A COMPLETED job is taken only while it has an unfinished execution, a queued occurrence or a backfill.
     bulk_pb2.BULK_KIND_CANCEL_JOBS: frozenset(
         {*_WAITING, job_pb2.JOB_STATE_PAUSED, job_pb2.JOB_STATE_ACTIVE, job_pb2.JOB_STATE_COMPLETED}
     ),
@@ -68,6 +69,8 @@ def _has_unfinished(view: View, job: int, job_row: bytes) -> tuple[bool, int]:
     job_key = keys.pack_id(job)
     queued = with_prefix(view, view.tables.extras, keys.extra(job_key, keys.EXTRA_WAITING))
     if any(with_prefix(view, view.tables.unfinished, job_key)) or any(queued):
+        return True, 0
+    if level_of(view) >= levels.LEVEL_3 and running_backfill(view, job):
         return True, 0
     overlaps = get_profile(view, job_row[rows.JOB_PROFILE]).overlap == job_pb2.OVERLAP_POLICY_ALLOW
     is_searched = overlaps or view.get(view.tables.extras, keys.extra(job_key, keys.EXTRA_UNSEARCHED)) is not None

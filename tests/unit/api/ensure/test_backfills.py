@@ -4,12 +4,13 @@ from dataclasses import replace
 
 import pytest
 
-from raftsched.client import Client, JobSpec
+from raftsched.client import BulkKind, Client, JobSpec
 from raftsched.internal.v1 import command_pb2
-from tests.unit.api.ensure.ensure_support import MINUTE, START, outcomes, run_all
+from tests.unit.api.ensure.ensure_support import MINUTE, START, follower, outcomes, run_all
 from tests.unit.api.support import Api
 
 YEARLY = JobSpec("a", name="a", cron="@yearly")
+UPSTREAM = JobSpec("up", name="up", cron="@yearly")
 YEAR = 365 * 24 * 60 * MINUTE
 
 
@@ -34,3 +35,15 @@ async def test_a_backfill_follows_an_update_but_keeps_its_priority(api: Api, sdk
     assert handlers_run(api) == ["new"] * 3
     settings = api.core.machine.profile(api.core.machine.view().state().profiles)
     assert (settings.handler, settings.priority, settings.concurrency_key) == ("new", priority, "db")
+
+
+@pytest.mark.parametrize("key", ["a", 1])
+async def test_a_cancel_ends_the_backfill_of_a_replaced_job(api: Api, sdk: Client, key: int | str) -> None:
+    await outcomes(sdk, [YEARLY, UPSTREAM])
+    await begin(sdk)
+    await outcomes(sdk, [follower("a", "up"), UPSTREAM])
+    preview = await sdk.preview_bulk_action(BulkKind.CANCEL_JOBS, handler="a")
+    assert sorted(preview.example_ids) == [1, 3]
+    await sdk.cancel(key)
+    assert handlers_run(api) == []
+    assert (await sdk.get_backfill(1)).state == "CANCELLED"
