@@ -1,10 +1,11 @@
 """A backfill is work that its job still owes: deployments, commands by name and `why` all reckon with it."""
 
 from dataclasses import replace
+from typing import Any
 
 import pytest
 
-from raftsched.client import BulkKind, Client, JobSpec
+from raftsched.client import BulkKind, Client, JobSpec, Node, WorkflowSpec
 from raftsched.internal.v1 import command_pb2
 from tests.unit.api.ensure.ensure_support import MINUTE, START, follower, outcomes, run_all
 from tests.unit.api.support import Api
@@ -17,6 +18,10 @@ YEAR = 365 * 24 * 60 * MINUTE
 async def begin(sdk: Client, priority: int = 0) -> None:
     """Gives job 1 a backfill of three runs."""
     await sdk.create_backfill(1, START - 3 * YEAR, START, priority=priority)
+
+
+def flow(root: str, last: str) -> WorkflowSpec:
+    return WorkflowSpec("w", [Node(root, YEARLY), Node(last, JobSpec(last), depends_on=[root])])
 
 
 def handlers_run(api: Api) -> list[str]:
@@ -47,3 +52,29 @@ async def test_a_cancel_ends_the_backfill_of_a_replaced_job(api: Api, sdk: Clien
     await sdk.cancel(key)
     assert handlers_run(api) == []
     assert (await sdk.get_backfill(1)).state == "CANCELLED"
+
+
+@pytest.mark.parametrize("pauses_first", [False, True])
+@pytest.mark.parametrize(
+    ("old", "new", "kind", "name"),
+    [
+        ([YEARLY, UPSTREAM], [follower("a", "up"), UPSTREAM], "", "a"),
+        ([flow("a", "b")], [flow("a", "c")], "", "a"),
+        ([flow("a", "b")], [flow("a", "c")], "_workflow", "w"),
+        ([flow("a", "b")], [flow("renamed", "b")], "_workflow", "w"),
+    ],
+)
+async def test_a_pause_holds_the_backfill_of_a_replaced_job(
+    api: Api, sdk: Client, old: list[Any], new: list[Any], kind: str, name: str, pauses_first: bool
+) -> None:
+    await outcomes(sdk, old)
+    await begin(sdk)
+    if pauses_first:
+        await getattr(sdk, f"pause{kind}")(name)
+    await outcomes(sdk, new)
+    if not pauses_first:
+        await getattr(sdk, f"pause{kind}")(name)
+    assert handlers_run(api) == []
+    await getattr(sdk, f"resume{kind}")(name)
+    assert handlers_run(api).count("a") == 3
+    assert (await sdk.get(1)).state == "CANCELLED"

@@ -1,13 +1,17 @@
 """Tick's part of a backfill: finds the times that have run, then fires the others one by one."""
 
 from dataclasses import replace
+from itertools import islice
 
 from raftsched.model.limits import JITTER_MAX_MS
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.firing.backfills import chunks, end, pass_over, pass_over_until
-from raftsched.state.rules.occurrences import overlap, unfinished
+from raftsched.state.rules.graphs import holds
+from raftsched.state.rules.occurrences import heirs, overlap, unfinished
 from raftsched.store import keys, rows
+from raftsched.store.jobs import declared_keys, leaving
 from raftsched.store.jobs.backfill_rows import BackfillRow, backfill_key, ticks_key
+from raftsched.store.jobs.declarations import get_declaration
 from raftsched.v1 import backfill_pb2, execution_pb2, job_pb2
 
 # Executions that one step of the search looks at.
@@ -86,12 +90,30 @@ def _fire(context: ApplyContext, number: int, backfill: BackfillRow, job_key: by
 
 def _must_wait(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
     """While the job is paused, or its overlap policy would skip, queue or replace anything."""
-    if job_row[rows.JOB_STATE] == rows.JOB_PAUSED or overlap.is_refused(context, job_key, job_row):
+    if _is_paused(context, job_key, job_row) or overlap.is_refused(context, job_key, job_row):
         return True
     policy = context.catalog.profile(job_row[rows.JOB_PROFILE]).message.overlap
     if policy not in (job_pb2.OVERLAP_POLICY_QUEUE, job_pb2.OVERLAP_POLICY_REPLACE):
         return False
     return bool(unfinished.of_job(context, job_key, 1))
+
+
+def _is_paused(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
+    """A replaced job has no pause of its own, so the pause of the job in its place counts."""
+    if leaving.mark_of(context.writer, job_key) != leaving.REPLACED:
+        return job_row[rows.JOB_STATE] == rows.JOB_PAUSED
+    present = [key for key in heirs.of_job(context, job_key) if not leaving.is_retired(context.writer, key)]
+    found = context.writer.get_many(context.tables.jobs, present or _first_present_root(context, job_key))
+    return any(row[rows.JOB_STATE] in rows.PAUSED_STATES for _, row in found)
+
+
+def _first_present_root(context: ApplyContext, job_key: bytes) -> list[bytes]:
+    """The key of the first root of the workflow that has replaced this step's; empty if there is none."""
+    writer = context.writer
+    named = get_declaration(writer, declared_keys.workflow_name(holds.workflow_of(context, job_key)))
+    declared = get_declaration(writer, declared_keys.key_of(named)) if named is not None else None
+    steps = map(keys.pack_id, range(declared.id, declared.id + declared.count) if declared is not None else ())
+    return list(islice((key for key in steps if writer.get(context.tables.waits, key) is None), 1))
 
 
 def _plan(context: ApplyContext, number: int, backfill: BackfillRow, next_ms: int) -> None:
