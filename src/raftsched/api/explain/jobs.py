@@ -4,7 +4,7 @@ from itertools import islice
 
 from raftsched.api.explain.executions import explain_execution
 from raftsched.api.explain.obstacles import missing_service
-from raftsched.api.explain.occurrences import explain_marks, explain_occurrence
+from raftsched.api.explain.occurrences import explain_backfill, explain_marks, explain_occurrence
 from raftsched.api.explain.scene import Scene, pause_words, reason_of, say, withdraw
 from raftsched.api.explain.upstreams import current_instance_ms, failed_upstreams, unfinished_upstreams
 from raftsched.api.schedules.preview import registered_plan, runs_left
@@ -58,7 +58,7 @@ def explain_job(scene: Scene, job: JobRecord) -> list[Explanation]:
             scene, job.profile.queue, job.profile.handler, "its next run would wait", job.profile.namespace
         )
     dead = [one for one in recent if one.row.status == ExecutionState.DEAD_LETTER and not one.row.replayed_as]
-    return found + (explain_execution(scene, dead[0]) if dead else [])
+    return found + explain_backfill(scene, job) + (explain_execution(scene, dead[0]) if dead else [])
 
 
 def explain_state(scene: Scene, job: JobRecord) -> list[Explanation]:

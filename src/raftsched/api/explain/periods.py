@@ -5,7 +5,7 @@ from dataclasses import dataclass, replace
 from datetime import date, datetime, time, timedelta
 
 from raftsched.api.explain.jobs import explain_state
-from raftsched.api.explain.occurrences import explain_marks, explain_occurrence, scheduled_since_ms
+from raftsched.api.explain.occurrences import explain_backfill, explain_marks, explain_occurrence, scheduled_since_ms
 from raftsched.api.explain.scene import MOST_BLOCKING, Scene, say
 from raftsched.api.explain.upstreams import open_instance_ms, unfinished_upstreams
 from raftsched.api.schedules.preview import registered_plan, runs_left
@@ -80,6 +80,7 @@ def explain_period(scene: Scene, job: JobRecord, period: Period) -> list[Explana
     succeeded = by_outcome.pop((ExecutionState.SUCCEEDED, 0), [])
     failed = by_outcome.pop((ExecutionState.DEAD_LETTER, 0), [])
     found = [one for alike in (failed, *by_outcome.values()) for one in _alike(scene, job, alike)]
+    found += explain_backfill(scene, job, period.start_ms, period.end_ms)
     if not is_complete:
         summary = f"{scene.job(job.id)} has too many runs to search all of {period.words}"
         found.append(say("NO_RECORD", summary, "list its occurrences instead", f"job occurrences {job.id}"))

@@ -1,5 +1,6 @@
 """Reads of backfills: one by id, those of a job, and which of some scheduled times have run."""
 
+from bisect import bisect_left
 from dataclasses import dataclass
 
 from raftsched.model.errors import StoreCorrupt
@@ -8,10 +9,11 @@ from raftsched.model.limits import JITTER_MAX_MS
 from raftsched.state.queries.jobs import JobRecord
 from raftsched.state.queries.occurrences import queued_ms
 from raftsched.state.queries.pages import Page
-from raftsched.store import keys, rows
+from raftsched.store import id_columns, keys, rows
 from raftsched.store.environment import View
 from raftsched.store.executions.table import ExecutionReader
-from raftsched.store.jobs.backfill_rows import BackfillRow, backfill_key, id_of, of_job
+from raftsched.store.jobs.backfill_rows import BackfillRow, backfill_key, id_of, of_job, ticks_of
+from raftsched.store.jobs.declarations import with_prefix
 from raftsched.v1 import backfill_pb2
 
 
@@ -50,6 +52,14 @@ def running_backfill(view: View, job: int) -> BackfillRecord | None:
     """A job has one backfill at a time, so only the newest can be running."""
     newest = list_backfills(view, job, before=None, limit=1).items
     return newest[0] if newest and newest[0].row.state == backfill_pb2.BACKFILL_STATE_RUNNING else None
+
+
+def next_owed_ms(view: View, backfill: int, from_ms: int) -> int | None:
+    """The first scheduled time from `from_ms` on that a backfill has yet to run."""
+    columns = (
+        id_columns.unpack_ids(value) for _, value in with_prefix(view, view.tables.backfills, ticks_of(backfill))
+    )
+    return next((column[bisect_left(column, from_ms)] for column in columns if column[-1] >= from_ms), None)
 
 
 def times_that_ran(view: View, job: JobRecord, start_ms: int, limit: int) -> tuple[set[int], int]:

@@ -1,6 +1,7 @@
 """A backfill is work that its job still owes: deployments, commands by name and `why` all reckon with it."""
 
 from dataclasses import replace
+from datetime import date
 from typing import Any
 
 import pytest
@@ -78,3 +79,14 @@ async def test_a_pause_holds_the_backfill_of_a_replaced_job(
     await getattr(sdk, f"resume{kind}")(name)
     assert handlers_run(api).count("a") == 3
     assert (await sdk.get(1)).state == "CANCELLED"
+
+
+async def test_why_names_the_backfill_that_owes_a_run(api: Api, sdk: Client) -> None:
+    await outcomes(sdk, [YEARLY])
+    await begin(sdk)
+    owed = await sdk.explain("a", when=date(START.year - 1, 1, 1))
+    assert (owed.reason, owed.command) == ("CATCHING_UP", "raftsched backfill get 1")
+    assert (await sdk.explain("a", when=date(START.year - 1, 1, 2))).reason == "NOT_CREATED_YET"
+    assert "CATCHING_UP" in [one.reason for one in (await sdk.explain("a")).also]
+    handlers_run(api)
+    assert (await sdk.explain("a", when=date(START.year - 1, 1, 1))).reason == "SUCCEEDED"
