@@ -20,7 +20,7 @@ from raftsched.model.errors import BackfillNotFound, EtagMismatch, InvalidField,
 from raftsched.model.schedule import ticks_after
 from raftsched.state.commands.backfill import find_repeated
 from raftsched.state.queries.backfills import BackfillRecord, get_backfill, list_backfills, times_that_ran
-from raftsched.state.queries.jobs import JobRecord, get_job
+from raftsched.state.queries.jobs import JobRecord, get_job, jobs_of_name
 from raftsched.state.results import BackfillChanged, Result
 from raftsched.state.rules.occurrences.calendars import cron_schedule, found_by
 from raftsched.store import id_columns, keys, rows
@@ -119,12 +119,14 @@ class BackfillService(backfill_pb2_grpc.BackfillServiceServicer):
     async def ListBackfills(
         self, request: backfill_pb2.ListBackfillsRequest, context: RpcContext
     ) -> backfill_pb2.ListBackfillsResponse:
+        name = (request.job_name.namespace, request.job_name.name) if request.HasField("job_name") else None
         await resolve_job(self._gate, request, "job_id", context)
         paging = Paging(request, Listing.BACKFILLS, keys.pack_id(request.job_id))
 
         def look(view: View) -> backfill_pb2.ListBackfillsResponse:
             found(get_job(view, request.job_id), field="job_id", job_id=str(request.job_id))
-            page = list_backfills(view, request.job_id, before=paging.position, limit=paging.limit)
+            jobs = {request.job_id, *(jobs_of_name(view, *name) if name else ())}
+            page = list_backfills(view, jobs, before=paging.position, limit=paging.limit)
             return backfill_pb2.ListBackfillsResponse(
                 backfills=map(_message, page.items),
                 next_page_token=paging.token(page.next),

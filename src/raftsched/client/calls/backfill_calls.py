@@ -8,7 +8,7 @@ from raftsched.client.backfills import Backfill, BackfillPreview, backfill_value
 from raftsched.client.calls.part import ClientPart
 from raftsched.client.messages import convert
 from raftsched.client.messages.fields import assign, build, set_duration, set_time
-from raftsched.client.messages.names import change_job, id_of, pages_of_job
+from raftsched.client.messages.names import change_job, id_of, pages_of_holders
 from raftsched.v1 import backfill_pb2
 
 
@@ -64,9 +64,9 @@ class BackfillCalls(ClientPart):
     def backfills(
         self, job_id: int | str, *, page_size: int = 0, linearizable: bool = False
     ) -> AsyncIterator[Backfill]:
-        """The backfills of a job, newest first, page by page as they are consumed."""
+        """The backfills of a job, newest first, page by page. A name covers its replaced and pruned jobs too."""
         request = build(backfill_pb2.ListBackfillsRequest, page_size=page_size)
-        pages = pages_of_job(self, job_id, lambda stubs: stubs.backfills.ListBackfills, request, linearizable)
+        pages = pages_of_holders(self, job_id, lambda stubs: stubs.backfills.ListBackfills, request, linearizable)
         return self._items(pages, lambda page: map(backfill_value, page.backfills))
 
     async def cancel_backfill(self, backfill_id: int, *, request_id: str | None = None) -> Backfill:

@@ -75,3 +75,25 @@ def pages_of_job(
         return by_name()
     assign(request, "job_id", job)
     return client._pages(method, request, linearizable)
+
+
+def pages_of_holders(
+    client: ClientPart,
+    job: int | str,
+    method: Method[backfill_pb2.ListBackfillsRequest, Page],
+    request: backfill_pb2.ListBackfillsRequest,
+    linearizable: bool,
+) -> AsyncIterator[Page]:
+    """Works like pages_of_job, but sends a name as it is, which then covers the jobs that have had it."""
+
+    async def by_name() -> AsyncIterator[Page]:
+        request.job_name.CopyFrom(build(job_pb2.JobName, namespace=client.namespace, name=job))
+        try:
+            async for page in client._pages(method, request, linearizable):
+                yield page
+        except NodeTooOld:
+            request.ClearField("job_name")
+            async for page in pages_of_job(client, job, method, request, linearizable):
+                yield page
+
+    return by_name() if isinstance(job, str) else pages_of_job(client, job, method, request, linearizable)

@@ -1,7 +1,10 @@
 """Reads of backfills: one by id, those of a job, and which of some scheduled times have run."""
 
+import heapq
 from bisect import bisect_left
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
+from itertools import islice
 
 from raftsched.model.errors import StoreCorrupt
 from raftsched.model.jitter import job_jitter_ms
@@ -29,29 +32,30 @@ def get_backfill(view: View, backfill: int) -> BackfillRecord | None:
     return BackfillRecord(backfill, BackfillRow.unpack(value)) if value is not None else None
 
 
-def list_backfills(view: View, job: int, *, before: int | None, limit: int) -> Page[BackfillRecord, int]:
-    """Backfills of a job below the id `before` (None: all), newest first."""
+def list_backfills(view: View, jobs: Iterable[int], *, before: int | None, limit: int) -> Page[BackfillRecord, int]:
+    """Backfills of some jobs below the id `before` (None: all), newest first."""
+    walks = [_newest_first(view, job, keys.MAX_ID if before is None else before) for job in jobs]
+    found = list(islice(heapq.merge(*walks, key=lambda one: -one.id), limit + 1))
+    items = found[:limit]
+    return Page(items, items[-1].id if len(found) > limit else None, len(items), 0)
+
+
+def _newest_first(view: View, job: int, before: int) -> Iterator[BackfillRecord]:
     job_key = keys.pack_id(job)
-    prefix = of_job(job_key)[: -keys.ID_BYTES]
-    items: list[BackfillRecord] = []
     cursor = view.cursor(view.tables.backfills)
-    found = cursor.set_range(of_job(job_key, keys.MAX_ID if before is None else before))
-    found = cursor.prev() if found else cursor.last()
-    while found and cursor.key().startswith(prefix):
-        if len(items) == limit:
-            return Page(items, items[-1].id, limit, 0)
+    found = cursor.prev() if cursor.set_range(of_job(job_key, before)) else cursor.last()
+    while found and cursor.key().startswith(of_job(job_key)[: -keys.ID_BYTES]):
         record = get_backfill(view, id_of(cursor.key()))
         if record is None:
             raise StoreCorrupt(f"backfill {id_of(cursor.key())} of job {job} is missing")
-        items.append(record)
+        yield record
         found = cursor.prev()
-    return Page(items, None, len(items), 0)
 
 
 def running_backfill(view: View, job: int) -> BackfillRecord | None:
     """A job has one backfill at a time, so only the newest can be running."""
-    newest = list_backfills(view, job, before=None, limit=1).items
-    return newest[0] if newest and newest[0].row.state == backfill_pb2.BACKFILL_STATE_RUNNING else None
+    newest = next(_newest_first(view, job, keys.MAX_ID), None)
+    return newest if newest is not None and newest.row.state == backfill_pb2.BACKFILL_STATE_RUNNING else None
 
 
 def next_owed_ms(view: View, backfill: int, from_ms: int) -> int | None:

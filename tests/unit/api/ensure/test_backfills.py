@@ -90,3 +90,12 @@ async def test_why_names_the_backfill_that_owes_a_run(api: Api, sdk: Client) -> 
     assert "CATCHING_UP" in [one.reason for one in (await sdk.explain("a")).also]
     handlers_run(api)
     assert (await sdk.explain("a", when=date(START.year - 1, 1, 1))).reason == "SUCCEEDED"
+
+
+async def test_a_name_lists_the_backfills_of_replaced_jobs_too(sdk: Client) -> None:
+    await outcomes(sdk, [flow("a", "b")])
+    await begin(sdk)
+    await outcomes(sdk, [flow("a", "c")])
+    await sdk.create_backfill("a", START - 5 * YEAR, START - 4 * YEAR)
+    assert [one.job_id async for one in sdk.backfills("a", page_size=1)] == [3, 1]
+    assert [one.job_id async for one in sdk.backfills(3)] == [3]
