@@ -1,6 +1,6 @@
 """Splits a request into its resources, and plans calendars, limits and prunes."""
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass
 from typing import Any, cast
 
@@ -19,7 +19,7 @@ from raftsched.api.schedules.calendar_service import checked_calendar
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits
 from raftsched.model.errors import InvalidField
-from raftsched.state.queries.calendars import get_calendar
+from raftsched.state.queries.calendars import count_users, get_calendar
 from raftsched.state.rules.requests.idempotency_keys import FINGERPRINT_BYTES
 from raftsched.state.rules.requests.request_ids import was_carried_out
 from raftsched.store import keys, rows
@@ -91,7 +91,18 @@ def plan_all(request: apply_pb2.ApplyRequest, ground: Ground) -> list[tuple[Reso
     ground.pruned.update(job for one in found for job in range(one.id, one.id + one.count))
     resources = [*named.values(), *_prunes(request, found, ground)]
     plans = {resource.key: resource.plan(ground) for resource in sorted(resources, key=lambda one: one.stage)}
+    if request.dry_run:
+        _foresee_calendars_in_use(plans.values(), request.namespace, ground)
     return [(resource, plans[resource.key]) for resource in resources]
+
+
+def _foresee_calendars_in_use(plans: Collection[Plan], namespace: str, ground: Ground) -> None:
+    """A real run learns from the state machine's refusal that a calendar must stay."""
+    if deleting := [plan for plan in plans if plan.change.HasField("delete_calendar")]:
+        users = count_users(ground.view, namespace, without=(job for plan in plans for job in plan.leaving_jobs))
+        for plan in deleting:
+            if users[plan.result.name]:
+                plan.result.outcome = apply_pb2.ENSURE_OUTCOME_IN_USE
 
 
 def _prunes(

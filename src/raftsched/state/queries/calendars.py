@@ -1,7 +1,11 @@
-"""Reads of calendars: one by name, and those of a namespace."""
+"""Reads of calendars: one by name, those of a namespace, and their users."""
 
+from collections import Counter
+from collections.abc import Iterable
+
+from raftsched.internal.v1 import command_pb2
 from raftsched.state.queries.pages import Page
-from raftsched.store import keys
+from raftsched.store import keys, rows
 from raftsched.store.environment import View
 from raftsched.store.jobs.calendar_rows import CalendarRecord, calendar_record
 
@@ -12,6 +16,19 @@ PAGE_MAX_BYTES = 1024 * 1024
 def get_calendar(view: View, namespace: str, name: str) -> CalendarRecord | None:
     value = view.get(view.tables.calendars, keys.calendar(namespace, name))
     return calendar_record(value) if value is not None else None
+
+
+def count_users(view: View, namespace: str, *, without: Iterable[int]) -> Counter[str]:
+    """By calendar, the jobs that would keep it from being deleted once some jobs are gone. Reads every schedule."""
+    leaving = view.get_many(view.tables.jobs, [*map(keys.pack_id, set(without))])
+    ended = (rows.JOB_CANCELLED, rows.JOB_COMPLETED)
+    left = Counter(job_row[rows.JOB_SCHEDULE] for _, job_row in leaving if job_row[rows.JOB_STATE] not in ended)
+    users: Counter[str] = Counter()
+    for key, value in view.cursor(view.tables.schedules):
+        if jobs := rows.SCHEDULE.unpack_from(value)[0] - left[key]:
+            uses = command_pb2.Schedule.FromString(value[rows.SCHEDULE.size :]).calendars
+            users.update({use.calendar: jobs for use in uses if use.namespace == namespace})
+    return users
 
 
 def list_calendars(view: View, namespace: str, *, after: str, limit: int) -> Page[CalendarRecord, str]:

@@ -28,6 +28,7 @@ from tests.unit.api.ensure.ensure_support import (
     etl,
     expire,
     lease,
+    outcomes,
     run_all,
 )
 from tests.unit.api.support import Api
@@ -116,7 +117,15 @@ async def test_a_calendar_in_use_is_not_pruned(sdk: Client) -> None:
     await sdk.create_spec(JOB)
     with pytest.raises(InvalidField, match="would be pruned"):
         await sdk.apply([JOB], application="shop", prune=True)
-    assert [one.outcome for one in await sdk.apply([], application="shop", prune=True)] == ["IN_USE"]
+    for dry_run in (True, False):
+        assert await outcomes(sdk, [], dry_run=dry_run) == {HOLIDAYS.name: "IN_USE"}
+
+
+@pytest.mark.parametrize("left", [[], [replace(JOB, calendars=())]])
+async def test_a_dry_run_prunes_a_calendar_whose_users_leave_it(sdk: Client, left: list[JobSpec]) -> None:
+    await outcomes(sdk, [HOLIDAYS, JOB])
+    for dry_run in (True, False):
+        assert (await outcomes(sdk, left, dry_run=dry_run))[HOLIDAYS.name] == "PRUNED"
 
 
 async def test_a_large_application_goes_in_slices(sdk: Client, monkeypatch: pytest.MonkeyPatch) -> None:
