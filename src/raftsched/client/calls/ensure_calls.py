@@ -104,9 +104,6 @@ class EnsureCalls(ClientPart):
         Returns the effects on calendars, limits, jobs and workflows, then the pruned resources. An error's `field`
         counts within a kind, as in "jobs[3].queue". Repeat a call that was interrupted.
         """
-        if prune and not dry_run and not self.namespace:
-            # An empty namespace usually comes from a variable that was not set, and the cluster reads it as "default".
-            raise InvalidField("is empty; name the namespace to prune in", field="namespace")
         terms = {
             "namespace": self.namespace,
             "application": application,

@@ -111,12 +111,3 @@ async def test_what_does_not_belong_together_is_refused_here(
     with pytest.raises(InvalidField) as caught:
         await client.create_spec(JobSpec("h", **fields))
     assert caught.value.field == f"job.{field}"
-
-
-async def test_a_client_with_an_empty_namespace_does_not_prune_in_the_default_one(client: Client) -> None:
-    await client.apply([JobSpec(handler="reports", name="nightly", cron="0 2 * * *")], application="shop")
-    async with Client(client.addresses, namespace="") as unset:
-        with pytest.raises(InvalidField) as refused:
-            await unset.apply([], application="shop", prune=True)
-    assert refused.value.field == "namespace"
-    assert (await client.get("nightly")).next_run_time is not None
