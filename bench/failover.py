@@ -21,6 +21,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
+from bench.support.machine import describe_run
 from bench.support.measure import spread_ms
 from raftsched.v1 import job_pb2
 from tests.checker import Kind, Report, Run
@@ -162,6 +163,7 @@ def run(kills: int, workers: int, seed: int, folder: Path) -> dict[str, Any]:
         cluster.close()
     return {
         "benchmark": "failover",
+        **describe_run(),
         "kills": kills,
         "seed": seed,
         "workers": workers,

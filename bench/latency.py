@@ -12,6 +12,7 @@ import time
 import uuid
 from pathlib import Path
 
+from bench.support.machine import describe_run
 from bench.support.measure import spread_ms
 from bench.support.worker_log import read_starts
 from raftsched.v1 import job_pb2
@@ -91,6 +92,7 @@ def main() -> int:
     create = spread_ms(at_leader)
     result = {
         "benchmark": "latency",
+        **describe_run(),
         "nodes": arguments.nodes,
         "create_ms": {"at_leader": create, "at_follower": spread_ms(at_follower), "aim_p50": CREATE_P50_AIM_MS},
         "start_after_due_ms": {**starts, "count": len(delays), "aim_p99": START_P99_AIM_MS},

@@ -20,7 +20,7 @@ from tests.cluster.processes import now_ms
 from tests.waiting import until
 
 # The due time leaves room to create ordinary jobs at this rate.
-SLOWEST_CREATES_PER_S = 7_000
+SLOWEST_CREATES_PER_S = 10_000
 # The jobs that are not due come due after 25 minutes.
 _PATIENCE_S = 1_200
 _WORKFLOWS_AT_ONCE = 16
