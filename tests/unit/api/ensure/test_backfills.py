@@ -8,7 +8,7 @@ import pytest
 
 from raftsched.client import BulkKind, Client, JobSpec, Node, WorkflowSpec
 from raftsched.internal.v1 import command_pb2
-from tests.unit.api.ensure.ensure_support import MINUTE, START, follower, outcomes, run_all
+from tests.unit.api.ensure.ensure_support import MINUTE, START, etl, follower, outcomes, run_all
 from tests.unit.api.support import Api
 
 YEARLY = JobSpec("a", name="a", cron="@yearly")
@@ -99,3 +99,13 @@ async def test_a_name_lists_the_backfills_of_replaced_jobs_too(sdk: Client) -> N
     await sdk.create_backfill("a", START - 5 * YEAR, START - 4 * YEAR)
     assert [one.job_id async for one in sdk.backfills("a", page_size=1)] == [3, 1]
     assert [one.job_id async for one in sdk.backfills(3)] == [3]
+
+
+async def test_a_workflows_pause_holds_the_backfill_of_a_completed_root(api: Api, sdk: Client) -> None:
+    await outcomes(sdk, [etl(cron="* * * * *", max_runs=1)])
+    run_all(api, 60)
+    await sdk.create_backfill(1, START - 3 * MINUTE, START - 1.5 * MINUTE)
+    await sdk.pause_workflow("etl")
+    assert ((await sdk.get(1)).state, handlers_run(api)) == ("COMPLETED", [])
+    await sdk.resume_workflow("etl")
+    assert handlers_run(api) == ["extract", "load", "mail"] * 2

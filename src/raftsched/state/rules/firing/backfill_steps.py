@@ -1,8 +1,8 @@
 """Tick's part of a backfill: finds the times that have run, then fires the others one by one."""
 
 from dataclasses import replace
-from itertools import islice
 
+from raftsched.model import levels
 from raftsched.model.limits import JITTER_MAX_MS
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.firing.backfills import chunks, end, pass_over, pass_over_until
@@ -11,13 +11,14 @@ from raftsched.state.rules.occurrences import heirs, overlap, unfinished
 from raftsched.store import keys, rows
 from raftsched.store.jobs import declared_keys, leaving
 from raftsched.store.jobs.backfill_rows import BackfillRow, backfill_key, ticks_key
-from raftsched.store.jobs.declarations import get_declaration
+from raftsched.store.jobs.declarations import get_declaration, workflow_size
 from raftsched.v1 import backfill_pb2, execution_pb2, job_pb2
 
 # Executions that one step of the search looks at.
 SEARCH_AT_ONCE = 1_000
 # A backfill that has to wait looks no more often than this whether it may go on.
 WAIT_MS = 1_000
+_CAN_START = (rows.JOB_WAITING, rows.JOB_STARVED, rows.JOB_BLOCKED)
 _FIRED_ALL = int(backfill_pb2.BACKFILL_STATE_DONE)
 _CANCELLED = int(backfill_pb2.BACKFILL_STATE_CANCELLED)
 
@@ -99,21 +100,28 @@ def _must_wait(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
 
 
 def _is_paused(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
-    """A replaced job has no pause of its own, so the pause of the job in its place counts."""
-    if leaving.mark_of(context.writer, job_key) != leaving.REPLACED:
-        return job_row[rows.JOB_STATE] == rows.JOB_PAUSED
-    present = [key for key in heirs.of_job(context, job_key) if not leaving.is_retired(context.writer, key)]
-    found = context.writer.get_many(context.tables.jobs, present or _first_present_root(context, job_key))
-    return any(row[rows.JOB_STATE] in rows.PAUSED_STATES for _, row in found)
-
-
-def _first_present_root(context: ApplyContext, job_key: bytes) -> list[bytes]:
-    """The key of the first root of the workflow that has replaced this step's; empty if there is none."""
+    """A COMPLETED job has no pause of its own, so the pause of its successor counts, or else that of its workflow."""
     writer = context.writer
-    named = get_declaration(writer, declared_keys.workflow_name(holds.workflow_of(context, job_key)))
+    if job_row[rows.JOB_STATE] != rows.JOB_COMPLETED or context.level < levels.LEVEL_3:
+        return job_row[rows.JOB_STATE] == rows.JOB_PAUSED
+    present = [key for key in heirs.of_job(context, job_key) if not leaving.is_retired(writer, key)]
+    if any(row[rows.JOB_STATE] in rows.PAUSED_STATES for _, row in writer.get_many(context.tables.jobs, present)):
+        return True
+    workflow = holds.workflow_of(context, job_key)
+    named = get_declaration(writer, declared_keys.workflow_name(workflow))
     declared = get_declaration(writer, declared_keys.key_of(named)) if named is not None else None
-    steps = map(keys.pack_id, range(declared.id, declared.id + declared.count) if declared is not None else ())
-    return list(islice((key for key in steps if writer.get(context.tables.waits, key) is None), 1))
+    return _has_only_paused_steps(context, declared.id if declared is not None else workflow)
+
+
+def _has_only_paused_steps(context: ApplyContext, workflow: int) -> bool:
+    """Steps that have ended do not count. The search stops at the first step that can start."""
+    has_paused = False
+    for job in range(workflow, workflow + (workflow_size(context.writer, workflow) or 0)):
+        job_row = context.writer.get(context.tables.jobs, keys.pack_id(job))
+        if job_row is not None and job_row[rows.JOB_STATE] in _CAN_START:
+            return False
+        has_paused |= job_row is not None and job_row[rows.JOB_STATE] in rows.PAUSED_STATES
+    return has_paused
 
 
 def _plan(context: ApplyContext, number: int, backfill: BackfillRow, next_ms: int) -> None:
