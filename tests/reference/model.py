@@ -305,8 +305,6 @@ class Model:
                 job.heard.setdefault(key, {})[upstream] = end
                 self.judge(job)
         heir = upstream.successor
-        while heir and heir.recurs and not self.followers(heir):
-            heir = heir.successor
         if upstream.recurs and heir and heir.recurs:
             self._news.append((heir, time_ms, end, may_begin))
 
