@@ -93,3 +93,24 @@ async def test_a_call_over_several_namespaces_is_in_the_trail_of_each(api: Api, 
     api.core.apply(command_pb2.Command(reclaim=command_pb2.Reclaim(limit=1_000, audit_age_ms=1)))
     view = api.core.machine.view()
     assert view.entries(view.tables.audit_links) == 0
+
+
+async def test_a_replaced_workflow_lists_the_calls_that_reached_it_through_its_successor(sdk: Client) -> None:
+    old = (await sdk.ensure_workflow(flow(""))).id
+    await sdk.trigger_workflow(old)
+    new = (await sdk.ensure_workflow(flow("", Node("d", JobSpec("h"), depends_on=["a"])))).id
+    await sdk.pause(new + 1)
+    await sdk.resume_workflow(new)
+    await sdk.trigger_workflow("etl", ignore_overlap=True)
+    await sdk.cancel_workflow("etl")
+    since = (await trail(sdk, "default", old + 1))[2:]
+    assert since == ["workflow.replace", "job.pause", "workflow.resume", "workflow.cancel"]
+
+
+@pytest.mark.parametrize(("key", "reached"), [("sync", ["job.cancel"]), (3, [])])
+async def test_a_replaced_job_lists_a_cancel_by_name(sdk: Client, key: int | str, reached: list[str]) -> None:
+    old = (await sdk.ensure_job(JobSpec("h", name="sync", cron=YEARLY))).id
+    await sdk.trigger(old)
+    await sdk.ensure_job(JobSpec("h", name="sync", depends_on=[(await sdk.create("h", cron=YEARLY)).id]))
+    await sdk.cancel(key)
+    assert (await trail(sdk, "default", old))[2:] == ["job.replace", *reached]

@@ -12,10 +12,10 @@ from raftsched.model import levels
 from raftsched.model.errors import WorkflowNotFound
 from raftsched.state.context import ApplyContext, check_column
 from raftsched.state.results import BulkActionCreated, Result
-from raftsched.state.rules.jobs import bulk_actions
+from raftsched.state.rules.jobs import bulk_actions, declarations
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.environment import Table
-from raftsched.store.jobs import declared_keys
+from raftsched.store.jobs import declared_keys, namesakes
 from raftsched.store.jobs.backfill_rows import BackfillRow, backfill_key
 from raftsched.store.jobs.declarations import find_workflow, get_declaration, with_prefix, workflow_size
 from raftsched.store.records import audit_rows
@@ -24,6 +24,8 @@ from raftsched.v1 import audit_pb2
 _SECTION_SUBJECTS = 200
 _PASSING_NAMES = ("job.create", "job.replace", "job.prune", "job.cancel", "job.delete")
 _ON_WORKFLOWS = (command_pb2.ChangeWorkflow, command_pb2.TriggerWorkflow)
+# These verbs reach the earlier holders of a name, even if the call gives the id of its present holder.
+_REACHING_BACK = (".pause", ".resume", ".prune")
 
 
 def apply_recorded(
@@ -34,6 +36,7 @@ def apply_recorded(
     is_create = isinstance(operation, command_pb2.CreateJobs | command_pb2.CreateEach)
     jobs = () if is_create else _jobs_of(context, operation)
     namespaces = namespaces_of(context, jobs)
+    earlier = _earlier_holders(context, record.action, operation, jobs)
     _name_subject(context, record, operation, jobs)
     written, newest_job = context.writer.written_rows, context.state.jobs
     result = apply(context, operation)
@@ -51,7 +54,7 @@ def apply_recorded(
         _put(context, context.tables.audit_creates, context.token, record, created)
         _link(context, keys.pack_id(context.token), shared)
         return result
-    subjects = [audit_rows.job_subject(job) for job in jobs]
+    subjects = [audit_rows.job_subject(job) for job in (*jobs, *earlier)]
     if command.request and not created and not command.HasField("once"):
         # Without a request_id, the second copy of a proposal may write the same rows again.
         subjects.append(audit_rows.proposal_subject(command.request))
@@ -118,6 +121,23 @@ def _jobs_of(context: ApplyContext, operation: Any) -> Sequence[int]:
             return [BackfillRow.unpack(value).job] if value is not None else []
     job = getattr(operation, "job", None)
     return [job] if job and isinstance(job, int) else []
+
+
+def _earlier_holders(context: ApplyContext, action: str, operation: Any, jobs: Sequence[int]) -> list[int]:
+    """The replaced and pruned jobs that an operation reaches through the name of its own jobs."""
+    if not jobs or context.level < levels.LEVEL_3:
+        return []
+    writer, is_change = context.writer, isinstance(operation, command_pb2.ChangeWorkflow)
+    by_name = operation.workflow.name if is_change else getattr(operation, "by_name", False)
+    if not (by_name or action.endswith(_REACHING_BACK)):
+        return []
+    if is_change or action == "workflow.prune":
+        workflows = namesakes.of_workflow(writer, jobs[0])
+        return [job for first in workflows for job in range(first, first + (workflow_size(writer, first) or 0))]
+    job_key = keys.pack_id(jobs[0])
+    job_row = writer.get(context.tables.jobs, job_key)
+    named = declarations.earlier_jobs(context, job_key, job_row) if job_row is not None else {}
+    return sorted({*map(keys.unpack_id, named), *namesakes.of_step(writer, jobs[0])})
 
 
 def _name_subject(context: ApplyContext, record: audit_pb2.AuditRecord, operation: Any, jobs: Sequence[int]) -> None:
