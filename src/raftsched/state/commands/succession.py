@@ -140,6 +140,7 @@ def replace(context: ApplyContext, declared: command_pb2.Declaration, created: S
     new_roots = [key for key in successors.values() if _is_series(_row(context, key))]
     ended: list[Ended] = []
     taken = set(namesakes.values())
+    keeps_pace = _may_keep_pace(context, jobs, namesakes)
     context.writer.delete(context.tables.declared, declared_keys.pruned(declared_keys.key_of(declared)))
     for job_key, job_row in jobs.items():
         if leaving.is_retired(context.writer, job_key):
@@ -151,7 +152,7 @@ def replace(context: ApplyContext, declared: command_pb2.Declaration, created: S
         namesake = namesakes.get(job_key)
         # A root without a predecessor follows the first old root, so that the roots share their ticks.
         takers = [key for key in new_roots if key == namesake or not (ended or key in taken)]
-        ended.append(_end_series(context, job_key, job_row, takers))
+        ended.append(_end_series(context, job_key, job_row, takers, keeps_pace=keeps_pace))
     if jobs:
         walks.drain(context, declared)
     earlier = [_nodes(context, declared, first) for first in draining(context.writer, declared_keys.key_of(declared))]
@@ -207,12 +208,26 @@ def _revoke_unbegun(context: ApplyContext, under_way: Sequence[unfinished.Execut
             revoke(context, execution_key, execution_row, worker_pb2.CANCEL_REASON_REQUESTED)
 
 
-def _end_series(context: ApplyContext, job_key: bytes, job_row: bytes, takers: Sequence[bytes]) -> Ended:
+def _may_keep_pace(context: ApplyContext, jobs: Mapping[bytes, bytes], namesakes: Mapping[bytes, bytes | None]) -> bool:
+    """Whether all roots are at the same tick of a paced catch-up, and each has a successor that can go on with it."""
+    roots = {job_key: job_row for job_key, job_row in jobs.items() if _is_series(job_row)}
+    return len({job_row[rows.JOB_SCHEDULED_FOR] for job_row in roots.values()}) == 1 and all(
+        context.writer.get(context.tables.extras, keys.extra(job_key, keys.EXTRA_PACED)) is not None
+        and (namesake := namesakes.get(job_key)) is not None
+        and _can_take_ticks(context, job_key, job_row, _row(context, namesake))
+        for job_key, job_row in roots.items()
+    )
+
+
+def _end_series(
+    context: ApplyContext, job_key: bytes, job_row: bytes, takers: Sequence[bytes], *, keeps_pace: bool
+) -> Ended:
     """Completes a recurring job after its due ticks. Takers with the same schedule get the ticks that are left."""
     before = job_row
     if job_row[rows.JOB_STATE] == rows.JOB_PAUSED:
         _pass_queue(context, job_key, job_row, takers)
-    job_row = update.fire_due_ticks(context, job_key, job_row)
+    if not keeps_pace:
+        job_row = update.fire_due_ticks(context, job_key, job_row)
     takers = [key for key in takers if _can_take_ticks(context, job_key, job_row, _row(context, key))]
     if not takers:
         return Ended(job_key, before, update.end_schedule(context, job_key, job_row, _UPDATED))
@@ -259,9 +274,11 @@ def _pass_ticks(context: ApplyContext, job_key: bytes, job_row: bytes, taker: by
     writer.delete(tables.starved, job_row[rows.JOB_SCHEDULE] + taker)
     taker_row = rows.changed_job(taker_row, scheduled_for_ms=keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR]))
     writer.put(tables.jobs, taker, taker_row)
-    if waits:
-        due_place.put(context, taker, taker_row)
     catch_up.caught_up(context, taker, taker_row)
+    if waits:
+        if (paced := writer.get(tables.extras, keys.extra(job_key, keys.EXTRA_PACED))) is not None:
+            writer.put(tables.extras, keys.extra(taker, keys.EXTRA_PACED), paced)
+        due_place.put(context, taker, taker_row)
     catch_up.keep_ticks(context, taker, taker_row)
     is_paused_alike = job_row[rows.JOB_STATE] == taker_row[rows.JOB_STATE]
     for kind in (keys.EXTRA_TICK_NUMBER, keys.EXTRA_PAUSE) if is_paused_alike else (keys.EXTRA_TICK_NUMBER,):

@@ -1,6 +1,7 @@
 """Replacing and pruning start nothing more, lose no owed work silently, and leave the old jobs within reach."""
 
 from dataclasses import replace
+from datetime import timedelta
 from typing import Any
 
 import pytest
@@ -285,3 +286,13 @@ async def test_a_pruned_root_that_will_never_run_takes_no_new_time(api: Api, sdk
     await outcomes(sdk, [])
     with pytest.raises(JobStateForbids, match="replaced or pruned"):
         await sdk.reschedule(2, run_at=START + MINUTE)
+
+
+async def test_a_replacement_goes_on_with_a_paced_catch_up(api: Api, sdk: Client) -> None:
+    paced = {"cron": "* * * * *", "catch_up": CatchUpPolicy.ALL, "catch_up_interval": timedelta(seconds=5)}
+    await outcomes(sdk, [etl(**paced)])
+    assert run_all(api, 240) == [("extract", 60), ("load", 60), ("mail", 60)]
+    await outcomes(sdk, [etl(Node("audit", JobSpec("audit"), depends_on=["mail"]), **paced)])
+    assert run_all(api, 4) == []
+    for tick_s in (120, 180, 240):
+        assert run_all(api, 5) == [(step, tick_s) for step in ("extract", "load", "mail", "audit")]
