@@ -15,7 +15,7 @@ _READS = ("why", "audit", "job get", "job occurrences", "execution get", "queue 
 _OF_JOB: dict[str, Callable[[World, Job], bool]] = {
     "NOT_DUE": lambda world, job: job.state == "SCHEDULED" and job not in world.model.due(),
     "FIRE_BACKLOG": lambda world, job: job in world.model.due(),
-    "JOB_PAUSED": lambda _, job: job.paused_ms > 0 or job.is_retired,
+    "JOB_PAUSED": lambda _, job: job.paused_ms > 0 or job.is_retired or job.is_queue_held,
     "CANCELLED": lambda _, job: job.is_cancelled or job.is_retired,
     "COMPLETED": lambda _, job: job.state == "COMPLETED",
     "UPSTREAM_UNFINISHED": lambda _, job: job.state == "BLOCKED",

@@ -97,6 +97,8 @@ class Deployments(Model):
             if all(job.is_cancelled or job.has_fired for job in steps):
                 return False
             for job in steps:
+                if verb == "pause":
+                    self.hold_queue(job)
                 getattr(self, verb)(job)
             return True
         for job in steps:
@@ -246,7 +248,6 @@ class Deployments(Model):
         roots = [job for job in live.values() if not job.upstreams]
         is_paused = bool(live) and all(job.is_paused for job in roots or live.values())
         for job in new:
-            job.forerunners = [one for one in self.predecessors(key) if one.step == job.step]
             before = live.get(job.step)
             if before and job.spec.delay is not None and job.spec.delay == before.spec.delay:
                 # A delay counts from the first call that named it.
@@ -255,6 +256,7 @@ class Deployments(Model):
             is_new_in_pause = is_paused and not (job.upstreams and is_kept)
             if outcome == "REPLACED" and ((before and before.is_paused) or is_new_in_pause):
                 self.pause(job)
+            job.forerunners = [one for one in self.predecessors(key) if one.step == job.step]
         namesakes = {job.step: job for job in old}
         for job in live.values():
             if job.spec.every:

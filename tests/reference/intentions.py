@@ -152,7 +152,7 @@ def change_jobs(world: World, step: Step) -> None:
 def _change_earlier_steps(world: World, verb: str, job: Job) -> None:
     """The pause or resume of a step reaches its namesakes in replaced workflows. A filter must match them itself."""
     for earlier in world.model.replaced_by(job.workflow) if verb in ("pause", "resume") else ():
-        if earlier.step == job.step and not earlier.is_gone:
+        if earlier.step == job.step and not earlier.is_gone and earlier.state != "COMPLETED":
             getattr(world.model, verb)(earlier)
 
 

@@ -76,12 +76,27 @@ class Model:
             return False
         if not job.is_paused:
             job.is_paused, job.paused_ms = True, self.now_ms
+            for earlier in () if job.is_retired else job.forerunners:
+                self.hold_queue(earlier)
         return True
 
+    def hold_queue(self, job: Job) -> None:
+        job.is_queue_held = job.state == "COMPLETED" and bool(job.queued)
+
+    def _release_queue(self, job: Job) -> None:
+        if job.is_queue_held:
+            job.is_queue_held = False
+            self._start_queued(job)
+
     def resume(self, job: Job) -> bool:
+        if job.is_queue_held:
+            self._release_queue(job)
+            return True
         if job.is_retired and not job.has_fired and not (job.workflow and job.upstreams):
             return False
         if job.state == "PAUSED":
+            for earlier in () if job.is_retired else job.forerunners:
+                self._release_queue(earlier)
             job.is_paused, job.resumed_ms = False, self.now_ms
             self._start_queued(job)
         return job.state not in (*ENDS, "COMPLETED")
@@ -276,7 +291,8 @@ class Model:
         execution.job.executions.append(execution)
 
     def _start_queued(self, job: Job) -> None:
-        if job.queued and not job.in_the_way and not job.is_paused:
+        job.is_queue_held &= bool(job.queued)
+        if job.queued and not (job.in_the_way or job.is_paused or job.is_queue_held):
             self._start(job.queued.pop(0))
 
     def _end(self, execution: Execution, state: str, counted_as: str = "") -> None:

@@ -223,8 +223,9 @@ EXTRA_DELAYED = 15
 EXTRA_READERS = 16
 EXTRA_LEAVING = 17
 EXTRA_PREDECESSOR = 18
+EXTRA_QUEUE_HELD = 19
 # The highest of these.
-EXTRA_LAST = 18
+EXTRA_LAST = 19
 
 
 def extra(job_key: bytes, kind: int) -> bytes:

@@ -54,6 +54,9 @@ def explain_occurrence(scene: Scene, job: JobRecord, item: OccurrenceRecord) -> 
     if item.queued and job.row.state in rows.PAUSED_STATES:
         summary = f"{name} holds back its run of {first} until the job is resumed"
         return [say("JOB_PAUSED", summary, "ask about the job for the pause", scene.ask_about(job.id))]
+    if item.queued and (paused_ms := scene.extra(job.id, keys.EXTRA_QUEUE_HELD)):
+        summary = f"{name} holds back its run of {first} since its workflow or successor was paused on"
+        return [say("JOB_PAUSED", f"{summary} {scene.at(paused_ms)}", "resume the job", f"job resume {job.id}")]
     if item.queued:
         summary = f"{name} holds back its run of {first} until the earlier runs have finished"
         return [say("OVERLAP", summary, "wait, or cancel the unfinished run", show)]

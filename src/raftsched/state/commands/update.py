@@ -67,6 +67,7 @@ def apply_update_job(context: ApplyContext, command: command_pb2.UpdateJob) -> J
         # The count begins anew.
         context.writer.delete(context.tables.extras, keys.extra(job_key, keys.EXTRA_RUNS))
         _take_name(context, job_key, job_row, profile.message.namespace)
+        overlap.release_waiting(context, job_key)
     return JobChanged(command.job)
 
 

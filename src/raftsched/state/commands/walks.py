@@ -15,7 +15,7 @@ from raftsched.state.rules.executions.revoke import revoke
 from raftsched.state.rules.firing import backfills
 from raftsched.state.rules.graphs import handover, holds
 from raftsched.state.rules.jobs import retired
-from raftsched.state.rules.occurrences import heirs, overlap, unfinished
+from raftsched.state.rules.occurrences import heirs, overlap, overlap_queue, unfinished
 from raftsched.store import keys, rows
 from raftsched.store.jobs import declared_keys, leaving
 from raftsched.store.jobs.declarations import graph_work, is_changing, with_prefix
@@ -103,11 +103,13 @@ def follow_ends(context: ApplyContext, ended: EndedExecutions, _status: Executio
 def _act(context: ApplyContext, walk: command_pb2.Walk, job_key: bytes, job_row: bytes) -> None:
     job, state = keys.unpack_id(job_key), job_row[rows.JOB_STATE]
     if walk.action == command_pb2.WALK_ACTION_PAUSE:
+        overlap_queue.hold(context, job_key, job_row)
         if pause.is_pausable(context, job_row) or state in rows.PAUSED_STATES:
             pause.pause_job(context, command_pb2.PauseJob(job=job, note=walk.note))
     elif walk.action == command_pb2.WALK_ACTION_RESUME:
         if state == rows.JOB_HELD or (state == rows.JOB_PAUSED and not leaving.is_retired(context.writer, job_key)):
             pause.resume_job(context, command_pb2.ResumeJob(job=job))
+        overlap.release_waiting(context, job_key)
     elif walk.action == command_pb2.WALK_ACTION_RELEASE:
         if state in _WAITS:
             context.graph.add(Work(WorkKind.JUDGE, job))

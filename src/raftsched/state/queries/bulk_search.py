@@ -58,10 +58,17 @@ def newest_first(view: View, action: bulk_pb2.BulkAction, newest_id: int) -> Ite
         if job_row and action.kind == bulk_pb2.BULK_KIND_CANCEL_JOBS and job_row[rows.JOB_STATE] == rows.JOB_COMPLETED:
             is_taken, read = _has_unfinished(view, job, job_row)
             cost += read * LOOKUP_COST
+        elif job_row and action.kind == bulk_pb2.BULK_KIND_RESUME_JOBS and not is_taken:
+            is_taken = _has_held_queue(view, job, job_row)
         if is_taken:
             yield Step(job, cost + LOOKUP_COST, found)
         else:
             yield Step(job - 1, cost + LOOKUP_COST)
+
+
+def _has_held_queue(view: View, job: int, job_row: bytes) -> bool:
+    held = keys.extra(keys.pack_id(job), keys.EXTRA_QUEUE_HELD)
+    return job_row[rows.JOB_STATE] == rows.JOB_COMPLETED and view.get(view.tables.extras, held) is not None
 
 
 def _has_unfinished(view: View, job: int, job_row: bytes) -> tuple[bool, int]:

@@ -44,13 +44,22 @@ def inherited(context: ApplyContext, job_key: bytes) -> list[unfinished.Executio
     """The unfinished executions of the job's predecessors."""
     if job_key not in context.heirs:
         return []
-    found = context.writer.get_many(context.tables.jobs, _predecessors(context, job_key))
+    found = earlier_holders(context, job_key)
     return [execution for key, job_row in found for execution in unfinished.under_way(context, key, job_row)[0]]
 
 
+def earlier_holders(context: ApplyContext, job_key: bytes) -> list[tuple[bytes, bytes]]:
+    """The keys and rows of the job's predecessors, oldest first."""
+    if job_key not in context.heirs:
+        return []
+    return context.writer.get_many(context.tables.jobs, _predecessors(context, job_key))
+
+
 def has_queue(context: ApplyContext, job_key: bytes) -> bool:
-    """Whether occurrences of an heir wait. Only an heir can owe runs that no execution of its own holds back."""
-    return job_key in context.heirs and bool(overlap_queue.of_job(context, job_key, 1))
+    """Whether occurrences may wait without an execution of the job before them: those of an heir, or held ones."""
+    return overlap_queue.is_held(context, job_key) or (
+        job_key in context.heirs and bool(overlap_queue.of_job(context, job_key, 1))
+    )
 
 
 def _predecessors(context: ApplyContext, job_key: bytes) -> list[bytes]:

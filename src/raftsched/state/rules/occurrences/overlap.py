@@ -102,7 +102,7 @@ def start_waiting(context: ApplyContext, job_key: bytes) -> None:
     if job_row is None or job_row[rows.JOB_STATE] in (rows.JOB_PAUSED, rows.JOB_HELD, rows.JOB_CANCELLED):
         return
     settings = context.catalog.profile(job_row[rows.JOB_PROFILE])
-    while first := overlap_queue.of_job(context, job_key, 1):
+    while (first := overlap_queue.of_job(context, job_key, 1)) and not overlap_queue.is_held(context, job_key):
         (occurrence,) = first
         overlap_queue.remove(context, job_key, occurrence.place)
         if start_deadline.is_over(context, settings, occurrence.scheduled_for_ms, occurrence.cause):
@@ -120,6 +120,13 @@ def start_waiting(context: ApplyContext, job_key: bytes) -> None:
         )
         _tell_instance(context, job_key, occurrence, keys.unpack_id(execution_key))
         return
+
+
+def release_waiting(context: ApplyContext, job_key: bytes) -> bool:
+    """Lets a held overlap queue go on. Returns whether it was held."""
+    if was_held := overlap_queue.release(context, job_key):
+        start_waiting(context, job_key)
+    return was_held
 
 
 def drop_waiting(context: ApplyContext, job_key: bytes, job_row: bytes, reason: int) -> None:

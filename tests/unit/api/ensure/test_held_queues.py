@@ -1,0 +1,74 @@
+"""The overlap queue of a COMPLETED or replaced job stands still during the pause of its workflow or its successor."""
+
+from typing import Any
+
+import pytest
+
+from raftsched.client import BulkKind, Client, JobSpec, Node, OverlapPolicy
+from raftsched.state.results import Leased
+from tests.unit.api.ensure.ensure_support import etl, follower, lease, outcomes, run_all
+from tests.unit.api.search.bulk_leader import Leader
+from tests.unit.api.support import Api
+
+QUEUEING: dict[str, Any] = {"cron": "* * * * *", "overlap": OverlapPolicy.QUEUE, "overlap_limit": 5}
+MORE = Node("more", JobSpec("more"), depends_on=["load"])
+QUEUED = [("extract", 120), ("extract", 180)]
+
+
+def fill_queue(api: Api) -> Leased:
+    """Returns the run that two further ticks wait for."""
+    first, *_ = [lease(api, 60) for _ in range(3)]
+    return first
+
+
+def extracts(api: Api, after_s: int = 0) -> list[tuple[str, int]]:
+    return [one for one in run_all(api, after_s) if one[0] == "extract"]
+
+
+@pytest.mark.parametrize("way", ["workflow", "advice", "filter"])
+@pytest.mark.parametrize("is_replaced", [False, True])
+async def test_a_workflows_pause_holds_the_queue(api: Api, sdk: Client, is_replaced: bool, way: str) -> None:
+    await outcomes(sdk, [etl(**QUEUEING, max_runs=3 + is_replaced)])
+    running = fill_queue(api)
+    if is_replaced:
+        await outcomes(sdk, [etl(MORE, **QUEUEING)])
+    await sdk.pause_workflow("etl")
+    api.core.succeed(running)
+    assert run_all(api) == []
+    if way == "workflow":
+        await sdk.resume_workflow("etl")
+    elif way == "advice":
+        answer = await sdk.explain(1)
+        assert "raftsched job resume 1" in [one.command for one in (answer, *answer.also)]
+        await sdk.resume(1)
+    else:
+        await sdk.create_bulk_action(BulkKind.RESUME_JOBS, handler="extract")
+        assert Leader(api).step()
+    assert extracts(api) == QUEUED
+
+
+async def test_the_held_queue_goes_before_the_successors_ticks(api: Api, sdk: Client) -> None:
+    await outcomes(sdk, [etl(**QUEUEING)])
+    running = fill_queue(api)
+    await outcomes(sdk, [etl(MORE, **QUEUEING)])
+    lease(api, 60)
+    await sdk.pause(4)
+    api.core.succeed(running)
+    assert extracts(api) == []
+    await sdk.resume(4)
+    assert extracts(api) == [*QUEUED, ("extract", 240)]
+    assert (await sdk.get(1)).state == "CANCELLED"
+
+
+@pytest.mark.parametrize(("verb", "runs"), [("resume", QUEUED), ("cancel", [])])
+async def test_the_name_reaches_the_held_queue_of_a_job(api: Api, sdk: Client, verb: str, runs: list[Any]) -> None:
+    upstream = JobSpec("up", name="up", cron="@yearly")
+    await outcomes(sdk, [JobSpec("extract", name="extract", **QUEUEING), upstream])
+    running = fill_queue(api)
+    await outcomes(sdk, [follower("extract", "up"), upstream])
+    await sdk.pause("extract")
+    api.core.succeed(running)
+    assert run_all(api) == []
+    await getattr(sdk, verb)("extract")
+    assert run_all(api) == runs
+    assert (await sdk.get(1)).state == "CANCELLED"
