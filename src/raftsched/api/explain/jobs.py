@@ -6,7 +6,7 @@ from raftsched.api.explain.executions import explain_execution
 from raftsched.api.explain.obstacles import missing_service
 from raftsched.api.explain.occurrences import explain_backfill, explain_marks, explain_occurrence
 from raftsched.api.explain.scene import Scene, pause_words, reason_of, say, withdraw
-from raftsched.api.explain.upstreams import current_instance_ms, failed_upstreams, unfinished_upstreams
+from raftsched.api.explain.upstreams import current_instance_ms, failed_upstreams, lost_upstreams, unfinished_upstreams
 from raftsched.api.schedules.preview import registered_plan, runs_left
 from raftsched.model.phrases import caller_name, counted, rough_span
 from raftsched.model.transitions import TERMINAL, ExecutionState
@@ -84,7 +84,7 @@ def explain_state(scene: Scene, job: JobRecord) -> list[Explanation]:
         case rows.JOB_BLOCKED:
             found = unfinished_upstreams(scene, job, current_instance_ms(scene, job))
         case rows.JOB_UPSTREAM_FAILED:
-            found = failed_upstreams(scene, job, 0, f"{name} cannot run")
+            found = lost_upstreams(scene, job) or failed_upstreams(scene, job, 0, f"{name} cannot run")
         case _:
             return []
     return [found]

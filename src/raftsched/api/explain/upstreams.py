@@ -56,6 +56,21 @@ def unfinished_upstreams(scene: Scene, job: JobRecord, instance_ms: int) -> Expl
     )
 
 
+def lost_upstreams(scene: Scene, job: JobRecord) -> Explanation | None:
+    """Explains a recurring job that has no recurring upstream left, whatever its rule. None for any other job."""
+    assert job.wait is not None
+    gone = list(id_columns.unpack_ids(job.wait.gone))
+    if not gone or len(gone) < job.wait.total - job.wait.once:
+        return None
+    return say(
+        "UPSTREAM_FAILED",
+        f"{scene.job(job.id)} gets no further tick because {scene.jobs(gone)} will not run again",
+        "register the job again, below an upstream that runs",
+        scene.ask_about(gone[0]),
+        blocking_job_ids=gone[:MOST_BLOCKING],
+    )
+
+
 def failed_upstreams(scene: Scene, job: JobRecord, instance_ms: int, subject: str) -> Explanation:
     """Explains an instance whose rule cannot be met. Its outcomes may have been dropped since."""
     outcomes = _outcomes(scene, job, instance_ms)

@@ -2,7 +2,7 @@
 
 from datetime import timedelta
 
-from raftsched.client import JobSpec, Node, WorkflowSpec
+from raftsched.client import DependencyRule, JobSpec, Node, WorkflowSpec
 from raftsched.internal.v1 import command_pb2
 from tests.unit.api.desk import Desk
 from tests.unit.api.ensure.ensure_support import with_ticks
@@ -78,3 +78,11 @@ async def test_a_name_with_a_leading_hyphen_is_not_taken_for_an_option(desk: Des
     job = await desk.ready(queue="-q")
     await desk.client.pause_queue("-q")
     assert (await why(desk, job, "QUEUE_PAUSED NO_WORKER")).command == "raftsched queue resume -- -q"
+
+
+async def test_a_follower_without_further_ticks_does_not_blame_its_rule(desk: Desk) -> None:
+    upstream = await desk.create(cron=HOURLY)
+    follower = await desk.create(depends_on=[upstream], rule=DependencyRule.ALL_DONE)
+    await desk.client.cancel(upstream)
+    answer = await why(desk, follower, "UPSTREAM_FAILED", f"no further tick because job {upstream} will not run again")
+    assert answer.command == f"raftsched why {upstream}"
