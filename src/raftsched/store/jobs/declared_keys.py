@@ -9,6 +9,8 @@ REMEMBERED = b"R"
 PARKED = b"P"
 # (prefix, the key of a declaration, first job u64) -> empty, while these jobs are drained. From level 3 on.
 DRAINING = b"L"
+# The prefix of all walks.
+WALKS = b"W"
 
 
 def declaration(kind: int, namespace: str, name: str) -> bytes:
@@ -32,7 +34,7 @@ def workflow_name(workflow: int) -> bytes:
 
 def walks_of(first: int) -> bytes:
     """The prefix of the walks over the jobs from this id on."""
-    return b"W" + keys.pack_id(first)
+    return WALKS + keys.pack_id(first)
 
 
 def walk(first: int, token: int) -> bytes:
@@ -42,7 +44,7 @@ def walk(first: int, token: int) -> bytes:
 
 def unpack_walk(key: bytes) -> tuple[int, int]:
     """The first job and the token."""
-    return keys.unpack_pair(key.removeprefix(b"W"))
+    return keys.unpack_pair(key.removeprefix(WALKS))
 
 
 def awaited(job_key: bytes) -> bytes:
