@@ -122,6 +122,8 @@ function actions(workflow) {
   // A replay can bring back the steps that a failure has stopped.
   const mayGoOn = status === "COMPLETED" && workflow.last_run?.counts?.some((one) => one.status === "UPSTREAM_FAILED");
   const isOpen = mayGoOn || (status !== "COMPLETED" && status !== "CANCELLED");
+  const replaced = workflow.name ? " Runs of a workflow that this one has replaced go on." : "";
+  const effect = `Every step and its unfinished runs are cancelled.${replaced}`;
   const pause = () =>
     askPause(name, "No further step fires. Runs under way go on.", (note) =>
       change("POST /api/workflows/{workflow_id}:pause", { workflow_id, note }),
@@ -142,7 +144,7 @@ function actions(workflow) {
       ? action("Resume", "ResumeWorkflow", () => change("POST /api/workflows/{workflow_id}:resume", { workflow_id }))
       : isOpen && action("Pause", "PauseWorkflow", pause),
     isOpen &&
-      finalAction("Cancel", "CancelWorkflow", name, "Every step and its unfinished runs are cancelled.", () =>
+      finalAction("Cancel", "CancelWorkflow", name, effect, () =>
         change("DELETE /api/workflows/{workflow_id}", { workflow_id }),
       ),
   ];
