@@ -57,7 +57,7 @@ def test_neighbours_fire_fail_and_succeed_as_blocks(monkeypatch: pytest.MonkeyPa
         missed.add(name)
         monkeypatch.setattr(owner, name, watched)
 
-    expect(due, "_value", lambda kind, count: kind == rows.DUE_RETRY and count > 1)
+    expect(due, "count_of", lambda value: value.startswith(rows.DUE_RETRY) and len(value) > 1)
     expect(shared_attempts, "add", lambda _writer, _common, failed: failed)
     expect(one_off_successes, "spawn_dependents", lambda _context, met: len(met) > 1)
     expect(FireAhead, "_pick", lambda ahead, _keys, lanes: ahead._fed.intersection(lanes))
