@@ -451,6 +451,7 @@ class Catalog:
         self._writer.delete(self._tables.profile_ids, keys.content(value[rows.PROFILE.size :]))
         self._profiles.pop(key, None)
         self._traits.pop(keys.unpack_small_id(key), None)
+        self._settings.clear()
 
     def remove_schedule(self, key: bytes, value: bytes) -> None:
         self._writer.delete(self._tables.schedules, key)
