@@ -39,6 +39,13 @@ def _is_remembered(job: Job) -> bool:
     return has_run and not job.is_gone if job.is_pruned else has_run or not job.is_gone
 
 
+def _has_left(job: Job, time_ms: int) -> bool:
+    """Whether the deployment under way has ended an upstream, or has made it UPSTREAM_FAILED without this tick."""
+    sources = [one for one in job.upstreams if one.recurs]
+    is_dry = bool(sources) and not job.is_paused and all(one.is_retired and not one.unfinished for one in sources)
+    return job.is_retired and (not job.unfinished or (is_dry and time_ms not in job.heard))
+
+
 class Deployments(Model):
     def __init__(self, now_ms: int) -> None:
         super().__init__(now_ms)
@@ -290,7 +297,7 @@ class Deployments(Model):
         sources = [one for one in heir.upstreams if one.recurs]
         for time_ms in job.unstarted if job.recurs else ():
             ends = dict(zip(job.upstreams, self.ends(job, time_ms), strict=True))
-            ends |= {one: "skipped" for one in ends if not ends[one] and one.is_retired and not one.unfinished}
+            ends |= {one: "skipped" for one in ends if not ends[one] and _has_left(one, time_ms)}
             del job.heard[time_ms]
             if not sources or not known.keys() >= set(sources):
                 self.counts[job.spec.namespace, "skipped"] += 1
