@@ -5,6 +5,7 @@ import pickle
 import queue
 import socket
 import threading
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -349,17 +350,15 @@ async def test_a_guest_is_answered_that_knows_less_than_what_is_not_applied_yet(
     await node.start()
     try:
         with socket.create_server(peer_address(addresses[2])) as server:
-            server.settimeout(10)
+            server.settimeout(DEADLINE_S)
             # It leads, so that Raft has nothing more to say of members.
             await propose(node)
-            await result(node.call(lambda: node.peers.set_peers({1: addresses[1]}, 9, 1)))
-            hello = peer_pb2.Hello(node=7, cluster="test", to=1, address=addresses[2], membership_index=5)
-            guest = call(addresses[1], peer_pb2.PeerMessage(hello=hello))
-            assert guest.hear().HasField("welcome")
-            answering = PeerConnection((await asyncio.to_thread(server.accept))[0])
-            assert answering.hear().hello.to == 7
-            for connection in (guest, answering):
-                connection.close()
+            await result(node.call(lambda: node.peers.set_peers({1: addresses[1]}, 9_000, 1)))
+            hello = peer_pb2.Hello(node=7, cluster="test", to=1, address=addresses[2], membership_index=5_000)
+            with closing(call(addresses[1], peer_pb2.PeerMessage(hello=hello))) as guest:
+                assert guest.hear().HasField("welcome")
+                with closing(PeerConnection((await asyncio.to_thread(server.accept))[0])) as answering:
+                    assert answering.hear().hello.to == 7
     finally:
         await node.stop()
 
