@@ -345,16 +345,16 @@ async def test_a_member_that_knows_more_is_answered_where_it_says_that_it_is_now
 
 
 async def test_a_guest_is_answered_that_knows_less_than_what_is_not_applied_yet(tmp_path: Path) -> None:
-    addresses = free_addresses(2)
-    node = LiveNode(1, tmp_path, {1: addresses[1]})
+    addresses = free_addresses(3)
+    guest_address = addresses.pop(3)
+    # Its peer is away, so Raft has nothing to say of members. A lone leader would stop at the guest's call.
+    node = LiveNode(1, tmp_path, addresses)
     await node.start()
     try:
-        with socket.create_server(peer_address(addresses[2])) as server:
+        with socket.create_server(peer_address(guest_address)) as server:
             server.settimeout(DEADLINE_S)
-            # It leads, so that Raft has nothing more to say of members.
-            await propose(node)
-            await result(node.call(lambda: node.peers.set_peers({1: addresses[1]}, 9_000, 1)))
-            hello = peer_pb2.Hello(node=7, cluster="test", to=1, address=addresses[2], membership_index=5_000)
+            await result(node.call(lambda: node.peers.set_peers(addresses, 9, 1)))
+            hello = peer_pb2.Hello(node=7, cluster="test", to=1, address=guest_address, membership_index=5)
             with closing(call(addresses[1], peer_pb2.PeerMessage(hello=hello))) as guest:
                 assert guest.hear().HasField("welcome")
                 with closing(PeerConnection((await asyncio.to_thread(server.accept))[0])) as answering:
