@@ -84,19 +84,17 @@ def alarms(cluster: Cluster) -> list[set[int]]:
 def test_full_disks_refuse_new_jobs_until_old_ones_are_deleted(cluster: Cluster) -> None:
     registered = job_pb2.Job(handler="raw", queue=QUEUE, run_at=timestamp(now_ms()))
     registered_id = cluster.api.create(registered).job.id
+    accepted = one_more()
+    assert not refusal_by(cluster, 1, accepted)
     old = [job for _ in range(BATCHES) for job in cluster.api.create_batch([later(BATCH_PAYLOAD)] * BATCH)]
-    accepted = []
-    for number in itertools.cycle((1, 2, 3)):
-        request = one_more()
-        if reason := refusal_by(cluster, number, request):
-            assert reason == "DISKS_NEARLY_FULL"
-            break
-        accepted.append(request)
+    # The last batch may touch the reserve, so the first of these may be refused already.
+    reasons = (refusal_by(cluster, number, one_more()) for number in itertools.cycle((1, 2, 3)))
+    assert next(filter(None, reasons)) == "DISKS_NEARLY_FULL"
     told = {cluster_pb2.ALARM_KIND_DISK, cluster_pb2.ALARM_KIND_NO_NEW_WORK}
     until(lambda: all(told <= kinds for kinds in alarms(cluster)), "all nodes know of it")
     assert [refusal_by(cluster, number, one_more()) for number in (1, 2, 3)] == ["DISKS_NEARLY_FULL"] * 3
 
-    assert cluster.api.create(accepted[0].job, accepted[0].request_id).existed
+    assert cluster.api.create(accepted.job, accepted.request_id).existed
     with RawWorker(cluster.node(cluster.leader())) as worker:
         worker.hello("runs what there is", QUEUE)
         worker.credit(1)
