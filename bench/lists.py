@@ -27,7 +27,6 @@ from raftsched import v1
 from raftsched.api.jobs.messages import timestamp
 from raftsched.api.run import SWITCH_INTERVAL_S
 from raftsched.internal.v1.command_pb2 import Command
-from raftsched.model import levels
 from raftsched.model.limits import DAY_MS
 from raftsched.store import id_columns
 from tests.unit.api.support import Api, LocalCore, another_node
@@ -123,7 +122,7 @@ async def measure_lists(folder: Path) -> None:
 def measure_index(folder: Path) -> None:
     """Fires, leases and acknowledges the same batches in two stores in turn. Only one keeps the index."""
     stores = {"with_index_us": History(folder / "with"), "without_index_us": History(folder / "without")}
-    stores["without_index_us"].context.executions.level = levels.LEVEL_1
+    vars(stores["without_index_us"].context.executions)["index"] = lambda *_: None
     spent_s: dict[str, list[float]] = {name: [] for name in stores}
     for _ in range(HOT_ROUNDS):
         for name, store in stores.items():

@@ -26,13 +26,13 @@ LAYERS = ("django", "outbox", "testing", "cli", "api", "node", "dispatch", "raft
 PURE_LAYERS = ("state", "model")
 NOT_IN_PURE_LAYERS = {"grpc", "asyncio", "threading", "time", "random"}
 
-# The other rooms of state/ that each room may import.
+# The other rooms of state/ that each room may import. `earlier` stands beside them, and has a test of its own below.
 STATE_ROOMS = {
     "machine": {"commands", "rules", "context", "memory", "results"},
     "commands": {"earlier", "rules", "context", "memory", "results"},
-    "earlier": {"rules", "context", "memory"},
+    "earlier": {"commands", "rules", "context", "memory", "results"},
     "rules": {"context", "memory", "results"},
-    "context": {"memory", "results"},
+    "context": {"earlier", "memory", "results"},
     "queries": {"memory"},
     "memory": {"results"},
     "results": set(),
@@ -157,6 +157,16 @@ def test_the_rooms_of_state_import_downwards_only(import_graph: dict[str, set[st
         for imported in import_graph[module] & rooms.keys()
         if rooms[imported] not in {room, *STATE_ROOMS[room]}
     ]
+
+
+def test_only_the_files_that_choose_by_level_import_the_earlier_levels(import_graph: dict[str, set[str]]) -> None:
+    earlier = {module for module in import_graph if module.startswith("raftsched.state.earlier")}
+    importers = {
+        module.removeprefix("raftsched.state.")
+        for module in import_graph.keys() - earlier
+        if import_graph[module] & earlier
+    }
+    assert importers == {"context", "commands.fire"}
 
 
 def test_the_client_does_not_import_the_worker(import_graph: dict[str, set[str]]) -> None:

@@ -6,9 +6,13 @@ from collections import defaultdict
 from collections.abc import Callable, Hashable, Iterable, Sequence
 from typing import TypeVar
 
+from raftsched.model import levels
 from raftsched.model.errors import InvalidField
 from raftsched.model.suspicion import is_suspect
 from raftsched.model.transitions import ExecutionState
+from raftsched.state.earlier.executions import ExecutionsOfLevel1, ExecutionsOfLevel2
+from raftsched.state.earlier.feed import FeedOfLevel1, FeedOfLevel2
+from raftsched.state.earlier.names import NameWriterOfLevel1
 from raftsched.state.memory.access import AccessBook
 from raftsched.state.memory.alerts import AlertBook
 from raftsched.state.memory.catalog import Catalog
@@ -27,6 +31,7 @@ from raftsched.state.results import Effects
 from raftsched.store import keys, rows
 from raftsched.store.environment import Store, level_of
 from raftsched.store.executions.table import Executions
+from raftsched.store.jobs.names import NameWriter
 from raftsched.store.meta import meta_keys, meta_rows
 from raftsched.store.meta.rewind_rows import META_REWIND, RewindRow
 from raftsched.store.writer import Writer
@@ -34,6 +39,11 @@ from raftsched.v1 import audit_pb2
 
 T = TypeVar("T")
 L = TypeVar("L", bound=Hashable)
+
+_WRITERS_OF_LEVEL: dict[int, tuple[type[Executions], type[Feed], type[NameWriter]]] = {
+    levels.LEVEL_1: (ExecutionsOfLevel1, FeedOfLevel1, NameWriterOfLevel1),
+    levels.LEVEL_2: (ExecutionsOfLevel2, FeedOfLevel2, NameWriter),
+}
 
 
 class ApplyContext:
@@ -44,15 +54,11 @@ class ApplyContext:
         self.node_id = node_id
         self.writer = Writer(store)
         self.tables = store.tables
-        # Behaviour that is new at a level asks for it here; see model/levels.py.
-        self.level = level_of(self.writer)
-        self.executions = Executions(self.writer)
         value = self.writer.get(self.tables.meta, meta_keys.META_STATE)
         self.state = meta_rows.StateRow.unpack(value) if value is not None else meta_rows.StateRow()
         self.rewind = RewindRow.unpack(self.writer.get(self.tables.meta, META_REWIND))
         self.catalog = Catalog(self.writer, self.state)
-        self.feed = Feed(self.writer, self.catalog, level=self.level)
-        self.executions.on_transition = self.feed.executions
+        self._take_level(level_of(self.writer))
         self.sessions = self._load_sessions()
         self.crews = Crews(self.writer, self.sessions)
         self.limits = Limits(self.writer, self.catalog)
@@ -89,6 +95,21 @@ class ApplyContext:
         self.caller = audit_pb2.Caller()
         # Told of executions that have ended, see endings.py.
         self.end_followers: Sequence[Callable[[ApplyContext, EndedExecutions, ExecutionState], None]] = ()
+
+    def rise_to(self, level: int) -> None:
+        """Replaces `executions`, `feed` and `names`, so nothing else may keep these from one command to the next."""
+        changes = self.feed.changes
+        self._take_level(level)
+        self.feed.changes = changes
+
+    def _take_level(self, level: int) -> None:
+        # Behaviour that is new at a level asks for it here; see model/levels.py.
+        self.level = level
+        executions, feed, names = _WRITERS_OF_LEVEL.get(level, (Executions, Feed, NameWriter))
+        self.executions: Executions = executions(self.writer)
+        self.feed: Feed = feed(self.writer, self.catalog)
+        self.names: NameWriter = names(self.writer)
+        self.executions.on_transition = self.feed.executions
 
     def ready_for(self, suspicion: int) -> ReadyLanes:
         """The ready queue in which PENDING executions of that suspicion wait."""

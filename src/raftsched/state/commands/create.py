@@ -26,7 +26,6 @@ from raftsched.state.rules.occurrences import heirs
 from raftsched.state.rules.requests import idempotency_keys
 from raftsched.store import id_columns
 from raftsched.store.jobs import declared_keys
-from raftsched.store.jobs import names as job_names
 from raftsched.store.jobs.declarations import with_prefix
 
 
@@ -69,7 +68,7 @@ def apply_create_jobs(
         workflows.write(context, command.nodes, first)
     if names:
         job_keys = id_columns.pack_id_range(first, count)
-        job_names.put_many(context.writer, [*names], [job_keys[number] for number in names.values()])
+        context.names.put_many([*names], [job_keys[number] for number in names.values()])
         if any(with_prefix(context.writer, context.tables.declared, declared_keys.DRAINING)):
             for name, number in names.items():
                 heirs.link_by_name(context, *name, job_keys[number])

@@ -193,7 +193,7 @@ def _check_name_is_free(context: ApplyContext, job_row: bytes, namespace: str) -
 def _take_name(context: ApplyContext, job_key: bytes, job_row: bytes, namespace: str) -> None:
     name = rows.JobRow.unpack(job_row).name
     if name:
-        job_names.put(context.writer, namespace, name, job_key)
+        context.names.put(namespace, name, job_key)
 
 
 def _payload(context: ApplyContext, job_key: bytes, job_row: bytes) -> bytes:
@@ -324,7 +324,7 @@ def _change_tail(
         if old:
             job_names.free(context.writer, namespace, old, job_key)
         if new.name:
-            job_names.put(context.writer, namespace, new.name, job_key)
+            context.names.put(namespace, new.name, job_key)
     name = new.name if command.changes_name else old
     return rows.relabelled_job(job_row, name, new.labels.items())
 

@@ -4,7 +4,6 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from itertools import groupby
 
-from raftsched.model import levels
 from raftsched.model.errors import ImpossibleState
 from raftsched.state.memory.catalog import Catalog, Traits
 from raftsched.store import id_columns, keys, rows
@@ -95,18 +94,13 @@ class MixedChange:
 
 
 class Feed:
-    """Records nothing before level 2. `changes` holds those of the present entry, in the order they were made."""
+    """`changes` holds those of the present entry, in the order they were made."""
 
-    def __init__(self, writer: Writer, catalog: Catalog, *, level: int) -> None:
+    def __init__(self, writer: Writer, catalog: Catalog) -> None:
         self._writer = writer
         self._catalog = catalog
-        self.level = level
         self._head = FeedHead.read(writer)
         self.changes: list[Change | MixedChange] = []
-
-    @property
-    def _is_on(self) -> bool:
-        return self.level >= levels.LEVEL_2
 
     def begin(self, kept_after: int) -> None:
         """Starts recording. Changes up to the index `kept_after` count as no longer kept."""
@@ -114,28 +108,21 @@ class Feed:
 
     def executions(self, changed: Sequence[Group], event_type: int = 0) -> None:
         """Records that executions have entered their present states, or else an event of the given type."""
-        if not self._is_on:
-            return
-        found: dict[Source, dict[int, list[Change]]] = {}
+        found: dict[Source, dict[int, list[Group]]] = {}
         common = {traits.source for traits in self._catalog.traits(groups.tally(changed))} if changed[1:] else set()
         for one in changed:
             each = self._catalog.traits_of(groups.profile_ids(one.heads)) if len(common) != 1 else []
             its_type, (source, *others) = event_type or one.status, {traits.source for traits in set(each)} or common
-            if not others:
-                parts = [Change(its_type, source, executions=[(one, range(one.count))], job_columns=[one.jobs])]
-            elif self.level >= levels.LEVEL_3:
+            if others:
                 self.changes.append(MixedChange(its_type, one, each))
-                continue
             else:
-                parts = MixedChange(its_type, one, each).by_source()
-            for part in parts:
-                found.setdefault(part.source, {}).setdefault(its_type, []).append(part)
+                found.setdefault(source, {}).setdefault(its_type, []).append(one)
         for source, by_type in found.items():
-            for its_type, parts in by_type.items():
+            for its_type, alike in by_type.items():
                 change = self._change(its_type, source)
-                for part in parts:
-                    change.executions += part.executions
-                    change.job_columns += part.job_columns
+                for one in alike:
+                    change.executions.append((one, range(one.count)))
+                    change.job_columns.append(one.jobs)
 
     def _sources(self, profiles: Sequence[bytes]) -> Iterable[Source]:
         known = {key: self._catalog.profile(key).source for key in dict.fromkeys(profiles)}
@@ -145,13 +132,10 @@ class Feed:
         self.executions([columns.of_row(keys.unpack_id(execution_key), execution_row)], event_type)
 
     def job(self, event_type: int, job_key: bytes, job_row: bytes, skip_reason: int = 0) -> None:
-        if self._is_on:
-            source = self._catalog.profile(job_row[rows.JOB_PROFILE]).source
-            self._change(event_type, source, skip_reason).job_keys.append(job_key)
+        source = self._catalog.profile(job_row[rows.JOB_PROFILE]).source
+        self._change(event_type, source, skip_reason).job_keys.append(job_key)
 
     def jobs(self, event_type: int, job_keys: Sequence[bytes], job_rows: Iterable[bytes]) -> None:
-        if not self._is_on:
-            return
         groups: dict[Source, list[bytes]] = {}
         start = 0
         for source, alike in groupby(self._sources([job_row[rows.JOB_PROFILE] for job_row in job_rows])):
@@ -162,7 +146,7 @@ class Feed:
             self._change(event_type, source).job_keys += group
 
     def skipped(self, job_key: bytes, reason: int) -> None:
-        if self._is_on and (job_row := self._writer.get(self._writer.tables.jobs, job_key)):
+        if job_row := self._writer.get(self._writer.tables.jobs, job_key):
             self.job(event_pb2.EVENT_TYPE_JOB_SKIPPED, job_key, job_row, reason)
 
     def alert(self, event_type: int, alert: alert_pb2.Alert) -> None:

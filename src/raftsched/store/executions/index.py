@@ -90,21 +90,8 @@ def nearest_section(view: View, kinds: Iterable[int], execution: int) -> tuple[i
     return section << SECTION_BITS, found[section]
 
 
-def note(writer: Writer, segments: Iterable[Segment], ended_by_ms: int = 0) -> None:
-    """Records the present state of these executions at once, as level 2 does. `ended_by_ms` bounds their ends."""
-    kinds: dict[int, dict[int, int]] = {}
-    times_ms: dict[int, list[int]] = {}
-    for alike in _alike(segments, any_times=bool(ended_by_ms)):
-        kind, span = _summary(alike[0], ended_by_ms)
-        for section, bits in _bits([(one.first, one.first + one.count) for one in alike]).items():
-            by_kind = kinds.setdefault(section, {})
-            by_kind[kind] = by_kind.get(kind, 0) | bits
-            times_ms.setdefault(section, []).extend(span)
-    _write(writer, kinds, _spans(times_ms))
-
-
 class Notes:
-    """Gathers changes to the index, and writes each section once before a commit. From level 3 on.
+    """Gathers changes to the index, and writes each section once before a commit.
 
     A scattered lease touches a section for nearly every execution. The rows do not depend on when they are written.
     """
@@ -116,11 +103,14 @@ class Notes:
         self._times_ms: defaultdict[int, list[int]] = defaultdict(list)
 
     def note(self, changed: Iterable[Group], ended_by_ms: int = 0) -> None:
-        """Like `note`. Dead letters must come as segments."""
+        """Records the present state of these executions. `ended_by_ms` bounds their ends.
+
+        Dead letters must come as segments.
+        """
         marks, times_ms = self._marks, self._times_ms
         for one in changed:
             if isinstance(one, Segment):
-                kind, span = _summary(one, ended_by_ms)
+                kind, span = summary(one, ended_by_ms)
                 first, end = one.first, one.first + one.count
                 while first < end:
                     section, at = divmod(first, _SECTION)
@@ -145,7 +135,7 @@ class Notes:
             for section, marks in self._marks.items()
         }
         with self._writer.uncounted():
-            _write(self._writer, kinds, _spans(self._times_ms))
+            write_sections(self._writer, kinds, self._times_ms)
         self._marks.clear()
         self._times_ms.clear()
 
@@ -162,8 +152,8 @@ def _spans(times_ms: dict[int, list[int]]) -> dict[bytes, list[int]]:
 
 def forget(writer: Writer, ranges: Iterable[tuple[int, int]], newest_until: Callable[[int], int]) -> None:
     """Drops executions that were removed. `newest_until` finds the newest id that is left, up to a given id."""
-    gone = _bits(ranges)
-    _write(writer, {section: {0: bits} for section, bits in gone.items()}, {})
+    gone = bits_of(ranges)
+    write_sections(writer, {section: {0: bits} for section, bits in gone.items()}, {})
     for section in gone:
         for span_bits in reversed(SPAN_BITS):
             first = section << SECTION_BITS >> span_bits << span_bits
@@ -172,16 +162,7 @@ def forget(writer: Writer, ranges: Iterable[tuple[int, int]], newest_until: Call
             writer.delete(writer.tables.execution_index, _span_key(span_bits, first))
 
 
-def _alike(segments: Iterable[Segment], *, any_times: bool) -> Iterable[list[Segment]]:
-    """Groups segments that have the same summary."""
-    groups: dict[tuple[bytes, bytes, bytes], list[Segment]] = {}
-    for one in segments:
-        tail = one.extra[: rows.EXECUTION_EXTRA.size]
-        groups.setdefault((one.state, b"" if any_times else one.times, tail), []).append(one)
-    return groups.values()
-
-
-def _summary(one: Segment, ended_by_ms: int) -> tuple[int, tuple[int, int]]:
+def summary(one: Segment, ended_by_ms: int) -> tuple[int, tuple[int, int]]:
     """The kind of a segment, 0 for none, and bounds on its change times."""
     status = one.status
     if not one.extra:
@@ -193,7 +174,7 @@ def _summary(one: Segment, ended_by_ms: int) -> tuple[int, tuple[int, int]]:
     return SETTLED if is_settled(execution_row) else status, (time_ms, time_ms)
 
 
-def _bits(ranges: Iterable[tuple[int, int]]) -> dict[int, int]:
+def bits_of(ranges: Iterable[tuple[int, int]]) -> dict[int, int]:
     """The bits of these ranges of ids, by section."""
     found: dict[int, int] = {}
     for first, end in ranges:
@@ -204,9 +185,9 @@ def _bits(ranges: Iterable[tuple[int, int]]) -> dict[int, int]:
     return found
 
 
-def _write(writer: Writer, kinds: dict[int, dict[int, int]], spans: dict[bytes, list[int]]) -> None:
-    """Moves bits to their kinds, section by section, and widens spans to hold these times."""
-    table = writer.tables.execution_index
+def write_sections(writer: Writer, kinds: dict[int, dict[int, int]], times_ms: dict[int, list[int]]) -> None:
+    """Moves bits to their kinds, and widens spans to hold these times. Both are given by section."""
+    table, spans = writer.tables.execution_index, _spans(times_ms)
     stored = dict(writer.get_many(table, [*spans, *(key for section in kinds for key in _kind_keys(section))]))
     values: dict[bytes, bytes] = {}
     emptied = []
@@ -219,8 +200,8 @@ def _write(writer: Writer, kinds: dict[int, dict[int, int]], spans: dict[bytes, 
                 values[key] = bits.to_bytes(_SECTION // 8)
             else:
                 emptied.append(key)
-    for key, times_ms in spans.items():
-        held_ms = [*times_ms, *id_columns.unpack_ids(stored.get(key, b""))]
+    for key, bounds_ms in spans.items():
+        held_ms = [*bounds_ms, *id_columns.unpack_ids(stored.get(key, b""))]
         values[key] = _SPAN.pack(min(held_ms), max(held_ms))
     if changed := [key for key, value in values.items() if value != stored.get(key)]:
         writer.put_many(table, changed, [values[key] for key in changed])

@@ -14,11 +14,10 @@ from typing import Protocol, cast
 
 import lmdb
 
-from raftsched.model import levels
 from raftsched.model.errors import ImpossibleState
 from raftsched.store import id_columns, keys
 from raftsched.store.cursors import seek_back
-from raftsched.store.environment import Reader, Tables, level_of
+from raftsched.store.environment import Reader, Tables
 from raftsched.store.executions import columns, groups
 from raftsched.store.executions import index as execution_index
 from raftsched.store.executions.columns import CHUNK_BITS, Segment
@@ -196,8 +195,6 @@ class Executions(ExecutionReader):
         self._notes = execution_index.Notes(writer)
         # The rest of the present lease's allowance.
         self._chunks_to_loosen = 0
-        # The level decides how executions are gathered and indexed.
-        self.level = level_of(writer)
         # Told of all executions that are put, unless the caller says that they keep the `same_state`.
         self.on_transition: Callable[[Sequence[Group]], None] | None = None
 
@@ -205,13 +202,11 @@ class Executions(ExecutionReader):
         self._chunks_to_loosen = MOST_LOOSENED
 
     def gather(self, ids: Sequence[int], *, to_lease: bool = False) -> Sequence[Group]:
-        """Like `find`, for different ids. From level 3 on, executions that are stored as rows come in few groups.
+        """Like `find`, for different ids. Executions that are stored as rows come in few groups.
 
         A lease that picks a few executions out of a segment turns the whole segment into rows. Its other executions
         will most likely be picked too, and would each rewrite the chunk.
         """
-        if self.level < levels.LEVEL_3:
-            return self.find(columns.ranges(ids))
         found: list[Group] = []
         done = 0
         for start, stop in stretches(ids, FEWEST_IN_COLUMNS):
@@ -300,24 +295,21 @@ class Executions(ExecutionReader):
     def _stays_a_row(self, one: Segment) -> bool:
         """Whether a lone execution can be written without a look at its neighbours."""
         chunk = one.first >> CHUNK_BITS
-        return one.count == 1 and self.level >= levels.LEVEL_3 and not self._chunks((chunk,))[chunk]
+        return one.count == 1 and not self._chunks((chunk,))[chunk]
 
     def index(self, changed: Sequence[Group], ended_by_ms: int = 0) -> None:
         """Records the present state of these executions in the execution index."""
-        if self.level >= levels.LEVEL_3:
-            self._notes.note(changed, ended_by_ms)
-        elif self.level >= levels.LEVEL_2:
-            execution_index.note(self._writer, groups.segments(changed), ended_by_ms)
+        self._notes.note(changed, ended_by_ms)
+
+    def _unindex(self, id_ranges: Sequence[IdRange]) -> None:
+        self._notes.write()
+        execution_index.forget(self._writer, [(first, first + count) for first, count in id_ranges], self.newest_until)
 
     def delete(self, numbers: Sequence[bytes]) -> None:
         """Removes executions that must exist, given in order of id."""
         id_ranges = columns.ranges(id_columns.unpack_ids(b"".join(numbers)))
         self._replace((), [span for first, count in id_ranges for span in columns.chunk_spans(first, first + count)])
-        if self.level >= levels.LEVEL_2:
-            self._notes.write()
-            execution_index.forget(
-                self._writer, [(first, first + count) for first, count in id_ranges], self.newest_until
-            )
+        self._unindex(id_ranges)
         meta = self._writer.tables.meta
         before = self._writer.get(meta, meta_keys.META_REMOVED)
         removed = len(numbers) + (keys.unpack_id(before) if before is not None else 0)

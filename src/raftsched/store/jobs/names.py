@@ -7,9 +7,8 @@ at most one of the tables, and moves when a job takes it anew.
 
 from collections.abc import Sequence
 
-from raftsched.model import levels
 from raftsched.store import keys
-from raftsched.store.environment import Reader, level_of
+from raftsched.store.environment import Reader
 from raftsched.store.writer import Writer
 
 # A namespace and a name in it.
@@ -31,21 +30,21 @@ def has_any(writer: Writer, names: Sequence[Name]) -> bool:
     return bool(writer.get_many(writer.tables.sorted_names, _sorted_keys(names)) or _stored_digests(writer, names))
 
 
-def put_many(writer: Writer, names: Sequence[Name], job_keys: Sequence[bytes]) -> None:
-    """Gives distinct names to these jobs."""
-    if level_of(writer) < levels.LEVEL_2:
-        writer.put_many(writer.tables.names, [keys.job_name(*name) for name in names], job_keys)
-        return
-    if digests := _stored_digests(writer, names):
-        writer.delete_many(writer.tables.names, digests)
-    writer.put_many(writer.tables.sorted_names, _sorted_keys(names), job_keys)
+class NameWriter:
+    """Gives names to jobs."""
 
+    def __init__(self, writer: Writer) -> None:
+        self._writer = writer
 
-def put(writer: Writer, namespace: str, name: str, job_key: bytes) -> None:
-    if level_of(writer) < levels.LEVEL_2:
-        writer.put(writer.tables.names, keys.job_name(namespace, name), job_key)
-    else:
-        put_many(writer, [(namespace, name)], [job_key])
+    def put_many(self, names: Sequence[Name], job_keys: Sequence[bytes]) -> None:
+        """The names are distinct."""
+        writer = self._writer
+        if digests := _stored_digests(writer, names):
+            writer.delete_many(writer.tables.names, digests)
+        writer.put_many(writer.tables.sorted_names, _sorted_keys(names), job_keys)
+
+    def put(self, namespace: str, name: str, job_key: bytes) -> None:
+        self.put_many([(namespace, name)], [job_key])
 
 
 def free(writer: Writer, namespace: str, name: str, job_key: bytes) -> None:

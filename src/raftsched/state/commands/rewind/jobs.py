@@ -12,7 +12,6 @@ from raftsched.state.rules.firing import due_place
 from raftsched.state.rules.jobs.checks import name_holder
 from raftsched.store import keys, rows
 from raftsched.store.jobs import leaving
-from raftsched.store.jobs import names as job_names
 from raftsched.store.jobs.graph_rows import Kept
 
 # A job that was to run "now" has the time of the node that took it. Nodes' clocks are closer than this.
@@ -152,7 +151,7 @@ def _reopen(context: ApplyContext, schedule: Schedule, job_key: bytes, job_row: 
         _cut_table(context, schedule)
     context.ticks.note_early(schedule, profile.early_ms)
     if name := rows.JobRow.unpack(job_row).name:
-        job_names.put(context.writer, profile.message.namespace, name, job_key)
+        context.names.put(profile.message.namespace, name, job_key)
     job_row = rows.changed_job(job_row, state=rows.JOB_STARVED)
     context.writer.put(context.tables.jobs, job_key, job_row)
     context.writer.put(context.tables.starved, job_row[rows.JOB_SCHEDULE] + job_key, b"")

@@ -1,0 +1,50 @@
+"""Reads and indexes executions as levels 1 and 2 do: always as segments, and never as groups of rows."""
+
+from collections.abc import Iterable, Sequence
+
+from raftsched.store import rows
+from raftsched.store.executions import columns, groups
+from raftsched.store.executions import index as execution_index
+from raftsched.store.executions.columns import Segment
+from raftsched.store.executions.groups import Group
+from raftsched.store.executions.table import Executions, IdRange
+
+
+class ExecutionsOfLevel2(Executions):
+    """Writes the index at once, so its rows count for the digest."""
+
+    def gather(self, ids: Sequence[int], *, to_lease: bool = False) -> Sequence[Group]:  # noqa: ARG002
+        return self.find(columns.ranges(ids))
+
+    def _stays_a_row(self, one: Segment) -> bool:  # noqa: ARG002
+        return False
+
+    def index(self, changed: Sequence[Group], ended_by_ms: int = 0) -> None:
+        kinds: dict[int, dict[int, int]] = {}
+        times_ms: dict[int, list[int]] = {}
+        for alike in _alike(groups.segments(changed), any_times=bool(ended_by_ms)):
+            kind, span = execution_index.summary(alike[0], ended_by_ms)
+            for section, bits in execution_index.bits_of([(one.first, one.end) for one in alike]).items():
+                by_kind = kinds.setdefault(section, {})
+                by_kind[kind] = by_kind.get(kind, 0) | bits
+                times_ms.setdefault(section, []).extend(span)
+        execution_index.write_sections(self._writer, kinds, times_ms)
+
+
+class ExecutionsOfLevel1(ExecutionsOfLevel2):
+    """Keeps no index."""
+
+    def index(self, changed: Sequence[Group], ended_by_ms: int = 0) -> None:
+        pass
+
+    def _unindex(self, id_ranges: Sequence[IdRange]) -> None:
+        pass
+
+
+def _alike(segments: Iterable[Segment], *, any_times: bool) -> Iterable[list[Segment]]:
+    """Groups segments that have the same summary."""
+    found: dict[tuple[bytes, bytes, bytes], list[Segment]] = {}
+    for one in segments:
+        tail = one.extra[: rows.EXECUTION_EXTRA.size]
+        found.setdefault((one.state, b"" if any_times else one.times, tail), []).append(one)
+    return found.values()

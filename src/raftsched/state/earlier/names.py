@@ -1,0 +1,14 @@
+"""Keys the names of jobs by their digests, as level 1 does."""
+
+from collections.abc import Sequence
+
+from raftsched.store import keys
+from raftsched.store.jobs.names import Name, NameWriter
+
+
+class NameWriterOfLevel1(NameWriter):
+    def put_many(self, names: Sequence[Name], job_keys: Sequence[bytes]) -> None:
+        self._writer.put_many(self._writer.tables.names, [keys.job_name(*name) for name in names], job_keys)
+
+    def put(self, namespace: str, name: str, job_key: bytes) -> None:
+        self._writer.put(self._writer.tables.names, keys.job_name(namespace, name), job_key)
