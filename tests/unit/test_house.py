@@ -166,7 +166,7 @@ def test_only_the_files_that_choose_by_level_import_the_earlier_levels(import_gr
         for module in import_graph.keys() - earlier
         if import_graph[module] & earlier
     }
-    assert importers == {"context", "commands.fire"}
+    assert importers == {"context", "commands.table", "commands.set_level"}
 
 
 def test_the_client_does_not_import_the_worker(import_graph: dict[str, set[str]]) -> None:

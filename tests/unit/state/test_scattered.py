@@ -19,7 +19,7 @@ from raftsched.store import id_columns, keys
 from raftsched.store.executions import table
 from raftsched.store.records import feed_rows
 from raftsched.v1 import job_pb2
-from tests.unit.state.support.call_counts import calls_of
+from tests.unit.state.support.call_counts import calls_of, modules_called_by
 from tests.unit.state.support.machines import LEASED, MINUTE_MS, PENDING, QUEUE, Node, create_command, profile, replayed
 
 
@@ -107,6 +107,15 @@ def test_level_2_gives_the_same_history_whenever_the_level_rises(
     with closing(earlier.machine):
         drain(earlier, lambda step: step == rises_at and earlier.do(rise))
         assert history(earlier) == history(drained)
+
+
+@pytest.mark.parametrize("level", [levels.LEVEL_2, levels.LEVEL_3])
+def test_the_code_of_earlier_levels_runs_only_until_the_rise_to_level_3(tmp_path: Path, level: int) -> None:
+    node = Node(tmp_path, level=levels.LEVEL_1)
+    with closing(node.machine):
+        node.batch(*[command_pb2.SetLevel(level=following) for following in range(levels.LEVEL_2, level + 1)])
+        called = {name for name in modules_called_by(lambda: drain(node)) if name.startswith("raftsched.state.earlier")}
+        assert bool(called) == (level < levels.LEVEL_3), called
 
 
 def test_results_and_runs_reach_their_own_executions(drained: Node) -> None:

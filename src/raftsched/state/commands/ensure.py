@@ -1,14 +1,14 @@
 """Ensure: a change to a resource that is kept by name. It holds only for the state that it was planned from."""
 
-from collections.abc import Container, Sequence
+from collections.abc import Callable, Container, Sequence
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels, limits
+from raftsched.model import limits
 from raftsched.model.errors import (
     EtagMismatch,
     InvalidField,
 )
-from raftsched.state.commands import pause, succession, update, walks
+from raftsched.state.commands import pause, succession, update
 from raftsched.state.commands.calendars import apply_delete_calendar, apply_put_calendar
 from raftsched.state.commands.create import apply_create_jobs
 from raftsched.state.commands.put_limit import apply_delete_limit, apply_put_limit
@@ -17,8 +17,7 @@ from raftsched.state.results import Ensured
 from raftsched.state.rules.jobs import declarations
 from raftsched.state.rules.jobs import lookup as job_lookup
 from raftsched.state.rules.occurrences import skipped
-from raftsched.state.rules.retention import removal
-from raftsched.store import id_columns, keys, rows
+from raftsched.store import keys, rows
 from raftsched.store.jobs import declared_keys, leaving
 from raftsched.store.jobs.declarations import guard, is_changing, workflow_size
 from raftsched.v1 import apply_pb2, execution_pb2
@@ -28,6 +27,16 @@ _UPDATED = execution_pb2.SKIP_REASON_UPDATED
 
 def apply_ensure(context: ApplyContext, change: command_pb2.Ensure) -> Ensured:
     """Raises EtagMismatch if the plan is out of date, and the errors of its parts, having written nothing."""
+    return ensure_with(context, change, _create, succession.prune)
+
+
+def ensure_with(
+    context: ApplyContext,
+    change: command_pb2.Ensure,
+    create: Callable[[ApplyContext, command_pb2.Ensure, range], Sequence[int]],
+    prune: Callable[[ApplyContext, command_pb2.Declaration], object],
+) -> Ensured:
+    """The last two arguments end the jobs that have had the name, which differs between levels."""
     _check(context, change)
     declared = change.declaration
     if guard(context.writer, declared) != change.guard or is_changing(context.writer, declared.id):
@@ -38,7 +47,9 @@ def apply_ensure(context: ApplyContext, change: command_pb2.Ensure) -> Ensured:
         update.apply_update_job(context, one)
     match change.WhichOneof("op"):
         case "create":
-            _create(context, change)
+            created = create(context, change, range(declared.id, declared.id + declared.count))
+            declared.id, declared.count = created[0], len(created)
+            declared.has_run, declared.remembered, declared.ended = False, 0, 0
         case "put_calendar":
             apply_put_calendar(context, change.put_calendar)
         case "delete_calendar":
@@ -48,10 +59,7 @@ def apply_ensure(context: ApplyContext, change: command_pb2.Ensure) -> Ensured:
         case "delete_limit":
             apply_delete_limit(context, change.delete_limit)
     if change.prunes:
-        if context.level < levels.LEVEL_3:
-            _retire_at_level_2(context, declared)
-        else:
-            succession.prune(context, declared)
+        prune(context, declared)
         declarations.forget(context, declared_keys.key_of(declared))
         return Ensured(declared.id)
     if declared.kind == apply_pb2.RESOURCE_KIND_JOB and leaving.is_retired(context.writer, keys.pack_id(declared.id)):
@@ -84,40 +92,34 @@ def _check(context: ApplyContext, change: command_pb2.Ensure) -> None:
             raise InvalidField("is not the pause of a new job", field="pauses")
 
 
-def _create(context: ApplyContext, change: command_pb2.Ensure) -> None:
+def _create(context: ApplyContext, change: command_pb2.Ensure, replaced: range) -> Sequence[int]:
     """Creates the jobs that take the name. Each tick belongs either to them or to their predecessors."""
-    declared = change.declaration
-    replaced = range(declared.id, declared.id + declared.count)
-    if context.level < levels.LEVEL_3:
-        created = apply_create_jobs(context, change.create, replaced).job_ids
-        _begin_after(context, change, created, _retire_at_level_2(context, declared))
-        _pause(context, change, created)
-    else:
-        created = apply_create_jobs(context, change.create, replaced, change.removed_upstreams).job_ids
-        _complete_ended(context, change, created)
-        _pause(context, change, created)
-        ended = succession.replace(context, declared, created)
-        # A new root that takes over no missed ticks begins now, even if every old root has passed its ticks on.
-        settled_ms = max((one.had_ms for one in ended), default=0) or (context.now_ms if ended else 0)
-        for one in ended:
-            # Another root has run a tick early, so the successors leave that tick out.
-            if 0 < one.had_ms < settled_ms and one.job_row[rows.JOB_STATE] != rows.JOB_COMPLETED:
-                skipped.record_between(context, one.job_key, one.job_row, _UPDATED, one.had_ms, settled_ms)
-        takers = {keys.unpack_id(job_key) for one in ended for job_key in one.takers}
-        _begin_after(context, change, created, settled_ms, but=takers)
-    declared.id, declared.count = created[0], len(created)
-    declared.has_run, declared.remembered, declared.ended = False, 0, 0
+    created = apply_create_jobs(context, change.create, replaced, change.removed_upstreams).job_ids
+    _complete_ended(context, change, created)
+    pause_new(context, change, created)
+    ended = succession.replace(context, change.declaration, created)
+    # A new root that takes over no missed ticks begins now, even if every old root has passed its ticks on.
+    settled_ms = max((one.had_ms for one in ended), default=0) or (context.now_ms if ended else 0)
+    for one in ended:
+        # Another root has run a tick early, so the successors leave that tick out.
+        if 0 < one.had_ms < settled_ms and one.job_row[rows.JOB_STATE] != rows.JOB_COMPLETED:
+            skipped.record_between(context, one.job_key, one.job_row, _UPDATED, one.had_ms, settled_ms)
+    takers = {keys.unpack_id(job_key) for one in ended for job_key in one.takers}
+    begin_after(context, change, created, settled_ms, but=takers)
+    return created
 
 
-def _begin_after(
+def begin_after(
     context: ApplyContext, change: command_pb2.Ensure, created: Sequence[int], settled_ms: int, but: Container[int] = ()
 ) -> None:
+    """Has the new recurring jobs leave out the ticks that their predecessors have had."""
     for job, new in zip(created, change.create.jobs, strict=True):
         if settled_ms and new.schedule and job not in but and _state(context, job) != rows.JOB_COMPLETED:
             update.begin_after(context, keys.pack_id(job), change.create.schedules[new.schedule - 1], settled_ms)
 
 
-def _pause(context: ApplyContext, change: command_pb2.Ensure, created: Sequence[int]) -> None:
+def pause_new(context: ApplyContext, change: command_pb2.Ensure, created: Sequence[int]) -> None:
+    """Pauses the new jobs that the plan names."""
     for paused in change.pauses:
         if _state(context, created[paused.job]) != rows.JOB_COMPLETED:
             pause.pause_job(context, command_pb2.PauseJob(job=created[paused.job], note=paused.note))
@@ -135,23 +137,3 @@ def _complete_ended(context: ApplyContext, change: command_pb2.Ensure, created: 
 
 def _state(context: ApplyContext, job: int) -> int:
     return job_lookup.find(context, job)[1][rows.JOB_STATE]
-
-
-def _retire_at_level_2(context: ApplyContext, declared: command_pb2.Declaration) -> int:
-    """Stops the jobs' schedules, and drains them. Returns the time up to which they have had their ticks."""
-    settled_ms = 0
-    jobs = context.writer.get_many(context.tables.jobs, id_columns.pack_id_range(declared.id, declared.count))
-    for job_key, job_row in jobs:
-        state = job_row[rows.JOB_STATE]
-        if state in (rows.JOB_CANCELLED, rows.JOB_FIRED):
-            continue
-        if job_row[rows.JOB_NAME_BYTES] != rows.NO_NAME:
-            removal.free_name(context, job_key, job_row)
-        if job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE:
-            fired_row = update.fire_due_ticks(context, job_key, job_row)
-            settled_ms = max(settled_ms, update.end_schedule(context, job_key, fired_row, _UPDATED))
-        else:
-            succession.stop_one_off(context, declared, job_key, job_row)
-    if jobs:
-        walks.begin(context, command_pb2.WALK_ACTION_DRAIN, declared.id, declared.count)
-    return settled_ms

@@ -5,17 +5,16 @@ whose policies need more go to rules/firing/fire_singly.py. Both paths must agre
 on the ticks recorded as skipped, and on the tick that the job waits for next.
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from itertools import compress
 from operator import add, itemgetter, sub
-from typing import NamedTuple
+from typing import NamedTuple, TypeVar
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.errors import ImpossibleState, InvalidField
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext, grouped
-from raftsched.state.earlier import due_order, firing
 from raftsched.state.memory.catalog import Profile, Schedule
 from raftsched.state.memory.ticks import Timetable
 from raftsched.state.results import Fired
@@ -28,6 +27,8 @@ from raftsched.state.rules.occurrences import catch_up, ran_ahead, skipped
 from raftsched.state.rules.row_budget import Budget
 from raftsched.store import id_columns, keys, rows
 from raftsched.v1 import execution_pb2
+
+B = TypeVar("B", bound=Batch)
 
 # The most that one command fires: more would hold up the commands behind it.
 MAX_FIRED = 10_000
@@ -64,6 +65,17 @@ class _Step(NamedTuple):
 
 def apply_fire(context: ApplyContext, command: command_pb2.Fire) -> Fired:
     """Raises InvalidField, having written nothing."""
+    return fire_with(context, command, due.take, Batch, _fire_jobs)
+
+
+def fire_with(
+    context: ApplyContext,
+    command: command_pb2.Fire,
+    take: Callable[[ApplyContext, Sequence[int], int], tuple[Taken, bool]],
+    batch_type: type[B],
+    fire_jobs: Callable[[ApplyContext, Taken, B], None],
+) -> Fired:
+    """The last three arguments decide the order of firing, which differs between levels."""
     shards = sorted(set(command.shards))
     if shards and shards[-1] >= keys.SHARDS:
         raise InvalidField(f"is not below {keys.SHARDS}", field="shards")
@@ -71,16 +83,15 @@ def apply_fire(context: ApplyContext, command: command_pb2.Fire) -> Fired:
     if command.ahead:
         taken, more = _take_ahead(context, command.ahead), False
     else:
-        take = due.take if context.level >= levels.LEVEL_2 else due_order.take
         taken, more = take(context, shards, min(command.limit, MAX_FIRED))
     if not taken:
         return Fired(0, more)
-    batch = (Batch if context.level >= levels.LEVEL_3 else firing.NumberedAsTheyCome)(
+    batch = batch_type(
         next_execution=context.state.executions + 1,
         new_state=keys.pack_id(context.now_ms) + bytes(rows.EXECUTION_STATUS - rows.EXECUTION_FIRED_MS.stop) + _PENDING,
     )
     if taken.jobs:
-        _fire_jobs(context, taken, batch)
+        fire_jobs(context, taken, batch)
     _write(context, batch)
     # The steps below may start executions of their own, whose ids come after the batch's.
     if taken.retries:
@@ -117,8 +128,8 @@ def _fire_singly(context: ApplyContext, jobs: Sequence[tuple[bytes, bytes, bytes
     return len(left)
 
 
-def _fire_jobs(context: ApplyContext, taken: Taken, batch: Batch) -> None:
-    """Fires jobs together if they have the same rules for firing, whatever their lanes."""
+def read_jobs(context: ApplyContext, taken: Taken) -> tuple[DueJobs, Sequence[Profile], bool]:
+    """The jobs; the profile of each, or one if all share profile and schedule; and whether any has run before."""
     job_rows = context.writer.get_neighbours(context.tables.jobs, taken.jobs, taken.counts)
     # The two extremes have a beginning in common only if all rows have it. Rows begin with state and newest execution.
     lowest, highest = min(job_rows), max(job_rows)
@@ -128,17 +139,20 @@ def _fire_jobs(context: ApplyContext, taken: Taken, batch: Batch) -> None:
     profiles = context.catalog.profiles([job_row[_PROFILE] for job_row in samples])
     repeats = len(job_rows) // len(samples)
     found = DueJobs(taken.places, taken.jobs, job_rows, [profile.lane for profile in profiles] * repeats)
-    if isinstance(batch, firing.NumberedAsTheyCome):
-        batch.fire(context, found, profiles * repeats, _fire_recurring)
-        return
+    return found, profiles, highest[_LAST] != keys.NO_EXECUTION
+
+
+def _fire_jobs(context: ApplyContext, taken: Taken, batch: Batch) -> None:
+    """Fires jobs together if they have the same rules for firing, whatever their lanes."""
+    found, profiles, any_has_run = read_jobs(context, taken)
     for _, alike in found.by([profile.firing for profile in profiles]):
         profile = context.catalog.profile(alike.rows[0][_PROFILE])
         jobs = alike if profile.fires_in_batches else policies.unhindered(context, alike, batch)
-        schedules = list(map(_schedule_of, jobs.rows)) if repeats == 1 else [lowest[_SCHEDULE]]
+        schedules = list(map(_schedule_of, jobs.rows if len(profiles) > 1 else jobs.rows[:1]))
         for is_one_off, same in jobs.by(list(map(rows.NO_SCHEDULE.__eq__, schedules))) if jobs else ():
             if not is_one_off:
                 _fire_ticks(context, profile, same, batch)
-            elif profile.skips_overlap and highest[_LAST] != keys.NO_EXECUTION:
+            elif profile.skips_overlap and any_has_run:
                 batch.add_one_offs(same.some(batch.never_run(same, range(len(same)))))
             else:
                 batch.add_one_offs(same)
@@ -151,7 +165,7 @@ def _fire_ticks(context: ApplyContext, profile: Profile, jobs: DueJobs, batch: B
         batch.add_singly(others)
     elif others:
         for schedule, alike in others.by(list(map(_schedule_of, others.rows))):
-            _fire_recurring(context, profile, context.catalog.schedule(schedule), alike, batch)
+            fire_recurring(context, profile, context.catalog.schedule(schedule), alike, batch)
 
 
 def _fire_on_time(context: ApplyContext, profile: Profile, jobs: DueJobs, batch: Batch) -> DueJobs:
@@ -189,7 +203,8 @@ def _following_ms(context: ApplyContext, profile: Profile, schedule: bytes, tick
     return next_ms if is_latest and not ran_ahead.any_has_run(context, tick_ms) else 0
 
 
-def _fire_recurring(context: ApplyContext, profile: Profile, schedule: Schedule, jobs: DueJobs, batch: Batch) -> None:
+def fire_recurring(context: ApplyContext, profile: Profile, schedule: Schedule, jobs: DueJobs, batch: Batch) -> None:
+    """Fires jobs of one schedule that have the same rules for firing, on time or late."""
     if context.heirs and not context.heirs.isdisjoint(jobs.keys):
         batch.add_singly(jobs.some([at for at, job_key in enumerate(jobs.keys) if job_key in context.heirs]))
         jobs = jobs.some([at for at, job_key in enumerate(jobs.keys) if job_key not in context.heirs])

@@ -5,8 +5,8 @@ from raftsched.model import levels
 from raftsched.model.errors import InvalidField
 from raftsched.state.commands import sweep, verify
 from raftsched.state.context import ApplyContext
+from raftsched.state.earlier import drains
 from raftsched.state.results import Done
-from raftsched.state.rules.jobs import earlier_drains
 from raftsched.state.rules.records import census, indexing
 from raftsched.store import keys
 from raftsched.store.executions import dedup_rows
@@ -30,7 +30,7 @@ def apply_set_level(context: ApplyContext, command: command_pb2.SetLevel) -> Don
     if command.level == levels.LEVEL_2:
         _begin_level_2(context)
     elif command.level == levels.LEVEL_3:
-        earlier_drains.begin_level(context)
+        drains.begin_level(context)
     return Done()
 
 

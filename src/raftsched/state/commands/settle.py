@@ -24,7 +24,6 @@ from raftsched.store.executions.groups import Group
 # Executions one command may settle: more would hold up everything else that waits for its turn.
 MAX_EXECUTIONS = 20_000
 
-_STATUS = rows.EXECUTION_STATUS
 # One of these states, under the same token, means that the event was applied before.
 _STARTED_BEFORE = {int(ExecutionState.RUNNING), int(ExecutionState.SUCCEEDED)}
 _PENDING = int(ExecutionState.PENDING)

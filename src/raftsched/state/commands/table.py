@@ -50,6 +50,8 @@ from raftsched.state.commands.trigger import apply_trigger_job
 from raftsched.state.commands.update import apply_reschedule_job, apply_update_job
 from raftsched.state.commands.verify import apply_verify
 from raftsched.state.context import ApplyContext
+from raftsched.state.earlier.ensure import apply_ensure_at_level_2
+from raftsched.state.earlier.firing import apply_fire_at_level_1, apply_fire_at_level_2
 from raftsched.state.memory.ended_executions import EndedExecutions
 from raftsched.state.results import Result
 from raftsched.state.rules.graphs import work_list
@@ -74,7 +76,7 @@ _APPLY: dict[str, _Apply] = {
     "resume_job": apply_resume_job,
     "replay_dead_letters": apply_replay_dead_letters,
     "discard_dead_letters": apply_discard_dead_letters,
-    "fire": apply_fire,
+    "fire": apply_fire_at_level_1,
     "tick": deadlines.apply_tick,
     "extend_ticks": apply_extend_ticks,
     "replace_ticks": apply_replace_ticks,
@@ -101,6 +103,7 @@ _APPLY: dict[str, _Apply] = {
 # Commands that are new at a level, or have another function from that level on.
 _APPLY_FROM_LEVEL: dict[int, dict[str, _Apply]] = {
     levels.LEVEL_2: {
+        "fire": apply_fire_at_level_2,
         "announce_member": announce.apply_announce_member,
         "create_bulk_action": bulk.apply_create_bulk_action,
         "cancel_bulk_action": bulk.apply_cancel_bulk_action,
@@ -108,7 +111,7 @@ _APPLY_FROM_LEVEL: dict[int, dict[str, _Apply]] = {
         "note_transfer": announce.apply_note_transfer,
         "change_workflow": workflows.apply_change_workflow,
         "trigger_workflow": workflows.apply_trigger_workflow,
-        "ensure": ensure.apply_ensure,
+        "ensure": apply_ensure_at_level_2,
         "change_keys": dedup.apply_change_keys,
         "name_handlers": apply_name_handlers,
         "pause_queue": apply_pause_queue,
@@ -124,6 +127,8 @@ _APPLY_FROM_LEVEL: dict[int, dict[str, _Apply]] = {
         "sweep": sweep.apply_sweep,
     },
     levels.LEVEL_3: {
+        "fire": apply_fire,
+        "ensure": ensure.apply_ensure,
         "retry_now": apply_retry_now,
         "keep_notes": apply_keep_notes,
         "hold_jobs": succession.apply_hold_jobs,

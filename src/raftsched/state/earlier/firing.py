@@ -1,58 +1,64 @@
 """Fires jobs in the orders of levels 1 and 2, which decide the ids of executions."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from itertools import chain
 from operator import itemgetter
 
-from raftsched.model import levels
+from raftsched.internal.v1 import command_pb2
+from raftsched.state.commands import fire
 from raftsched.state.context import ApplyContext, grouped
-from raftsched.state.memory.catalog import Profile, Schedule
-from raftsched.state.rules.firing import fire_order
+from raftsched.state.earlier import due_order
+from raftsched.state.results import Fired
+from raftsched.state.rules.firing import due, fire_order
+from raftsched.state.rules.firing.due import Taken
 from raftsched.state.rules.firing.fire_batch import Batch, DueJobs
-from raftsched.store import keys, rows
+from raftsched.store import rows
 
 # Level 1 takes this for the size of a busy worker's lease.
 _LEASED_TOGETHER = 1_000
 
-_FireRecurring = Callable[[ApplyContext, Profile, Schedule, DueJobs, Batch], None]
+
+def apply_fire_at_level_1(context: ApplyContext, command: command_pb2.Fire) -> Fired:
+    return fire.fire_with(context, command, due_order.take, _NumberedAsTheyCome, _fire_by_profile)
 
 
-class NumberedAsTheyCome(Batch):
+def apply_fire_at_level_2(context: ApplyContext, command: command_pb2.Fire) -> Fired:
+    return fire.fire_with(context, command, due.take, _NumberedAsTheyCome, _fire_by_rules)
+
+
+class _NumberedAsTheyCome(Batch):
     """Gives each group of jobs its ids at once."""
 
     # The places of the next group's jobs in the order of their ids; empty: as they come.
-    _order: Sequence[int] = ()
+    order: Sequence[int] = ()
 
     def add(self, jobs: DueJobs, heads: Sequence[bytes], state: bytes, ticks: bytes) -> None:
         super().add(jobs, heads, state, ticks)
-        self._number(jobs.lanes, self._order or range(len(jobs)))
-        self._order = ()
-
-    def fire(
-        self, context: ApplyContext, found: DueJobs, profiles: Sequence[Profile], recurring: _FireRecurring
-    ) -> None:
-        """Level 2 orders each schedule and set of rules by itself. `profiles` has each job's."""
-        if context.level < levels.LEVEL_2:
-            _fire_by_profile(context, found, self, recurring)
-            return
-        any_has_run = max(found.rows)[rows.JOB_LAST_EXECUTION] != keys.NO_EXECUTION
-        kinds = [(one.firing, job_row[rows.JOB_SCHEDULE]) for one, job_row in zip(profiles, found.rows, strict=True)]
-        for _, alike in found.by(kinds):
-            order, job_row = fire_order.as_leased(context, alike.lanes), alike.rows[0]
-            profile, schedule = context.catalog.profile(job_row[rows.JOB_PROFILE]), job_row[rows.JOB_SCHEDULE]
-            if not profile.fires_in_batches:
-                self.add_singly(alike)
-            elif schedule != rows.NO_SCHEDULE:
-                recurring(context, profile, context.catalog.schedule(schedule), alike.some(order), self)
-            elif profile.skips_overlap and any_has_run:
-                self.add_one_offs(alike.some(self.never_run(alike, order)))
-            else:
-                self._order = order
-                self.add_one_offs(alike)
+        self._number(jobs.lanes, self.order or range(len(jobs)))
+        self.order = ()
 
 
-def _fire_by_profile(context: ApplyContext, found: DueJobs, batch: Batch, fire_recurring: _FireRecurring) -> None:
+def _fire_by_rules(context: ApplyContext, taken: Taken, batch: _NumberedAsTheyCome) -> None:
+    """Level 2 orders each schedule and set of rules by itself."""
+    found, profiles, any_has_run = fire.read_jobs(context, taken)
+    kinds = [(one.firing, job_row[rows.JOB_SCHEDULE]) for one, job_row in zip(profiles, found.rows, strict=False)]
+    for _, alike in found.by(kinds):
+        order, job_row = fire_order.as_leased(context, alike.lanes), alike.rows[0]
+        profile, schedule = context.catalog.profile(job_row[rows.JOB_PROFILE]), job_row[rows.JOB_SCHEDULE]
+        if not profile.fires_in_batches:
+            batch.add_singly(alike)
+        elif schedule != rows.NO_SCHEDULE:
+            fire.fire_recurring(context, profile, context.catalog.schedule(schedule), alike.some(order), batch)
+        elif profile.skips_overlap and any_has_run:
+            batch.add_one_offs(alike.some(batch.never_run(alike, order)))
+        else:
+            batch.order = order
+            batch.add_one_offs(alike)
+
+
+def _fire_by_profile(context: ApplyContext, taken: Taken, batch: Batch) -> None:
     """At level 1, only one-offs that follow each other share a batch across profiles."""
+    found, _, _ = fire.read_jobs(context, taken)
     one_offs: list[tuple[bytes, Sequence[int]]] = []
 
     def fire_one_offs() -> None:
@@ -60,8 +66,9 @@ def _fire_by_profile(context: ApplyContext, found: DueJobs, batch: Batch, fire_r
             batch.add_one_offs(found.some(_of_level_1(one_offs)))
             one_offs.clear()
 
-    for label, same in grouped([job_row[rows.JOB_PROFILE_AND_SCHEDULE] for job_row in found.rows], range(len(found))):
-        profile, schedule = context.catalog.profile(label[: keys.SMALL_ID_BYTES]), label[keys.SMALL_ID_BYTES :]
+    kinds = [(job_row[rows.JOB_PROFILE], job_row[rows.JOB_SCHEDULE]) for job_row in found.rows]
+    for (profile_key, schedule), same in grouped(kinds, range(len(found))):
+        profile = context.catalog.profile(profile_key)
         if profile.fires_in_batches and schedule == rows.NO_SCHEDULE:
             if same := batch.never_run(found, same) if profile.skips_overlap else same:
                 one_offs.append((profile.lane, same))
@@ -69,7 +76,7 @@ def _fire_by_profile(context: ApplyContext, found: DueJobs, batch: Batch, fire_r
         fire_one_offs()
         jobs = found.some(same)
         if profile.fires_in_batches:
-            fire_recurring(context, profile, context.catalog.schedule(schedule), jobs, batch)
+            fire.fire_recurring(context, profile, context.catalog.schedule(schedule), jobs, batch)
         else:
             batch.add_singly(jobs)
     fire_one_offs()

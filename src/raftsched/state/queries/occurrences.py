@@ -60,7 +60,7 @@ class OccurrencePage:
 
 
 def list_occurrences(
-    view: View, job: int, *, start_ms: int, position: OccurrencePosition, limit: int, max_bytes: int = PAGE_MAX_BYTES
+    view: View, job: int, *, start_ms: int, position: OccurrencePosition, limit: int
 ) -> OccurrencePage:
     """Up to `limit` occurrences from `start_ms` on and before the position, newest first.
 
@@ -72,7 +72,7 @@ def list_occurrences(
     size_bytes = 0
     before_ms = position.before_ms
     for time_ms, found in walk.by_time():
-        if len(items) == limit or size_bytes > max_bytes:
+        if len(items) == limit or size_bytes > PAGE_MAX_BYTES:
             return OccurrencePage(items, OccurrencePosition(before_ms, walk.chain_from))
         item = _what_happened(view, time_ms, found, workers)
         if item is not None:

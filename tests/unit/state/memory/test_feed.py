@@ -15,7 +15,7 @@ from raftsched.state.queries.feed import FeedFilter, read_batch
 from raftsched.store import id_columns, keys
 from raftsched.store.records import feed_rows
 from raftsched.v1 import event_pb2
-from tests.unit.state.support.machines import MINUTE_MS, Node, cancel_command, replayed
+from tests.unit.state.support.machines import MINUTE_MS, Node, cancel_command, create_command, replayed
 
 
 def batch_of(node: Node, after_index: int = 0, **wanted: Any) -> event_pb2.WatchEventsResponse:
@@ -93,6 +93,13 @@ def test_the_feed_begins_with_level_2(tmp_path: Path) -> None:
     assert told(node, 2) == ["execution_pending"]
     with pytest.raises(FeedPositionLost):
         told(node, 0)
+    node.machine.close()
+
+
+def test_the_rise_to_level_3_keeps_the_changes_of_its_own_entry(tmp_path: Path) -> None:
+    node = Node(tmp_path, level=2)
+    node.batch(create_command(), command_pb2.SetLevel(level=3), cancel_command(1))
+    assert told(node) == ["job_created", "job_skipped", "job_cancelled"]
     node.machine.close()
 
 

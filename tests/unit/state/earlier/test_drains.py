@@ -17,6 +17,12 @@ async def api(tmp_path: Path) -> AsyncIterator[Api]:
         yield api
 
 
+@pytest.fixture
+async def sdk(api: Api) -> AsyncIterator[Client]:
+    async with Client([api.address]) as client:
+        yield client
+
+
 def rise(api: Api) -> None:
     api.core.apply(command_pb2.Command(set_level=command_pb2.SetLevel(level=3)))
 

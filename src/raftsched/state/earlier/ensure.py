@@ -1,0 +1,43 @@
+"""Ensure at level 2: replaced and pruned jobs drain without a name, and hand nothing to their successors."""
+
+from collections.abc import Sequence
+
+from raftsched.internal.v1 import command_pb2
+from raftsched.state.commands import ensure, succession, update, walks
+from raftsched.state.commands.create import apply_create_jobs
+from raftsched.state.context import ApplyContext
+from raftsched.state.results import Ensured
+from raftsched.state.rules.retention import removal
+from raftsched.store import id_columns, rows
+from raftsched.v1.execution_pb2 import SKIP_REASON_UPDATED
+
+
+def apply_ensure_at_level_2(context: ApplyContext, change: command_pb2.Ensure) -> Ensured:
+    return ensure.ensure_with(context, change, _create, _retire)
+
+
+def _create(context: ApplyContext, change: command_pb2.Ensure, replaced: range) -> Sequence[int]:
+    created = apply_create_jobs(context, change.create, replaced).job_ids
+    ensure.begin_after(context, change, created, _retire(context, change.declaration))
+    ensure.pause_new(context, change, created)
+    return created
+
+
+def _retire(context: ApplyContext, declared: command_pb2.Declaration) -> int:
+    """Stops the jobs' schedules, and drains them. Returns the time up to which they have had their ticks."""
+    settled_ms = 0
+    jobs = context.writer.get_many(context.tables.jobs, id_columns.pack_id_range(declared.id, declared.count))
+    for job_key, job_row in jobs:
+        state = job_row[rows.JOB_STATE]
+        if state in (rows.JOB_CANCELLED, rows.JOB_FIRED):
+            continue
+        if job_row[rows.JOB_NAME_BYTES] != rows.NO_NAME:
+            removal.free_name(context, job_key, job_row)
+        if job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE:
+            fired_row = update.fire_due_ticks(context, job_key, job_row)
+            settled_ms = max(settled_ms, update.end_schedule(context, job_key, fired_row, SKIP_REASON_UPDATED))
+        else:
+            succession.stop_one_off(context, declared, job_key, job_row)
+    if jobs:
+        walks.begin(context, command_pb2.WALK_ACTION_DRAIN, declared.id, declared.count)
+    return settled_ms
