@@ -10,6 +10,7 @@ fingerprints, so they must never change:
 """
 
 import struct
+from collections.abc import Iterable
 from typing import Any
 
 from google.protobuf.descriptor import FieldDescriptor as Field
@@ -34,8 +35,23 @@ _END_OF_KEY = b"\xff"
 
 def canonical_bytes(message: Message) -> bytes:
     """Raises TypeError for a type of field that the API does not use."""
+    return _encoded(sorted(message.ListFields(), key=lambda item: item[0].number))
+
+
+def canonical_between(message: Message, after: int, before: int) -> bytes:
+    """The part of `canonical_bytes` with the fields between two numbers."""
+    fields = [item for item in message.ListFields() if after < item[0].number < before]
+    return _encoded(sorted(fields, key=lambda item: item[0].number))
+
+
+def canonical_text(number: int, text: str) -> bytes:
+    """The part of `canonical_bytes` with one string field that has no presence."""
+    return _with_length(number, text.encode()) if text else b""
+
+
+def _encoded(fields: Iterable[tuple[Field, Any]]) -> bytes:
     parts: list[bytes] = []
-    for field, value in sorted(message.ListFields(), key=lambda item: item[0].number):
+    for field, value in fields:
         number, kind = field.number, field.type
         if not is_list(field):
             parts.append(_field(number, kind, value))
@@ -73,6 +89,8 @@ def _with_length(number: int, content: bytes) -> bytes:
 
 
 def _varint(value: int) -> bytes:
+    if value <= 0x7F:
+        return value.to_bytes()
     groups = []
     while value > 0x7F:
         groups.append(value & 0x7F | 0x80)

@@ -105,11 +105,9 @@ class Comparison:
     def differences(self) -> list[apply_pb2.FieldDifference]:
         """The differences in everything but the name and the dependencies."""
         stored, job = self._stored, self.job
-        settings = job_settings(job, recurring=recurs(job))
         depends = job.WhichOneof("schedule") in (None, "dependencies")
-        if depends:
-            rule = stored.profile.dependency_rule or job_pb2.DEPENDENCY_RULE_ALL_SUCCESS
-            settings = settings._replace(dependency_rule=rule)
+        rule = stored.profile.dependency_rule or job_pb2.DEPENDENCY_RULE_ALL_SUCCESS if depends else 0
+        settings = job_settings(job, recurring=recurs(job), dependency_rule=rule)
         profile, labels = command_pb2.Profile.FromString(profile_bytes(settings)), dict(job.labels)
         is_same = (profile, job.payload, labels) == (stored.profile, stored.payload, stored.row.labels)
         if is_same and not self.changes_schedule:

@@ -13,7 +13,7 @@ from raftsched.api.calls import validate
 from raftsched.api.calls.canonical import canonical_bytes
 from raftsched.api.jobs import delays
 from raftsched.api.jobs.dependencies import WaitsFor, checked_upstreams
-from raftsched.api.jobs.settings import DEFAULT_NAMESPACE, JobSettings, job_settings, profile_bytes
+from raftsched.api.jobs.settings import DEFAULT_NAMESPACE, ProfileForm, job_settings, profile_bytes, profile_form
 from raftsched.api.schedules.jitter import AROUND, check_window
 from raftsched.api.schedules.recurrence import (
     CronKey,
@@ -124,7 +124,6 @@ class CommandBuilder:
         self._find_calendar = find_calendar
         self._command = command_pb2.Command()
         self._create = self._command.create_jobs
-        self._profiles: dict[JobSettings, int] = {}
         self._profile_indexes: dict[bytes, int] = {}
         # For each requested schedule (an interval by its milliseconds): its index, from 1, and its interval, 0 for
         # cron.
@@ -185,23 +184,24 @@ class CommandBuilder:
 
     def _place(self, job: job_pb2.Job, waits_for: WaitsFor | None = None) -> Placement:
         """Checks everything but the job's name, payload, labels and upstreams, and adds its profile and schedule."""
+        form, times = self._form_and_times(job, waits_for)
+        return self._add_profile(form.filled(job.tenant, job.concurrency_key)), *times
+
+    def _form_and_times(self, job: job_pb2.Job, waits_for: WaitsFor | None = None) -> tuple[ProfileForm, Times]:
+        """Checks the job's schedule and its common settings, and adds the schedule."""
         refuse_output_fields(job)
         bounds, is_tied = delays.NO_BOUNDS, ties_settings_to_schedule(job)
         if is_tied and (job.HasField("start_delay") or job.HasField("end_delay")):
             bounds, job = delays.bounds_of(job), delays.with_times(job, self._now_ms)
-        schedule, asked_ms, due_ms = self._times(job, bounds, waits_for)
-        settings = job_settings(job, recurring=schedule != 0)
-        if waits_for is not None:
-            settings = settings._replace(dependency_rule=waits_for.rule)
-        profile = self._profiles.get(settings)
-        if profile is None:
-            profile = self._add_profile(settings)
+        schedule, *_ = times = self._times(job, bounds, waits_for)
+        rule = 0 if waits_for is None else waits_for.rule
+        form = profile_form(job_settings(job, recurring=schedule != 0, dependency_rule=rule).common)
         if is_tied and schedule:
             if job.HasField("catch_up_interval"):
                 check_pace(job)
             if job.jitter_mode == AROUND:
                 check_window(job, self._create.schedules[schedule - 1], self._now_ms)
-        return profile, schedule, asked_ms, due_ms
+        return form, times
 
     def _times(self, job: job_pb2.Job, bounds: delays.Bounds, waits_for: WaitsFor | None = None) -> Times:
         """Checks and adds the job's schedule."""
@@ -251,12 +251,8 @@ class CommandBuilder:
             self._fingerprint.update(with_length(label.encode()) + with_length(value.encode()))
         new.labels.update(labels)
 
-    def _add_profile(self, settings: JobSettings) -> int:
-        # Two ways to say the same, such as no queue and the queue "default", are one profile.
-        serialized = profile_bytes(settings)
-        index = self._profile_indexes.setdefault(serialized, len(self._profile_indexes))
-        self._profiles[settings] = index
-        return index
+    def _add_profile(self, serialized: bytes) -> int:
+        return self._profile_indexes.setdefault(serialized, len(self._profile_indexes))
 
     def _cron(self, job: job_pb2.Job, bounds: delays.Bounds) -> tuple[int, int, int]:
         """Like _interval, for a cron schedule. `@every` gives an interval."""

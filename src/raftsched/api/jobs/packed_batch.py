@@ -1,27 +1,29 @@
 """Converts a batch of jobs column by column, which is several times cheaper than job by job. Needs level 2.
 
-Most jobs of a batch differ only in name, payload, labels and time. Each schedule and each set of settings is checked
-once. The command has the same fingerprint and the same effect as the command from api/jobs/convert.py.
+Jobs have their own names, payloads, labels, tenants and concurrency keys, and share the rest. Each distinct rest is
+decoded and checked once. The command has the same fingerprint and effect as the command from api/jobs/convert.py.
 """
 
-from collections import defaultdict
+from collections import defaultdict, deque
 from collections.abc import Sequence
 from functools import lru_cache
+from itertools import compress, repeat
 
 from raftsched.api.calls import validate
+from raftsched.api.calls.unknown_fields import refuse_own_unknown_fields
 from raftsched.api.jobs import delays
 from raftsched.api.jobs.convert import (
     FINGERPRINT_JOB,
     CommandBuilder,
-    Placement,
     Times,
     refuse_output_fields,
     ties_settings_to_schedule,
     with_length,
 )
-from raftsched.api.jobs.settings import DEFAULT_NAMESPACE, job_settings, profile_bytes
+from raftsched.api.jobs.settings import DEFAULT_NAMESPACE, ProfileForm, job_settings, profile_form
 from raftsched.api.schedules.recurrence import is_hashed_cron
 from raftsched.internal.v1 import command_pb2
+from raftsched.internal.v1.batch_parts_pb2 import BatchParts, JobParts
 from raftsched.model import limits
 from raftsched.model.errors import RaftschedError
 from raftsched.state.rules.occurrences.calendars import FindCalendar
@@ -49,14 +51,29 @@ def packed_command(
 
 
 class _PackedBuilder(CommandBuilder):
+    def __init__(self, now_ms: int, find: FindCalendar) -> None:
+        super().__init__(now_ms, find)
+        self._by_schedule: dict[_Asked, Times] = {}
+
     def add_all(self, request: job_pb2.BatchCreateJobsRequest) -> None:
-        jobs, packed = request.jobs[:], self._create.packed
+        refuse_own_unknown_fields(request)
+        serialized = request.SerializeToString()
+        if len(serialized) > limits.BATCH_MAX_BYTES:
+            # Columns hold each label's key once, so the command's size would not bound the rows.
+            raise _UnfitError
+        jobs, packed = BatchParts.FromString(serialized).jobs[:], self._create.packed
         label_counts, label_prints = self._add_label_columns(jobs)
         names, payloads = [job.name for job in jobs], [job.payload for job in jobs]
         _check_texts(names, limits.NAME_MAX_LENGTH)
         if max(map(len, payloads)) > limits.PAYLOAD_MAX_BYTES:
             raise _UnfitError
-        profiles, schedules, asked_ms, due_ms = zip(*self._place_all(_known_copy(request).jobs[:]), strict=True)
+        tenants, keys = [job.tenant for job in jobs], [job.concurrency_key for job in jobs]
+        _clear(jobs, labels=label_counts, name=names, payload=payloads, tenant=tenants, concurrency_key=keys)
+        rests = [*zip(map(JobParts.SerializeToString, jobs), map(bool, keys), strict=True)]
+        placed = {rest: self._place_rest(*rest) for rest in dict.fromkeys(rests)}
+        forms, schedules, asked_ms, due_ms, delayed = zip(*map(placed.__getitem__, rests), strict=True)
+        profiles = [*map(self._add_profile, map(ProfileForm.filled, forms, tenants, keys))]
+        self._create.delayed.extend(compress(range(len(jobs)), delayed))
         packed.profiles.extend(profiles)
         packed.schedules.extend(schedules)
         packed.due_ms.extend(due_ms)
@@ -68,7 +85,7 @@ class _PackedBuilder(CommandBuilder):
         prints = [b"".join(parts) for parts in zip(heads, encoded, payloads, label_prints, strict=True)]
         self._fingerprint.update(b"".join(prints))
 
-    def _add_label_columns(self, jobs: Sequence[job_pb2.Job]) -> tuple[list[int], list[bytes]]:
+    def _add_label_columns(self, jobs: Sequence[JobParts]) -> tuple[list[int], list[bytes]]:
         """Returns each job's number of labels, and their part of its fingerprint."""
         counts, prints = [0] * len(jobs), [b""] * len(jobs)
         by_key: defaultdict[str, dict[int, str]] = defaultdict(dict)
@@ -90,70 +107,57 @@ class _PackedBuilder(CommandBuilder):
                 prints[number] += print_of[value]
         return counts, prints
 
-    def _place_all(self, jobs: Sequence[job_pb2.Job]) -> list[Placement]:
-        """Clears the fields of the jobs that are their own."""
-        placements = []
-        by_rest: dict[bytes, tuple[Placement, bool]] = {}
-        by_schedule: dict[_Asked, Times] = {}
-        for number, job in enumerate(jobs):
-            clear = job.ClearField
-            clear("labels")
-            clear("payload")
-            if job.name:
-                clear("name")
-            rest = job.SerializeToString()
-            if (known := by_rest.get(rest)) is None:
-                known = by_rest[rest] = self._place_new(job, by_schedule), job.HasField("delay")
-            placement, is_delayed = known
-            placements.append(placement)
-            if is_delayed:
-                self._create.delayed.append(number)
-        return placements
+    def _place_rest(self, rest: bytes, has_concurrency_key: bool) -> tuple[ProfileForm, int, int, int, bool]:
+        """The form and the Times of a job without its own parts, and whether it has a delay.
 
-    def _place_new(self, job: job_pb2.Job, by_schedule: dict[_Asked, Times]) -> Placement:
-        """Places schedule and settings apart, since a batch has far fewer of each than of their pairs."""
-        kind = job.WhichOneof("schedule")
-        if kind is None or kind == "dependencies":
+        Settings and schedule are checked apart, since a batch has far fewer of each than of their pairs.
+        """
+        parts = JobParts.FromString(rest)
+        kind = parts.WhichOneof("schedule")
+        # A name that is still there is empty.
+        if kind is None or kind == "dependencies" or parts.HasField("name"):
             raise _UnfitError
-        part = getattr(job, kind)
-        asked = kind, part.SerializeToString(), job.namespace
-        part.Clear()
-        profile = _profile_alone(job.SerializeToString())
-        if profile is None or (times := by_schedule.get(asked)) is None:
-            part.MergeFromString(asked[1])
+        schedule = getattr(parts, kind)
+        setattr(parts, kind, b"")
+        form, namespace = _form_alone(parts.SerializeToString(), has_concurrency_key)
+        if form is None or (times := self._by_schedule.get(asked := (kind, schedule, namespace))) is None:
+            job = _known_job(rest, has_concurrency_key)
             if is_hashed_cron(job.cron):
                 # An H goes by the job's name.
                 raise _UnfitError
-            if profile is None:
-                return self._place(job)
-            times = by_schedule[asked] = self._times(job, delays.NO_BOUNDS)
-        return self._profile_indexes.setdefault(profile, len(self._profile_indexes)), *times
+            if form is None:
+                form, times = self._form_and_times(job)
+            else:
+                times = self._by_schedule[asked] = self._times(job, delays.NO_BOUNDS)
+        return form, *times, kind == "delay"
 
 
-@lru_cache(maxsize=32_768)
-def _profile_alone(serialized: bytes) -> bytes | None:
-    """The profile of a job with an empty schedule; None if its settings must be checked together with the schedule."""
-    job = job_pb2.Job.FromString(serialized)
-    # A name that is still there is empty.
-    if job.HasField("name"):
-        raise _UnfitError
+@lru_cache(maxsize=16_384)
+def _form_alone(serialized: bytes, has_concurrency_key: bool) -> tuple[ProfileForm | None, str]:
+    """The form and namespace of a job with an empty schedule; no form if a setting is checked with the schedule."""
+    job = _known_job(serialized, has_concurrency_key)
     if ties_settings_to_schedule(job):
-        return None
+        return None, job.namespace
     refuse_output_fields(job)
-    return profile_bytes(job_settings(job, recurring=job.WhichOneof("schedule") in ("cron", "interval")))
+    recurring = job.WhichOneof("schedule") in ("cron", "interval")
+    return profile_form(job_settings(job, recurring=recurring).common), job.namespace
 
 
-def _known_copy(request: job_pb2.BatchCreateJobsRequest) -> job_pb2.BatchCreateJobsRequest:
-    """A copy of a request that has no unknown fields. Parsing is quicker than CopyFrom."""
-    serialized = request.SerializeToString()
-    if len(serialized) > limits.BATCH_MAX_BYTES:
-        # Columns hold each label's key once, so the command's size would not bound the rows.
+def _known_job(serialized: bytes, has_concurrency_key: bool) -> job_pb2.Job:
+    """A job that has no unknown fields. Any key stands for its concurrency key."""
+    job = job_pb2.Job.FromString(serialized)
+    job.DiscardUnknownFields()
+    if job.ByteSize() != len(serialized):
         raise _UnfitError
-    copy = request.FromString(serialized)
-    copy.DiscardUnknownFields()
-    if copy.ByteSize() != len(serialized):
-        raise _UnfitError
-    return copy
+    if has_concurrency_key:
+        job.concurrency_key = "any"
+    return job
+
+
+def _clear(jobs: Sequence[JobParts], **columns: Sequence[object]) -> None:
+    """Clears each of these fields in the jobs for which its column has a value."""
+    for field, column in columns.items():
+        deque(map(JobParts.ClearField, compress(jobs, column), repeat(field)), maxlen=0)
 
 
 def _check_texts(texts: Sequence[str], max_length: int) -> None:

@@ -2,13 +2,14 @@
 
 from collections.abc import Sequence
 from functools import lru_cache
+from itertools import pairwise
 from typing import Any, NamedTuple
 
 from google.protobuf.duration_pb2 import Duration
 from google.protobuf.message import Message
 
 from raftsched.api.calls import validate
-from raftsched.api.calls.canonical import canonical_bytes
+from raftsched.api.calls.canonical import canonical_between, canonical_text
 from raftsched.api.jobs.occurrence_settings import set_occurrences
 from raftsched.api.jobs.setting_table import set_from_table
 from raftsched.internal.v1 import command_pb2
@@ -22,18 +23,25 @@ DEFAULT_QUEUE = "default"
 DEFAULT_TIME_ZONE = "UTC"
 
 # The fields of Job that go into the profile whole. Jobs with different dependencies may share one.
-_SHARED = {setting.name.partition(".")[0] for setting in SETTINGS} - {"dependencies"}
+_SHARED = {setting.name.partition(".")[0] for setting in SETTINGS} - {"dependencies", "tenant", "concurrency_key"}
 _NAME_OF = {field: field.name for field in job_pb2.Job.DESCRIPTOR.fields if field.name in _SHARED}
+_TENANT, _KEY = command_pb2.Profile.TENANT_FIELD_NUMBER, command_pb2.Profile.CONCURRENCY_KEY_FIELD_NUMBER
+# Above the number of any field.
+_END = 1 << 29
 
 
-class JobSettings(NamedTuple):
-    """The part of a job that becomes its profile, unchecked, in a form that is quick to compare."""
+class CommonSettings(NamedTuple):
+    """A job's settings without its tenant and concurrency key, unchecked, in a form that is quick to compare.
+
+    An application has few of these, however many tenants and keys it has.
+    """
 
     # Name and value of each field that is set. Messages are serialized: as bytes, NaN equals itself.
     given: tuple[tuple[str, Any], ...]
     recurring: bool
     # A value of DependencyRule, 0 for a job that depends on nothing.
     dependency_rule: int
+    has_concurrency_key: bool
 
     @property
     def kind(self) -> JobKind:
@@ -42,20 +50,47 @@ class JobSettings(NamedTuple):
         return JobKind.DEPENDENT if self.dependency_rule else JobKind.ONE_OFF
 
 
-def job_settings(job: job_pb2.Job, *, recurring: bool) -> JobSettings:
-    """Reads nothing but fields; checks nothing."""
+class JobSettings(NamedTuple):
+    """The part of a job that becomes its profile."""
+
+    common: CommonSettings
+    tenant: str
+    concurrency_key: str
+
+
+class ProfileForm(NamedTuple):
+    """A serialized internal.v1.Profile, cut where the tenant and the concurrency key belong."""
+
+    head: bytes
+    middle: bytes
+    tail: bytes
+
+    def filled(self, tenant: str, concurrency_key: str) -> bytes:
+        """Raises InvalidField, fields relative to the job."""
+        return b"".join((self.head, _tenant_bytes(tenant), self.middle, _key_bytes(concurrency_key), self.tail))
+
+
+def job_settings(job: job_pb2.Job, *, recurring: bool, dependency_rule: int = 0) -> JobSettings:
+    """Reads nothing but fields; checks nothing. A `dependency_rule` replaces that of the job."""
     given = [
         (_NAME_OF[field], value.SerializeToString() if isinstance(value, Message) else value)
         for field, value in job.ListFields()
         if field in _NAME_OF
     ]
-    rule = job.dependencies.rule or job_pb2.DEPENDENCY_RULE_ALL_SUCCESS if job.HasField("dependencies") else 0
-    return JobSettings(tuple(given), recurring, rule)
+    if not dependency_rule and job.HasField("dependencies"):
+        dependency_rule = job.dependencies.rule or job_pb2.DEPENDENCY_RULE_ALL_SUCCESS
+    key = job.concurrency_key
+    return JobSettings(CommonSettings(tuple(given), recurring, dependency_rule, bool(key)), job.tenant, key)
+
+
+def profile_bytes(settings: JobSettings) -> bytes:
+    """The serialized internal.v1.Profile. Raises InvalidField, fields relative to the job."""
+    return profile_form(settings.common).filled(settings.tenant, settings.concurrency_key)
 
 
 @lru_cache(maxsize=16_384)
-def profile_bytes(settings: JobSettings) -> bytes:
-    """The serialized internal.v1.Profile. Raises InvalidField, fields relative to the job."""
+def profile_form(settings: CommonSettings) -> ProfileForm:
+    """Raises InvalidField, fields relative to the job."""
     job, kind = job_pb2.Job(), settings.kind
     for name, value in settings.given:
         if isinstance(value, bytes):
@@ -79,12 +114,26 @@ def profile_bytes(settings: JobSettings) -> bytes:
     set_from_table(profile, {name: getattr(job, name) for name, _ in settings.given}, kind)
     _set_jitter_mode(profile, job.jitter_mode)
     set_occurrences(profile, job, kind)
-    if job.concurrency_key or job.concurrency_limit:
-        _set_concurrency(profile, job)
+    if settings.has_concurrency_key:
+        _set_concurrency_limit(profile, job.concurrency_limit)
+    elif job.concurrency_limit:
+        raise InvalidField("needs a concurrency_key", field="concurrency_limit")
     _set_retry(profile, job.retry)
     if job.HasField("retention"):
         _set_retention(profile, job.retention)
-    return canonical_bytes(profile)
+    return ProfileForm(*(canonical_between(profile, *around) for around in pairwise((0, _TENANT, _KEY, _END))))
+
+
+@lru_cache(maxsize=16_384)
+def _tenant_bytes(tenant: str) -> bytes:
+    validate.check_text(tenant, limits.TENANT_MAX_LENGTH, "tenant")
+    return canonical_text(_TENANT, tenant)
+
+
+@lru_cache(maxsize=1_024)
+def _key_bytes(concurrency_key: str) -> bytes:
+    validate.check_text(concurrency_key, limits.CONCURRENCY_KEY_MAX_LENGTH, "concurrency_key")
+    return canonical_text(_KEY, concurrency_key)
 
 
 def _set_jitter_mode(profile: command_pb2.Profile, mode: int) -> None:
@@ -95,14 +144,10 @@ def _set_jitter_mode(profile: command_pb2.Profile, mode: int) -> None:
         raise InvalidField("AROUND needs a jitter; give a jitter, or leave the mode unset", field="jitter_mode")
 
 
-def _set_concurrency(profile: command_pb2.Profile, job: job_pb2.Job) -> None:
-    if not job.concurrency_key:
-        raise InvalidField("needs a concurrency_key", field="concurrency_limit")
-    validate.check_text(job.concurrency_key, limits.CONCURRENCY_KEY_MAX_LENGTH, "concurrency_key")
-    if job.concurrency_limit > limits.CONCURRENCY_MAX:
-        raise InvalidField(f"{job.concurrency_limit} is not 1–{limits.CONCURRENCY_MAX:,}", field="concurrency_limit")
-    profile.concurrency_key = job.concurrency_key
-    profile.concurrency_limit = job.concurrency_limit or 1
+def _set_concurrency_limit(profile: command_pb2.Profile, limit: int) -> None:
+    if limit > limits.CONCURRENCY_MAX:
+        raise InvalidField(f"{limit} is not 1–{limits.CONCURRENCY_MAX:,}", field="concurrency_limit")
+    profile.concurrency_limit = limit or 1
 
 
 def _set_retention(profile: command_pb2.Profile, retention: job_pb2.Retention) -> None:

@@ -8,6 +8,7 @@ from operator import attrgetter
 from raftsched.client.errors import InvalidField
 from raftsched.client.messages import convert
 from raftsched.client.messages.convert_schedules import SCHEDULE_FIELDS, set_one_off, set_schedule
+from raftsched.client.messages.fields import assign
 from raftsched.client.values import JobSpec
 from raftsched.v1 import job_pb2
 
@@ -19,7 +20,9 @@ BATCH_BYTES = 3 * 1024 * 1024
 _FRAME_BYTES = 8
 _MOST_PARTS = 50_000
 
-_NO_SETTINGS = ("name", "payload", "labels", *SCHEDULE_FIELDS)
+# Few jobs of a batch may have these settings in common, so each job gets them by itself.
+_OWNERS = ("tenant", "concurrency_key")
+_NO_SETTINGS = ("name", "payload", "labels", *_OWNERS, *SCHEDULE_FIELDS)
 _setting_values = attrgetter(*(field.name for field in dataclasses.fields(JobSpec) if field.name not in _NO_SETTINGS))
 _schedule_values = attrgetter(*(name for name in SCHEDULE_FIELDS if name not in ("run_at", "delay")))
 
@@ -32,7 +35,7 @@ class Batcher:
         self._jobs = self.batch.jobs
         self._size_bytes = 0
         self._specs = 0
-        self._settings = _Parts(partial(convert.set_settings, namespace=namespace))
+        self._settings = _Parts(partial(_set_common_settings, namespace=namespace))
         self._schedules = _Parts(partial(set_schedule, is_needed=True))
 
     def add(self, spec: JobSpec) -> job_pb2.BatchCreateJobsRequest | None:
@@ -62,7 +65,17 @@ class Batcher:
         job.MergeFromString(settings + when)
         if spec.run_at is not run_at or spec.delay is not delay:
             set_one_off(job, spec)
+        if spec.tenant:
+            assign(job, "tenant", spec.tenant)
+        if spec.concurrency_key:
+            assign(job, "concurrency_key", spec.concurrency_key)
         convert.set_own_parts(job, spec)
+
+
+def _set_common_settings(job: job_pb2.Job, spec: JobSpec, namespace: str) -> None:
+    convert.set_settings(job, spec, namespace)
+    for name in _OWNERS:
+        job.ClearField(name)
 
 
 class _Parts:

@@ -361,19 +361,30 @@ class Catalog:
 
     def intern_profile(self, serialized: bytes, message: command_pb2.Profile) -> Profile:
         """`message` is `serialized` decoded, and valid."""
-        content = keys.content(serialized)
-        known = self._writer.get(self._tables.profile_ids, content)
-        if known is not None:
-            self.keep_profile(known)
-            return self.profile(known)
-        namespace = self.intern(keys.NAMESPACE, message.namespace)
-        queue = self.intern(keys.QUEUE, message.queue)
-        tenant = self.intern(keys.TENANT, message.tenant)
-        handler = self.intern(keys.HANDLER, message.handler)
+        return self.intern_profiles({serialized: message})[0]
+
+    def intern_profiles(self, messages: Mapping[bytes, command_pb2.Profile]) -> list[Profile]:
+        """Like `intern_profile` for each valid message, by its bytes."""
+        contents = [*map(keys.content, messages)]
+        found = self._writer.get_each(self._tables.profile_ids, contents)
+        intern, profile_keys = cache(self.intern), []
+        for (serialized, message), content, key in zip(messages.items(), contents, found, strict=True):
+            if key is not None:
+                self.keep_profile(key)
+            profile_keys.append(key or self._add_profile(serialized, message, content, intern))
+        return self.profiles(profile_keys)
+
+    def _add_profile(
+        self, serialized: bytes, message: command_pb2.Profile, content: bytes, intern: Callable[[int, str], int]
+    ) -> bytes:
+        namespace = intern(keys.NAMESPACE, message.namespace)
+        queue = intern(keys.QUEUE, message.queue)
+        tenant = intern(keys.TENANT, message.tenant)
+        handler = intern(keys.HANDLER, message.handler)
         concurrency_key = 0
         if message.concurrency_key:
             text = f"{message.namespace}\0{message.concurrency_key}"
-            concurrency_key = self.intern(keys.CONCURRENCY_KEY, text)
+            concurrency_key = intern(keys.CONCURRENCY_KEY, text)
         self._state.profiles += 1
         key = keys.pack_small_id(self._state.profiles)
         self.keep_profile(key)
@@ -382,13 +393,12 @@ class Catalog:
             self._note_retention(message)
         names = (namespace, queue, tenant, handler, concurrency_key)
         self._writer.put(self._tables.profiles, key, rows.PROFILE.pack(*names) + serialized)
-        profile = self.profile(key)
-        end = lane_keys.LANE_BYTES if level_of(self._writer) >= levels.LEVEL_3 else lane_keys.SHARE_BYTES
-        share, known = profile.lane[lane_keys.QUEUE_BYTES : end], self._share(queue)
-        if known is None or (known and known != share):
-            self._shares[queue] = b"" if known else share
-            self._writer.put(self._tables.meta, meta_keys.meta_share(queue), self._shares[queue] or b"")
-        return profile
+        if (known := self._share(queue)) != b"":
+            end = lane_keys.LANE_BYTES if level_of(self._writer) >= levels.LEVEL_3 else lane_keys.SHARE_BYTES
+            if known != (share := self.profile(key).lane[lane_keys.QUEUE_BYTES : end]):
+                self._shares[queue] = b"" if known else share
+                self._writer.put(self._tables.meta, meta_keys.meta_share(queue), self._shares[queue] or b"")
+        return key
 
     def _note_retention(self, message: command_pb2.Profile) -> None:
         if message.retention_age_ms:

@@ -1,8 +1,8 @@
 """Gathers the changes of the entry that is being applied, and appends them to the change feed as one row."""
 
+from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
-from itertools import groupby
 
 from raftsched.model.errors import ImpossibleState
 from raftsched.state.memory.catalog import Catalog, Traits
@@ -124,10 +124,6 @@ class Feed:
                     change.executions.append((one, range(one.count)))
                     change.job_columns.append(one.jobs)
 
-    def _sources(self, profiles: Sequence[bytes]) -> Iterable[Source]:
-        known = {key: self._catalog.profile(key).source for key in dict.fromkeys(profiles)}
-        return map(known.__getitem__, profiles)
-
     def execution(self, event_type: int, execution_key: bytes, execution_row: bytes) -> None:
         self.executions([columns.of_row(keys.unpack_id(execution_key), execution_row)], event_type)
 
@@ -136,12 +132,10 @@ class Feed:
         self._change(event_type, source, skip_reason).job_keys.append(job_key)
 
     def jobs(self, event_type: int, job_keys: Sequence[bytes], job_rows: Iterable[bytes]) -> None:
-        groups: dict[Source, list[bytes]] = {}
-        start = 0
-        for source, alike in groupby(self._sources([job_row[rows.JOB_PROFILE] for job_row in job_rows])):
-            end = start + len(list(alike))
-            groups.setdefault(source, []).extend(job_keys[start:end])
-            start = end
+        groups: defaultdict[Source, list[bytes]] = defaultdict(list)
+        profiles = self._catalog.profiles([job_row[rows.JOB_PROFILE] for job_row in job_rows])
+        for profile, job_key in zip(profiles, job_keys, strict=True):
+            groups[profile.source].append(job_key)
         for source, group in groups.items():
             self._change(event_type, source).job_keys += group
 

@@ -9,10 +9,13 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from google.protobuf.timestamp_pb2 import Timestamp
 
+from raftsched.api.calls.canonical import canonical_bytes
 from raftsched.api.jobs.creation import converted
 from raftsched.api.schedules.recurrence import no_calendar
 from raftsched.internal.v1 import command_pb2
+from raftsched.internal.v1.batch_parts_pb2 import JobParts
 from raftsched.model import limits
 from raftsched.model.errors import InvalidField
 from raftsched.state.results import JobsCreated, Rejected
@@ -21,6 +24,7 @@ from raftsched.v1 import job_pb2
 from tests.unit.state.support.machines import START_MS, Node, profile
 
 LABELS = [("a", ""), ("a", "ü\u00a0"), ("ab", "c"), ("z", "1"), ("z", "2"), (WATCH_LABEL, WATCH_VALUE)]
+UNKNOWN_FIELD = b"\xf8\x7f\x01"
 
 
 def command(jobs: list[Any], level: int, key: str = "key") -> command_pb2.CreateJobs:
@@ -48,7 +52,8 @@ def any_job(rng: random.Random) -> job_pb2.Job:
         namespace=rng.choice(["", "default", "other"]),
         payload=rng.randbytes(rng.randrange(3)),
         labels=dict(rng.sample(LABELS, rng.randrange(4))),
-        tenant=rng.choice(["", "a", "b"]),
+        tenant=rng.choice(["", "a", "ü" * limits.TENANT_MAX_LENGTH]),
+        **rng.choice([{}, {"concurrency_key": f"k{rng.randrange(9)}", "concurrency_limit": rng.randrange(3)}]),
         jitter=rng.choice([None, span]),
         **rng.choice(schedules),
     )
@@ -63,8 +68,24 @@ def test_both_forms_write_the_same_rows(tmp_path: Path) -> None:
             singly, packed = (command(jobs, level, str(number)) for level in (1, 2))
             assert len(singly.jobs) == len(packed.packed.names) == len(jobs)
             assert singly.fingerprint == packed.fingerprint
+            assert all(one == canonical_bytes(command_pb2.Profile.FromString(one)) for one in packed.profiles)
             assert one.want(JobsCreated, singly) == other.want(JobsCreated, packed)
             assert one.machine.digest == other.machine.digest
+
+
+def test_the_parts_have_the_numbers_of_the_job_and_every_kind_of_schedule() -> None:
+    whole, parts = job_pb2.Job.DESCRIPTOR, JobParts.DESCRIPTOR
+    assert all(field.number == whole.fields_by_name[field.name].number for field in parts.fields)
+    kinds, known = ({field.name for field in one.oneofs_by_name["schedule"].fields} for one in (whole, parts))
+    assert kinds == known
+
+
+def test_a_job_with_a_tenant_and_a_key_of_its_own_is_checked_with_few_calls() -> None:
+    count = 2_000
+    jobs = [job(tenant=f"t{n}", concurrency_key=f"k{n}", retry={"max_attempts": 2}) for n in range(count)]
+    with cProfile.Profile(builtins=False) as profiler:
+        assert len(command(jobs, 2).profiles) == count
+    assert sum(entry.callcount for entry in profiler.getstats()) / count < 16
 
 
 def test_each_job_of_a_batch_gets_the_h_of_its_own_name() -> None:
@@ -90,7 +111,13 @@ def test_each_job_of_a_batch_gets_the_h_of_its_own_name() -> None:
         (job(start_delay={}), ".start_delay"),
         (job(id=1), ".id"),
         (job(priority=10), ".priority"),
-        (job_pb2.Job.FromString(job().SerializeToString() + b"\xf8\x7f\x01"), ""),
+        (job(tenant="a\n"), ".tenant"),
+        (job(tenant="t" * (limits.TENANT_MAX_LENGTH + 1)), ".tenant"),
+        (job(concurrency_key="k" * (limits.CONCURRENCY_KEY_MAX_LENGTH + 1)), ".concurrency_key"),
+        (job(concurrency_limit=1), ".concurrency_limit"),
+        (job(run_at=Timestamp.FromString(UNKNOWN_FIELD)), ".run_at"),
+        (job(retry=job_pb2.RetryPolicy.FromString(UNKNOWN_FIELD)), ".retry"),
+        (job_pb2.Job.FromString(job().SerializeToString() + UNKNOWN_FIELD), ""),
     ],
 )
 def test_a_mistake_after_good_jobs_is_named(bad: job_pb2.Job, field: str) -> None:

@@ -40,6 +40,8 @@ def test_each_spec_becomes_the_same_message_as_alone() -> None:
             payload=rng.choice([None, b"", b"b", "text", {"n": number}]),
             content_type=rng.choice(["", "a/b"]),
             labels=rng.choice([{}, {str(number): "x"}]),
+            tenant=rng.choice(["", f"t{number}"]),
+            concurrency_key=rng.choice(["", f"k{number}"]),
             retry=rng.choice([None, RetryPolicy(max_attempts=rng.randint(1, 2))]),
             **rng.choice(schedules),
         )

@@ -46,16 +46,29 @@ def _valid_profile(data: bytes) -> command_pb2.Profile:
         profile = command_pb2.Profile.FromString(data)
     except DecodeError:
         raise InvalidField("cannot be read", field="") from None
-    for name in ("namespace", "queue", "tenant", "handler"):
+    tenant, key = profile.tenant, profile.concurrency_key
+    profile.tenant = profile.concurrency_key = ""
+    _check_common(profile.SerializeToString())
+    profile.tenant, profile.concurrency_key = tenant, key
+    if len(tenant.encode()) > keys.MAX_INTERNED_BYTES:
+        raise InvalidField("is too long", field=".tenant")
+    # Interned with the namespace, and a byte between them.
+    if len(f"{profile.namespace}{key}".encode()) >= keys.MAX_INTERNED_BYTES:
+        raise InvalidField("is too long", field=".concurrency_key")
+    if bool(key) != bool(profile.concurrency_limit):
+        raise InvalidField("goes with concurrency_limit, and not without", field=".concurrency_key")
+    return profile
+
+
+# Very many profiles differ only in tenant and concurrency key.
+@lru_cache(maxsize=2_048)
+def _check_common(data: bytes) -> None:
+    profile = command_pb2.Profile.FromString(data)
+    for name in ("namespace", "queue", "handler"):
         if len(getattr(profile, name).encode()) > keys.MAX_INTERNED_BYTES:
             raise InvalidField("is too long", field=f".{name}")
-    # Interned with the namespace, and a byte between them.
-    if len(f"{profile.namespace}{profile.concurrency_key}".encode()) >= keys.MAX_INTERNED_BYTES:
-        raise InvalidField("is too long", field=".concurrency_key")
     if profile.jitter_around and not profile.jitter_ms:
         raise InvalidField("goes with jitter_ms, and not without", field=".jitter_around")
-    if bool(profile.concurrency_key) != bool(profile.concurrency_limit):
-        raise InvalidField("goes with concurrency_limit, and not without", field=".concurrency_key")
     for name, low, high in (
         ("priority", 0, limits.PRIORITY_MAX),
         ("max_attempts", 1, limits.MAX_ATTEMPTS_MAX),
@@ -82,7 +95,6 @@ def _valid_profile(data: bytes) -> command_pb2.Profile:
     for name, allowed in _POLICIES.items():
         if getattr(profile, name) not in allowed:
             raise InvalidField("is not a policy that can be carried out", field=f".{name}")
-    return profile
 
 
 def check_schedule(context: ApplyContext, number: int, new: command_pb2.NewSchedule) -> None:

@@ -38,8 +38,10 @@ def intern_profiles(
     context: ApplyContext, jobs: JobColumns, command: command_pb2.CreateJobs, profiles: Profiles
 ) -> dict[int, Profile]:
     """Interns the profiles that jobs use, and returns them by their numbers in the command."""
-    used = sorted(set(jobs.profiles))
-    return {at: context.catalog.intern_profile(command.profiles[at], profiles[at]) for at in used}
+    used, serialized = sorted(set(jobs.profiles)), command.profiles[:]
+    messages = {serialized[at]: profiles[at] for at in used}
+    interned = dict(zip(messages, context.catalog.intern_profiles(messages), strict=True))
+    return {at: interned[serialized[at]] for at in used}
 
 
 def intern_schedules(
