@@ -50,7 +50,7 @@ class Job:
     next_ms: int | None = None
     fired: int = 0
     is_paused: bool = False
-    # It is COMPLETED, and the pause of its workflow or its successor has stopped its overlap queue.
+    # It is COMPLETED, and a pause of it, its workflow or its successor has stopped its overlap queue.
     is_queue_held: bool = False
     # The start and the end of its last pause.
     paused_ms: int = 0

@@ -72,12 +72,16 @@ class Model:
         return job
 
     def pause(self, job: Job) -> bool:
-        if job.state not in ("SCHEDULED", "BLOCKED", "UPSTREAM_FAILED", "PAUSED"):
-            return False
-        if not job.is_paused:
+        if job.state == "PAUSED" or job.is_queue_held:
+            return True
+        if job.state == "COMPLETED" and job.queued:
+            self.hold_queue(job)
+        elif job.state in ("SCHEDULED", "BLOCKED", "UPSTREAM_FAILED"):
             job.is_paused, job.paused_ms = True, self.now_ms
-            for earlier in () if job.is_retired else job.forerunners:
-                self.hold_queue(earlier)
+        else:
+            return False
+        for earlier in () if job.is_retired else job.forerunners:
+            self.hold_queue(earlier)
         return True
 
     def hold_queue(self, job: Job) -> None:
@@ -90,7 +94,8 @@ class Model:
 
     def resume(self, job: Job) -> bool:
         if job.is_queue_held:
-            self._release_queue(job)
+            for held in (job,) if job.is_retired else (*job.forerunners, job):
+                self._release_queue(held)
             return True
         if job.is_retired and not job.has_fired and not (job.workflow and job.upstreams):
             return False

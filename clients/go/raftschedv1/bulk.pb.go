@@ -33,7 +33,7 @@ const (
 	// Unfinished executions, and the runs of due jobs that have not fired.
 	// Workers are asked to stop the ones that they hold.
 	BulkKind_BULK_KIND_CANCEL_EXECUTIONS BulkKind = 3
-	// SCHEDULED, BLOCKED and UPSTREAM_FAILED jobs.
+	// SCHEDULED, BLOCKED and UPSTREAM_FAILED jobs, and COMPLETED jobs with a queued run or a backfill.
 	BulkKind_BULK_KIND_PAUSE_JOBS BulkKind = 4
 	// PAUSED jobs.
 	BulkKind_BULK_KIND_RESUME_JOBS BulkKind = 5

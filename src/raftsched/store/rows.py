@@ -141,7 +141,7 @@ RETENTION = struct.Struct(">QB")
 #   EXTRA_FAILURES_IN_A_ROW: dead letters since the last success u32
 #   EXTRA_LAST_TRIGGER: scheduled_for_ms u64 of the newest execution that was triggered
 #   EXTRA_PACED: due_ms u64 of the job's due row, where catch-up moved it
-#   EXTRA_QUEUE_HELD: paused_ms u64 of the pause that holds the overlap queue of a COMPLETED job
+#   EXTRA_WORK_HELD: paused_ms u64 of the pause that holds the overlap queue and backfill of a COMPLETED job
 #   EXTRA_WORKFLOW: workflow u64
 #   EXTRA_TICK_NUMBER: the number u64 (see ticks) of the tick that a paused job waits for
 #   EXTRA_BESIDE: empty

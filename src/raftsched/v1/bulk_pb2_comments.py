@@ -9,7 +9,7 @@ COMMENTS = {
     'raftsched.v1.BulkKind': 'Each kind takes only the items that it can change, as its comment says.',
     'raftsched.v1.BulkKind.BULK_KIND_REPLAY_DEAD_LETTERS': 'Both take the dead letters that were neither replayed nor discarded.',
     'raftsched.v1.BulkKind.BULK_KIND_CANCEL_EXECUTIONS': 'Unfinished executions, and the runs of due jobs that have not fired. Workers are asked to stop the ones that they hold.',
-    'raftsched.v1.BulkKind.BULK_KIND_PAUSE_JOBS': 'SCHEDULED, BLOCKED and UPSTREAM_FAILED jobs.',
+    'raftsched.v1.BulkKind.BULK_KIND_PAUSE_JOBS': 'SCHEDULED, BLOCKED and UPSTREAM_FAILED jobs, and COMPLETED jobs with a queued run or a backfill.',
     'raftsched.v1.BulkKind.BULK_KIND_RESUME_JOBS': 'PAUSED jobs.',
     'raftsched.v1.BulkKind.BULK_KIND_CANCEL_JOBS': 'Unfinished jobs. A job is refused while a worker holds one of its executions.',
     'raftsched.v1.BulkKind.BULK_KIND_DELETE_JOBS': 'All jobs, with the same refusal.',

@@ -54,9 +54,9 @@ def explain_occurrence(scene: Scene, job: JobRecord, item: OccurrenceRecord) -> 
     if item.queued and job.row.state in rows.PAUSED_STATES:
         summary = f"{name} holds back its run of {first} until the job is resumed"
         return [say("JOB_PAUSED", summary, "ask about the job for the pause", scene.ask_about(job.id))]
-    if item.queued and (paused_ms := scene.extra(job.id, keys.EXTRA_QUEUE_HELD)):
-        summary = f"{name} holds back its run of {first} since its workflow or successor was paused on"
-        return [say("JOB_PAUSED", f"{summary} {scene.at(paused_ms)}", "resume the job", f"job resume {job.id}")]
+    if item.queued and (paused_ms := scene.extra(job.id, keys.EXTRA_WORK_HELD)):
+        summary = f"{name} holds back its run of {first} since the pause of {scene.at(paused_ms)}"
+        return [say("JOB_PAUSED", summary, "resume the job", f"job resume {job.id}")]
     if item.queued:
         summary = f"{name} holds back its run of {first} until the earlier runs have finished"
         return [say("OVERLAP", summary, "wait, or cancel the unfinished run", show)]
@@ -74,6 +74,11 @@ def explain_backfill(scene: Scene, job: JobRecord, start_ms: int = 0, end_ms: in
     if backfill is None or (tick_ms := next_owed_ms(scene.view, backfill.id, start_ms)) is None or tick_ms >= end_ms:
         return []
     summary = f"backfill {backfill.id} of {scene.job(job.id)} has yet to start the run of {scene.at(tick_ms)}"
+    if paused_ms := scene.extra(job.id, keys.EXTRA_WORK_HELD):
+        summary += f", and stands still since the pause of {scene.at(paused_ms)}"
+        return [
+            say("JOB_PAUSED", summary, "resume the job, and any paused workflow or successor", f"job resume {job.id}")
+        ]
     remedy = "a backfill runs its times in order, and waits during a pause"
     return [say("CATCHING_UP", summary, remedy, f"backfill get {backfill.id}")]
 

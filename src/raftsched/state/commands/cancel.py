@@ -10,12 +10,13 @@ from raftsched.state.context import ApplyContext, check_column
 from raftsched.state.results import CancelNeedsWorker, JobCancelled
 from raftsched.state.rules.executions import endings, lease_blocks
 from raftsched.state.rules.executions.transitions import CANCEL
-from raftsched.state.rules.firing import backfills, due, due_place
+from raftsched.state.rules.firing import due, due_place
 from raftsched.state.rules.graphs import work_list
 from raftsched.state.rules.jobs import declarations, retired
 from raftsched.state.rules.occurrences import catch_up, heirs, overlap, skipped, unfinished
 from raftsched.state.rules.retention import gaps
 from raftsched.store import id_columns, keys, rows
+from raftsched.store.jobs.backfill_rows import running_backfills
 from raftsched.store.meta import meta_keys
 from raftsched.v1 import event_pb2, execution_pb2
 
@@ -63,7 +64,7 @@ def unended(context: ApplyContext, job_key: bytes, job_row: bytes) -> Unended | 
     under_way, has_older = unfinished.under_way(context, job_key, job_row)
     has_work = under_way or heirs.has_queue(context, job_key)
     is_over = job_row[rows.JOB_STATE] in (rows.JOB_FIRED, rows.JOB_COMPLETED) and not has_work
-    if is_over and not (context.level >= levels.LEVEL_3 and backfills.running(context, job_key)):
+    if is_over and not (context.level >= levels.LEVEL_3 and running_backfills(context.writer, job_key)):
         return None
     return Unended(job_key, job_row, under_way, has_older)
 

@@ -12,8 +12,8 @@ from raftsched.state.results import JobChanged
 from raftsched.state.rules.executions.transitions import IS_TERMINAL
 from raftsched.state.rules.firing import due_place
 from raftsched.state.rules.graphs import holds
+from raftsched.state.rules.jobs import held_work, retired
 from raftsched.state.rules.jobs import lookup as job_lookup
-from raftsched.state.rules.jobs import retired
 from raftsched.state.rules.occurrences import catch_up, heirs, overlap, overlap_queue
 from raftsched.store import keys, rows
 from raftsched.store.jobs import leaving, namesakes
@@ -58,18 +58,26 @@ def pause_job(context: ApplyContext, command: command_pb2.PauseJob) -> JobChange
         if command.note:
             _note_again(context, job_key, command.note)
         return JobChanged(command.job)
-    if not is_pausable(context, job_row) and not _has_queue(context, job_key, job_row):
+    if held_work.is_held(context, job_key):
+        return JobChanged(command.job)
+    if is_pausable(context, job_row) or _has_queue(context, job_key, job_row):
+        _pause(context, job_key, job_row, command.note)
+    elif not held_work.hold(context, job_key, job_row):
         raise JobStateForbids("no occurrence of the job is to come that could be paused", job=str(command.job))
-    _pause(context, job_key, job_row, command.note)
     for earlier in _replaced_by(context, job_key):
-        overlap_queue.hold(context, *earlier)
+        held_work.hold(context, *earlier)
     return JobChanged(command.job)
 
 
 def _replaced_by(context: ApplyContext, job_key: bytes) -> list[tuple[bytes, bytes]]:
-    """The jobs whose overlap queues stand still during this job's pause."""
+    """The jobs whose overlap queues and backfills stand still during this job's pause."""
     earlier = heirs.earlier_holders(context, job_key)
     return earlier if earlier and not leaving.is_retired(context.writer, job_key) else []
+
+
+def _release_replaced(context: ApplyContext, job_key: bytes) -> None:
+    for earlier, _ in _replaced_by(context, job_key):
+        overlap.release_waiting(context, earlier)
 
 
 def is_pausable(context: ApplyContext, job_row: bytes) -> bool:
@@ -90,15 +98,17 @@ def resume_job(context: ApplyContext, command: command_pb2.ResumeJob) -> JobChan
     """
     job_key, job_row = job_lookup.find(context, command.job)
     if job_row[rows.JOB_STATE] not in rows.PAUSED_STATES:
-        if not overlap.release_waiting(context, job_key) and _is_over(context, job_row):
+        if held_work.is_held(context, job_key):
+            _release_replaced(context, job_key)
+            overlap.release_waiting(context, job_key)
+        elif _is_over(context, job_row):
             raise JobStateForbids("the job will not run again, so it cannot go on", job=str(command.job))
         return JobChanged(command.job)
     if job_row[rows.JOB_STATE] == rows.JOB_PAUSED or not holds.workflow_of(context, job_key):
         # The later steps of a replaced workflow may finish its runs.
         retired.refuse_new_work(context, job_key)
     context.feed.job(event_pb2.EVENT_TYPE_JOB_RESUMED, job_key, job_row)
-    for earlier, _ in _replaced_by(context, job_key):
-        overlap.release_waiting(context, earlier)
+    _release_replaced(context, job_key)
     if job_row[rows.JOB_STATE] == rows.JOB_HELD:
         _let_go(context, job_key, job_row)
         return JobChanged(command.job)

@@ -12,12 +12,12 @@ from raftsched.state.commands import cancel, delete, pause
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.ended_executions import EndedExecutions
 from raftsched.state.rules.executions.revoke import revoke
-from raftsched.state.rules.firing import backfills
 from raftsched.state.rules.graphs import handover, holds
-from raftsched.state.rules.jobs import retired
-from raftsched.state.rules.occurrences import heirs, overlap, overlap_queue, unfinished
+from raftsched.state.rules.jobs import held_work, retired
+from raftsched.state.rules.occurrences import heirs, overlap, unfinished
 from raftsched.store import keys, rows
 from raftsched.store.jobs import declared_keys, leaving
+from raftsched.store.jobs.backfill_rows import running_backfills
 from raftsched.store.jobs.declarations import graph_work, is_changing, with_prefix
 from raftsched.store.jobs.graph_rows import Work, WorkKind
 from raftsched.v1 import execution_pb2, worker_pb2
@@ -103,7 +103,7 @@ def follow_ends(context: ApplyContext, ended: EndedExecutions, _status: Executio
 def _act(context: ApplyContext, walk: command_pb2.Walk, job_key: bytes, job_row: bytes) -> None:
     job, state = keys.unpack_id(job_key), job_row[rows.JOB_STATE]
     if walk.action == command_pb2.WALK_ACTION_PAUSE:
-        overlap_queue.hold(context, job_key, job_row)
+        held_work.hold(context, job_key, job_row)
         if pause.is_pausable(context, job_row) or state in rows.PAUSED_STATES:
             pause.pause_job(context, command_pb2.PauseJob(job=job, note=walk.note))
     elif walk.action == command_pb2.WALK_ACTION_RESUME:
@@ -172,7 +172,7 @@ def _owes_runs(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
         return False
     if job_row[rows.JOB_STATE] == rows.JOB_HELD:
         return bool(holds.workflow_of(context, job_key)) and handover.has_unstarted(context, job_key)
-    return job_row[rows.JOB_STATE] != rows.JOB_CANCELLED and bool(backfills.running(context, job_key))
+    return job_row[rows.JOB_STATE] != rows.JOB_CANCELLED and bool(running_backfills(context.writer, job_key))
 
 
 def _let_heirs_go(context: ApplyContext, walk: command_pb2.Walk, job_key: bytes) -> None:

@@ -26,9 +26,9 @@ STATES: dict[int, frozenset[int]] = {
     bulk_pb2.BULK_KIND_REPLAY_DEAD_LETTERS: frozenset({ExecutionState.DEAD_LETTER}),
     bulk_pb2.BULK_KIND_DISCARD_DEAD_LETTERS: frozenset({ExecutionState.DEAD_LETTER}),
     bulk_pb2.BULK_KIND_CANCEL_EXECUTIONS: frozenset(ExecutionState).difference(TERMINAL),
-    bulk_pb2.BULK_KIND_PAUSE_JOBS: frozenset(_WAITING),
-    bulk_pb2.BULK_KIND_RESUME_JOBS: frozenset({job_pb2.JOB_STATE_PAUSED}),
-    # A COMPLETED job is taken only while it has an unfinished execution, a queued occurrence or a backfill.
+    # These three take a COMPLETED job only while it has work for them; see _takes_completed.
+    bulk_pb2.BULK_KIND_PAUSE_JOBS: frozenset({*_WAITING, job_pb2.JOB_STATE_COMPLETED}),
+    bulk_pb2.BULK_KIND_RESUME_JOBS: frozenset({job_pb2.JOB_STATE_PAUSED, job_pb2.JOB_STATE_COMPLETED}),
     bulk_pb2.BULK_KIND_CANCEL_JOBS: frozenset(
         {*_WAITING, job_pb2.JOB_STATE_PAUSED, job_pb2.JOB_STATE_ACTIVE, job_pb2.JOB_STATE_COMPLETED}
     ),
@@ -45,7 +45,7 @@ def newest_first(view: View, action: bulk_pb2.BulkAction, newest_id: int) -> Ite
     """A position is the newest id that is still to be looked at."""
     states = STATES[action.kind]
     if action.kind == bulk_pb2.BULK_KIND_PAUSE_JOBS and level_of(view) < levels.LEVEL_3:
-        states -= {job_pb2.JOB_STATE_UPSTREAM_FAILED}
+        states -= {job_pb2.JOB_STATE_UPSTREAM_FAILED, job_pb2.JOB_STATE_COMPLETED}
     if action.kind in ON_EXECUTIONS:
         wanted = copy.deepcopy(action.executions)
         wanted.states[:] = sorted(states.intersection(wanted.states or states))  # type: ignore[arg-type]
@@ -55,29 +55,36 @@ def newest_first(view: View, action: bulk_pb2.BulkAction, newest_id: int) -> Ite
     for position, cost, found in jobs.by_id(view, action.jobs, newest_id + 1, newest_first=True):
         job, job_row = found or (position, None)
         is_taken = job_row is not None and derived_state(view, job_row) in states
-        if job_row and action.kind == bulk_pb2.BULK_KIND_CANCEL_JOBS and job_row[rows.JOB_STATE] == rows.JOB_COMPLETED:
-            is_taken, read = _has_unfinished(view, job, job_row)
+        if job_row and is_taken and job_row[rows.JOB_STATE] == rows.JOB_COMPLETED:
+            is_taken, read = _takes_completed(view, action.kind, job, job_row)
             cost += read * LOOKUP_COST
-        elif job_row and action.kind == bulk_pb2.BULK_KIND_RESUME_JOBS and not is_taken:
-            is_taken = _has_held_queue(view, job, job_row)
         if is_taken:
             yield Step(job, cost + LOOKUP_COST, found)
         else:
             yield Step(job - 1, cost + LOOKUP_COST)
 
 
-def _has_held_queue(view: View, job: int, job_row: bytes) -> bool:
-    held = keys.extra(keys.pack_id(job), keys.EXTRA_QUEUE_HELD)
-    return job_row[rows.JOB_STATE] == rows.JOB_COMPLETED and view.get(view.tables.extras, held) is not None
+def _takes_completed(view: View, kind: int, job: int, job_row: bytes) -> tuple[bool, int]:
+    """Whether the action can change a COMPLETED job. Also returns the number of executions read."""
+    if kind == bulk_pb2.BULK_KIND_DELETE_JOBS:
+        return True, 0
+    if kind == bulk_pb2.BULK_KIND_CANCEL_JOBS:
+        return _has_unfinished(view, job, job_row)
+    is_held = view.get(view.tables.extras, keys.extra(keys.pack_id(job), keys.EXTRA_WORK_HELD)) is not None
+    return is_held if kind == bulk_pb2.BULK_KIND_RESUME_JOBS else not is_held and _owes_runs(view, job), 0
+
+
+def _owes_runs(view: View, job: int) -> bool:
+    """Whether the job has a queued occurrence or a backfill."""
+    if any(with_prefix(view, view.tables.extras, keys.extra(keys.pack_id(job), keys.EXTRA_WAITING))):
+        return True
+    return level_of(view) >= levels.LEVEL_3 and running_backfill(view, job) is not None
 
 
 def _has_unfinished(view: View, job: int, job_row: bytes) -> tuple[bool, int]:
     """Looks as far as a cancel does. Also returns the number of executions read."""
     job_key = keys.pack_id(job)
-    queued = with_prefix(view, view.tables.extras, keys.extra(job_key, keys.EXTRA_WAITING))
-    if any(with_prefix(view, view.tables.unfinished, job_key)) or any(queued):
-        return True, 0
-    if level_of(view) >= levels.LEVEL_3 and running_backfill(view, job):
+    if any(with_prefix(view, view.tables.unfinished, job_key)) or _owes_runs(view, job):
         return True, 0
     overlaps = get_profile(view, job_row[rows.JOB_PROFILE]).overlap == job_pb2.OVERLAP_POLICY_ALLOW
     is_searched = overlaps or view.get(view.tables.extras, keys.extra(job_key, keys.EXTRA_UNSEARCHED)) is not None

@@ -4,6 +4,9 @@ import struct
 from dataclasses import dataclass
 
 from raftsched.store import keys
+from raftsched.store.jobs.declarations import with_prefix
+from raftsched.store.writer import Writer
+from raftsched.v1 import backfill_pb2
 
 _BACKFILL = b"\x01"
 _OF_JOB = b"\x02"
@@ -82,3 +85,11 @@ class BackfillRow:
             self.search,
             self.searched_ms,
         )
+
+
+def running_backfills(writer: Writer, job_key: bytes) -> dict[int, BackfillRow]:
+    """A job's running backfills, by id."""
+    table = writer.tables.backfills
+    numbers = [id_of(key) for key, _ in with_prefix(writer, table, of_job(job_key)[: -keys.ID_BYTES])]
+    found = {number: BackfillRow.unpack(writer.get_all(table, [backfill_key(number)])[0]) for number in numbers}
+    return {number: row for number, row in found.items() if row.state == backfill_pb2.BACKFILL_STATE_RUNNING}

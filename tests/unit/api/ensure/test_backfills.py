@@ -6,9 +6,10 @@ from typing import Any
 
 import pytest
 
-from raftsched.client import BulkKind, Client, JobSpec, Node, WorkflowSpec
+from raftsched.client import BulkKind, Client, JobSpec, JobState, JobStateForbids, Node, WorkflowSpec
 from raftsched.internal.v1 import command_pb2
 from tests.unit.api.ensure.ensure_support import MINUTE, START, etl, follower, outcomes, run_all
+from tests.unit.api.search.bulk_leader import Leader
 from tests.unit.api.support import Api
 
 YEARLY = JobSpec("a", name="a", cron="@yearly")
@@ -109,3 +110,35 @@ async def test_a_workflows_pause_holds_the_backfill_of_a_completed_root(api: Api
     assert ((await sdk.get(1)).state, handlers_run(api)) == ("COMPLETED", [])
     await sdk.resume_workflow("etl")
     assert handlers_run(api) == ["extract", "load", "mail"] * 2
+
+
+@pytest.mark.parametrize("way", ["job", "filter", "workflow"])
+async def test_a_pause_holds_the_backfill_of_a_completed_job(api: Api, sdk: Client, way: str) -> None:
+    async def change(verb: str) -> None:
+        if way == "filter":
+            await sdk.create_bulk_action(BulkKind(f"{verb.upper()}_JOBS"), state=JobState.COMPLETED)
+            assert Leader(api).step()
+        else:
+            await getattr(sdk, verb if way == "job" else f"{verb}_workflow")(1)
+
+    await outcomes(sdk, [WorkflowSpec("w", [Node("a", JobSpec("a", cron="* * * * *", max_runs=1))])])
+    run_all(api, 60)
+    await sdk.create_backfill(1, START - 3 * MINUTE, START - 1.5 * MINUTE)
+    await change("pause")
+    assert ((await sdk.get(1)).state, handlers_run(api)) == ("COMPLETED", [])
+    assert "raftsched job resume 1" in [one.command for one in (await sdk.explain(1)).also]
+    await change("resume")
+    assert handlers_run(api) == ["a"] * 2
+    with pytest.raises(JobStateForbids):
+        await sdk.pause(1)
+
+
+async def test_the_pause_of_a_replaced_job_ends_with_its_backfill(api: Api, sdk: Client) -> None:
+    await outcomes(sdk, [YEARLY, UPSTREAM])
+    await begin(sdk)
+    await outcomes(sdk, [follower("a", "up"), UPSTREAM])
+    await sdk.pause(1)
+    assert handlers_run(api) == []
+    await sdk.cancel_backfill(1)
+    assert (await sdk.get(1)).state == "CANCELLED"
+    assert (await sdk.preview_bulk_action(BulkKind.RESUME_JOBS, all=True)).count == 0

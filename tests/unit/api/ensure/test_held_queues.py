@@ -1,11 +1,14 @@
-"""The overlap queue of a COMPLETED or replaced job stands still during the pause of its workflow or its successor."""
+"""The overlap queue of a COMPLETED or replaced job stands still during a pause of it, its workflow or its successor."""
 
 from typing import Any
 
 import pytest
 
 from raftsched.client import BulkKind, Client, JobSpec, Node, OverlapPolicy
+from raftsched.state.queries.overdue import OverdueSearch
 from raftsched.state.results import Leased
+from raftsched.store import keys
+from raftsched.v1.alert_pb2 import ALERT_KIND_NEVER_STARTED
 from tests.unit.api.ensure.ensure_support import etl, follower, lease, outcomes, run_all
 from tests.unit.api.search.bulk_leader import Leader
 from tests.unit.api.support import Api
@@ -72,3 +75,16 @@ async def test_the_name_reaches_the_held_queue_of_a_job(api: Api, sdk: Client, v
     await getattr(sdk, verb)("extract")
     assert run_all(api) == runs
     assert (await sdk.get(1)).state == "CANCELLED"
+
+
+async def test_a_completed_jobs_own_pause_holds_its_queue(api: Api, sdk: Client) -> None:
+    await sdk.create("extract", **QUEUEING, max_runs=3)
+    running = fill_queue(api)
+    assert (await sdk.pause(1)).state == "COMPLETED"
+    api.core.succeed(running)
+    assert run_all(api) == []
+    view = api.core.machine.view()
+    search = OverdueSearch(view, api.core.machine.catalog, *view.get_many(view.tables.jobs, [keys.pack_id(1)])[0])
+    assert search.since(ALERT_KIND_NEVER_STARTED, None) is None
+    await sdk.resume(1)
+    assert run_all(api) == QUEUED

@@ -7,6 +7,7 @@ from raftsched.model.limits import JITTER_MAX_MS
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.firing.backfills import chunks, end, pass_over, pass_over_until
 from raftsched.state.rules.graphs import holds
+from raftsched.state.rules.jobs import held_work
 from raftsched.state.rules.occurrences import heirs, overlap, unfinished
 from raftsched.store import keys, rows
 from raftsched.store.jobs import declared_keys, leaving
@@ -100,10 +101,12 @@ def _must_wait(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
 
 
 def _is_paused(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
-    """A COMPLETED job has no pause of its own, so the pause of its successor counts, or else that of its workflow."""
+    """For a COMPLETED job, a pause of its successor or its workflow counts too, even from before the job's end."""
     writer = context.writer
     if job_row[rows.JOB_STATE] != rows.JOB_COMPLETED or context.level < levels.LEVEL_3:
         return job_row[rows.JOB_STATE] == rows.JOB_PAUSED
+    if held_work.is_held(context, job_key):
+        return True
     present = [key for key in heirs.of_job(context, job_key) if not leaving.is_retired(writer, key)]
     if any(row[rows.JOB_STATE] in rows.PAUSED_STATES for _, row in writer.get_many(context.tables.jobs, present)):
         return True

@@ -3,10 +3,17 @@
 from dataclasses import replace
 
 from raftsched.state.context import ApplyContext
-from raftsched.state.rules.jobs import retired
+from raftsched.state.rules.jobs import held_work, retired
 from raftsched.store import id_columns, keys
-from raftsched.store.jobs.backfill_rows import BackfillRow, backfill_key, id_of, of_job, ticks_key, ticks_of
-from raftsched.store.jobs.declarations import with_prefix
+from raftsched.store.jobs.backfill_rows import (
+    BackfillRow,
+    backfill_key,
+    id_of,
+    of_job,
+    running_backfills,
+    ticks_key,
+    ticks_of,
+)
 from raftsched.v1 import backfill_pb2
 
 _RUNNING = int(backfill_pb2.BACKFILL_STATE_RUNNING)
@@ -23,19 +30,12 @@ def end(context: ApplyContext, number: int, row: BackfillRow, state: int) -> Non
     context.writer.delete(context.tables.deadlines, keys.deadline(keys.BACKFILL, row.next_ms, number))
     ended = replace(row, state=state, next_ms=0, search=0)
     context.writer.put(context.tables.backfills, backfill_key(number), ended.pack())
+    held_work.release_if_idle(context, keys.pack_id(row.job))
     retired.wake_drain(context, keys.pack_id(row.job))
 
 
-def running(context: ApplyContext, job_key: bytes) -> dict[int, BackfillRow]:
-    """A job's running backfills, by id."""
-    writer, table = context.writer, context.tables.backfills
-    numbers = [id_of(key) for key, _ in with_prefix(writer, table, of_job(job_key)[: -keys.ID_BYTES])]
-    found = {number: BackfillRow.unpack(writer.get_all(table, [backfill_key(number)])[0]) for number in numbers}
-    return {number: row for number, row in found.items() if row.state == _RUNNING}
-
-
 def cancel_running(context: ApplyContext, job_key: bytes) -> None:
-    for number, row in running(context, job_key).items():
+    for number, row in running_backfills(context.writer, job_key).items():
         end(context, number, row, _CANCELLED)
 
 

@@ -6,6 +6,7 @@ The link between the two lasts until the earlier job is cancelled. From level 3 
 from collections.abc import Iterable
 
 from raftsched.state.context import ApplyContext
+from raftsched.state.rules.jobs import held_work
 from raftsched.state.rules.occurrences import overlap_queue, unfinished
 from raftsched.store import id_columns, keys
 from raftsched.store.jobs import declared_keys
@@ -57,9 +58,8 @@ def earlier_holders(context: ApplyContext, job_key: bytes) -> list[tuple[bytes, 
 
 def has_queue(context: ApplyContext, job_key: bytes) -> bool:
     """Whether occurrences may wait without an execution of the job before them: those of an heir, or held ones."""
-    return overlap_queue.is_held(context, job_key) or (
-        job_key in context.heirs and bool(overlap_queue.of_job(context, job_key, 1))
-    )
+    may_wait = job_key in context.heirs or held_work.is_held(context, job_key)
+    return may_wait and overlap_queue.holds(context, job_key, 1)
 
 
 def _predecessors(context: ApplyContext, job_key: bytes) -> list[bytes]:

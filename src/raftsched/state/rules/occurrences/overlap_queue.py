@@ -2,9 +2,8 @@
 
 from dataclasses import dataclass
 
-from raftsched.model import levels
 from raftsched.state.context import ApplyContext
-from raftsched.state.rules.jobs import retired
+from raftsched.state.rules.jobs import held_work, retired
 from raftsched.store import keys, rows
 from raftsched.store.writer import has_so_many
 
@@ -79,25 +78,5 @@ def add(
 def remove(context: ApplyContext, job_key: bytes, place: int) -> None:
     context.writer.delete(context.tables.extras, keys.extra_waiting(job_key, place))
     context.catalog.marks.user_left()
-    if is_held(context, job_key) and not holds(context, job_key, 1):
-        release(context, job_key)
+    held_work.release_if_idle(context, job_key)
     retired.wake_drain(context, job_key)
-
-
-def hold(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
-    """Stops the queue of a COMPLETED job, which has no state for the pause of its workflow or its successor."""
-    if context.level >= levels.LEVEL_3 and job_row[rows.JOB_STATE] == rows.JOB_COMPLETED and holds(context, job_key, 1):
-        context.writer.put(context.tables.extras, _hold_key(job_key), keys.pack_id(context.now_ms))
-
-
-def is_held(context: ApplyContext, job_key: bytes) -> bool:
-    return context.writer.get(context.tables.extras, _hold_key(job_key)) is not None
-
-
-def release(context: ApplyContext, job_key: bytes) -> bool:
-    """Returns whether the queue was held."""
-    return is_held(context, job_key) and context.writer.delete(context.tables.extras, _hold_key(job_key))
-
-
-def _hold_key(job_key: bytes) -> bytes:
-    return keys.extra(job_key, keys.EXTRA_QUEUE_HELD)

@@ -1,0 +1,43 @@
+"""The pause of a COMPLETED job, which has no state for it: a mark holds its overlap queue and its backfill.
+
+The mark lasts until a resume, or until neither is left. From level 3 on.
+"""
+
+from raftsched.model import levels
+from raftsched.state.context import ApplyContext
+from raftsched.store import keys, rows
+from raftsched.store.jobs.backfill_rows import running_backfills
+from raftsched.store.writer import has_so_many
+
+
+def hold(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
+    """Returns whether the job is COMPLETED and has work to hold."""
+    if context.level < levels.LEVEL_3 or job_row[rows.JOB_STATE] != rows.JOB_COMPLETED or not _owes(context, job_key):
+        return False
+    if not is_held(context, job_key):
+        context.writer.put(context.tables.extras, _key(job_key), keys.pack_id(context.now_ms))
+    return True
+
+
+def is_held(context: ApplyContext, job_key: bytes) -> bool:
+    return context.writer.get(context.tables.extras, _key(job_key)) is not None
+
+
+def release(context: ApplyContext, job_key: bytes) -> bool:
+    """Returns whether the job was held."""
+    return is_held(context, job_key) and context.writer.delete(context.tables.extras, _key(job_key))
+
+
+def release_if_idle(context: ApplyContext, job_key: bytes) -> None:
+    """Call when an occurrence has left the overlap queue, or a backfill has ended."""
+    if is_held(context, job_key) and not _owes(context, job_key):
+        release(context, job_key)
+
+
+def _owes(context: ApplyContext, job_key: bytes) -> bool:
+    has_queue = has_so_many(context.writer, context.tables.extras, keys.extra(job_key, keys.EXTRA_WAITING), 1)
+    return has_queue or bool(running_backfills(context.writer, job_key))
+
+
+def _key(job_key: bytes) -> bytes:
+    return keys.extra(job_key, keys.EXTRA_WORK_HELD)
