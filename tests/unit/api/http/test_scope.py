@@ -44,11 +44,13 @@ async def test_the_client_refuses_empty_conditions(api: Api, sdk: Client) -> Non
     assert (await sdk.preview_bulk_action(BulkKind.DELETE_JOBS, handler="h", state=None)).count == 1
 
 
-async def test_a_prune_refuses_an_empty_namespace(http: Http) -> None:
-    await http.ok("POST /api/apply", {"application": "shop", "jobs": [NIGHTLY | {"name": "nightly"}]})
-    answer = await http.send("POST /api/apply", {"application": "shop", "namespace": "", "prune": True})
-    assert answer.refusal == REFUSED
-    assert (await http.ok("GET /api/jobs/nightly"))["status"] == "SCHEDULED"
+async def test_an_empty_namespace_in_an_apply_means_default_alone(http: Http) -> None:
+    for namespace in ("", "other"):
+        jobs = [NIGHTLY | {"name": "nightly"}]
+        await http.ok("POST /api/apply", {"application": "shop", "namespace": namespace, "jobs": jobs})
+    await http.ok("POST /api/apply", {"application": "shop", "namespace": "", "prune": True})
+    assert (await http.ok("GET /api/jobs/nightly"))["status"] == "CANCELLED"
+    assert (await http.ok("GET /api/jobs/nightly?namespace=other"))["status"] == "SCHEDULED"
 
 
 async def test_a_change_keeps_to_the_namespace_of_its_url(http: Http, sdk: Client) -> None:
