@@ -12,7 +12,7 @@ from raftsched.store import keys, rows
 from raftsched.v1 import execution_pb2
 from raftsched.v1.explain_pb2 import Explanation
 
-_BACKFILL = "a backfill runs past ticks"
+BACKFILL = "a backfill runs past ticks"
 # The reason, the cause and the remedy for each stored kind of skip.
 _SKIPS: dict[int, tuple[str, str, str]] = {
     execution_pb2.SKIP_REASON_OVERLAP: (
@@ -23,16 +23,16 @@ _SKIPS: dict[int, tuple[str, str, str]] = {
     execution_pb2.SKIP_REASON_CATCH_UP: (
         "MISSED",
         "the cluster was down or behind",
-        f"{_BACKFILL}, and the catch-up policy `all` does so by itself",
+        f"{BACKFILL}, and the catch-up policy `all` does so by itself",
     ),
     execution_pb2.SKIP_REASON_CANCELLED: ("CANCELLED", "the job was cancelled", ""),
-    execution_pb2.SKIP_REASON_PAUSED: ("JOB_PAUSED", "the job was paused", _BACKFILL),
+    execution_pb2.SKIP_REASON_PAUSED: ("JOB_PAUSED", "the job was paused", BACKFILL),
     execution_pb2.SKIP_REASON_START_DEADLINE: (
         "START_DEADLINE",
         "the start deadline passed before a worker was free",
         "add workers, or lengthen the job's start deadline",
     ),
-    execution_pb2.SKIP_REASON_UPDATED: ("SCHEDULE_CHANGED", "the job was changed", _BACKFILL),
+    execution_pb2.SKIP_REASON_UPDATED: ("SCHEDULE_CHANGED", "the job was changed", BACKFILL),
 }
 # These skips are somebody's doing.
 _IN_AUDIT = ("CANCELLED", "JOB_PAUSED", "SCHEDULE_CHANGED")
@@ -64,6 +64,7 @@ def explain_occurrence(scene: Scene, job: JobRecord, item: OccurrenceRecord) -> 
     if item.skipped == execution_pb2.SKIP_REASON_UPSTREAM:
         return [failed_upstreams(scene, job, item.last_ms, f"{name} skipped {runs}")]
     reason, cause, remedy = _SKIPS[item.skipped]
+    remedy = "" if BACKFILL in remedy and job.schedule is None else scene.for_new_runs(job.id, remedy)
     command = f"audit --job {job.id}" if reason in _IN_AUDIT else show
     return [say(reason, f"{name} skipped {runs} because {cause}", remedy, command)]
 
@@ -92,7 +93,9 @@ def explain_marks(scene: Scene, job: JobRecord, plan: Plan, after_ms: int, until
         if mark.kind in _MARKS and mark.kind not in found and mark.time_ms > after_ms:
             reason, remedy = _MARKS[mark.kind]
             command = named(f"calendar get{namespace}", mark.cause) if reason.startswith("CALENDAR") else ""
-            found[mark.kind] = say(reason, mark.note, remedy, command, until_ms=mark.tick_ms)
+            found[mark.kind] = say(
+                reason, mark.note, scene.for_new_runs(job.id, remedy), command, until_ms=mark.tick_ms
+            )
     return list(found.values())
 
 

@@ -5,7 +5,13 @@ from dataclasses import dataclass, replace
 from datetime import date, datetime, time, timedelta
 
 from raftsched.api.explain.jobs import explain_state
-from raftsched.api.explain.occurrences import explain_backfill, explain_marks, explain_occurrence, scheduled_since_ms
+from raftsched.api.explain.occurrences import (
+    BACKFILL,
+    explain_backfill,
+    explain_marks,
+    explain_occurrence,
+    scheduled_since_ms,
+)
 from raftsched.api.explain.scene import MOST_BLOCKING, Scene, say
 from raftsched.api.explain.upstreams import open_instance_ms, unfinished_upstreams
 from raftsched.api.schedules.preview import registered_plan, runs_left
@@ -152,13 +158,13 @@ def _without_record(scene: Scene, job: JobRecord, plan: Plan | None, period: Per
     if created_ms >= period.end_ms or (created_ms >= period.start_ms and plan and _first_tick(plan, period, 0)):
         summary = f"{name} was not created until {scene.at(created_ms)}"
         if plan and plan.cron and not _first_tick(plan, period, 0):
-            return [say("NOT_CREATED_YET", summary), _not_scheduled(name, plan, period)]
-        return [say("NOT_CREATED_YET", summary, "a backfill runs past ticks" if job.schedule else "")]
+            return [say("NOT_CREATED_YET", summary), _not_scheduled(scene, job, plan, period)]
+        return [say("NOT_CREATED_YET", summary, scene.for_new_runs(job.id, BACKFILL) if job.schedule else "")]
     if since_ms > max(created_ms, period.start_ms):
         summary = f"{absent}, and had another schedule until {scene.at(since_ms)}"
         return [say("SCHEDULE_CHANGED", summary, "the audit trail shows the change", f"audit --job {job.id}")]
     if plan:
-        return [_not_scheduled(name, plan, period)]
+        return [_not_scheduled(scene, job, plan, period)]
     assert job.wait is not None
     upstreams = id_columns.unpack_ids(job.wait.upstreams)
     summary = f"{absent}, and runs only after {scene.jobs(upstreams)}"
@@ -168,6 +174,6 @@ def _without_record(scene: Scene, job: JobRecord, plan: Plan | None, period: Per
     return [found] if job.wait.recurring else [*explain_state(scene, job), found]
 
 
-def _not_scheduled(name: str, plan: Plan, period: Period) -> Explanation:
-    summary = f"{name} has no tick on {period.words}, because it runs {plan.words}"
-    return say("NOT_SCHEDULED", summary, "change the schedule, or trigger the job")
+def _not_scheduled(scene: Scene, job: JobRecord, plan: Plan, period: Period) -> Explanation:
+    summary = f"{scene.job(job.id)} has no tick on {period.words}, because it runs {plan.words}"
+    return say("NOT_SCHEDULED", summary, scene.for_new_runs(job.id, "change the schedule, or trigger the job"))

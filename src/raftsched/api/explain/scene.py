@@ -14,6 +14,7 @@ from raftsched.state.queries.backlogs import queue_figures
 from raftsched.state.queries.executions import get_execution
 from raftsched.store import keys, rows
 from raftsched.store.environment import View
+from raftsched.store.jobs import leaving
 from raftsched.store.jobs.step_names import step_name
 from raftsched.v1.explain_pb2 import ExplainReason, Explanation
 
@@ -62,6 +63,11 @@ class Scene:
         """The stored state; None for a job that is gone."""
         job_row = self.view.get(self.view.tables.jobs, keys.pack_id(job))
         return job_row[rows.JOB_STATE] if job_row is not None else None
+
+    def for_new_runs(self, job: int, remedy: str) -> str:
+        """Keeps a remedy that changes, triggers or backfills a job, unless the job is cancelled, replaced or pruned."""
+        is_over = self.job_state(job) == rows.JOB_CANCELLED or leaving.is_retired(self.view, keys.pack_id(job))
+        return "" if is_over else remedy
 
     def ask_about(self, job: int, execution: int = 0, options: str = "") -> str:
         """The command that explains the execution, or else its job. The audit trail answers for a job that is gone."""

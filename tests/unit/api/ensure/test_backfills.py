@@ -8,7 +8,7 @@ import pytest
 
 from raftsched.client import BulkKind, Client, JobSpec, JobState, JobStateForbids, Node, WorkflowSpec
 from raftsched.internal.v1 import command_pb2
-from tests.unit.api.ensure.ensure_support import MINUTE, START, etl, follower, outcomes, run_all
+from tests.unit.api.ensure.ensure_support import MINUTE, START, etl, follower, lease, outcomes, run_all
 from tests.unit.api.search.bulk_leader import Leader
 from tests.unit.api.support import Api
 
@@ -142,3 +142,22 @@ async def test_the_pause_of_a_replaced_job_ends_with_its_backfill(api: Api, sdk:
     await sdk.cancel_backfill(1)
     assert (await sdk.get(1)).state == "CANCELLED"
     assert (await sdk.preview_bulk_action(BulkKind.RESUME_JOBS, all=True)).count == 0
+
+
+@pytest.mark.parametrize("end", ["prune", "prune during a run", "cancel"])
+async def test_why_advises_no_backfill_or_trigger_of_a_job_that_has_ended(api: Api, sdk: Client, end: str) -> None:
+    async def remedies() -> list[str]:
+        days = (None, date(START.year - 1, 1, 1), date(START.year - 1, 1, 2), date(START.year + 1, 1, 1))
+        answers = [await sdk.explain(1, when=day) for day in days]
+        found = [one.remedy for answer in answers for one in (answer, *answer.also)]
+        return [remedy for remedy in found if "backfill" in remedy or "trigger" in remedy]
+
+    await outcomes(sdk, [YEARLY])
+    assert await remedies()
+    if end == "prune during a run":
+        await sdk.trigger(1)
+        lease(api)
+    await sdk.pause(1)
+    api.core.now_ms += 365 * 86_400_000
+    await (sdk.cancel(1) if end == "cancel" else outcomes(sdk, []))
+    assert await remedies() == []
