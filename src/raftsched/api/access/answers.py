@@ -9,8 +9,9 @@ from raftsched.api.access import owners
 from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.core_gate import CoreGate
 from raftsched.model.errors import UnknownName
+from raftsched.state.queries.audit import is_shared_with
 from raftsched.store.environment import View
-from raftsched.v1 import bulk_pb2, cluster_pb2, explain_pb2
+from raftsched.v1 import audit_pb2, bulk_pb2, cluster_pb2, explain_pb2
 from raftsched.v1.access_pb2 import Grant
 
 # The part of a node's status that holds nothing of any namespace.
@@ -19,6 +20,8 @@ _STATUS_OF_NODES = {
     *("replicated_clock", "version", "nodes", "shard_owners", "health", "cluster_id", "time_zone_database"),
     *("level", "highest_level", "level_held_back_by", "waits_for"),
 }
+# `why` advises these commands, which need a role in all namespaces.
+_OF_CLUSTER = ("queue", "limit", "schedule load")
 
 
 async def confined(
@@ -44,7 +47,12 @@ async def confined(
         with gate.core.store.read() as view:
             for explanation in (answer.explanation, *answer.also):
                 _hide_others(view, explanation, grant.namespace)
+                if explanation.command.removeprefix("raftsched ").startswith(_OF_CLUSTER):
+                    explanation.command = ""
     else:
+        if isinstance(answer, audit_pb2.ListAuditRecordsResponse):
+            with gate.core.store.read() as view:
+                _cut_shared(view, answer, grant.namespace)
         _drop_others(answer, grant.namespace)
     return answer
 
@@ -64,6 +72,14 @@ def _drop_others(answer: Any, namespace: str) -> None:
             for position in reversed(range(len(items))):
                 if (owners.bulk_namespace(items[position]) if is_bulk else items[position].namespace) != namespace:
                     del items[position]
+
+
+def _cut_shared(view: View, answer: audit_pb2.ListAuditRecordsResponse, namespace: str) -> None:
+    """A call over several namespaces is shown without its subject and arguments, which may be another team's."""
+    for record in answer.records:
+        if record.namespace != namespace and is_shared_with(view, record.id, namespace):
+            kept = {field: getattr(record, field) for field in ("id", "time", "caller", "action")}
+            record.CopyFrom(audit_pb2.AuditRecord(namespace=namespace, **kept))
 
 
 def _hide_others(view: View, explanation: explain_pb2.Explanation, namespace: str) -> None:

@@ -8,7 +8,7 @@ import click
 from click.core import ParameterSource
 
 from raftsched.cli.printing.exit_codes import USAGE, Failure
-from raftsched.client import ExecutionNotFound, JobNotFound, NodeTooOld, SyncClient, WorkflowNotFound
+from raftsched.client import ExecutionNotFound, JobNotFound, NodeTooOld, PermissionDenied, SyncClient, WorkflowNotFound
 from raftsched.client.messages.filters import ALL_NAMESPACES
 from raftsched.model.errors import InvalidField
 from raftsched.model.id_or_name import Candidates
@@ -86,7 +86,7 @@ def settled(client: SyncClient, context: click.Context) -> dict[str, Any]:
         if not isinstance(given, int):
             return given
         word = given.word if isinstance(given, Digits) and not by else ""
-        named = _look_up(client, kind, word) if word else None
+        named = _look_up_name(client, kind, word, namespace) if word else None
         # A job may depend on a job of another namespace.
         is_bound = namespace and (named or parameter != "depends_on")
         numbered = _look_up(client, kind, int(given)) if is_bound else None
@@ -116,6 +116,16 @@ def _parameters_with_ids(context: click.Context) -> Iterator[tuple[str, str]]:
         given = context.params.get(name)
         if kind in _LOOK_UP and any(isinstance(one, int) for one in (given if isinstance(given, tuple) else [given])):
             yield name, kind
+
+
+def _look_up_name(client: SyncClient, kind: str, word: str, namespace: str) -> Any:
+    """A caller who names no namespace, and has no role in "default", can only mean an id."""
+    try:
+        return _look_up(client, kind, word)
+    except PermissionDenied:
+        if namespace:
+            raise
+        return None
 
 
 def _look_up(client: SyncClient, kind: str, key: int | str) -> Any:

@@ -70,13 +70,12 @@ def list_records(view: View, wanted: Wanted, *, below: int = keys.MAX_ID, limit:
         walks = [_in_time(view, table, wanted, below) for table in tables]
     # A row without these bytes need not be decoded.
     needle = (wanted.name or wanted.caller or wanted.action or wanted.namespace).encode()
-    shared = audit_rows.namespace_subject(wanted.namespace)
     records: list[audit_pb2.AuditRecord] = []
     cost = size_bytes = 0
     walk = (item for item, _ in groupby(heapq.merge(*walks, reverse=True)))
     for key, row in walk:
         cost += 1
-        is_shared = bool(wanted.namespace) and view.get(view.tables.audit_links, shared + key) is not None
+        is_shared = bool(wanted.namespace) and is_shared_with(view, keys.unpack_id(key), wanted.namespace)
         if (is_shared or needle in row) and wanted.start_ms <= audit_rows.head_of(row).time_ms < wanted.end_ms:
             cost += _DECODING_COST
             record = audit_rows.unpack(key, row)
@@ -86,6 +85,11 @@ def list_records(view: View, wanted: Wanted, *, below: int = keys.MAX_ID, limit:
         if len(records) == limit or cost >= MAX_COST or size_bytes >= PAGE_MAX_BYTES:
             return AuditPage(records, audit_rows.unpack(key, row) if next(walk, None) else None)
     return AuditPage(records, None)
+
+
+def is_shared_with(view: View, record: int, namespace: str) -> bool:
+    """Whether a record that names no namespace, or another, is listed for this namespace."""
+    return view.get(view.tables.audit_links, audit_rows.namespace_subject(namespace) + keys.pack_id(record)) is not None
 
 
 def last_pause(view: View, job: int, paused_ms: int) -> audit_pb2.AuditRecord | None:
