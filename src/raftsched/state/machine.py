@@ -23,6 +23,7 @@ from raftsched.model.retention import RetentionSettings
 from raftsched.state.commands import (
     announce,
     deadlines,
+    earlier_pauses,
     retention,
     sweep,
     walks,
@@ -46,6 +47,7 @@ from raftsched.state.rules.records import audit, census, queue_history
 from raftsched.state.rules.requests import pinned_names, request_ids
 from raftsched.store import keys, rows
 from raftsched.store.environment import DAMAGE, Store, View
+from raftsched.store.jobs.graph_rows import WorkKind
 from raftsched.store.meta import meta_keys, meta_rows
 from raftsched.store.meta.rewind_rows import RewindRow
 
@@ -55,6 +57,7 @@ _UNREADABLE = (struct.error, UnicodeDecodeError, DecodeError, LookupError)
 # A fencing token is the entry's index and, in its last bits, the command's position in the entry.
 TOKEN_POSITION_BITS = 16
 MAX_COMMANDS = 1 << TOKEN_POSITION_BITS
+_GRAPH_COMMANDS = {int(WorkKind.WALK): walks.go_on, int(WorkKind.EARLIER_PAUSES): earlier_pauses.go_on}
 _POSITION = struct.Struct(">QQ")
 
 
@@ -227,7 +230,7 @@ class Machine:
 
     def _advance_graphs(self) -> None:
         try:
-            work_list.advance(self._context, walks.go_on)
+            work_list.advance(self._context, _GRAPH_COMMANDS)
         except DAMAGE as error:
             raise StoreCorrupt(f"{self._store.path / 'data.mdb'} is damaged: {error} in a graph") from error
         except _UNREADABLE as error:

@@ -33,7 +33,11 @@ _REPLAY = execution_pb2.EXECUTION_CAUSE_REPLAY
 
 def begin(context: ApplyContext, action: command_pb2.WalkAction, first: int, count: int, note: str = "") -> None:
     """Starts a walk over `count` jobs from the id `first` on."""
-    walk = command_pb2.Walk(action=action, first=first, count=count, note=note, token=context.token)
+    start(context, command_pb2.Walk(action=action, first=first, count=count, note=note, token=context.token))
+
+
+def start(context: ApplyContext, walk: command_pb2.Walk) -> None:
+    """Works like `begin`, also outside a command, where the context has no token."""
     if context.writer.get(context.tables.declared, _key(walk)) is None:
         _save(context, walk)
         _queue(context, walk)

@@ -78,6 +78,8 @@ class WorkKind(IntEnum):
     # Tell the downstream jobs of `job` that it may be left out of the ticks from `instance` to `opens_ms`. From level 3
     # on.
     LEFT_OUT = 9
+    # Go on looking for workflows that were paused before level 3, below the id `told`.
+    EARLIER_PAUSES = 10
 
 
 @dataclass(slots=True)

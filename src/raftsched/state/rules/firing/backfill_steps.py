@@ -6,20 +6,19 @@ from raftsched.model import levels
 from raftsched.model.limits import JITTER_MAX_MS
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.firing.backfills import chunks, end, pass_over, pass_over_until
-from raftsched.state.rules.graphs import holds
+from raftsched.state.rules.graphs import holds, workflows
 from raftsched.state.rules.jobs import held_work
 from raftsched.state.rules.occurrences import heirs, overlap, unfinished
 from raftsched.store import keys, rows
 from raftsched.store.jobs import declared_keys, leaving
 from raftsched.store.jobs.backfill_rows import BackfillRow, backfill_key, ticks_key
-from raftsched.store.jobs.declarations import get_declaration, workflow_size
+from raftsched.store.jobs.declarations import get_declaration
 from raftsched.v1 import backfill_pb2, execution_pb2, job_pb2
 
 # Executions that one step of the search looks at.
 SEARCH_AT_ONCE = 1_000
 # A backfill that has to wait looks no more often than this whether it may go on.
 WAIT_MS = 1_000
-_CAN_START = (rows.JOB_WAITING, rows.JOB_STARVED, rows.JOB_BLOCKED)
 _FIRED_ALL = int(backfill_pb2.BACKFILL_STATE_DONE)
 _CANCELLED = int(backfill_pb2.BACKFILL_STATE_CANCELLED)
 
@@ -113,18 +112,7 @@ def _is_paused(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
     workflow = holds.workflow_of(context, job_key)
     named = get_declaration(writer, declared_keys.workflow_name(workflow))
     declared = get_declaration(writer, declared_keys.key_of(named)) if named is not None else None
-    return _has_only_paused_steps(context, declared.id if declared is not None else workflow)
-
-
-def _has_only_paused_steps(context: ApplyContext, workflow: int) -> bool:
-    """Steps that have ended do not count. The search stops at the first step that can start."""
-    has_paused = False
-    for job in range(workflow, workflow + (workflow_size(context.writer, workflow) or 0)):
-        job_row = context.writer.get(context.tables.jobs, keys.pack_id(job))
-        if job_row is not None and job_row[rows.JOB_STATE] in _CAN_START:
-            return False
-        has_paused |= job_row is not None and job_row[rows.JOB_STATE] in rows.PAUSED_STATES
-    return has_paused
+    return workflows.has_only_paused_steps(context, declared.id if declared is not None else workflow)
 
 
 def _plan(context: ApplyContext, number: int, backfill: BackfillRow, next_ms: int) -> None:

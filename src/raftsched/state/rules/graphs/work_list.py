@@ -163,8 +163,11 @@ def _will_not_run_again(context: ApplyContext, job_key: bytes) -> None:
         context.graph.add(Work(WorkKind.GONE, keys.unpack_id(job_key)))
 
 
-def advance(context: ApplyContext, walk: Callable[[ApplyContext, bytes, Work, int], int]) -> None:
-    """Carries out a bounded part of the work list, oldest first. Call at the end of each entry."""
+def advance(context: ApplyContext, commands: Mapping[int, Callable[[ApplyContext, bytes, Work, int], int]]) -> None:
+    """Carries out a bounded part of the work list, oldest first. Call at the end of each entry.
+
+    `commands` has a function for each kind of work that changes jobs as a command does.
+    """
     left = MAX_STEPS
     while left > 0 and not context.graph.is_empty:
         key, batch = context.graph.first()
@@ -179,8 +182,8 @@ def advance(context: ApplyContext, walk: Callable[[ApplyContext, bytes, Work, in
             left -= _tell(context, key, work, left)
         elif work.kind == WorkKind.JUDGE:
             left -= _judge(context, key, work, left)
-        elif work.kind == WorkKind.WALK:
-            left -= walk(context, key, work, left)
+        elif work.kind in commands:
+            left -= commands[work.kind](context, key, work, left)
         elif work.kind == WorkKind.CLOSE:
             left -= instances.close(context, keys.pack_id(work.job), work.instance)
             context.graph.done(key)

@@ -7,6 +7,9 @@ from raftsched.model import limits
 from raftsched.model.errors import InvalidField
 from raftsched.state.context import ApplyContext
 from raftsched.store import id_columns, keys, rows
+from raftsched.store.jobs.declarations import workflow_size
+
+_CAN_START = (rows.JOB_WAITING, rows.JOB_STARVED, rows.JOB_BLOCKED)
 
 
 def check(command: command_pb2.CreateJobs) -> None:
@@ -32,6 +35,17 @@ def write(context: ApplyContext, nodes: Sequence[str], first: int) -> None:
     writer.put_many(tables.workflows, places, [name.encode() for name in nodes])
     job_keys = id_columns.pack_id_range(first, len(nodes))
     writer.put_same(tables.extras, [keys.extra(job_key, keys.EXTRA_WORKFLOW) for job_key in job_keys], workflow)
+
+
+def has_only_paused_steps(context: ApplyContext, workflow: int) -> bool:
+    """Steps that have ended do not count. The search stops at the first step that can start."""
+    has_paused = False
+    for job in range(workflow, workflow + (workflow_size(context.writer, workflow) or 0)):
+        job_row = context.writer.get(context.tables.jobs, keys.pack_id(job))
+        if job_row is not None and job_row[rows.JOB_STATE] in _CAN_START:
+            return False
+        has_paused |= job_row is not None and job_row[rows.JOB_STATE] in rows.PAUSED_STATES
+    return has_paused
 
 
 def job_removed(context: ApplyContext, job: int) -> int | None:

@@ -1,0 +1,35 @@
+"""Pauses the paused workflows again at level 3, since level 2 left out their UPSTREAM_FAILED and COMPLETED steps."""
+
+from raftsched.internal.v1 import command_pb2
+from raftsched.state.commands import walks
+from raftsched.state.context import ApplyContext
+from raftsched.state.rules.graphs import workflows
+from raftsched.store import keys
+from raftsched.store.jobs import leaving
+from raftsched.store.jobs.declarations import is_changing, workflow_size
+from raftsched.store.jobs.graph_rows import Work, WorkKind
+
+
+def begin_level(context: ApplyContext) -> None:
+    """Call when the cluster reaches level 3."""
+    if context.writer.entries(context.tables.workflows):
+        context.graph.add(Work(WorkKind.EARLIER_PAUSES, 0, told=context.state.jobs + 1))
+
+
+def go_on(context: ApplyContext, work_key: bytes, work: Work, limit: int) -> int:
+    """Looks at about `limit` jobs, newest first, and returns their number. Other work goes before the rest."""
+    writer, workflow, steps = context.writer, work.told, 0
+    context.graph.done(work_key)
+    while steps < limit:
+        cursor = writer.cursor(context.tables.workflows)
+        if not (cursor.prev() if cursor.set_range(keys.pack_id(workflow)) else cursor.last()):
+            return steps
+        workflow = keys.unpack_id(cursor.key()[: keys.ID_BYTES])
+        size = workflow_size(writer, workflow) or 0
+        steps += 1 + size
+        # A deployment pauses the roots that it stops, and a walk under way has the last word.
+        is_settled = not leaving.is_retired(writer, keys.pack_id(workflow)) and not is_changing(writer, workflow)
+        if is_settled and workflows.has_only_paused_steps(context, workflow):
+            walks.start(context, command_pb2.Walk(action=command_pb2.WALK_ACTION_PAUSE, first=workflow, count=size))
+    context.graph.add(Work(WorkKind.EARLIER_PAUSES, 0, told=workflow))
+    return steps

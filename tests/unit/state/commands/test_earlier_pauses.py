@@ -1,0 +1,32 @@
+"""A workflow that was paused at level 2 stays paused as a whole at level 3."""
+
+from pathlib import Path
+
+import pytest
+
+from raftsched.client import Client, JobSpec, Node
+from raftsched.internal.v1 import command_pb2
+from raftsched.state.rules.graphs import work_list
+from raftsched.store.jobs.declarations import graph_work
+from tests.unit.api.ensure.ensure_support import MINUTE, lease, run_all
+from tests.unit.api.support import running_api
+
+
+@pytest.mark.parametrize("most_steps", [2, 1_000])
+async def test_a_replay_starts_no_step(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, most_steps: int) -> None:
+    async with running_api(tmp_path, level=2) as api, Client([api.address]) as sdk:
+        for name in ("paused", "open"):
+            later = Node("c", JobSpec("c", delay=MINUTE))
+            await sdk.create_workflow([Node("a", JobSpec("a")), Node("b", JobSpec(name), depends_on=["a"]), later])
+        api.core.fail(lease(api))
+        await sdk.pause_workflow(1)
+        assert (await sdk.get(2)).state == "UPSTREAM_FAILED"
+        with monkeypatch.context() as patch:
+            patch.setattr(work_list, "MAX_STEPS", most_steps)
+            api.core.apply(command_pb2.Command(set_level=command_pb2.SetLevel(level=3)))
+            while any(graph_work(api.core.machine.view())):
+                await api.core.apply_nothing()
+        await sdk.replay([1, 2])
+        assert [handler for handler, _ in run_all(api)] == ["a", "a", "open"]
+        await sdk.resume_workflow(1)
+        assert [handler for handler, _ in run_all(api)] == ["paused"]
