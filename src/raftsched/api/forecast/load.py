@@ -12,11 +12,11 @@ from typing import NamedTuple
 
 from raftsched.api.schedules.preview import plan_of, runs_left
 from raftsched.internal.v1 import command_pb2
-from raftsched.model.jitter import job_jitter_ms, mix64
+from raftsched.model.jitter import mix64
 from raftsched.model.limits import HOUR_MS
 from raftsched.state.queries.backlogs import SHARD_ORDER
 from raftsched.state.queries.cluster import oldest_due_ms
-from raftsched.state.queries.jobs import get_profile
+from raftsched.state.queries.jobs import get_profile, jitter_of
 from raftsched.state.rules.occurrences.calendars import found_by
 from raftsched.store import keys, rows
 from raftsched.store.environment import View
@@ -131,7 +131,7 @@ class _Count:
         return _Series(
             job_row[rows.JOB_SCHEDULE],
             rows.number_at(job_row, rows.JOB_SCHEDULED_FOR),
-            job_jitter_ms(job, profile.jitter_ms, profile.jitter_ms if profile.jitter_around else 0),
+            jitter_of(job, profile),
             runs_left(view, job, profile.max_runs),
         )
 

@@ -7,9 +7,8 @@ from dataclasses import dataclass
 from itertools import islice
 
 from raftsched.model.errors import StoreCorrupt
-from raftsched.model.jitter import job_jitter_ms
 from raftsched.model.limits import JITTER_MAX_MS
-from raftsched.state.queries.jobs import JobRecord
+from raftsched.state.queries.jobs import JobRecord, jitter_of
 from raftsched.state.queries.occurrences import queued_ms
 from raftsched.state.queries.pages import Page
 from raftsched.store import id_columns, keys, rows
@@ -89,5 +88,4 @@ def times_that_ran(view: View, job: JobRecord, start_ms: int, limit: int) -> tup
 
 def _early_by(job: JobRecord) -> int:
     """How long before its scheduled time each occurrence of the job fires; 0 when that is not before it."""
-    early_ms = job.profile.jitter_ms if job.profile.jitter_around else 0
-    return max(0, -job_jitter_ms(job.id, early_ms, early_ms))
+    return max(0, -jitter_of(job.id, job.profile))

@@ -5,9 +5,9 @@ from collections.abc import Iterator
 from raftsched.model import levels
 from raftsched.model.transitions import TERMINAL, ExecutionState
 from raftsched.state.queries.backlogs import due_rows
-from raftsched.state.queries.jobs import last_execution_row
+from raftsched.state.queries.jobs import get_profile, jitter_of, last_execution_row
 from raftsched.state.queries.search import jobs
-from raftsched.state.queries.search.matchers import DECODE_COST, ExecutionMatcher
+from raftsched.state.queries.search.matchers import DECODE_COST, LOOKUP_COST, ExecutionMatcher
 from raftsched.state.queries.search.steps import Step
 from raftsched.store import keys, rows
 from raftsched.store.environment import View, level_of
@@ -53,8 +53,17 @@ def newest_first(view: View, action: bulk_pb2.BulkAction, newest_job: int) -> It
             yield Step(job, cost + DECODE_COST, found)
         else:
             waits = job_row[rows.JOB_STATE] == rows.JOB_WAITING
-            is_due = waits and rows.number_at(job_row, rows.JOB_SCHEDULED_FOR) <= due_ms
-            yield Step(job, cost + 1, found if is_due else None)
+            is_due = waits and _due_ms(view, job, job_row) <= due_ms
+            yield Step(job, cost + 1 + waits * 2 * LOOKUP_COST, found if is_due else None)
+
+
+def _due_ms(view: View, job: int, job_row: bytes) -> int:
+    """The time of a waiting job in the due index."""
+    if (paced := view.get(view.tables.extras, keys.extra(keys.pack_id(job), keys.EXTRA_PACED))) is not None:
+        return keys.unpack_id(paced)
+    return rows.number_at(job_row, rows.JOB_SCHEDULED_FOR) + jitter_of(
+        job, get_profile(view, job_row[rows.JOB_PROFILE])
+    )
 
 
 def _is_under_way(view: View, job_row: bytes) -> bool:

@@ -5,6 +5,7 @@ from functools import lru_cache
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import StoreCorrupt, UnknownName
+from raftsched.model.jitter import job_jitter_ms
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.audit import holders_of
 from raftsched.store import keys, rows
@@ -117,6 +118,11 @@ def is_recurring(view: View, job_key: bytes, job_row: bytes) -> bool:
 def get_profile(view: View, profile: bytes) -> command_pb2.Profile:
     """The profile with this key. Shared between callers: not to be changed."""
     return _decoded_profile(_profile_row(view, profile)[rows.PROFILE.size :])
+
+
+def jitter_of(job: int, profile: command_pb2.Profile) -> int:
+    """The time from a job's tick until it is due, in milliseconds; negative for a job that runs early."""
+    return job_jitter_ms(job, profile.jitter_ms, profile.jitter_ms if profile.jitter_around else 0)
 
 
 def last_execution_row(view: View, job_row: bytes) -> bytes | None:

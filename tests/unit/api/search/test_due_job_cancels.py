@@ -7,7 +7,8 @@ from typing import Any
 import pytest
 
 from raftsched.api.search import bulk_service
-from raftsched.client import BulkKind, CatchUpPolicy, ExecutionState, InvalidField, JobSpec, OverlapPolicy
+from raftsched.client import BulkKind, CatchUpPolicy, ExecutionState, InvalidField, JitterMode, JobSpec, OverlapPolicy
+from raftsched.model.jitter import job_jitter_ms
 from raftsched.state.queries import backlogs
 from tests.unit.api.desk import Desk
 from tests.unit.api.search.bulk_leader import Leader
@@ -93,3 +94,20 @@ async def test_a_newest_id_alone_takes_the_due_jobs_of_its_own_preview(
     while Leader(api).step():
         pass
     assert sorted(desk.lease_after().jobs) == left
+
+
+@pytest.mark.parametrize("fires_after_count", [False, True])
+@pytest.mark.parametrize("seconds", [50, 70])
+async def test_a_job_is_due_by_its_jitter(api: Api, desk: Desk, seconds: int, fires_after_count: bool) -> None:
+    spec = JobSpec("h", cron="1 * * * *", jitter=MINUTE / 2, jitter_mode=JitterMode.AROUND)
+    await desk.client.create_many([spec] * 20)
+    later = [job for job in range(1, 21) if 60_000 + job_jitter_ms(job, 30_000, 30_000) > seconds * 1000]
+    desk.advance(seconds=seconds)
+    preview = await desk.client.preview_bulk_action(CANCEL, all=True)
+    assert 0 < preview.count == 20 - len(later) < 20
+    if fires_after_count:
+        desk.fire_after(minutes=1)
+    await desk.client.create_bulk_action(CANCEL, all=True, preview=preview)
+    while Leader(api).step():
+        pass
+    assert sorted(desk.lease_after(minutes=1).jobs) == later

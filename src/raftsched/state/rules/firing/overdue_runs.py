@@ -32,7 +32,9 @@ def fire(context: ApplyContext, job_key: bytes, due_ms: int, *, after_execution:
         execution_row = context.executions.get(keys.pack_id(execution)) if execution > after_execution else None
         if execution_row is None:
             break
-        was_due = rows.number_at(execution_row, rows.EXECUTION_SCHEDULED_FOR) <= due_ms
+        profile = context.catalog.profile(execution_row[rows.EXECUTION_PROFILE])
+        tick_ms = rows.number_at(execution_row, rows.EXECUTION_SCHEDULED_FOR)
+        was_due = profile.due_ms(keys.unpack_id(job_key), tick_ms) <= due_ms
         if execution > fired_before or (was_due and rows.cause_of(execution_row) in _OF_SCHEDULE):
             found.append(execution)
         execution = rows.number_at(execution_row, rows.EXECUTION_PREVIOUS)
