@@ -30,7 +30,7 @@ def request_message(
         raise Problem("MALFORMED_REQUEST", f"{route.verb} takes its input in the URL, not in a body.")
     read_into(message, document)
     scope.refuse_empty_conditions(message, document)
-    with _written_as("parameter"):
+    with written_as("parameter"):
         if route.verb != "GET":
             scope.refuse_empty_namespace(request.query)
         _read_query(message, route, request)
@@ -40,7 +40,7 @@ def request_message(
             elif route.name_field:
                 named = {"namespace": request.query.get("namespace"), "name": text}
                 set_path(message, (route.name_field,), named, (name,))
-    with _written_as("header"):
+    with written_as("header"):
         _read_headers(message, route, request)
     if isinstance(message, job_pb2.UpdateJobRequest):
         message.update_mask.paths.extend(_changed_fields(document))
@@ -122,7 +122,8 @@ def _unquoted(text: str) -> str:
 
 
 @contextmanager
-def _written_as(source: str) -> Iterator[None]:
+def written_as(source: str) -> Iterator[None]:
+    """Points a Problem at the parameters or the headers instead of the body."""
     try:
         yield
     except Problem as problem:

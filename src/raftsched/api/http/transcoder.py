@@ -17,9 +17,10 @@ from raftsched.api.http.calls import LocalCalls, grpc_path
 from raftsched.api.http.jobs import JobCalls
 from raftsched.api.http.mapping import json_text
 from raftsched.api.http.mapping.reading import set_path
+from raftsched.api.http.mapping.shapes import fields_along
 from raftsched.api.http.mapping.writing import document_of
 from raftsched.api.http.problems import Problem
-from raftsched.api.http.requests import locate, request_message, wanted_etags
+from raftsched.api.http.requests import locate, request_message, wanted_etags, written_as
 from raftsched.api.http.route import Route
 from raftsched.api.http.routes import BACKUP, EVENTS, GET_JOB, find_route, refuse_other_verb
 from raftsched.api.http.streams import EventStreams, send_backup
@@ -102,7 +103,7 @@ class Transcoder:
 
 
 async def _settle_job(jobs: JobCalls, job: int | str, route: Route, request: web.Request, message: Any) -> None:
-    """Looks up the job that the path names, and checks If-Match."""
+    """Looks up the job that the path names, and checks If-Match. A name stays, since it reaches its earlier holders."""
     etags = wanted_etags(request)
     if route.name_field and not etags:
         return
@@ -111,9 +112,9 @@ async def _settle_job(jobs: JobCalls, job: int | str, route: Route, request: web
     else:
         read = message.read if route.takes("read") else job_pb2.ReadOptions(linearizable=True)
         job_id = await jobs.id_of(request.query.get("namespace", ""), job, read)
-        if route.name_field:
-            message.ClearField(route.name_field.name)
-        set_path(message, route.variables["job_id"], job_id, ("job_id",))
+        if not route.name_field:
+            with written_as("parameter"):
+                set_path(message, fields_along(message.DESCRIPTOR, "filter.job_name"), job, ("job_name",))
     if etags:
         await jobs.require_etag(message, job_id, etags)
 
