@@ -1,15 +1,9 @@
 """A granted block of executions as the message a worker gets."""
 
-from raftsched.internal.v1 import command_pb2
+from itertools import count
+
 from raftsched.state.results import Leased
 from raftsched.v1 import worker_pb2
-
-# Tenants take turns, so each execution of a block may have a kind of its own.
-_CACHED_KINDS = 20_000
-# By the identity of a profile, which the entry keeps alive.
-_kinds: dict[int, tuple[bytes, command_pb2.Profile]] = {}
-# The fields of a profile that a JobKind repeats.
-_FIELDS = ("namespace", "handler", "queue", "content_type", "tenant", "run_timeout_ms", "max_attempts")
 
 
 def lease_batch(leased: Leased) -> worker_pb2.LeaseBatch:
@@ -22,14 +16,11 @@ def lease_batch(leased: Leased) -> worker_pb2.LeaseBatch:
         payloads=leased.payloads,
         traces=leased.traces,
     )
-    kinds: dict[bytes, int] = {}
-    index_of = {
-        profile_id: kinds.setdefault(_kind(leased.settings[profile_id]), len(kinds))
-        for profile_id in dict.fromkeys(leased.profiles)
-    }
-    batch.MergeFromString(b"".join(kinds))
-    if len(kinds) > 1:
-        batch.kind_indexes.extend(map(index_of.__getitem__, leased.profiles))
+    kinds = [*map(leased.kinds.__getitem__, leased.profiles)]
+    index_of = dict(zip(dict.fromkeys(kinds), count(), strict=False))
+    batch.MergeFromString(b"".join(index_of))
+    if len(index_of) > 1:
+        batch.kind_indexes.extend(map(index_of.__getitem__, kinds))
     if leased.attempts.count(1) < len(leased.attempts):
         batch.attempts.extend(leased.attempts)
     for execution, upstreams in leased.upstreams:
@@ -42,13 +33,3 @@ def lease_batch(leased: Leased) -> worker_pb2.LeaseBatch:
             worker_pb2.ProgressReport(value=row.value, total=row.total, message=row.message)
         )
     return batch
-
-
-def _kind(profile: command_pb2.Profile) -> bytes:
-    """A serialized batch that holds only this profile's JobKind."""
-    if (known := _kinds.get(id(profile))) is None:
-        if len(_kinds) >= _CACHED_KINDS:
-            _kinds.clear()
-        kind = {name: getattr(profile, name) for name in _FIELDS}
-        known = _kinds[id(profile)] = worker_pb2.LeaseBatch(kinds=[kind]).SerializeToString(), profile
-    return known[0]

@@ -174,8 +174,8 @@ class Leased:
     payloads: Sequence[bytes] = ()
     # By execution, for those that follow others.
     upstreams: Sequence[tuple[int, Sequence[Upstream]]] = ()
-    # The profiles by their ids, without concurrency keys. The store may lose them before the block is sent.
-    settings: Mapping[int, command_pb2.Profile] = field(default_factory=dict)
+    # By profile; see Catalog.kinds. The store may lose a profile before the block is sent.
+    kinds: Mapping[int, bytes] = field(default_factory=dict)
     traces: Sequence[worker_pb2.TraceContext] = ()
     # By execution, for those whose earlier attempts reported any.
     progress: Mapping[int, ProgressRow] = field(default_factory=dict)

@@ -6,7 +6,6 @@ import pytest
 
 from raftsched.dispatch.lease_pace import SMALLEST_ALLOWANCE_BYTES, LeasePace
 from raftsched.dispatch.lease_pump import PAYLOAD_BYTES_LIMIT
-from raftsched.internal.v1 import command_pb2
 from raftsched.state.results import Leased
 from raftsched.v1 import worker_pb2
 from tests.unit.dispatch.stream_support import Setup, hello
@@ -15,9 +14,7 @@ INTERVAL_S = 2.5
 
 
 def leased(token: int, size: int) -> Leased:
-    return Leased(
-        7, token, [token], [token], [0], [1], [1], payloads=[bytes(size)], settings={1: command_pb2.Profile()}
-    )
+    return Leased(7, token, [token], [token], [0], [1], [1], payloads=[bytes(size)], kinds={1: b""})
 
 
 @pytest.mark.parametrize("bytes_per_s", [30e3, 500e3, 10e6])

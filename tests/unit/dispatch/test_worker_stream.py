@@ -6,7 +6,6 @@ import pytest
 
 from raftsched.dispatch import worker_stream
 from raftsched.dispatch.worker_messages import COMPLETED_AT_ONCE, FAILED_AT_ONCE, MAX_ITEMS
-from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import (
     InvalidField,
     OutcomeUnknown,
@@ -21,7 +20,7 @@ from raftsched.v1 import worker_pb2
 from raftsched.v1.worker_pb2 import ServerMessage, WorkerMessage
 from tests.unit.dispatch.stream_support import Setup, hello
 
-PROFILES = {number: command_pb2.Profile(handler=f"handler{number}") for number in (1, 3)}
+KINDS = {at: worker_pb2.LeaseBatch(kinds=[{"handler": f"handler{at}"}]).SerializeToString() for at in (1, 3)}
 
 
 @pytest.fixture
@@ -221,9 +220,7 @@ async def test_a_renewal_that_is_lost_is_not_answered(setup: Setup) -> None:
 async def test_credit_is_leased_and_the_block_is_sent_in_columns(setup: Setup) -> None:
     await setup.stream.handle(WorkerMessage(credit=worker_pb2.Credit(total=2)))
     setup.core.lease_pump.step()
-    setup.core.pump_submitted.answer(
-        Leased(7, 9, [5, 6], [1, 2], [10, 20], [1, 2], [1, 3], [b"", b"x"], settings=PROFILES)
-    )
+    setup.core.pump_submitted.answer(Leased(7, 9, [5, 6], [1, 2], [10, 20], [1, 2], [1, 3], [b"", b"x"], kinds=KINDS))
     (message,) = setup.sent()
     assert message is not None
     batch = message.lease_batch
@@ -235,7 +232,7 @@ async def test_credit_is_leased_and_the_block_is_sent_in_columns(setup: Setup) -
 async def test_columns_that_say_nothing_stay_empty(setup: Setup) -> None:
     await setup.stream.handle(WorkerMessage(credit=worker_pb2.Credit(total=2)))
     setup.core.lease_pump.step()
-    setup.core.pump_submitted.answer(Leased(7, 9, [5, 6], [1, 2], [10, 20], [1, 1], [3, 3], settings=PROFILES))
+    setup.core.pump_submitted.answer(Leased(7, 9, [5, 6], [1, 2], [10, 20], [1, 1], [3, 3], kinds=KINDS))
     (message,) = setup.sent()
     assert message is not None
     batch = message.lease_batch

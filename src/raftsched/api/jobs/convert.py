@@ -63,9 +63,8 @@ def create_jobs_command(
     """The command that registers `jobs` (at least one), all or none, under the idempotency key `request_id`.
 
     The key lives in the namespace of the first job. `now_ms`, the proposer's clock, replaces a run_at in the past and
-    begins the tick tables. `find_calendar` finds the calendars that schedules name. Raises InvalidField and
-    NotImplementedField; their fields begin with "jobs[i]." in a batch, else with "job.". For `takes_over`, see
-    CommandBuilder.
+    begins the tick tables. `find_calendar` finds the calendars that schedules name. Raises InvalidField, whose field
+    begins with "jobs[i]." in a batch, else with "job.". For `takes_over`, see CommandBuilder.
     """
     validate.check_request_id(request_id)
     builder = CommandBuilder(now_ms, find_calendar, takes_over=takes_over)
@@ -135,7 +134,7 @@ class CommandBuilder:
     def add(self, job: job_pb2.Job, waits_for: WaitsFor | None = None) -> None:
         """`waits_for`: other jobs that this job, which has no schedule, depends on.
 
-        Raises InvalidField and NotImplementedField, fields relative to the job.
+        Raises InvalidField, fields relative to the job.
         """
         kind = job.WhichOneof("schedule")
         profile, schedule, asked_ms, due_ms = self._place(job, waits_for)

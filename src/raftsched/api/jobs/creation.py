@@ -38,7 +38,7 @@ def converted(
     naming: command_pb2.Naming | None = None,
     level: int = levels.LEVEL_1,
 ) -> command_pb2.Command:
-    """The command of a request, if it can be made now. Raises InvalidField and NotImplementedField."""
+    """The command of a request, if it can be made now. Raises InvalidField."""
     request_id = key_of(request)
     batch = isinstance(request, job_pb2.BatchCreateJobsRequest)
     jobs = (request.job,) if isinstance(request, job_pb2.CreateJobRequest) else request.jobs

@@ -29,7 +29,7 @@ def create_workflow_command(
     """The command that registers a job for each step, all or none, under the idempotency key `request_id`.
 
     The key lives in the namespace of the first step's job. `now_ms` is the proposer's clock. Raises InvalidField,
-    DependencyCycle, UnknownNode and NotImplementedField; their fields begin with "nodes[i].". CommandBuilder explains
+    DependencyCycle and UnknownNode; their fields begin with "nodes[i].". CommandBuilder explains
     the last two arguments.
     """
     validate.check_request_id(request_id)

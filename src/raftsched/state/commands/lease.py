@@ -178,7 +178,7 @@ def _told(context: ApplyContext, session: int, taken: Sequence[Group]) -> Leased
         scheduled_for_ms=groups.scheduled_times_ms(heads),
         attempts=[count + 1 for count in failure_counts] if any(failure_counts) else [1] * len(failure_counts),
         profiles=groups.profile_ids(heads),
-        settings=context.catalog.settings(groups.tally(taken)),
+        kinds=context.catalog.kinds(groups.tally(taken)),
         traces=traces.of_block(context, taken),
         progress=notes.progress_of(context, executions),
         payloads=_payloads(context, taken) if groups.have_payloads(taken) else (),

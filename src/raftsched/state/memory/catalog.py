@@ -1,5 +1,6 @@
 """The interned rows that many jobs share: profiles, schedules and names. state/commands/sweep.py removes them."""
 
+import struct
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, fields
 from functools import cache, lru_cache
@@ -22,7 +23,7 @@ from raftsched.store.meta import meta_keys, meta_rows, sweep_rows
 from raftsched.store.queues import lane_keys
 from raftsched.store.records.feed_rows import Source
 from raftsched.store.writer import Writer
-from raftsched.v1 import job_pb2
+from raftsched.v1 import job_pb2, worker_pb2
 
 # Decoded schedules and names kept in memory; when there are more, all are forgotten and read anew.
 CACHE_ENTRIES = 50_000
@@ -33,6 +34,9 @@ CACHED_PROFILES = 120_000
 MOST_INTERNED = (1 << 32) - (1 << 24)
 # Overlap policies that have to know every unfinished execution of a job.
 _TRACKING = (job_pb2.OVERLAP_POLICY_QUEUE, job_pb2.OVERLAP_POLICY_REPLACE)
+# The fields of a profile that a worker is told.
+_IN_KIND = ("namespace", "handler", "queue", "content_type", "tenant", "run_timeout_ms", "max_attempts")
+_kind_values = attrgetter(*_IN_KIND)
 # Equal sources are one object, so a block's are compared at a glance.
 _source = lru_cache(maxsize=1_024)(Source)
 
@@ -204,29 +208,30 @@ class Catalog:
         value = writer.get(writer.tables.meta, meta_keys.META_LANES_BY_NAMESPACE)
         self.by_namespace, self.moves_lanes = value is not None, value == meta_keys.MOVING
         self._lane_namespaces: dict[tuple[int, int], str] = {}
+        self._forget_profiles()
         # By the 4-byte keys that rows hold.
-        self._profiles: dict[bytes, Profile] = {}
         self._schedules: dict[bytes, Schedule] = {}
-        self._forget_traits()
         self._queue_names: dict[int, str] = {}
         self._handler_names: dict[int, str] = {}
         # The rows meta_keys.meta_share that were read or written, by queue.
         self._shares: dict[int, bytes | None] = {}
 
-    def _forget_traits(self) -> None:
-        # By the profile's id, and by their values.
+    def _forget_profiles(self) -> None:
+        # Both have the same ids.
+        self._profiles: dict[int, Profile] = {}
         self._traits: dict[int, Traits] = {}
+        # By Profile.common, queue and handler, and by their values.
+        self._traits_by_common: dict[tuple[bytes, int, int], Traits] = {}
         self._equal_traits: Callable[..., Traits] = cache(Traits)
         # By Profile.common and tenant.
-        self._settings: dict[tuple[bytes, int], command_pb2.Profile] = {}
+        self._kinds: dict[tuple[bytes, int], bytes] = {}
         # The latest tally with its traits, which several rules of one command ask for.
         self._latest: tuple[Mapping[int, int], Mapping[Traits, int]] = {}, {}
 
     def trim(self) -> None:
         """Bounds memory. Call when everything interned has been committed, so that other threads can find it."""
         if len(self._profiles) > CACHED_PROFILES:
-            self._profiles = {}
-            self._forget_traits()
+            self._forget_profiles()
         if len(self._schedules) > CACHE_ENTRIES:
             self._schedules = {}
         if len(self._handler_names) > CACHE_ENTRIES:
@@ -235,44 +240,44 @@ class Catalog:
             self._lane_namespaces = {}
 
     def cached_profile(self, profile_id: int) -> Profile | None:
-        return self._profiles.get(keys.pack_small_id(profile_id))
+        return self._profiles.get(profile_id)
 
     def has_profile(self, key: bytes) -> bool:
-        return key in self._profiles or self._writer.get(self._tables.profiles, key) is not None
+        return int.from_bytes(key) in self._profiles or self._writer.get(self._tables.profiles, key) is not None
 
     def profile(self, key: bytes) -> Profile:
         """By the 4 bytes of its id. Raises ImpossibleState when there is none."""
-        profile = self._profiles.get(key)
-        if profile is None:
-            value = self._writer.get(self._tables.profiles, key)
-            if value is None:
-                raise ImpossibleState("a row refers to an unknown profile")
-            profile = self._profiles[key] = decode_profile(
-                keys.unpack_small_id(key), value, by_namespace=self.by_namespace
-            )
-        return profile
+        return self._profiles.get(number := int.from_bytes(key)) or self.by_id((number,))[0]
 
     def profiles(self, profile_keys: Collection[bytes]) -> list[Profile]:
         """Like `profile`, for many keys."""
-        try:
-            return list(map(self._profiles.__getitem__, profile_keys))
-        except KeyError:
-            missing = filterfalse(self._profiles.__contains__, dict.fromkeys(profile_keys))
-            for key, value in self._writer.get_many(self._tables.profiles, missing):
-                self._profiles[key] = decode_profile(int.from_bytes(key), value, by_namespace=self.by_namespace)
-            return [self._profiles.get(key) or self.profile(key) for key in profile_keys]
+        return self.by_id(struct.unpack(f">{len(profile_keys)}I", b"".join(profile_keys)))
 
     def by_id(self, profile_ids: Collection[int]) -> list[Profile]:
-        return self.profiles(list(map(keys.pack_small_id, profile_ids)))
+        try:
+            return list(map(self._profiles.__getitem__, profile_ids))
+        except KeyError:
+            self._load([*filterfalse(self._profiles.__contains__, dict.fromkeys(profile_ids))])
+            return list(map(self._profiles.__getitem__, profile_ids))
 
-    def settings(self, profile_ids: Collection[int]) -> dict[int, command_pb2.Profile]:
-        """The message of each profile without its concurrency key. Equal messages are one object."""
+    def _load(self, profile_ids: Sequence[int]) -> None:
+        found = self._writer.get_all(self._tables.profiles, [*map(keys.pack_small_id, profile_ids)])
+        for number, value in zip(profile_ids, found, strict=True):
+            profile = self._profiles[number] = decode_profile(number, value, by_namespace=self.by_namespace)
+            alike = profile.common, profile.queue, profile.handler
+            if (traits := self._traits_by_common.get(alike)) is None:
+                traits = self._traits_by_common[alike] = self._equal_traits(*_trait_values(profile))
+            self._traits[number] = traits
+
+    def kinds(self, profile_ids: Collection[int]) -> dict[int, bytes]:
+        """For each profile, a serialized LeaseBatch that holds only its JobKind."""
         found = {}
         for profile in self.by_id(profile_ids):
-            if (message := self._settings.get(alike := (profile.common, profile.tenant))) is None:
-                message = self._settings[alike] = command_pb2.Profile.FromString(profile.row[rows.PROFILE.size :])
-                message.concurrency_key = ""
-            found[profile.id] = message
+            if (kind := self._kinds.get(alike := (profile.common, profile.tenant))) is None:
+                message = command_pb2.Profile.FromString(profile.row[rows.PROFILE.size :])
+                told = worker_pb2.LeaseBatch(kinds=[dict(zip(_IN_KIND, _kind_values(message), strict=True))])
+                kind = self._kinds[alike] = told.SerializeToString()
+            found[profile.id] = kind
         return found
 
     def traits(self, tally: Mapping[int, int]) -> Mapping[Traits, int]:
@@ -285,8 +290,7 @@ class Catalog:
         try:
             return list(map(self._traits.__getitem__, profile_ids))
         except KeyError:
-            for profile in self.by_id([number for number in profile_ids if number not in self._traits]):
-                self._traits[profile.id] = self._equal_traits(*_trait_values(profile))
+            self.by_id(profile_ids)
             return list(map(self._traits.__getitem__, profile_ids))
 
     def schedule(self, key: bytes) -> Schedule:
@@ -334,9 +338,7 @@ class Catalog:
         self._writer.put(self._tables.meta, meta_keys.META_LANES_BY_NAMESPACE, meta_keys.MOVING if moves_lanes else b"")
         self.by_namespace, self.moves_lanes = True, moves_lanes
         # Other threads look for profiles that are not committed yet, so none may be forgotten here.
-        for key in list(self._profiles):
-            if (value := self._writer.get(self._tables.profiles, key)) is not None:
-                self._profiles[key] = decode_profile(keys.unpack_small_id(key), value, by_namespace=True)
+        self._load([*self._profiles])
 
     def find_queue(self, name: str) -> int | None:
         """The number of a queue that some job has used."""
@@ -459,9 +461,10 @@ class Catalog:
     def remove_profile(self, key: bytes, value: bytes) -> None:
         self._writer.delete(self._tables.profiles, key)
         self._writer.delete(self._tables.profile_ids, keys.content(value[rows.PROFILE.size :]))
-        self._profiles.pop(key, None)
-        self._traits.pop(keys.unpack_small_id(key), None)
-        self._settings.clear()
+        self._profiles.pop(number := keys.unpack_small_id(key), None)
+        self._traits.pop(number, None)
+        self._traits_by_common.clear()
+        self._kinds.clear()
 
     def remove_schedule(self, key: bytes, value: bytes) -> None:
         self._writer.delete(self._tables.schedules, key)

@@ -57,7 +57,7 @@ class Lanes:
 
         Each lane is named once, and all changes have the same sign.
         """
-        counts, siblings, common = self.counts, self.siblings, self._common
+        counts, siblings, keyed, common = self.counts, self.siblings, self.keyed, self._common
         has_trees, has_parked = bool(self._limited), bool(self._parked or common.open_by_share)
         turned: list[bytes] = []
         emptied: list[bytes] = []
@@ -82,7 +82,10 @@ class Lanes:
             turned.append(lane)
             share = lane[: lane_keys.SHARE_BYTES]
             if lane[lane_keys.LANE_CONCURRENCY_KEY] != lane_keys.NO_CONCURRENCY_KEY:
-                add_count(self.keyed, share, 1 if count else -1)
+                if left := keyed.get(share, 0) + (1 if count else -1):
+                    keyed[share] = left
+                else:
+                    del keyed[share]
             if count:
                 siblings[share] = siblings.get(share, 0) + 1
                 tree.bring_in(lane)

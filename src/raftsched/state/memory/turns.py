@@ -117,6 +117,7 @@ class Selector:
         self._tenants: dict[bytes, _Tenant] = {}
         self._weights: dict[bytes, int] = {}
         self._caps: dict[bytes, Sequence[Cap]] = {}
+        # The executions of this lease, by the slot of a cap or a concurrency key.
         self._spent: dict[int, int] = {}
         # Prefixes that a limit holds back, with its slot. They are parked when nobody walks through the lanes.
         self._held: list[tuple[bytes, int]] = []
@@ -196,7 +197,7 @@ class Selector:
                 if got or len(own) == 1:
                     return got
             tenant = self._tenants[share] = _Tenant(lanes.around(share, last, self._has_room))
-        counts, lane_caps, last = lanes.counts, self._caps, b""
+        counts, lane_caps, last, is_keyed = lanes.counts, self._caps, b"", share in lanes.keyed
         left = wanted = self._within(tenant.caps, wanted) if tenant.caps else wanted
         while left and (members := [*islice(tenant.fresh, left), *tenant.served]):
             each = left // len(members) or 1
@@ -204,7 +205,8 @@ class Selector:
             for lane in waiting:
                 caps, had = lane_caps and lane_caps.get(lane), amounts.get(lane, 0)
                 asked, rest = self._within(caps, each) if caps else each, counts[lane] - had
-                if got := rest if rest < asked else asked:
+                got = rest if rest < asked else asked
+                if got := self._take_key(lane, got) if is_keyed else got:
                     amounts[lane], last = had + got, lane
                     if caps:
                         self._spend(caps, got)
@@ -242,20 +244,33 @@ class Selector:
         return first is not None
 
     def _admits_lane(self, lane: bytes) -> bool:
-        """Notes the limits of a lane's handler and concurrency key, and tells whether they let anything through."""
-        caps: list[Cap] = []
+        """Notes the limit of a lane's handler, and tells whether that and the concurrency key let anything through."""
         limits, (handler, concurrency_key, concurrency_limit) = self._limits, lane_keys.lane_limited(lane)
-        if limits.handlers and (room := limits.room(handler_slot(handler), self._now_ms)) is not None:
-            caps.append((handler_slot(handler), room))
-        if concurrency_key:
-            caps.append((key_slot(concurrency_key), limits.key_room(concurrency_key, concurrency_limit)))
-        for slot, room in caps:
+        # This lease may have used a limit up already. A limit's lanes may be very many, and are not all asked.
+        is_left = True
+        if limits.handlers and (room := limits.room(slot := handler_slot(handler), self._now_ms)) is not None:
             if room <= 0:
                 self._held.append((lane, slot))
                 return False
-        self._caps[lane] = caps
-        # This lease may have used a limit up already. A limit's lanes may be very many, and are not all asked.
-        return self._within(caps, 1) > 0
+            self._caps[lane], is_left = ((slot, room),), room > self._spent.get(slot, 0)
+        if concurrency_key:
+            slot, room = key_slot(concurrency_key), limits.key_room(concurrency_key, concurrency_limit)
+            if room <= 0:
+                self._held.append((lane, slot))
+                return False
+            return is_left and room > self._spent.get(slot, 0)
+        return is_left
+
+    def _take_key(self, lane: bytes, wanted: int) -> int:
+        """Spends as much of `wanted` as the lane's concurrency key lets through, and returns that."""
+        _, concurrency_key, concurrency_limit = lane_keys.lane_limited(lane)
+        if not concurrency_key:
+            return wanted
+        spent = self._spent.get(slot := key_slot(concurrency_key), 0)
+        if (room := self._limits.key_room(concurrency_key, concurrency_limit) - spent) < wanted:
+            wanted = max(0, room)
+        self._spent[slot] = spent + wanted
+        return wanted
 
     def _within(self, caps: Sequence[Cap], wanted: int) -> int:
         """The part of `wanted` that these limits let through."""

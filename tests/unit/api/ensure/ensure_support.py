@@ -9,6 +9,7 @@ from typing import Any, TypeVar
 from raftsched.client import Client, DependencyRule, Ensured, JobSpec, Node, WorkflowSpec
 from raftsched.internal.v1 import command_pb2
 from raftsched.state.results import Leased
+from raftsched.v1 import worker_pb2
 from tests.unit.api.support import START_MS, Api
 
 T = TypeVar("T")
@@ -55,7 +56,7 @@ def run_all(api: Api, after_s: int = 0, failing: Collection[str] = ()) -> list[t
         for execution, profile, time_ms in zip(
             leased.executions, leased.profiles, leased.scheduled_for_ms, strict=True
         ):
-            handler = leased.settings[profile].handler
+            handler = worker_pb2.LeaseBatch.FromString(leased.kinds[profile]).kinds[0].handler
             ran.append((handler, (time_ms - START_MS) // 1000))
             (api.core.fail if handler in failing else api.core.succeed)(replace(leased, executions=[execution]))
     api.core.machine.commit()
