@@ -304,6 +304,7 @@ class Deployments(Model):
                 job.skipped.add(time_ms)
             elif passed := {one: ends[known[one]] for one in sources if ends.get(known[one])}:
                 heir.heard[time_ms] = passed
+                heir.revived |= job.revived & {time_ms}
         job.queued = []
 
     def _retire(self, jobs: list[Job]) -> None:

@@ -197,6 +197,20 @@ async def test_the_instances_of_a_paused_follower_run_or_are_recorded(
     assert (run_all(api), await skips(sdk, 3)) == (ran, [] if ran else [("UPDATED", 1)])
 
 
+async def test_a_successor_runs_an_instance_that_a_replay_has_revived(api: Api, sdk: Client) -> None:
+    last = follower("c", "b", rule=ALL_DONE)
+    await outcomes(sdk, [A, follower("b", "a"), last])
+    api.core.fail(failed := lease(api, 60))
+    assert run_all(api) == [("c", 60)]
+    await sdk.pause("b")
+    await sdk.replay(failed.executions)
+    assert run_all(api) == [("a", 60)]
+    await outcomes(sdk, [A, follower("b", "a", rule=ALL_DONE), last])
+    await sdk.resume("b")
+    # The last job has had this tick.
+    assert run_all(api) == [("b", 60)]
+
+
 @pytest.mark.parametrize("specs", [[etl(INDEX)], []])
 @pytest.mark.parametrize("action", ["cancel", "delete", "pause"])
 async def test_a_name_reaches_the_run_of_an_earlier_workflow(api: Api, sdk: Client, specs: Any, action: str) -> None:

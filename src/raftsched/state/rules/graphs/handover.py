@@ -48,8 +48,8 @@ def pass_instances(context: ApplyContext, job_key: bytes, successor: bytes) -> N
         for upstream in recurring:
             if value := writer.get(tables.waits, job_key + keys.pack_id(time_ms) + counted[upstream]):
                 outcome, job = Outcome.unpack(value), keys.unpack_id(upstream)
-                work = Work(WorkKind.TELL, job, time_ms, outcome.execution, outcome.ended, instance.opens_ms)
-                instances.tell(context, successor, work)
+                work = Work(WorkKind.TELL, job, time_ms, outcome.execution, outcome.ended, instance.opened_ms)
+                instances.tell(context, successor, work, revived=instance.revived)
 
 
 def _wait(context: ApplyContext, job_key: bytes) -> Wait | None:

@@ -37,10 +37,10 @@ class _Waiting:
     wait: Wait
 
 
-def tell(context: ApplyContext, downstream: bytes, work: Work) -> int:
+def tell(context: ApplyContext, downstream: bytes, work: Work, *, revived: bool = False) -> int:
     """Counts how the upstream `work.job` ended, unless that has been counted, and acts on the verdict; the steps taken.
 
-    The newest execution of an upstream is the one that counts.
+    The newest execution of an upstream is the one that counts. An instance that begins here may begin as `revived`.
     """
     waiting = _load(context, downstream)
     if waiting is None:
@@ -61,7 +61,8 @@ def tell(context: ApplyContext, downstream: bytes, work: Work) -> int:
         if not work.opens_ms or not _open(context, waiting, work.instance, work.opens_ms):
             return 1
         steps += 1
-    counts = Instance.unpack(known) if known is not None else Instance(opened_ms=work.opens_ms if work.instance else 0)
+    opened_ms = work.opens_ms if work.instance else 0
+    counts = Instance.unpack(known) if known is not None else Instance(opened_ms=opened_ms, revived=revived)
     if known is None and work.instance:
         for gone in id_columns.split_ids(waiting.wait.gone):
             if gone != keys.pack_id(work.job):
