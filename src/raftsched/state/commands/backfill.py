@@ -57,7 +57,7 @@ def apply_create_backfill(context: ApplyContext, command: command_pb2.CreateBack
         end_ms=command.end_ms,
         interval_ms=command.interval_ms,
         priority=profile.priority,
-        profile=context.catalog.intern_profile(command.profile, profile).id,
+        profile=context.catalog.intern_profile(command.profile).id,
         total=len(ticks_ms),
         fired=0,
         passed_over=0,

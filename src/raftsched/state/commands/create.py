@@ -10,14 +10,14 @@ from raftsched.state.memory.catalog import Profile
 from raftsched.state.results import JobsCreated, KeyConflict
 from raftsched.state.rules.graphs import dependents, workflows
 from raftsched.state.rules.jobs.checks import (
+    Profiles,
     check_jobs,
-    check_profile,
+    check_profiles,
     check_schedule,
 )
 from raftsched.state.rules.jobs.columns import JobColumns, columns, packed_columns
 from raftsched.state.rules.jobs.new_jobs import (
     InternedSchedule,
-    Profiles,
     intern_profiles,
     intern_schedules,
     write_jobs,
@@ -44,7 +44,7 @@ def apply_create_jobs(
         if known.fingerprint == command.fingerprint:
             return JobsCreated(known.job_ids, existed=True)
         return KeyConflict(known.job_ids)
-    profiles = [check_profile(number, data) for number, data in enumerate(command.profiles)]
+    profiles = check_profiles(command)
     for number, new in enumerate(command.schedules):
         check_schedule(context, number, new)
     if command.key and len(command.fingerprint) != idempotency_keys.FINGERPRINT_BYTES:
@@ -57,7 +57,7 @@ def apply_create_jobs(
     plan = dependents.check(context, command, profiles, removed)
     workflows.check(command)
 
-    interned = intern_profiles(context, jobs, command, profiles)
+    interned = intern_profiles(context, jobs, command)
     schedules = intern_schedules(context, command, jobs)
     if any(profile.early_ms for profile in interned.values()):
         _note_early(context, jobs, interned, schedules)

@@ -6,7 +6,7 @@ from raftsched.model.errors import InvalidField
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import CreatedEach, JobsCreated, KeyConflict
 from raftsched.state.rules.graphs import dependents
-from raftsched.state.rules.jobs.checks import check_jobs, check_profile
+from raftsched.state.rules.jobs.checks import check_jobs, check_profiles
 from raftsched.state.rules.jobs.columns import columns
 from raftsched.state.rules.jobs.new_jobs import intern_profiles, write_jobs
 from raftsched.state.rules.requests import idempotency_keys
@@ -23,7 +23,7 @@ def apply_create_each(context: ApplyContext, command: command_pb2.CreateEach) ->
     for field, size in (("keys", keys.IDEMPOTENCY_BYTES), ("fingerprints", idempotency_keys.FINGERPRINT_BYTES)):
         if len(getattr(command, field)) != count * size:
             raise InvalidField(f"is not {size} bytes for each job", field=field)
-    profiles = [check_profile(number, data) for number, data in enumerate(create.profiles)]
+    profiles = check_profiles(create)
     jobs = columns(create)
     if create.schedules or create.nodes or create.key or any(jobs.names):
         raise InvalidField("holds more than plain one-offs", field="create")
@@ -41,7 +41,7 @@ def apply_create_each(context: ApplyContext, command: command_pb2.CreateEach) ->
             new.setdefault(key, number)
     if new:
         made = jobs.some([*new.values()])
-        first = write_jobs(context, made, intern_profiles(context, made, create, profiles), [])
+        first = write_jobs(context, made, intern_profiles(context, made, create), [])
         digests = [fingerprints[number] for number in new.values()]
         idempotency_keys.remember_each(context, [*new], digests, first)
         known.update(

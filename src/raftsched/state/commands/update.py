@@ -34,12 +34,12 @@ def apply_update_job(context: ApplyContext, command: command_pb2.UpdateJob) -> J
     """Raises InvalidField, JobNotFound, EtagMismatch, JobStateForbids or NameTaken, having written nothing."""
     settings = command.settings
     job_key, job_row = job_lookup.find(context, command.job)
-    message = check_update(context, command)
-    if message is None:
+    check_update(context, command)
+    if not command.HasField("settings"):
         return JobChanged(command.job)
     new = settings.jobs[0]
     changes_schedule = command.changes_schedule and not _is_same_cron(context, settings, job_row)
-    profile = context.catalog.intern_profile(settings.profiles[0], message)
+    profile = context.catalog.intern_profile(settings.profiles[0])
     context.catalog.marks.user_left()
     was_completed = job_row[rows.JOB_STATE] == rows.JOB_COMPLETED
     # A time that moves is another thing: a job that runs once, and has not yet, just waits for the other one.
@@ -71,20 +71,19 @@ def apply_update_job(context: ApplyContext, command: command_pb2.UpdateJob) -> J
     return JobChanged(command.job)
 
 
-def check_update(context: ApplyContext, command: command_pb2.UpdateJob) -> command_pb2.Profile | None:
-    """Raises the errors of apply_update_job. Returns the new profile, or None if nothing is to change."""
+def check_update(context: ApplyContext, command: command_pb2.UpdateJob) -> None:
+    """Raises the errors of apply_update_job."""
     job_key, job_row = job_lookup.find(context, command.job)
     if etag_of(job_row, _payload(context, job_key, job_row), _every_ms(context, job_row)) != command.etag:
         raise EtagMismatch(field="etag", job=str(command.job))
     if not command.HasField("settings"):
-        return None
-    message = _check(context, command, job_key, job_row)
+        return
+    _check(context, command, job_key, job_row)
     if command.changes_payload and len(_with_its_payload(context, job_key, job_row)) > KEEP_PAYLOADS:
         raise JobStateForbids(
             f"more than {KEEP_PAYLOADS} executions under way need the payload that they were fired with",
             job=str(command.job),
         )
-    return message
 
 
 def end_schedule(context: ApplyContext, job_key: bytes, job_row: bytes, reason: int) -> int:
@@ -137,14 +136,11 @@ def apply_reschedule_job(context: ApplyContext, command: command_pb2.RescheduleJ
     return JobChanged(command.job)
 
 
-def _check(
-    context: ApplyContext, command: command_pb2.UpdateJob, job_key: bytes, job_row: bytes
-) -> command_pb2.Profile:
-    """The profile that the job is to have."""
+def _check(context: ApplyContext, command: command_pb2.UpdateJob, job_key: bytes, job_row: bytes) -> None:
     settings = command.settings
     if len(settings.jobs) != 1 or len(settings.profiles) != 1 or len(settings.schedules) > 1:
         raise InvalidField("is not one job with its profile", field="settings")
-    message = job_checks.check_profile(0, settings.profiles[0])
+    (message,) = job_checks.check_profiles(settings)
     for number, new in enumerate(settings.schedules):
         job_checks.check_schedule(context, number, new)
     job_checks.check_jobs(context, job_columns.columns(settings), settings, [message])
@@ -168,7 +164,6 @@ def _check(
             raise InvalidField("cannot be changed", field=name)
     if command.changes_schedule and state == rows.JOB_COMPLETED and not command.changes_name:
         _check_name_is_free(context, job_row, before.namespace)
-    return message
 
 
 def _has_dependents(context: ApplyContext, job_key: bytes) -> bool:

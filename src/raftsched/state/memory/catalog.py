@@ -361,24 +361,23 @@ class Catalog:
                     problem = f"is unlike that of any job so far, of which {count:,} were different: use names again"
                     raise InvalidField(problem, field=f"{field}[{number}]")
 
-    def intern_profile(self, serialized: bytes, message: command_pb2.Profile) -> Profile:
-        """`message` is `serialized` decoded, and valid."""
-        return self.intern_profiles({serialized: message})[0]
+    def intern_profile(self, serialized: bytes) -> Profile:
+        """`serialized` is valid."""
+        return self.intern_profiles([serialized])[0]
 
-    def intern_profiles(self, messages: Mapping[bytes, command_pb2.Profile]) -> list[Profile]:
-        """Like `intern_profile` for each valid message, by its bytes."""
-        contents = [*map(keys.content, messages)]
+    def intern_profiles(self, distinct: Sequence[bytes]) -> list[Profile]:
+        """Like `intern_profile`, for many profiles."""
+        contents = [*map(keys.content, distinct)]
         found = self._writer.get_each(self._tables.profile_ids, contents)
         intern, profile_keys = cache(self.intern), []
-        for (serialized, message), content, key in zip(messages.items(), contents, found, strict=True):
+        for serialized, content, key in zip(distinct, contents, found, strict=True):
             if key is not None:
                 self.keep_profile(key)
-            profile_keys.append(key or self._add_profile(serialized, message, content, intern))
+            profile_keys.append(key or self._add_profile(serialized, content, intern))
         return self.profiles(profile_keys)
 
-    def _add_profile(
-        self, serialized: bytes, message: command_pb2.Profile, content: bytes, intern: Callable[[int, str], int]
-    ) -> bytes:
+    def _add_profile(self, serialized: bytes, content: bytes, intern: Callable[[int, str], int]) -> bytes:
+        message = command_pb2.Profile.FromString(serialized)
         namespace = intern(keys.NAMESPACE, message.namespace)
         queue = intern(keys.QUEUE, message.queue)
         tenant = intern(keys.TENANT, message.tenant)

@@ -14,7 +14,7 @@ def block(node: Node, *executions: int) -> tuple[ApplyContext, bytes]:
     context = ApplyContext(node.store, node_id=1)
     context.token = 9
     settings = profile()
-    interned = context.catalog.intern_profile(settings.SerializeToString(deterministic=True), settings)
+    interned = context.catalog.intern_profile(settings.SerializeToString(deterministic=True))
     lease_blocks.add(context, SESSION, id_columns.pack_ids(executions), {interned.id: len(executions)})
     return context, keys.lease(SESSION, 9)
 

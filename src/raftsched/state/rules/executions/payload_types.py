@@ -36,7 +36,7 @@ def retyped(context: ApplyContext, profile_key: bytes, content_type: str) -> byt
 def _interned(context: ApplyContext, serialized: bytes) -> bytes:
     # The new profile gets no user if the occurrence is skipped.
     context.catalog.marks.user_left()
-    return keys.pack_small_id(context.catalog.intern_profile(serialized, command_pb2.Profile.FromString(serialized)).id)
+    return keys.pack_small_id(context.catalog.intern_profile(serialized).id)
 
 
 def serialized_with(context: ApplyContext, profile_key: bytes, content_type: str) -> bytes:

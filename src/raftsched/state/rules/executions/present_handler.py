@@ -32,7 +32,7 @@ def profile_for(context: ApplyContext, job_row: bytes, execution_row: bytes, *, 
     )
     # The old profile may lose its last user, and the new one gets none if the caller refuses after all.
     context.catalog.marks.user_left()
-    return context.catalog.intern_profile(serialized, command_pb2.Profile.FromString(serialized))
+    return context.catalog.intern_profile(serialized)
 
 
 def move_stranded(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:

@@ -3,6 +3,7 @@
 import math
 from collections.abc import Callable, Container, Iterable, Sequence
 from functools import lru_cache
+from itertools import compress
 
 from google.protobuf.message import DecodeError
 
@@ -12,7 +13,6 @@ from raftsched.model.errors import InvalidField, NameTaken
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.executions.transitions import IS_TERMINAL
 from raftsched.state.rules.jobs.columns import JobColumns
-from raftsched.state.rules.jobs.new_jobs import Profiles
 from raftsched.state.rules.occurrences import calendars
 from raftsched.store import keys, rows
 from raftsched.store.jobs import leaving
@@ -26,20 +26,24 @@ _POLICIES = {
     "catch_up": tuple(job_pb2.CatchUpPolicy.values())[1:],
 }
 
+Profiles = Sequence[command_pb2.Profile]
 _Names = dict[job_names.Name, int]
 
 
-def check_profile(number: int, data: bytes) -> command_pb2.Profile:
-    """The profile, shared with others who ask for it. Raises InvalidField."""
+def check_profiles(command: command_pb2.CreateJobs) -> Profiles:
+    """Each profile without its tenant and concurrency key, shared with others who ask for it. Raises InvalidField."""
+    valid: list[command_pb2.Profile] = []
     try:
-        return _valid_profile(data)
+        for data in command.profiles:
+            valid.append(_valid_profile(data))
     except InvalidField as error:
-        error.field = f"profiles[{number}]{error.field}"
+        error.field = f"profiles[{len(valid)}]{error.field}"
         raise
+    return valid
 
 
 # A few distinct values keep coming, and checking one costs as much as creating a job.
-@lru_cache(maxsize=16_384)
+@lru_cache(maxsize=32_768)
 def _valid_profile(data: bytes) -> command_pb2.Profile:
     """Raises InvalidField, its field empty or with a dot before it."""
     try:
@@ -48,8 +52,7 @@ def _valid_profile(data: bytes) -> command_pb2.Profile:
         raise InvalidField("cannot be read", field="") from None
     tenant, key = profile.tenant, profile.concurrency_key
     profile.tenant = profile.concurrency_key = ""
-    _check_common(profile.SerializeToString())
-    profile.tenant, profile.concurrency_key = tenant, key
+    common = _valid_common(profile.SerializeToString())
     if len(tenant.encode()) > keys.MAX_INTERNED_BYTES:
         raise InvalidField("is too long", field=".tenant")
     # Interned with the namespace, and a byte between them.
@@ -57,12 +60,12 @@ def _valid_profile(data: bytes) -> command_pb2.Profile:
         raise InvalidField("is too long", field=".concurrency_key")
     if bool(key) != bool(profile.concurrency_limit):
         raise InvalidField("goes with concurrency_limit, and not without", field=".concurrency_key")
-    return profile
+    return common
 
 
 # Very many profiles differ only in tenant and concurrency key.
 @lru_cache(maxsize=2_048)
-def _check_common(data: bytes) -> None:
+def _valid_common(data: bytes) -> command_pb2.Profile:
     profile = command_pb2.Profile.FromString(data)
     for name in ("namespace", "queue", "handler"):
         if len(getattr(profile, name).encode()) > keys.MAX_INTERNED_BYTES:
@@ -95,6 +98,7 @@ def _check_common(data: bytes) -> None:
     for name, allowed in _POLICIES.items():
         if getattr(profile, name) not in allowed:
             raise InvalidField("is not a policy that can be carried out", field=f".{name}")
+    return profile
 
 
 def check_schedule(context: ApplyContext, number: int, new: command_pb2.NewSchedule) -> None:
@@ -153,8 +157,8 @@ def check_jobs(
         return {}
     _check_each(list(map(len, jobs.names)), lambda size: size <= limits.NAME_MAX_LENGTH, "is too long", "name")
     namespaces = [profile.namespace for profile in profiles]
-    numbers = [number for number, name in enumerate(jobs.names) if name]
-    wanted = [(namespaces[jobs.profiles[number]], jobs.names[number]) for number in numbers]
+    numbers = [*compress(range(len(jobs.names)), jobs.names)]
+    wanted = [*compress(zip(map(namespaces.__getitem__, jobs.profiles), jobs.names, strict=True), jobs.names)]
     names = dict(zip(wanted, numbers, strict=True))
     if len(names) < len(wanted) or job_names.has_any(context.writer, wanted):
         _refuse_taken(context, zip(wanted, numbers, strict=True), replaced)

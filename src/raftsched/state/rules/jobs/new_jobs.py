@@ -1,7 +1,6 @@
 """Writes checked jobs: interns their profiles and schedules, and adds their rows in one pass."""
 
 from collections import Counter
-from collections.abc import Sequence
 from dataclasses import dataclass
 
 from raftsched.internal.v1 import command_pb2
@@ -15,8 +14,6 @@ from raftsched.store import id_columns, keys, rows
 from raftsched.store.meta import meta_rows
 from raftsched.store.records import trace_rows
 from raftsched.v1 import event_pb2
-
-Profiles = Sequence[command_pb2.Profile]
 
 
 @dataclass(slots=True)
@@ -34,14 +31,13 @@ def tick_table(rules: command_pb2.TickRules, *, is_final: bool = False) -> meta_
     return meta_rows.TickTableRow(is_final, rules.calendars_version, rules.time_zone_database)
 
 
-def intern_profiles(
-    context: ApplyContext, jobs: JobColumns, command: command_pb2.CreateJobs, profiles: Profiles
-) -> dict[int, Profile]:
+def intern_profiles(context: ApplyContext, jobs: JobColumns, command: command_pb2.CreateJobs) -> dict[int, Profile]:
     """Interns the profiles that jobs use, and returns them by their numbers in the command."""
-    used, serialized = sorted(set(jobs.profiles)), command.profiles[:]
-    messages = {serialized[at]: profiles[at] for at in used}
-    interned = dict(zip(messages, context.catalog.intern_profiles(messages), strict=True))
-    return {at: interned[serialized[at]] for at in used}
+    used = sorted(set(jobs.profiles))
+    serialized = [*map(command.profiles[:].__getitem__, used)]
+    distinct = [*dict.fromkeys(serialized)]
+    interned = dict(zip(distinct, context.catalog.intern_profiles(distinct), strict=True))
+    return dict(zip(used, map(interned.__getitem__, serialized), strict=True))
 
 
 def intern_schedules(
