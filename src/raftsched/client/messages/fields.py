@@ -57,7 +57,9 @@ def assign(message: Message, field: str, value: Any, path: str = "") -> None:
     try:
         setattr(message, field, value)
     except (TypeError, ValueError, AttributeError) as error:
-        raise _not_right(message, field, value, path or field) from error
+        if (number := _enum_number(message, field, value)) is None:
+            raise _not_right(message, field, value, path or field) from error
+        setattr(message, field, number)
 
 
 def extend(message: Message, field: str, items: Iterable[Any], path: str = "") -> None:
@@ -66,11 +68,21 @@ def extend(message: Message, field: str, items: Iterable[Any], path: str = "") -
     if isinstance(items, str | bytes) or not isinstance(items, Iterable):
         raise InvalidField(f"must be a sequence, not {reprlib.repr(items)}", field=path)
     container = getattr(message, field)
-    for number, item in enumerate(items):
+    for position, item in enumerate(items):
         try:
             container.append(item)
         except (TypeError, ValueError) as error:
-            raise _not_right(message, field, item, f"{path}[{number}]") from error
+            if (number := _enum_number(message, field, item)) is None:
+                raise _not_right(message, field, item, f"{path}[{position}]") from error
+            container.append(number)
+
+
+def _enum_number(message: Message, field: str, name: object) -> int | None:
+    """The number of that name in the field's enum, if any. The pure-Python protobuf takes names only in `build`."""
+    enum = message.DESCRIPTOR.fields_by_name[field].enum_type
+    if enum is None or not isinstance(name, str) or name not in enum.values_by_name:
+        return None
+    return int(enum.values_by_name[name].number)
 
 
 def set_labels(message: Message, labels: Mapping[str, str]) -> None:
