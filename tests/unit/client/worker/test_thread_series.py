@@ -4,20 +4,172 @@ import asyncio
 import contextvars
 import gc
 import json
+import math
 import random
+import threading
 import weakref
+from collections import defaultdict
+from itertools import zip_longest
 from typing import Any, NoReturn
 from unittest import mock
 
 import pytest
 
-from raftsched.client import Context, Worker, current_context, enable_tracing, tracing
+from raftsched.client import Client, Context, KeyClaim, Snooze, Worker, current_context, enable_tracing, tracing
 from raftsched.client.messages.lease_block import Block
 from raftsched.client.spans import Spans
+from raftsched.client.worker import link, stalls
+from raftsched.client.worker.runners import RunnerPool
 from raftsched.v1 import worker_pb2
-from tests.unit.client.scripted_cluster import ScriptedCluster, serving
+from tests.unit.client import handlers_for_processes
+from tests.unit.client.scripted_cluster import Entry, ScriptedCluster, serving
+from tests.waiting import DEADLINE_S
 
 variable = contextvars.ContextVar("variable", default="clean")
+
+SLOTS = 3
+# Handlers with their payloads. A handler in a thread does each deed that its payload names.
+PLAIN = ("thread", b"")
+OTHERS = [
+    *(("thread", deeds) for deeds in (b"print", b"progress", b"dedup", b"print progress fail", b"dedup snooze")),
+    *(("thread", deeds) for deeds in (b"cancel", b"progress cancel obey", b"replace", b"print replace obey")),
+    *(("task", arguments) for arguments in (b'{"number": 4}', b'{"number": 0}', b'{"number": "four"}')),
+    *((name, payload) for name in ("process", "async", "inline") for payload in (b"", b"fail")),
+]
+
+
+class Mix:
+    """A worker with every kind of handler, and the facts that it reports of each execution."""
+
+    def __init__(self, cluster: ScriptedCluster) -> None:
+        self.cluster = cluster
+        self.facts: defaultdict[int, set[tuple[object, ...]]] = defaultdict(set)
+        self.holding: list[int] = []
+        self.gates = {b"cancel": threading.Event(), b"drain": threading.Event()}
+        self._loop = asyncio.get_running_loop()
+        self.worker = worker = Worker(cluster.addresses, concurrency=SLOTS, processes=1)
+        worker.handler("thread")(self._in_thread)
+        worker.handler("hold")(self._hold)
+        worker.handler("async")(self._on_loop)
+        worker.handler("inline", inline=True)(handlers_for_processes.talk_and_end)
+        worker.handler("process", process=True)(handlers_for_processes.talk_and_end)
+
+        @worker.task(name="task")
+        def divide(number: int) -> float:
+            return current_context().execution_id / number
+
+    def _in_thread(self, context: Context, payload: bytes) -> int:
+        for deed in payload.decode().split():
+            match deed:
+                case "print":
+                    print("printed by", context.execution_id)
+                case "progress":
+                    context.progress(context.execution_id)
+                case "dedup":
+                    with context.dedup() as once:
+                        once.result = context.execution_id
+                case "cancel" | "replace":
+                    self._loop.call_soon_threadsafe(self.stop, context.execution_id, deed)
+                    assert context.cancelled.wait(DEADLINE_S)
+                case "obey":
+                    context.raise_if_cancelled()
+                case "snooze":
+                    raise Snooze(60)
+                case _:
+                    raise ValueError(context.execution_id)
+        return current_context().execution_id
+
+    def _hold(self, context: Context, payload: bytes) -> None:
+        self.holding.append(context.execution_id)
+        assert self.gates[payload].wait(DEADLINE_S)
+
+    async def _on_loop(self, context: Context, payload: bytes) -> None:
+        await asyncio.sleep(0)
+        handlers_for_processes.talk_and_end(context, payload)
+
+    async def claim_key(self, _client: Client, key: str, *, execution_id: int, token: int, **_: object) -> KeyClaim:
+        self.facts[execution_id].add(("claim", key, token))
+        return KeyClaim(claimed=True, completed=False, result=b"", owner_token=token, expire_time=None)
+
+    async def complete_key(self, _client: Client, key: str, *, token: int, result: bytes, **_: object) -> None:
+        self.facts[int(result)].add(("completion", key, token))
+
+    def stop(self, execution: int, deed: str) -> None:
+        reason = worker_pb2.CANCEL_REASON_REQUESTED if deed == "cancel" else worker_pb2.CANCEL_REASON_REPLACED
+        token = self.cluster.entries[execution].token
+        self.cluster.connections[0].send(cancel_execution={"execution_id": execution, "token": token, "reason": reason})
+
+    def gather_reports(self) -> None:
+        cluster, facts = self.cluster, self.facts
+        acks, fails = cluster.all_messages("ack"), cluster.all_messages("fail")
+        for lease in (lease for ack in acks for lease in ack.leases):
+            for execution, result in zip_longest(lease.execution_ids, lease.results, fillvalue=b""):
+                facts[execution].add(("result", lease.token, result))
+        for failure in (failure for fail in fails for failure in fail.failures):
+            failure.started_ms = failure.ended_ms = 0
+            facts[failure.execution_id].add(("failure", str(failure)))
+        # A slow attempt sends its progress more than once.
+        for note in (note for message in (*acks, *fails) for note in message.notes):
+            parts = ("output", note.output), ("progress", note.progress.value)
+            facts[note.execution_id].update(part for part in parts if part[1])
+        for entry in cluster.entries.values():
+            facts[entry.id].add(("state", entry.state))
+
+
+async def facts_of_mix(seed: int) -> dict[int, set[tuple[object, ...]]]:
+    """Runs three blocks. Held slots fix the executions that a cancel and the drain find unbegun."""
+    rng = random.Random(seed)
+    async with ScriptedCluster(ttl_ms=600_000, heartbeat_ms=100_000) as cluster:
+
+        def block(hold: bytes = b"") -> list[Entry]:
+            drawn = [*OTHERS, *OTHERS, *[PLAIN] * 60]
+            rng.shuffle(drawn)
+            held = [("hold", hold)] * SLOTS if hold else []
+            rows = [*[PLAIN] * 10, *drawn[:80], *held, PLAIN, *drawn[80:]]
+            return [cluster.add(name, payload=payload)[0] for name, payload in rows]
+
+        mix = Mix(cluster)
+        cluster.nodes[0].idle = True
+        blocks = [block(b"cancel"), block(), block(b"drain")]
+        with mock.patch.multiple(Client, claim_key=mix.claim_key, complete_key=mix.complete_key):
+            async with serving(mix.worker) as served:
+                await cluster.until(lambda: cluster.connections)
+                for entries in blocks:
+                    cluster.lease_to(cluster.connections[0], entries)
+                await cluster.until(lambda: len(mix.holding) == SLOTS)
+                mix.stop(unbegun := max(mix.holding) + 1, "cancel")
+                await cluster.until(lambda: cluster.released)
+                mix.gates[b"cancel"].set()
+                await cluster.until(lambda: len(mix.holding) == 2 * SLOTS)
+                mix.worker.stop()
+                await cluster.until(lambda: blocks[2][-1].id in cluster.released)
+                mix.gates[b"drain"].set()
+                await asyncio.wait_for(served, DEADLINE_S)
+        assert cluster.released == [unbegun, *range(max(mix.holding) + 1, len(cluster.entries) + 1)]
+        assert cluster.states(cluster.entries[held] for held in mix.holding) == {"SUCCEEDED"}
+        mix.gather_reports()
+        return mix.facts
+
+
+async def test_a_mix_of_all_kinds_of_work_ends_the_same_with_and_without_series(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    # A slow machine must not make the worker give executions back.
+    monkeypatch.setattr(link, "_LONGEST_WAIT_S", math.inf)
+    monkeypatch.setattr(stalls, "_LOOKS", math.inf)
+    go_on, went_on = RunnerPool._go_on_in_thread, []
+
+    def noted(*arguments: Any) -> object:
+        went_on.append(call := go_on(*arguments))
+        return call
+
+    monkeypatch.setattr(RunnerPool, "_go_on_in_thread", noted)
+    in_series = await facts_of_mix(seed=1)
+    monkeypatch.setattr(RunnerPool, "_go_on_in_thread", lambda *_: None)
+    assert in_series == await facts_of_mix(seed=1)
+    assert any(went_on)
+    kinds = {fact[0] for facts in in_series.values() for fact in facts}
+    assert kinds == {"state", "result", "failure", "output", "progress", "claim", "completion"}
 
 
 @pytest.mark.parametrize("concurrency", [1, 7])
