@@ -125,7 +125,8 @@ class Model:
         """Cancels a job by force. A job that has had its only run keeps the state of that run."""
         if job.is_cancelled:
             return
-        self.drop_queued(job)
+        # The dropped occurrences of a cancelled job begin none of its followers'.
+        self.drop_queued(job, may_begin=False)
         for execution in job.unfinished:
             self._end(execution, "CANCELLED")
         if not job.has_fired:
@@ -208,6 +209,7 @@ class Model:
                         job.queued.remove(one)
                         self.skip(job, one.time_ms)
                     else:
+                        one.has_missed_deadline = True
                         self._end(one, "CANCELLED", "skipped")
 
     def fire(self, job: Job) -> None:
@@ -252,15 +254,15 @@ class Model:
 
     # --- occurrences ---
 
-    def skip(self, job: Job, time_ms: int) -> None:
+    def skip(self, job: Job, time_ms: int, *, may_begin: bool = True) -> None:
         self.counts[job.spec.namespace, "skipped"] += 1
         job.skipped.add(time_ms)
         if job.upstreams or not job.recurs:
-            self._news.append((job, time_ms, "skipped", time_ms not in job.revived))
+            self._news.append((job, time_ms, "skipped", may_begin and time_ms not in job.revived))
 
-    def drop_queued(self, job: Job) -> None:
+    def drop_queued(self, job: Job, *, may_begin: bool = True) -> None:
         while job.queued:
-            self.skip(job, job.queued.pop(0).time_ms)
+            self.skip(job, job.queued.pop(0).time_ms, may_begin=may_begin)
 
     def drop_due(self, job: Job) -> None:
         """Records the due times as skipped, and ends the schedule."""
