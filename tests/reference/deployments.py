@@ -1,5 +1,6 @@
 """The reference model of names, workflows and declarations, written from the manual."""
 
+from collections import deque
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import TypeVar
@@ -306,6 +307,10 @@ class Deployments(Model):
                 heir.heard[time_ms] = passed
                 heir.revived |= job.revived & {time_ms}
         job.queued = []
+        if job.recurs and heir.recurs:
+            # The heir decides at once, before the list creates any follower that could hear of it.
+            self.judge(heir)
+            self._news = deque(news for news in self._news if news[0] is not heir)
 
     def _retire(self, jobs: list[Job]) -> None:
         for job in jobs:
