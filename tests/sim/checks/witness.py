@@ -400,7 +400,7 @@ class SimMachine(Machine):
 
 def _watch_writes(machine: SimMachine, writer: Writer, witness: Witness) -> None:
     """Shows the witness what is written, when no other node has written it before."""
-    put, put_many, put_groups = writer.put, writer.put_many, machine._context.executions.put_groups
+    put, put_many = writer.put, writer.put_many
 
     def is_first() -> bool:
         return machine.applied_index >= witness.applied_index
@@ -418,41 +418,53 @@ def _watch_writes(machine: SimMachine, writer: Writer, witness: Witness) -> None
                 keybook.check_row(machine._context, key, value)
         put_many(to, row_keys, values, **options)
 
+    writer.put_many = watched_put_many  # type: ignore[method-assign, assignment]
+    writer.put = watched_put  # type: ignore[method-assign, assignment]
+    rise_to = machine._context.rise_to
+
+    def watched_rise_to(level: int) -> None:
+        rise_to(level)
+        _watch_executions(machine, witness)
+
+    machine._context.rise_to = watched_rise_to  # type: ignore[method-assign]
+    _watch_executions(machine, witness)
+
+
+def _watch_executions(machine: SimMachine, witness: Witness) -> None:
+    """Like `_watch_writes`, for the object that writes executions. Each level has its own."""
+    executions = machine._context.executions
+    put_groups, delete = executions.put_groups, executions.delete
+
     def watched_put_groups(segments: Sequence[Group], **options: Any) -> None:
-        if is_first():
+        if machine.applied_index >= witness.applied_index:
             witness.executions_written(machine, segments)
         put_groups(segments, **options)
 
-    writer.put_many = watched_put_many  # type: ignore[method-assign, assignment]
-    writer.put = watched_put  # type: ignore[method-assign, assignment]
-    machine._context.executions.put_groups = watched_put_groups  # type: ignore[method-assign]
+    def watched_delete(numbers: list[bytes]) -> None:
+        _show_removal(machine, witness, machine._context.tables.executions, numbers)
+        delete(numbers)
+
+    executions.put_groups = watched_put_groups  # type: ignore[method-assign]
+    executions.delete = watched_delete  # type: ignore[method-assign, assignment]
+
+
+def _show_removal(machine: SimMachine, witness: Witness, table: object, numbers: list[bytes]) -> None:
+    """Shows the archive what is about to be removed, when no other node has removed it before."""
+    context, tables = machine._context, machine._context.tables
+    if machine.applied_index < witness.applied_index:
+        return
+    if machine.applies == "reclaim" and table in (tables.executions, tables.jobs, tables.skipped):
+        witness.archive.reclaimed(context, table, numbers)
+    elif table is tables.executions:
+        witness.archive.deleted(dict(context.executions.get_many(numbers)))
 
 
 def _watch_removals(machine: SimMachine, writer: Writer, witness: Witness) -> None:
-    """Shows the archive what is about to be removed, when no other node has removed it before."""
-    tables, archive = writer.tables, witness.archive
-
-    def watch(to: object, numbers: list[bytes]) -> None:
-        if machine.applied_index < witness.applied_index:
-            return
-        if machine.applies == "reclaim" and to in (tables.executions, tables.jobs, tables.skipped):
-            archive.reclaimed(machine._context, to, numbers)
-        elif to is tables.executions:
-            archive.deleted(dict(executions.get_many(numbers)))
-
-    executions = machine._context.executions
-    delete = executions.delete
-
-    def watched_delete(numbers: list[bytes]) -> None:
-        watch(tables.executions, numbers)
-        delete(numbers)
-
-    executions.delete = watched_delete  # type: ignore[method-assign, assignment]
     for name in ("delete_many", "delete_neighbours"):
         original = getattr(writer, name)
 
         def watched(to: object, numbers: list[bytes], original: Callable[..., None] = original) -> None:
-            watch(to, list(numbers))
+            _show_removal(machine, witness, to, list(numbers))
             original(to, numbers)
 
         setattr(writer, name, watched)
