@@ -5,6 +5,7 @@ from typing import Any
 import pytest
 
 from raftsched.client import RetryPolicy
+from raftsched.dispatch.lease_encoding import lease_batch
 from tests.unit.api.desk import Desk
 
 
@@ -16,7 +17,7 @@ async def fail_and_replay(desk: Desk) -> tuple[bytes, str]:
     session = desk.core.open_session()
     replay = desk.core.lease(session)
     desk.core.close_session(session)
-    return replay.payloads[0], replay.settings[replay.profiles[0]].content_type
+    return replay.payloads[0], lease_batch(replay).kinds[0].content_type
 
 
 async def start(desk: Desk, cause: str, **trigger: Any) -> int:
