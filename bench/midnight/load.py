@@ -42,7 +42,7 @@ class Load:
     @property
     def create_effort(self) -> float:
         """The time that creating this load takes, in ordinary jobs."""
-        each = 1 + 2 * ("keys" in self.traits) + 1.5 * ("schedules" in self.traits)
+        each = 1 + 1.4 * ("keys" in self.traits) + 1.8 * ("schedules" in self.traits)
         return (self.registered + 20 * self.workflow_count) * each
 
     def jobs(self, due_time: datetime) -> Iterator[JobSpec]:
