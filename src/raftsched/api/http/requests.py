@@ -31,8 +31,7 @@ def request_message(
     read_into(message, document)
     scope.refuse_empty_conditions(message, document)
     with written_as("parameter"):
-        if route.verb != "GET":
-            scope.refuse_empty_namespace(request.query)
+        scope.refuse_empty_namespace(message, request.query)
         _read_query(message, route, request)
         for name, text in variables.items():
             if name != route.id_or_name or path_id is not None:

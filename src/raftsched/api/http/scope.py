@@ -5,7 +5,7 @@ from typing import Any
 
 from raftsched.api.http.mapping.reading import read_into
 from raftsched.api.http.problems import invalid
-from raftsched.v1 import bulk_pb2
+from raftsched.v1 import access_pb2, bulk_pb2
 
 _WITH_FILTER = (bulk_pb2.CreateBulkActionRequest, bulk_pb2.PreviewBulkActionRequest)
 _EMPTY = "is empty; give a value, or leave it out"
@@ -24,7 +24,7 @@ def refuse_empty_conditions(message: Any, document: Mapping[str, Any]) -> None:
             raise invalid((side, key), _EMPTY)
 
 
-def refuse_empty_namespace(given: Mapping[str, Any]) -> None:
-    """Raises Problem. An empty namespace usually comes from a variable that was not set."""
-    if given.get("namespace") == "":
+def refuse_empty_namespace(message: Any, query: Mapping[str, str]) -> None:
+    """Raises Problem where an empty namespace would mean all namespaces instead of "default"."""
+    if isinstance(message, access_pb2.RevokeGrantRequest) and query.get("namespace") == "":
         raise invalid(("namespace",), _EMPTY)

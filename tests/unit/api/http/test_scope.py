@@ -53,12 +53,21 @@ async def test_an_empty_namespace_in_an_apply_means_default_alone(http: Http) ->
     assert (await http.ok("GET /api/jobs/nightly?namespace=other"))["status"] == "SCHEDULED"
 
 
+async def test_an_empty_namespace_in_a_url_means_default_alone(http: Http) -> None:
+    for namespace in ("default", "other"):
+        await http.ok("POST /api/jobs", NIGHTLY | {"name": "nightly", "namespace": namespace})
+    await http.ok("DELETE /api/jobs/nightly?namespace=")
+    assert (await http.ok("GET /api/jobs/nightly"))["status"] == "CANCELLED"
+    action = {"kind": "DELETE_JOBS", "jobs": {"handler": NIGHTLY["handler"]}}
+    assert (await http.send("POST /api/bulk-actions?namespace=", action)).status == 400
+    assert (await http.ok("GET /api/jobs/nightly?namespace=other"))["status"] == "SCHEDULED"
+
+
 async def test_a_change_keeps_to_the_namespace_of_its_url(http: Http, sdk: Client) -> None:
     job = await sdk.create("h", name="nightly", cron="0 * * * *")
     workflow = await sdk.create_workflow([Node("a", JobSpec("h", cron="0 * * * *"))])
     for line in (
-        "DELETE /api/jobs/nightly?namespace=",
-        "DELETE /api/calendars/holidays?namespace=",
+        "DELETE /api/grants/ada?namespace=",
         f"DELETE /api/jobs/{job.id}?namespace=other",
         f"POST /api/jobs/job_{job.id}:delete?namespace=other",
         f"DELETE /api/workflows/{workflow.id}?namespace=other",
