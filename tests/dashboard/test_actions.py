@@ -62,6 +62,20 @@ def test_a_run_shows_its_output_and_is_retried_now(visitor: Visitor, shop: Shop,
     assert len(shop.get(f"jobs/{job}/executions")["items"]) == 1
 
 
+def test_a_completed_job_is_paused_and_cancelled_for_its_queued_run(visitor: Visitor, shop: Shop, name: str) -> None:
+    job = shop.job(name, queue=name, interval={"every": "1s"}, overlap="QUEUE", max_runs=2)
+    until(lambda: shop.get(f"jobs/{job}")["status"] == "COMPLETED", "the job has had its two ticks")
+    visitor.open(shop.url, f"jobs/{job}")
+    visitor.press("Pause")
+    visitor.confirm("Pause")
+    assert shop.get(f"jobs/{job}")["pause_time"]
+    visitor.press("Resume")
+    visitor.sees("Pause", within=visitor.heading)
+    visitor.press(f"Cancel {name}")
+    visitor.confirm("Yes, cancel")
+    visitor.sees("Cancelled", within=visitor.heading)
+
+
 def test_a_job_is_run_paused_backfilled_and_deleted(visitor: Visitor, shop: Shop, name: str) -> None:
     job = shop.job(name, queue=name, cron_expr=f"0 {quiet_hour()} * * *")
     visitor.open(shop.url, f"jobs/{job}")

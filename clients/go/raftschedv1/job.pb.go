@@ -826,7 +826,7 @@ type Job struct {
 	CancelTime      *timestamppb.Timestamp `protobuf:"bytes,34,opt,name=cancel_time,json=cancelTime,proto3" json:"cancel_time,omitempty"`
 	// Changes with every change of the job's settings; see UpdateJobRequest.
 	Etag string `protobuf:"bytes,35,opt,name=etag,proto3" json:"etag,omitempty"`
-	// While PAUSED: why, and since when.
+	// While PAUSED: why, and since when. A COMPLETED job has the time while a pause holds its queued runs or backfill.
 	PauseNote string                 `protobuf:"bytes,36,opt,name=pause_note,json=pauseNote,proto3" json:"pause_note,omitempty"`
 	PauseTime *timestamppb.Timestamp `protobuf:"bytes,37,opt,name=pause_time,json=pauseTime,proto3" json:"pause_time,omitempty"`
 	// The workflow that the job was created in; 0: none.

@@ -42,7 +42,7 @@ COMMENTS = {
     'raftsched.v1.Job.next_run_time': "The next occurrence's scheduled time; unset when there is none.",
     'raftsched.v1.Job.last_execution_id': 'The newest execution; 0 when it has not fired yet.',
     'raftsched.v1.Job.etag': "Changes with every change of the job's settings; see UpdateJobRequest.",
-    'raftsched.v1.Job.pause_note': 'While PAUSED: why, and since when.',
+    'raftsched.v1.Job.pause_note': 'While PAUSED: why, and since when. A COMPLETED job has the time while a pause holds its queued runs or backfill.',
     'raftsched.v1.Job.workflow_id': 'The workflow that the job was created in; 0: none.',
     'raftsched.v1.Job.workflow_name': "The name of that workflow, if it has one, and the name of the job's step in it. Ignored in requests.",
     'raftsched.v1.Job.cron_words': 'The first cron expression in English, such as "at 02:30 every day". Ignored in requests.',

@@ -8,10 +8,10 @@ import { askPause } from "../dialogs/pause.js";
 import { askTrigger } from "../dialogs/trigger.js";
 import { go, route } from "../lib/route.js";
 import { auditList } from "../panels/audit.js";
-import { backfills } from "../panels/backfills.js";
+import { backfills, hasRunningBackfill } from "../panels/backfills.js";
 import { comingTicks } from "../panels/coming-ticks.js";
 import { explainJob } from "../panels/explanation.js";
-import { occurrenceHistory, occurrenceRibbon } from "../panels/occurrences.js";
+import { hasQueuedRun, occurrenceHistory, occurrenceRibbon } from "../panels/occurrences.js";
 import { isWaiting, retryJob, unfinishedRuns } from "../panels/retries.js";
 import { settings } from "../panels/settings.js";
 import { action } from "../ui/action.js";
@@ -67,16 +67,21 @@ function actions(job) {
     askPause(name, "The job does not fire until it is resumed. Runs under way go on.", (note) =>
       change("POST /api/jobs/{job_id}:pause", { job_id, note }),
     );
-  const retries = unfinishedRuns(job).data?.items.some(isWaiting);
+  const unfinished = unfinishedRuns(job).data?.items ?? [];
+  const retries = unfinished.some(isWaiting);
+  // A completed job has no state for a pause, which holds only its queued runs and its backfill.
+  const isCompleted = status === "COMPLETED";
+  const isHeld = isCompleted && !!job.pause_time;
+  const owesRuns = isCompleted && (isHeld || hasQueuedRun(job) || hasRunningBackfill(job));
   return [
     retries && action("Retry now", "RetryJob", () => retryJob(job), { look: "primary" }),
     status !== "CANCELLED" &&
       action("Run now", "TriggerJob", () => askTrigger(job), { look: retries ? undefined : "primary" }),
-    status === "PAUSED"
+    status === "PAUSED" || isHeld
       ? action("Resume", "ResumeJob", () => change("POST /api/jobs/{job_id}:resume", { job_id }))
-      : isOpen && action("Pause", "PauseJob", pause),
+      : (isOpen || owesRuns) && action("Pause", "PauseJob", pause),
     isOpen && action("Edit", "UpdateJob", () => askEdit(job)),
-    (isOpen || status === "ACTIVE") &&
+    (isOpen || status === "ACTIVE" || owesRuns || (isCompleted && unfinished.length > 0)) &&
       endJob("Cancel", job, "The job never runs again, and its history stays.", () =>
         change("DELETE /api/jobs/{job_id}", { job_id }),
       ),

@@ -13,8 +13,14 @@ import { badge, look } from "../ui/status.js";
 import { at } from "../ui/times.js";
 
 /** @param {Api.Job} job */
+const newest = ({ job_id }) => read("GET /api/backfills", { job_id, limit: 10 });
+
+/** @param {Api.Job} job */
+export const hasRunningBackfill = (job) => !!newest(job).data?.items.some(({ status }) => status === "RUNNING");
+
+/** @param {Api.Job} job */
 export function backfills(job) {
-  const reading = read("GET /api/backfills", { job_id: job.job_id, limit: 10 });
+  const reading = newest(job);
   return card(
     "Backfills",
     action("Backfill", "CreateBackfill", () => askBackfill(job)),

@@ -50,6 +50,10 @@ export function occurrenceHistory(job) {
   );
 }
 
+/** @param {Api.Job} job */
+export const hasQueuedRun = ({ job_id }) =>
+  !!read("GET /api/jobs/{job_id}/occurrences", { job_id, limit: CELLS }).data?.items.some(({ queued }) => queued);
+
 /**
  * Links to each of the last seven days. The link to the chosen day undoes the choice.
  * @param {string | undefined} asked

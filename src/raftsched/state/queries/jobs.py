@@ -4,12 +4,13 @@ from dataclasses import dataclass
 from functools import lru_cache
 
 from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
 from raftsched.model.errors import StoreCorrupt, UnknownName
 from raftsched.model.jitter import job_jitter_ms
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.audit import holders_of
 from raftsched.store import keys, rows
-from raftsched.store.environment import View
+from raftsched.store.environment import View, level_of
 from raftsched.store.executions.table import ExecutionReader
 from raftsched.store.jobs import leaving, namesakes
 from raftsched.store.jobs import names as job_names
@@ -48,6 +49,8 @@ class JobRecord:
     size_bytes: int = 0
     last_execution_row: bytes | None = None
     step: StepName | None = None
+    # Set while a pause holds the overlap queue and the backfill of a COMPLETED job.
+    held_ms: int = 0
 
     @property
     def waits(self) -> bool:
@@ -82,7 +85,8 @@ def jobs_of_name(view: View, namespace: str, name: str) -> set[int]:
     namespace = namespace or DEFAULT_NAME
     newest = int.from_bytes(job_names.holder(view, namespace, name) or b"")
     retired = (job for job in holders_of(view, namespace, name) if leaving.is_retired(view, keys.pack_id(job)))
-    return {newest, *retired, *namesakes.of_job(view, namespace, name, newest)} - {0}
+    steps = namesakes.kept_steps(view, newest) if level_of(view) >= levels.LEVEL_3 else ()
+    return {newest, *retired, *steps, *namesakes.of_job(view, namespace, name, newest)} - {0}
 
 
 def derived_state(view: View, job_row: bytes) -> int:
@@ -159,6 +163,7 @@ def job_record(view: View, job: int, job_row: bytes) -> JobRecord:
         wait,
         keys.unpack_id(workflow) if workflow is not None else 0,
         step=step_name(view, job) if workflow is not None else None,
+        held_ms=_held_ms(view, job) if row.state == rows.JOB_COMPLETED else 0,
         last_execution_row=last_execution_row(view, job_row),
         etag=etag_of(job_row, payload, schedule.every_ms if schedule is not None else 0),
         size_bytes=len(job_row) + len(payload) + shared_bytes + (len(wait.upstreams) if wait is not None else 0),
@@ -179,6 +184,10 @@ def _pause(view: View, job: int) -> tuple[int, str]:
     if value is None:
         raise StoreCorrupt(f"job {job} is paused but nothing says since when")
     return rows.PAUSE.unpack_from(value)[0], value[rows.PAUSE.size :].decode()
+
+
+def _held_ms(view: View, job: int) -> int:
+    return int.from_bytes(view.get(view.tables.extras, keys.extra(keys.pack_id(job), keys.EXTRA_WORK_HELD)) or b"")
 
 
 def _profile_row(view: View, profile: bytes) -> bytes:

@@ -1,11 +1,18 @@
-"""The replaced and pruned jobs that still have work, found from the job that has taken their place."""
+"""The replaced and pruned jobs and workflows of a name, found from the job that has taken their place."""
+
+from itertools import islice, takewhile
 
 from raftsched.store import keys
+from raftsched.store.cursors import rows_beyond
 from raftsched.store.environment import View
 from raftsched.store.jobs import declared_keys
 from raftsched.store.jobs.declarations import draining, get_declaration, workflow_size
 from raftsched.store.writer import Writer
 from raftsched.v1 import apply_pb2
+
+# Bounds on the search for a workflow's history: the named workflows that are looked at, and the holders that count.
+_NAMES_SEARCHED = 10_000
+_MOST_HOLDERS = 50
 
 
 def of_job(reader: View | Writer, namespace: str, name: str, job: int) -> list[int]:
@@ -34,6 +41,31 @@ def of_workflow(reader: View | Writer, workflow: int) -> list[int]:
     # An adopted workflow may be older than the holders before it.
     is_last = declared.id == workflow if declared is not None else pruned == keys.pack_id(workflow)
     return [first for first in draining(reader, name) if first < workflow or (is_last and first > workflow)]
+
+
+def kept_workflows(view: View, workflow: int) -> list[int]:
+    """The workflows that had this one's name before it, whether they have work or only history. Newest first."""
+    key = declared_keys.workflow_name(workflow)
+    if (named := view.get(view.tables.declared, key)) is None:
+        return []
+    prefix, before = key[: -keys.ID_BYTES], rows_beyond(view.cursor(view.tables.declared), key, backwards=True)
+    older = takewhile(lambda item: item[0].startswith(prefix), islice(before, _NAMES_SEARCHED))
+    same = (other for other, row in older if row == named)
+    found = (keys.unpack_id(other.removeprefix(prefix)) for other in islice(same, _MOST_HOLDERS))
+    return sorted({*found, *of_workflow(view, workflow)}, reverse=True)
+
+
+def kept_steps(view: View, job: int) -> list[int]:
+    """The steps of the same name in the kept workflows. Empty for a job outside any workflow."""
+    workflow = int.from_bytes(view.get(view.tables.extras, keys.extra(keys.pack_id(job), keys.EXTRA_WORKFLOW)) or b"")
+    if not workflow:
+        return []
+    at, table, found = job - workflow, view.tables.workflows, []
+    name = view.get(table, keys.workflow_node(workflow, at)) or b""
+    for first in kept_workflows(view, workflow):
+        stayed = view.get(table, keys.workflow_node(first, at)) == name
+        found.append(first + at if stayed else steps_of(view, first).get(name, 0))
+    return [step for step in found if view.get(view.tables.jobs, keys.pack_id(step)) is not None]
 
 
 def steps_of(reader: View | Writer, workflow: int) -> dict[bytes, int]:
