@@ -49,6 +49,11 @@ class ExecutionListing:
         with store.read() as view:
             wanted, state = resolved_execution_filter(view, self._request.filter), view.state()
             wanted.job_id = wanted.job_id or self._request.job_id
+            is_named = bool(self._request.filter.job_name)
+            if is_named and self._paging.pair and self._paging.pair[1]:
+                # Later pages stay with the name's only job, even if the name has moved on.
+                wanted.job_id, wanted.job_name = self._paging.pair[1], ""
+                wanted.namespace = wanted.namespace or DEFAULT_NAME
             newest = _last_execution(view, wanted.job_id) if wanted.job_id else state.executions
         walk = executions.of_job if wanted.job_id else executions.newest_first
         workers: dict[int, str] = {}
@@ -60,7 +65,7 @@ class ExecutionListing:
         following = await page.fill(store, self._paging.position or newest) or None
         return execution_pb2.ListExecutionsResponse(
             executions=page.items,
-            next_page_token=self._paging.token(following),
+            next_page_token=self._paging.token((following, wanted.job_id) if following and is_named else following),
             progress=progress(newest, following, 0) if following else None,
             index=state.applied_index,
         )

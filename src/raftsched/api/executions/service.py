@@ -1,6 +1,6 @@
 """ExecutionService: histories of jobs, occurrences that did not run, dead letters and their replay."""
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 
 from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.calls.level_wait import require_level
@@ -18,6 +18,7 @@ from raftsched.api.jobs.messages import (
 from raftsched.api.jobs.names import resolve_job
 from raftsched.api.jobs.unstoppable import DROP_TIMEOUT_S, Unstoppable
 from raftsched.api.schedules.left_out import uses_excluding_calendars, with_left_out
+from raftsched.api.search.holder_pages import job_holders, page_of_holders
 from raftsched.api.search.paging import Listing, Paging
 from raftsched.api.search.searching import progress
 from raftsched.internal.v1 import command_pb2
@@ -87,17 +88,23 @@ class ExecutionService(execution_pb2_grpc.ExecutionServiceServicer):
     async def ListSkippedOccurrences(
         self, request: execution_pb2.ListSkippedOccurrencesRequest, context: RpcContext
     ) -> execution_pb2.ListSkippedOccurrencesResponse:
+        name = _name(request)
         await resolve_job(self._gate, request, "job_id", context)
-        paging = Paging(request, Listing.SKIPPED, keys.pack_id(request.job_id))
-        await self._gate.wait_readable(request.read, context)
-        with self._core.store.read() as view:
-            _job(view, request.job_id)
-            page = list_skipped(view, request.job_id, after_ms=paging.position, limit=paging.limit)
+
+        def look(view: View) -> execution_pb2.ListSkippedOccurrencesResponse:
+            def read(job: int) -> tuple[Iterable[execution_pb2.SkippedOccurrence], str]:
+                paging = Paging(request, Listing.SKIPPED, keys.pack_id(job))
+                _job(view, job)
+                page = list_skipped(view, job, after_ms=paging.position, limit=paging.limit)
+                return map(skipped_message, page.items), paging.token(page.next)
+
+            holders = job_holders(view, request, *name) if name else ()
+            items, token = page_of_holders(request, request.job_id, holders, read, oldest_first=True)
             return execution_pb2.ListSkippedOccurrencesResponse(
-                occurrences=map(skipped_message, page.items),
-                next_page_token=paging.token(page.next),
-                index=_index(view),
+                occurrences=items, next_page_token=token, index=_index(view)
             )
+
+        return await self._gate.read(look, request.read, context)
 
     async def GetResult(
         self, request: execution_pb2.GetResultRequest, context: RpcContext
@@ -111,22 +118,28 @@ class ExecutionService(execution_pb2_grpc.ExecutionServiceServicer):
     async def ListOccurrences(
         self, request: execution_pb2.ListOccurrencesRequest, context: RpcContext
     ) -> execution_pb2.ListOccurrencesResponse:
+        name = _name(request)
         await resolve_job(self._gate, request, "job_id", context)
         start_ms, end_ms = _range_ms(request)
-        paging = Paging(request, Listing.OCCURRENCES, id_columns.pack_ids((request.job_id, start_ms, end_ms)))
 
         def look(view: View) -> execution_pb2.ListOccurrencesResponse:
-            job = _job(view, request.job_id)
-            place = OccurrencePosition(*(paging.pair or (end_ms, job.row.last_execution)))
-            page = list_occurrences(view, request.job_id, start_ms=start_ms, position=place, limit=paging.limit)
-            if uses_excluding_calendars(job):
-                page = with_left_out(view, job, page, place, start_ms, paging.limit)
-            return execution_pb2.ListOccurrencesResponse(
-                occurrences=map(occurrence_message, page.items),
-                progress=progress(job.row.last_execution, page.next.execution, 0) if page.next else None,
-                next_page_token=paging.token(page.next),
-                index=_index(view),
-            )
+            answer = execution_pb2.ListOccurrencesResponse(index=_index(view))
+
+            def read(job_id: int) -> tuple[Iterable[execution_pb2.Occurrence], str]:
+                paging = Paging(request, Listing.OCCURRENCES, id_columns.pack_ids((job_id, start_ms, end_ms)))
+                job = _job(view, job_id)
+                place = OccurrencePosition(*(paging.pair or (end_ms, job.row.last_execution)))
+                page = list_occurrences(view, job_id, start_ms=start_ms, position=place, limit=paging.limit)
+                if uses_excluding_calendars(job):
+                    page = with_left_out(view, job, page, place, start_ms, paging.limit)
+                if page.next:
+                    answer.progress.CopyFrom(progress(job.row.last_execution, page.next.execution, 0))
+                return map(occurrence_message, page.items), paging.token(page.next)
+
+            holders = job_holders(view, request, *name) if name else ()
+            items, answer.next_page_token = page_of_holders(request, request.job_id, holders, read)
+            answer.occurrences.extend(items)
+            return answer
 
         # Ticks that calendars left out are evaluated anew, which takes some tens of milliseconds.
         return await self._gate.read(look, request.read, context)
@@ -241,6 +254,12 @@ def _dead_letter_ids(
     if request.HasField("request_id"):
         check_request_id(request.request_id)
     return ids
+
+
+def _name(
+    request: execution_pb2.ListOccurrencesRequest | execution_pb2.ListSkippedOccurrencesRequest,
+) -> tuple[str, str] | None:
+    return (request.job_name.namespace, request.job_name.name) if request.HasField("job_name") else None
 
 
 def _range_ms(request: execution_pb2.ListOccurrencesRequest) -> tuple[int, int]:

@@ -61,6 +61,16 @@ def explain_job(scene: Scene, job: JobRecord) -> list[Explanation]:
     return found + explain_backfill(scene, job) + (explain_execution(scene, dead[0]) if dead else [])
 
 
+def explain_unfinished(scene: Scene, job: JobRecord) -> list[Explanation]:
+    """Explains the newest unfinished execution of a replaced or pruned job; empty if it has none."""
+    if job.row.state == rows.JOB_CANCELLED:
+        return []
+    for number, row, _ in islice(chain(scene.view, job.id, job.row.last_execution), _RECENT):
+        if row is not None and row[rows.EXECUTION_STATUS] not in TERMINAL:
+            return explain_execution(scene, execution_record(scene.view, number, row, {}))
+    return []
+
+
 def explain_state(scene: Scene, job: JobRecord) -> list[Explanation]:
     """Says what the job's next occurrence waits for; empty for a one-off that has fired."""
     name = scene.job(job.id)

@@ -103,6 +103,11 @@ def explain_period(scene: Scene, job: JobRecord, period: Period) -> list[Explana
     return found + good or _without_record(scene, job, plan, period)
 
 
+def has_records(scene: Scene, job: JobRecord, period: Period) -> bool:
+    """Whether the job has run, queued or skipped a time of the period."""
+    return bool(_recorded(scene, job, period)[0])
+
+
 def _recorded(scene: Scene, job: JobRecord, period: Period) -> tuple[list[OccurrenceRecord], bool]:
     """The occurrences, newest first, and whether these are all."""
     items: list[OccurrenceRecord] = []

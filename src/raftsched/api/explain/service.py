@@ -8,8 +8,8 @@ from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.calls.validate import check_id, check_queue, timestamp_ms
 from raftsched.api.core_gate import CoreGate, remaining_s
 from raftsched.api.explain.executions import explain_execution
-from raftsched.api.explain.jobs import explain_job
-from raftsched.api.explain.periods import day_period, explain_period, minute_period
+from raftsched.api.explain.jobs import explain_job, explain_unfinished
+from raftsched.api.explain.periods import day_period, explain_period, has_records, minute_period
 from raftsched.api.explain.queues import explain_queue
 from raftsched.api.explain.scene import Scene, reason_of, say, withdraw
 from raftsched.api.jobs.names import requested_job
@@ -18,7 +18,7 @@ from raftsched.model.errors import ExecutionNotFound, InvalidField, JobNotFound,
 from raftsched.model.phrases import listed, rough_span
 from raftsched.model.zones import zone
 from raftsched.state.queries.executions import get_execution
-from raftsched.state.queries.jobs import JobRecord, get_job
+from raftsched.state.queries.jobs import JobRecord, get_job, jobs_of_name
 from raftsched.store import id_columns
 from raftsched.store.environment import View
 from raftsched.v1 import explain_pb2_grpc, job_pb2
@@ -89,13 +89,31 @@ class ExplainService(explain_pb2_grpc.ExplainServiceServicer):
                 return explain_execution(scene_for(get_job(view, record.row.job)), record)
             job = requested_job(view, request)
             scene = scene_for(job)
+            earlier = _earlier_holders(view, request, job)
             if request.HasField("day"):
-                found = explain_period(scene, job, day_period(scene, request.day))
+                period = day_period(scene, request.day)
             elif request.HasField("time"):
-                found = explain_period(scene, job, minute_period(scene, timestamp_ms(request.time, "time")))
+                period = minute_period(scene, timestamp_ms(request.time, "time"))
             else:
-                found = explain_job(scene, job)
-            return _about(found, job.id, job.profile.queue)
+                found = explain_job(scene, job) + [one for old in earlier for one in explain_unfinished(scene, old)]
+                return _about(found, job.id, job.profile.queue)
+            recorded = [old for old in earlier if has_records(scene, old, period)]
+            # A job that came later is no answer about the runs that its name had before.
+            is_late = recorded and job.row.created_ms >= period.start_ms and not has_records(scene, job, period)
+            found = [
+                one
+                for holder in ([*recorded, job] if is_late else [job, *recorded])
+                for one in _about(explain_period(scene, holder, period), holder.id, holder.profile.queue)
+            ]
+            return [one for one in found if not (recorded and reason_of(one) == "NOT_CREATED_YET")]
+
+
+def _earlier_holders(view: View, request: ExplainRequest, job: JobRecord) -> list[JobRecord]:
+    """The replaced and pruned jobs of the request's name, newest first."""
+    if not request.HasField("job_name"):
+        return []
+    others = jobs_of_name(view, request.job_name.namespace, request.job_name.name) - {job.id}
+    return [record for other in sorted(others, reverse=True) if (record := get_job(view, other))]
 
 
 def _check(request: ExplainRequest) -> None:

@@ -6,17 +6,19 @@ from typing import cast
 
 from raftsched.api.calls import validate
 from raftsched.api.jobs.messages import execution_message, job_message, optional_timestamp, timestamp
+from raftsched.api.search.holder_pages import page_of_holders
 from raftsched.api.search.paging import Listing, Paging
-from raftsched.model import limits
+from raftsched.model import levels, limits
 from raftsched.model.errors import InvalidField, WorkflowNotFound
 from raftsched.state.queries.jobs import get_job, get_profile
 from raftsched.state.queries.pages import PAGE_MAX_BYTES
 from raftsched.state.queries.workflow_runs import UNFINISHED, Cell, Graph, GraphNode, Run
 from raftsched.state.queries.workflows import newest_workflows, node_name
 from raftsched.store import keys, rows
-from raftsched.store.environment import View
+from raftsched.store.environment import View, level_of
 from raftsched.store.jobs import declared_keys
 from raftsched.store.jobs.declarations import get_declaration
+from raftsched.store.jobs.namesakes import kept_workflows
 from raftsched.v1 import execution_pb2, job_pb2, workflow_pb2
 
 # A page ends once it has read the states of so many steps.
@@ -52,19 +54,36 @@ def list_workflows(view: View, request: workflow_pb2.ListWorkflowsRequest) -> wo
 
 
 def list_runs(graph: Graph, request: workflow_pb2.ListWorkflowRunsRequest) -> workflow_pb2.ListWorkflowRunsResponse:
-    """Raises InvalidField."""
-    paging = Paging(request, Listing.WORKFLOW_RUNS, keys.pack_id(graph.id))
-    limit = min(paging.limit, max(1, _RUN_PAGE_MAX_CELLS // len(graph.nodes)))
-    runs = graph.runs(paging.position or keys.MAX_MS, limit)
+    """A name also finds the runs of its earlier workflows. Raises InvalidField."""
+
+    def read(workflow: int) -> tuple[list[workflow_pb2.WorkflowRun], str]:
+        holder = graph if workflow == graph.id else Graph(graph.view, workflow)
+        paging = Paging(request, Listing.WORKFLOW_RUNS, keys.pack_id(workflow))
+        limit = min(paging.limit, max(1, _RUN_PAGE_MAX_CELLS // len(holder.nodes)))
+        runs = holder.runs(paging.position or keys.MAX_MS, limit)
+        token = paging.token(runs[-1].scheduled_for_ms if len(runs) == limit else None)
+        return [_run_message(holder, run) for run in runs], token
+
+    spans_holders = request.HasField("name") and level_of(graph.view) >= levels.LEVEL_3
+    holders = [graph.id, *kept_workflows(graph.view, graph.id)] if spans_holders else []
+    runs, token = page_of_holders(request, graph.id, holders, read)
     return workflow_pb2.ListWorkflowRunsResponse(
-        runs=[_run_message(graph, run) for run in runs],
-        next_page_token=paging.token(runs[-1].scheduled_for_ms if len(runs) == limit else None),
-        index=graph.view.state().applied_index,
+        runs=runs, next_page_token=token, index=graph.view.state().applied_index
     )
+
+
+def _holder_at(graph: Graph, until_ms: int) -> Graph:
+    """The workflow of the graph's name that has the newest run up to that time."""
+    if graph.runs(until_ms + 1, 1) or until_ms >= graph.coming_run().scheduled_for_ms:
+        return graph
+    earlier = (Graph(graph.view, workflow) for workflow in kept_workflows(graph.view, graph.id))
+    return next((one for one in earlier if one.runs(until_ms + 1, 1)), graph)
 
 
 def get_run(graph: Graph, request: workflow_pb2.GetWorkflowRunRequest) -> workflow_pb2.GetWorkflowRunResponse:
     """Raises InvalidField, and WorkflowNotFound if no run is as old as the requested time."""
+    if request.HasField("name") and request.HasField("scheduled_for"):
+        graph = _holder_at(graph, max(0, validate.timestamp_ms(request.scheduled_for, "scheduled_for")))
     paging = Paging(request, Listing.WORKFLOW_RUN, keys.pack_id(graph.id))
     newest = runs = graph.runs(keys.MAX_MS, 1)
     position = 0

@@ -210,7 +210,7 @@ def print_executions(executions: list[Execution]) -> None:
 
 
 def newest_skipped(
-    client: SyncClient, job_id: int, executions: Sequence[Execution], limit: int
+    client: SyncClient, job_id: int | str, executions: Sequence[Execution], limit: int
 ) -> list[SkippedOccurrence]:
     """The job's skipped occurrences, newest first, as far back as `executions`, its newest `limit`, reach."""
     start = min(one.scheduled_for for one in executions) if len(executions) == limit else None

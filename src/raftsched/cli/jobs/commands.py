@@ -179,10 +179,8 @@ def history(connection: Connection, job_id: int | str | None, name: str | None, 
     with connection.client(namespace) as client:
         chosen = chosen_job(job_id, name)
         found = client.get(chosen, linearizable=True)
-        executions = list(islice(client.executions(found.id, linearizable=True), limit))
-        if isinstance(chosen, str) and len(executions) < limit:
-            executions = list(islice(client.find_executions(job=chosen, linearizable=True), limit))
-        skipped = newest_skipped(client, found.id, executions, limit)
+        executions = list(islice(client.executions(chosen, linearizable=True), limit))
+        skipped = newest_skipped(client, chosen, executions, limit)
     if connection.as_json:
         print_json({"job_id": found.id, "executions": executions, "skipped": skipped})
         return

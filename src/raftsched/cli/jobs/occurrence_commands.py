@@ -40,7 +40,8 @@ def occurrences(
 ) -> None:
     """Show the outcome of each scheduled time of a job.
 
-    An occurrence has run, is waiting, or was skipped for the reason shown. The newest come first.
+    An occurrence has run, is waiting, or was skipped for the reason shown. The newest come first. A name also finds
+    the occurrences of its replaced and pruned jobs.
 
     \b
     Examples:
@@ -48,9 +49,10 @@ def occurrences(
       raftsched job occurrences nightly --start 2026-03-01 --end 2026-04-01 --tz Europe/Berlin --json
     """
     with connection.client(namespace) as client:
-        found = client.get(chosen_job(job_id, name), linearizable=True)
+        chosen = chosen_job(job_id, name)
+        found = client.get(chosen, linearizable=True)
         listed = client.occurrences(
-            found.id,
+            chosen,
             start=moment(start, tz, "--start") if start else None,
             end=moment(end, tz, "--end") if end else None,
             linearizable=True,

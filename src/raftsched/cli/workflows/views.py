@@ -75,8 +75,10 @@ def get(connection: Connection, workflow_id: int | str, namespace: str, at: str 
     run: WorkflowRun | None = None
     with connection.client(namespace) as client:
         try:
-            info = client.get_workflow(workflow_id, linearizable=True)
-            workflow_id, run = info.id, client.workflow_run(info.id, until)
+            run = client.workflow_run(workflow_id, until, linearizable=True)
+            # The run may belong to an earlier workflow of the name. A workflow has the id of its first job.
+            workflow_id = min(node.job_id for node in run.nodes)
+            info = client.get_workflow(workflow_id)
         except NodeTooOld:
             # An older node can still show the jobs.
             if at:

@@ -7,7 +7,7 @@ from datetime import datetime
 from raftsched.client.calls.part import ClientPart
 from raftsched.client.messages import convert
 from raftsched.client.messages.fields import build, counted_from, extend, set_time
-from raftsched.client.messages.names import key_fields, pages_of_job
+from raftsched.client.messages.names import key_fields, pages_of_holders
 from raftsched.client.values import (
     Execution,
     Occurrence,
@@ -64,9 +64,9 @@ class ExecutionCalls(ClientPart):
     def executions(
         self, job_id: int | str, *, page_size: int = 0, linearizable: bool = False
     ) -> AsyncIterator[Execution]:
-        """The executions of a job, newest first, page by page as they are consumed."""
+        """The executions of a job, newest first. A name includes its replaced and pruned jobs."""
         request = build(execution_pb2.ListExecutionsRequest, page_size=page_size)
-        pages = pages_of_job(self, job_id, lambda stubs: stubs.executions.ListExecutions, request, linearizable)
+        pages = pages_of_holders(self, job_id, lambda stubs: stubs.executions.ListExecutions, request, linearizable)
         return self._items(pages, lambda page: map(convert.execution_value, page.executions))
 
     def skipped(
@@ -74,7 +74,9 @@ class ExecutionCalls(ClientPart):
     ) -> AsyncIterator[SkippedOccurrence]:
         """The occurrences of a job that did not run, with the reason, oldest first."""
         request = build(execution_pb2.ListSkippedOccurrencesRequest, page_size=page_size)
-        pages = pages_of_job(self, job_id, lambda stubs: stubs.executions.ListSkippedOccurrences, request, linearizable)
+        pages = pages_of_holders(
+            self, job_id, lambda stubs: stubs.executions.ListSkippedOccurrences, request, linearizable
+        )
         return self._items(pages, lambda page: map(convert.skipped_value, page.occurrences))
 
     def occurrences(
@@ -92,7 +94,7 @@ class ExecutionCalls(ClientPart):
             set_time(request.start, start, "start")
         if end is not None:
             set_time(request.end, end, "end")
-        pages = pages_of_job(self, job_id, lambda stubs: stubs.executions.ListOccurrences, request, linearizable)
+        pages = pages_of_holders(self, job_id, lambda stubs: stubs.executions.ListOccurrences, request, linearizable)
         return self._items(pages, lambda page: map(convert.occurrence_value, page.occurrences))
 
     async def replay(self, execution_ids: Iterable[int], *, request_id: str | None = None) -> Sequence[int]:

@@ -1,5 +1,6 @@
 """Lets calls take a name wherever they take an id. A string is always a name, even if it consists of digits."""
 
+import copy
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import Any, TypeVar
@@ -61,7 +62,7 @@ async def change_job(
         return await send(request)
 
 
-def pages_of_job(
+def _pages_of_job(
     client: ClientPart, job: int | str, method: Method[OfJob, Page], request: OfJob, linearizable: bool
 ) -> AsyncIterator[Page]:
     """A name is looked up once, so that all pages are about one job."""
@@ -78,22 +79,25 @@ def pages_of_job(
 
 
 def pages_of_holders(
-    client: ClientPart,
-    job: int | str,
-    method: Method[backfill_pb2.ListBackfillsRequest, Page],
-    request: backfill_pb2.ListBackfillsRequest,
-    linearizable: bool,
+    client: ClientPart, job: int | str, method: Method[OfJob, Page], request: OfJob, linearizable: bool
 ) -> AsyncIterator[Page]:
-    """Works like pages_of_job, but sends a name as it is, which then covers the jobs that have had it."""
+    """Works like _pages_of_job, but sends a name as it is, which then covers the jobs that have had it."""
 
     async def by_name() -> AsyncIterator[Page]:
-        request.job_name.CopyFrom(build(job_pb2.JobName, namespace=client.namespace, name=job))
+        named = copy.deepcopy(request)
+        if isinstance(named, execution_pb2.ListExecutionsRequest):
+            # A filter has other errors for an unknown name.
+            await id_of(client, job, linearizable=linearizable)
+            named.filter.CopyFrom(build(execution_pb2.ExecutionFilter, namespace=client.namespace, job_name=job))
+        else:
+            named.job_name.CopyFrom(build(job_pb2.JobName, namespace=client.namespace, name=job))
         try:
-            async for page in client._pages(method, request, linearizable):
+            async for page in client._pages(method, named, linearizable):
                 yield page
         except NodeTooOld:
-            request.ClearField("job_name")
-            async for page in pages_of_job(client, job, method, request, linearizable):
+            if named.page_token:
+                raise
+            async for page in _pages_of_job(client, job, method, request, linearizable):
                 yield page
 
-    return by_name() if isinstance(job, str) else pages_of_job(client, job, method, request, linearizable)
+    return by_name() if isinstance(job, str) else _pages_of_job(client, job, method, request, linearizable)

@@ -1,0 +1,96 @@
+"""Every list and question by name covers the replaced and pruned holders of the name."""
+
+from datetime import timedelta
+
+import pytest
+
+from raftsched.client import Client, DependencyRule, JobNotFound, JobSpec, Node, WorkflowNotFound, WorkflowSpec
+from tests.unit.api.ensure.ensure_support import MINUTE, START, follower, lease, outcomes, run_all
+from tests.unit.api.support import Api
+
+A = JobSpec("a", name="a", cron="* * * * *")
+
+
+def singles(round_: int) -> list[JobSpec]:
+    return [A, follower("b", "a", rule=(DependencyRule.ALL_SUCCESS, DependencyRule.NONE_FAILED)[round_ % 2])]
+
+
+def flow(round_: int) -> list[WorkflowSpec]:
+    """Each round moves the step b to another place."""
+    more = [Node(f"s{at}", JobSpec("s"), depends_on=["a"]) for at in range(round_)]
+    return [WorkflowSpec("w", [Node("a", A), *more, Node("b", JobSpec("b", name="b"), depends_on=["a"])])]
+
+
+async def deploy_thrice(api: Api, sdk: Client, is_workflow: bool, failing: str = "") -> None:
+    """Each holder has two ticks. The second is replaced, and the first is pruned."""
+    for round_ in range(3):
+        await outcomes(sdk, flow(round_) if is_workflow else singles(round_))
+        for _ in range(2):
+            run_all(api, 60, failing=[failing])
+        if round_ == 0:
+            await outcomes(sdk, [] if is_workflow else [A])
+
+
+@pytest.mark.parametrize("page_size", [0, 1, 2, 3])
+@pytest.mark.parametrize("is_workflow", [False, True])
+async def test_a_name_lists_the_runs_of_all_its_holders(
+    api: Api, sdk: Client, is_workflow: bool, page_size: int
+) -> None:
+    await deploy_thrice(api, sdk, is_workflow)
+    ticks = [START + minutes * MINUTE for minutes in range(6, 0, -1)]
+    lists = [sdk.executions("b", page_size=page_size), sdk.occurrences("b", page_size=page_size)]
+    for listed in [*lists, *[sdk.workflow_runs("w", page_size=page_size)] * is_workflow]:
+        assert [one.scheduled_for async for one in listed] == ticks
+    assert [one.scheduled_for async for one in sdk.occurrences("b", start=ticks[4], end=ticks[1])] == ticks[2:5]
+    assert len([one async for one in sdk.occurrences((await sdk.get("b")).id)]) == 2
+
+
+@pytest.mark.parametrize("page_size", [0, 1])
+async def test_a_name_lists_the_skips_of_all_its_holders(api: Api, sdk: Client, page_size: int) -> None:
+    await deploy_thrice(api, sdk, False, failing="a")
+    skips = [one async for one in sdk.skipped("b", page_size=page_size)]
+    assert (skips[0].scheduled_for, sum(one.count for one in skips)) == (START + MINUTE, 6)
+
+
+async def test_a_workflows_name_finds_the_run_of_an_earlier_time(api: Api, sdk: Client) -> None:
+    await deploy_thrice(api, sdk, True)
+    for minutes, steps in ((1, 2), (4, 3), (5, 4)):
+        run = await sdk.workflow_run("w", START + minutes * MINUTE)
+        assert (run.scheduled_for, len(run.nodes)) == (START + minutes * MINUTE, steps)
+    with pytest.raises(WorkflowNotFound):
+        await sdk.workflow_run("w", START)
+
+
+@pytest.mark.parametrize("is_workflow", [False, True])
+async def test_why_answers_for_the_holder_of_that_time(api: Api, sdk: Client, is_workflow: bool) -> None:
+    await deploy_thrice(api, sdk, is_workflow, failing="b")
+    answer = await sdk.explain("b", when=START + MINUTE)
+    assert (answer.reason, answer.job_id) == ("FAILED", 2)
+    assert "NOT_CREATED_YET" not in [one.reason for one in answer.also]
+    assert (await sdk.explain("b", when=START - timedelta(days=1))).reason == "NOT_CREATED_YET"
+
+
+async def test_why_names_the_retry_of_a_replaced_job(api: Api, sdk: Client) -> None:
+    await outcomes(sdk, singles(0))
+    api.core.succeed(lease(api, 60))
+    api.core.fail(lease(api), permanent=False)
+    await outcomes(sdk, singles(1))
+    assert ("BACKOFF", 2) in [(one.reason, one.job_id) for one in (await sdk.explain("b")).also]
+
+
+@pytest.mark.parametrize("method", ["executions", "occurrences"])
+async def test_a_list_goes_on_when_its_name_passes_to_another_job(api: Api, sdk: Client, method: str) -> None:
+    await sdk.create_spec(A)
+    for _ in range(3):
+        run_all(api, 60)
+    listed = getattr(sdk, method)("a", page_size=1)
+    await anext(listed)
+    await sdk.cancel("a")
+    await sdk.create_spec(A)
+    assert len([one async for one in listed]) == 2
+
+
+@pytest.mark.parametrize("method", ["executions", "occurrences", "skipped"])
+async def test_a_list_of_an_unknown_name_raises_job_not_found(sdk: Client, method: str) -> None:
+    with pytest.raises(JobNotFound):
+        await anext(getattr(sdk, method)("nobody"))
