@@ -1,7 +1,8 @@
 """Makes one change to each job of a command line."""
 
-from collections.abc import Callable, Sequence
-from graphlib import TopologicalSorter
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from graphlib import CycleError, TopologicalSorter
 from typing import Any, TypeVar
 
 import click
@@ -10,7 +11,7 @@ from raftsched.cli.connection import Connection
 from raftsched.cli.printing.exit_codes import ERROR, failure_of
 from raftsched.cli.printing.output import harmless, print_json
 from raftsched.cli.reading.names import chosen_job
-from raftsched.client import InvalidField, JobNotFound, RaftschedError, SyncClient, Unavailable, WorkflowNotFound
+from raftsched.client import InvalidField, Job, JobNotFound, RaftschedError, SyncClient, Unavailable, WorkflowNotFound
 
 T = TypeVar("T")
 
@@ -57,9 +58,10 @@ def _followers_first(client: SyncClient, jobs: Sequence[int | str]) -> list[int 
     """An ended job counts as skipped, which could start its followers. Outside a workflow, followers are newer."""
     places: dict[int | str, tuple[int, int]] = dict.fromkeys(jobs, (0, 0))
     orders: dict[int, dict[int, int]] = {}
+    known: dict[int | str, Job] = {}
     for job in jobs:
         try:
-            found = client.get(job, linearizable=True)
+            found = known[job] = client.get(job, linearizable=True)
             if (workflow := found.workflow_id) and workflow not in orders:
                 graph = {
                     node.job.id: node.job.depends_on
@@ -71,4 +73,34 @@ def _followers_first(client: SyncClient, jobs: Sequence[int | str]) -> list[int 
             # The change itself reports this job.
             continue
         places[job] = (workflow, orders[workflow].get(found.id, 0)) if workflow else (found.id, 0)
-    return sorted(jobs, key=places.__getitem__, reverse=True)
+    order = sorted(jobs, key=places.__getitem__, reverse=True)
+    return _behind_old_followers(client, order, known) if any(isinstance(job, str) for job in known) else order
+
+
+def _behind_old_followers(
+    client: SyncClient, order: Sequence[int | str], known: Mapping[int | str, Job]
+) -> list[int | str]:
+    """A name also ends its replaced jobs, whose followers may be older than the job that has the name."""
+    listed = {found.id: job for job, found in known.items()}
+    followers: dict[int | str, list[int | str]] = {job: [] for job in order}
+    for upstream in {one for found in known.values() for one in found.depends_on if isinstance(one, int)} - {*listed}:
+        with suppress(JobNotFound):
+            old = client.get(upstream, linearizable=True)
+            if old.name and old.name in known and old.namespace == known[old.name].namespace:
+                listed[upstream] = old.name
+    for job, found in known.items():
+        for upstream in (one for one in found.depends_on if isinstance(one, int) and one in listed):
+            followers[listed[upstream]].append(job)
+    try:
+        TopologicalSorter(followers).prepare()
+    except CycleError:
+        # A deployment has turned a dependency round, so no order suits both the old and the new jobs.
+        return [*order]
+    ended: dict[int | str, None] = {}
+    waiting = [*reversed(order)]
+    while waiting:
+        if first := [one for one in followers[waiting[-1]] if one not in ended]:
+            waiting += first
+        else:
+            ended[waiting.pop()] = None
+    return [*ended]

@@ -26,3 +26,20 @@ def test_ending_several_jobs_starts_none_of_them(cli: CommandLine, command: str)
             assert not [event for event in batch if event.type.startswith("EXECUTION")]
             if batch.index >= end:
                 break
+
+
+@pytest.mark.parametrize("command", ["cancel", "delete"])
+def test_ending_a_name_does_not_start_the_listed_follower_of_its_replaced_job(cli: CommandLine, command: str) -> None:
+    name = f"replaced-{command}"
+    with SyncClient([cli.nodes]) as client:
+        old = client.ensure_job(JobSpec("h", name=name, queue=name, delay=0)).id
+        cli.wait_for_state(old, "ACTIVE")
+        follower = client.create("h", queue=name, depends_on=[old], rule=DependencyRule.ALL_DONE).id
+        assert client.ensure_job(JobSpec("h", name=name, queue=name, cron="@yearly")).outcome == "REPLACED"
+        before = client.status(linearizable=True).applied_index
+        cli.text("job", command, name, str(follower))
+        end = client.status(linearizable=True).applied_index
+        for batch in client.watch(after_index=before, queue=name):
+            assert not [event for event in batch if event.type.startswith("EXECUTION") and event.job_id == follower]
+            if batch.index >= end:
+                break
