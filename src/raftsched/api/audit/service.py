@@ -12,7 +12,7 @@ from raftsched.api.core_gate import CoreGate
 from raftsched.api.search.paging import Listing, Paging
 from raftsched.model.errors import InvalidField, JobNotFound
 from raftsched.state.queries.audit import Wanted, holders_of, list_records
-from raftsched.state.queries.jobs import DEFAULT_NAME, find_job_by_name
+from raftsched.state.queries.jobs import DEFAULT_NAME, find_job_by_name, jobs_of_name
 from raftsched.store import keys
 from raftsched.v1 import audit_pb2, audit_pb2_grpc
 
@@ -37,6 +37,8 @@ class AuditService(audit_pb2_grpc.AuditServiceServicer):
                 job = named.id
             holders = holders_of(view, wanted.namespace, wanted.name) if wanted.name else set()
             job = job or max(holders, default=0)
+            # A workflow's records do not carry the names of its steps.
+            holders |= jobs_of_name(view, wanted.namespace, wanted.name) if wanted.name else set()
             if wanted.name and not job:
                 # The job is gone. The newest record with its name leads to its id, and so to all its records.
                 page = list_records(view, Wanted(namespace=wanted.namespace, name=wanted.name), below=below, limit=1)

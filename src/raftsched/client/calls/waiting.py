@@ -7,7 +7,7 @@ from datetime import timedelta
 from typing import Protocol
 
 from raftsched.client.calls.part import ClientPart
-from raftsched.client.errors import InvalidField, JobFailed, NoResult, WaitTimeout
+from raftsched.client.errors import InvalidField, JobFailed, JobNotFound, NoResult, WaitTimeout
 from raftsched.client.messages.fields import as_span
 from raftsched.client.transport import stand_in
 from raftsched.client.values import Execution, ExecutionState, Job, JobState, Triggered
@@ -83,6 +83,7 @@ class _Watch:
         self._client = client
         self._execution_id: int | None = None
         self.seen = "no node has answered"
+        self._name = job if isinstance(job, str) else ""
         if not isinstance(job, Triggered):
             self._job_id = job.id if isinstance(job, Job) else job
         elif job.execution_id is None:
@@ -94,6 +95,10 @@ class _Watch:
         """The result; None while there may still be one. Raises JobFailed."""
         if self._execution_id is None:
             job = await self._client.get(self._job_id, linearizable=True)
+            if self._name and self._name != self._job_id and job.last_execution_id is None and job.state in NEVER_RUNS:
+                # A deployment may have given the name, and the run, to a successor.
+                with suppress(JobNotFound):
+                    job = await self._client.get(self._name, linearizable=True)
             self._job_id = job.id
             self.seen = f"job {job.id} is {job.state}"
             if job.last_execution_id is None:

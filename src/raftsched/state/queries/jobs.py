@@ -85,7 +85,7 @@ def jobs_of_name(view: View, namespace: str, name: str) -> set[int]:
     namespace = namespace or DEFAULT_NAME
     newest = int.from_bytes(job_names.holder(view, namespace, name) or b"")
     retired = (job for job in holders_of(view, namespace, name) if leaving.is_retired(view, keys.pack_id(job)))
-    steps = namesakes.kept_steps(view, newest) if level_of(view) >= levels.LEVEL_3 else ()
+    steps = namesakes.kept_steps(view, newest, name) if level_of(view) >= levels.LEVEL_3 else ()
     return {newest, *retired, *steps, *namesakes.of_job(view, namespace, name, newest)} - {0}
 
 

@@ -2,7 +2,7 @@
 
 from itertools import islice, takewhile
 
-from raftsched.store import keys
+from raftsched.store import keys, rows
 from raftsched.store.cursors import rows_beyond
 from raftsched.store.environment import View
 from raftsched.store.jobs import declared_keys
@@ -55,8 +55,8 @@ def kept_workflows(view: View, workflow: int) -> list[int]:
     return sorted({*found, *of_workflow(view, workflow)}, reverse=True)
 
 
-def kept_steps(view: View, job: int) -> list[int]:
-    """The steps of the same name in the kept workflows. Empty for a job outside any workflow."""
+def kept_steps(view: View, job: int, job_name: str) -> list[int]:
+    """The job's steps in the kept workflows, as far as they had its name too. Empty for a job outside any workflow."""
     workflow = int.from_bytes(view.get(view.tables.extras, keys.extra(keys.pack_id(job), keys.EXTRA_WORKFLOW)) or b"")
     if not workflow:
         return []
@@ -65,7 +65,8 @@ def kept_steps(view: View, job: int) -> list[int]:
     for first in kept_workflows(view, workflow):
         stayed = view.get(table, keys.workflow_node(first, at)) == name
         found.append(first + at if stayed else steps_of(view, first).get(name, 0))
-    return [step for step in found if view.get(view.tables.jobs, keys.pack_id(step)) is not None]
+    kept = view.get_many(view.tables.jobs, [keys.pack_id(step) for step in found])
+    return [keys.unpack_id(job_key) for job_key, job_row in kept if rows.job_name(job_row) == job_name]
 
 
 def steps_of(reader: View | Writer, workflow: int) -> dict[bytes, int]:

@@ -5,6 +5,7 @@ from datetime import timedelta
 import pytest
 
 from raftsched.client import Client, DependencyRule, JobNotFound, JobSpec, Node, WorkflowNotFound, WorkflowSpec
+from raftsched.client.calls.waiting import _Watch
 from tests.unit.api.ensure.ensure_support import MINUTE, START, follower, lease, outcomes, run_all
 from tests.unit.api.support import Api
 
@@ -94,3 +95,26 @@ async def test_a_list_goes_on_when_its_name_passes_to_another_job(api: Api, sdk:
 async def test_a_list_of_an_unknown_name_raises_job_not_found(sdk: Client, method: str) -> None:
     with pytest.raises(JobNotFound):
         await anext(getattr(sdk, method)("nobody"))
+
+
+async def test_the_audit_trail_of_a_steps_name_covers_its_earlier_steps(api: Api, sdk: Client) -> None:
+    await deploy_thrice(api, sdk, True)
+    assert "workflow.prune" in [one.action async for one in sdk.audit(job="b")]
+
+
+async def test_a_wait_by_name_goes_on_with_the_successor(api: Api, sdk: Client) -> None:
+    await outcomes(sdk, singles(0))
+    watch = _Watch(sdk, "b")
+    assert await watch.look() is None
+    await outcomes(sdk, singles(1))
+    assert await watch.look() is None
+    run_all(api, 60)
+    assert await watch.look() == b""
+
+
+async def test_a_name_leaves_out_the_step_that_had_another_name(api: Api, sdk: Client) -> None:
+    other = WorkflowSpec("w", [Node("a", A), Node("b", JobSpec("b", name="other"), depends_on=["a"])])
+    for specs in ([other], flow(1)):
+        await outcomes(sdk, specs)
+        run_all(api, 60)
+    assert [one.job_name async for one in sdk.executions("b")] == ["b"]
