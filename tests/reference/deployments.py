@@ -262,7 +262,8 @@ class Deployments(Model):
                 job.next_ms = max(before.next_ms, self.now_ms)
             is_kept = any(one.step == job.step and not (one.is_cancelled or one.is_gone) for one in old)
             is_new_in_pause = is_paused and not (job.upstreams and is_kept)
-            if outcome == "REPLACED" and ((before and before.is_paused) or is_new_in_pause):
+            was_held = any(one.step == job.step and one.is_queue_held for one in old)
+            if outcome == "REPLACED" and ((before and before.is_paused) or was_held or is_new_in_pause):
                 self.pause(job)
             job.forerunners = [one for one in self.predecessors(key) if one.step == job.step]
         namesakes = {job.step: job for job in old}

@@ -10,9 +10,10 @@ from raftsched.state.memory.catalog import Profile
 from raftsched.state.results import JobChanged
 from raftsched.state.rules.executions import present_handler
 from raftsched.state.rules.firing import due_place, fire_singly
+from raftsched.state.rules.graphs import holds, workflows
 from raftsched.state.rules.jobs import checks as job_checks
 from raftsched.state.rules.jobs import columns as job_columns
-from raftsched.state.rules.jobs import declarations, new_jobs, retired
+from raftsched.state.rules.jobs import declarations, held_work, new_jobs, retired
 from raftsched.state.rules.jobs import lookup as job_lookup
 from raftsched.state.rules.occurrences import catch_up, overlap, skipped, unfinished
 from raftsched.state.rules.occurrences.ticks_had import settled_until_ms
@@ -42,6 +43,7 @@ def apply_update_job(context: ApplyContext, command: command_pb2.UpdateJob) -> J
     profile = context.catalog.intern_profile(settings.profiles[0])
     context.catalog.marks.user_left()
     was_completed = job_row[rows.JOB_STATE] == rows.JOB_COMPLETED
+    stays_paused = was_completed and changes_schedule and _is_held_by_pause(context, job_key)
     # A time that moves is another thing: a job that runs once, and has not yet, just waits for the other one.
     if changes_schedule and (settings.schedules or job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE):
         job_row = fire_due_ticks(context, job_key, job_row)
@@ -67,8 +69,27 @@ def apply_update_job(context: ApplyContext, command: command_pb2.UpdateJob) -> J
         # The count begins anew.
         context.writer.delete(context.tables.extras, keys.extra(job_key, keys.EXTRA_RUNS))
         _take_name(context, job_key, job_row, profile.message.namespace)
-        overlap.release_waiting(context, job_key)
+        if stays_paused:
+            held_work.release(context, job_key)
+            _pause_anew(context, job_key)
     return JobChanged(command.job)
+
+
+def _is_held_by_pause(context: ApplyContext, job_key: bytes) -> bool:
+    """Whether a COMPLETED job, which has no state for a pause, is paused itself or with its workflow."""
+    if context.level < levels.LEVEL_3:
+        return False
+    workflow = holds.workflow_of(context, job_key)
+    return held_work.is_held(context, job_key) or bool(workflow and workflows.has_only_paused_steps(context, workflow))
+
+
+def _pause_anew(context: ApplyContext, job_key: bytes) -> None:
+    """A new schedule without a tick has completed the job again, and then only its queue and backfill can be held."""
+    job_row = context.writer.get_all(context.tables.jobs, [job_key])[0]
+    if pause.is_pausable(context, job_row):
+        pause.pause_job(context, command_pb2.PauseJob(job=keys.unpack_id(job_key)))
+    else:
+        held_work.hold(context, job_key, job_row)
 
 
 def check_update(context: ApplyContext, command: command_pb2.UpdateJob) -> None:

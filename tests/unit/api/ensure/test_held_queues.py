@@ -1,10 +1,11 @@
 """The overlap queue of a COMPLETED or replaced job stands still during a pause of it, its workflow or its successor."""
 
+from dataclasses import replace
 from typing import Any
 
 import pytest
 
-from raftsched.client import BulkKind, Client, JobSpec, Node, OverlapPolicy
+from raftsched.client import BulkKind, Client, JobSpec, Node, OverlapPolicy, WorkflowSpec
 from raftsched.state.queries.overdue import OverdueSearch
 from raftsched.state.results import Leased
 from raftsched.store import keys
@@ -88,3 +89,36 @@ async def test_a_completed_jobs_own_pause_holds_its_queue(api: Api, sdk: Client)
     assert search.since(ALERT_KIND_NEVER_STARTED, None) is None
     await sdk.resume(1)
     assert run_all(api) == QUEUED
+
+
+@pytest.mark.parametrize("change", ["schedule", "replacement"])
+@pytest.mark.parametrize("is_workflow", [False, True])
+async def test_the_pause_of_a_completed_job_outlasts_a_deployment(
+    api: Api, sdk: Client, change: str, is_workflow: bool
+) -> None:
+    upstream, job = JobSpec("up", name="up", cron="@yearly"), JobSpec("extract", name="extract", **QUEUEING, max_runs=3)
+    await outcomes(sdk, [WorkflowSpec("w", [Node("extract", job)]) if is_workflow else job, upstream])
+    running = fill_queue(api)
+    await (sdk.pause_workflow("w") if is_workflow else sdk.pause("extract"))
+    job = replace(job, cron="*/10 * * * *")
+    more = [Node("load", JobSpec("load"), depends_on=["extract"])] if change == "replacement" else []
+    single = follower("extract", "up") if more else job
+    changed = WorkflowSpec("w", [Node("extract", job), *more]) if is_workflow else single
+    results = await sdk.apply([changed, upstream], application="shop")
+    assert [one.paused for one in results if one.name != "up"] == [True]
+    api.core.succeed(running)
+    assert run_all(api) == []
+    assert (await sdk.get("extract")).state == "PAUSED"
+    await (sdk.resume_workflow("w") if is_workflow else sdk.resume("extract"))
+    assert extracts(api) == QUEUED
+
+
+async def test_a_new_schedule_starts_no_completed_root_of_a_paused_workflow(api: Api, sdk: Client) -> None:
+    await outcomes(sdk, [etl(cron="* * * * *", max_runs=1)])
+    run_all(api, 60)
+    await sdk.pause_workflow("etl")
+    assert await outcomes(sdk, [etl(cron="*/2 * * * *", max_runs=1)]) == {"etl": "UPDATED"}
+    assert run_all(api, 60) == []
+    assert (await sdk.get_workflow("etl")).state == "PAUSED"
+    await sdk.resume_workflow("etl")
+    assert extracts(api) == [("extract", 120)]
