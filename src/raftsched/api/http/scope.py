@@ -5,14 +5,16 @@ from typing import Any
 
 from raftsched.api.http.mapping.reading import read_into
 from raftsched.api.http.problems import invalid
-from raftsched.v1 import access_pb2, bulk_pb2
+from raftsched.v1 import access_pb2, apply_pb2, bulk_pb2
 
 _WITH_FILTER = (bulk_pb2.CreateBulkActionRequest, bulk_pb2.PreviewBulkActionRequest)
 _EMPTY = "is empty; give a value, or leave it out"
 
 
 def refuse_empty_conditions(message: Any, document: Mapping[str, Any]) -> None:
-    """Raises Problem for a part of a bulk action's filter that the message has lost."""
+    """Raises Problem for a part of a bulk action's filter, or a prune's namespace, that the message has lost."""
+    if isinstance(message, apply_pb2.ApplyRequest) and message.prune and document.get("namespace") == "":
+        raise invalid(("namespace",), _EMPTY)
     if not isinstance(message, _WITH_FILTER) or not (side := message.action.WhichOneof("filter")):
         return
     for key, value in document[side].items():
