@@ -80,6 +80,8 @@ class Job:
     heard: dict[int, dict["Job", str]] = field(default_factory=dict)
     decided: dict[int, str] = field(default_factory=dict)
     revived: set[int] = field(default_factory=set)
+    # The time of the first execution that the cluster has started in this step.
+    first_started_ms: int | None = None
     # By occurrence: the upstreams that stay out of it, and whether each had ended for good by then.
     absent: dict[int, dict["Job", bool]] = field(default_factory=dict)
 

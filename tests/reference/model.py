@@ -326,6 +326,9 @@ class Model:
                 del job.heard[key], job.decided[key], job.absent[key]
             if may_begin or key == ONCE or key in job.heard:
                 job.heard.setdefault(key, {})[upstream] = end
+                if key == job.first_started_ms:
+                    # The manual leaves open whether this tick goes before older ones that the same call has decided.
+                    self._judge(job, key)
                 self.judge(job)
         heir = upstream.successor
         if upstream.recurs and heir and heir.recurs:
