@@ -284,7 +284,9 @@ class Deployments(Model):
         if job.is_paused:
             queueing = [heir for heir in heirs if heir.is_paused and heir.spec.overlap == "QUEUE"]
             for heir in queueing:
-                heir.queued = [replace(one, job=heir) for one in job.queued]
+                heir.queued = [
+                    replace(one, job=heir, deadline_ms=self._deadline_ms(heir, one.time_ms)) for one in job.queued
+                ]
             if queueing:
                 job.queued = []
             self.drop_queued(job)

@@ -205,7 +205,9 @@ class Model:
         for job in self.present():
             for one in [*job.queued, *job.unfinished]:
                 if one.deadline_ms is not None and one.deadline_ms <= self.now_ms:
-                    if one in job.queued:
+                    if one in job.queued and not job.spec.start_deadline:
+                        one.deadline_ms = None
+                    elif one in job.queued:
                         job.queued.remove(one)
                         self.skip(job, one.time_ms)
                     else:
@@ -299,8 +301,14 @@ class Model:
 
     def _start_queued(self, job: Job) -> None:
         job.is_queue_held &= bool(job.queued)
-        if job.queued and not (job.in_the_way or job.is_paused or job.is_queue_held):
-            self._start(job.queued.pop(0))
+        while job.queued and not (job.in_the_way or job.is_paused or job.is_queue_held):
+            # A queued occurrence goes by the settings that its job has now.
+            one = job.queued.pop(0)
+            one.deadline_ms = self._deadline_ms(job, one.time_ms)
+            if one.deadline_ms is not None and one.deadline_ms <= self.now_ms:
+                self.skip(job, one.time_ms)
+            else:
+                self._start(one)
 
     def _end(self, execution: Execution, state: str, counted_as: str = "") -> None:
         job, execution.state = execution.job, state
