@@ -265,7 +265,9 @@ def change_executions(world: World, step: Step) -> None:
             if "small steps" in world.features:
                 # Each item is a step of its own, and followers act between two steps.
                 world.model.settle()
-        moved_up = [one for job in dict.fromkeys(one.job for one in chosen) for one in job.unfinished if not one.id]
+        freed = {one.job for one in chosen}
+        queues = [job for job in world.model.present() if not freed.isdisjoint((job, *job.forerunners))]
+        moved_up = [one for job in queues for one in job.unfinished if not one.id]
         for job in [job for job in reversed(world.model.due()) if step.ends and matches(job, job.spec.handler)]:
             chosen += world.model.cancel_due(job)
             step.rule = 8
