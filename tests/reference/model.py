@@ -355,8 +355,11 @@ class Model:
         is_under_way = any(one.time_ms == time_ms for one in [*job.unfinished, *job.queued])
         if not job.recurs or is_under_way or self._is_untold(job, time_ms):
             return False
-        if job.is_cancelled or not job.upstreams:
-            return job.is_cancelled or time_ms in job.skipped
+        if job.is_cancelled:
+            # Followers hear of a cancel after the ends of the job's executions.
+            return time_ms in job.skipped or not any(news[0] is job for news in self._news)
+        if not job.upstreams:
+            return time_ms in job.skipped
         if time_ms in job.heard:
             # A follower that came after this job's end for the tick has not heard of it.
             return (job in follower.dried_up or (job.is_dry and not job.is_held)) and time_ms in job.decided
