@@ -357,7 +357,7 @@ class Model:
             return False
         if job.is_cancelled:
             # Followers hear of a cancel after the ends of the job's executions.
-            return time_ms in job.skipped or not any(news[0] is job for news in self._news)
+            return (time_ms in job.skipped and not job.is_gone) or not any(news[0] is job for news in self._news)
         if not job.upstreams:
             return time_ms in job.skipped
         if time_ms in job.heard:
