@@ -80,6 +80,8 @@ class Job:
     heard: dict[int, dict["Job", str]] = field(default_factory=dict)
     decided: dict[int, str] = field(default_factory=dict)
     revived: set[int] = field(default_factory=set)
+    # The ticks and upstreams for which a replaced holder's execution has ended. Only a newer execution changes that.
+    inherited: set[tuple[int, "Job"]] = field(default_factory=set)
     # The time of the first execution that the cluster has started in this step.
     first_started_ms: int | None = None
     # By occurrence: the upstreams that stay out of it, and whether each had ended for good by then.

@@ -329,6 +329,8 @@ class Model:
             return
         key = time_ms if upstream.recurs else ONCE
         for job in self.followers(upstream):
+            if end is None and (key, upstream) in job.inherited:
+                continue
             if may_begin and key != ONCE and job.is_through_with(key) and not self._is_untold(job, key):
                 # Both a replaced upstream and its successor have had this tick.
                 del job.heard[key], job.decided[key], job.absent[key]
@@ -341,6 +343,8 @@ class Model:
         heir = upstream.successor
         if upstream.recurs and heir and heir.recurs:
             self._news.append((heir, time_ms, end, may_begin))
+            for job in self.followers(heir) if any(one.time_ms == time_ms for one in upstream.executions) else ():
+                job.inherited.add((time_ms, heir))
 
     def _is_untold(self, job: Job, time_ms: int) -> bool:
         return any(news[:2] == (job, time_ms) for news in self._news)
