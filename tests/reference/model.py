@@ -364,7 +364,9 @@ class Model:
             return (time_ms in job.skipped and not job.is_gone) or not any(news[0] is job for news in self._news)
         if not job.upstreams:
             return time_ms in job.skipped
-        if time_ms in job.heard:
+        # A finished occurrence is forgotten, so a later follower goes by the recorded skips above it.
+        is_skipped_above = all(time_ms in one.skipped for one in job.upstreams if one.recurs)
+        if time_ms in job.heard and not (is_skipped_above and job.is_through_with(time_ms)):
             # A follower that came after this job's end for the tick has not heard of it.
             return (job in follower.dried_up or (job.is_dry and not job.is_held)) and time_ms in job.decided
         return all(self._stays_out(one, time_ms, job) for one in job.upstreams if one.recurs)
