@@ -290,7 +290,7 @@ def trigger(job_key: bytes, key: str) -> bytes:
 @lru_cache(maxsize=16_384)
 def content(serialized: bytes) -> bytes:
     """profile_ids, schedule_ids: serialized message -> u32 id."""
-    return hashlib.blake2b(_SMALL_ID.pack(len(serialized)) + serialized, digest_size=32).digest()
+    return digest_key((serialized,))
 
 
 # edges: (upstream job u64, downstream job u64) -> empty; (upstream job u64, 0) -> rows.EDGES_* while it has any.

@@ -35,13 +35,12 @@ _END_OF_KEY = b"\xff"
 
 def canonical_bytes(message: Message) -> bytes:
     """Raises TypeError for a type of field that the API does not use."""
-    return _encoded(sorted(message.ListFields(), key=lambda item: item[0].number))
+    return _encoded(message.ListFields())
 
 
 def canonical_between(message: Message, after: int, before: int) -> bytes:
     """The part of `canonical_bytes` with the fields between two numbers."""
-    fields = [item for item in message.ListFields() if after < item[0].number < before]
-    return _encoded(sorted(fields, key=lambda item: item[0].number))
+    return _encoded(item for item in message.ListFields() if after < item[0].number < before)
 
 
 def canonical_text(number: int, text: str) -> bytes:
@@ -51,7 +50,7 @@ def canonical_text(number: int, text: str) -> bytes:
 
 def _encoded(fields: Iterable[tuple[Field, Any]]) -> bytes:
     parts: list[bytes] = []
-    for field, value in fields:
+    for field, value in sorted(fields, key=lambda item: item[0].number):
         number, kind = field.number, field.type
         if not is_list(field):
             parts.append(_field(number, kind, value))
