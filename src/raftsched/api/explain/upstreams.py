@@ -4,6 +4,7 @@ from raftsched.api.explain.replays import may_succeed
 from raftsched.api.explain.scene import MOST_BLOCKING, Scene, say
 from raftsched.model.dag import Rule
 from raftsched.model.phrases import listed
+from raftsched.state.queries.backfills import owed_among
 from raftsched.state.queries.jobs import JobRecord, get_job
 from raftsched.state.queries.occurrences import OccurrencePosition, list_occurrences
 from raftsched.store import id_columns, keys, rows
@@ -105,7 +106,8 @@ def _absent_roots(scene: Scene, job: JobRecord, instance_ms: int) -> list[int]:
         if len(seen) > _MOST_SEARCHED or (one is not job and _has_run(scene, one, instance_ms)):
             return []
         if one.wait is None:
-            if one.schedule is None or (one.row.state in _TICKING and one.row.scheduled_for_ms <= instance_ms):
+            is_to_fire = one.row.state in _TICKING and one.row.scheduled_for_ms <= instance_ms
+            if one.schedule is None or is_to_fire or owed_among(scene.view, one.id, [instance_ms]):
                 return []
             absent.append(one.id)
             continue

@@ -61,8 +61,9 @@ def with_left_out(
         items = [item for item in items if item.scheduled_for_ms >= reached_ms]
         following = OccurrencePosition(reached_ms, position.execution)
     if len(items) > limit:
-        items = items[:limit]
-        following = OccurrencePosition(items[-1].scheduled_for_ms, position.execution)
+        # The backfill of a skipped range's first tick has the range's time.
+        before_ms = max(items[limit - 1].scheduled_for_ms, items[limit].scheduled_for_ms + 1)
+        items, following = items[:limit], OccurrencePosition(before_ms, position.execution)
     return OccurrencePage(items, following)
 
 

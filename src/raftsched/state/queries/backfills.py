@@ -2,9 +2,9 @@
 
 import heapq
 from bisect import bisect_left
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
-from itertools import islice
+from itertools import chain, islice
 
 from raftsched.model.errors import StoreCorrupt
 from raftsched.model.limits import JITTER_MAX_MS
@@ -59,10 +59,18 @@ def running_backfill(view: View, job: int) -> BackfillRecord | None:
 
 def next_owed_ms(view: View, backfill: int, from_ms: int) -> int | None:
     """The first scheduled time from `from_ms` on that a backfill has yet to run."""
-    columns = (
-        id_columns.unpack_ids(value) for _, value in with_prefix(view, view.tables.backfills, ticks_of(backfill))
-    )
+    columns = _owed(view, backfill)
     return next((column[bisect_left(column, from_ms)] for column in columns if column[-1] >= from_ms), None)
+
+
+def owed_among(view: View, job: int, times_ms: Iterable[int]) -> set[int]:
+    """The times among these that the job's backfill has yet to run."""
+    backfill = running_backfill(view, job)
+    return set(times_ms).intersection(chain.from_iterable(_owed(view, backfill.id))) if backfill else set()
+
+
+def _owed(view: View, backfill: int) -> Iterator[Sequence[int]]:
+    return (id_columns.unpack_ids(value) for _, value in with_prefix(view, view.tables.backfills, ticks_of(backfill)))
 
 
 def times_that_ran(view: View, job: JobRecord, start_ms: int, limit: int) -> tuple[set[int], int]:

@@ -19,6 +19,7 @@ from raftsched.state.queries.pages import PAGE_MAX_BYTES
 from raftsched.store import keys, rows
 from raftsched.store.environment import View
 from raftsched.store.executions.table import ExecutionReader, beyond_gap
+from raftsched.store.jobs.declarations import with_prefix
 from raftsched.v1 import execution_pb2
 
 # Rows one page looks at; it may then be empty and still say where the next one begins.
@@ -64,7 +65,8 @@ def list_occurrences(
 ) -> OccurrencePage:
     """Up to `limit` occurrences from `start_ms` on and before the position, newest first.
 
-    A skipped range that begins before `start_ms` and reaches beyond it is among them.
+    A skipped range that begins before `start_ms` and reaches beyond it is among them. A range still counts the ticks
+    that a backfill has run since, so an execution may follow with the same time.
     """
     walk = _Walk(view, keys.pack_id(job), start_ms, position)
     items: list[OccurrenceRecord] = []
@@ -85,7 +87,7 @@ def list_occurrences(
     return OccurrencePage(items, None)
 
 
-# One record of a scheduled time: (kind, id of the execution or 0, row).
+# One record of a scheduled time: (kind, id of the execution or first time of the skipped range or 0, row).
 _Found = tuple[int, int, bytes]
 
 
@@ -193,8 +195,15 @@ class _Walk:
                 and rows.SkippedRow.unpack(cursor.value()).last_scheduled_for_ms < self._start_ms
             ):
                 return
-            yield time_ms, _SKIPPED, 0, cursor.value()
+            # A range makes room for the backfill of its first tick: it is listed just after that time.
+            is_backfilled = rows.SkippedRow.unpack(cursor.value()).count > 1 and self._has_beside(time_ms)
+            if time_ms + is_backfilled < self._before_ms:
+                yield time_ms + is_backfilled, _SKIPPED, time_ms, cursor.value()
             found = cursor.prev()
+
+    def _has_beside(self, time_ms: int) -> bool:
+        prefix = keys.extra_beside(self._job_key, time_ms, b"")
+        return any(with_prefix(self._view, self._view.tables.extras, prefix))
 
     def _queue(self) -> Iterator[tuple[int, int, int, bytes]]:
         for time_ms in sorted(queued_ms(self._view, self._job_key), reverse=True):
@@ -248,7 +257,8 @@ def _what_happened(view: View, time_ms: int, found: list[_Found], workers: dict[
         return OccurrenceRecord(time_ms, time_ms, 1, queued=True)
     if not skips:
         return None
-    return OccurrenceRecord(time_ms, skips[0].last_scheduled_for_ms, skips[0].count, skipped=skips[0].reason)
+    first_ms = next(first_ms for kind, first_ms, _ in found if kind == _SKIPPED)
+    return OccurrenceRecord(first_ms, skips[0].last_scheduled_for_ms, skips[0].count, skipped=skips[0].reason)
 
 
 def _never_started(execution_row: bytes) -> bool:

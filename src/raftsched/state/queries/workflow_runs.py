@@ -3,11 +3,12 @@
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from itertools import islice
+from itertools import groupby, islice
 
 from raftsched.model.dag import Rule, Verdict, judge
 from raftsched.model.errors import WorkflowNotFound
 from raftsched.model.transitions import ExecutionState
+from raftsched.state.queries.backfills import owed_among
 from raftsched.state.queries.executions import ExecutionRecord, execution_record
 from raftsched.state.queries.occurrences import OccurrencePosition, OccurrenceRecord, list_occurrences
 from raftsched.state.queries.workflows import node_name
@@ -121,14 +122,14 @@ class Graph:
         if not self.recurs:
             run = self.coming_run()
             return [run] if run.scheduled_for_ms < before_ms and any(cell.execution for cell in run.cells) else []
-        newest = {job: list(islice(self._records(job, 0, before_ms, limit), limit)) for job in self.roots or self.jobs}
+        newest = {job: self._newest(job, before_ms, limit) for job in self.roots or self.jobs}
         times_ms = sorted({one.scheduled_for_ms for found in newest.values() for one in found}, reverse=True)[:limit]
         if not times_ms:
             return []
         columns = []
         for node in self.nodes:
             records = newest.get(node.job) or self._records(node.job, times_ms[-1], times_ms[0] + 1, limit)
-            columns.append(_by_time(list(records), times_ms))
+            columns.append(self._with_backfill(node, _by_time(list(records), times_ms), times_ms))
         untold = _Untold(self.view)
         return [self._run(time_ms, [column.get(time_ms) for column in columns], untold) for time_ms in times_ms]
 
@@ -149,6 +150,19 @@ class Graph:
         upstreams = [upstream - self.id for upstream in id_columns.unpack_ids(wait.upstreams)] if wait else []
         row = rows.JobRow.unpack(job_row) if job_row else None
         return GraphNode(node_name(view, self.id, position), job, row, wait, upstreams)
+
+    def _newest(self, job: int, before_ms: int, limit: int) -> list[OccurrenceRecord]:
+        """The records of a job's newest `limit` times."""
+        by_time = groupby(self._records(job, 0, before_ms, limit + 1), key=lambda record: record.scheduled_for_ms)
+        return [record for _, records in islice(by_time, limit) for record in records]
+
+    def _with_backfill(self, node: GraphNode, cells: dict[int, Cell], times_ms: Sequence[int]) -> dict[int, Cell]:
+        """A root waits for the times that its backfill has yet to run."""
+        if (row := self.roots.get(node.job)) is None or row.state == rows.JOB_CANCELLED:
+            return cells
+        unrun = [time_ms for time_ms in times_ms if time_ms not in cells or not cells[time_ms].execution]
+        owed = Cell(states.RUN_STATE_PAUSED if row.state == rows.JOB_PAUSED else states.RUN_STATE_WAITING)
+        return cells | dict.fromkeys(owed_among(self.view, node.job, unrun) if unrun else (), owed)
 
     def _records(self, job: int, start_ms: int, before_ms: int, page_size: int) -> Iterator[OccurrenceRecord]:
         # The executions of a dependent job are all indexed by time, so its chain need not be walked.
@@ -253,7 +267,7 @@ def _by_time(records: Sequence[OccurrenceRecord], times_ms: Sequence[int]) -> di
     for record in records:
         for time_ms in times_ms if record.count > 1 else ():
             if record.scheduled_for_ms < time_ms <= record.last_ms:
-                cells.setdefault(time_ms, cells[record.scheduled_for_ms])
+                cells.setdefault(time_ms, _cell(record))
     return cells
 
 

@@ -8,6 +8,8 @@ import pytest
 from google.protobuf.field_mask_pb2 import FieldMask
 
 from raftsched.api.schedules import left_out as api_left_out
+from raftsched.client import Client
+from raftsched.internal.v1 import command_pb2
 from raftsched.model.calendars import Calendar, CalendarUse
 from raftsched.model.left_out import left_out, may_leave_out
 from raftsched.model.limits import DAY_MS
@@ -170,3 +172,17 @@ async def test_a_page_looks_at_so_many_times_however_few_are_left_out(
         request.page_token = page.next_page_token
     # An hour of each day.
     assert counts == [180, 180, 180, 0]
+
+
+@pytest.mark.parametrize("page_size", [0, 1, 2, 3])
+async def test_a_backfill_of_a_skipped_range_s_first_tick_is_on_some_page(api: Api, page_size: int) -> None:
+    await put(api, (START_MS + 5 * HOUR_MS, START_MS + 6 * HOUR_MS))
+    job = await create(api, "0 * * * *")
+    api.core.now_ms += 3 * HOUR_MS
+    run_hours(api, 2)
+    async with Client([api.address]) as client:
+        await client.create_backfill(job, at(START_MS + HOUR_MS), at(START_MS + 2 * HOUR_MS))
+    for _step in ("search", "fire"):
+        api.core.apply(command_pb2.Command(tick=command_pb2.Tick(limit=100)))
+    missed = execution_pb2.SKIP_REASON_CATCH_UP
+    assert await record(api, job, page_size) == [(5, 5, CALENDAR), (4, 4, 0), (1, 3, missed), (1, 1, 0)]

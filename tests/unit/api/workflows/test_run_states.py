@@ -241,3 +241,29 @@ async def test_a_join_waits_for_all_steps_of_a_cancelled_roots_last_run(api: Api
     api.core.succeed(lease(api, 60))
     await sdk.cancel(1)
     assert run_all(api) == [("a", 60), ("b", 60), ("join", 60)]
+
+
+@pytest.mark.parametrize("page_size", [1, 2, 100])
+async def test_a_backfill_of_the_first_skipped_tick_gives_the_state_of_that_run(
+    api: Api, sdk: Client, page_size: int
+) -> None:
+    await create(sdk, step("a", every=MINUTE), step("b", "a"))
+    run_all(api, 240)
+    for minute, failing in ((1, ["a"]), (2, [])):
+        await backfill(api, sdk, 1, minute)
+        run_all(api, failing=failing)
+    assert await run(sdk, 1) == "FAILED: FAILED UPSTREAM_FAILED"
+    history = [one.state async for one in sdk.workflow_runs("etl", page_size=page_size)]
+    assert history == ["SUCCEEDED", "SUCCEEDED", "FAILED"]
+
+
+async def test_a_run_goes_on_while_the_backfill_of_a_root_owes_its_tick(api: Api, sdk: Client) -> None:
+    await create(sdk, step("a", every=MINUTE), step("b", every=MINUTE), step("join", "a", "b"))
+    run_all(api, 180)
+    await backfill(api, sdk, 1, minute=2)
+    run_all(api)
+    owing = await sdk.create_backfill(2, START + 2 * MINUTE, START + 3 * MINUTE)
+    assert await run(sdk, 2) == "RUNNING: SUCCEEDED WAITING WAITING"
+    assert (await sdk.explain(3, when=START + 2 * MINUTE)).reason == "UPSTREAM_UNFINISHED"
+    await sdk.cancel_backfill(owing.id)
+    assert await run(sdk, 2) == "SKIPPED: SUCCEEDED SKIPPED UPSTREAM_FAILED"

@@ -108,6 +108,13 @@ def test_what_was_started_beside_the_schedule_stands_at_its_own_time(node: Node,
     assert list(map(told, listed(node, job, limit=limit))) == expected
 
 
+@pytest.mark.parametrize("limit", [1, 2, 100])
+def test_a_skipped_range_hides_no_backfill_of_its_first_tick(node: Node, limit: int) -> None:
+    job = busy_history(node)
+    backfill = start(node, job, minute(4), BACKFILL, ignore_overlap=True)
+    assert list(map(told, listed(node, job, limit=limit))) == [*HISTORY[:2], (4, backfill), *HISTORY[2:]]
+
+
 def test_a_page_goes_on_where_the_one_before_it_ended(node: Node) -> None:
     job = busy_history(node)
     node.machine.commit()
