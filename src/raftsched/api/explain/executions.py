@@ -1,6 +1,6 @@
 """Explains one execution by its state."""
 
-from raftsched.api.explain.obstacles import missing_service, why_ready_waits
+from raftsched.api.explain.obstacles import missing_service, obstacles, why_ready_waits
 from raftsched.api.explain.replays import dead_letter_advice
 from raftsched.api.explain.scene import Scene, say
 from raftsched.internal.v1 import command_pb2
@@ -26,6 +26,9 @@ def explain_execution(scene: Scene, record: ExecutionRecord) -> list[Explanation
             found = why_ready_waits(scene, row, f"{subject} waits")
         case ExecutionState.LEASED | ExecutionState.RUNNING:
             found = [_running(scene, record, subject)]
+        case ExecutionState.FAILED | ExecutionState.SNOOZED if row.changed_ms <= scene.now_ms:
+            held = obstacles(scene, scene.profile(row.profile), "its next attempt waits")
+            found = [_put_off(scene, record, settings, subject), *held]
         case ExecutionState.FAILED | ExecutionState.SNOOZED:
             lacking = missing_service(
                 scene, settings.queue, settings.handler, "its next attempt would wait", settings.namespace
@@ -54,7 +57,8 @@ def _running(scene: Scene, record: ExecutionRecord, subject: str) -> Explanation
 
 def _put_off(scene: Scene, record: ExecutionRecord, settings: command_pb2.Profile, subject: str) -> Explanation:
     row = record.row
-    when = f"on {scene.ahead(row.changed_ms)}" if row.changed_ms > scene.now_ms else "now"
+    overdue = f"now, and has waited {rough_span(max(0, scene.now_ms - row.changed_ms))} for its turn to fire"
+    when = f"on {scene.ahead(row.changed_ms)}" if row.changed_ms > scene.now_ms else overdue
     can_retry = row.changed_ms > scene.now_ms and level_of(scene.view) >= levels.LEVEL_3
     retry = f"execution retry {record.id}" if can_retry else ""
     if row.status == ExecutionState.SNOOZED:

@@ -3,7 +3,7 @@
 from itertools import islice
 
 from raftsched.api.explain.executions import explain_execution
-from raftsched.api.explain.obstacles import missing_service
+from raftsched.api.explain.obstacles import missing_service, obstacles
 from raftsched.api.explain.occurrences import explain_backfill, explain_marks, explain_occurrence
 from raftsched.api.explain.scene import Scene, pause_words, reason_of, say, withdraw
 from raftsched.api.explain.upstreams import current_instance_ms, failed_upstreams, lost_upstreams, unfinished_upstreams
@@ -12,11 +12,11 @@ from raftsched.model.phrases import caller_name, counted, rough_span
 from raftsched.model.transitions import TERMINAL, ExecutionState
 from raftsched.state.queries.audit import last_pause, retirement
 from raftsched.state.queries.executions import execution_record
-from raftsched.state.queries.jobs import JobRecord
+from raftsched.state.queries.jobs import JobRecord, get_job
 from raftsched.state.queries.occurrences import OccurrencePosition, list_occurrences
 from raftsched.state.queries.search.executions import chain
 from raftsched.store import keys, rows
-from raftsched.store.jobs import declared_keys, leaving
+from raftsched.store.jobs import declared_keys, leaving, namesakes
 from raftsched.v1 import job_pb2
 from raftsched.v1.explain_pb2 import Explanation
 
@@ -44,10 +44,12 @@ def explain_job(scene: Scene, job: JobRecord) -> list[Explanation]:
         state = explain_marks(scene, job, registered_plan(scene.view, job), after_ms, job.row.scheduled_for_ms) + state
     found = last + state if is_calm and last and reason_of(last[0]) != "SUCCEEDED" else state + last
 
-    if unfinished := [record for record in recent if record.row.status not in TERMINAL]:
+    unfinished = [record for record in recent if record.row.status not in TERMINAL]
+    minds_overlap = job.profile.overlap != job_pb2.OVERLAP_POLICY_ALLOW or job.profile.overlap_limit
+    if minds_overlap and (unfinished or _has_inherited_run(scene, job)):
+        withdraw(found, "job trigger")
+    if unfinished:
         under_way = explain_execution(scene, unfinished[0])
-        if job.profile.overlap != job_pb2.OVERLAP_POLICY_ALLOW or job.profile.overlap_limit:
-            withdraw(found, "job trigger")
         if last and reason_of(last[0]) == "OVERLAP":
             last[0].blocking_execution_ids.append(unfinished[0].id)
         # A run that goes well is no answer while something else holds the job up.
@@ -69,6 +71,12 @@ def explain_unfinished(scene: Scene, job: JobRecord) -> list[Explanation]:
         if row is not None and row[rows.EXECUTION_STATUS] not in TERMINAL:
             return explain_execution(scene, execution_record(scene.view, number, row, {}))
     return []
+
+
+def _has_inherited_run(scene: Scene, job: JobRecord) -> bool:
+    """Whether a replaced or pruned job of the same name has a run that the overlap policy counts."""
+    earlier = namesakes.of_job(scene.view, job.profile.namespace, job.row.name, job.id)
+    return any(explain_unfinished(scene, old) for other in earlier if (old := get_job(scene.view, other)))
 
 
 def explain_state(scene: Scene, job: JobRecord) -> list[Explanation]:
@@ -137,10 +145,8 @@ def _waiting(scene: Scene, job: JobRecord, name: str) -> list[Explanation]:
     if due_ms <= scene.now_ms:
         summary = f"{name} has been due for {rough_span(scene.now_ms - due_ms)}, and waits for its turn to fire"
         remedy = "add workers if this lasts: jobs fire oldest first, as fast as workers take them"
-        lacking = missing_service(
-            scene, job.profile.queue, job.profile.handler, f"{name} is due, and waits", job.profile.namespace
-        )
-        return [*lacking, say("FIRE_BACKLOG", summary, remedy, "schedule load")]
+        held = obstacles(scene, scene.profile(job.row.profile), f"{name} is due, and waits")
+        return [*held, say("FIRE_BACKLOG", summary, "" if held else remedy, "schedule load")]
     delayed = f"its run of {scene.at(tick_ms)} until {scene.ahead(due_ms)}"
     if paced_ms:
         summary = f"{name} is catching up step by step, which delays {delayed}"

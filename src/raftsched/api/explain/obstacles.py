@@ -35,16 +35,21 @@ _REMEDIES = {
 def why_ready_waits(scene: Scene, row: rows.ExecutionRow, subject: str) -> list[Explanation]:
     """All obstacles of a PENDING execution, the most lasting first; never empty. `subject` begins each sentence."""
     profile = scene.profile(row.profile)
-    queue, handler = profile.message.queue, profile.message.handler
-    found = [
-        *missing_service(scene, queue, handler, subject, profile.message.namespace),
-        *_full_limits(scene, profile, subject),
-    ]
+    found = obstacles(scene, profile, subject)
     if suspicion.is_suspect(row.suspicion):
         company = "nothing else" if row.suspicion == suspicion.ALONE else "few other such executions"
         summary = f"{subject} for a worker that runs {company}, because {row.lost_leases} workers died holding it"
         found.append(say("SUSPECTED", summary, "start another worker, and check the handler for crashes"))
     return found or [_turn(scene, profile, subject)]
+
+
+def obstacles(scene: Scene, profile: Profile, subject: str) -> list[Explanation]:
+    """The obstacles of all due work with these settings, whether it has fired or not."""
+    settings = profile.message
+    return [
+        *missing_service(scene, settings.queue, settings.handler, subject, settings.namespace),
+        *_full_limits(scene, profile, subject),
+    ]
 
 
 def missing_service(scene: Scene, queue: str, handler: str, subject: str, namespace: str = "") -> Iterator[Explanation]:
@@ -185,13 +190,13 @@ def _turn(scene: Scene, profile: Profile, subject: str) -> Explanation:
         if not any(obstacle_kinds(scene, other)) and not lack_of(crews, other.message.handler, other.message.namespace):
             ahead += scene.machine.ready_in(other.lane)
             heads.append(head.id)
-    show = named("queue get", settings.queue)
+    show, stats = named("queue get", settings.queue), scene.queue(settings.queue)
     if ahead:
-        amount = ("at least " if len(heads) == _MOST_LANES else "") + counted(ahead, "execution")
+        has_unfired = stats.ready > scene.machine.queues.stats(settings.queue, scene.now_ms).ready
+        amount = ("at least " if has_unfired or len(heads) == _MOST_LANES else "") + counted(ahead, "execution")
         summary = f"{subject} behind {amount} of higher priority in the queue {settings.queue}"
         remedy = "add workers, or wait: lower priorities get one lease in ten"
         return say("HIGHER_PRIORITY_FIRST", summary, remedy, show, blocking_execution_ids=heads[:MOST_BLOCKING])
-    stats = scene.queue(settings.queue)
     summary = (
         f"{subject} for a free worker: the queue {settings.queue} has {counted(stats.workers, 'worker')},"
         f" with {stats.running:,} running and {stats.ready:,} ready"

@@ -76,10 +76,13 @@ def _day(text: str, today: date) -> date:
 def explain_period(scene: Scene, job: JobRecord, period: Period) -> list[Explanation]:
     """Never empty."""
     items, is_complete = _recorded(scene, job, period)
-    plan = _plan(scene, job) if job.wait is None else None
+    plan = _plan(scene, job, has_begun=bool(job.row.last_execution or items)) if job.wait is None else None
     if plan and scheduled_since_ms(scene, job) < period.start_ms and not _first_tick(plan, period, 0):
         # A skipped range may span a day without a tick.
         items = [item for item in items if item.count == 1]
+    if plan:
+        ran_ms = {item.scheduled_for_ms for item in items if item.execution}
+        items = [item for item in items if not _is_made_up(plan, period, item, ran_ms)]
     by_outcome: dict[tuple[int, int], list[OccurrenceRecord]] = {}
     for item in items:
         by_outcome.setdefault((item.execution.row.status if item.execution else 0, item.skipped), []).append(item)
@@ -129,10 +132,20 @@ def _alike(scene: Scene, job: JobRecord, items: Sequence[OccurrenceRecord]) -> l
     return found
 
 
-def _plan(scene: Scene, job: JobRecord) -> Plan:
-    """An interval that has run reaches back into the past."""
+def _is_made_up(plan: Plan, period: Period, item: OccurrenceRecord, ran_ms: set[int]) -> bool:
+    """Whether backfills have run all ticks that a skipped range has in the period."""
+    if item.count == 1:
+        return False
+    after_ms, until_ms = max(item.scheduled_for_ms, period.start_ms) - 1, min(item.last_ms, period.end_ms - 1)
+    if _first_tick(plan, period, after_ms) not in ran_ms:
+        return False
+    return ran_ms.issuperset(plan.ticks(after_ms, len(ran_ms) + 1, until_ms))
+
+
+def _plan(scene: Scene, job: JobRecord, *, has_begun: bool) -> Plan:
+    """An interval that has begun reaches back into the past."""
     plan = registered_plan(scene.view, job)
-    return replace(plan, first_ms=plan.first_ms % plan.every_ms) if plan.every_ms and job.row.last_execution else plan
+    return replace(plan, first_ms=plan.first_ms % plan.every_ms) if plan.every_ms and has_begun else plan
 
 
 def _first_tick(plan: Plan, period: Period, after_ms: int) -> int | None:

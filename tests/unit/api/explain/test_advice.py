@@ -86,3 +86,14 @@ async def test_a_follower_without_further_ticks_does_not_blame_its_rule(desk: De
     await desk.client.cancel(upstream)
     answer = await why(desk, follower, "UPSTREAM_FAILED", f"no further tick because job {upstream} will not run again")
     assert answer.command == f"raftsched why {upstream}"
+
+
+async def test_no_trigger_is_advised_that_the_run_of_a_pruned_namesake_forbids(api: Api, desk: Desk) -> None:
+    listed = [JobSpec("h", name="report", cron=HOURLY)]
+    await desk.client.apply(listed, application="shop")
+    leased = desk.lease_after(hours=1)
+    await with_ticks(api, desk.client.apply([], application="shop", prune=True))
+    (heir,) = await desk.client.apply(listed, application="shop")
+    assert not (await why(desk, heir.id, "NOT_DUE")).command
+    desk.core.succeed(leased)
+    assert (await why(desk, heir.id, "NOT_DUE")).command == f"raftsched job trigger {heir.id}"

@@ -5,7 +5,7 @@ from datetime import date, timedelta
 import pytest
 
 from raftsched.api.explain import periods
-from raftsched.client import Calendar, CalendarRule, CalendarUse
+from raftsched.client import Calendar, CalendarRule, CalendarUse, CatchUpPolicy, LimitScope
 from raftsched.internal.v1.command_pb2 import Command
 from tests.unit.api.desk import Desk
 from tests.unit.api.explain.support import why
@@ -146,3 +146,42 @@ async def test_a_dependent_names_the_upstream_that_it_lacks(desk: Desk, cron: st
     assert (await desk.client.explain(job, when="today")).reason == "UPSTREAM_FAILED"
     if cron:
         await why(desk, job, "NO_RECORD", "runs only after", when="yesterday")
+
+
+async def test_a_limit_is_the_cause_for_due_work_that_has_not_fired(desk: Desk) -> None:
+    retrying = await desk.ready()
+    desk.core.fail(desk.lease_after(), permanent=False)
+    await desk.client.put_limit(LimitScope.HANDLER, "h", concurrency=1)
+    await desk.ready()
+    desk.lease_after()
+    job = await desk.create()
+    desk.advance(seconds=5)
+    assert not (await why(desk, job, "LIMIT_FULL FIRE_BACKLOG")).also[0].remedy
+    assert "its turn to fire" in (await why(desk, retrying, "BACKOFF LIMIT_FULL")).remedy
+
+
+async def test_unfired_jobs_may_be_ahead_by_their_priority_too(desk: Desk) -> None:
+    desk.core.open_session()
+    job = await desk.ready()
+    await desk.ready(priority=9)
+    await desk.create(priority=9)
+    await why(desk, job, "HIGHER_PRIORITY_FIRST", "at least 1 execution")
+
+
+async def test_a_skipped_tick_is_explained_by_its_pause_until_a_backfill_has_run_it(desk: Desk) -> None:
+    hour, start = timedelta(hours=1), desk.now
+    job = await desk.create(every=hour, catch_up=CatchUpPolicy.NONE)
+    await desk.client.pause(job)
+    desk.advance(hours=3.5)
+    await desk.client.resume(job)
+    desk.core.fire()
+    await why(desk, job, "JOB_PAUSED", when=start + hour)
+    await desk.client.create_backfill(job, start + hour, start + 3 * hour)
+    for _step in range(3):
+        desk.advance(seconds=5)
+        desk.core.apply(Command(tick={"limit": 100}))
+        if (leased := desk.lease_after()).executions:
+            desk.core.succeed(leased)
+    for hours, reason in ((1, "SUCCEEDED"), (2, "SUCCEEDED"), (3, "JOB_PAUSED")):
+        await why(desk, job, reason, when=start + hours * hour)
+    await why(desk, job, "JOB_PAUSED SUCCEEDED NOT_DUE", when="today")
