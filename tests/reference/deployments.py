@@ -308,12 +308,13 @@ class Deployments(Model):
                 job.skipped.add(time_ms)
             elif passed := {one: ends[known[one]] for one in sources if ends.get(known[one])}:
                 heir.heard[time_ms] = passed
+                heir.heard_from |= {(time_ms, one): job.heard_from.get((time_ms, known[one]), 0) for one in passed}
                 heir.revived |= job.revived & {time_ms}
         job.queued = []
         if job.recurs and heir.recurs:
             # The heir decides at once, before the list creates any follower that could hear of it.
             self.judge(heir)
-            self._news = deque(news for news in self._news if news[0] is not heir)
+            self._news = deque(news for news in self._news if news.job is not heir)
 
     def _retire(self, jobs: list[Job]) -> None:
         for job in jobs:

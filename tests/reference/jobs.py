@@ -29,6 +29,8 @@ class Execution:
     may_begin: bool = True
     # The id is learned from the cluster.
     id: int = 0
+    # Its place among all executions, in the order of their starts.
+    number: int = 0
     # WAITING (for a worker or a retry), RUNNING, or a key of ENDS.
     state: str = "WAITING"
     attempts: int = 0
@@ -80,8 +82,8 @@ class Job:
     heard: dict[int, dict["Job", str]] = field(default_factory=dict)
     decided: dict[int, str] = field(default_factory=dict)
     revived: set[int] = field(default_factory=set)
-    # The ticks and upstreams for which a replaced holder's execution has ended. Only a newer execution changes that.
-    inherited: set[tuple[int, "Job"]] = field(default_factory=set)
+    # By occurrence and upstream: the number of the execution whose end counts. Only a newer execution changes that end.
+    heard_from: dict[tuple[int, "Job"], int] = field(default_factory=dict)
     # The time of the first execution that the cluster has started in this step.
     first_started_ms: int | None = None
     # By occurrence: the upstreams that stay out of it, and whether each had ended for good by then.

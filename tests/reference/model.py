@@ -6,6 +6,8 @@ Every method says what a call must do. A method that returns False says that the
 from collections import Counter, deque
 from collections.abc import Iterable
 from dataclasses import replace
+from itertools import count
+from typing import NamedTuple
 
 from raftsched.client import JobSpec
 from tests.reference.jobs import ENDS, MINUTE_MS, ONCE, Execution, Job, ms
@@ -13,6 +15,19 @@ from tests.reference.jobs import ENDS, MINUTE_MS, ONCE, Execution, Job, ms
 MISSED_AFTER_MS = 1_000
 # Successes that are reported together count as finished only after followers have heard of them all.
 _FINISHED = "finished"
+
+
+class News(NamedTuple):
+    """An end that followers have yet to hear."""
+
+    job: Job
+    time_ms: int
+    # None takes a failure back.
+    end: str | None
+    # Whether it may begin an occurrence of a follower.
+    may_begin: bool
+    # The number of the execution that has ended; 0 for an end without any.
+    number: int = 0
 
 
 def verdict(rule: str, ends: list[str | None]) -> str | None:
@@ -33,8 +48,8 @@ class Model:
         self.jobs: dict[int, Job] = {}
         # Occurrences by namespace and outcome, as the metrics count them.
         self.counts: Counter[tuple[str, str]] = Counter()
-        # Ends that followers have yet to hear: the job, the time, the end, and whether it may begin an occurrence.
-        self._news: deque[tuple[Job, int, str | None, bool]] = deque()
+        self._news: deque[News] = deque()
+        self._numbers = count(1)
 
     def present(self) -> list[Job]:
         return [job for job in self.jobs.values() if not job.is_gone]
@@ -69,6 +84,7 @@ class Model:
             is_unmet = upstream.decided.get(ONCE) == "unmet" and not upstream.is_cancelled
             if not upstream.recurs and (end := "failed" if is_unmet else ENDS.get(upstream.state)):
                 job.heard.setdefault(ONCE, {})[upstream] = end
+                job.heard_from[ONCE, upstream] = max((one.number for one in upstream.executions), default=0)
         return job
 
     def pause(self, job: Job) -> bool:
@@ -133,7 +149,7 @@ class Model:
             self.drop_due(job)
             job.is_cancelled = True
             if not job.recurs and not job.executions:
-                self._news.append((job, ONCE, "skipped", True))
+                self._news.append(News(job, ONCE, "skipped", True))
 
     def update(self, job: Job, spec: JobSpec) -> bool:
         if job.is_cancelled:
@@ -198,7 +214,7 @@ class Model:
                 one.state = "WAITING"
             else:
                 self._end(one, "DEAD_LETTER")
-        self._news += [(one.job, one.time_ms, _FINISHED, False) for one in executions if outcome == "success"]
+        self._news += [News(one.job, one.time_ms, _FINISHED, False) for one in executions if outcome == "success"]
 
     def expire(self) -> None:
         """Skips the occurrences that have missed their start deadline."""
@@ -244,7 +260,7 @@ class Model:
             while self._news:
                 for job in self.present():
                     self._start_queued(job)
-                self._tell(*self._news.popleft())
+                self._tell(self._news.popleft())
             for job in self.present():
                 self._start_queued(job)
                 sources = {one for one in job.upstreams if one.recurs}
@@ -260,7 +276,7 @@ class Model:
         self.counts[job.spec.namespace, "skipped"] += 1
         job.skipped.add(time_ms)
         if job.upstreams or not job.recurs:
-            self._news.append((job, time_ms, "skipped", may_begin and time_ms not in job.revived))
+            self._news.append(News(job, time_ms, "skipped", may_begin and time_ms not in job.revived))
 
     def drop_queued(self, job: Job, *, may_begin: bool = True) -> None:
         while job.queued:
@@ -294,7 +310,7 @@ class Model:
         return True
 
     def _start(self, execution: Execution) -> None:
-        execution.spec = execution.spec or execution.job.spec
+        execution.number, execution.spec = next(self._numbers), execution.spec or execution.job.spec
         if not execution.has_own_payload:
             execution.payload = execution.job.spec.payload
         execution.job.executions.append(execution)
@@ -313,10 +329,8 @@ class Model:
     def _end(self, execution: Execution, state: str, counted_as: str = "") -> None:
         job, execution.state = execution.job, state
         self.counts[job.spec.namespace, counted_as or state.lower()] += 1
-        is_dropped = job.is_pruned and not job.upstreams and not execution.attempts
-        same = [one for one in job.executions if not job.recurs or one.time_ms == execution.time_ms]
-        if not any(newer.state in ENDS for newer in same[same.index(execution) + 1 :]):
-            self._news.append((job, execution.time_ms, ENDS[state], execution.may_begin and not is_dropped))
+        may_begin = execution.may_begin and not (job.is_pruned and not job.upstreams and not execution.attempts)
+        self._news.append(News(job, execution.time_ms, ENDS[state], may_begin, execution.number))
         self._start_queued(job)
 
     def _deadline_ms(self, job: Job, time_ms: int) -> int | None:
@@ -324,27 +338,28 @@ class Model:
 
     # --- dependencies ---
 
-    def _tell(self, upstream: Job, time_ms: int, end: str | None, may_begin: bool) -> None:
+    def _tell(self, news: News) -> None:
+        upstream, time_ms, end, may_begin, number = news
         if end == _FINISHED:
             return
         key = time_ms if upstream.recurs else ONCE
         for job in self.followers(upstream):
-            if end is None and (key, upstream) in job.inherited:
-                continue
             if may_begin and key != ONCE and job.is_through_with(key) and not self._is_untold(job, key):
                 # Both a replaced upstream and its successor have had this tick.
                 del job.heard[key], job.decided[key], job.absent[key]
+            before = job.heard.get(key, {}).get(upstream)
+            counted = job.heard_from.get((key, upstream), 0) if before else 0
+            if counted and (number <= counted or (before, end) == ("failed", "skipped")):
+                continue
             if may_begin or key == ONCE or key in job.heard:
-                job.heard.setdefault(key, {})[upstream] = end
+                job.heard.setdefault(key, {})[upstream], job.heard_from[key, upstream] = end, number
                 if key == job.first_started_ms:
                     # The manual leaves open whether this tick goes before older ones that the same call has decided.
                     self._judge(job, key)
                 self.judge(job)
         heir = upstream.successor
         if upstream.recurs and heir and heir.recurs:
-            self._news.append((heir, time_ms, end, may_begin))
-            for job in self.followers(heir) if any(one.time_ms == time_ms for one in upstream.executions) else ():
-                job.inherited.add((time_ms, heir))
+            self._news.append(news._replace(job=heir))
 
     def _is_untold(self, job: Job, time_ms: int) -> bool:
         return any(news[:2] == (job, time_ms) for news in self._news)
@@ -361,7 +376,7 @@ class Model:
             return False
         if job.is_cancelled:
             # Followers hear of a cancel after the ends of the job's executions.
-            return (time_ms in job.skipped and not job.is_gone) or not any(news[0] is job for news in self._news)
+            return (time_ms in job.skipped and not job.is_gone) or not any(news.job is job for news in self._news)
         if not job.upstreams:
             return time_ms in job.skipped
         # A finished occurrence is forgotten, so a later follower goes by the recorded skips above it.
@@ -388,7 +403,7 @@ class Model:
         if before == "unmet":
             del job.decided[key]
             job.revived.add(key)
-            self._news.append((job, key, None, False))
+            self._news.append(News(job, key, None, False))
         if job.is_held:
             return
         if now is not None:
@@ -398,7 +413,7 @@ class Model:
         elif now == "unmet":
             job.was_unmet = True
             self.counts[job.spec.namespace, "skipped"] += job.recurs
-            self._news.append((job, key, "failed", key not in job.revived))
+            self._news.append(News(job, key, "failed", key not in job.revived))
 
     def _cancel_drained(self, among: Iterable[Job]) -> bool:
         """Cancels one retired job or workflow whose work is done. Returns whether there was any."""

@@ -2,6 +2,7 @@
 
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.graphs import instances
+from raftsched.state.rules.graphs.instance_rows import kept_times_ms
 from raftsched.state.rules.occurrences import overlap_queue, skipped
 from raftsched.store import id_columns, keys
 from raftsched.store.jobs import leaving
@@ -59,6 +60,6 @@ def _wait(context: ApplyContext, job_key: bytes) -> Wait | None:
 
 def _unstarted(context: ApplyContext, job_key: bytes) -> dict[int, Instance]:
     """By scheduled time, oldest first."""
-    times_ms = {job_key + keys.pack_id(time_ms): time_ms for time_ms in instances.kept_times_ms(context, job_key)}
+    times_ms = {job_key + keys.pack_id(time_ms): time_ms for time_ms in kept_times_ms(context, job_key)}
     found = context.writer.get_many(context.tables.waits, times_ms)
     return {times_ms[key]: one for key, value in found if (one := Instance.unpack(value)).state in _UNSTARTED}

@@ -14,7 +14,7 @@ from raftsched.state.context import ApplyContext
 from raftsched.state.memory.catalog import Profile
 from raftsched.state.rules.executions.transitions import IS_TERMINAL
 from raftsched.state.rules.firing.spawn import spawn_dependents
-from raftsched.state.rules.graphs import instances
+from raftsched.state.rules.graphs import instances, kept_instances
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.jobs.graph_rows import (
     WAIT_HEAD,
@@ -142,7 +142,7 @@ def _usual_instances(
     _load_counts(context, told, successes)
     kept = _kept(context, [job_key for job_key, one in told.items() if one.counts is None])
     for job_key, its in kept.items():
-        if its.count >= instances.KEPT_INSTANCES_MAX or instances_ms[job_key] <= its.dropped_until_ms:
+        if its.count >= kept_instances.KEPT_INSTANCES_MAX or instances_ms[job_key] <= its.dropped_until_ms:
             del told[job_key]
     return told, kept
 

@@ -15,7 +15,14 @@ from raftsched.model import levels
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext, grouped
 from raftsched.state.memory.ended_executions import EndedExecutions
-from raftsched.state.rules.graphs import dependents, instances, one_off_successes, recurring_successes, workflows
+from raftsched.state.rules.graphs import (
+    dependents,
+    instances,
+    kept_instances,
+    one_off_successes,
+    recurring_successes,
+    workflows,
+)
 from raftsched.state.rules.jobs import declarations
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.executions import groups
@@ -185,7 +192,7 @@ def advance(context: ApplyContext, commands: Mapping[int, Callable[[ApplyContext
         elif work.kind in commands:
             left -= commands[work.kind](context, key, work, left)
         elif work.kind == WorkKind.CLOSE:
-            left -= instances.close(context, keys.pack_id(work.job), work.instance)
+            left -= kept_instances.close(context, keys.pack_id(work.job), work.instance)
             context.graph.done(key)
         elif work.kind == WorkKind.LEFT_QUEUE:
             left -= instances.left_queue(context, keys.pack_id(work.job), work.instance, work.execution)

@@ -4,7 +4,7 @@ import pytest
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import DependencyCycle, InvalidField, JobNotFound
-from raftsched.state.results import JobChanged, JobsCreated, Leased
+from raftsched.state.results import JobCancelled, JobChanged, JobsCreated, Leased
 from raftsched.state.rules.graphs import work_list
 from raftsched.state.rules.graphs.upstreams import BYTES_EACH
 from raftsched.store import id_columns, keys, rows
@@ -123,6 +123,15 @@ def test_a_replay_that_fails_changes_nothing(world: Graph) -> None:
     world.node.do(replay(dead))
     world.finish(top)
     assert (world.state(join), world.fired(join)) == (FIRED, 1)
+
+
+@pytest.mark.parametrize("every_ms", [0, 60_000])
+def test_a_cancelled_replay_leaves_the_failure_standing(world: Graph, every_ms: int) -> None:
+    top, follower = world.create([[], [0]], rules={1: NONE_FAILED}, every_ms=every_ms)
+    world.node.do(replay(world.finish(top, fail=True)))
+    world.node.want(JobCancelled, cancel(top))
+    world.drain()
+    assert (world.state(follower), world.fired(follower)) == (UPSTREAM_FAILED, 0)
 
 
 def test_of_two_failures_both_have_to_be_made_good(world: Graph) -> None:

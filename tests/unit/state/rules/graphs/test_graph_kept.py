@@ -4,7 +4,7 @@ import pytest
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.dag import Rule
-from raftsched.state.rules.graphs import instances
+from raftsched.state.rules.graphs import kept_instances
 from raftsched.store import rows
 from raftsched.v1 import execution_pb2, job_pb2
 from tests.unit.state.support.graphs import ALL_DONE, ALL_SUCCESS, ANY_SUCCESS, UPSTREAM_FAILED, Graph
@@ -25,7 +25,7 @@ def world(node: Node) -> Graph:
 def test_what_was_dropped_does_not_begin_anew_because_an_upstream_was_late(
     world: Graph, monkeypatch: pytest.MonkeyPatch, rule: Rule
 ) -> None:
-    monkeypatch.setattr(instances, "KEPT_INSTANCES_MAX", 5)
+    monkeypatch.setattr(kept_instances, "KEPT_INSTANCES_MAX", 5)
     ticks = recurring(world)
     (below,) = world.create([[]], outside={0: [ticks]}, overlap=QUEUE)
     (after,) = world.create([[]], outside={0: [ticks, below]}, rules={0: rule})
@@ -47,7 +47,7 @@ def test_what_was_dropped_does_not_begin_anew_because_an_upstream_was_late(
 def test_what_ran_and_was_dropped_does_not_run_again_when_an_upstream_catches_up(
     world: Graph, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(instances, "KEPT_INSTANCES_MAX", 3)
+    monkeypatch.setattr(kept_instances, "KEPT_INSTANCES_MAX", 3)
     ticks = recurring(world)
     (late,) = world.node.create(
         every_ms=MINUTE_MS, due_ms=world.node.now_ms + MINUTE_MS, catch_up=CATCH_UP_ALL, overlap=ALLOW
@@ -70,7 +70,7 @@ def test_what_ran_and_was_dropped_does_not_run_again_when_an_upstream_catches_up
 def test_a_long_pause_keeps_the_latest_though_older_ones_are_under_way(
     world: Graph, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(instances, "KEPT_INSTANCES_MAX", 80)
+    monkeypatch.setattr(kept_instances, "KEPT_INSTANCES_MAX", 80)
     ticks = recurring(world)
     (below,) = world.create([[]], outside={0: [ticks]}, overlap=QUEUE)
     minutes = [tick(world, ticks) for _ in range(70)]
@@ -85,7 +85,7 @@ def test_a_long_pause_keeps_the_latest_though_older_ones_are_under_way(
 
 
 def test_what_a_pause_drops_is_told_to_those_below(world: Graph, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(instances, "KEPT_INSTANCES_MAX", 3)
+    monkeypatch.setattr(kept_instances, "KEPT_INSTANCES_MAX", 3)
     ticks = recurring(world)
     (below,) = world.create([[]], outside={0: [ticks]})
     (after,) = world.create([[]], outside={0: [below]}, rules={0: ALL_DONE})
@@ -101,7 +101,7 @@ def test_what_a_pause_drops_is_told_to_those_below(world: Graph, monkeypatch: py
 def test_a_tick_that_ends_when_later_ones_have_been_dropped_is_on_record(
     world: Graph, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(instances, "KEPT_INSTANCES_MAX", 3)
+    monkeypatch.setattr(kept_instances, "KEPT_INSTANCES_MAX", 3)
     ticks = recurring(world)
     (below,) = world.create([[]], outside={0: [ticks]})
     pause(world, below)

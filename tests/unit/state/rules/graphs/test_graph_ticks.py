@@ -4,7 +4,7 @@ import pytest
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.dag import Rule
-from raftsched.state.rules.graphs import instances
+from raftsched.state.rules.graphs import kept_instances
 from raftsched.store import id_columns, keys
 from raftsched.v1 import execution_pb2
 from tests.unit.state.support.graphs import (
@@ -172,7 +172,7 @@ def test_a_cancelled_execution_counts_as_skipped_in_its_instance(world: Graph, r
 
 
 def test_what_is_kept_of_instances_is_bounded(world: Graph, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(instances, "KEPT_INSTANCES_MAX", 10)
+    monkeypatch.setattr(kept_instances, "KEPT_INSTANCES_MAX", 10)
     first, second = recurring(world), recurring(world)
     (join,) = world.create([[]], outside={0: [first, second]})
     (below,) = world.create([[]], outside={0: [join]})
@@ -194,7 +194,7 @@ def test_what_is_kept_of_instances_is_bounded(world: Graph, monkeypatch: pytest.
 
 
 def test_an_instance_that_was_dropped_does_not_run_twice(world: Graph, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(instances, "KEPT_INSTANCES_MAX", 3)
+    monkeypatch.setattr(kept_instances, "KEPT_INSTANCES_MAX", 3)
     first, second = recurring(world), recurring(world)
     (either,) = world.create([[]], outside={0: [first, second]}, rules={0: ANY_SUCCESS})
     for number in range(8):
@@ -209,7 +209,7 @@ def test_an_instance_that_was_dropped_does_not_run_twice(world: Graph, monkeypat
 
 
 def test_instances_whose_execution_is_under_way_are_not_dropped(world: Graph, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(instances, "KEPT_INSTANCES_MAX", 3)
+    monkeypatch.setattr(kept_instances, "KEPT_INSTANCES_MAX", 3)
     ticks = recurring(world)
     (below,) = world.create([[]], outside={0: [ticks]})
     for _ in range(6):

@@ -1,0 +1,84 @@
+"""Reads and writes the rows of a dependent job and of its instances."""
+
+from dataclasses import dataclass
+
+from raftsched.model.transitions import ExecutionState
+from raftsched.state.context import ApplyContext
+from raftsched.state.rules.occurrences import skipped
+from raftsched.store import keys, rows
+from raftsched.store.jobs.graph_rows import Ended, Instance, Wait, Work, WorkKind
+from raftsched.v1 import execution_pb2
+
+UPSTREAM = execution_pb2.SKIP_REASON_UPSTREAM
+ENDED_WELL = (ExecutionState.SUCCEEDED, ExecutionState.CANCELLED)
+
+
+@dataclass(slots=True)
+class Waiting:
+    """A job that waits: its key, its row as it is now, its header."""
+
+    job_key: bytes
+    job_row: bytes
+    wait: Wait
+
+
+def load(context: ApplyContext, job_key: bytes) -> Waiting | None:
+    """None when the job is gone or cancelled."""
+    value = context.writer.get(context.tables.waits, job_key)
+    job_row = context.writer.get(context.tables.jobs, job_key)
+    if value is None or job_row is None or job_row[rows.JOB_STATE] == rows.JOB_CANCELLED:
+        return None
+    return Waiting(job_key, job_row, Wait.unpack(value))
+
+
+def counts_of(context: ApplyContext, waiting: Waiting, instance: bytes) -> Instance:
+    value = context.writer.get(context.tables.waits, waiting.job_key + instance)
+    return Instance.unpack(value) if value is not None else Instance()
+
+
+def save(context: ApplyContext, waiting: Waiting, instance_ms: int, state: Instance) -> None:
+    context.writer.put(context.tables.waits, waiting.job_key + keys.pack_id(instance_ms), state.pack())
+
+
+def kept_times_ms(
+    context: ApplyContext, job_key: bytes, limit: int | None = None, after_ms: int = 0, until_ms: int = keys.MAX_MS
+) -> list[int]:
+    """The scheduled times of the instances that are kept, oldest first, later than `after_ms` and up to `until_ms`."""
+    found: list[int] = []
+    cursor = context.writer.cursor(context.tables.waits)
+    following = job_key + keys.pack_id(after_ms + 1)
+    while (limit is None or len(found) < limit) and cursor.set_range(following):
+        key = cursor.key()
+        if not key.startswith(job_key) or keys.unpack_id(key[keys.WAIT_INSTANCE]) > until_ms:
+            break
+        found.append(keys.unpack_id(key[keys.WAIT_INSTANCE]))
+        following = job_key + keys.pack_id(found[-1] + 1)
+    return found
+
+
+def pass_on(context: ApplyContext, waiting: Waiting, instance_ms: int, ended: Ended, opens_ms: int) -> None:
+    if context.writer.get(context.tables.edges, keys.edges_of(waiting.job_key)) is not None:
+        job = keys.unpack_id(waiting.job_key)
+        context.graph.add(Work(WorkKind.TELL, job, instance_ms, ended=ended, opens_ms=opens_ms))
+
+
+def record_skipped(context: ApplyContext, waiting: Waiting, instance_ms: int, reason: int = UPSTREAM) -> bool:
+    """Whether that was not on record yet."""
+    key = waiting.job_key + keys.pack_id(instance_ms)
+    if context.writer.get(context.tables.skipped, key) is not None:
+        return False
+    context.writer.put(context.tables.skipped, key, rows.SkippedRow(reason, 1, instance_ms).pack())
+    skipped.announce(context, waiting.job_key, reason)
+    return True
+
+
+def take_skip_back(context: ApplyContext, waiting: Waiting, instance_ms: int) -> None:
+    key = waiting.job_key + keys.pack_id(instance_ms)
+    value = context.writer.get(context.tables.skipped, key)
+    if value is not None and rows.SkippedRow.unpack(value).reason == UPSTREAM:
+        context.writer.delete(context.tables.skipped, key)
+
+
+def is_finished(context: ApplyContext, execution: int) -> bool:
+    execution_row = context.executions.get(keys.pack_id(execution))
+    return execution_row is None or execution_row[rows.EXECUTION_STATUS] in (*ENDED_WELL, ExecutionState.DEAD_LETTER)
