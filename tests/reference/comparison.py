@@ -88,10 +88,6 @@ def _follow_retention(world: World) -> None:
         for one in job.executions:
             is_kept = one.state not in ENDS or (one.state == "DEAD_LETTER" and not one.is_resolved)
             one.is_removed |= bool(one.id) and not is_kept and one.id not in world.seen.executions
-            unheard = (it for it in followers if job not in it.heard.get(one.time_ms, {}))
-            if one.is_removed and one.has_missed_deadline and not any(one.time_ms in it.unstarted for it in unheard):
-                # The record of the skip stays, and counts for occurrences that begin later.
-                job.skipped.add(one.time_ms)
         if job.spec.retention and job.spec.every and not any(job in one.upstreams for one in followers):
             # A later follower cannot tell these ticks from those that ran before its time.
             job.skipped.clear()

@@ -35,7 +35,6 @@ class Execution:
     state: str = "WAITING"
     attempts: int = 0
     is_told_to_stop: bool = False
-    has_missed_deadline: bool = False
     # A dead letter that was replayed or discarded.
     is_resolved: bool = False
     is_removed: bool = False

@@ -227,7 +227,7 @@ class Model:
                         job.queued.remove(one)
                         self.skip(job, one.time_ms)
                     else:
-                        one.has_missed_deadline = True
+                        job.skipped.add(one.time_ms)
                         self._end(one, "CANCELLED", "skipped")
 
     def fire(self, job: Job) -> None:

@@ -39,6 +39,10 @@ class GraphWork:
             writer.put(self._table, mark, b"")
             self.add(Work(WorkKind.LEFT_OUT, keys.unpack_id(job_key), first_ms, opens_ms=last_ms))
 
+    def is_skip_untold(self, job_key: bytes, time_ms: int) -> bool:
+        """Whether the work that `add_left_out` has added for this single tick still waits."""
+        return self._writer.get(self._table, keys.left_out_mark(job_key, time_ms, time_ms)) is not None
+
     def begin_left_out(self, work: Work) -> None:
         """Removes the mark of work that `add_left_out` has added."""
         self._writer.delete(self._table, keys.left_out_mark(keys.pack_id(work.job), work.instance, work.opens_ms))

@@ -15,7 +15,7 @@ from raftsched.store.jobs.declarations import with_prefix
 from raftsched.store.jobs.graph_rows import EDGES_RECURRING, Wait
 from raftsched.v1 import execution_pb2
 
-# The skipped triggers that may stand within a range, and the executions that may have followed a missed deadline.
+# The skipped triggers that may stand within a range.
 _LOOKED_BACK = 10
 # The jobs above a job that are searched for an instance.
 _MOST_ABOVE = 1_000
@@ -121,15 +121,18 @@ class LeftOut:
             skip = rows.SkippedRow.unpack(value)
             if skip.last_scheduled_for_ms >= time_ms:
                 job_row = context.writer.get(context.tables.jobs, job_key)
-                return job_row is not None and self._holds(job_row, keys.unpack_id(key[keys.ID_BYTES :]), skip)
+                return job_row is not None and self._holds(job_key, job_row, keys.unpack_id(key[keys.ID_BYTES :]), skip)
             if skip.count > 1:
                 break
         return False
 
-    def _holds(self, job_row: bytes, first_ms: int, skip: rows.SkippedRow) -> bool:
-        """Whether the time is a tick of the range. A missed deadline's execution tells of its end by itself."""
+    def _holds(self, job_key: bytes, job_row: bytes, first_ms: int, skip: rows.SkippedRow) -> bool:
+        """Whether the time is a tick of the range.
+
+        A missed deadline may have cancelled an execution, whose end begins instances. Followers hear of that end first.
+        """
         context, time_ms = self._context, self._instance_ms
-        if skip.reason == execution_pb2.SKIP_REASON_START_DEADLINE and self._has_fired(job_row):
+        if skip.reason == execution_pb2.SKIP_REASON_START_DEADLINE and context.graph.is_skip_untold(job_key, time_ms):
             return False
         if time_ms in (first_ms, skip.last_scheduled_for_ms):
             return True
@@ -138,16 +141,6 @@ class LeftOut:
         timetable = context.ticks.timetable(context.catalog.schedule(job_row[rows.JOB_SCHEDULE]))
         is_before_table = not timetable.is_interval and timetable.before(time_ms) is None
         return timetable.may_tick_at(time_ms) if is_before_table else timetable.first_from(first_ms, time_ms) == time_ms
-
-    def _has_fired(self, job_row: bytes) -> bool:
-        execution_key = job_row[rows.JOB_LAST_EXECUTION]
-        for _ in range(_LOOKED_BACK):
-            if (execution_row := self._context.executions.get(execution_key)) is None:
-                break
-            if rows.number_at(execution_row, rows.EXECUTION_SCHEDULED_FOR) == self._instance_ms:
-                return True
-            execution_key = execution_row[rows.EXECUTION_PREVIOUS]
-        return False
 
     def _is_backfilled(self, job_key: bytes) -> bool:
         context, prefix = self._context, keys.extra_beside(job_key, self._instance_ms, b"")

@@ -9,9 +9,9 @@ from raftsched.state.queries.workflow_runs import UNFINISHED
 from raftsched.state.queries.workflow_runs import Graph as Runs
 from raftsched.store import keys
 from raftsched.store.jobs.graph_rows import Instance, InstanceState
-from tests.unit.state.support.graphs import Graph
+from tests.unit.state.support.graphs import ALL_DONE, Graph
 from tests.unit.state.support.machines import MINUTE_MS, Node
-from tests.unit.state.support.series import pause, resume
+from tests.unit.state.support.series import ALLOW, pause, resume
 
 
 @pytest.mark.parametrize("seed", range(8))
@@ -43,3 +43,26 @@ def test_a_skip_reaches_each_job_once_however_many_paths_lead_there(node: Node) 
     node.advance(3 * MINUTE_MS)
     node.fire()
     assert (len(node.skipped(root)), world.work()) == (1, 0)
+
+
+def test_a_join_waits_for_the_step_that_a_missed_deadline_starts_however_many_ticks_have_followed(node: Node) -> None:
+    world = Graph(node)
+    left, right = node.create(2, every_ms=MINUTE_MS, overlap=ALLOW, start_deadline_ms=20 * MINUTE_MS)
+    step, join = world.create([[], [0]], outside={0: [right], 1: [left]}, rules={0: ALL_DONE, 1: ALL_DONE})
+    for _ in range(20):
+        node.fire()
+        node.advance(MINUTE_MS)
+    node.tick()
+    assert (world.fired(step), world.fired(join)) == (1, 0)
+
+
+def test_a_missed_deadline_counts_as_a_skip_for_a_later_follower(node: Node) -> None:
+    world = Graph(node)
+    (late,) = node.create(every_ms=MINUTE_MS, start_deadline_ms=1_000)
+    node.fire()
+    node.advance(1_000)
+    node.tick()
+    (other,) = node.create(every_ms=MINUTE_MS)
+    (join,) = world.create([[]], outside={0: [late, other]}, rules={0: ALL_DONE})
+    world.finish(other)
+    assert world.fired(join) == 1
