@@ -3,7 +3,7 @@
 An intention that finds nothing to act on leaves the step's text empty.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import replace
 
 from raftsched.client import BulkKind, JobSpec, WorkflowSpec
@@ -17,6 +17,12 @@ from tests.reference.specs import LABELS, WORKFLOW_NAMES, Specs, words
 from tests.reference.world import Broken, Step, World, attempt, expect
 
 APPLICATION = "shop"
+_EVENTS = {
+    "pause": ("JOB_PAUSED",),
+    "resume": ("JOB_RESUMED",),
+    "cancel": ("JOB_CANCELLED",),
+    "delete": ("JOB_CANCELLED", "JOB_DELETED"),
+}
 
 # --- registering ---
 
@@ -140,13 +146,32 @@ def change_jobs(world: World, step: Step) -> None:
     step.targets = [*keys]
     before = [job.state for job in step.targets]
     step.rule = max(map(rules.of_reaching, step.targets), default=0)
-    for job, key in keys.items():
-        if _change_job(world, step, verb, job, key) and way == "several":
+    for job in _in_turns(world, [*keys], verb, holds_workflows=way == "filter"):
+        if _change_job(world, step, verb, job, keys[job]) and way == "several":
             _change_earlier_steps(world, verb, job)
     for job in keys if (verb, way) == ("resume", "filter") else ():
         # The newest job starts first, which matters to an overlap policy that counts the runs of an earlier holder.
         world.model.judge(job)
     step.is_audited = any(_has_changed(job, state) for job, state in zip(keys, before, strict=True))
+
+
+def _in_turns(world: World, jobs: list[Job], verb: str, *, holds_workflows: bool) -> Iterator[Job]:
+    """Yields the jobs of a command, and lets followers act between two of its entries.
+
+    The manual leaves the order and the entries open, so both are taken from the feed.
+    """
+    model, entries = world.model, {}
+    for event in world.new_events():
+        if event.type in _EVENTS[verb]:
+            entries.setdefault(event.job_id, (event.index, len(entries)))
+    jobs = sorted(jobs, key=lambda job: entries.get(job.id, (0, 0)))
+    for job, following in zip(jobs, [*jobs[1:], None], strict=False):
+        yield job
+        if following and job.id in entries and entries[job.id][0] < entries[following.id][0]:
+            is_within = verb in ("cancel", "delete") and holds_workflows and job.workflow not in (0, job.id)
+            model.spared = model.steps(job.workflow) if is_within else []
+            model.settle()
+    model.spared = []
 
 
 def _change_earlier_steps(world: World, verb: str, job: Job) -> None:

@@ -48,6 +48,8 @@ class Model:
         self.jobs: dict[int, Job] = {}
         # Occurrences by namespace and outcome, as the metrics count them.
         self.counts: Counter[tuple[str, str]] = Counter()
+        # The steps of the workflow that a bulk action is ending. They decide nothing until it has passed them all.
+        self.spared: list[Job] = []
         self._news: deque[News] = deque()
         self._numbers = count(1)
 
@@ -404,7 +406,7 @@ class Model:
             del job.decided[key]
             job.revived.add(key)
             self._news.append(News(job, key, None, False))
-        if job.is_held:
+        if job.is_held or job in self.spared:
             return
         if now is not None:
             job.decided[key] = now

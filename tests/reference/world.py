@@ -70,9 +70,13 @@ class World:
     def move_clock(self, now_ms: int) -> None:
         self.node.now_ms = self.model.now_ms = now_ms
 
-    def look(self) -> None:
+    def new_events(self) -> EventBatch:
+        self.node.machine.commit()
         with self.node.store.read() as view:
-            batch = EventBatch(read_batch(view, self._index, FeedFilter()))
+            return EventBatch(read_batch(view, self._index, FeedFilter()))
+
+    def look(self) -> None:
+        batch = self.new_events()
         self._index = batch.index
         jobs = {job.id: job for job in self.client.list(namespace="*", page_size=1_000)}
         executions = {one.id: one for one in self.client.find_executions(namespace="*", page_size=1_000)}
