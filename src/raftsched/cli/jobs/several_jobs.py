@@ -1,5 +1,6 @@
 """Makes one change to each job of a command line."""
 
+from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from graphlib import CycleError, TopologicalSorter
@@ -11,9 +12,20 @@ from raftsched.cli.connection import Connection
 from raftsched.cli.printing.exit_codes import ERROR, failure_of
 from raftsched.cli.printing.output import harmless, print_json
 from raftsched.cli.reading.names import chosen_job
-from raftsched.client import InvalidField, Job, JobNotFound, RaftschedError, SyncClient, Unavailable, WorkflowNotFound
+from raftsched.client import (
+    InvalidField,
+    Job,
+    JobNotFound,
+    JobState,
+    RaftschedError,
+    SyncClient,
+    Unavailable,
+    WorkflowNotFound,
+)
 
 T = TypeVar("T")
+
+_ENDED = (JobState.SUCCEEDED, JobState.DEAD_LETTER, JobState.CANCELLED)
 
 
 def change_each(
@@ -81,16 +93,7 @@ def _behind_old_followers(
     client: SyncClient, order: Sequence[int | str], known: Mapping[int | str, Job]
 ) -> list[int | str]:
     """A name also ends its replaced jobs, whose followers may be older than the job that has the name."""
-    listed = {found.id: job for job, found in known.items()}
-    followers: dict[int | str, list[int | str]] = {job: [] for job in order}
-    for upstream in {one for found in known.values() for one in found.depends_on if isinstance(one, int)} - {*listed}:
-        with suppress(JobNotFound):
-            old = client.get(upstream, linearizable=True)
-            if old.name and old.name in known and old.namespace == known[old.name].namespace:
-                listed[upstream] = old.name
-    for job, found in known.items():
-        for upstream in (one for one in found.depends_on if isinstance(one, int) and one in listed):
-            followers[listed[upstream]].append(job)
+    followers = _followers(client, known)
     try:
         TopologicalSorter(followers).prepare()
     except CycleError:
@@ -103,4 +106,24 @@ def _behind_old_followers(
             waiting += first
         else:
             ended[waiting.pop()] = None
-    return [*ended]
+    listed = {*order}
+    return [job for job in ended if job in listed]
+
+
+def _followers(client: SyncClient, known: Mapping[int | str, Job]) -> dict[int | str, list[int | str]]:
+    """The graph above the listed jobs, since an end passes through unlisted jobs. A name stands for all its jobs."""
+    words: dict[int, int | str] = {found.id: job for job, found in known.items()}
+    followers: dict[int | str, list[int | str]] = defaultdict(list)
+    unread = [*known.values()]
+    while unread:
+        found = unread.pop()
+        for upstream in (one for one in found.depends_on if isinstance(one, int)):
+            if upstream not in words:
+                words[upstream] = upstream
+                with suppress(JobNotFound):
+                    if (old := client.get(upstream, linearizable=True)).state not in _ENDED:
+                        unread.append(old)
+                        if old.name and old.name in known and old.namespace == known[old.name].namespace:
+                            words[upstream] = old.name
+            followers[words[upstream]].append(words[found.id])
+    return followers

@@ -28,13 +28,18 @@ def test_ending_several_jobs_starts_none_of_them(cli: CommandLine, command: str)
                 break
 
 
+@pytest.mark.parametrize("unlisted", [0, 2])
 @pytest.mark.parametrize("command", ["cancel", "delete"])
-def test_ending_a_name_does_not_start_the_listed_follower_of_its_replaced_job(cli: CommandLine, command: str) -> None:
-    name = f"replaced-{command}"
+def test_ending_a_name_does_not_start_the_listed_follower_of_its_replaced_job(
+    cli: CommandLine, command: str, unlisted: int
+) -> None:
+    name = f"replaced-{command}-{unlisted}"
     with SyncClient([cli.nodes]) as client:
-        old = client.ensure_job(JobSpec("h", name=name, queue=name, delay=0)).id
-        cli.wait_for_state(old, "ACTIVE")
-        follower = client.create("h", queue=name, depends_on=[old], rule=DependencyRule.ALL_DONE).id
+        upstream = client.ensure_job(JobSpec("h", name=name, queue=name, delay=0)).id
+        cli.wait_for_state(upstream, "ACTIVE")
+        for _ in range(unlisted):
+            upstream = client.create("h", queue=name, depends_on=[upstream]).id
+        follower = client.create("h", queue=name, depends_on=[upstream], rule=DependencyRule.ALL_DONE).id
         assert client.ensure_job(JobSpec("h", name=name, queue=name, cron="@yearly")).outcome == "REPLACED"
         before = client.status(linearizable=True).applied_index
         cli.text("job", command, name, str(follower))
