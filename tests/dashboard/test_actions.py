@@ -274,6 +274,23 @@ def test_a_workflow_is_run_paused_and_cancelled(visitor: Visitor, shop: Shop, na
     visitor.sees("Cancelled", within=visitor.heading)
 
 
+def test_a_completed_workflow_is_paused_and_cancelled_for_its_backfill(visitor: Visitor, shop: Shop, name: str) -> None:
+    job = {"handler": "warehouse.step", "interval": {"every": "1s"}, "max_runs": 1}
+    shop.call("POST", "workflows:ensure", name=name, nodes=[{"name": "fetch", "job": job}])
+    until(lambda: shop.get(f"workflows/{name}/run")["workflow"]["status"] == "COMPLETED", "the only run has ended")
+    root = shop.get(f"workflows/{name}/run")["nodes"][0]["job_id"]
+    shop.call("POST", "backfills", job_id=root, start=from_now(minutes=-2), end=from_now(minutes=-1), interval="3600s")
+    visitor.open(shop.url, f"workflows/{name}")
+    visitor.press("Pause")
+    visitor.confirm("Pause")
+    assert shop.get(f"jobs/{root}")["pause_time"]
+    visitor.press("Resume")
+    visitor.sees("Pause", within=visitor.heading)
+    visitor.press(f"Cancel {name}")
+    visitor.confirm("Yes, cancel")
+    visitor.sees("Cancelled", within=visitor.heading)
+
+
 def test_changes_of_queues_limits_and_calendars(visitor: Visitor, shop: Shop, name: str) -> None:
     visitor.open(shop.url, "limits")
     visitor.press("Set a limit")

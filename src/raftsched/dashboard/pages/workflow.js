@@ -55,7 +55,7 @@ export function workflowPage(workflow_id) {
           workflow.next_run_at && [" · next ", ago(workflow.next_run_at)],
           workflow.pause_note && ` · ${workflow.pause_note}`,
         ],
-        actions: actions(workflow),
+        actions: actions(workflow, nodes),
       }),
       card(
         "Runs",
@@ -115,13 +115,25 @@ function nodeCard({ name, job_id, handler, depends_on, rule, status, execution, 
   );
 }
 
-/** @param {Api.Workflow} workflow */
-function actions(workflow) {
+/**
+ * Tells whether a pause holds the backfill or the queued runs of a completed root, which has no state for it.
+ * @param {Api.NodeRun[]} nodes
+ */
+const hasHeldRoot = (nodes) =>
+  nodes
+    .filter(({ handler, depends_on }) => handler && !depends_on.length)
+    .slice(0, FEW_NODES)
+    .some(({ job_id }) => read("GET /api/jobs/{job_id}", { job_id }).data?.pause_time);
+
+/** @param {Api.Workflow} workflow @param {Api.NodeRun[]} nodes */
+function actions(workflow, nodes) {
   const { id: workflow_id, status } = workflow;
   const name = workflowName(workflow);
   // A replay can bring back the steps that a failure has stopped.
   const mayGoOn = status === "COMPLETED" && workflow.last_run?.counts?.some((one) => one.status === "UPSTREAM_FAILED");
-  const isOpen = mayGoOn || (status !== "COMPLETED" && status !== "CANCELLED");
+  // A schedule that has ended may still have backfills, queued runs and earlier runs under way.
+  const hasEnded = status === "COMPLETED" && !!(workflow.cron || workflow.interval);
+  const isOpen = mayGoOn || hasEnded || (status !== "COMPLETED" && status !== "CANCELLED");
   const replaced = workflow.name ? " Runs of a workflow that this one has replaced go on." : "";
   const effect = `Every step and its unfinished runs are cancelled.${replaced}`;
   const pause = () =>
@@ -140,7 +152,7 @@ function actions(workflow) {
     });
   return [
     status === "SCHEDULED" && action("Run now", "TriggerWorkflow", trigger, { look: "primary" }),
-    status === "PAUSED"
+    status === "PAUSED" || (hasEnded && hasHeldRoot(nodes))
       ? action("Resume", "ResumeWorkflow", () => change("POST /api/workflows/{workflow_id}:resume", { workflow_id }))
       : isOpen && action("Pause", "PauseWorkflow", pause),
     isOpen &&
