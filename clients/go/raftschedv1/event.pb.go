@@ -333,9 +333,10 @@ type EventFilter struct {
 	Namespace string `protobuf:"bytes,2,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	Queue     string `protobuf:"bytes,3,opt,name=queue,proto3" json:"queue,omitempty"`
 	Handler   string `protobuf:"bytes,4,opt,name=handler,proto3" json:"handler,omitempty"`
-	// Any of the jobs in job_ids and job_names, up to 1,000 in all.
+	// Any of the jobs in job_ids and job_names, up to 1,000 in each.
 	JobIds []uint64 `protobuf:"varint,5,rep,packed,name=job_ids,json=jobIds,proto3" json:"job_ids,omitempty"`
-	// Names are looked up when the stream opens, in the filter's namespace or else in "default".
+	// Names in the filter's namespace, or else in "default". Each must have a job when the stream opens. Since 0.3.0, a
+	// name also means its replaced and pruned jobs, and the jobs that take it later.
 	JobNames      []string `protobuf:"bytes,6,rep,name=job_names,json=jobNames,proto3" json:"job_names,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -21,7 +21,8 @@ from raftsched.model.errors import (
     NoQuorum,
     TooManyRequests,
 )
-from raftsched.state.queries.feed import FeedFilter, check_position, read_batch
+from raftsched.state.queries.feed import FeedFilter, check_position, read_batch, with_new_holders
+from raftsched.state.queries.jobs import jobs_of_name
 from raftsched.store.environment import View
 from raftsched.store.records.feed_rows import FeedHead
 from raftsched.v1 import cluster_pb2, event_pb2, event_pb2_grpc, job_pb2
@@ -61,7 +62,7 @@ class EventService(event_pb2_grpc.EventServiceServicer):
             sent_s = led_s = time.monotonic()
             while True:
                 if self._core.machine.committed_index > position:
-                    batch = await self._reader.read(position, wanted)
+                    batch, wanted = await self._reader.read(position, wanted)
                     position = batch.index
                 else:
                     await self._reader.wait_for_commit()
@@ -90,9 +91,10 @@ class EventService(event_pb2_grpc.EventServiceServicer):
             raise NoQuorum()
         await require_level(levels.LEVEL_2, self._gate, context)
         # Only the quorum can tell a node that is behind from a position that the cluster never reached.
-        await self._gate.wait_readable(job_pb2.ReadOptions(linearizable=True), context)
-        with self._core.store.read() as view:
-            return _first_position(view, request), _resolved(view, request)
+        current = job_pb2.ReadOptions(linearizable=True)
+        return await self._gate.read(
+            lambda view: (_first_position(view, request), _resolved(view, request)), current, context
+        )
 
 
 class _SharedReader:
@@ -100,7 +102,7 @@ class _SharedReader:
 
     def __init__(self, core: Core) -> None:
         self._core = core
-        self._batches: dict[tuple[int, FeedFilter], asyncio.Task[Batch]] = {}
+        self._batches: dict[tuple[int, FeedFilter], asyncio.Task[tuple[Batch, FeedFilter]]] = {}
         self._timer: asyncio.Task[None] | None = None
         # The streams take one thread at most, so other calls always find one.
         self._turn = asyncio.Lock()
@@ -117,8 +119,8 @@ class _SharedReader:
             if (self._core.machine.committed_index, self._core.health) != (index, health):
                 return
 
-    async def read(self, position: int, wanted: FeedFilter) -> Batch:
-        """The next batch, which callers must not change. Raises FeedPositionLost."""
+    async def read(self, position: int, wanted: FeedFilter) -> tuple[Batch, FeedFilter]:
+        """The next batch, which callers must not change, and the filter from there on. Raises FeedPositionLost."""
         task = self._batches.get((position, wanted))
         if task is None:
             task = self._batches[position, wanted] = asyncio.create_task(self._read(position, wanted))
@@ -126,10 +128,11 @@ class _SharedReader:
                 del self._batches[next(iter(self._batches))]
         return await asyncio.shield(task)
 
-    async def _read(self, position: int, wanted: FeedFilter) -> Batch:
-        def read() -> Batch:
+    async def _read(self, position: int, wanted: FeedFilter) -> tuple[Batch, FeedFilter]:
+        def read() -> tuple[Batch, FeedFilter]:
             with self._core.store.read() as view:
-                return read_batch(view, position, wanted)
+                present = with_new_holders(view, wanted)
+                return read_batch(view, position, present), present
 
         async with self._turn:
             return await asyncio.to_thread(read)
@@ -154,7 +157,7 @@ def _check_filter(wanted: event_pb2.EventFilter) -> None:
         if not event_type or event_type not in event_pb2.EventType.values():
             raise InvalidField(f"{event_type} is not an EventType such as JOB_CREATED", field="filter.types")
     validate.check_source(wanted, "filter")
-    if len(wanted.job_ids) + len(wanted.job_names) > MAX_FILTER_JOBS:
+    if max(len(wanted.job_ids), len(wanted.job_names)) > MAX_FILTER_JOBS:
         raise InvalidField(f"at most {MAX_FILTER_JOBS:,} jobs are allowed", field="filter.job_ids")
     for job in wanted.job_ids:
         validate.check_id(job, "filter.job_ids")
@@ -163,9 +166,11 @@ def _check_filter(wanted: event_pb2.EventFilter) -> None:
 
 
 def _resolved(view: View, request: event_pb2.WatchEventsRequest) -> FeedFilter:
-    """The request's filter, with ids in place of names. Raises JobNotFound."""
-    wanted = request.filter
-    jobs = {*wanted.job_ids, *(id_of(view, wanted.namespace, name, "filter.job_names") for name in wanted.job_names)}
+    """The request's filter, with the present and the replaced jobs of its names. Raises JobNotFound."""
+    wanted, names = request.filter, frozenset(request.filter.job_names)
+    jobs = frozenset(wanted.job_ids)
+    for name in wanted.job_names:
+        jobs |= {id_of(view, wanted.namespace, name, "filter.job_names"), *jobs_of_name(view, wanted.namespace, name)}
     return FeedFilter(
-        frozenset(wanted.types), wanted.namespace, wanted.queue, wanted.handler, frozenset(jobs), request.counts_only
+        frozenset(wanted.types), wanted.namespace, wanted.queue, wanted.handler, jobs, request.counts_only, names
     )

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 import grpc.aio
 
 from raftsched.client.calls.part import ClientPart
-from raftsched.client.errors import DeadlineExceeded, Unavailable
+from raftsched.client.errors import DeadlineExceeded, JobNotFound, Unavailable
 from raftsched.client.events import EventBatch, EventType
 from raftsched.client.messages.fields import assign, build, extend, member_name
 from raftsched.client.messages.names import id_of
@@ -47,7 +47,7 @@ class EventCalls(ClientPart):
             from_oldest: Without an `after_index`, starts with the oldest event that is kept.
             types, queue, handler: Only such events.
             namespace: Default: the client's. "" means all namespaces, and the cluster's alarms.
-            jobs: Only the events of these jobs, by id or name.
+            jobs: Only the events of these jobs, by id or name. A name also means its replaced and its later jobs.
 
         Raises FeedPositionLost when the next events are no longer kept, and Unavailable when no node has answered for
         the client's timeout.
@@ -60,16 +60,25 @@ class EventCalls(ClientPart):
         for one in [types] if isinstance(types, str) else types:
             extend(wanted, "types", ["EVENT_TYPE_" + member_name(EventType, one, "types")])
         for job in [jobs] if isinstance(jobs, int | str) else jobs:
-            # A name is looked up once, because it may belong to another job by the time the stream is opened again.
             if isinstance(job, str):
+                # The id goes along, because the job may have lost its name by the time the stream is opened again.
                 wanted.job_ids.append(await id_of(self, job, linearizable=True, namespace=namespace or ""))
+                # Without a namespace, the node would look for the name in "default".
+                if wanted.namespace or self.namespace == "default":
+                    wanted.job_names.append(job)
             else:
                 extend(wanted, "job_ids", [job], "jobs")
         while True:
             batch: event_pb2.WatchEventsResponse | None
-            stream, batch = await self._pool.call(
-                lambda stubs: partial(_open, stubs), request, timeout_s=self._timeout_s
-            )
+            try:
+                stream, batch = await self._pool.call(
+                    lambda stubs: partial(_open, stubs), request, timeout_s=self._timeout_s
+                )
+            except JobNotFound as error:
+                if (gone := error.metadata.get("name", "")) not in wanted.job_names:
+                    raise
+                wanted.job_names.remove(gone)
+                continue
             try:
                 while batch is not None:
                     request.after_index = batch.index

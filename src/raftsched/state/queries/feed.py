@@ -1,13 +1,15 @@
 """Reads the change feed, and turns its sections into events."""
 
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import cast
 
 from raftsched.model.alert_words import add_words
 from raftsched.model.errors import FeedPositionLost
+from raftsched.state.queries.jobs import DEFAULT_NAME, jobs_of_name
 from raftsched.store import id_columns, keys
 from raftsched.store.environment import View
+from raftsched.store.jobs import names as job_names
 from raftsched.store.records import feed_rows
 from raftsched.store.records.feed_rows import FeedHead, Section
 from raftsched.v1 import event_pb2, execution_pb2
@@ -26,6 +28,8 @@ class FeedFilter:
     handler: str = ""
     jobs: frozenset[int] = frozenset()
     counts_only: bool = False
+    # The later holders of these names join `jobs`.
+    names: frozenset[str] = frozenset()
 
     def matches(self, section: Section) -> bool:
         return (
@@ -34,6 +38,15 @@ class FeedFilter:
             and self.queue in ("", section.source.queue)
             and self.handler in ("", section.source.handler)
         )
+
+
+def with_new_holders(view: View, wanted: FeedFilter) -> FeedFilter:
+    """Adds the jobs of each name that has a new holder. Jobs stay in the filter, so their deletion is told too."""
+    namespace, joining = wanted.namespace or DEFAULT_NAME, set[int]()
+    for name in wanted.names:
+        if (job_key := job_names.holder(view, namespace, name)) and keys.unpack_id(job_key) not in wanted.jobs:
+            joining |= jobs_of_name(view, namespace, name)
+    return replace(wanted, jobs=wanted.jobs | joining) if joining else wanted
 
 
 def rows_after(view: View, index: int) -> Iterator[tuple[int, bytes]]:

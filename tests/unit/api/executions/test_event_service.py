@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack
 from typing import Any
 
 import pytest
@@ -12,15 +13,17 @@ from raftsched.client import (
     Client,
     ClientClosed,
     EventBatch,
+    EventType,
     FeedPositionLost,
     InvalidField,
     JobNotFound,
+    JobSpec,
     RaftschedError,
     SyncClient,
 )
 from raftsched.state.memory import feed
 from raftsched.v1 import cluster_pb2
-from tests.unit.api.support import Api
+from tests.unit.api.support import Api, another_node
 from tests.unit.state.support.machines import create_command, wrapped
 from tests.waiting import DEADLINE_S
 
@@ -50,6 +53,36 @@ async def test_a_stream_starts_now_or_where_it_is_told(api: Api, client: Client)
     assert await next_jobs(client.watch(after_index=start.index)) == [2, 3]
     assert await next_jobs(client.watch(from_oldest=True)) == [1, 2, 3]
     assert await next_jobs(client.watch(after_index=0, jobs=["first", 3])) == [1, 3]
+
+
+async def test_a_name_means_its_replaced_and_its_later_jobs(api: Api, client: Client) -> None:
+    upstream = await client.create("h", delay=60)
+    first = await client.ensure_job(JobSpec("h", name="report", every=60))
+    following = client.watch(jobs=["report"], types=[EventType.JOB_CREATED, EventType.JOB_DELETED])
+    await anext(following)
+    second = await client.ensure_job(JobSpec("h", name="report", depends_on=[upstream.id]))
+    api.core.machine.commit()
+    assert await next_jobs(following) == [second.id]
+    kept = client.watch(jobs=["report"], types=[EventType.JOB_CREATED], from_oldest=True)
+    assert await next_jobs(kept) == [first.id, second.id]
+    await client.delete("report")
+    api.core.machine.commit()
+    assert await next_jobs(following) == [second.id]
+
+
+async def test_a_broken_stream_goes_on_when_its_name_is_gone(api: Api, client: Client) -> None:
+    create(api, names=["report"])
+    async with AsyncExitStack() as other_node:
+        other = await other_node.enter_async_context(another_node(api.core))
+        async with Client([other.address, api.address]) as reader:
+            # Calls go to the nodes in turn, so each node has a stream.
+            streams = [reader.watch(jobs=["report"], types=[EventType.JOB_DELETED]) for _ in range(2)]
+            for stream in streams:
+                await anext(stream)
+            await other_node.aclose()
+            await client.delete("report")
+            api.core.machine.commit()
+            assert [await next_jobs(stream) for stream in streams] == [[1], [1]]
 
 
 async def test_a_broken_stream_goes_on_without_loss_or_repeat(api: Api) -> None:
