@@ -12,9 +12,8 @@ _EMPTY = "is empty; give a value, or leave it out"
 
 
 def refuse_empty_conditions(message: Any, document: Mapping[str, Any]) -> None:
-    """Raises Problem for a part of a bulk action's filter, or a prune's namespace, that the message has lost."""
-    if isinstance(message, apply_pb2.ApplyRequest) and message.prune and document.get("namespace") == "":
-        raise invalid(("namespace",), _EMPTY)
+    """Raises Problem for a part of a bulk action's filter, or a namespace, that the message has lost."""
+    refuse_empty_namespace(message, document)
     if not isinstance(message, _WITH_FILTER) or not (side := message.action.WhichOneof("filter")):
         return
     for key, value in document[side].items():
@@ -26,7 +25,8 @@ def refuse_empty_conditions(message: Any, document: Mapping[str, Any]) -> None:
             raise invalid((side, key), _EMPTY)
 
 
-def refuse_empty_namespace(message: Any, query: Mapping[str, str]) -> None:
-    """Raises Problem where an empty namespace would mean all namespaces instead of "default"."""
-    if isinstance(message, access_pb2.RevokeGrantRequest) and query.get("namespace") == "":
+def refuse_empty_namespace(message: Any, given: Mapping[str, Any]) -> None:
+    """Raises Problem where an empty namespace in the body or the URL would prune "default", or mean all namespaces."""
+    prunes = isinstance(message, apply_pb2.ApplyRequest) and message.prune
+    if (prunes or isinstance(message, access_pb2.RevokeGrantRequest)) and given.get("namespace") == "":
         raise invalid(("namespace",), _EMPTY)
