@@ -97,15 +97,13 @@ class EnsureCalls(ClientPart):
         Args:
             application: The owner of the resources from now on. Default: owners stay as they are.
             dry_run: Reports the effects and changes nothing.
-            prune: Removes the resources that the application owns and this call lacks. An empty namespace is refused.
+            prune: Removes the resources that the application owns and this call lacks.
             take_over: Takes resources from other applications, instead of raising OwnedByOther.
             progress: Gets the number of changes made and of all changes, if more than 500 resources go in parts.
 
         Returns the effects on calendars, limits, jobs and workflows, then the pruned resources. An error's `field`
         counts within a kind, as in "jobs[3].queue". Repeat a call that was interrupted.
         """
-        if prune and not (dry_run or self.namespace):
-            raise InvalidField("is empty; name the namespace to prune", field="namespace")
         terms = {
             "namespace": self.namespace,
             "application": application,

@@ -44,16 +44,13 @@ async def test_the_client_refuses_empty_conditions(api: Api, sdk: Client) -> Non
     assert (await sdk.preview_bulk_action(BulkKind.DELETE_JOBS, handler="h", state=None)).count == 1
 
 
-async def test_an_empty_namespace_means_default_in_an_apply_and_is_refused_in_a_prune(http: Http, sdk: Client) -> None:
+async def test_an_empty_namespace_means_default_in_an_apply_and_is_refused_in_a_prune(http: Http) -> None:
     for namespace in ("", "other"):
         jobs = [NIGHTLY | {"name": "nightly"}]
         await http.ok("POST /api/apply", {"application": "shop", "namespace": namespace, "jobs": jobs})
     answer = await http.send("POST /api/apply", {"application": "shop", "namespace": "", "prune": True})
     assert answer.refusal == REFUSED
     assert (await http.send("POST /api/apply?namespace=", {"application": "shop", "prune": True})).refusal == REFUSED
-    sdk.namespace = ""
-    with pytest.raises(InvalidField, match="empty"):
-        await sdk.apply([], application="shop", prune=True)
     assert (await http.ok("GET /api/jobs/nightly"))["status"] == "SCHEDULED"
     await http.ok("POST /api/apply", {"application": "shop", "prune": True})
     assert (await http.ok("GET /api/jobs/nightly"))["status"] == "CANCELLED"
