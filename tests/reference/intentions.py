@@ -168,7 +168,7 @@ def _in_turns(world: World, jobs: list[Job], verb: str, *, holds_workflows: bool
     for job, following in zip(jobs, [*jobs[1:], None], strict=False):
         yield job
         if following and job.id in entries and entries[job.id][0] < entries[following.id][0]:
-            is_within = verb in ("cancel", "delete") and holds_workflows and job.workflow not in (0, job.id)
+            is_within = verb in ("cancel", "delete") and holds_workflows and 0 < job.workflow == following.workflow
             model.spared = model.steps(job.workflow) if is_within else []
             model.settle()
     model.spared = []

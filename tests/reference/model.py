@@ -419,7 +419,7 @@ class Model:
 
     def _cancel_drained(self, among: Iterable[Job]) -> bool:
         """Cancels one retired job or workflow whose work is done. Returns whether there was any."""
-        for job in [job for job in among if job.is_retired and not job.is_drained]:
+        for job in [job for job in among if job.is_retired and not (job.is_drained or job in self.spared)]:
             jobs = self.steps(job.workflow) if job.workflow else [job]
             if not any(step.unfinished or step.owes_run or (step.queued and not step.is_paused) for step in jobs):
                 for step in jobs:

@@ -277,8 +277,13 @@ def _note_start(context: ApplyContext, waiting: Waiting, instance_ms: int, state
     """`execution`: 0 if the overlap policy had it skipped."""
     state.state, state.execution = InstanceState.FIRED, execution
     save(context, waiting, instance_ms, state)
-    if not execution:
-        pass_on(context, waiting, instance_ms, Ended.SKIPPED, state.opens_ms)
+    if execution:
+        return
+    pass_on(context, waiting, instance_ms, Ended.SKIPPED, state.opens_ms)
+    if context.level >= levels.LEVEL_3:
+        # Until followers have heard of the skip, the instance shows that the tick is on its way. See left_out.py.
+        context.graph.add(Work(WorkKind.CLOSE, keys.unpack_id(waiting.job_key), instance_ms))
+    else:
         kept_instances.close_if_complete(context, waiting, instance_ms, state)
 
 

@@ -9,6 +9,7 @@ from raftsched.state.queries.workflow_runs import UNFINISHED
 from raftsched.state.queries.workflow_runs import Graph as Runs
 from raftsched.store import keys
 from raftsched.store.jobs.graph_rows import Instance, InstanceState
+from raftsched.v1 import job_pb2
 from tests.unit.state.support.graphs import ALL_DONE, Graph
 from tests.unit.state.support.machines import MINUTE_MS, Node
 from tests.unit.state.support.series import ALLOW, pause, resume
@@ -54,6 +55,18 @@ def test_a_join_waits_for_the_step_that_a_missed_deadline_starts_however_many_ti
         node.advance(MINUTE_MS)
     node.tick()
     assert (world.fired(step), world.fired(join)) == (1, 0)
+
+
+def test_a_join_waits_for_the_step_that_a_skip_below_a_missed_deadline_starts(node: Node) -> None:
+    world = Graph(node)
+    (root,) = node.create(every_ms=MINUTE_MS, start_deadline_ms=1_000)
+    (busy,) = world.create([[]], outside={0: [root]}, rules={0: ALL_DONE}, overlap=job_pb2.OVERLAP_POLICY_SKIP)
+    step, join = world.create([[], [0]], outside={0: [busy], 1: [root]}, rules={0: ALL_DONE, 1: ALL_DONE})
+    for _ in range(2):
+        node.fire()
+        node.advance(MINUTE_MS)
+        node.tick()
+    assert [world.fired(job) for job in (busy, step, join)] == [1, 1, 0]
 
 
 def test_a_missed_deadline_counts_as_a_skip_for_a_later_follower(node: Node) -> None:
