@@ -1,7 +1,7 @@
 """The runs of a workflow, put together from the occurrence records of its jobs. Nothing is stored for a run."""
 
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import groupby, islice
 
@@ -122,14 +122,16 @@ class Graph:
         if not self.recurs:
             run = self.coming_run()
             return [run] if run.scheduled_for_ms < before_ms and any(cell.execution for cell in run.cells) else []
-        newest = {job: self._newest(job, before_ms, limit) for job in self.roots or self.jobs}
-        times_ms = sorted({one.scheduled_for_ms for found in newest.values() for one in found}, reverse=True)[:limit]
-        if not times_ms:
+        records = {job: self._newest(job, 0, before_ms, limit) for job in self.roots}
+        times_ms = _newest_times_ms(records.values(), limit)
+        # Retention may have removed the roots' records of a run in which a later step is still running, or has failed.
+        start_ms = times_ms[-1] if len(times_ms) == limit else 0
+        records |= {job: self._newest(job, start_ms, before_ms, limit) for job in self.jobs if job not in records}
+        if not (times_ms := _newest_times_ms(records.values(), limit)):
             return []
-        columns = []
-        for node in self.nodes:
-            records = newest.get(node.job) or self._records(node.job, times_ms[-1], times_ms[0] + 1, limit)
-            columns.append(self._with_backfill(node, _by_time(list(records), times_ms), times_ms))
+        columns = [
+            self._with_backfill(node, _by_time(records.get(node.job, ()), times_ms), times_ms) for node in self.nodes
+        ]
         untold = _Untold(self.view)
         return [self._run(time_ms, [column.get(time_ms) for column in columns], untold) for time_ms in times_ms]
 
@@ -151,9 +153,11 @@ class Graph:
         row = rows.JobRow.unpack(job_row) if job_row else None
         return GraphNode(node_name(view, self.id, position), job, row, wait, upstreams)
 
-    def _newest(self, job: int, before_ms: int, limit: int) -> list[OccurrenceRecord]:
+    def _newest(self, job: int, start_ms: int, before_ms: int, limit: int) -> list[OccurrenceRecord]:
         """The records of a job's newest `limit` times."""
-        by_time = groupby(self._records(job, 0, before_ms, limit + 1), key=lambda record: record.scheduled_for_ms)
+        by_time = groupby(
+            self._records(job, start_ms, before_ms, limit + 1), key=lambda record: record.scheduled_for_ms
+        )
         return [record for _, records in islice(by_time, limit) for record in records]
 
     def _with_backfill(self, node: GraphNode, cells: dict[int, Cell], times_ms: Sequence[int]) -> dict[int, Cell]:
@@ -178,10 +182,19 @@ class Graph:
             execution_row = ExecutionReader(self.view).get(keys.pack_id(node.row.last_execution))
             if execution_row is not None:
                 execution = execution_record(self.view, node.row.last_execution, execution_row, {})
+                if self._has_missed_deadline(execution.row):
+                    return Cell(states.RUN_STATE_SKIPPED, execution, execution_pb2.SKIP_REASON_START_DEADLINE)
                 return Cell(_OF_EXECUTION[execution.row.status], execution)
             if node.row.state == rows.JOB_HELD and self._instance(node, 0).state == InstanceState.UNMET:
                 return Cell(states.RUN_STATE_UPSTREAM_FAILED)
         return _unfired(node)
+
+    def _has_missed_deadline(self, row: rows.ExecutionRow) -> bool:
+        """A start deadline cancels the execution, and records its time as skipped."""
+        if row.status != ExecutionState.CANCELLED or row.attempt:
+            return False
+        records = self._records(row.job, row.scheduled_for_ms, row.scheduled_for_ms + 1, 1)
+        return any(record.skipped == execution_pb2.SKIP_REASON_START_DEADLINE for record in records)
 
     def _run(self, time_ms: int, cells: list[Cell | None], untold: "_Untold") -> Run:
         """Fills in the steps without a record: they wait only if the run can still reach them."""
@@ -259,6 +272,10 @@ def _unfired(node: GraphNode) -> Cell:
     if node.row is None:
         return Cell(states.RUN_STATE_NO_RECORD)
     return Cell(_OF_UNFIRED_JOB.get(node.row.state, states.RUN_STATE_WAITING))
+
+
+def _newest_times_ms(records: Iterable[Sequence[OccurrenceRecord]], limit: int) -> list[int]:
+    return sorted({one.scheduled_for_ms for of_job in records for one in of_job}, reverse=True)[:limit]
 
 
 def _by_time(records: Sequence[OccurrenceRecord], times_ms: Sequence[int]) -> dict[int, Cell]:

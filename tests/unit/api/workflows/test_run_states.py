@@ -267,3 +267,29 @@ async def test_a_run_goes_on_while_the_backfill_of_a_root_owes_its_tick(api: Api
     assert (await sdk.explain(3, when=START + 2 * MINUTE)).reason == "UPSTREAM_UNFINISHED"
     await sdk.cancel_backfill(owing.id)
     assert await run(sdk, 2) == "SKIPPED: SUCCEEDED SKIPPED UPSTREAM_FAILED"
+
+
+@pytest.mark.parametrize("state", ["RUNNING", "FAILED"])
+async def test_a_run_outlasts_the_record_of_its_root(api: Api, sdk: Client, state: str) -> None:
+    await create(sdk, step("a", cron="0 0 1 1 *"), step("b", "a"), step("c", "b"))
+    time = await sdk.trigger_workflow("etl")
+    for _step in "ab":
+        api.core.succeed(lease(api))
+    leased = lease(api)
+    if state == "FAILED":
+        api.core.fail(leased)
+    expire(api)
+    found = await sdk.workflow_run("etl", time, linearizable=True)
+    assert [node.state for node in found.nodes] == ["NO_RECORD", "SUCCEEDED", state]
+    assert [(one.scheduled_for, one.state) async for one in sdk.workflow_runs("etl")] == [(time, state)]
+
+
+@pytest.mark.parametrize("root", [{"every": MINUTE}, {"delay": MINUTE}])
+async def test_a_missed_start_deadline_is_a_skip(api: Api, sdk: Client, root: dict[str, Any]) -> None:
+    await create(sdk, step("a", start_deadline=MINUTE / 6, **root), step("b", "a"))
+    api.core.now_ms += 60_000
+    api.core.fire()
+    api.core.now_ms += 20_000
+    api.core.apply(command_pb2.Command(tick=command_pb2.Tick(limit=100)))
+    assert await run(sdk) == "SKIPPED: SKIPPED UPSTREAM_FAILED"
+    assert (await sdk.get_workflow("etl")).state != "CANCELLED"
