@@ -15,6 +15,7 @@ from raftsched.state.queries.executions import execution_record
 from raftsched.state.queries.jobs import JobRecord, get_job
 from raftsched.state.queries.occurrences import OccurrencePosition, list_occurrences
 from raftsched.state.queries.search.executions import chain
+from raftsched.state.queries.workflow_runs import Graph
 from raftsched.store import keys, rows
 from raftsched.store.jobs import declared_keys, leaving, namesakes
 from raftsched.v1 import job_pb2
@@ -90,7 +91,8 @@ def explain_state(scene: Scene, job: JobRecord) -> list[Explanation]:
         case rows.JOB_PAUSED | rows.JOB_HELD:
             record = last_pause(scene.view, job.id, job.paused_ms)
             paused = pause_words(scene, job.paused_ms, caller_name(record.caller) if record else "", job.pause_note)
-            found = say("JOB_PAUSED", f"{name} {paused}", "resume the job", f"job resume {job.id}")
+            kind, number = ("workflow", job.workflow) if _is_paused_whole(scene, job.workflow) else ("job", job.id)
+            found = say("JOB_PAUSED", f"{name} {paused}", f"resume the {kind}", f"{kind} resume {number}")
         case rows.JOB_CANCELLED:
             summary = f"{name} was cancelled on {scene.at(job.row.cancelled_ms)}"
             found = say("CANCELLED", summary, "register the job again", f"audit --job {job.id}")
@@ -106,6 +108,13 @@ def explain_state(scene: Scene, job: JobRecord) -> list[Explanation]:
         case _:
             return []
     return [found]
+
+
+def _is_paused_whole(scene: Scene, workflow: int) -> bool:
+    """Whether several steps are paused and no other waits. Resuming only one of them would not let a run finish."""
+    states = [row.state for row in Graph(scene.view, workflow).jobs.values()] if workflow else []
+    has_waiting = any(state in (rows.JOB_WAITING, rows.JOB_STARVED, rows.JOB_BLOCKED) for state in states)
+    return not has_waiting and sum(state in rows.PAUSED_STATES for state in states) > 1
 
 
 def _retired(scene: Scene, job: JobRecord, name: str) -> Explanation | None:
@@ -158,4 +167,7 @@ def _waiting(scene: Scene, job: JobRecord, name: str) -> list[Explanation]:
         # A triggered one-off would run again at its time.
         command = f"job reschedule {job.id} --run-at now"
         return [say("NOT_DUE", summary, "reschedule the job to run it now", command, until_ms=due_ms)]
+    if job.workflow and len(Graph(scene.view, job.workflow).roots) > 1:
+        remedy = "trigger its workflow to run it now, because a step that joins the roots needs a run of each"
+        return [say("NOT_DUE", summary, remedy, f"workflow get {job.workflow}", until_ms=due_ms)]
     return [say("NOT_DUE", summary, "trigger the job to run it now", f"job trigger {job.id}", until_ms=due_ms)]

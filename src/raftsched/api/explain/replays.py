@@ -2,6 +2,7 @@
 
 from raftsched.api.explain.scene import Scene
 from raftsched.model import levels
+from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.executions import ExecutionRecord, get_execution
 from raftsched.state.queries.search.executions import dead_letters
 from raftsched.state.queries.search.steps import take
@@ -34,9 +35,13 @@ def dead_letter_advice(scene: Scene, record: ExecutionRecord) -> tuple[str, str]
 
 
 def may_succeed(scene: Scene, execution: int) -> bool:
-    """Whether a failed execution can still be made up for by a replay, or has a replay."""
+    """Whether a failed execution can still be made up for by a replay, or has a replay that was not given up."""
     record = get_execution(scene.view, execution)
-    return record is not None and record.row.replayed_as != rows.DISCARDED and not _is_over(scene, record.row.job)
+    while record is not None and record.row.replayed_as not in (0, rows.DISCARDED):
+        record = get_execution(scene.view, record.row.replayed_as)
+    if record is None or record.row.replayed_as == rows.DISCARDED or record.row.status == ExecutionState.CANCELLED:
+        return False
+    return not _is_over(scene, record.row.job)
 
 
 def _is_over(scene: Scene, job: int) -> bool:

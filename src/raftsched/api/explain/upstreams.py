@@ -1,5 +1,7 @@
 """Explains a job that depends on others, by the upstreams that its rule still lacks."""
 
+from enum import IntEnum
+
 from raftsched.api.explain.replays import may_succeed
 from raftsched.api.explain.scene import MOST_BLOCKING, Scene, say
 from raftsched.model.dag import Rule
@@ -14,6 +16,21 @@ from raftsched.v1.explain_pb2 import Explanation
 # The upstreams among which one is looked for that may still end.
 _MOST_SEARCHED = 200
 _TICKING = (rows.JOB_WAITING, rows.JOB_STARVED, rows.JOB_PAUSED)
+
+
+class _Prospect(IntEnum):
+    """The hope that an upstream still succeeds, from the worst to the best."""
+
+    NONE = 0
+    UNKNOWN = 1
+    REPLAY = 2
+
+
+_REMEDIES = {
+    _Prospect.NONE: "a replay cannot bring it back, so only a new run can make up for it",
+    _Prospect.UNKNOWN: "find out why the upstream did not run",
+    _Prospect.REPLAY: "a successful replay of the failure lets it run",
+}
 
 
 def open_instance_ms(scene: Scene, job: JobRecord, before_ms: int = keys.MAX_MS) -> int:
@@ -77,24 +94,30 @@ def failed_upstreams(scene: Scene, job: JobRecord, instance_ms: int, subject: st
     outcomes = _outcomes(scene, job, instance_ms)
     failed = [upstream for upstream, outcome in outcomes.items() if outcome.ended == Ended.FAILED]
     skipped = [upstream for upstream, outcome in outcomes.items() if outcome.ended in (Ended.SKIPPED, Ended.LEFT_OUT)]
+    if job.profile.dependency_rule == Rule.NONE_FAILED:
+        skipped = []
     causes = [f"{scene.jobs(jobs)} {verb}" for jobs, verb in ((failed, "failed"), (skipped, "did not run")) if jobs]
     blocking = (failed + skipped or list(outcomes))[:MOST_BLOCKING]
     executions = [outcomes[upstream].execution for upstream in failed if outcomes[upstream].execution]
-    cause = next((upstream for upstream in failed if outcomes[upstream].execution), blocking[0])
-    if not executions or (skipped and job.profile.dependency_rule == Rule.ALL_SUCCESS):
-        remedy = "find out why the upstream did not run"
-    elif scene.job_state(job.id) != rows.JOB_CANCELLED and all(may_succeed(scene, one) for one in executions):
-        remedy = "a successful replay of the failure lets it run"
-    else:
-        remedy = "a replay cannot bring it back, so only a new run can make up for it"
+    # One upstream is enough for any_success, so its best prospect counts. For other rules the worst one does.
+    choose = max if job.profile.dependency_rule == Rule.ANY_SUCCESS else min
+    cause = choose(failed + skipped or blocking, key=lambda upstream: _prospect(scene, job, outcomes[upstream]))
+    remedy = _REMEDIES[_prospect(scene, job, outcomes[cause])]
     return say(
         "UPSTREAM_FAILED",
         f"{subject} because {listed(causes or ['an upstream did not succeed'])}, and its rule is {_rule(job)}",
         remedy,
-        scene.ask_about(cause, outcomes[cause].execution if failed else 0),
+        scene.ask_about(cause, outcomes[cause].execution if cause in failed else 0),
         blocking_job_ids=blocking,
         blocking_execution_ids=executions[:MOST_BLOCKING],
     )
+
+
+def _prospect(scene: Scene, job: JobRecord, outcome: Outcome) -> _Prospect:
+    if outcome.ended != Ended.FAILED or not outcome.execution:
+        return _Prospect.UNKNOWN
+    is_open = job.row.state != rows.JOB_CANCELLED and may_succeed(scene, outcome.execution)
+    return _Prospect.REPLAY if is_open else _Prospect.NONE
 
 
 def _absent_roots(scene: Scene, job: JobRecord, instance_ms: int) -> list[int]:

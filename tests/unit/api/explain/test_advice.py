@@ -2,6 +2,8 @@
 
 from datetime import timedelta
 
+import pytest
+
 from raftsched.client import DependencyRule, JobSpec, Node, WorkflowSpec
 from raftsched.internal.v1 import command_pb2
 from tests.unit.api.desk import Desk
@@ -97,3 +99,60 @@ async def test_no_trigger_is_advised_that_the_run_of_a_pruned_namesake_forbids(a
     assert not (await why(desk, heir.id, "NOT_DUE")).command
     desk.core.succeed(leased)
     assert (await why(desk, heir.id, "NOT_DUE")).command == f"raftsched job trigger {heir.id}"
+
+
+async def test_a_cancelled_replay_is_not_promised_to_bring_a_follower_back(desk: Desk) -> None:
+    follower = await desk.create(depends_on=[await desk.create()])
+    desk.core.fail(leased := desk.lease_after(seconds=0))
+    (replay,) = await desk.client.replay(list(leased.executions))
+    assert "successful replay" in (await why(desk, follower, "UPSTREAM_FAILED")).remedy
+    await desk.client.cancel_execution(replay)
+    assert "cannot bring it back" in (await why(desk, follower, "UPSTREAM_FAILED")).remedy
+
+
+@pytest.mark.parametrize(
+    ("rule", "remedy", "place"), [("ANY_SUCCESS", "successful replay", 1), ("ALL_SUCCESS", "cannot bring it back", 0)]
+)
+async def test_the_rule_decides_whether_one_replay_is_enough(desk: Desk, rule: str, remedy: str, place: int) -> None:
+    follower = await desk.create(depends_on=[await desk.create(), await desk.create()], rule=DependencyRule(rule))
+    desk.core.fail(leased := desk.lease_after(seconds=0))
+    await desk.client.discard([leased.executions[0]])
+    answer = await why(desk, follower, "UPSTREAM_FAILED")
+    assert remedy in answer.remedy
+    assert answer.command == f"raftsched why --execution {leased.executions[place]}"
+
+
+async def test_no_replay_is_promised_to_suffice_while_another_upstream_cannot_run(desk: Desk) -> None:
+    first, dead = await desk.create(), await desk.create()
+    unmet = await desk.create(depends_on=[first])
+    join = await desk.create(depends_on=[dead, unmet])
+    desk.core.fail(desk.lease_after(seconds=0))
+    answer = await why(desk, join, "UPSTREAM_FAILED")
+    assert (answer.remedy, answer.command) == ("Find out why the upstream did not run.", f"raftsched why {unmet}")
+
+
+async def test_a_skip_is_not_blamed_under_none_failed(desk: Desk) -> None:
+    dead, skipped = await desk.create(), await desk.create(delay=timedelta(1))
+    follower = await desk.create(depends_on=[dead, skipped], rule=DependencyRule.NONE_FAILED)
+    await desk.client.cancel(skipped)
+    desk.core.fail(desk.lease_after(seconds=0))
+    await why(desk, follower, "UPSTREAM_FAILED", f"because job {dead} failed, and its rule")
+
+
+async def test_a_step_is_resumed_in_the_way_that_it_was_paused(desk: Desk) -> None:
+    steps = [Node("a", JobSpec("h", cron=HOURLY)), Node("b", JobSpec("h"), depends_on=["a"])]
+    flow = await desk.client.ensure_workflow(WorkflowSpec("etl", steps))
+    step = flow.id + 1
+    await desk.client.pause_workflow(flow.id)
+    assert (await why(desk, step, "JOB_PAUSED")).command == f"raftsched workflow resume {flow.id}"
+    await desk.client.resume_workflow(flow.id)
+    await desk.client.pause(step)
+    assert (await why(desk, step, "JOB_PAUSED")).command == f"raftsched job resume {step}"
+
+
+async def test_no_trigger_of_one_root_is_advised_that_would_leave_the_join_out(desk: Desk) -> None:
+    roots = [Node(name, JobSpec("h", cron=HOURLY)) for name in "ab"]
+    flow = await desk.client.create_workflow([*roots, Node("join", JobSpec("h"), depends_on=["a", "b"])])
+    answer = await why(desk, flow.id, "NOT_DUE NO_WORKER")
+    assert answer.remedy.startswith("Trigger its workflow")
+    assert answer.command == f"raftsched workflow get {flow.id}"
