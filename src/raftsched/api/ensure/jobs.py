@@ -96,7 +96,7 @@ def _compare(plan: Plan, stored: JobRecord, upstreams: Upstreams, ground: Ground
     # An interrupted apply may have left the job held.
     is_held = leaving.mark_of(ground.view, keys.pack_id(stored.id)) == leaving.HELD
     if old != new or is_held or _changes_kind(stored, job, ground) or compared.ends_schedule(ground):
-        plan.create(_creation(job, ground), apply_pb2.ENSURE_OUTCOME_REPLACED)
+        plan.create(_creation(compared.job, ground), apply_pb2.ENSURE_OUTCOME_REPLACED)
         if plan.result.paused:
             plan.change.pauses.add(note=stored.pause_note)
     elif compared.differences:

@@ -17,6 +17,7 @@ from raftsched.client import (
     OverlapPolicy,
     RetryPolicy,
 )
+from raftsched.internal.v1 import command_pb2
 from raftsched.state.rules.jobs import declarations
 from tests.unit.api.ensure.ensure_support import (
     MINUTE,
@@ -171,3 +172,17 @@ async def test_errors_name_the_field_for_new_and_stored_jobs(sdk: Client, wrong:
             await sdk.ensure_job(replace(NIGHTLY, **wrong))
         assert caught.value.field == f"job.{field}"
         await sdk.ensure_job(NIGHTLY)
+
+
+@pytest.mark.parametrize("kind", ["cron", "every"])
+async def test_another_schedule_does_not_renew_a_relative_end(api: Api, sdk: Client, kind: str) -> None:
+    first, second = ({kind: f"*/{count} * * * *" if kind == "cron" else count * MINUTE} for count in (1, 2))
+    trial = JobSpec("trial", name="trial", end=3 * MINUTE)
+    await sdk.ensure_job(replace(trial, **first))  # type: ignore[arg-type]
+    run_all(api, 600)
+    api.core.apply(command_pb2.Command(tick=command_pb2.Tick(limit=100)))
+    changed = replace(trial, **second)  # type: ignore[arg-type]
+    job = (await sdk.ensure_job(changed)).job
+    assert job is not None
+    assert (job.state, job.end) == ("COMPLETED", START + 3 * MINUTE)
+    assert not (await sdk.ensure_job(changed)).changed
