@@ -6,7 +6,7 @@ from raftsched.api.calls import validate
 from raftsched.api.jobs.convert import CommandBuilder
 from raftsched.api.jobs.dependencies import WaitsFor, check_count, checked_rule
 from raftsched.api.jobs.settings import DEFAULT_NAMESPACE
-from raftsched.api.schedules.recurrence import no_calendar
+from raftsched.api.schedules.recurrence import is_hashed_cron, no_calendar, resolve_hashed
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits
 from raftsched.model.dag import indexed, ordered
@@ -51,7 +51,10 @@ def create_workflow_command(
 
 
 def check_graph(nodes: Sequence[workflow_pb2.WorkflowNode]) -> tuple[list[str], list[list[int]]]:
-    """Checks names, edges and roots. Returns the names, and each step's upstreams by position."""
+    """Checks names, edges and roots. Returns the names, and each step's upstreams by position.
+
+    Several roots get the first root's number in place of each H, since they must share their ticks.
+    """
     if not nodes:
         raise InvalidField("at least one step is required", field="nodes")
     if len(nodes) > limits.WORKFLOW_MAX_NODES:
@@ -63,6 +66,7 @@ def check_graph(nodes: Sequence[workflow_pb2.WorkflowNode]) -> tuple[list[str], 
     names = _names(nodes)
     upstreams = _upstreams(nodes, names)
     _check_roots(nodes)
+    _share_hashed(nodes)
     return names, upstreams
 
 
@@ -122,3 +126,16 @@ def _check_roots(nodes: Sequence[workflow_pb2.WorkflowNode]) -> None:
                     f"differs from that of the root {first[0]!r}; a tick of one schedule runs the whole workflow",
                     field=f"{field}.{kind}",
                 )
+
+
+def _share_hashed(nodes: Sequence[workflow_pb2.WorkflowNode]) -> None:
+    first, *others = (number for number, node in enumerate(nodes) if not node.depends_on)
+    if not others or not is_hashed_cron(nodes[first].job.cron):
+        return
+    try:
+        resolve_hashed(nodes[first].job)
+    except InvalidField as error:
+        error.field = f"nodes[{first}].job.{error.field}"
+        raise
+    for number in others:
+        nodes[number].job.cron.CopyFrom(nodes[first].job.cron)

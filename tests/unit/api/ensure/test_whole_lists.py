@@ -140,3 +140,14 @@ async def test_a_chain_is_applied_and_pruned_at_level_2(tmp_path: Path) -> None:
         assert run_all(api, 60) == [("a", 60), ("b", 60)]
         assert await outcomes(sdk, []) == {"a": "PRUNED", "b": "PRUNED"}
         assert run_all(api, 60) == []
+
+
+@pytest.mark.parametrize("is_named", [False, True])
+async def test_the_roots_of_a_workflow_share_a_hashed_time(api: Api, sdk: Client, is_named: bool) -> None:
+    roots = [Node(name, JobSpec(name, cron="H * * * *")) for name in "ab"]
+    flow = WorkflowSpec("w", [*roots, Node("join", JobSpec("join"), depends_on=["a", "b"])])
+    if is_named:
+        assert [(await sdk.ensure_workflow(flow)).outcome for _ in range(2)] == ["CREATED", "UNCHANGED"]
+    else:
+        assert [(await sdk.create_workflow(flow.nodes, request_id="r")).id for _ in range(2)] == [1, 1]
+    assert sorted(handler for handler, _ in run_all(api, 3_600)) == ["a", "b", "join"]
