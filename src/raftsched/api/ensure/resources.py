@@ -155,19 +155,21 @@ def _resources(request: apply_pb2.ApplyRequest, ground: Ground) -> Iterator[Reso
             bool(job.cron.calendars),
         )
     for number, workflow in enumerate(request.workflows):
-        with within(path := f"workflows[{number}]"):
+        with within(f"workflows[{number}]"):
             _settle_namespace(workflow, namespace)
             _check_name(workflow.name)
             for position, node in enumerate(workflow.nodes):
                 with within(f"nodes[{position}].job"):
                     _settle_namespace(node.job, namespace)
+    places = stages.of_workflows(request, ground.view)
+    for number, (workflow, stage) in enumerate(zip(request.workflows, places, strict=True)):
         uses_calendars = any(node.job.cron.calendars for node in workflow.nodes)
         yield Resource(
-            path,
+            f"workflows[{number}]",
             key(apply_pb2.RESOURCE_KIND_WORKFLOW, namespace, workflow.name),
             plan_workflow,
             workflow,
-            stages.WORKFLOWS,
+            stage,
             uses_calendars,
         )
 

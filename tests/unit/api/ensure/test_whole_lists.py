@@ -13,6 +13,7 @@ from raftsched.client import (
     InvalidField,
     JobSpec,
     JobStateForbids,
+    NameTaken,
     Node,
     WorkflowNotFound,
     WorkflowSpec,
@@ -151,3 +152,18 @@ async def test_the_roots_of_a_workflow_share_a_hashed_time(api: Api, sdk: Client
     else:
         assert [(await sdk.create_workflow(flow.nodes, request_id="r")).id for _ in range(2)] == [1, 1]
     assert sorted(handler for handler, _ in run_all(api, 3_600)) == ["a", "b", "join"]
+
+
+async def test_a_named_step_moves_to_a_workflow_earlier_in_the_list(api: Api, sdk: Client) -> None:
+    def flows(**steps: str) -> list[WorkflowSpec]:
+        return [
+            WorkflowSpec(name, [Node(step, replace(A, handler=step, name=step)) for step in steps[name]])
+            for name in steps
+        ]
+
+    await outcomes(sdk, flows(u="a", v="bc", w="de"))
+    for dry_run in (True, False):
+        assert set((await outcomes(sdk, flows(u="ab", v="cd", w="e"), dry_run=dry_run)).values()) == {"REPLACED"}
+    assert sorted(handler for handler, _ in run_all(api, 60)) == [*"abcde"]
+    with pytest.raises(NameTaken):
+        await outcomes(sdk, flows(u="ac", v="bd", w="e"))
