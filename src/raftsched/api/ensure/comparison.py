@@ -6,6 +6,7 @@ A stored job shows neither its delays nor its interval's start. Its declaration 
 from collections.abc import Iterable
 from dataclasses import replace
 from functools import cached_property
+from itertools import islice
 
 from raftsched.api.calls import validate
 from raftsched.api.ensure import differences
@@ -20,8 +21,10 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits
 from raftsched.model.errors import InvalidField
 from raftsched.model.job_settings import SETTINGS
+from raftsched.model.transitions import TERMINAL
+from raftsched.state.commands.update import check_payloads_kept
 from raftsched.state.queries.jobs import JobRecord
-from raftsched.state.rules.occurrences.calendars import FindCalendar
+from raftsched.state.queries.search.executions import chain
 from raftsched.store import rows
 from raftsched.v1 import apply_pb2, job_pb2
 
@@ -137,19 +140,30 @@ class Comparison:
         builder.add(self.job)
         return builder.finish("", "").create_jobs.schedules[0].has_ended
 
-    def update(self, find: FindCalendar) -> command_pb2.UpdateJob:
-        """Raises InvalidField, with fields relative to the job."""
+    def update(self, ground: Ground) -> command_pb2.UpdateJob:
+        """Raises InvalidField, with fields relative to the job, and JobStateForbids."""
         request = job_pb2.UpdateJobRequest(job=self.job)
         request.update_mask.paths.extend(_MASK)
         if self.changes_schedule:
             request.update_mask.paths.append(self.job.WhichOneof("schedule") or "")
         stored = job_message(self._stored)
         try:
-            update = update_command(stored, request, self._now_ms, find)
+            update = update_command(stored, request, self._now_ms, ground.find_calendar)
         except InvalidField as error:
             error.field = error.field.removeprefix("job.")
             raise
+        if update and update.changes_payload and self._stored.profile.overlap == job_pb2.OVERLAP_POLICY_ALLOW:
+            # The state machine's refusal would come when other resources have changed already.
+            check_payloads_kept(stored.id, self._count_payload_users(ground))
         return update or command_pb2.UpdateJob(job=stored.id, etag=stored.etag)
+
+    def _count_payload_users(self, ground: Ground) -> int:
+        links = islice(chain(ground.view, self._stored.id, self._stored.row.last_execution), limits.HISTORY_SEARCH_MAX)
+        return sum(
+            row[rows.EXECUTION_STATUS] not in TERMINAL and not row[rows.EXECUTION_CAUSE] & rows.OWN_PAYLOAD
+            for _, row, _ in links
+            if row is not None
+        )
 
     def _wanted_schedule(self) -> command_pb2.Schedule | None:
         job = self.job

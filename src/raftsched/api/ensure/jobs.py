@@ -100,7 +100,7 @@ def _compare(plan: Plan, stored: JobRecord, upstreams: Upstreams, ground: Ground
         if plan.result.paused:
             plan.change.pauses.add(note=stored.pause_note)
     elif compared.differences:
-        plan.change.updates.append(compared.update(ground.find_calendar))
+        plan.change.updates.append(compared.update(ground))
 
 
 def _changes_kind(stored: JobRecord, job: job_pb2.Job, ground: Ground) -> bool:

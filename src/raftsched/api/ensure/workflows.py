@@ -131,7 +131,7 @@ def _compare(plan: Plan, nodes: Nodes, stored: Mapping[str, NodeRecord], ground:
         return
     for number, one in changed.items():
         with within(f"nodes[{number}].job"):
-            plan.change.updates.append(one.update(ground.find_calendar))
+            plan.change.updates.append(one.update(ground))
 
 
 def _lost_ticks(

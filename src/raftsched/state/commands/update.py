@@ -100,10 +100,15 @@ def check_update(context: ApplyContext, command: command_pb2.UpdateJob) -> None:
     if not command.HasField("settings"):
         return
     _check(context, command, job_key, job_row)
-    if command.changes_payload and len(_with_its_payload(context, job_key, job_row)) > KEEP_PAYLOADS:
+    if command.changes_payload:
+        check_payloads_kept(command.job, len(_with_its_payload(context, job_key, job_row)))
+
+
+def check_payloads_kept(job: int, count: int) -> None:
+    """Raises JobStateForbids if too many executions would need a copy of the old payload."""
+    if count > KEEP_PAYLOADS:
         raise JobStateForbids(
-            f"more than {KEEP_PAYLOADS} executions under way need the payload that they were fired with",
-            job=str(command.job),
+            f"more than {KEEP_PAYLOADS} executions under way need the payload that they were fired with", job=str(job)
         )
 
 

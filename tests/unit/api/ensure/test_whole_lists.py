@@ -15,10 +15,12 @@ from raftsched.client import (
     JobStateForbids,
     NameTaken,
     Node,
+    OverlapPolicy,
     WorkflowNotFound,
     WorkflowSpec,
 )
 from raftsched.client.calls import ensure_calls
+from raftsched.state.commands import update
 from tests.unit.api.ensure.ensure_support import MINUTE, START, differences, etl, expire, follower, outcomes, run_all
 from tests.unit.api.support import Api, running_api
 
@@ -167,3 +169,23 @@ async def test_a_named_step_moves_to_a_workflow_earlier_in_the_list(api: Api, sd
     assert sorted(handler for handler, _ in run_all(api, 60)) == [*"abcde"]
     with pytest.raises(NameTaken):
         await outcomes(sdk, flows(u="ac", v="bd", w="e"))
+
+
+@pytest.mark.parametrize("is_step", [False, True])
+async def test_a_payload_that_a_backlog_needs_stops_every_change(
+    api: Api, sdk: Client, is_step: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def specs(payload: str) -> list[Any]:
+        busy = replace(A, payload=payload, overlap=OverlapPolicy.ALLOW)
+        return [replace(A2, payload=payload), WorkflowSpec("w", [Node("a", busy)]) if is_step else busy]
+
+    monkeypatch.setattr(update, "KEEP_PAYLOADS", 1)
+    await outcomes(sdk, specs("old"))
+    for _ in range(2):
+        await sdk.trigger("a")
+    for dry_run in (True, False):
+        with pytest.raises(JobStateForbids, match="need the payload"):
+            await outcomes(sdk, specs("new"), dry_run=dry_run)
+    assert (await sdk.get("a2")).payload == b"old"
+    run_all(api)
+    assert set((await outcomes(sdk, specs("new"))).values()) == {"UPDATED"}
