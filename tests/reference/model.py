@@ -143,8 +143,8 @@ class Model:
         """Cancels a job by force. A job that has had its only run keeps the state of that run."""
         if job.is_cancelled:
             return
-        # The dropped occurrences of a cancelled job begin none of its followers'.
-        self.drop_queued(job, may_begin=False)
+        # Followers hear of the dropped occurrences only through the cancel.
+        self.drop_queued(job, is_told=False)
         for execution in job.unfinished:
             self._end(execution, "CANCELLED")
         if not job.has_fired:
@@ -274,15 +274,15 @@ class Model:
 
     # --- occurrences ---
 
-    def skip(self, job: Job, time_ms: int, *, may_begin: bool = True) -> None:
+    def skip(self, job: Job, time_ms: int, *, is_told: bool = True) -> None:
         self.counts[job.spec.namespace, "skipped"] += 1
         job.skipped.add(time_ms)
-        if job.upstreams or not job.recurs:
-            self._news.append(News(job, time_ms, "skipped", may_begin and time_ms not in job.revived))
+        if is_told and (job.upstreams or not job.recurs):
+            self._news.append(News(job, time_ms, "skipped", time_ms not in job.revived))
 
-    def drop_queued(self, job: Job, *, may_begin: bool = True) -> None:
+    def drop_queued(self, job: Job, *, is_told: bool = True) -> None:
         while job.queued:
-            self.skip(job, job.queued.pop(0).time_ms, may_begin=may_begin)
+            self.skip(job, job.queued.pop(0).time_ms, is_told=is_told)
 
     def drop_due(self, job: Job) -> None:
         """Records the due times as skipped, and ends the schedule."""
@@ -378,7 +378,8 @@ class Model:
             return False
         if job.is_cancelled:
             # Followers hear of a cancel after the ends of the job's executions.
-            return (time_ms in job.skipped and not job.is_gone) or not any(news.job is job for news in self._news)
+            has_skipped = time_ms in job.skipped and not (job.is_gone or job.upstreams)
+            return has_skipped or not any(news.job is job for news in self._news)
         if not job.upstreams:
             return time_ms in job.skipped
         # A finished occurrence is forgotten, so a later follower goes by the recorded skips above it.
