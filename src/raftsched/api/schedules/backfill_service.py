@@ -13,7 +13,6 @@ from raftsched.api.core_gate import CoreGate
 from raftsched.api.jobs.lifecycle import found
 from raftsched.api.jobs.messages import duration, timestamp
 from raftsched.api.jobs.names import resolve_job
-from raftsched.api.schedules.earlier_runs import not_run_before
 from raftsched.api.search.paging import Listing, Paging
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits
@@ -176,8 +175,7 @@ class BackfillService(backfill_pb2_grpc.BackfillServiceServicer):
                 raise
         if not ticks_ms:
             raise InvalidField(
-                "the job has no scheduled time in this range that its schedule has already passed, and that no "
-                "earlier job of its name has run",
+                "the job has no scheduled time in this range that its schedule has already passed",
                 field="backfill.start",
             )
         profile = command_pb2.Profile()
@@ -189,7 +187,7 @@ class BackfillService(backfill_pb2_grpc.BackfillServiceServicer):
 
 
 def _ticks(view: View, job: JobRecord, start_ms: int, end_ms: int, now_ms: int) -> Sequence[int]:
-    """The range's passed times that no earlier job of the name has run. Raises JobStateForbids and InvalidField."""
+    """The scheduled times of the range that the job's schedule is past. Raises JobStateForbids and InvalidField."""
     if job.schedule is None or job.row.state == rows.JOB_CANCELLED:
         raise JobStateForbids("only a recurring job that is not cancelled can be backfilled", job_id=str(job.id))
     scheduled_for_ms = job.row.scheduled_for_ms
@@ -217,7 +215,7 @@ def _ticks(view: View, job: JobRecord, start_ms: int, end_ms: int, now_ms: int) 
             field="end",
             limit=str(limits.BACKFILL_MAX_TICKS),
         )
-    return not_run_before(view, job, ticks_ms)
+    return ticks_ms
 
 
 def _refuse_output(asked: backfill_pb2.Backfill) -> None:

@@ -2,7 +2,7 @@
 
 The proposer evaluates the schedule; here the times are a list. Times that have run are found by going back through the
 job's executions (backfill_steps.py), so a time runs once, however many backfills name it. A job has one backfill at a
-time, and the jobs that it has replaced count too.
+time.
 """
 
 from dataclasses import replace
@@ -24,7 +24,7 @@ from raftsched.state.rules.firing.backfills import end, pass_over
 from raftsched.state.rules.jobs import checks as job_checks
 from raftsched.state.rules.jobs import lookup as job_lookup
 from raftsched.state.rules.jobs import retired
-from raftsched.state.rules.occurrences import heirs, overlap_queue
+from raftsched.state.rules.occurrences import overlap_queue
 from raftsched.state.rules.requests import idempotency_keys
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.environment import Reader
@@ -148,8 +148,7 @@ def _check_job(
         rows.JOB_SCHEDULE
     ] != keys.pack_small_id(command.job_schedule):
         raise EtagMismatch(job=str(command.job))
-    earlier = [key for key, _ in heirs.earlier_holders(context, job_key)]
-    running = max(_running(context, key) for key in (job_key, *earlier))
+    running = _running(context, job_key)
     if running:
         raise JobStateForbids(
             f"backfill {running} of the job is not done; there is one at a time", job=str(command.job)

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from raftsched.client import BulkKind, Client, JobSpec, JobState, JobStateForbids, Node, RetryPolicy, WorkflowSpec
+from raftsched.client import BulkKind, Client, JobSpec, JobState, JobStateForbids, Node, WorkflowSpec
 from raftsched.internal.v1 import command_pb2
 from tests.unit.api.ensure.ensure_support import MINUTE, START, etl, follower, lease, outcomes, run_all
 from tests.unit.api.search.bulk_leader import Leader
@@ -97,7 +97,6 @@ async def test_a_name_lists_the_backfills_of_replaced_jobs_too(sdk: Client) -> N
     await outcomes(sdk, [flow("a", "b")])
     await begin(sdk)
     await outcomes(sdk, [flow("a", "c")])
-    await sdk.cancel_backfill(1)
     await sdk.create_backfill("a", START - 5 * YEAR, START - 4 * YEAR)
     assert [one.job_id async for one in sdk.backfills("a", page_size=1)] == [3, 1]
     assert [one.job_id async for one in sdk.backfills(3)] == [3]
@@ -162,29 +161,3 @@ async def test_why_advises_no_backfill_or_trigger_of_a_job_that_has_ended(api: A
     api.core.now_ms += 365 * 86_400_000
     await (sdk.cancel(1) if end == "cancel" else outcomes(sdk, []))
     assert await remedies() == []
-
-
-@pytest.mark.parametrize("way", ["step", "named step", "rollback"])
-async def test_a_backfill_leaves_out_the_times_that_an_earlier_job_has_run(api: Api, sdk: Client, way: str) -> None:
-    root = JobSpec("a", name=None if way == "step" else "a", cron="* * * * *", retry=RetryPolicy(max_attempts=1))
-    old, new = ([WorkflowSpec("w", [Node("a", root), Node(last, JobSpec(last), depends_on=["a"])])] for last in "xy")
-    await outcomes(sdk, [root] if way == "rollback" else old)
-    run_all(api, 60)
-    run_all(api, 60, failing=["a"])
-    run_all(api, 60)
-    if way == "rollback":
-        await outcomes(sdk, [])
-    successor = (await sdk.apply([root] if way == "rollback" else new))[0].id
-    preview = await sdk.preview_backfill(successor, START, START + 4 * MINUTE)
-    assert preview.total - preview.passed_over == 2
-    await sdk.create_backfill(successor, START, START + 4 * MINUTE)
-    handlers_run(api)
-    assert [one.scheduled_for async for one in sdk.executions(successor)] == [START + 2 * MINUTE, START]
-
-
-async def test_a_successor_waits_for_the_backfill_of_its_predecessor(sdk: Client) -> None:
-    await outcomes(sdk, [flow("root", "x")])
-    await begin(sdk)
-    await outcomes(sdk, [flow("root", "y")])
-    with pytest.raises(JobStateForbids, match="backfill 1 of the job is not done"):
-        await sdk.create_backfill("a", START - 3 * YEAR, START)
