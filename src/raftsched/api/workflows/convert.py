@@ -53,7 +53,7 @@ def create_workflow_command(
 def check_graph(nodes: Sequence[workflow_pb2.WorkflowNode]) -> tuple[list[str], list[list[int]]]:
     """Checks names, edges and roots. Returns the names, and each step's upstreams by position.
 
-    Several roots get the first root's number in place of each H, since they must share their ticks.
+    Roots must share their ticks, so the root that is first by name resolves each H for all.
     """
     if not nodes:
         raise InvalidField("at least one step is required", field="nodes")
@@ -129,7 +129,8 @@ def _check_roots(nodes: Sequence[workflow_pb2.WorkflowNode]) -> None:
 
 
 def _share_hashed(nodes: Sequence[workflow_pb2.WorkflowNode]) -> None:
-    first, *others = (number for number, node in enumerate(nodes) if not node.depends_on)
+    roots = [number for number, node in enumerate(nodes) if not node.depends_on]
+    first, *others = sorted(roots, key=lambda number: nodes[number].name)
     if not others or not is_hashed_cron(nodes[first].job.cron):
         return
     try:

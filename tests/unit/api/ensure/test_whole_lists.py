@@ -150,7 +150,8 @@ async def test_the_roots_of_a_workflow_share_a_hashed_time(api: Api, sdk: Client
     roots = [Node(name, JobSpec(name, cron="H * * * *")) for name in "ab"]
     flow = WorkflowSpec("w", [*roots, Node("join", JobSpec("join"), depends_on=["a", "b"])])
     if is_named:
-        assert [(await sdk.ensure_workflow(flow)).outcome for _ in range(2)] == ["CREATED", "UNCHANGED"]
+        turned = WorkflowSpec("w", flow.nodes[::-1])
+        assert [(await sdk.ensure_workflow(one)).outcome for one in (flow, turned)] == ["CREATED", "UNCHANGED"]
     else:
         assert [(await sdk.create_workflow(flow.nodes, request_id="r")).id for _ in range(2)] == [1, 1]
     assert sorted(handler for handler, _ in run_all(api, 3_600)) == ["a", "b", "join"]
