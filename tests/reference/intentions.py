@@ -149,9 +149,6 @@ def change_jobs(world: World, step: Step) -> None:
     for job in _in_turns(world, [*keys], verb, holds_workflows=way == "filter"):
         if _change_job(world, step, verb, job, keys[job]) and way == "several":
             _change_earlier_steps(world, verb, job)
-    for job in keys if (verb, way) == ("resume", "filter") else ():
-        # The newest job starts first, which matters to an overlap policy that counts the runs of an earlier holder.
-        world.model.judge(job)
     step.is_audited = any(_has_changed(job, state) for job, state in zip(keys, before, strict=True))
 
 

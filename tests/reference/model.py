@@ -15,6 +15,8 @@ from tests.reference.jobs import ENDS, MINUTE_MS, ONCE, Execution, Job, ms
 MISSED_AFTER_MS = 1_000
 # Successes that are reported together count as finished only after followers have heard of them all.
 _FINISHED = "finished"
+# Resumed jobs decide in the order of their resumes, which matters to an overlap policy that counts an earlier holder.
+_RESUMED = "resumed"
 
 
 class News(NamedTuple):
@@ -122,6 +124,8 @@ class Model:
                 self._release_queue(earlier)
             job.is_paused, job.resumed_ms = False, self.now_ms
             self._start_queued(job)
+            if job.upstreams:
+                self._news.append(News(job, ONCE, _RESUMED, False))
         return job.state not in (*ENDS, "COMPLETED")
 
     def cancel(self, job: Job) -> bool:
@@ -342,7 +346,9 @@ class Model:
 
     def _tell(self, news: News) -> None:
         upstream, time_ms, end, may_begin, number = news
-        if end == _FINISHED:
+        if end == _RESUMED:
+            self.judge(upstream)
+        if end in (_FINISHED, _RESUMED):
             return
         key = time_ms if upstream.recurs else ONCE
         for job in self.followers(upstream):
