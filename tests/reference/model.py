@@ -388,12 +388,12 @@ class Model:
             return has_skipped or not any(news.job is job for news in self._news)
         if not job.upstreams:
             return time_ms in job.skipped
-        # A finished occurrence is forgotten, so a later follower goes by the recorded skips above it.
-        is_skipped_above = all(time_ms in one.skipped for one in job.upstreams if one.recurs)
-        if time_ms in job.heard and not (is_skipped_above and job.is_through_with(time_ms)):
-            # A follower that came after this job's end for the tick has not heard of it.
-            return (job in follower.dried_up or (job.is_dry and not job.is_held)) and time_ms in job.decided
-        return all(self._stays_out(one, time_ms, job) for one in job.upstreams if one.recurs)
+        # A follower that came after this job's end for the tick has not heard of it. A finished occurrence is
+        # forgotten, so that follower goes by the jobs above.
+        if time_ms in job.decided and (job in follower.dried_up or (job.is_dry and not job.is_held)):
+            return True
+        is_known = time_ms in job.heard and not job.is_through_with(time_ms)
+        return not is_known and all(self._stays_out(one, time_ms, job) for one in job.upstreams if one.recurs)
 
     def judge(self, job: Job) -> None:
         for key in sorted(job.heard):
