@@ -166,7 +166,6 @@ class Deployments(Model):
 
     def prune(self, key: Key) -> None:
         """Ends the holder of a name, and the earlier holders that still work."""
-        self.owned.discard(key)
         earlier = sorted({job.workflow or job.id for job in self.predecessors(key)}, reverse=True)
         for jobs in [self.named(key), *map(self.members, earlier)]:
             self._drop_unbegun(jobs)

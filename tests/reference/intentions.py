@@ -107,13 +107,16 @@ def _deploy(world: World, step: Step, way: str, resources: list[Resource]) -> No
     step.targets = [job for name in results for job in model.named((namespace, name))]
     outcomes = model.deploy(namespace, resources, results)
     for key in leaving:
-        outcomes[key[1]] = "PRUNED"
-        model.prune(key)
+        if key[1] in results or not all(job.is_gone for job in model.named(key)):
+            outcomes[key[1]] = "PRUNED"
+            model.prune(key)
+        # The cluster may have forgotten the owner with the name's last job.
+        model.owned.discard(key)
     for one in resources if way != "ensure" else ():
         outcomes[one.name] = model.own((namespace, one.name), outcomes[one.name])
     step.targets += [job for name in results for job in model.named((namespace, name))]
     step.is_audited = any(one.changed for one in results.values())
-    rules.check_outcomes(world, step, outcomes, results)
+    rules.check_outcomes(outcomes, results)
 
 
 # --- changing jobs ---

@@ -36,12 +36,11 @@ def of_reaching(job: Job) -> int:
     return 6 if job.state == "UPSTREAM_FAILED" else 0
 
 
-def check_outcomes(world: World, step: Step, outcomes: Mapping[str, str], results: Mapping[str, Ensured]) -> None:
+def check_outcomes(outcomes: Mapping[str, str], results: Mapping[str, Ensured]) -> None:
     """Rule 3: the call reports what it must have done."""
     for name in sorted({*outcomes, *results}):
         told = results[name].outcome if name in results else None
-        is_forgotten = all(job.is_gone for job in world.model.named((step.namespace, name)))
-        if told != outcomes.get(name) and not (told is None and is_forgotten):
+        if told != outcomes.get(name):
             raise Broken(3, f"{name} is reported as {told}, not as {outcomes.get(name)}")
 
 
