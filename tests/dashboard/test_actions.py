@@ -291,6 +291,21 @@ def test_a_completed_workflow_is_paused_and_cancelled_for_its_backfill(visitor: 
     visitor.sees("Cancelled", within=visitor.heading)
 
 
+def test_a_cancelled_step_leaves_pause_and_cancel_to_the_others(visitor: Visitor, shop: Shop, name: str) -> None:
+    later = {"handler": "warehouse.step", "delay": "3600s"}
+    nodes = [{"name": "fetch", "job": later}, {"name": "load", "job": {"handler": "x"}, "depends_on": ["fetch"]}]
+    shop.call("POST", "workflows:ensure", name=name, nodes=nodes)
+    shop.call("DELETE", f"jobs/{shop.get(f'workflows/{name}/run')['nodes'][0]['job_id']}")
+    assert shop.get(f"workflows/{name}/run")["workflow"]["status"] == "CANCELLED"
+    visitor.open(shop.url, f"workflows/{name}")
+    visitor.press("Pause")
+    visitor.confirm("Pause")
+    visitor.press("Resume")
+    visitor.press(f"Cancel {name}")
+    visitor.confirm("Yes, cancel")
+    until(lambda: shop.get(f"workflows/{name}/run")["nodes"][1]["status"] == "CANCELLED", "the step is cancelled")
+
+
 def test_changes_of_queues_limits_and_calendars(visitor: Visitor, shop: Shop, name: str) -> None:
     visitor.open(shop.url, "limits")
     visitor.press("Set a limit")

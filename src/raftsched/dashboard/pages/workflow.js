@@ -129,10 +129,11 @@ const hasHeldRoot = (nodes) =>
 function actions(workflow, nodes) {
   const { id: workflow_id, status } = workflow;
   const name = workflowName(workflow);
-  // A replay can bring back the steps that a failure has stopped.
-  const mayGoOn = status === "COMPLETED" && workflow.last_run?.counts?.some((one) => one.status === "UPSTREAM_FAILED");
+  const recurs = !!(workflow.cron || workflow.interval);
+  // A replay can bring back the steps that a failure has stopped, even if another step is cancelled.
+  const mayGoOn = !recurs && nodes.some((one) => one.status === "UPSTREAM_FAILED");
   // A schedule that has ended may still have backfills, queued runs and earlier runs under way.
-  const hasEnded = status === "COMPLETED" && !!(workflow.cron || workflow.interval);
+  const hasEnded = status === "COMPLETED" && recurs;
   const isOpen = mayGoOn || hasEnded || (status !== "COMPLETED" && status !== "CANCELLED");
   const replaced = workflow.name ? " Runs of a workflow that this one has replaced go on." : "";
   const effect = `Every step and its unfinished runs are cancelled.${replaced}`;
