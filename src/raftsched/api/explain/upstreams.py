@@ -1,20 +1,25 @@
 """Explains a job that depends on others, by the upstreams that its rule still lacks."""
 
 from enum import IntEnum
+from itertools import islice
 
 from raftsched.api.explain.replays import may_succeed
 from raftsched.api.explain.scene import MOST_BLOCKING, Scene, say
 from raftsched.model.dag import Rule
 from raftsched.model.phrases import listed
-from raftsched.state.queries.backfills import owed_among
+from raftsched.model.transitions import TERMINAL
+from raftsched.state.queries.backfills import owed_among, running_backfill
 from raftsched.state.queries.jobs import JobRecord, get_job
 from raftsched.state.queries.occurrences import OccurrencePosition, list_occurrences
+from raftsched.state.queries.search.executions import chain
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.jobs.graph_rows import Ended, Instance, InstanceState, Outcome
 from raftsched.v1.explain_pb2 import Explanation
 
 # The upstreams among which one is looked for that may still end.
 _MOST_SEARCHED = 200
+# The executions of an upstream among which an unfinished one is looked for.
+_RECENT = 20
 _TICKING = (rows.JOB_WAITING, rows.JOB_STARVED, rows.JOB_PAUSED)
 
 
@@ -64,6 +69,18 @@ def unfinished_upstreams(scene: Scene, job: JobRecord, instance_ms: int) -> Expl
         )
     outcomes = _outcomes(scene, job, instance_ms)
     waiting = [upstream for upstream, outcome in outcomes.items() if outcome.ended == Ended.NONE] or list(outcomes)
+    completed = {} if instance_ms else {one: _completed_roots(scene, one) for one in waiting[:MOST_BLOCKING]}
+    if roots := sorted({root for found in completed.values() for root in found}):
+        waiting = [upstream for upstream in waiting if not completed.get(upstream)]
+        if not waiting or job.profile.dependency_rule != Rule.ANY_SUCCESS:
+            cause = f"{scene.jobs(roots)} {'is' if len(roots) == 1 else 'are'} complete"
+            return say(
+                "UPSTREAM_UNFINISHED",
+                f"{scene.job(job.id)} has no further run because {cause}",
+                "it runs again once that upstream has a new schedule",
+                scene.ask_about(roots[0]),
+                blocking_job_ids=roots[:MOST_BLOCKING],
+            )
     run = f" the run of {scene.at(instance_ms)}" if instance_ms else ""
     return say(
         "UPSTREAM_UNFINISHED",
@@ -140,6 +157,38 @@ def _absent_roots(scene: Scene, job: JobRecord, instance_ms: int) -> list[int]:
         waiting += filter(None, (get_job(scene.view, upstream) for upstream in lacking if upstream not in seen))
         seen.update(lacking)
     return sorted(absent)
+
+
+def _completed_roots(scene: Scene, upstream: int) -> list[int]:
+    """The COMPLETED jobs that an upstream had its ticks from. Empty while it may still bring a tick."""
+    roots: list[int] = []
+    waiting, seen = [upstream], {upstream}
+    while waiting:
+        job = get_job(scene.view, waiting.pop())
+        if (
+            job is None
+            or job.row.state == rows.JOB_CANCELLED
+            or not (job.schedule or (job.wait and job.wait.recurring))
+        ):
+            continue
+        if len(seen) > _MOST_SEARCHED or _has_work(scene, job):
+            return []
+        if job.wait is not None:
+            waiting += (new := set(id_columns.unpack_ids(job.wait.upstreams)) - seen)
+            seen |= new
+        elif job.row.state == rows.JOB_COMPLETED:
+            roots.append(job.id)
+        else:
+            return []
+    return roots
+
+
+def _has_work(scene: Scene, job: JobRecord) -> bool:
+    """Whether the job has a backfill, an open instance, or a recent run that is unfinished."""
+    if running_backfill(scene.view, job.id) or open_instance_ms(scene, job):
+        return True
+    links = islice(chain(scene.view, job.id, job.row.last_execution), _RECENT)
+    return any(row is not None and row[rows.EXECUTION_STATUS] not in TERMINAL for _, row, _ in links)
 
 
 def _has_run(scene: Scene, job: JobRecord, time_ms: int) -> bool:

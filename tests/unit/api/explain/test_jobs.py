@@ -5,7 +5,7 @@ from datetime import date, timedelta
 import pytest
 
 from raftsched.api.explain import periods
-from raftsched.client import Calendar, CalendarRule, CalendarUse, CatchUpPolicy, LimitScope
+from raftsched.client import Calendar, CalendarRule, CalendarUse, CatchUpPolicy, DependencyRule, LimitScope
 from raftsched.internal.v1.command_pb2 import Command
 from tests.unit.api.desk import Desk
 from tests.unit.api.explain.support import why
@@ -185,3 +185,24 @@ async def test_a_skipped_tick_is_explained_by_its_pause_until_a_backfill_has_run
     for hours, reason in ((1, "SUCCEEDED"), (2, "SUCCEEDED"), (3, "JOB_PAUSED")):
         await why(desk, job, reason, when=start + hours * hour)
     await why(desk, job, "JOB_PAUSED SUCCEEDED NOT_DUE", when="today")
+
+
+async def test_the_followers_of_a_completed_root_name_it(desk: Desk) -> None:
+    root, other = await desk.create(cron=DAILY, max_runs=1), await desk.create(cron="0 0 1 1 *")
+    middle = await desk.create(depends_on=[root])
+    last = await desk.create(depends_on=[middle])
+    either = await desk.create(depends_on=[root, other], rule=DependencyRule.ANY_SUCCESS)
+    leased = desk.lease_after(days=1)
+    assert (await desk.client.get(root)).state == "COMPLETED"
+    await why(desk, last, "UPSTREAM_UNFINISHED", "waits for job 3 to finish")
+    while leased.executions:
+        desk.core.succeed(leased)
+        leased = desk.core.lease(1)
+    desk.core.machine.commit()
+    for job in (middle, last):
+        answer = await desk.client.explain(job)
+        assert (answer.blocking_job_ids, "no further run because job 1 is complete" in answer.summary) == (
+            (root,),
+            True,
+        )
+    assert (await desk.client.explain(either)).blocking_job_ids == (other,)
