@@ -10,7 +10,7 @@ from raftsched.state.queries.overdue import OverdueSearch
 from raftsched.state.results import Leased
 from raftsched.store import keys
 from raftsched.v1.alert_pb2 import ALERT_KIND_NEVER_STARTED
-from tests.unit.api.ensure.ensure_support import etl, follower, lease, outcomes, run_all
+from tests.unit.api.ensure.ensure_support import MINUTE, START, etl, follower, lease, outcomes, run_all
 from tests.unit.api.search.bulk_leader import Leader
 from tests.unit.api.support import Api
 
@@ -122,3 +122,25 @@ async def test_a_new_schedule_starts_no_completed_root_of_a_paused_workflow(api:
     assert (await sdk.get_workflow("etl")).state == "PAUSED"
     await sdk.resume_workflow("etl")
     assert extracts(api) == [("extract", 120)]
+
+
+@pytest.mark.parametrize("schedule", [{"cron": "* * * * *"}, {"every": 60}])
+@pytest.mark.parametrize("kind", ["", "_workflow"])
+@pytest.mark.parametrize("resumes", [False, True])
+async def test_a_pause_outlasts_an_end_in_the_past(
+    api: Api, sdk: Client, schedule: dict[str, Any], kind: str, resumes: bool
+) -> None:
+    async def deploy(**more: Any) -> None:
+        job = JobSpec("a", name="a", **schedule, **more)
+        await outcomes(sdk, [WorkflowSpec("a", [Node("a", job)]) if kind else job])
+
+    await deploy()
+    await getattr(sdk, f"pause{kind}")("a")
+    for minutes in (2, 1):
+        await deploy(end=START - minutes * MINUTE)
+        assert (await sdk.get("a")).state == "COMPLETED"
+    if resumes:
+        await getattr(sdk, f"resume{kind}")("a")
+    await deploy(end=START + 60 * MINUTE)
+    assert (await sdk.get("a")).state == ("SCHEDULED" if resumes else "PAUSED")
+    assert bool(run_all(api, 90)) == resumes

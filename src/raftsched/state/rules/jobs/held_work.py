@@ -1,6 +1,7 @@
 """The pause of a COMPLETED job, which has no state for it: a mark holds its overlap queue and its backfill.
 
-The mark lasts until a resume, or until neither is left. From level 3 on.
+The mark lasts until a resume, or until the last of these has gone. A job that is created COMPLETED in place of a paused
+job has the mark too, so that a new schedule finds it paused. From level 3 on.
 """
 
 from raftsched.model import levels
@@ -14,9 +15,14 @@ def hold(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
     """Returns whether the job is COMPLETED and has work to hold."""
     if context.level < levels.LEVEL_3 or job_row[rows.JOB_STATE] != rows.JOB_COMPLETED or not _owes(context, job_key):
         return False
-    if not is_held(context, job_key):
-        context.writer.put(context.tables.extras, _key(job_key), keys.pack_id(context.now_ms))
+    mark(context, job_key)
     return True
+
+
+def mark(context: ApplyContext, job_key: bytes) -> None:
+    """Pauses a COMPLETED job, whether or not it has work."""
+    if context.level >= levels.LEVEL_3 and not is_held(context, job_key):
+        context.writer.put(context.tables.extras, _key(job_key), keys.pack_id(context.now_ms))
 
 
 def is_held(context: ApplyContext, job_key: bytes) -> bool:
