@@ -7,6 +7,7 @@ from collections.abc import Iterable
 from dataclasses import replace
 from functools import cached_property
 from itertools import islice
+from typing import cast
 
 from raftsched.api.calls import validate
 from raftsched.api.ensure import differences
@@ -123,6 +124,10 @@ class Comparison:
         )
         if job.HasField("run_at"):
             new.run_at.CopyFrom(job.run_at)
+        elif depends and stored.schedule is not None:
+            # Without its upstreams, the dependent job reads like a one-off at the next tick.
+            new.ClearField("run_at")
+            new.overlap = cast("job_pb2.OverlapPolicy", profile.overlap)
         elif self._moves:
             old.interval.start.FromMilliseconds(stored.row.scheduled_for_ms)
             new.interval.start.CopyFrom(job.interval.start)

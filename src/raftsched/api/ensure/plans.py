@@ -10,10 +10,12 @@ from raftsched.api.ensure.differences import difference
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.errors import OwnedByOther, RaftschedError
+from raftsched.state.queries.jobs import get_job
 from raftsched.state.queries.search.executions import dead_letters_by_job
-from raftsched.store import keys, rows
+from raftsched.state.rules.occurrences.unfinished import is_unbegun
+from raftsched.store import id_columns, keys, rows
 from raftsched.store.environment import View, level_of
-from raftsched.store.jobs import declared_keys
+from raftsched.store.jobs import declared_keys, leaving
 from raftsched.store.jobs.declarations import get_declaration, guard
 from raftsched.v1 import apply_pb2
 
@@ -82,6 +84,32 @@ class Ground:
         found = self.view.get_many(self.view.tables.jobs, counts)
         return sum(counts[key] for key, row in found if row[rows.JOB_STATE] not in (rows.JOB_FIRED, rows.JOB_CANCELLED))
 
+    def followers_left(self, namespace: str, jobs: range, *, prunes: bool) -> list[int]:
+        """The jobs outside the request that wait for one of these jobs, and will count it as skipped."""
+        cursor, followers = self.view.cursor(self.view.tables.edges), set()
+        for key in cursor.iternext(values=False) if jobs and cursor.set_range(keys.pack_id(jobs.start)) else ():
+            upstream, follower = id_columns.unpack_ids(key)
+            if upstream not in jobs:
+                break
+            is_outside = follower and follower not in jobs and follower not in self.pruned
+            if is_outside and self._is_left_waiting(namespace, follower) and self._is_cut_off(upstream, prunes=prunes):
+                followers.add(follower)
+        return sorted(followers)
+
+    def _is_left_waiting(self, namespace: str, follower: int) -> bool:
+        job = get_job(self.view, follower)
+        if job is None or job.row.state not in (rows.JOB_BLOCKED, rows.JOB_HELD):
+            return False
+        is_listed = job.profile.namespace == namespace and job.row.name in self.listed
+        return not is_listed and not leaving.is_retired(self.view, keys.pack_id(follower))
+
+    def _is_cut_off(self, upstream: int, *, prunes: bool) -> bool:
+        """A fired one-off keeps its run, unless a prune finds that no worker has begun it."""
+        job = get_job(self.view, upstream)
+        if job is None or job.row.state != rows.JOB_FIRED:
+            return job is not None and job.row.state != rows.JOB_CANCELLED
+        return prunes and job.last_execution_row is not None and is_unbegun(job.last_execution_row)
+
 
 class Plan:
     """The answer about one resource and, if `writes` is set, the change that makes the answer true."""
@@ -136,6 +164,8 @@ class Plan:
             declared.owner, declared.remembered = ground.owner, 0
         if result.differences and result.outcome == apply_pb2.ENSURE_OUTCOME_UNCHANGED:
             result.outcome = apply_pb2.ENSURE_OUTCOME_UPDATED
+        if left := ground.followers_left(declared.namespace, self.ending_jobs, prunes=self.change.prunes):
+            result.differences.insert(0, difference("followers", ", ".join(map(str, left)), "lose this upstream"))
         if lost := ground.dead_letters_lost(declared.namespace, self.ending_jobs):
             result.differences.insert(0, difference("dead_letters", f"{lost} to replay", "only to discard"))
         del result.differences[_DIFFERENCES_MAX:]

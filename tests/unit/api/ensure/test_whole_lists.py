@@ -21,7 +21,17 @@ from raftsched.client import (
 )
 from raftsched.client.calls import ensure_calls
 from raftsched.state.commands import update
-from tests.unit.api.ensure.ensure_support import MINUTE, START, differences, etl, expire, follower, outcomes, run_all
+from tests.unit.api.ensure.ensure_support import (
+    MINUTE,
+    START,
+    differences,
+    etl,
+    expire,
+    follower,
+    lease,
+    outcomes,
+    run_all,
+)
 from tests.unit.api.support import Api, running_api
 
 A, A2 = (JobSpec(name, name=name, cron="* * * * *") for name in ("a", "a2"))
@@ -190,3 +200,39 @@ async def test_a_payload_that_a_backlog_needs_stops_every_change(
     assert (await sdk.get("a2")).payload == b"old"
     run_all(api)
     assert set((await outcomes(sdk, specs("new"))).values()) == {"UPDATED"}
+
+
+@pytest.mark.parametrize("dry_run", [False, True])
+@pytest.mark.parametrize("change", ["none", "prune", "replace"])
+async def test_an_apply_names_the_followers_that_it_leaves_behind(sdk: Client, change: str, dry_run: bool) -> None:
+    root = JobSpec("a", name="a", cron="* * * * *")
+    before = [root, follower("b", "a"), follower("listed", "b")]
+    await outcomes(sdk, before)
+    outside, cancelled = [await sdk.create("outside", depends_on=["b"]) for _ in range(2)]
+    await sdk.cancel(cancelled.id)
+    replaced = [root, follower("b", "a", rule=DependencyRule.ALL_DONE), before[2]]
+    after = {"none": before, "prune": [root], "replace": replaced}[change]
+    results = await sdk.apply(after, application="shop", prune=True, dry_run=dry_run)
+    told = {one.name: found for one in results if (found := differences(one).get("followers"))}
+    assert told == ({} if change == "none" else {"b": (str(outside.id), "lose this upstream")})
+
+
+@pytest.mark.parametrize("has_begun", [False, True])
+async def test_a_pruned_one_off_keeps_its_follower_once_it_has_begun(api: Api, sdk: Client, has_begun: bool) -> None:
+    await outcomes(sdk, [JobSpec("a", name="a", delay=0)])
+    await sdk.create("outside", depends_on=["a"])
+    api.core.now_ms += 1_000
+    api.core.fire()
+    if has_begun:
+        lease(api)
+    api.core.machine.commit()
+    (result,) = await sdk.apply([], application="shop", prune=True)
+    is_lost = (await sdk.get(2)).state == "UPSTREAM_FAILED"
+    assert ("followers" in differences(result)) == is_lost != has_begun
+
+
+async def test_a_series_that_becomes_a_follower_lists_only_true_differences(sdk: Client) -> None:
+    root = JobSpec("a", name="a", cron="* * * * *")
+    await outcomes(sdk, [root, JobSpec("b", name="b", every=60)])
+    found = differences(await sdk.ensure_job(follower("b", "a")))
+    assert ("run_at" in found, found["overlap"]) == (False, ("skip", "allow"))
