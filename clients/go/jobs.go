@@ -159,7 +159,9 @@ func WaitResult[T any](ctx context.Context, client *Client, jobID uint64) (resul
 		if executionID = answer.Job.LastExecutionId; executionID == 0 {
 			switch answer.Job.State {
 			case pb.JobState_JOB_STATE_CANCELLED, pb.JobState_JOB_STATE_COMPLETED, pb.JobState_JOB_STATE_UPSTREAM_FAILED:
-				return result, jobFailed("job %d is %s and has not run", jobID, answer.Job.State)
+				if !answer.Job.AwaitsReplay {
+					return result, jobFailed("job %d is %s and has not run", jobID, answer.Job.State)
+				}
 			}
 			pause()
 		}

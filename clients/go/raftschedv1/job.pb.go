@@ -838,6 +838,9 @@ type Job struct {
 	CronWords string `protobuf:"bytes,53,opt,name=cron_words,json=cronWords,proto3" json:"cron_words,omitempty"`
 	// Execution.wait_reason of the newest occurrence that is due. In GetJob only; ignored in requests.
 	WaitReason string `protobuf:"bytes,40,opt,name=wait_reason,json=waitReason,proto3" json:"wait_reason,omitempty"`
+	// The job is an UPSTREAM_FAILED one-off, and replays under way may bring it back. The search covers 5,000
+	// dependencies. In GetJob only; ignored in requests. Since 0.3.0.
+	AwaitsReplay bool `protobuf:"varint,54,opt,name=awaits_replay,json=awaitsReplay,proto3" json:"awaits_replay,omitempty"`
 	// The newest execution, if it is still kept. Ignored in requests.
 	LastRun *Run `protobuf:"bytes,45,opt,name=last_run,json=lastRun,proto3" json:"last_run,omitempty"`
 	// The latest executions and skips, newest first, as ListJobsRequest.recent_runs asks. Ignored in requests.
@@ -1197,6 +1200,13 @@ func (x *Job) GetWaitReason() string {
 		return x.WaitReason
 	}
 	return ""
+}
+
+func (x *Job) GetAwaitsReplay() bool {
+	if x != nil {
+		return x.AwaitsReplay
+	}
+	return false
 }
 
 func (x *Job) GetLastRun() *Run {
@@ -4019,7 +4029,7 @@ var File_raftsched_v1_job_proto protoreflect.FileDescriptor
 
 const file_raftsched_v1_job_proto_rawDesc = "" +
 	"\n" +
-	"\x16raftsched/v1/job.proto\x12\fraftsched.v1\x1a\x19google/protobuf/any.proto\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xab\x11\n" +
+	"\x16raftsched/v1/job.proto\x12\fraftsched.v1\x1a\x19google/protobuf/any.proto\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xd0\x11\n" +
 	"\x03Job\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x17\n" +
@@ -4072,7 +4082,8 @@ const file_raftsched_v1_job_proto_rawDesc = "" +
 	"\n" +
 	"cron_words\x185 \x01(\tR\tcronWords\x12\x1f\n" +
 	"\vwait_reason\x18( \x01(\tR\n" +
-	"waitReason\x12,\n" +
+	"waitReason\x12#\n" +
+	"\rawaits_replay\x186 \x01(\bR\fawaitsReplay\x12,\n" +
 	"\blast_run\x18- \x01(\v2\x11.raftsched.v1.RunR\alastRun\x122\n" +
 	"\vrecent_runs\x18. \x03(\v2\x11.raftsched.v1.RunR\n" +
 	"recentRuns\x129\n" +

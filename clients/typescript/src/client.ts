@@ -108,7 +108,8 @@ export class Client extends Channels {
       const request = { key: { case: "id", value: jobId }, read: LINEARIZABLE } as const;
       const job = (await this.call(JobService.method.getJob, request, options)).job as Job;
       id = job.lastExecutionId;
-      if (!id && NEVER_RUNS.includes(job.state)) throw jobFailed(jobId, `is ${JobState[job.state]} and has not run`);
+      const neverRuns = NEVER_RUNS.includes(job.state) && !job.awaitsReplay;
+      if (!id && neverRuns) throw jobFailed(jobId, `is ${JobState[job.state]} and has not run`);
       if (!id) await wait();
     }
     for (;;) {

@@ -246,6 +246,8 @@ class Job:
     pause_time: datetime | None = None
     # In the answers of get and get_by_name: the wait_reason of its newest occurrence that is due.
     wait_reason: str = field(default="", compare=False)
+    # In the same answers: the job is UPSTREAM_FAILED, and replays under way may bring it back.
+    awaits_replay: bool = field(default=False, compare=False)
     # The newest execution; and the history that `list` was asked for, newest first.
     last_run: Run | None = field(default=None, compare=False)
     recent_runs: tuple[Run, ...] = field(default=(), compare=False)

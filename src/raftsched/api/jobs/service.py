@@ -35,6 +35,7 @@ from raftsched.model.errors import (
 )
 from raftsched.model.limits import BATCH_MAX_JOBS, BULK_MAX_REQUESTS
 from raftsched.state.queries.jobs import JobRecord, get_job
+from raftsched.state.queries.revival import awaits_replay
 from raftsched.state.queries.waiting import job_wait_reason
 from raftsched.state.results import CancelNeedsWorker, JobsCreated, KeyConflict, Rejected
 from raftsched.store import keys
@@ -113,6 +114,7 @@ class JobService(JobLifecycle, job_pb2_grpc.JobServiceServicer):
             record = _look_up(view, request)
             job = job_message(record)
             job.wait_reason = job_wait_reason(view, self._core.machine.crews_of, record)
+            job.awaits_replay = awaits_replay(view, record)
             return job_pb2.GetJobResponse(job=job, index=view.state().applied_index)
 
     async def ListJobs(self, request: job_pb2.ListJobsRequest, context: RpcContext) -> job_pb2.ListJobsResponse:

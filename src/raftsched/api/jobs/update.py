@@ -29,6 +29,7 @@ OUTPUT_ONLY = (
     "etag",
     "pause_note",
     "wait_reason",
+    "awaits_replay",
     "last_run",
     "recent_runs",
     "pause_time",

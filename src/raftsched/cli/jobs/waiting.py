@@ -25,7 +25,7 @@ from raftsched.client import (
     SyncClient,
     Triggered,
 )
-from raftsched.client.calls.waiting import NEVER_RUNS, pause_after_s
+from raftsched.client.calls.waiting import never_runs, pause_after_s
 from raftsched.model.failure_groups import main_line
 
 _ENDS = (ExecutionState.SUCCEEDED, ExecutionState.DEAD_LETTER, ExecutionState.CANCELLED)
@@ -54,7 +54,7 @@ class Waiter:
     def job(self, job_id: int) -> Outcome:
         """Waits for the job's newest run, or for its first."""
         while (job := self._client.get(job_id, linearizable=True)).last_execution_id is None:
-            if job.state in NEVER_RUNS:
+            if never_runs(job):
                 return Outcome(False, f"job {job.id} is {job.state} and has not run", f"raftsched why {job.id}")
             self._pause(f"job {job.id} is {job.state}")
         return self.executions([job.last_execution_id])

@@ -19,7 +19,7 @@ _LONGEST_PAUSE_S = 1.0
 # The look at the end of the timeout may take this long, so that a timeout of 0 still returns a result that is there.
 LAST_LOOK_S = 1.0
 
-NEVER_RUNS = (JobState.CANCELLED, JobState.COMPLETED, JobState.UPSTREAM_FAILED)
+_ENDED = (JobState.CANCELLED, JobState.COMPLETED, JobState.UPSTREAM_FAILED)
 
 
 class _Reads(Protocol):
@@ -64,6 +64,11 @@ class WaitCalls(ClientPart):
         return result
 
 
+def never_runs(job: Job) -> bool:
+    """Whether the job starts no further run, unless somebody acts."""
+    return job.state in _ENDED and not job.awaits_replay
+
+
 def pause_after_s(waited_s: float) -> float:
     return min(max(_SHORTEST_PAUSE_S, waited_s * _PAUSE_SHARE), _LONGEST_PAUSE_S)
 
@@ -95,14 +100,14 @@ class _Watch:
         """The result; None while there may still be one. Raises JobFailed."""
         if self._execution_id is None:
             job = await self._client.get(self._job_id, linearizable=True)
-            if self._name and self._name != self._job_id and job.last_execution_id is None and job.state in NEVER_RUNS:
+            if self._name and self._name != self._job_id and job.last_execution_id is None and never_runs(job):
                 # A deployment may have given the name, and the run, to a successor.
                 with suppress(JobNotFound):
                     job = await self._client.get(self._name, linearizable=True)
             self._job_id = job.id
             self.seen = f"job {job.id} is {job.state}"
             if job.last_execution_id is None:
-                if job.state in NEVER_RUNS:
+                if never_runs(job):
                     raise JobFailed(f"{self.seen} and has not run", metadata={"state": job.state})
                 return None
             if job.state is JobState.SUCCEEDED:

@@ -8,7 +8,7 @@ from typing import Any
 
 from raftsched.client.access import Role
 from raftsched.client.async_client import Client
-from raftsched.client.calls.waiting import NEVER_RUNS
+from raftsched.client.calls.waiting import never_runs
 from raftsched.client.ensured import Ensured, EnsureOutcome
 from raftsched.client.errors import InvalidField, JobFinished, JobNotFound, NodeTooOld, RaftschedError
 from raftsched.client.tasks.task import Task
@@ -42,7 +42,7 @@ async def register_schedules(client: Client, tasks: Mapping[str, Task[..., Any]]
         # Another process may remove the job first.
         with contextlib.suppress(JobFinished, JobNotFound):
             # A job that has ended still has its owner.
-            if not is_related or (await client.get(left.id, linearizable=True)).state in NEVER_RUNS:
+            if not is_related or never_runs(await client.get(left.id, linearizable=True)):
                 continue
             if left.name in tasks:
                 await client.cancel(left.id)
