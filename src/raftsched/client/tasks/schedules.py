@@ -4,19 +4,23 @@ import asyncio
 import contextlib
 import logging
 from collections.abc import Awaitable, Callable, Mapping
+from dataclasses import fields
 from typing import Any
 
 from raftsched.client.access import Role
 from raftsched.client.async_client import Client
 from raftsched.client.calls.waiting import never_runs
 from raftsched.client.ensured import Ensured, EnsureOutcome
-from raftsched.client.errors import InvalidField, JobFinished, JobNotFound, NodeTooOld, RaftschedError
+from raftsched.client.errors import InvalidField, JobFinished, JobNotFound, JobRunning, NodeTooOld, RaftschedError
 from raftsched.client.tasks.task import Task
+from raftsched.client.values import Job, JobSpec
 
 logger = logging.getLogger(__name__)
 
 # The owner of the schedules of all applications without a name. Named ones add theirs after a dot.
 _OWNER = "tasks"
+# The owner of schedules that are about to be pruned.
+_LEAVING = "tasks-leaving"
 _RETRY_AFTER_S = 5.0
 _ADVICE = "cancel its job, or give the Worker an application, which removes such schedules from then on"
 
@@ -42,14 +46,25 @@ async def register_schedules(client: Client, tasks: Mapping[str, Task[..., Any]]
         # Another process may remove the job first.
         with contextlib.suppress(JobFinished, JobNotFound):
             # A job that has ended still has its owner.
-            if not is_related or never_runs(await client.get(left.id, linearizable=True)):
+            if not is_related or never_runs(job := await client.get(left.id, linearizable=True)):
                 continue
             if left.name in tasks:
-                await client.cancel(left.id)
+                await _remove(client, job)
                 effects.append(left)
             else:
                 logger.warning("the schedule %s has no task here: %s", left.name, _ADVICE)
+    # This also finishes the removal that another process has begun before it died.
+    await client.apply([], application=_LEAVING, prune=True)
     return effects
+
+
+async def _remove(client: Client, job: Job) -> None:
+    """Cancels the job. A running job refuses that, and passes to an owner whose prune lets the run finish."""
+    try:
+        await client.cancel(job.id)
+    except JobRunning:
+        spec = JobSpec(**{one.name: getattr(job, one.name) for one in fields(JobSpec) if hasattr(job, one.name)})
+        await client.apply([spec], application=_LEAVING, take_over=True)
 
 
 async def register_for_worker(register: Callable[[], Awaitable[list[Ensured]]], *, is_needed: bool) -> None:

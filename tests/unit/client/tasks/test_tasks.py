@@ -26,7 +26,7 @@ from raftsched.client.tasks.sending import tasks_use
 from tests.unit.client.scripted_cluster import serving
 from tests.unit.client.tasks import shop
 from tests.unit.client.tasks.shop import ADA, Receipt
-from tests.waiting import DEADLINE_S
+from tests.waiting import DEADLINE_S, eventually
 
 pytestmark = pytest.mark.cluster
 
@@ -158,6 +158,30 @@ async def test_a_worker_registers_and_runs_its_schedule(client: SyncClient) -> N
     async with serving(app):
         await asyncio.wait_for(ran.wait(), DEADLINE_S)
     client.cancel(tick.name)
+
+
+@pytest.mark.parametrize("schedule", [{"every": 1}, {"cron": "* * * * * *"}])
+async def test_a_schedule_is_removed_while_its_task_runs(client: SyncClient, schedule: dict[str, Any]) -> None:
+    app = deployed(client)
+    began, may_end = asyncio.Event(), asyncio.Event()
+
+    @app.task(name="shop.tick", **schedule)
+    async def tick() -> None:
+        began.set()
+        await may_end.wait()
+
+    async def has_state(state: str) -> bool:
+        job = await asyncio.to_thread(client.get, "shop.tick", linearizable=True)
+        return job.last_run is not None and state in (job.state, job.last_run.outcome)
+
+    async with serving(app):
+        await asyncio.wait_for(began.wait(), DEADLINE_S)
+        await eventually(lambda: has_state("RUNNING"), "the run is recorded")
+        (effect,) = await deployed(client, tick={}).aregister_schedules()
+        may_end.set()
+        await eventually(lambda: has_state("CANCELLED"), "the job is cancelled")
+    assert effect.outcome == "PRUNED"
+    assert [one.state for one in client.executions(effect.id)] == ["SUCCEEDED"]
 
 
 async def test_an_invalid_schedule_ends_the_worker(client: SyncClient) -> None:
