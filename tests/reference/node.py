@@ -86,7 +86,7 @@ class Node(LocalCore):
 
     def settle(self) -> None:
         """Runs every pump until none has anything to do."""
-        self.apply(command_pb2.Command(tick=command_pb2.Tick(limit=1)))
+        self._apply_tick()
         self._pump(self._tick, self._step_bulk, self._step_fire)
         self.machine.commit()
 
@@ -107,8 +107,12 @@ class Node(LocalCore):
         deadline_ms = self.machine.next_deadline_ms()
         if deadline_ms is None or deadline_ms > self.now_ms:
             return False
-        self.apply(command_pb2.Command(tick=command_pb2.Tick(limit=1_000)))
+        self._apply_tick()
         return True
+
+    def _apply_tick(self) -> None:
+        """The deadlines of one instant pass in one entry, before followers hear of any."""
+        self.apply(command_pb2.Command(tick=command_pb2.Tick(limit=1_000)))
 
     def _step_bulk(self) -> bool:
         index = self.machine.applied_index
