@@ -17,11 +17,13 @@ def follow_time(world: World) -> None:
         real = seen.jobs.get(job.id)
         return may_wait and real is not None and real.state == "SCHEDULED" and ms(real.next_run_time) == job.next_ms
 
-    known = {one.id for one in model.executions()}
-    # The list has the newest execution first.
-    first_started_ms = {one.job_id: ms(one.scheduled_for) for one in seen.executions.values() if one.id not in known}
     for job in model.present():
-        job.first_started_ms = first_started_ms.get(job.id)
+        if job.upstreams and job.recurs:
+            # The list has the newest execution first.
+            started = [one for one in reversed(seen.executions.values()) if one.job_id == job.id]
+            known = {one.id for one in job.executions}
+            new = [ms(one.scheduled_for) for one in started if one.id not in known]
+            job.order = new[sum(not one.id for one in job.executions) :]
         # A retired follower starts nothing more. The cluster may tell its followers so before it cancels the job.
         if job.id in seen.jobs and seen.jobs[job.id].state == "UPSTREAM_FAILED":
             job.dried_up |= {one for one in job.upstreams if one.recurs and one.upstreams and one.is_retired}
@@ -30,6 +32,9 @@ def follow_time(world: World) -> None:
     model.settle()
     while due := [job for job in model.due() if not is_held(job)]:
         model.fire(min(due, key=lambda job: job.next_ms))
+    model.settle()
+    for job in model.present():
+        job.order = []
     model.settle()
 
 

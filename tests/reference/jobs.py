@@ -83,8 +83,9 @@ class Job:
     revived: set[int] = field(default_factory=set)
     # By occurrence and upstream: the number of the execution whose end counts. Only a newer execution changes that end.
     heard_from: dict[tuple[int, "Job"], int] = field(default_factory=dict)
-    # The time of the first execution that the cluster has started in this step.
-    first_started_ms: int | None = None
+    # The manual leaves open which of several ticks starts first if one step makes them ready. These are the times that
+    # the cluster has started in this step and the model has not, in the cluster's order.
+    order: list[int] = field(default_factory=list)
     # By occurrence: the upstreams that stay out of it, and whether each had ended for good by then.
     absent: dict[int, dict["Job", bool]] = field(default_factory=dict)
 

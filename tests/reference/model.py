@@ -320,6 +320,8 @@ class Model:
         if not execution.has_own_payload:
             execution.payload = execution.job.spec.payload
         execution.job.executions.append(execution)
+        if execution.time_ms in execution.job.order:
+            execution.job.order.remove(execution.time_ms)
 
     def _start_queued(self, job: Job) -> None:
         job.is_queue_held &= bool(job.queued)
@@ -361,9 +363,6 @@ class Model:
                 continue
             if may_begin or key == ONCE or key in job.heard:
                 job.heard.setdefault(key, {})[upstream], job.heard_from[key, upstream] = end, number
-                if key == job.first_started_ms:
-                    # The manual leaves open whether this tick goes before older ones that the same call has decided.
-                    self._judge(job, key)
                 self.judge(job)
         heir = upstream.successor
         if upstream.recurs and heir and heir.recurs:
@@ -396,7 +395,7 @@ class Model:
         return not is_known and all(self._stays_out(one, time_ms, job) for one in job.upstreams if one.recurs)
 
     def judge(self, job: Job) -> None:
-        for key in sorted(job.heard):
+        for key in [*filter(job.heard.__contains__, job.order), *sorted(job.heard)]:
             self._judge(job, key)
 
     def _judge(self, job: Job, key: int) -> None:
@@ -413,7 +412,8 @@ class Model:
             del job.decided[key]
             job.revived.add(key)
             self._news.append(News(job, key, None, False))
-        if job.is_held or job in self.spared:
+        starts_now = now == "started" and (job.spec.overlap == "REPLACE" or not (job.in_the_way or job.queued))
+        if job.is_held or job in self.spared or (starts_now and job.order and job.order[0] != key):
             return
         if now is not None:
             job.decided[key] = now
