@@ -1,4 +1,7 @@
-"""Finds the due jobs that a cancel of executions takes too: those that had not fired when it was counted."""
+"""Finds the due jobs that a cancel of executions takes too: those that had not fired when it was counted.
+
+A filter's times are compared with the time at which a job could have fired: when it came due, or its later creation.
+"""
 
 from collections.abc import Iterator
 
@@ -15,15 +18,16 @@ from raftsched.v1 import bulk_pb2, job_pb2
 
 
 def due_now(view: View, action: bulk_pb2.BulkAction, now_ms: int) -> bulk_pb2.DueJobs | None:
-    """None if no job is due, or if the action would not take the execution of a job that fired now."""
+    """None if no job is due, or if the action would not take the execution of any due job."""
     wanted, matcher = action.executions, ExecutionMatcher(view, action.executions)
     if action.kind != bulk_pb2.BULK_KIND_CANCEL_EXECUTIONS or level_of(view) < levels.LEVEL_3:
         return None
-    if wanted.error_class or wanted.error_contains or wanted.failure_group or not matcher.overlaps(now_ms, now_ms):
+    due_ms = min(now_ms, matcher.until_ms - 1)
+    if wanted.error_class or wanted.error_contains or wanted.failure_group or due_ms < matcher.since_ms:
         return None
     if wanted.states and int(ExecutionState.PENDING) not in wanted.states:
         return None
-    found, shards = due_rows(view, now_ms)
+    found, shards = due_rows(view, due_ms)
     first, last = 1, view.state().jobs
     if shards == keys.SHARDS:
         ids = [keys.unpack_id(key[keys.DUE_JOB]) for key, value in found if not value.startswith(rows.DUE_RETRY)]
@@ -32,7 +36,7 @@ def due_now(view: View, action: bulk_pb2.BulkAction, now_ms: int) -> bulk_pb2.Du
         # Only the newest job of a name has a schedule.
         first, last = max(first, *matcher.jobs), min(last, max(matcher.jobs))
     due = bulk_pb2.DueJobs(first_job_id=first, last_job_id=last)
-    due.due_time.FromMilliseconds(now_ms)
+    due.due_time.FromMilliseconds(due_ms)
     return due if first <= last else None
 
 
@@ -42,19 +46,27 @@ def newest_first(view: View, action: bulk_pb2.BulkAction, newest_job: int) -> It
     due_ms, alike = due.due_time.ToMilliseconds(), job_pb2.JobFilter(labels=wanted.labels)
     for field in ("namespace", "queue", "handler", "name_contains", "search_steps"):
         setattr(alike, field, getattr(wanted, field))
-    named = ExecutionMatcher(view, wanted).jobs
+    matcher = ExecutionMatcher(view, wanted)
     for position, cost, found in jobs.by_id(view, alike, min(newest_job, due.last_job_id) + 1, newest_first=True):
         job, job_row = found or (position - 1, None)
         if job < max(1, due.first_job_id):
             return
-        if job_row is None or (named is not None and job not in named):
+        if job_row is None or (matcher.jobs is not None and job not in matcher.jobs):
             yield Step(job, cost)
+        elif matcher.is_timed and not _is_in_time(view, matcher, job, job_row):
+            yield Step(job, cost + 2 * LOOKUP_COST)
         elif rows.number_at(job_row, rows.JOB_LAST_EXECUTION) > action.newest_id and _is_under_way(view, job_row):
             yield Step(job, cost + DECODE_COST, found)
         else:
             waits = job_row[rows.JOB_STATE] == rows.JOB_WAITING
             is_due = waits and _due_ms(view, job, job_row) <= due_ms
             yield Step(job, cost + 1 + waits * 2 * LOOKUP_COST, found if is_due else None)
+
+
+def _is_in_time(view: View, matcher: ExecutionMatcher, job: int, job_row: bytes) -> bool:
+    """The action's due time keeps the job's occurrences before `until`."""
+    created_ms = rows.number_at(job_row, rows.JOB_CREATED_MS)
+    return matcher.overlaps(created_ms, max(created_ms, _due_ms(view, job, job_row)))
 
 
 def _due_ms(view: View, job: int, job_row: bytes) -> int:

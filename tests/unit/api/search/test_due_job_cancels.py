@@ -111,3 +111,32 @@ async def test_a_job_is_due_by_its_jitter(api: Api, desk: Desk, seconds: int, fi
     while Leader(api).step():
         pass
     assert sorted(desk.lease_after(minutes=1).jobs) == later
+
+
+@pytest.mark.parametrize("fired", ["in time", "after the count", "never"])
+@pytest.mark.parametrize(("bound", "left"), [("since", [1]), ("until", [2, 3])])
+async def test_a_time_bound_holds_for_due_jobs(api: Api, desk: Desk, fired: str, bound: str, left: list[int]) -> None:
+    start = desk.now
+    for run_at in (start, start + 2 * MINUTE, start - MINUTE):
+        await desk.create(run_at=run_at)
+        if fired == "in time":
+            api.core.fire()
+        desk.advance(minutes=2)
+    where: dict[str, Any] = {bound: start + MINUTE}
+    preview = await desk.client.preview_bulk_action(CANCEL, **where)
+    if fired == "after the count":
+        api.core.fire()
+    await desk.client.create_bulk_action(CANCEL, preview=preview, **where)
+    while Leader(api).step():
+        pass
+    assert (preview.count, sorted(desk.lease_after().jobs)) == (3 - len(left), left)
+
+
+async def test_a_recurring_job_keeps_its_due_ticks_from_until_on(api: Api, desk: Desk) -> None:
+    job = await desk.create(every=MINUTE, catch_up=CatchUpPolicy.ALL, overlap=OverlapPolicy.ALLOW)
+    desk.advance(minutes=3)
+    action = await desk.client.create_bulk_action(CANCEL, until=desk.now)
+    while Leader(api).step():
+        pass
+    assert (await desk.client.get_bulk_action(action.id, linearizable=True)).changed == 2
+    assert list(desk.lease_after().jobs) == [job]
