@@ -33,6 +33,7 @@ def request_message(
     with written_as("parameter"):
         scope.refuse_empty_namespace(message, request.query)
         _read_query(message, route, request)
+        scope.refuse_not_recurring(message, request.query)
         for name, text in variables.items():
             if name != route.id_or_name or path_id is not None:
                 set_path(message, route.variables[name], text, (name,))

@@ -1,14 +1,15 @@
-"""Keeps a change to its namespace and to its whole filter, where the request's message could not tell."""
+"""Keeps a call to its namespace and to its whole filter, where the request's message could not tell."""
 
 from collections.abc import Mapping
 from typing import Any
 
 from raftsched.api.http.mapping.reading import read_into
 from raftsched.api.http.problems import invalid
-from raftsched.v1 import access_pb2, apply_pb2, bulk_pb2
+from raftsched.v1 import access_pb2, apply_pb2, bulk_pb2, job_pb2
 
 _WITH_FILTER = (bulk_pb2.CreateBulkActionRequest, bulk_pb2.PreviewBulkActionRequest)
 _EMPTY = "is empty; give a value, or leave it out"
+_NOT_ONE_OFFS = "false does not choose the one-off jobs; leave it out to take both kinds"
 
 
 def refuse_empty_conditions(message: Any, document: Mapping[str, Any]) -> None:
@@ -20,9 +21,15 @@ def refuse_empty_conditions(message: Any, document: Mapping[str, Any]) -> None:
         alone = type(getattr(message.action, side))()
         read_into(alone, {key: value})
         if key == "recurring" and value is False:
-            raise invalid((side, key), "false does not choose the one-off jobs; leave it out to take both kinds")
+            raise invalid((side, key), _NOT_ONE_OFFS)
         if value is not None and value is not False and not alone.ListFields():
             raise invalid((side, key), _EMPTY)
+
+
+def refuse_not_recurring(message: Any, query: Mapping[str, str]) -> None:
+    """Raises Problem for `?recurring=false`, which would list the recurring jobs too."""
+    if isinstance(message, job_pb2.ListJobsRequest) and "recurring" in query and not message.filter.recurring:
+        raise invalid(("recurring",), _NOT_ONE_OFFS)
 
 
 def refuse_empty_namespace(message: Any, given: Mapping[str, Any]) -> None:

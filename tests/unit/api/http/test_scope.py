@@ -24,6 +24,13 @@ async def test_a_bulk_action_refuses_empty_conditions(http: Http) -> None:
     await http.ok("POST /api/bulk-actions", {"kind": "CANCEL_EXECUTIONS", "executions": absent})
 
 
+async def test_a_list_does_not_pass_recurring_jobs_off_as_one_offs(http: Http) -> None:
+    await http.ok("POST /api/jobs", NIGHTLY)
+    answer = await http.send("GET /api/jobs?recurring=false")
+    assert (answer.refusal, answer.json["errors"][0]["parameter"]) == (REFUSED, "recurring")
+    assert len((await http.ok("GET /api/jobs?recurring=true"))["items"]) == 1
+
+
 async def test_the_client_refuses_empty_conditions(api: Api, sdk: Client) -> None:
     await sdk.create("h", cron="0 * * * *")
     empty: dict[str, Any] = {
