@@ -20,6 +20,7 @@ from raftsched.state.rules.occurrences import skipped
 from raftsched.store import keys, rows
 from raftsched.store.jobs import declared_keys, leaving
 from raftsched.store.jobs.declarations import guard, is_changing, workflow_size
+from raftsched.store.jobs.graph_rows import Work, WorkKind
 from raftsched.v1 import apply_pb2, execution_pb2
 
 _UPDATED = execution_pb2.SKIP_REASON_UPDATED
@@ -62,15 +63,23 @@ def ensure_with(
         prune(context, declared)
         declarations.forget(context, declared_keys.key_of(declared))
         return Ensured(declared.id)
-    if declared.kind == apply_pb2.RESOURCE_KIND_JOB and leaving.is_retired(context.writer, keys.pack_id(declared.id)):
-        # A pruned one-off that has fired is declared again.
-        context.writer.delete(context.tables.extras, keys.extra(keys.pack_id(declared.id), keys.EXTRA_LEAVING))
+    if declared.kind == apply_pb2.RESOURCE_KIND_JOB:
+        _keep(context, declared.id)
     declared.version = context.token
     declarations.put(context, declared)
     if declared.kind == apply_pb2.RESOURCE_KIND_WORKFLOW and workflow_size(context.writer, declared.id):
         named = command_pb2.Declaration(kind=declared.kind, namespace=declared.namespace, name=declared.name)
         context.writer.put(context.tables.declared, declared_keys.workflow_name(declared.id), named.SerializeToString())
     return Ensured(declared.id)
+
+
+def _keep(context: ApplyContext, job: int) -> None:
+    """Takes the mark from a job that stays after all: a held follower, or a pruned one-off that has fired."""
+    job_key = keys.pack_id(job)
+    if mark := leaving.mark_of(context.writer, job_key):
+        context.writer.delete(context.tables.extras, keys.extra(job_key, keys.EXTRA_LEAVING))
+    if mark == leaving.HELD:
+        context.graph.add(Work(WorkKind.JUDGE, job))
 
 
 def _check(context: ApplyContext, change: command_pb2.Ensure) -> None:

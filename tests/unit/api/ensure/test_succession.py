@@ -58,13 +58,18 @@ async def test_a_replacement_starts_no_follower_that_ends_with_it(api: Api, sdk:
     assert [handler for handler, _ in run_all(api, 5_400)] == ["later", "later", "b", "kept"]
 
 
-async def test_an_apply_mends_a_job_that_an_interrupted_one_has_held(api: Api, sdk: Client) -> None:
-    specs = [LATER, follower("b", "later", rule=ALL_DONE)]
-    await outcomes(sdk, specs)
+@pytest.mark.parametrize("upstream", [A, JobSpec("a", name="a", delay=MINUTE)])
+@pytest.mark.parametrize(("priority", "outcome"), [(0, "UNCHANGED"), (1, "UPDATED")])
+async def test_an_apply_releases_a_job_that_an_interrupted_one_has_held(
+    api: Api, sdk: Client, upstream: JobSpec, priority: int, outcome: str
+) -> None:
+    held = follower("b", "a", rule=ALL_DONE, priority=0)
+    await outcomes(sdk, [upstream, held])
+    await sdk.create("outside", depends_on=["b"])
     api.core.apply(command_pb2.Command(hold_jobs=command_pb2.HoldJobs(jobs=[2])))
-    assert await outcomes(sdk, specs) == {"later": "UNCHANGED", "b": "REPLACED"}
-    await sdk.cancel("later")
-    assert run_all(api) == [("b", 0)]
+    assert run_all(api, 60, failing={"a"}) == [("a", 60)]
+    assert (await outcomes(sdk, [upstream, replace(held, priority=priority)]))["b"] == outcome
+    assert run_all(api) == [("b", 60), ("outside", 60)]
 
 
 @pytest.mark.parametrize("is_workflow", [False, True])

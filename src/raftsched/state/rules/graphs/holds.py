@@ -3,7 +3,8 @@
 An ended job counts as skipped, which may meet the rule of a follower whose own turn is still to come. That follower is
 held: only successes start it, and its rule is not given up.
 
-* An apply holds the followers that it will replace or prune, before its first change.
+* An apply holds the followers that it will replace or prune, before its first change. If it is interrupted, the
+  next apply that lists such a follower replaces or releases it.
 * A bulk action goes from the newest job to the oldest, so it meets followers first, except within a workflow. It holds
   the workflow that it is in the middle of.
 """
