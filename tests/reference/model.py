@@ -6,7 +6,6 @@ Every method says what a call must do. A method that returns False says that the
 from collections import Counter, deque
 from collections.abc import Iterable
 from dataclasses import replace
-from itertools import count
 from typing import NamedTuple
 
 from raftsched.client import JobSpec
@@ -53,7 +52,8 @@ class Model:
         # The steps of the workflow that a bulk action is ending. They decide nothing until it has passed them all.
         self.spared: list[Job] = []
         self._news: deque[News] = deque()
-        self._numbers = count(1)
+        # All executions, in the order of their numbers.
+        self.started: list[Execution] = []
 
     def present(self) -> list[Job]:
         return [job for job in self.jobs.values() if not job.is_gone]
@@ -316,7 +316,8 @@ class Model:
         return True
 
     def _start(self, execution: Execution) -> None:
-        execution.number, execution.spec = next(self._numbers), execution.spec or execution.job.spec
+        self.started.append(execution)
+        execution.number, execution.spec = len(self.started), execution.spec or execution.job.spec
         if not execution.has_own_payload:
             execution.payload = execution.job.spec.payload
         execution.job.executions.append(execution)

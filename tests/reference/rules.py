@@ -55,10 +55,13 @@ def check_input(world: World, leased: Leased, taken: list[Execution]) -> None:
         told = {upstream.job: upstream.execution for upstream in upstreams.get(one.id, ())}
         ends = world.model.ends(one.job, one.time_ms if one.job.recurs else ONCE)
         for upstream, end in zip(one.job.upstreams, ends, strict=True):
-            if end == "succeeded" and not upstream.is_deleted and upstream not in one.job.lost_results:
-                result = attempt(world.client.get_result, told.get(upstream.id) or 1)
-                if result != b"result of %d" % told.get(upstream.id, 0):
-                    raise Broken(9, f"execution {one.id} of {one.job} cannot read the result of {upstream}: {result}")
+            if end != "succeeded" or upstream in one.job.lost_results:
+                continue
+            # The success may be that of a job that the upstream has replaced.
+            source = world.model.started[one.job.heard_from[one.time_ms if upstream.recurs else ONCE, upstream] - 1]
+            result = attempt(world.client.get_result, told.get(upstream.id) or 1)
+            if result != b"result of %d" % source.id and not source.job.is_deleted:
+                raise Broken(9, f"execution {one.id} of {one.job} cannot read the result of {upstream}: {result}")
 
 
 def check_turns(world: World, taken: list[Execution]) -> None:
