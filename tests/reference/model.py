@@ -358,6 +358,7 @@ class Model:
             if may_begin and key != ONCE and job.is_through_with(key) and not self._is_untold(job, key):
                 # Both a replaced upstream and its successor have had this tick.
                 del job.heard[key], job.decided[key], job.absent[key]
+                job.revived.discard(key)
             before = job.heard.get(key, {}).get(upstream)
             counted = job.heard_from.get((key, upstream), 0) if before else 0
             if counted and (number <= counted or (before, end) == ("failed", "skipped")):
@@ -422,7 +423,7 @@ class Model:
             self._offer(Execution(job, key or self.now_ms, "", may_begin=key not in job.revived))
         elif now == "unmet":
             job.was_unmet = True
-            self.counts[job.spec.namespace, "skipped"] += job.recurs
+            self.counts[job.spec.namespace, "skipped"] += job.recurs and key not in job.revived
             self._news.append(News(job, key, "failed", key not in job.revived))
 
     def _cancel_drained(self, among: Iterable[Job]) -> bool:

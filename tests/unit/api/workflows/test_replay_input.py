@@ -43,3 +43,19 @@ async def test_a_tick_that_succeeds_together_with_a_replay_is_not_counted_as_ski
         "dead_letter",
         "succeeded",
     }
+
+
+async def test_a_tick_that_a_replay_brings_back_in_vain_counts_as_one_skip(api: Api, sdk: Client) -> None:
+    for handler in ("first", "second"):
+        await sdk.create(handler, cron="* * * * *")
+    await sdk.create("join", depends_on=[1, 2])
+    api.core.now_ms += 60_000
+    api.core.fire()
+    session = api.core.open_session()
+    first, second = (api.core.lease(session, limit=1) for _ in range(2))
+    api.core.fail(first)
+    await sdk.replay([*first.executions])
+    api.core.succeed(api.core.lease(session))
+    api.core.fail(second)
+    counted = api.core.machine.tally.occurrences.read(api.core.now_ms)
+    assert sum(counted["default", "skipped", "upstream"].buckets) == 1

@@ -68,7 +68,11 @@ def record_skipped(context: ApplyContext, waiting: Waiting, instance_ms: int, re
     if context.writer.get(context.tables.skipped, key) is not None:
         return False
     context.writer.put(context.tables.skipped, key, rows.SkippedRow(reason, 1, instance_ms).pack())
-    skipped.announce(context, waiting.job_key, reason)
+    if counts_of(context, waiting, keys.pack_id(instance_ms)).revived:
+        # The metrics have counted this occurrence at its first skip.
+        context.feed.skipped(waiting.job_key, reason)
+    else:
+        skipped.announce(context, waiting.job_key, reason)
     return True
 
 
