@@ -183,6 +183,13 @@ def test_a_missed_start_deadline_counts_once(node: Node, by_lease: bool) -> None
     assert values(node, "occurrences_total") == {"default skipped start_deadline": 3}
 
 
+def test_a_one_off_that_fires_after_its_start_deadline_counts_once(node: Node) -> None:
+    node.create(3, start_deadline_ms=1_000)
+    node.advance(1_000)
+    node.fire()
+    assert values(node, "occurrences_total") == {"default skipped start_deadline": 3}
+
+
 @pytest.mark.parametrize("name", ["occurrences_total", "executions_finished_total", "start_delay_seconds_count"])
 def test_each_server_sees_a_new_series_rise_from_zero(node: Node, name: str) -> None:
     scrapers = Scrapers()

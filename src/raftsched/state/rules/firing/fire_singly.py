@@ -5,14 +5,14 @@ from collections.abc import Iterable
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.catalog import Profile
 from raftsched.state.memory.ticks import Timetable
-from raftsched.state.rules.executions.revoke import revoke
+from raftsched.state.rules.executions.revoke import leave_ready
 from raftsched.state.rules.firing import due_place
 from raftsched.state.rules.firing.spawn import spawn
 from raftsched.state.rules.jobs import completion
 from raftsched.state.rules.occurrences import catch_up, overlap, ran_ahead, skipped, start_deadline
 from raftsched.state.rules.row_budget import Budget
 from raftsched.store import keys, rows
-from raftsched.v1 import execution_pb2, worker_pb2
+from raftsched.v1 import execution_pb2
 
 # An occurrence of the schedule, in an execution's row.
 _OF_SCHEDULE = 0
@@ -57,8 +57,8 @@ def _fire_one_off(context: ApplyContext, profile: Profile, job_key: bytes, job_r
     # A one-off's execution tells its outcome.
     execution_key, job_row = spawn(context, job_key, job_row, scheduled_for_ms, _OF_SCHEDULE)
     execution_row = context.executions.get_all([execution_key])[0]
-    revoke(context, execution_key, execution_row, worker_pb2.CANCEL_REASON_REQUESTED)
-    start_deadline.record(context, job_key, job_row, scheduled_for_ms, _OF_SCHEDULE)
+    leave_ready(context, execution_key, execution_row)
+    start_deadline.skip(context, execution_key, execution_row)
 
 
 def _fire_tick(context: ApplyContext, profile: Profile, timetable: Timetable, job_key: bytes, job_row: bytes) -> None:

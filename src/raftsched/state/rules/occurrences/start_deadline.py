@@ -70,7 +70,7 @@ def without_expired(
     kept = []
     for execution_key, execution_row in zip(execution_keys, execution_rows, strict=True):
         if _has_expired(context, execution_row):
-            _skip(context, execution_key, execution_row)
+            skip(context, execution_key, execution_row)
         else:
             kept.append((execution_key, execution_row))
     return [execution_key for execution_key, _ in kept], [execution_row for _, execution_row in kept]
@@ -91,7 +91,7 @@ def end_one(context: ApplyContext, deadline: bytes) -> None:
         and _has_expired(context, execution_row)
     ):
         leave_ready(context, key, execution_row)
-        _skip(context, key, execution_row)
+        skip(context, key, execution_row)
 
 
 def _end_waiting(context: ApplyContext, job_key: bytes, place: int) -> None:
@@ -113,7 +113,7 @@ def _has_expired(context: ApplyContext, execution_row: bytes) -> bool:
     return not has_begun and is_over(context, settings, scheduled_for_ms, rows.cause_of(execution_row))
 
 
-def _skip(context: ApplyContext, execution_key: bytes, execution_row: bytes) -> None:
+def skip(context: ApplyContext, execution_key: bytes, execution_row: bytes) -> None:
     """Ends an execution that has left the ready queue, and records its occurrence as skipped."""
     end_as_revoked(context, execution_key, execution_row, is_skipped=True)
     job_key = execution_row[rows.EXECUTION_JOB]
