@@ -7,7 +7,7 @@ from typing import TypeVar
 
 from raftsched.client import Ensured, JobSpec, Node, WorkflowSpec
 from tests.reference.jobs import ONCE, Job
-from tests.reference.model import Model
+from tests.reference.model import Model, News
 
 Resource = JobSpec | WorkflowSpec
 Named = TypeVar("Named", Resource, Node)
@@ -40,13 +40,6 @@ def _is_remembered(job: Job) -> bool:
     return has_run and not job.is_gone if job.is_pruned else has_run or not job.is_gone
 
 
-def _has_left(job: Job, time_ms: int) -> bool:
-    """Whether the deployment under way has ended an upstream, or has made it UPSTREAM_FAILED without this tick."""
-    sources = [one for one in job.upstreams if one.recurs]
-    is_dry = bool(sources) and not job.is_paused and all(one.is_retired and not one.unfinished for one in sources)
-    return job.is_retired and (not job.unfinished or (is_dry and time_ms not in job.heard))
-
-
 class Deployments(Model):
     def __init__(self, now_ms: int) -> None:
         super().__init__(now_ms)
@@ -55,6 +48,8 @@ class Deployments(Model):
         self.workflows: dict[int, Sequence[Node]] = {}
         # The names that the application owns.
         self.owned: set[Key] = set()
+        # The ends that the heirs of the present deployment have had at once.
+        self._early: list[News] = []
 
     def named(self, key: Key) -> list[Job]:
         """The job or the steps that a name means now. Retention may have removed them."""
@@ -150,7 +145,7 @@ class Deployments(Model):
 
     def deploy(self, namespace: str, resources: Sequence[Resource], told: Mapping[str, Ensured]) -> dict[str, str]:
         """Returns the outcome for each name. The cluster's answer, `told`, supplies the ids of new jobs."""
-        outcomes = {}
+        outcomes, self._early = {}, []
         for one in in_order(resources):
             ensure = self._ensure_job if isinstance(one, JobSpec) else self._ensure_workflow
             outcomes[one.name] = ensure((namespace, one.name), one, told[one.name])
@@ -300,7 +295,10 @@ class Deployments(Model):
         sources = [one for one in heir.upstreams if one.recurs]
         for time_ms in job.unstarted if job.recurs else ():
             ends = dict(zip(job.upstreams, self.ends(job, time_ms), strict=True))
-            ends |= {one: "skipped" for one in ends if not ends[one] and _has_left(one, time_ms)}
+            for one, old in known.items():
+                has_not_run = ends[old] in (None, "skipped") and not job.heard_from.get((time_ms, old))
+                if has_not_run and one is not old:
+                    ends[old] = None if self._will_end(one, time_ms) else "skipped"
             del job.heard[time_ms]
             if not sources or not known.keys() >= set(sources):
                 self.counts[job.spec.namespace, "skipped"] += 1
@@ -311,9 +309,22 @@ class Deployments(Model):
                 heir.revived |= job.revived & {time_ms}
         job.queued = []
         if job.recurs and heir.recurs:
-            # The heir decides at once, before the list creates any follower that could hear of it.
+            # The heir decides at once. Of the followers that the list creates, only heirs hear of that.
             self.judge(heir)
+            for news in self._early if known.keys() >= set(sources) else ():
+                if known.get(news.job, news.job) is not news.job:
+                    self._hear(heir, news)
+            self._early += [news for news in self._news if news.job is heir]
             self._news = deque(news for news in self._news if news.job is not heir)
+
+    def _will_end(self, job: Job, time_ms: int) -> bool:
+        """Whether a tick is under way or owed in the job, above it, or in a job that one of these has replaced."""
+        is_live = not (job.is_cancelled or job.is_retired or job.is_gone)
+        times_ms = [one.time_ms for one in (*job.unfinished, *job.queued)] + (job.unstarted if is_live else [])
+        times_ms += [news.time_ms for news in (*self._news, *self._early) if news.job is job and news.may_begin]
+        above = [one for one in self.present() if one.successor is job or (is_live and one in job.upstreams)]
+        is_owed = is_live and job.recurs and job.next_ms is not None and job.next_ms <= time_ms
+        return is_owed or time_ms in times_ms or any(self._will_end(one, time_ms) for one in above)
 
     def _retire(self, jobs: list[Job]) -> None:
         for job in jobs:

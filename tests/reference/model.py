@@ -348,27 +348,28 @@ class Model:
     # --- dependencies ---
 
     def _tell(self, news: News) -> None:
+        if news.end == _RESUMED:
+            self.judge(news.job)
+        elif news.end != _FINISHED:
+            for job in self.followers(news.job):
+                self._hear(job, news)
+            if news.job.recurs and (heir := news.job.successor) and heir.recurs:
+                self._news.append(news._replace(job=heir))
+
+    def _hear(self, job: Job, news: News) -> None:
         upstream, time_ms, end, may_begin, number = news
-        if end == _RESUMED:
-            self.judge(upstream)
-        if end in (_FINISHED, _RESUMED):
-            return
         key = time_ms if upstream.recurs else ONCE
-        for job in self.followers(upstream):
-            if may_begin and key != ONCE and job.is_through_with(key) and not self._is_untold(job, key):
-                # Both a replaced upstream and its successor have had this tick.
-                del job.heard[key], job.decided[key], job.absent[key]
-                job.revived.discard(key)
-            before = job.heard.get(key, {}).get(upstream)
-            counted = job.heard_from.get((key, upstream), 0) if before else 0
-            if counted and (number <= counted or (before, end) == ("failed", "skipped")):
-                continue
-            if may_begin or key == ONCE or key in job.heard:
-                job.heard.setdefault(key, {})[upstream], job.heard_from[key, upstream] = end, number
-                self.judge(job)
-        heir = upstream.successor
-        if upstream.recurs and heir and heir.recurs:
-            self._news.append(news._replace(job=heir))
+        if may_begin and key != ONCE and job.is_through_with(key) and not self._is_untold(job, key):
+            # Both a replaced upstream and its successor have had this tick.
+            del job.heard[key], job.decided[key], job.absent[key]
+            job.revived.discard(key)
+        before = job.heard.get(key, {}).get(upstream)
+        counted = job.heard_from.get((key, upstream), 0) if before else 0
+        if counted and (number <= counted or (before, end) == ("failed", "skipped")):
+            return
+        if may_begin or key == ONCE or key in job.heard:
+            job.heard.setdefault(key, {})[upstream], job.heard_from[key, upstream] = end, number
+            self.judge(job)
 
     def _is_untold(self, job: Job, time_ms: int) -> bool:
         return any(news[:2] == (job, time_ms) for news in self._news)

@@ -70,8 +70,7 @@ class Rollout:
         steps = sorted(self._noted(plan_all(self._request, ground)), key=lambda step: step[0].stage)
         self._listed, self._pruned = ground.listed, ground.pruned
         self._removed = {name: one for name, one in ground.planned.items() if one.id}
-        ending = [plan.ending_jobs for _, plan in steps if plan.ending_jobs]
-        if len(ending) < 2 or ground.level < levels.LEVEL_3:
+        if len(steps) < 2 or ground.level < levels.LEVEL_3:
             return steps, []
         # The steps of a workflow follow only each other, and end together.
         singles = [plan for _, plan in steps if plan.result.kind == apply_pb2.RESOURCE_KIND_JOB]
@@ -81,7 +80,7 @@ class Rollout:
         ]
 
     async def _hold(self, steps: list[Step], followers: list[int]) -> None:
-        """Keeps the end of one job from starting another that is to end too; see state/rules/graphs/holds.py."""
+        """Keeps the change of one job from starting another that is to end; see state/rules/graphs/holds.py."""
         if followers:
             await self._require_room(steps)
         for start in range(0, len(followers), HOLD_MAX_JOBS):

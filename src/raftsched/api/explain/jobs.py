@@ -101,6 +101,10 @@ def explain_state(scene: Scene, job: JobRecord) -> list[Explanation]:
         case rows.JOB_STARVED:
             summary = f"{name} waits for the leader to compute its next tick"
             found = say("AWAITING_TICKS", summary, "if this lasts, check that its calendars leave any day open")
+        case rows.JOB_BLOCKED if leaving.mark_of(scene.view, keys.pack_id(job.id)) == leaving.HELD:
+            summary = f"{name} is about to be replaced or pruned by an apply that has not finished"
+            remedy = "repeat the apply; until then, only successes of its upstreams start it"
+            found = say("UPSTREAM_UNFINISHED", summary, remedy, f"audit --job {job.id}")
         case rows.JOB_BLOCKED:
             found = unfinished_upstreams(scene, job, current_instance_ms(scene, job))
         case rows.JOB_UPSTREAM_FAILED:

@@ -48,7 +48,7 @@ def apply_hold_jobs(context: ApplyContext, command: command_pb2.HoldJobs) -> Don
         raise InvalidField(f"holds more than {HOLD_MAX_JOBS} jobs", field="jobs")
     for job_key, _ in context.writer.get_many(context.tables.jobs, [keys.pack_id(job) for job in command.jobs]):
         if not leaving.mark_of(context.writer, job_key):
-            retired.mark(context, job_key, leaving.HELD)
+            retired.mark(context, job_key, leaving.HELD + keys.pack_id(context.state.jobs))
     return Done()
 
 
@@ -140,16 +140,19 @@ def replace(context: ApplyContext, declared: command_pb2.Declaration, created: S
     new_roots = [key for key in successors.values() if _is_series(_row(context, key))]
     ended: list[Ended] = []
     taken = set(namesakes.values())
+    newest_at_hold = leaving.newest_at_hold(context.writer, keys.pack_id(declared.id))
     keeps_pace = _may_keep_pace(context, jobs, namesakes)
     context.writer.delete(context.tables.declared, declared_keys.pruned(declared_keys.key_of(declared)))
     for job_key, job_row in jobs.items():
         if leaving.is_retired(context.writer, job_key):
             continue
-        retired.mark(context, job_key, leaving.REPLACED, keys.pack_id(created[0]) if is_single else b"")
+        namesake = namesakes.get(job_key)
+        # A list can follow a step only by the name of its job.
+        is_followed_on = is_single or job_row[rows.JOB_NAME_BYTES] != rows.NO_NAME
+        retired.mark(context, job_key, leaving.REPLACED, namesake if namesake and is_followed_on else b"")
         if not _is_series(job_row):
             stop_one_off(context, declared, job_key, job_row)
             continue
-        namesake = namesakes.get(job_key)
         # A root without a predecessor follows the first old root, so that the roots share their ticks.
         takers = [key for key in new_roots if key == namesake or not (ended or key in taken)]
         ended.append(_end_series(context, job_key, job_row, takers, keeps_pace=keeps_pace))
@@ -160,7 +163,7 @@ def replace(context: ApplyContext, declared: command_pb2.Declaration, created: S
         heirs.link(context, job_key, [nodes[name] for nodes in earlier if name in nodes])
     for job_key, job_row in jobs.items() if is_single else ():
         if job_row[rows.JOB_STATE] != rows.JOB_CANCELLED:
-            handover.pass_instances(context, job_key, keys.pack_id(created[0]))
+            handover.pass_instances(context, job_key, keys.pack_id(created[0]), newest_at_hold)
     return ended
 
 

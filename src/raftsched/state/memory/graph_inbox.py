@@ -3,10 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from itertools import islice
 
 from raftsched.store import keys
+from raftsched.store.jobs.declarations import graph_work
 from raftsched.store.jobs.graph_rows import EDGES_RECURRING, Work, WorkKind
 from raftsched.store.writer import Writer
+
+_MOST_SEARCHED = 1_000
 
 
 class GraphWork:
@@ -38,6 +42,10 @@ class GraphWork:
         if is_followed and writer.get(self._table, mark) is None:
             writer.put(self._table, mark, b"")
             self.add(Work(WorkKind.LEFT_OUT, keys.unpack_id(job_key), first_ms, opens_ms=last_ms))
+
+    def untold(self) -> list[Work]:
+        """The ends that followers have yet to hear of, among the oldest items of the list."""
+        return [work for work in islice(graph_work(self._writer), _MOST_SEARCHED) if work.kind == WorkKind.TELL]
 
     def is_skip_untold(self, job_key: bytes, time_ms: int) -> bool:
         """Whether the work that `add_left_out` has added for this single tick still waits."""

@@ -1,13 +1,13 @@
 """The marks of jobs that a deployment replaces or prunes. They exist from level 3 on.
 
-A mark is the extra EXTRA_LEAVING: one of the bytes below. The key of a single job's successor follows it. The
+A mark is the extra EXTRA_LEAVING: one of the bytes below. The key of a replaced job's successor follows it. The
 successor's EXTRA_PREDECESSOR is the key of that job.
 """
 
 from raftsched.store import keys
 from raftsched.store.environment import Reader
 
-# An apply is about to replace or prune the job.
+# An apply is about to replace or prune the job. The key of the newest job at that time follows.
 HELD = b"h"
 REPLACED = b"r"
 PRUNED = b"p"
@@ -24,8 +24,15 @@ def is_retired(reader: Reader, job_key: bytes) -> bool:
 
 
 def successor_of(reader: Reader, job_key: bytes) -> bytes:
-    """Empty unless the job was replaced, and is outside any workflow."""
-    return _row(reader, job_key)[len(REPLACED) :]
+    """Empty unless the job was replaced. A workflow's step has a successor only if its job has a name."""
+    row = _row(reader, job_key)
+    return b"" if row.startswith(HELD) else row[len(REPLACED) :]
+
+
+def newest_at_hold(reader: Reader, job_key: bytes) -> bytes:
+    """Empty unless the job is held."""
+    row = _row(reader, job_key)
+    return row[len(HELD) :] if row.startswith(HELD) else b""
 
 
 def _row(reader: Reader, job_key: bytes) -> bytes:

@@ -23,7 +23,7 @@ from raftsched.store.jobs.graph_rows import (
 )
 
 _RULES = frozenset(map(int, Rule))
-_OUTCOMES: dict[int, Ended] = {
+OUTCOMES: dict[int, Ended] = {
     ExecutionState.SUCCEEDED: Ended.SUCCEEDED,
     ExecutionState.DEAD_LETTER: Ended.FAILED,
     ExecutionState.CANCELLED: Ended.SKIPPED,
@@ -171,7 +171,7 @@ def _find(context: ApplyContext, outside: dict[int, list[bytes]], removed: Mappi
             if job_key in found:
                 continue
             if (job := keys.unpack_id(job_key)) in removed and job <= context.state.jobs:
-                upstreams.outcomes[job_key] = Outcome(_OUTCOMES.get(removed[job], Ended.SKIPPED), 0)
+                upstreams.outcomes[job_key] = Outcome(OUTCOMES.get(removed[job], Ended.SKIPPED), 0)
             else:
                 raise JobNotFound(
                     field=f"jobs[{number}].dependencies.job_ids[{place}]", job_id=str(keys.unpack_id(job_key))
@@ -192,7 +192,7 @@ def _find(context: ApplyContext, outside: dict[int, list[bytes]], removed: Mappi
             fired[job_key] = job_row[rows.JOB_LAST_EXECUTION]
     executions = dict(context.executions.get_many(fired.values()))
     for job_key, execution_key in fired.items():
-        ended = _OUTCOMES.get(executions[execution_key][rows.EXECUTION_STATUS]) if execution_key in executions else None
+        ended = OUTCOMES.get(executions[execution_key][rows.EXECUTION_STATUS]) if execution_key in executions else None
         if ended is not None:
             upstreams.outcomes[job_key] = Outcome(ended, keys.unpack_id(execution_key))
     return upstreams

@@ -163,14 +163,17 @@ def _count_as_skipped(
 
 
 def _is_to_end(context: ApplyContext, upstream: bytes, instance: bytes) -> bool:
-    """Whether an instance of an upstream that waits for others itself is open, or its execution is under way."""
+    """Whether an instance of an upstream that waits for others itself is open, under way, or ended but untold."""
     value = context.writer.get(context.tables.waits, upstream + instance)
     if value is None or load(context, upstream) is None:
         return context.level >= levels.LEVEL_3 and is_on_its_way(context, upstream, instance)
     own = Instance.unpack(value)
-    return own.state in (InstanceState.OPEN, InstanceState.QUEUED) or (
-        own.state == InstanceState.FIRED and not is_finished(context, own.execution)
-    )
+    if own.state in (InstanceState.OPEN, InstanceState.QUEUED):
+        return True
+    if own.state == InstanceState.FIRED and not is_finished(context, own.execution):
+        return True
+    untold = context.graph.untold() if context.level >= levels.LEVEL_3 else ()
+    return any(id_columns.pack_ids((work.job, work.instance)) == upstream + instance for work in untold)
 
 
 def judge(context: ApplyContext, job_key: bytes, after_ms: int, limit: int) -> tuple[int, int | None]:

@@ -17,6 +17,7 @@ from raftsched.state.context import ApplyContext, grouped
 from raftsched.state.memory.ended_executions import EndedExecutions
 from raftsched.state.rules.graphs import (
     dependents,
+    holds,
     instances,
     kept_instances,
     one_off_successes,
@@ -27,7 +28,7 @@ from raftsched.state.rules.jobs import declarations
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.executions import groups
 from raftsched.store.jobs import leaving
-from raftsched.store.jobs.declarations import is_any_draining
+from raftsched.store.jobs.declarations import is_any_draining, workflow_size
 from raftsched.store.jobs.graph_rows import (
     EDGES_ONCE,
     EDGES_RECURRING,
@@ -238,10 +239,15 @@ def _tell(context: ApplyContext, key: bytes, work: Work, limit: int) -> int:
 
 
 def _tell_for_successor(context: ApplyContext, work: Work) -> None:
-    """The last runs of a replaced job count as its successor's, whose followers have replaced its own."""
+    """The last runs of a replaced job count as its successor's, whose followers have replaced its own.
+
+    A replaced workflow finishes its runs itself, so the new workflow's steps are passed over.
+    """
     successor = leaving.successor_of(context.writer, keys.pack_id(work.job))
     if successor and context.writer.get(context.tables.edges, keys.edges_of(successor)) != EDGES_ONCE:
-        context.graph.add(dataclasses.replace(work, job=keys.unpack_id(successor), told=0))
+        workflow = holds.workflow_of(context, successor)
+        last_step = workflow + (workflow_size(context.writer, workflow) or 1) - 1 if workflow else 0
+        context.graph.add(dataclasses.replace(work, job=keys.unpack_id(successor), told=last_step))
 
 
 def _edges_after(context: ApplyContext, upstream: bytes, told: int, limit: int) -> list[bytes]:

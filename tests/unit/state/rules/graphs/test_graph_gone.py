@@ -19,7 +19,7 @@ from tests.unit.state.support.graphs import (
     UPSTREAM_FAILED,
     Graph,
 )
-from tests.unit.state.support.machines import MINUTE_MS, Node, replayed
+from tests.unit.state.support.machines import MINUTE_MS, Node, ack_command, replayed
 
 ALLOW = job_pb2.OVERLAP_POLICY_ALLOW
 UPSTREAM = execution_pb2.SKIP_REASON_UPSTREAM
@@ -213,3 +213,15 @@ def test_nothing_is_left_of_a_graph_whose_upstreams_went_first(world: Graph) -> 
     for job in (second, first, join, below):
         end(world, job, delete=True)
     assert world.node.table("waits") == world.node.table("edges") == []
+
+
+def test_the_last_success_of_an_upstream_without_ticks_counts_though_it_is_reported_with_another(world: Graph) -> None:
+    stays, goes = recurring(world), recurring(world)
+    step, join, last = world.create([[], [0], [1]], outside={0: [goes], 1: [stays]}, rules={2: ALL_DONE})
+    minute = next_minute(world)
+    world.finish(goes)
+    end(world, goes, delete=False)
+    held = world.take()
+    world.node.batch(*(ack_command(world.held.pop(one), [one]) for one in (*held[stays], *held[step])))
+    world.drain()
+    assert (world.times(join), world.times(last)) == ([minute], [])
