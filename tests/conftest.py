@@ -2,6 +2,7 @@
 
 import gc
 import os
+import signal
 from collections.abc import Generator
 from typing import TypeVar
 
@@ -20,6 +21,10 @@ SOAK_TIME_LIMIT_S = 3_600 * PATIENCE
 
 # Property tests are seeded and have no deadlines. `--hypothesis-profile default` tries new examples.
 settings.load_profile("ci")
+
+# Under nohup, the programs that tests start would inherit an ignored SIGHUP. A handler is not inherited.
+if signal.getsignal(signal.SIGHUP) == signal.SIG_IGN:
+    signal.signal(signal.SIGHUP, lambda _number, _frame: None)
 
 
 @pytest.hookimpl(wrapper=True)
