@@ -223,18 +223,22 @@ class Model:
         self._news += [News(one.job, one.time_ms, _FINISHED, False) for one in executions if outcome == "success"]
 
     def expire(self) -> None:
-        """Skips the occurrences that have missed their start deadline."""
-        for job in self.present():
-            for one in [*job.queued, *job.unfinished]:
-                if one.deadline_ms is not None and one.deadline_ms <= self.now_ms:
-                    if one in job.queued and not job.spec.start_deadline:
-                        one.deadline_ms = None
-                    elif one in job.queued:
-                        job.queued.remove(one)
-                        self.skip(job, one.time_ms)
-                    else:
-                        job.skipped.add(one.time_ms)
-                        self._end(one, "CANCELLED", "skipped")
+        """Skips the occurrences that have missed their start deadline, in the order of these deadlines."""
+        while late := [
+            one
+            for job in self.present()
+            for one in (*job.queued, *job.unfinished)
+            if one.deadline_ms is not None and one.deadline_ms <= self.now_ms
+        ]:
+            one = min(late, key=lambda one: (one.deadline_ms, one.id))
+            if one not in one.job.queued:
+                one.job.skipped.add(one.time_ms)
+                self._end(one, "CANCELLED", "skipped")
+            elif one.job.spec.start_deadline:
+                one.job.queued.remove(one)
+                self.skip(one.job, one.time_ms)
+            else:
+                one.deadline_ms = None
 
     def fire(self, job: Job) -> None:
         """Settles the oldest due time of a job that its catch-up policy keeps."""
