@@ -74,6 +74,7 @@ def _of_executions(world: World, job: Job) -> str | None:
     known = {one.id for one in job.executions}
     real = {one.id: one for one in reversed(world.seen.executions.values()) if one.job_id == job.id}
     for new in [one for one in real.values() if one.id not in known]:
+        _follow_queue(job, ms(new.scheduled_for))
         expected = next((one for one in job.executions if not one.id and one.time_ms == ms(new.scheduled_for)), None)
         if expected is None:
             return f"has started execution {new.id} for {new.scheduled_for:%T}, which it must not"
@@ -85,6 +86,15 @@ def _of_executions(world: World, job: Job) -> str | None:
         if state != one.state and not one.is_removed:
             return f"has execution {one.id} {state}, not {one.state}"
     return None
+
+
+def _follow_queue(job: Job, time_ms: int) -> None:
+    """The manual leaves open the order of the ticks that one step puts into an overlap queue."""
+    started, queued = job.executions[-1:], [one for one in job.queued if one.time_ms == time_ms]
+    for one, other in zip(started, queued, strict=False):
+        if not one.id and one.state == "WAITING" and 0 < one.queued_ms == other.queued_ms:
+            one.time_ms, other.time_ms = other.time_ms, one.time_ms
+            one.may_begin, other.may_begin = other.may_begin, one.may_begin
 
 
 def _follow_retention(world: World) -> None:

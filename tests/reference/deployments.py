@@ -179,10 +179,10 @@ class Deployments(Model):
         for job in jobs:
             job.is_pruned = True
         for job in roots:
-            self.drop_queued(job)
             unbegun = [one for one in job.unfinished if not one.attempts]
             if not job.workflow and unbegun and unbegun == job.unfinished:
                 self.cancel(job)
+            self.drop_queued(job)
             for one in unbegun:
                 is_alone = len(roots) == 1 and (job.recurs or not job.workflow)
                 if is_alone or (one.time_ms if job.recurs else ONCE) not in begun:

@@ -27,6 +27,8 @@ class Execution:
     spec: JobSpec | None = None
     # Whether its end may begin an occurrence of a follower. The work that a replay causes does not.
     may_begin: bool = True
+    # The time at which an upstream's end has put it into the overlap queue.
+    queued_ms: int = 0
     # The id is learned from the cluster.
     id: int = 0
     # Its place among all executions, in the order of their starts.

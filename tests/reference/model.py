@@ -312,6 +312,7 @@ class Model:
             self.skip(job, execution.time_ms)
             return False
         if job.spec.overlap == "QUEUE" and (job.in_the_way or job.queued):
+            execution.queued_ms = self.now_ms if job.upstreams else 0
             job.queued.append(execution)
             return True
         for older in job.in_the_way if job.spec.overlap == "REPLACE" else ():
