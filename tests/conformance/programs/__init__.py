@@ -23,5 +23,6 @@ In Go and TypeScript, `fail` also takes "odd". Its error wraps a nil pointer, or
 The programs in Go and TypeScript are clients too, and print `error REASON FIELD` when a call fails:
 
 * `PROGRAM create NAME TIMEOUT_MS` creates a cron job, reads it back, and prints its id and name.
+* `PROGRAM wait JOB_ID` waits for the job's result, and prints it.
 * `PROGRAM tour NAMESPACE` makes each kind of call, and prints a line for each. It needs a worker.
 """

@@ -10,6 +10,7 @@ import (
 	"log"
 	"os"
 	"os/signal"
+	"strconv"
 	"syscall"
 	"time"
 
@@ -39,6 +40,9 @@ func main() {
 		client := must(raftsched.NewClient(raftsched.Config{Timeout: must(time.ParseDuration(os.Args[3] + "ms"))}))
 		job := must(client.Create(ctx, "echo", nil, raftsched.Name(os.Args[2]), raftsched.Cron("0 0 1 1 *", "")))
 		fmt.Println(job.Id, must(client.Get(ctx, job.Id)).GetName())
+	case "wait":
+		client := must(raftsched.NewClient(raftsched.Config{}))
+		fmt.Println(must(raftsched.WaitResult[string](ctx, client, must(strconv.ParseUint(os.Args[2], 10, 64)))))
 	case "tour":
 		tour(ctx, must(raftsched.NewClient(raftsched.Config{})), os.Args[2])
 	}

@@ -114,6 +114,7 @@ try {
   const [mode, name, timeoutMs] = process.argv.slice(2);
   if (mode === "worker") await worker().run();
   if (mode === "tour") await tour(new Client(), name);
+  if (mode === "wait") say(await new Client().waitResult(BigInt(name), text));
   if (mode === "create") {
     const client = new Client({ timeoutMs: Number(timeoutMs) });
     const job = await client.create("echo", { name, cron: "0 0 1 1 *" });

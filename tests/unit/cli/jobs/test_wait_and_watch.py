@@ -40,6 +40,26 @@ def test_a_create_and_a_replay_wait_for_their_run(cli: CommandLine, tmp_path: Pa
     assert cli.text("dead-letter", "replay", str(again["replayed_as"]), "--wait").endswith("is SUCCEEDED\n")
 
 
+def test_a_create_waits_while_an_upstream_is_replayed(
+    cli: CommandLine, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    held = f"test -e {tmp_path}/fixed && until test -e {tmp_path}/go; do sleep 0.1; done"
+    first = waited(cli, 1, *shell_job(held))
+    second = cli.document(*shell_job("true"), "--depends-on", str(first["id"]))["id"]
+    cli.wait_for_state(second, "UPSTREAM_FAILED")
+    third = (*shell_job("true"), "--depends-on", str(second))
+    assert "is UPSTREAM_FAILED and has not run" in cli.run(*third, "--wait").stdout
+    (tmp_path / "fixed").touch()
+    cli.text("dead-letter", "replay", first["waited"]["command"].split()[-1])
+
+    def release(_waited_s: float) -> float:
+        (tmp_path / "go").touch()
+        return 0.05
+
+    monkeypatch.setattr(waiting, "pause_after_s", release)
+    assert waited(cli, 0, *third)["state"] == "UPSTREAM_FAILED"
+
+
 @both_ends
 def test_a_backfill_and_a_trigger_wait_for_their_runs(cli: CommandLine, code: int) -> None:
     cli.text(*shell_job(f"exit {code}"), "--name", f"job-{code}", "--cron", "0 0 29 2 *")

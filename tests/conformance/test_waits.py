@@ -1,0 +1,56 @@
+"""The clients in Go and TypeScript wait for a result as long as a replay may bring it, against a real node."""
+
+import asyncio
+import urllib.request
+
+import pytest
+from prometheus_client.parser import text_string_to_metric_families
+
+from raftsched.client import Client, Context, JobSpec, Node, PermanentError, Worker
+from tests.conformance.running import output, running
+from tests.waiting import DEADLINE_S, eventually
+
+pytestmark = pytest.mark.cluster
+
+
+async def answered_calls(http_url: str) -> float:
+    def scrape() -> str:
+        opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+        with opener.open(f"{http_url}/metrics", timeout=DEADLINE_S) as answer:
+            return answer.read().decode()
+
+    families = text_string_to_metric_families(await asyncio.to_thread(scrape))
+    return sum(sample.value for family in families if family.name == "raftsched_rpcs" for sample in family.samples)
+
+
+async def test_a_wait_goes_on_while_an_upstream_is_replayed(sdk: list[str], node: str) -> None:
+    worker, is_fixed = Worker([node], queues=["waits"]), False
+
+    @worker.handler("step")
+    async def step(_context: Context, _payload: bytes) -> str:
+        if not is_fixed:
+            raise PermanentError("broken")
+        return "done"
+
+    async with Client([node], timeout_s=DEADLINE_S) as client, asyncio.TaskGroup() as tasks:
+        tasks.create_task(worker.serve())
+        steps = [Node("a", JobSpec("step", queue="waits")), Node("b", JobSpec("step", queue="waits"), depends_on=["a"])]
+        ids = (await client.create_workflow(steps)).job_ids
+        wait = [*sdk, "wait", str(ids["b"])]
+        assert await output(wait, [node]) == ["error JOB_FAILED"]
+
+        is_fixed = True
+        await client.pause_queue("waits")
+        await client.replay([(await client.get(ids["a"])).last_execution_id])
+        http_url = (await client.status()).nodes[0].http_url
+        before = await answered_calls(http_url)
+        async with running(wait, [node]) as program:
+
+            async def has_looked_again_or_ended() -> bool:
+                return bool(program.lines) or await answered_calls(http_url) >= before + 2
+
+            await eventually(has_looked_again_or_ended, "a second look at the job", every_s=0.1)
+            await client.resume_queue("waits")
+            await program.exit_code()
+        worker.stop()
+    assert program.lines == ["done"]
