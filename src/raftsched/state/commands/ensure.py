@@ -3,7 +3,7 @@
 from collections.abc import Callable, Container, Sequence
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import limits
+from raftsched.model import levels, limits
 from raftsched.model.errors import (
     EtagMismatch,
     InvalidField,
@@ -17,7 +17,7 @@ from raftsched.state.results import Ensured
 from raftsched.state.rules.jobs import declarations, held_work
 from raftsched.state.rules.jobs import lookup as job_lookup
 from raftsched.state.rules.occurrences import skipped
-from raftsched.store import keys, rows
+from raftsched.store import id_columns, keys, rows
 from raftsched.store.jobs import declared_keys, leaving
 from raftsched.store.jobs.declarations import guard, is_changing, workflow_size
 from raftsched.store.jobs.graph_rows import Work, WorkKind
@@ -68,9 +68,16 @@ def ensure_with(
     declared.version = context.token
     declarations.put(context, declared)
     if declared.kind == apply_pb2.RESOURCE_KIND_WORKFLOW and workflow_size(context.writer, declared.id):
-        named = command_pb2.Declaration(kind=declared.kind, namespace=declared.namespace, name=declared.name)
-        context.writer.put(context.tables.declared, declared_keys.workflow_name(declared.id), named.SerializeToString())
+        _name_workflow(context, declared, is_created=change.HasField("create"))
     return Ensured(declared.id)
+
+
+def _name_workflow(context: ApplyContext, declared: command_pb2.Declaration, *, is_created: bool) -> None:
+    writer, table, key = context.writer, context.tables.declared, declared_keys.workflow_name(declared.id)
+    if context.level >= levels.LEVEL_3 and not is_created and writer.get(table, key) is None:
+        writer.put(table, declared_keys.adopted(declared.id), id_columns.pack_ids((context.state.jobs, context.token)))
+    named = command_pb2.Declaration(kind=declared.kind, namespace=declared.namespace, name=declared.name)
+    writer.put(table, key, named.SerializeToString())
 
 
 def _keep(context: ApplyContext, job: int) -> None:

@@ -32,6 +32,11 @@ def workflow_name(workflow: int) -> bytes:
     return b"N" + keys.pack_id(workflow)
 
 
+def adopted(workflow: int) -> bytes:
+    """-> (the newest job u64, token u64) at the time when the workflow got its name. From level 3 on."""
+    return b"G" + keys.pack_id(workflow)
+
+
 def walks_of(first: int) -> bytes:
     """The prefix of the walks over the jobs from this id on."""
     return WALKS + keys.pack_id(first)

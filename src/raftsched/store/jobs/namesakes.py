@@ -36,11 +36,13 @@ def of_workflow(reader: View | Writer, workflow: int) -> list[int]:
     """The workflows that had this one's name before it, and are being drained."""
     if (named := get_declaration(reader, declared_keys.workflow_name(workflow))) is None:
         return []
-    name = declared_keys.key_of(named)
-    declared, pruned = get_declaration(reader, name), reader.get(reader.tables.declared, declared_keys.pruned(name))
-    # An adopted workflow may be older than the holders before it.
-    is_last = declared.id == workflow if declared is not None else pruned == keys.pack_id(workflow)
-    return [first for first in draining(reader, name) if first < workflow or (is_last and first > workflow)]
+    place = _place(reader, workflow)
+    return [first for first in draining(reader, declared_keys.key_of(named)) if _place(reader, first) < place]
+
+
+def _place(reader: View | Writer, workflow: int) -> bytes:
+    """Sorts the holders of a name. An adopted workflow may be older than the holders before it."""
+    return reader.get(reader.tables.declared, declared_keys.adopted(workflow)) or keys.pack_id(workflow)
 
 
 def kept_workflows(view: View, workflow: int) -> list[int]:

@@ -5,7 +5,17 @@ from typing import Any
 
 import pytest
 
-from raftsched.client import BulkKind, CatchUpPolicy, Client, DependencyRule, JobSpec, Node, OverlapPolicy, WorkflowSpec
+from raftsched.client import (
+    BulkKind,
+    CatchUpPolicy,
+    Client,
+    DependencyRule,
+    JobSpec,
+    JobStateForbids,
+    Node,
+    OverlapPolicy,
+    WorkflowSpec,
+)
 from raftsched.internal.v1 import command_pb2
 from tests.unit.api.ensure.ensure_support import (
     MINUTE,
@@ -372,3 +382,18 @@ async def test_a_pause_of_an_adopted_workflow_reaches_the_run_of_a_younger_one(
     await getattr(sdk, f"pause{kind}")(key)
     api.core.succeed(leased)
     assert run_all(api) == []
+
+
+async def test_the_id_of_an_earlier_holder_does_not_reach_an_adopted_workflow(api: Api, sdk: Client) -> None:
+    await sdk.create_workflow(etl().nodes)
+    await outcomes(sdk, [etl(cron="0 0 1 1 *")])
+    for specs in ([], [replace(etl(), adopt_id=1)]):
+        await outcomes(sdk, specs)
+    leased = lease(api, 60)
+    await outcomes(sdk, [])
+    with pytest.raises(JobStateForbids):
+        await sdk.pause_workflow(4)
+    api.core.succeed(leased)
+    assert run_all(api) == [("load", 60), ("mail", 60)]
+    expire(api)
+    assert declared_rows(api) == 0

@@ -87,6 +87,8 @@ def workflow_left(context: ApplyContext, workflow: int) -> None:
             context.writer.delete(context.tables.declared, pruned)
     if context.writer.has_rows(context.tables.declared):
         context.writer.delete(context.tables.declared, declared_keys.workflow_name(workflow))
+        if context.level >= levels.LEVEL_3:
+            context.writer.delete(context.tables.declared, declared_keys.adopted(workflow))
 
 
 def earlier_jobs(context: ApplyContext, job_key: bytes, job_row: bytes) -> dict[bytes, bytes]:
