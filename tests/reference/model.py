@@ -317,6 +317,8 @@ class Model:
             return True
         for older in job.in_the_way if job.spec.overlap == "REPLACE" else ():
             self._end(older, "CANCELLED")
+            for earlier in job.forerunners:
+                self._start_queued(earlier)
         self._start(execution)
         return True
 

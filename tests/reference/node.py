@@ -186,7 +186,8 @@ class Wire:
         self.node = node
 
     def client(self, namespace: str) -> SyncClient:
-        return SyncClient([ADDRESS], namespace, timeout_s=5.0, caller="test")
+        # The timeout runs on the wall clock, so it must outlast a busy machine's stalls.
+        return SyncClient([ADDRESS], namespace, timeout_s=60.0, caller="test")
 
     def run(self, line: str) -> tuple[int, str]:
         """Runs a command line, given without the program's name. Returns the exit code and the output."""
