@@ -211,7 +211,8 @@ async def test_each_of_many_mixed_executions_runs_once_in_a_clean_context_and_ge
             for pair in zip(lease.execution_ids, map(int, lease.results), strict=True)
         ]
         failing = {entry.id for entry, name in zip(entries, drawn, strict=True) if name in ("raises", "unfit")}
-        assert sorted(acked) == [(entry.id, entry.id) for entry in entries if entry.id not in failing]
+        # A worker sends a message again if its confirmation is late.
+        assert set(acked) == {(entry.id, entry.id) for entry in entries if entry.id not in failing}
         assert {one.execution_id for fail in cluster.all_messages("fail") for one in fail.failures} == failing
 
 
