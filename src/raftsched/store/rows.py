@@ -52,6 +52,8 @@ JOB_PAUSED = 5
 # A job that waits for those it depends on, and is paused: their ends are counted, and nothing follows from them yet.
 JOB_HELD = 9
 PAUSED_STATES = (JOB_PAUSED, JOB_HELD)
+# A job with a schedule has a next tick in these states.
+TICKING_STATES = (JOB_WAITING, JOB_STARVED, JOB_PAUSED)
 # A recurring job that is through: its schedule has ended, or it has run max_runs times.
 JOB_COMPLETED = 6
 

@@ -20,7 +20,7 @@ from raftsched.state.context import ApplyContext
 from raftsched.state.memory import limits
 from raftsched.state.results import CancelNeedsWorker, JobCancelled
 from raftsched.state.rules.firing import due
-from raftsched.state.rules.graphs import work_list
+from raftsched.state.rules.graphs import dependents
 from raftsched.state.rules.requests import idempotency_keys
 from raftsched.store import keys
 from raftsched.store.executions import groups
@@ -257,7 +257,7 @@ BUGS = (
     Bug(
         "takes failures for successes",
         "the rule of a dependency removed",
-        lambda: mock.patch.dict(work_list._OUTCOMES, {ExecutionState.DEAD_LETTER: Ended.SUCCEEDED}),
+        lambda: mock.patch.dict(dependents.OUTCOMES, {ExecutionState.DEAD_LETTER: Ended.SUCCEEDED}),
         "was not met by",
         (),
         client_pause_s=(0.1, 0.6),

@@ -20,7 +20,6 @@ from raftsched.v1.explain_pb2 import Explanation
 _MOST_SEARCHED = 200
 # The executions of an upstream among which an unfinished one is looked for.
 _RECENT = 20
-_TICKING = (rows.JOB_WAITING, rows.JOB_STARVED, rows.JOB_PAUSED)
 
 
 class _Prospect(IntEnum):
@@ -146,7 +145,7 @@ def _absent_roots(scene: Scene, job: JobRecord, instance_ms: int) -> list[int]:
         if len(seen) > _MOST_SEARCHED or (one is not job and _has_run(scene, one, instance_ms)):
             return []
         if one.wait is None:
-            is_to_fire = one.row.state in _TICKING and one.row.scheduled_for_ms <= instance_ms
+            is_to_fire = one.row.state in rows.TICKING_STATES and one.row.scheduled_for_ms <= instance_ms
             if one.schedule is None or is_to_fire or owed_among(scene.view, one.id, [instance_ms]):
                 return []
             absent.append(one.id)

@@ -47,8 +47,6 @@ _ENDS = {
     states.RUN_STATE_UPSTREAM_FAILED: states.RUN_STATE_SKIPPED,
     states.RUN_STATE_NO_RECORD: states.RUN_STATE_NO_RECORD,
 }
-# The states of a root whose schedule may still bring a tick.
-_TICKING = (rows.JOB_WAITING, rows.JOB_STARVED, rows.JOB_PAUSED)
 _WORK_LOOKED_AT = 1_000
 
 
@@ -141,7 +139,7 @@ class Graph:
         if not self.recurs:
             return Run(time_ms, self._with_proofs([self._only_cell(node) for node in self.nodes]))
         cells = [_unfired(node) for node in self.nodes]
-        if not any(row.state in _TICKING for row in self.roots.values()):
+        if not any(row.state in rows.TICKING_STATES for row in self.roots.values()):
             cells = [Cell(states.RUN_STATE_NO_RECORD) if cell.state in UNFINISHED else cell for cell in cells]
         return Run(time_ms, cells)
 
@@ -218,9 +216,9 @@ class Graph:
         if node.row is None:
             return False
         if node.wait is None:
-            return node.row.state in _TICKING and node.row.scheduled_for_ms <= time_ms
+            return node.row.state in rows.TICKING_STATES and node.row.scheduled_for_ms <= time_ms
         own = self._instance(node, time_ms)
-        if not own.ended or own.state not in (InstanceState.OPEN, InstanceState.QUEUED):
+        if not own.ended or not own.is_unstarted:
             return False
         rule = Rule(node.wait.rule)
         verdict = judge(rule, node.wait.total, succeeded=own.succeeded, failed=own.failed, skipped=own.skipped)

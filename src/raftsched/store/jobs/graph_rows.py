@@ -136,6 +136,10 @@ class Instance:
         return self.succeeded + self.failed + self.skipped
 
     @property
+    def is_unstarted(self) -> bool:
+        return self.state in (InstanceState.OPEN, InstanceState.QUEUED)
+
+    @property
     def opens_ms(self) -> int:
         """The value that the job's own dependents get as Work.opens_ms."""
         return 0 if self.revived else self.opened_ms

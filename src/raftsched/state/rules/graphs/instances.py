@@ -168,7 +168,7 @@ def _is_to_end(context: ApplyContext, upstream: bytes, instance: bytes) -> bool:
     if value is None or load(context, upstream) is None:
         return context.level >= levels.LEVEL_3 and is_on_its_way(context, upstream, instance)
     own = Instance.unpack(value)
-    if own.state in (InstanceState.OPEN, InstanceState.QUEUED):
+    if own.is_unstarted:
         return True
     if own.state == InstanceState.FIRED and not is_finished(context, own.execution):
         return True

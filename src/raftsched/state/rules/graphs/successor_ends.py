@@ -17,15 +17,13 @@ from raftsched.store.jobs.graph_rows import Ended, Instance, InstanceState, Work
 
 # The jobs above an upstream that are searched for ticks.
 _MOST_SEARCHED = 1_000
-_TICKING = (rows.JOB_WAITING, rows.JOB_STARVED, rows.JOB_PAUSED)
-_UNSTARTED = (InstanceState.OPEN, InstanceState.QUEUED)
 
 
 def unstarted(context: ApplyContext, job_key: bytes) -> dict[int, Instance]:
     """A recurring follower's instances that have yet to start, by scheduled time, oldest first."""
     times_ms = {job_key + keys.pack_id(time_ms): time_ms for time_ms in kept_times_ms(context, job_key)}
     found = context.writer.get_many(context.tables.waits, times_ms)
-    return {times_ms[key]: one for key, value in found if (one := Instance.unpack(value)).state in _UNSTARTED}
+    return {times_ms[key]: one for key, value in found if (one := Instance.unpack(value)).is_unstarted}
 
 
 def past(context: ApplyContext, job_key: bytes, limit: int) -> list[Work]:
@@ -93,6 +91,6 @@ def _add_ticks(context: ApplyContext, job_key: bytes, found: Coming) -> list[byt
     if (wait := context.writer.get(context.tables.waits, job_key)) is not None:
         found.times_ms.update(unstarted(context, job_key))
         return list(upstreams_of(wait))
-    if job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE and job_row[rows.JOB_STATE] in _TICKING:
+    if job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE and job_row[rows.JOB_STATE] in rows.TICKING_STATES:
         found.from_ms = min(found.from_ms, rows.number_at(job_row, rows.JOB_SCHEDULED_FOR))
     return []

@@ -48,11 +48,6 @@ BATCH = 250
 _EDGES_PER_STEP = 2
 
 _REPLAY = execution_pb2.EXECUTION_CAUSE_REPLAY
-_OUTCOMES = {
-    ExecutionState.SUCCEEDED: Ended.SUCCEEDED,
-    ExecutionState.DEAD_LETTER: Ended.FAILED,
-    ExecutionState.CANCELLED: Ended.SKIPPED,
-}
 
 
 def follow(context: ApplyContext, ended: EndedExecutions, status: ExecutionState) -> None:
@@ -99,7 +94,7 @@ def _to_tell(
     context: ApplyContext, ended: EndedExecutions, marks: Mapping[bytes, bytes], status: ExecutionState
 ) -> list[Work]:
     """The work for the executions whose jobs have downstream jobs."""
-    items, kind, outcome = [], int(WorkKind.TELL), int(_OUTCOMES[status])
+    items, kind, outcome = [], int(WorkKind.TELL), int(dependents.OUTCOMES[status])
     for one in ended.groups:
         times_ms, causes = groups.scheduled_times_ms(one.head_column), groups.causes([one])
         ids, fired_ms = one.ids, one.fired_times_ms()
