@@ -9,9 +9,9 @@ from raftsched.model.durations import format_duration
 from raftsched.model.phrases import counted, rough_span
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.executions import ExecutionRecord, attempts_of
-from raftsched.store import keys, rows
+from raftsched.state.queries.occurrences import has_missed_deadline
 from raftsched.store.environment import level_of
-from raftsched.v1 import execution_pb2, job_pb2
+from raftsched.v1 import job_pb2
 from raftsched.v1.explain_pb2 import Explanation
 
 _ERROR_LENGTH = 200
@@ -85,7 +85,7 @@ def _dead(scene: Scene, record: ExecutionRecord, subject: str) -> Explanation:
 
 def _cancelled(scene: Scene, record: ExecutionRecord, settings: command_pb2.Profile, subject: str) -> Explanation:
     row = record.row
-    if not row.attempt and _skip_reason(scene, row) == execution_pb2.SKIP_REASON_START_DEADLINE:
+    if has_missed_deadline(scene.view, row):
         summary = (
             f"{subject} found no worker within its start deadline of {format_duration(settings.start_deadline_ms)}"
         )
@@ -94,16 +94,6 @@ def _cancelled(scene: Scene, record: ExecutionRecord, settings: command_pb2.Prof
     return say(
         "CANCELLED", f"{subject} was cancelled{replaced}", "the audit trail names callers", f"audit --job {row.job}"
     )
-
-
-def _skip_reason(scene: Scene, row: rows.ExecutionRow) -> int:
-    """The reason of the skipped range that covers the execution's time; 0 if there is none."""
-    cursor = scene.view.cursor(scene.view.tables.skipped)
-    found = cursor.prev() if cursor.set_range(keys.skipped(row.job, row.scheduled_for_ms + 1)) else cursor.last()
-    if not found or not cursor.key().startswith(keys.pack_id(row.job)):
-        return 0
-    skipped = rows.SkippedRow.unpack(cursor.value())
-    return skipped.reason if skipped.last_scheduled_for_ms >= row.scheduled_for_ms else 0
 
 
 def _error_class(scene: Scene, record: ExecutionRecord) -> str:

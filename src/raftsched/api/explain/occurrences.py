@@ -29,8 +29,8 @@ _SKIPS: dict[int, tuple[str, str, str]] = {
     execution_pb2.SKIP_REASON_PAUSED: ("JOB_PAUSED", "the job was paused", BACKFILL),
     execution_pb2.SKIP_REASON_START_DEADLINE: (
         "START_DEADLINE",
-        "the start deadline passed before a worker was free",
-        "add workers, or lengthen the job's start deadline",
+        "its start deadline passed during a pause, behind an earlier run, or before a worker was free",
+        "lengthen the job's start deadline, or add workers if they were short",
     ),
     execution_pb2.SKIP_REASON_UPDATED: ("SCHEDULE_CHANGED", "the job was changed", BACKFILL),
 }

@@ -12,7 +12,7 @@ from raftsched.model.cron import parse_cron
 from raftsched.model.left_out import left_out, may_leave_out
 from raftsched.model.limits import DAY_MS
 from raftsched.state.queries.jobs import JobRecord
-from raftsched.state.queries.occurrences import OccurrencePage, OccurrencePosition, OccurrenceRecord, skipped_until_ms
+from raftsched.state.queries.occurrences import OccurrencePage, OccurrencePosition, OccurrenceRecord, range_over
 from raftsched.state.rules.occurrences.calendars import cron_schedule, found_by
 from raftsched.store import keys, rows
 from raftsched.store.environment import View
@@ -42,8 +42,8 @@ def with_left_out(
     from_ms = max(start_ms, since_ms + 1)
     if page.next is not None:
         # A skipped range that begins earlier belongs to a later page.
-        told_ms = skipped_until_ms(view, keys.pack_id(job.id), page.next.before_ms)
-        from_ms = max(from_ms, page.next.before_ms if told_ms is None else told_ms + 1)
+        spanning = range_over(view, keys.pack_id(job.id), page.next.before_ms)
+        from_ms = max(from_ms, spanning.last_ms + 1 if spanning else page.next.before_ms)
     ticks_ms: list[int] = []
     reached_ms = until_ms
     looked_at, each_day = 0, ticks_per_day(job.schedule)

@@ -11,12 +11,14 @@ from __future__ import annotations
 import heapq
 from collections.abc import Iterator
 from dataclasses import dataclass
+from itertools import islice
 from typing import NamedTuple
 
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.executions import ExecutionRecord, execution_record
 from raftsched.state.queries.pages import PAGE_MAX_BYTES
 from raftsched.store import keys, rows
+from raftsched.store.cursors import rows_beyond
 from raftsched.store.environment import View
 from raftsched.store.executions.table import ExecutionReader, beyond_gap
 from raftsched.store.jobs.declarations import with_prefix
@@ -185,21 +187,16 @@ class _Walk:
             found = cursor.prev()
 
     def _skips(self) -> Iterator[tuple[int, int, int, bytes]]:
-        cursor = self._view.cursor(self._view.tables.skipped)
-        found = cursor.set_range(self._job_key + keys.pack_id(self._before_ms))
-        found = cursor.prev() if found else cursor.last()
-        while found and cursor.key().startswith(self._job_key):
-            time_ms = keys.unpack_id(cursor.key()[keys.ID_BYTES :])
-            if (
-                time_ms < self._start_ms
-                and rows.SkippedRow.unpack(cursor.value()).last_scheduled_for_ms < self._start_ms
-            ):
+        spanning = range_over(self._view, self._job_key, self._start_ms)
+        from_ms = spanning.scheduled_for_ms if spanning else self._start_ms
+        for time_ms, value in skips_before(self._view, self._job_key, self._before_ms):
+            row = rows.SkippedRow.unpack(value)
+            if time_ms < from_ms:
                 return
             # A range makes room for the backfill of its first tick: it is listed just after that time.
-            is_backfilled = rows.SkippedRow.unpack(cursor.value()).count > 1 and self._has_beside(time_ms)
-            if time_ms + is_backfilled < self._before_ms:
-                yield time_ms + is_backfilled, _SKIPPED, time_ms, cursor.value()
-            found = cursor.prev()
+            is_backfilled = row.count > 1 and self._has_beside(time_ms)
+            if row.last_scheduled_for_ms >= self._start_ms and time_ms + is_backfilled < self._before_ms:
+                yield time_ms + is_backfilled, _SKIPPED, time_ms, value
 
     def _has_beside(self, time_ms: int) -> bool:
         prefix = keys.extra_beside(self._job_key, time_ms, b"")
@@ -211,22 +208,36 @@ class _Walk:
                 yield time_ms, _QUEUED, 0, b""
 
 
-def skipped_until_ms(view: View, job_key: bytes, time_ms: int) -> int | None:
-    """The last time of the skipped range that begins before `time_ms` and tells of that too; None when none does."""
-    cursor = view.cursor(view.tables.skipped)
-    found = cursor.set_range(job_key + keys.pack_id(time_ms))
-    found = cursor.prev() if found else cursor.last()
-    for _ in range(_LOOKED_BACK):
-        if not found or not cursor.key().startswith(job_key):
-            break
-        row = rows.SkippedRow.unpack(cursor.value())
+def skips_before(view: View, job_key: bytes, time_ms: int) -> Iterator[tuple[int, bytes]]:
+    """The first times and rows of the skips that begin before that time, newest first."""
+    for key, value in rows_beyond(view.cursor(view.tables.skipped), job_key + keys.pack_id(time_ms), backwards=True):
+        if not key.startswith(job_key):
+            return
+        yield keys.unpack_id(key[keys.ID_BYTES :]), value
+
+
+def range_over(view: View, job_key: bytes, time_ms: int) -> OccurrenceRecord | None:
+    """The skipped range that begins before `time_ms` and tells of that too; None when none does."""
+    for first_ms, value in islice(skips_before(view, job_key, time_ms), _LOOKED_BACK):
+        row = rows.SkippedRow.unpack(value)
         if row.last_scheduled_for_ms >= time_ms:
-            return row.last_scheduled_for_ms
-        if row.count > 1:
+            return OccurrenceRecord(first_ms, row.last_scheduled_for_ms, row.count, skipped=row.reason)
+        # Only skipped triggers stand within a range.
+        if row.count > 1 or row.reason == execution_pb2.SKIP_REASON_UPSTREAM:
             break
-        # A trigger that was skipped may stand between the range's first time and this one.
-        found = cursor.prev()
     return None
+
+
+def has_missed_deadline(view: View, row: rows.ExecutionRow) -> bool:
+    """A start deadline cancels the execution of a tick or a trigger, and records its time as skipped."""
+    is_tick, reason = row.cause in _OF_SCHEDULE, execution_pb2.SKIP_REASON_START_DEADLINE
+    has_deadline = is_tick or row.cause == execution_pb2.EXECUTION_CAUSE_TRIGGER
+    if row.status != ExecutionState.CANCELLED or row.attempt or not has_deadline:
+        return False
+    if (value := view.get(view.tables.skipped, keys.skipped(row.job, row.scheduled_for_ms))) is not None:
+        return rows.SkippedRow.unpack(value).reason == reason
+    spanning = range_over(view, keys.pack_id(row.job), row.scheduled_for_ms) if is_tick else None
+    return spanning is not None and spanning.skipped == reason
 
 
 def queued_ms(view: View, job_key: bytes) -> list[int]:
@@ -249,7 +260,7 @@ def _what_happened(view: View, time_ms: int, found: list[_Found], workers: dict[
     if executions:
         number, value = max(executions)
         is_plain = not skips and _never_started(value) and rows.cause_of(value) in _OF_SCHEDULE
-        if is_plain and skipped_until_ms(view, value[rows.EXECUTION_JOB], time_ms) is not None:
+        if is_plain and range_over(view, value[rows.EXECUTION_JOB], time_ms):
             return None
         if not skips or (skips[0].count == 1 and not _never_started(value)):
             return OccurrenceRecord(time_ms, time_ms, 1, execution_record(view, number, value, workers))

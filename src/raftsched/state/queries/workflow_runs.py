@@ -10,7 +10,12 @@ from raftsched.model.errors import WorkflowNotFound
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.backfills import owed_among
 from raftsched.state.queries.executions import ExecutionRecord, execution_record
-from raftsched.state.queries.occurrences import OccurrencePosition, OccurrenceRecord, list_occurrences
+from raftsched.state.queries.occurrences import (
+    OccurrencePosition,
+    OccurrenceRecord,
+    has_missed_deadline,
+    list_occurrences,
+)
 from raftsched.state.queries.workflows import node_name
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.environment import View
@@ -180,19 +185,12 @@ class Graph:
             execution_row = ExecutionReader(self.view).get(keys.pack_id(node.row.last_execution))
             if execution_row is not None:
                 execution = execution_record(self.view, node.row.last_execution, execution_row, {})
-                if self._has_missed_deadline(execution.row):
+                if has_missed_deadline(self.view, execution.row):
                     return Cell(states.RUN_STATE_SKIPPED, execution, execution_pb2.SKIP_REASON_START_DEADLINE)
                 return Cell(_OF_EXECUTION[execution.row.status], execution)
             if node.row.state == rows.JOB_HELD and self._instance(node, 0).state == InstanceState.UNMET:
                 return Cell(states.RUN_STATE_UPSTREAM_FAILED)
         return _unfired(node)
-
-    def _has_missed_deadline(self, row: rows.ExecutionRow) -> bool:
-        """A start deadline cancels the execution, and records its time as skipped."""
-        if row.status != ExecutionState.CANCELLED or row.attempt:
-            return False
-        records = self._records(row.job, row.scheduled_for_ms, row.scheduled_for_ms + 1, 1)
-        return any(record.skipped == execution_pb2.SKIP_REASON_START_DEADLINE for record in records)
 
     def _run(self, time_ms: int, cells: list[Cell | None], untold: "_Untold") -> Run:
         """Fills in the steps without a record: they wait only if the run can still reach them."""

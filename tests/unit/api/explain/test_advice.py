@@ -156,3 +156,47 @@ async def test_no_trigger_of_one_root_is_advised_that_would_leave_the_join_out(d
     answer = await why(desk, flow.id, "NOT_DUE NO_WORKER")
     assert answer.remedy.startswith("Trigger its workflow")
     assert answer.command == f"raftsched workflow get {flow.id}"
+
+
+async def test_a_skipped_trigger_does_not_hide_the_rest_of_a_pause(desk: Desk) -> None:
+    job, missed = await desk.create(every=timedelta(hours=1)), desk.now + timedelta(hours=3)
+    await desk.client.pause(job)
+    desk.advance(minutes=90)
+    await desk.client.trigger(job)
+    assert (await desk.client.trigger(job)).skipped
+    desk.core.succeed(desk.lease_after(hours=4))
+    await desk.client.resume(job)
+    desk.core.succeed(desk.lease_after(seconds=1))
+    await why(desk, job, "JOB_PAUSED", "skipped 4 runs", when=missed)
+    listed = [(one.skipped, one.count) async for one in desk.client.occurrences(job, start=missed)]
+    assert listed == [(None, 1), ("PAUSED", 4)]
+
+
+async def test_a_cancelled_trigger_is_not_blamed_on_the_deadlines_that_its_neighbours_missed(desk: Desk) -> None:
+    job = await desk.create(every=timedelta(hours=1), start_deadline=timedelta(minutes=1))
+    desk.fire_after(hours=1)
+    desk.lease_after(minutes=10)
+    await desk.client.trigger(job)
+    await desk.client.cancel_execution(2)
+    desk.fire_after(minutes=50)
+    desk.lease_after(minutes=10)
+    reasons = [(await desk.client.explain_execution(execution)).reason for execution in (1, 2, 3)]
+    assert reasons == ["START_DEADLINE", "CANCELLED", "START_DEADLINE"]
+
+
+async def test_a_cancelled_backfill_is_not_blamed_on_the_deadline_that_its_tick_missed(desk: Desk) -> None:
+    job = await desk.create(every=timedelta(hours=1), start_deadline=timedelta(minutes=1))
+    desk.fire_after(minutes=70)
+    await desk.client.create_backfill(job, desk.now - timedelta(hours=1), desk.now)
+    desk.core.apply(command_pb2.Command(tick=command_pb2.Tick(limit=100)))
+    await desk.client.cancel_execution(1)
+    checked(await desk.client.explain_execution(1), "CANCELLED")
+
+
+async def test_workers_alone_are_not_blamed_for_a_deadline_that_passed_in_a_pause(desk: Desk) -> None:
+    job = await desk.create(delay=timedelta(hours=1), start_deadline=timedelta(minutes=1))
+    await desk.client.pause(job)
+    desk.advance(hours=2)
+    await desk.client.resume(job)
+    desk.lease_after(seconds=0)
+    await why(desk, job, "START_DEADLINE", "during a pause")
