@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from itertools import islice
+from collections.abc import Collection, Iterable, Iterator, Sequence
 
 from raftsched.store import keys
 from raftsched.store.jobs.declarations import graph_work
 from raftsched.store.jobs.graph_rows import EDGES_RECURRING, Work, WorkKind
 from raftsched.store.writer import Writer
 
-_MOST_SEARCHED = 1_000
+# By job: the number of its items for each instance, and for whether they may begin that instance.
+_Ends = dict[int, dict[tuple[int, bool], int]]
 
 
 class GraphWork:
@@ -22,6 +22,8 @@ class GraphWork:
         # Whether there is anything about graphs in the store, beside the work list.
         self.has_edges = self._is_in_use()
         self._next = self._after_last()
+        # The list's ends, counted from the first question about them until the list is empty.
+        self._ends: _Ends | None = None
 
     @property
     def is_empty(self) -> bool:
@@ -31,6 +33,7 @@ class GraphWork:
         """Appends to the list."""
         self._writer.put(self._table, keys.graph_work(self._next), work.pack())
         self._next += 1
+        self._count([work], 1)
 
     def add_left_out(self, job_key: bytes, first_ms: int, last_ms: int) -> None:
         """Has a recurring job's downstream jobs look at these ticks, unless that work already waits.
@@ -43,9 +46,14 @@ class GraphWork:
             writer.put(self._table, mark, b"")
             self.add(Work(WorkKind.LEFT_OUT, keys.unpack_id(job_key), first_ms, opens_ms=last_ms))
 
-    def untold(self) -> list[Work]:
-        """The ends that followers have yet to hear of, among the oldest items of the list."""
-        return [work for work in islice(graph_work(self._writer), _MOST_SEARCHED) if work.kind == WorkKind.TELL]
+    def is_untold(self, job_key: bytes, instance: bytes) -> bool:
+        """Whether followers have yet to hear of an end of this instance."""
+        ends, time_ms = self._ends_of(job_key), keys.unpack_id(instance)
+        return (time_ms, True) in ends or (time_ms, False) in ends
+
+    def untold_ticks(self, job_key: bytes) -> list[int]:
+        """The scheduled times of the job's untold ends that may begin an instance."""
+        return [time_ms for time_ms, opens in self._ends_of(job_key) if opens]
 
     def is_skip_untold(self, job_key: bytes, time_ms: int) -> bool:
         """Whether the work that `add_left_out` has added for this single tick still waits."""
@@ -60,11 +68,15 @@ class GraphWork:
         """Adds one row. It takes a number for each item, which leaves room for `split`."""
         self._next += len(batch)
         self._writer.put(self._table, keys.graph_work(self._next - 1), b"".join([work.pack() for work in batch]))
+        self._count(batch, 1)
 
     def split(self, key: bytes, left: Sequence[Work]) -> None:
         """Replaces the first row, a batch, with a row for each item that is left."""
         if not left:
             self.done(key)
+            return
+        self._count(self._items(key), -1)
+        self._count(left, 1)
         for number, work in enumerate(left, keys.unpack_id(key[keys.ID_BYTES :]) - len(left) + 1):
             self._writer.put(self._table, keys.graph_work(number), work.pack())
 
@@ -80,15 +92,37 @@ class GraphWork:
 
     def done(self, key: bytes) -> None:
         """Removes the first row."""
+        self._count(self._items(key), -1)
         self._writer.delete(self._table, key)
         cursor = self._writer.cursor(self._table)
         if not cursor.set_range(keys.graph_work(1)) or not cursor.key().startswith(keys.NO_JOB):
             # The numbers start anew, so that they too follow from the store alone.
-            self._next = 1
+            self._next, self._ends = 1, None
 
     def look_again(self) -> None:
         """Call after rows of a graph were removed: memory must follow from the store alone."""
         self.has_edges = self._is_in_use()
+
+    def _ends_of(self, job_key: bytes) -> Collection[tuple[int, bool]]:
+        if self._ends is None and not self.is_empty:
+            self._ends = {}
+            self._count(graph_work(self._writer), 1)
+        return self._ends.get(keys.unpack_id(job_key), ()) if self._ends else ()
+
+    def _count(self, items: Iterable[Work], change: int) -> None:
+        if self._ends is None:
+            return
+        for work in items:
+            if work.kind == WorkKind.TELL:
+                ends, end = self._ends.setdefault(work.job, {}), (work.instance, bool(work.opens_ms))
+                if count := ends.pop(end, 0) + change:
+                    ends[end] = count
+                elif not ends:
+                    del self._ends[work.job]
+
+    def _items(self, key: bytes) -> Iterator[Work]:
+        """Reads the row only if its items are asked for."""
+        yield from Work.unpack_all(self._writer.get_all(self._table, [key])[0])
 
     def _is_in_use(self) -> bool:
         writer, tables = self._writer, self._writer.tables

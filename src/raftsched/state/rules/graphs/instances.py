@@ -172,8 +172,7 @@ def _is_to_end(context: ApplyContext, upstream: bytes, instance: bytes) -> bool:
         return True
     if own.state == InstanceState.FIRED and not is_finished(context, own.execution):
         return True
-    untold = context.graph.untold() if context.level >= levels.LEVEL_3 else ()
-    return any(id_columns.pack_ids((work.job, work.instance)) == upstream + instance for work in untold)
+    return context.level >= levels.LEVEL_3 and context.graph.is_untold(upstream, instance)
 
 
 def judge(context: ApplyContext, job_key: bytes, after_ms: int, limit: int) -> tuple[int, int | None]:

@@ -72,8 +72,7 @@ def coming(context: ApplyContext, job_key: bytes) -> Coming:
         new = [one for one in (earlier, *_add_ticks(context, key, found)) if one and one not in seen]
         waiting += new
         seen.update(new)
-    untold = context.graph.untold()
-    found.times_ms.update(work.instance for work in untold if work.opens_ms and keys.pack_id(work.job) in seen)
+    found.times_ms.update(*map(context.graph.untold_ticks, seen))
     return found
 
 

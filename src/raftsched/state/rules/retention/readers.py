@@ -4,16 +4,15 @@ Retention keeps these from level 3 on.
 """
 
 from collections.abc import Iterator
-from functools import cached_property
 from itertools import islice
 
 from raftsched.model import levels
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.executions.transitions import IS_TERMINAL
-from raftsched.store import id_columns, keys, rows
+from raftsched.store import keys, rows
 from raftsched.store.jobs import leaving
-from raftsched.store.jobs.declarations import graph_work, with_prefix
+from raftsched.store.jobs.declarations import with_prefix
 from raftsched.store.jobs.graph_rows import (
     EDGES_RECURRING,
     WAIT_RECURRING,
@@ -21,13 +20,11 @@ from raftsched.store.jobs.graph_rows import (
     Instance,
     InstanceState,
     Outcome,
-    WorkKind,
     upstreams_of,
 )
 
-# Bounds on one step of retention: the items of the work list, and the rows of failed graphs and of histories. Beyond
-# them, a result stays until a later pass.
-_MOST_WORK = 2_000
+# A bound on one step of retention: the rows of failed graphs and of histories. Beyond it, a result stays until a later
+# pass.
 _MOST_ROWS = 20_000
 _DEAD_LETTER, _SUCCEEDED = int(ExecutionState.DEAD_LETTER), int(ExecutionState.SUCCEEDED)
 
@@ -87,9 +84,9 @@ class Readers:
             writer.delete(tables.extras, place)
         if mark is None:
             is_replaced = bool(leaving.successor_of(writer, job_key))
-            return is_replaced and self._is_untold(job_key, execution_row[rows.EXECUTION_SCHEDULED_FOR])
+            return is_replaced and self._context.graph.is_untold(job_key, execution_row[rows.EXECUTION_SCHEDULED_FOR])
         instance = execution_row[rows.EXECUTION_SCHEDULED_FOR] if mark == EDGES_RECURRING else keys.NO_INSTANCE
-        if self._is_untold(job_key, instance):
+        if self._context.graph.is_untold(job_key, instance):
             return True
         for follower in self._followers(job_key, first or keys.pack_id(1)):
             if not self._followers_left:
@@ -128,7 +125,7 @@ class Readers:
         job_row = writer.get(tables.jobs, job_key)
         if job_row is None or job_row[rows.JOB_STATE] == rows.JOB_CANCELLED:
             return []
-        if self._is_untold(job_key, instance):
+        if self._context.graph.is_untold(job_key, instance):
             return None
         if (wait := writer.get(tables.waits, job_key)) is not None:
             if wait[WAIT_RECURRING] and instance == keys.NO_INSTANCE:
@@ -158,14 +155,3 @@ class Readers:
         wanted = [key[-keys.ID_BYTES :] for key, _ in beside] + [keys.pack_id(execution)]
         found = self._context.executions.get_many(wanted)
         return len(beside) == _MOST_ROWS or not all(is_finished(execution_row) for _, execution_row in found)
-
-    def _is_untold(self, job_key: bytes, instance: bytes) -> bool:
-        """Whether the followers may not know yet how this instance of the job has ended."""
-        return self._untold is None or job_key + instance in self._untold
-
-    @cached_property
-    def _untold(self) -> set[bytes] | None:
-        """None if the work list is too long to tell."""
-        items = list(islice(graph_work(self._context.writer), _MOST_WORK))
-        untold = {id_columns.pack_ids((work.job, work.instance)) for work in items if work.kind == WorkKind.TELL}
-        return untold if len(items) < _MOST_WORK else None

@@ -215,13 +215,19 @@ def test_nothing_is_left_of_a_graph_whose_upstreams_went_first(world: Graph) -> 
     assert world.node.table("waits") == world.node.table("edges") == []
 
 
-def test_the_last_success_of_an_upstream_without_ticks_counts_though_it_is_reported_with_another(world: Graph) -> None:
+@pytest.mark.parametrize("between", [0, 1_500])
+def test_the_last_success_of_an_upstream_without_ticks_counts_though_it_is_reported_with_another(
+    world: Graph, between: int
+) -> None:
     stays, goes = recurring(world), recurring(world)
     step, join, last = world.create([[], [0], [1]], outside={0: [goes], 1: [stays]}, rules={2: ALL_DONE})
     minute = next_minute(world)
     world.finish(goes)
     end(world, goes, delete=False)
-    held = world.take()
-    world.node.batch(*(ack_command(world.held.pop(one), [one]) for one in (*held[stays], *held[step])))
+    graph = world.create([[]] * between + [[number] for number in range(between)]) if between else []
+    while len(held := world.take()) < 2 + between:
+        pass
+    ended = [one for job in (stays, *graph[:between], step) for one in held[job]]
+    world.node.batch(*(ack_command(world.held.pop(one), [one]) for one in ended))
     world.drain()
     assert (world.times(join), world.times(last)) == ([minute], [])
