@@ -841,6 +841,9 @@ type Job struct {
 	// The job is an UPSTREAM_FAILED one-off, and replays under way may bring it back. The search covers 5,000
 	// dependencies. In GetJob only; ignored in requests. Since 0.3.0.
 	AwaitsReplay bool `protobuf:"varint,54,opt,name=awaits_replay,json=awaitsReplay,proto3" json:"awaits_replay,omitempty"`
+	// The replaced and pruned jobs that a cancel of the name would reach too. In GetJob by name only; ignored in
+	// requests. Since 0.3.0.
+	EarlierIds []uint64 `protobuf:"varint,55,rep,packed,name=earlier_ids,json=earlierIds,proto3" json:"earlier_ids,omitempty"`
 	// The newest execution, if it is still kept. Ignored in requests.
 	LastRun *Run `protobuf:"bytes,45,opt,name=last_run,json=lastRun,proto3" json:"last_run,omitempty"`
 	// The latest executions and skips, newest first, as ListJobsRequest.recent_runs asks. Ignored in requests.
@@ -1207,6 +1210,13 @@ func (x *Job) GetAwaitsReplay() bool {
 		return x.AwaitsReplay
 	}
 	return false
+}
+
+func (x *Job) GetEarlierIds() []uint64 {
+	if x != nil {
+		return x.EarlierIds
+	}
+	return nil
 }
 
 func (x *Job) GetLastRun() *Run {
@@ -4029,7 +4039,7 @@ var File_raftsched_v1_job_proto protoreflect.FileDescriptor
 
 const file_raftsched_v1_job_proto_rawDesc = "" +
 	"\n" +
-	"\x16raftsched/v1/job.proto\x12\fraftsched.v1\x1a\x19google/protobuf/any.proto\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xd0\x11\n" +
+	"\x16raftsched/v1/job.proto\x12\fraftsched.v1\x1a\x19google/protobuf/any.proto\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xf1\x11\n" +
 	"\x03Job\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x17\n" +
@@ -4083,7 +4093,9 @@ const file_raftsched_v1_job_proto_rawDesc = "" +
 	"cron_words\x185 \x01(\tR\tcronWords\x12\x1f\n" +
 	"\vwait_reason\x18( \x01(\tR\n" +
 	"waitReason\x12#\n" +
-	"\rawaits_replay\x186 \x01(\bR\fawaitsReplay\x12,\n" +
+	"\rawaits_replay\x186 \x01(\bR\fawaitsReplay\x12\x1f\n" +
+	"\vearlier_ids\x187 \x03(\x04R\n" +
+	"earlierIds\x12,\n" +
 	"\blast_run\x18- \x01(\v2\x11.raftsched.v1.RunR\alastRun\x122\n" +
 	"\vrecent_runs\x18. \x03(\v2\x11.raftsched.v1.RunR\n" +
 	"recentRuns\x129\n" +

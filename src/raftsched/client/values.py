@@ -248,6 +248,8 @@ class Job:
     wait_reason: str = field(default="", compare=False)
     # In the same answers: the job is UPSTREAM_FAILED, and replays under way may bring it back.
     awaits_replay: bool = field(default=False, compare=False)
+    # In the answer for a name: the replaced and pruned jobs that a cancel of the name would reach too.
+    earlier_ids: tuple[int, ...] = field(default=(), compare=False)
     # The newest execution; and the history that `list` was asked for, newest first.
     last_run: Run | None = field(default=None, compare=False)
     recent_runs: tuple[Run, ...] = field(default=(), compare=False)

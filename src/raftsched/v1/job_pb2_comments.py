@@ -48,6 +48,7 @@ COMMENTS = {
     'raftsched.v1.Job.cron_words': 'The first cron expression in English, such as "at 02:30 every day". Ignored in requests.',
     'raftsched.v1.Job.wait_reason': 'Execution.wait_reason of the newest occurrence that is due. In GetJob only; ignored in requests.',
     'raftsched.v1.Job.awaits_replay': 'The job is an UPSTREAM_FAILED one-off, and replays under way may bring it back. The search covers 5,000 dependencies. In GetJob only; ignored in requests. Since 0.3.0.',
+    'raftsched.v1.Job.earlier_ids': 'The replaced and pruned jobs that a cancel of the name would reach too. In GetJob by name only; ignored in requests. Since 0.3.0.',
     'raftsched.v1.Job.last_run': 'The newest execution, if it is still kept. Ignored in requests.',
     'raftsched.v1.Job.recent_runs': 'The latest executions and skips, newest first, as ListJobsRequest.recent_runs asks. Ignored in requests.',
     'raftsched.v1.Job.jitter_mode': 'The side of its scheduled time to which the jitter moves an occurrence. AROUND needs a jitter.',

@@ -30,6 +30,7 @@ OUTPUT_ONLY = (
     "pause_note",
     "wait_reason",
     "awaits_replay",
+    "earlier_ids",
     "last_run",
     "recent_runs",
     "pause_time",

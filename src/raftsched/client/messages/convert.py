@@ -122,6 +122,7 @@ def job_value(job: job_pb2.Job, *, existed: bool = False) -> values.Job:
         pause_note=job.pause_note,
         wait_reason=job.wait_reason,
         awaits_replay=job.awaits_replay,
+        earlier_ids=tuple(job.earlier_ids),
         last_run=run_value(job.last_run) if job.HasField("last_run") else None,
         recent_runs=tuple(map(run_value, job.recent_runs)),
         pause_time=optional_time(job, "pause_time"),

@@ -35,6 +35,7 @@ NEW_FIELDS: dict[str, NewField] = {
     **{name: NewField(since[1]) for name, text in COMMENTS.items() if (since := re.search(r"Since ([\d.]+)\.$", text))},
     "raftsched.v1.Job.wait_reason": NewField("0.2.0", is_droppable=True),
     "raftsched.v1.Job.awaits_replay": NewField("0.3.0", is_droppable=True),
+    "raftsched.v1.Job.earlier_ids": NewField("0.3.0", is_droppable=True),
     "raftsched.v1.Job.last_run": NewField("0.2.0", is_droppable=True),
     "raftsched.v1.Job.recent_runs": NewField("0.2.0", is_droppable=True),
     "raftsched.v1.Job.workflow_name": NewField("0.3.0", is_droppable=True),
