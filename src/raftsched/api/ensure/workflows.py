@@ -71,6 +71,9 @@ def _adopt(plan: Plan, wanted: apply_pb2.WorkflowDefinition, ground: Ground) -> 
         message = f"There is no workflow {wanted.adopt_id} whose jobs are all in the namespace {wanted.namespace}."
         raise WorkflowNotFound(message, field="adopt_id", workflow_id=str(wanted.adopt_id))
     if named := get_declaration(ground.view, declared_keys.workflow_name(wanted.adopt_id)):
+        if named.name == wanted.name:
+            # An earlier call has adopted the workflow, and a prune has freed the name since.
+            return
         raise InvalidField(f"workflow {wanted.adopt_id} already has the name {named.name!r}", field="adopt_id")
     plan.adopt(wanted.adopt_id, size)
     plan.result.differences.append(differences.difference("name", "", wanted.name))

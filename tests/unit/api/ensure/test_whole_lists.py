@@ -147,6 +147,14 @@ async def test_a_workflow_of_another_namespace_is_not_adopted(api: Api, sdk: Cli
     assert (await sdk.get_workflow(flow.id)).state == "SCHEDULED"
 
 
+async def test_an_adopted_workflow_comes_back_after_its_prune(api: Api, sdk: Client) -> None:
+    adopted = replace(etl(), adopt_id=(await sdk.create_workflow(etl().nodes)).id)
+    await outcomes(sdk, [adopted])
+    await outcomes(sdk, [])
+    assert await outcomes(sdk, [adopted]) == {"etl": "CREATED"}
+    assert run_all(api, 60) == [("extract", 60), ("load", 60), ("mail", 60)]
+
+
 async def test_a_chain_is_applied_and_pruned_at_level_2(tmp_path: Path) -> None:
     async with running_api(tmp_path, level=2) as api, Client([api.address]) as sdk:
         await outcomes(sdk, [follower("b", "a", rule=DependencyRule.ALL_DONE), A])
