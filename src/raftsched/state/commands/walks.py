@@ -13,7 +13,7 @@ from raftsched.state.context import ApplyContext
 from raftsched.state.memory.ended_executions import EndedExecutions
 from raftsched.state.rules.executions.revoke import revoke
 from raftsched.state.rules.graphs import handover, holds
-from raftsched.state.rules.jobs import held_work, retired
+from raftsched.state.rules.jobs import declarations, held_work, retired
 from raftsched.state.rules.occurrences import heirs, overlap, unfinished
 from raftsched.store import keys, rows
 from raftsched.store.jobs import declared_keys, leaving
@@ -54,6 +54,7 @@ def drain(context: ApplyContext, declared: command_pb2.Declaration, *, drops_unb
         drops_unbegun=drops_unbegun,
     )
     context.writer.put(context.tables.declared, _draining(walk), b"")
+    declarations.list_steps(context, declared, _draining(walk))
     _save(context, walk)
     _queue(context, walk)
 

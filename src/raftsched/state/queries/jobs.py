@@ -86,7 +86,8 @@ def jobs_of_name(view: View, namespace: str, name: str) -> set[int]:
     newest = int.from_bytes(job_names.holder(view, namespace, name) or b"")
     retired = (job for job in holders_of(view, namespace, name) if leaving.is_retired(view, keys.pack_id(job)))
     steps = namesakes.kept_steps(view, newest, name) if level_of(view) >= levels.LEVEL_3 else ()
-    return {newest, *retired, *steps, *namesakes.of_job(view, namespace, name, newest)} - {0}
+    moved = namesakes.retired_steps(view, namespace, name)
+    return {newest, *retired, *steps, *moved, *namesakes.of_job(view, namespace, name, newest)} - {0}
 
 
 def derived_state(view: View, job_row: bytes) -> int:

@@ -62,6 +62,15 @@ def heirs_of(job_key: bytes) -> bytes:
     return b"H" + job_key
 
 
+def retired_steps(key: bytes) -> bytes:
+    """`key` is that of a job's declaration. From level 3 on.
+
+    Followed by the key of a replaced or pruned step of that name -> the DRAINING key of its workflow. The row stays as
+    long as the step.
+    """
+    return b"S" + key
+
+
 def pruned(key: bytes) -> bytes:
     """-> the id of the workflow that had this declaration until a prune, while it exists. From level 3 on."""
     return b"F" + key

@@ -6,7 +6,7 @@ from raftsched.store import keys, rows
 from raftsched.store.cursors import rows_beyond
 from raftsched.store.environment import View
 from raftsched.store.jobs import declared_keys
-from raftsched.store.jobs.declarations import draining, get_declaration, workflow_size
+from raftsched.store.jobs.declarations import draining, get_declaration, with_prefix, workflow_size
 from raftsched.store.writer import Writer
 from raftsched.v1 import apply_pb2
 
@@ -19,6 +19,13 @@ def of_job(reader: View | Writer, namespace: str, name: str, job: int) -> list[i
     """The other single jobs of a name that are being drained, and the earlier steps of the job that has the name."""
     singles = draining(reader, declared_keys.declaration(apply_pb2.RESOURCE_KIND_JOB, namespace, name))
     return [other for other in singles if other != job] + of_step(reader, job)
+
+
+def retired_steps(reader: View | Writer, namespace: str, name: str) -> dict[int, bytes]:
+    """The kept steps that were replaced or pruned with this job name, each with the key of its workflow's drain."""
+    prefix = declared_keys.retired_steps(declared_keys.declaration(apply_pb2.RESOURCE_KIND_JOB, namespace, name))
+    found = with_prefix(reader, reader.tables.declared, prefix)
+    return {keys.unpack_id(key.removeprefix(prefix)): drain for key, drain in found}
 
 
 def of_step(reader: View | Writer, job: int) -> list[int]:

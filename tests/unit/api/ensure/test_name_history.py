@@ -1,12 +1,31 @@
 """Every list and question by name covers the replaced and pruned holders of the name."""
 
-from datetime import timedelta
+from dataclasses import replace
+from datetime import date, timedelta
 
 import pytest
 
-from raftsched.client import Client, DependencyRule, JobNotFound, JobSpec, Node, WorkflowNotFound, WorkflowSpec
+from raftsched.client import (
+    Calendar,
+    Client,
+    DependencyRule,
+    JobNotFound,
+    JobSpec,
+    Node,
+    WorkflowNotFound,
+    WorkflowSpec,
+)
 from raftsched.client.calls.waiting import _Watch
-from tests.unit.api.ensure.ensure_support import MINUTE, START, follower, lease, outcomes, run_all
+from tests.unit.api.ensure.ensure_support import (
+    MINUTE,
+    START,
+    declared_rows,
+    expire,
+    follower,
+    lease,
+    outcomes,
+    run_all,
+)
 from tests.unit.api.support import Api
 
 A = JobSpec("a", name="a", cron="* * * * *")
@@ -118,3 +137,28 @@ async def test_a_name_leaves_out_the_step_that_had_another_name(api: Api, sdk: C
         await outcomes(sdk, specs)
         run_all(api, 60)
     assert [one.job_name async for one in sdk.executions("b")] == ["b"]
+
+
+@pytest.mark.parametrize("holder", [A, WorkflowSpec("v", [Node("a", A)]), WorkflowSpec("w", [Node("renamed", A)])])
+@pytest.mark.parametrize(("action", "ran"), [("cancel", []), ("delete", []), ("retry", [("a", 60)])])
+async def test_a_name_that_has_left_its_step_still_reaches_the_step(
+    api: Api, sdk: Client, holder: JobSpec | WorkflowSpec, action: str, ran: list[tuple[str, int]]
+) -> None:
+    await outcomes(sdk, [WorkflowSpec("w", [Node("a", A)])])
+    api.core.fail(lease(api, 60), permanent=False)
+    await outcomes(sdk, [holder])
+    await getattr(sdk, action)("a")
+    assert run_all(api, 0 if action == "retry" else 30) == ran
+    assert (await sdk.get(1)).state == "CANCELLED"
+    if action != "delete":
+        assert [one.job_id async for one in sdk.executions("a")] == [1]
+    await outcomes(sdk, [])
+    expire(api)
+    assert declared_rows(api) == 0
+
+
+async def test_a_pruned_calendar_leaves_the_history_of_its_job_readable(api: Api, sdk: Client) -> None:
+    await outcomes(sdk, [Calendar("closed", [date(2040, 1, 1)]), replace(A, calendars=["closed"])])
+    run_all(api, 60)
+    assert await outcomes(sdk, []) == {"a": "PRUNED", "closed": "PRUNED"}
+    assert [one.scheduled_for async for one in sdk.occurrences("a")] == [START + MINUTE]

@@ -125,7 +125,7 @@ async def test_the_overlap_policy_holds_for_the_next_holder_of_a_name(
     api.core.succeed(leased)
     assert run_all(api) == later
     assert run_all(api, 60) == [("a", 180)]
-    assert declared_rows(api) == {"create": 0, "job": 2}.get(way, 4)
+    assert declared_rows(api) == {"create": 0, "job": 2}.get(way, 5)
 
 
 @pytest.mark.parametrize("series", [{"cron": "* * * * *"}, {"every": MINUTE}])

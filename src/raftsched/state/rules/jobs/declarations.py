@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.state.context import ApplyContext
-from raftsched.store import keys, rows
+from raftsched.store import id_columns, keys, rows
 from raftsched.store.jobs import declared_keys, namesakes
 from raftsched.store.jobs.declarations import get_declaration, with_prefix
 from raftsched.v1 import apply_pb2
@@ -44,6 +44,15 @@ def forget_job(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
     """Call before a job is deleted or renamed."""
     if job_row[rows.JOB_NAME_BYTES] != rows.NO_NAME:
         forget(context, _key_of_job(context, job_row), keys.unpack_id(job_key))
+        _unlist_step(context, job_key, job_row)
+
+
+def list_steps(context: ApplyContext, declared: command_pb2.Declaration, draining_key: bytes) -> None:
+    """Lets a job's name find the step of a replaced or pruned workflow, wherever the name goes next."""
+    count = declared.count if declared.kind == apply_pb2.RESOURCE_KIND_WORKFLOW else 0
+    for job_key, job_row in context.writer.get_many(context.tables.jobs, id_columns.pack_id_range(declared.id, count)):
+        if job_row[rows.JOB_NAME_BYTES] != rows.NO_NAME:
+            context.writer.put(context.tables.declared, _key_of_step(context, job_key, job_row), draining_key)
 
 
 def of_workflow(context: ApplyContext, workflow: int) -> command_pb2.Declaration | None:
@@ -60,6 +69,7 @@ def jobs_leave(context: ApplyContext, jobs: Mapping[bytes, bytes], last_rows: Ma
         return
     for job_key, job_row in jobs.items():
         if job_row[rows.JOB_NAME_BYTES] != rows.NO_NAME:
+            _unlist_step(context, job_key, job_row)
             declared = get_declaration(writer, _key_of_job(context, job_row))
             if declared is not None and declared.id == keys.unpack_id(job_key):
                 declared.has_run = job_row[rows.JOB_STATE] == rows.JOB_FIRED
@@ -99,8 +109,12 @@ def earlier_jobs(context: ApplyContext, job_key: bytes, job_row: bytes) -> dict[
     if job_row[rows.JOB_NAME_BYTES] == rows.NO_NAME:
         return {}
     namespace = context.catalog.profile(job_row[rows.JOB_PROFILE]).message.namespace
-    found = namesakes.of_job(context.writer, namespace, rows.JobRow.unpack(job_row).name, keys.unpack_id(job_key))
-    return dict(sorted(context.writer.get_many(context.tables.jobs, [*map(keys.pack_id, found)]), reverse=True))
+    writer, name, job = context.writer, rows.job_name(job_row), keys.unpack_id(job_key)
+    found = namesakes.of_job(writer, namespace, name, job)
+    for step, drain in namesakes.retired_steps(writer, namespace, name).items():
+        if step != job and writer.get(context.tables.declared, drain) is not None:
+            found.append(step)
+    return dict(sorted(writer.get_many(context.tables.jobs, [*map(keys.pack_id, found)]), reverse=True))
 
 
 def _outlive(context: ApplyContext, declared: command_pb2.Declaration) -> None:
@@ -134,3 +148,12 @@ def _next_number(context: ApplyContext) -> int:
 def _key_of_job(context: ApplyContext, job_row: bytes) -> bytes:
     namespace = context.catalog.profile(job_row[rows.JOB_PROFILE]).message.namespace
     return declared_keys.declaration(apply_pb2.RESOURCE_KIND_JOB, namespace, rows.JobRow.unpack(job_row).name)
+
+
+def _key_of_step(context: ApplyContext, job_key: bytes, job_row: bytes) -> bytes:
+    return declared_keys.retired_steps(_key_of_job(context, job_row)) + job_key
+
+
+def _unlist_step(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
+    if context.writer.get(context.tables.declared, key := _key_of_step(context, job_key, job_row)) is not None:
+        context.writer.delete(context.tables.declared, key)
