@@ -161,6 +161,9 @@ def replace(context: ApplyContext, declared: command_pb2.Declaration, created: S
     earlier = [_nodes(context, declared, first) for first in draining(context.writer, declared_keys.key_of(declared))]
     for name, job_key in successors.items() if earlier else ():
         heirs.link(context, job_key, [nodes[name] for nodes in earlier if name in nodes])
+        # A step may have passed its job's name to a step of another name.
+        if job_name := rows.job_name(_row(context, job_key)):
+            heirs.link_by_name(context, declared.namespace, job_name, job_key)
     for job_key, job_row in jobs.items() if is_single else ():
         if job_row[rows.JOB_STATE] != rows.JOB_CANCELLED:
             handover.pass_instances(context, job_key, keys.pack_id(created[0]), newest_at_hold)

@@ -16,9 +16,15 @@ _MOST_HOLDERS = 50
 
 
 def of_job(reader: View | Writer, namespace: str, name: str, job: int) -> list[int]:
-    """The other single jobs of a name that are being drained, and the earlier steps of the job that has the name."""
+    """The other jobs of a name that are being drained, and the earlier steps of the job that has the name."""
+    return sorted({*of_name(reader, namespace, name), *of_step(reader, job)} - {job})
+
+
+def of_name(reader: View | Writer, namespace: str, name: str) -> list[int]:
+    """The single jobs and steps that had this job name, and are being drained."""
     singles = draining(reader, declared_keys.declaration(apply_pb2.RESOURCE_KIND_JOB, namespace, name))
-    return [other for other in singles if other != job] + of_step(reader, job)
+    steps = retired_steps(reader, namespace, name)
+    return [*singles, *(step for step, drain in steps.items() if reader.get(reader.tables.declared, drain) is not None)]
 
 
 def retired_steps(reader: View | Writer, namespace: str, name: str) -> dict[int, bytes]:

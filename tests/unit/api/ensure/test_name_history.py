@@ -12,6 +12,7 @@ from raftsched.client import (
     JobNotFound,
     JobSpec,
     Node,
+    OverlapPolicy,
     WorkflowNotFound,
     WorkflowSpec,
 )
@@ -152,6 +153,26 @@ async def test_a_name_that_has_left_its_step_still_reaches_the_step(
     assert (await sdk.get(1)).state == "CANCELLED"
     if action != "delete":
         assert [one.job_id async for one in sdk.executions("a")] == [1]
+    await outcomes(sdk, [])
+    expire(api)
+    assert declared_rows(api) == 0
+
+
+@pytest.mark.parametrize("holder", ["job", "other workflow", "renamed step"])
+@pytest.mark.parametrize(("overlap", "later"), [(OverlapPolicy.SKIP, []), (OverlapPolicy.QUEUE, [("a", 120)])])
+async def test_the_overlap_policy_counts_the_run_of_the_step_that_a_name_has_left(
+    api: Api, sdk: Client, holder: str, overlap: OverlapPolicy, later: list[tuple[str, int]]
+) -> None:
+    job = replace(A, overlap=overlap)
+    await outcomes(sdk, [WorkflowSpec("w", [Node("a", job)])])
+    leased = lease(api, 60)
+    workflow = WorkflowSpec("w" if holder == "renamed step" else "v", [Node("renamed", job)])
+    await outcomes(sdk, [job if holder == "job" else workflow])
+    assert (await sdk.get("a")).earlier_ids == (1,)
+    assert run_all(api, 60) == []
+    api.core.succeed(leased)
+    assert run_all(api) == later
+    assert run_all(api, 60) == [("a", 180)]
     await outcomes(sdk, [])
     expire(api)
     assert declared_rows(api) == 0

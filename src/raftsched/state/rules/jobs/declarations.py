@@ -109,12 +109,8 @@ def earlier_jobs(context: ApplyContext, job_key: bytes, job_row: bytes) -> dict[
     if job_row[rows.JOB_NAME_BYTES] == rows.NO_NAME:
         return {}
     namespace = context.catalog.profile(job_row[rows.JOB_PROFILE]).message.namespace
-    writer, name, job = context.writer, rows.job_name(job_row), keys.unpack_id(job_key)
-    found = namesakes.of_job(writer, namespace, name, job)
-    for step, drain in namesakes.retired_steps(writer, namespace, name).items():
-        if step != job and writer.get(context.tables.declared, drain) is not None:
-            found.append(step)
-    return dict(sorted(writer.get_many(context.tables.jobs, [*map(keys.pack_id, found)]), reverse=True))
+    found = namesakes.of_job(context.writer, namespace, rows.job_name(job_row), keys.unpack_id(job_key))
+    return dict(sorted(context.writer.get_many(context.tables.jobs, [*map(keys.pack_id, found)]), reverse=True))
 
 
 def _outlive(context: ApplyContext, declared: command_pb2.Declaration) -> None:

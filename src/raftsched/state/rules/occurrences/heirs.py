@@ -9,24 +9,21 @@ from raftsched.state.context import ApplyContext
 from raftsched.state.rules.jobs import held_work
 from raftsched.state.rules.occurrences import overlap_queue, unfinished
 from raftsched.store import id_columns, keys
-from raftsched.store.jobs import declared_keys
-from raftsched.store.jobs.declarations import draining, with_prefix
+from raftsched.store.jobs import declared_keys, namesakes
+from raftsched.store.jobs.declarations import with_prefix
 from raftsched.store.meta import meta_keys
-from raftsched.v1 import apply_pb2
 
 
 def link(context: ApplyContext, job_key: bytes, predecessors: Iterable[bytes]) -> None:
     """Makes a new job the heir of jobs that are being drained, whatever its policy: an update may change that."""
     if found := sorted(predecessors):
         context.writer.put_same(context.tables.declared, [declared_keys.heirs_of(key) + job_key for key in found], b"")
-        _save(context, job_key, found)
+        _save(context, job_key, sorted({*_predecessors(context, job_key), *found}))
 
 
 def link_by_name(context: ApplyContext, namespace: str, name: str, job_key: bytes) -> None:
-    """Links a new job to the earlier single jobs of its name."""
-    key = declared_keys.declaration(apply_pb2.RESOURCE_KIND_JOB, namespace, name)
-    if earlier := draining(context.writer, key):
-        link(context, job_key, map(keys.pack_id, earlier))
+    """Links a new job to the earlier jobs and steps of its name."""
+    link(context, job_key, map(keys.pack_id, namesakes.of_name(context.writer, namespace, name)))
 
 
 def unlink(context: ApplyContext, predecessor: bytes, job_key: bytes) -> None:
