@@ -54,7 +54,7 @@ _KIND_OF_WORD = {
 # the proof of a lease, which comes with its fencing token.
 _PLAIN = re.compile(
     r".*\.(request_id|cluster_id)|BulkAction\.(id|newest_id)|DueJobs\..*|BulkRefusal\.id|Backfill\.id|Run\..*"
-    r"|Job\.(last_execution_id|workflow_id)|(Add|Remove)NodeRequest\.id|ClaimRequest\.execution_id"
+    r"|Job\.(last_execution_id|workflow_id|earlier_ids)|(Add|Remove)NodeRequest\.id|ClaimRequest\.execution_id"
 )
 # These count even if unset: a missing filter matches all namespaces, and an update without a job resets its queue.
 _WITH_DEFAULTS = ("filter", "job")
