@@ -17,6 +17,7 @@ def follow_time(world: World) -> None:
         real = seen.jobs.get(job.id)
         return may_wait and real is not None and real.state == "SCHEDULED" and ms(real.next_run_time) == job.next_ms
 
+    skipping = {event.job_id for event in seen.events if event.type == "JOB_SKIPPED"}
     for job in model.present():
         if job.upstreams and job.recurs:
             # The list has the newest execution first.
@@ -24,6 +25,9 @@ def follow_time(world: World) -> None:
             known = {one.id for one in job.executions}
             new = [ms(one.scheduled_for) for one in started if one.id not in known]
             job.order = new[sum(not one.id for one in job.executions) :]
+            if job.spec.overlap == "QUEUE" and job.id in skipping and job.id in seen.jobs:
+                found = world.client.occurrences(job.id)
+                job.overflow = {ms(one.scheduled_for) for one in found if one.skipped == "OVERLAP"}
         # A retired follower starts nothing more. The cluster may tell its followers so before it cancels the job.
         if job.id in seen.jobs and seen.jobs[job.id].state == "UPSTREAM_FAILED":
             job.dried_up |= {one for one in job.upstreams if one.recurs and one.upstreams and one.is_retired}
@@ -34,7 +38,7 @@ def follow_time(world: World) -> None:
         model.fire(min(due, key=lambda job: job.next_ms))
     model.settle()
     for job in model.present():
-        job.order = []
+        job.order, job.overflow = [], set()
     model.settle()
 
 

@@ -88,6 +88,8 @@ class Job:
     # The manual leaves open which of several ticks starts first if one step makes them ready. These are the times that
     # the cluster has started in this step and the model has not, in the cluster's order.
     order: list[int] = field(default_factory=list)
+    # The ticks that the cluster has found no room for in the overlap queue. Within their step, they come last.
+    overflow: set[int] = field(default_factory=set)
     # By occurrence: the upstreams that stay out of it, and whether each had ended for good by then.
     absent: dict[int, dict["Job", bool]] = field(default_factory=dict)
 

@@ -423,7 +423,8 @@ class Model:
             job.revived.add(key)
             self._news.append(News(job, key, None, False))
         starts_now = now == "started" and (job.spec.overlap == "REPLACE" or not (job.in_the_way or job.queued))
-        if job.is_held or job in self.spared or (starts_now and job.order and job.order[0] != key):
+        comes_later = now == "started" and key in job.overflow and not self.would_overlap(job)
+        if job.is_held or job in self.spared or comes_later or (starts_now and job.order and job.order[0] != key):
             return
         if now is not None:
             job.decided[key] = now
