@@ -2,9 +2,24 @@
 
 from tests.reference.jobs import ENDS, Job, ms
 from tests.reference.node import READY_ENOUGH
-from tests.reference.world import Broken, Step, World
+from tests.reference.world import Broken, Seen, Step, World
 
 _STATES = {"PENDING": "WAITING", "FAILED": "WAITING", "LEASED": "RUNNING"}
+
+
+def follow_order(world: World, seen: Seen) -> None:
+    """Gives the model the cluster's order of the ticks that have become ready in this step."""
+    skipping = {event.job_id for event in seen.events if event.type == "JOB_SKIPPED"}
+    for job in world.model.present():
+        if job.upstreams and job.recurs:
+            # The list has the newest execution first.
+            started = [one for one in reversed(seen.executions.values()) if one.job_id == job.id]
+            known = {one.id for one in job.executions}
+            new = [ms(one.scheduled_for) for one in started if one.id not in known]
+            job.order = new[sum(not one.id for one in job.executions) :]
+            if job.spec.overlap == "QUEUE" and job.id in skipping and job.id in seen.jobs:
+                found = world.client.occurrences(job.id)
+                job.overflow = {ms(one.scheduled_for) for one in found if one.skipped == "OVERLAP"}
 
 
 def follow_time(world: World) -> None:
@@ -17,17 +32,8 @@ def follow_time(world: World) -> None:
         real = seen.jobs.get(job.id)
         return may_wait and real is not None and real.state == "SCHEDULED" and ms(real.next_run_time) == job.next_ms
 
-    skipping = {event.job_id for event in seen.events if event.type == "JOB_SKIPPED"}
+    follow_order(world, seen)
     for job in model.present():
-        if job.upstreams and job.recurs:
-            # The list has the newest execution first.
-            started = [one for one in reversed(seen.executions.values()) if one.job_id == job.id]
-            known = {one.id for one in job.executions}
-            new = [ms(one.scheduled_for) for one in started if one.id not in known]
-            job.order = new[sum(not one.id for one in job.executions) :]
-            if job.spec.overlap == "QUEUE" and job.id in skipping and job.id in seen.jobs:
-                found = world.client.occurrences(job.id)
-                job.overflow = {ms(one.scheduled_for) for one in found if one.skipped == "OVERLAP"}
         # A retired follower starts nothing more. The cluster may tell its followers so before it cancels the job.
         if job.id in seen.jobs and seen.jobs[job.id].state == "UPSTREAM_FAILED":
             job.dried_up |= {one for one in job.upstreams if one.recurs and one.upstreams and one.is_retired}

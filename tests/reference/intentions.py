@@ -9,7 +9,7 @@ from dataclasses import replace
 from raftsched.client import BulkKind, JobSpec, WorkflowSpec
 from raftsched.internal.v1 import command_pb2
 from raftsched.store import id_columns
-from tests.reference import rules
+from tests.reference import comparison, rules
 from tests.reference.deployments import Resource
 from tests.reference.jobs import MINUTE_MS, Execution, Job, ms
 from tests.reference.node import READY_ENOUGH
@@ -164,6 +164,7 @@ def _in_turns(world: World, jobs: list[Job], verb: str, *, holds_workflows: bool
     for event in world.new_events():
         if event.type in _EVENTS[verb]:
             entries.setdefault(event.job_id, (event.index, len(entries)))
+    comparison.follow_order(world, world.peek())
     jobs = sorted(jobs, key=lambda job: entries.get(job.id, (0, 0)))
     for job, following in zip(jobs, [*jobs[1:], None], strict=False):
         yield job
@@ -285,6 +286,7 @@ def change_executions(world: World, step: Step) -> None:
         chosen = [one for one in found if matches(one.job, one.spec.handler)]
         chosen.sort(key=lambda one: one.id, reverse=verb != "replay")
         had_due = bool(world.model.due())
+        comparison.follow_order(world, world.peek())
         for one in chosen:
             change(one)
             if "small steps" in world.features:

@@ -46,6 +46,7 @@ class Seen:
     jobs: dict[int, Job]
     executions: dict[int, Execution]
     events: list[Event]
+    index: int = 0
 
 
 class World:
@@ -76,11 +77,15 @@ class World:
             return EventBatch(read_batch(view, self._index, FeedFilter()))
 
     def look(self) -> None:
+        self.before, self.seen = self.seen, self.peek()
+        self._index = self.seen.index
+
+    def peek(self) -> Seen:
+        """The state that the next look will find, if nothing happens until then."""
         batch = self.new_events()
-        self._index = batch.index
         jobs = {job.id: job for job in self.client.list(namespace="*", page_size=1_000)}
         executions = {one.id: one for one in self.client.find_executions(namespace="*", page_size=1_000)}
-        self.before, self.seen = self.seen, Seen(jobs, executions, [*batch])
+        return Seen(jobs, executions, [*batch], batch.index)
 
 
 def attempt(call: Callable[..., Any], *arguments: Any, **named: Any) -> Any:
