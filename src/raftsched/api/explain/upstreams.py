@@ -80,7 +80,8 @@ def unfinished_upstreams(scene: Scene, job: JobRecord, instance_ms: int) -> Expl
                 scene.ask_about(roots[0]),
                 blocking_job_ids=roots[:MOST_BLOCKING],
             )
-    run = f" the run of {scene.at(instance_ms)}" if instance_ms else ""
+    coming = " before its next run" if job.wait and job.wait.recurring else ""
+    run = f" the run of {scene.at(instance_ms)}" if instance_ms else coming
     return say(
         "UPSTREAM_UNFINISHED",
         f"{scene.job(job.id)} waits for {scene.jobs(waiting)} to finish{run}",

@@ -194,7 +194,7 @@ async def test_the_followers_of_a_completed_root_name_it(desk: Desk) -> None:
     either = await desk.create(depends_on=[root, other], rule=DependencyRule.ANY_SUCCESS)
     leased = desk.lease_after(days=1)
     assert (await desk.client.get(root)).state == "COMPLETED"
-    await why(desk, last, "UPSTREAM_UNFINISHED", "waits for job 3 to finish")
+    await why(desk, last, "UPSTREAM_UNFINISHED", "waits for job 3 to finish before its next run")
     while leased.executions:
         desk.core.succeed(leased)
         leased = desk.core.lease(1)
