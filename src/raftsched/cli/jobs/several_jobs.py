@@ -10,11 +10,7 @@ from raftsched.cli.jobs.ending_order import followers_first
 from raftsched.cli.printing.exit_codes import ERROR, failure_of
 from raftsched.cli.printing.output import harmless, print_json
 from raftsched.cli.reading.names import chosen_job
-from raftsched.client import (
-    RaftschedError,
-    SyncClient,
-    Unavailable,
-)
+from raftsched.client import RaftschedError, SyncClient, Unavailable
 
 T = TypeVar("T")
 

@@ -7,6 +7,8 @@ held: only successes start it, and its rule is not given up.
   next apply that lists such a follower replaces or releases it.
 * A bulk action goes from the newest job to the oldest, so it meets followers first, except within a workflow. It holds
   the workflow that it is in the middle of.
+
+A command line that lists its jobs needs no hold: cli/jobs/ending_order.py ends the followers first.
 """
 
 from raftsched.model import levels
