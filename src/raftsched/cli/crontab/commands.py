@@ -32,7 +32,6 @@ from raftsched.cli.reading.values import DURATION, ZONE, WholeNumber, Word, loca
 from raftsched.cli.worker.shell_handler import read_payload
 from raftsched.client import Job, JobState, OverlapPolicy, SyncClient
 from raftsched.client.errors import JobNotFound, JobRunning, NameTaken, UnknownName
-from raftsched.client.messages.filters import ALL_NAMESPACES
 
 # Larger than any crontab people write, small enough to read at once.
 _MAX_FILE_MIB = 1
@@ -139,8 +138,6 @@ def import_crontab(
       crontab -l | raftsched crontab import - --user "$USER" --source "$USER@$(hostname)" --sync
     """
     with reported(as_json=connection.as_json):
-        if namespace == ALL_NAMESPACES:
-            raise Failure("--namespace must name the one namespace to import into", exit_code=USAGE)
         try:
             content = read_file(file, _MAX_FILE_MIB)
             notes = name_notes(file, dialect)

@@ -176,14 +176,6 @@ def test_sync_fails_when_a_job_that_runs_is_left(cli: CommandLine, tmp_path: Pat
 
 
 @pytest.mark.cluster
-def test_sync_does_not_reach_into_all_namespaces(cli: CommandLine, tmp_path: Path) -> None:
-    (job,) = imported(cli, written(tmp_path, "0 1 * * * a\n"))["lines"]
-    refused = cli.run("crontab", "import", str(written(tmp_path, "# nothing\n")), "--sync", "--namespace", "*")
-    assert refused.exit_code == 2
-    assert cli.document("job", "get", str(job["job_id"]))["state"] == "SCHEDULED"
-
-
-@pytest.mark.cluster
 def test_only_a_file_that_holds_something_cancels_all(cli: CommandLine) -> None:
     arguments = ("crontab", "import", "-", "--source", "eve@host")
     (job,) = cli.document(*arguments, given=b"0 1 * * * a\n")["lines"]
