@@ -135,7 +135,7 @@ def _retired(scene: Scene, job: JobRecord, name: str) -> Explanation | None:
     if record is not None:
         caller = caller_name(record.caller)
         summary += f"{f' by a deployment of {caller}' if caller else ''} on {scene.at(record.time.ToMilliseconds())}"
-    remedy = "apply a list that holds it" if is_pruned else "its successor has taken the name; the audit trail shows the change"
+    remedy = "apply a list that holds it" if is_pruned else "its successor has the name; see the change"
     return say("CANCELLED", summary, remedy, f"audit --job {job.id}")
 
 
