@@ -36,6 +36,8 @@ def test_a_node_with_damaged_files_stops_and_is_rebuilt_from_the_others(
     ledger = Ledger(cluster)
     ledger.batch({f"before-{index}": now_ms() + 200 for index in range(300)})
     cluster.wait_drained()
+    # Without the jobs, the second half of the state's file may hold only free pages, whose loss is no damage.
+    cluster.write_states()
     leader = cluster.leader()
     victim = next(number for number in cluster.nodes if number != leader)
     cluster.nodes[victim].kill()

@@ -86,7 +86,8 @@ def test_full_disks_refuse_new_jobs_until_old_ones_are_deleted(cluster: Cluster)
     registered_id = cluster.api.create(registered).job.id
     accepted = one_more()
     assert not refusal_by(cluster, 1, accepted)
-    old = [job for _ in range(BATCHES) for job in cluster.api.create_batch([later(BATCH_PAYLOAD)] * BATCH)]
+    for _ in range(BATCHES):
+        cluster.api.create_batch([later(BATCH_PAYLOAD)] * BATCH)
     # The last batch may touch the reserve, so the first of these may be refused already.
     reasons = (refusal_by(cluster, number, one_more()) for number in itertools.cycle((1, 2, 3)))
     assert next(filter(None, reasons)) == "DISKS_NEARLY_FULL"
@@ -103,8 +104,9 @@ def test_full_disks_refuse_new_jobs_until_old_ones_are_deleted(cluster: Cluster)
     (execution,) = cluster.api.executions(registered_id)
     assert execution.state == execution_pb2.EXECUTION_STATE_SUCCEEDED
 
+    # The single jobs go too: a fast machine takes so many before it measures again that the batches do not make up.
     with ThreadPoolExecutor(8) as threads:
-        list(threads.map(lambda job: delete(cluster, job), old))
+        list(threads.map(lambda job: delete(cluster, job.id), cluster.api.list_jobs(handler="later")))
     until(lambda: not refusal_by(cluster, 1, one_more()), "there is room again")
     for node in cluster.nodes.values():
         node.require_alive()
