@@ -308,6 +308,7 @@ def edges_of(upstream: bytes) -> bytes:
 #   (downstream job u64, instance u64) -> Instance
 #   (downstream job u64, instance u64, upstream job u64) -> Outcome
 #   (downstream job u64, LAST_ID) -> Kept
+#   (downstream job u64, LAST_ID, place u8, instance u64) -> b"": the instance is in the list of that Place
 #   (upstream job u64, LAST_ID, first_ms u64, last_ms u64) -> b"": work of the kind LEFT_OUT waits
 #   (0 u64, number u64) -> Work: what is to be told to downstream jobs, in order
 # The instance is the scheduled_for_ms that a tick hands down, 0 for what has no tick.
@@ -315,6 +316,10 @@ NO_JOB = bytes(ID_BYTES)
 LAST_ID = _ID.pack(MAX_ID)
 NO_INSTANCE = bytes(ID_BYTES)
 WAIT_INSTANCE = slice(8, 16)
+
+
+def instance_list(job_key: bytes, place: int) -> bytes:
+    return job_key + LAST_ID + bytes((place,))
 
 
 def left_out_mark(job_key: bytes, first_ms: int, last_ms: int) -> bytes:

@@ -30,20 +30,20 @@ def _outcome_key(downstream: bytes, work: Work) -> bytes:
     return downstream + keys.pack_id(work.instance) + keys.pack_id(work.job)
 
 
-def _tell_twice(context: ApplyContext, downstream: bytes, work: Work) -> int:
+def _tell_twice(context: ApplyContext, downstream: bytes, work: Work) -> instances.Progress:
     """As instances.tell, for a second time as if it had not been told."""
-    steps = _tell(context, downstream, work)
+    steps, seen_ms = _tell(context, downstream, work)
     known = context.writer.get(context.tables.waits, _outcome_key(downstream, work))
     if known is not None:
         context.writer.delete(context.tables.waits, _outcome_key(downstream, work))
-        steps += _tell(context, downstream, work)
-    return steps
+        steps += _tell(context, downstream, work)[0]
+    return steps, seen_ms
 
 
-def _tell_once(context: ApplyContext, downstream: bytes, work: Work) -> int:
+def _tell_once(context: ApplyContext, downstream: bytes, work: Work) -> instances.Progress:
     """As instances.tell, unless another end of the same job was told before."""
     if context.writer.get(context.tables.waits, _outcome_key(downstream, work)) is not None:
-        return 1
+        return 1, 0
     return _tell(context, downstream, work)
 
 

@@ -10,6 +10,7 @@ from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext, check_column
 from raftsched.state.results import Done, Replayed
 from raftsched.state.rules.executions import present_handler
+from raftsched.state.rules.graphs import kept_instances
 from raftsched.state.rules.occurrences import overlap
 from raftsched.state.rules.records import census
 from raftsched.store import id_columns, keys, rows
@@ -49,6 +50,7 @@ def apply_discard_dead_letters(context: ApplyContext, command: command_pb2.Disca
         old = rows.ExecutionRow.unpack(found[execution_key])
         if not old.replayed_as:
             _settle(context, execution_key, found[execution_key], old, rows.DISCARDED)
+            kept_instances.discarded(context, found[execution_key][rows.EXECUTION_JOB], old.scheduled_for_ms)
     return Done()
 
 

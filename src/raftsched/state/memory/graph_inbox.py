@@ -88,7 +88,7 @@ class GraphWork:
 
     def replace(self, key: bytes, work: Work) -> None:
         """The first row, part of which is done."""
-        self._writer.put(self._table, key, work.pack())
+        self._writer.put(self._table, key, work.pack_under_way())
 
     def done(self, key: bytes) -> None:
         """Removes the first row."""

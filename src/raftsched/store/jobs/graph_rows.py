@@ -19,8 +19,8 @@ EDGES_RECURRING = b"\x01"
 _WAIT = struct.Struct(">BBHH")
 WAIT_RECURRING = 1
 WAIT_HEAD = slice(0, _WAIT.size)
-# Instance: state u8, succeeded u16, failed u16, skipped u16, revived u8, the execution that it started u64, opened_ms
-#   u64.
+# Instance: state u8, succeeded u16, failed u16, skipped u16, place * 2 + revived u8, the execution that it started u64,
+#   opened_ms u64.
 _INSTANCE = struct.Struct(">BHHHBQQ")
 pack_instance = _INSTANCE.pack
 # Outcome: how it ended u8, execution u64 (0: it had none).
@@ -30,8 +30,9 @@ pack_outcome, unpack_outcome = _OUTCOME.pack, _OUTCOME.unpack
 _KEPT = struct.Struct(">IQQQ")
 # Work: kind u8, job u64, instance u64, execution u64, outcome u8, opens_ms u64, the last downstream that was told u64.
 #   From level 2 on, a row may hold a batch: several of one kind, all about successes, and all or none
-#   of jobs that run once.
+#   of jobs that run once. From level 3 on, a single item may be followed by seen_ms u64.
 _WORK = struct.Struct(">BQQQBQQ")
+_WORK_UNDER_WAY = struct.Struct(_WORK.format + "Q")
 
 
 class Ended(IntEnum):
@@ -54,6 +55,17 @@ class InstanceState(IntEnum):
     UNMET = 2
     # The instance's occurrence waits in the job's overlap queue.
     QUEUED = 3
+
+
+class Place(IntEnum):
+    """An instance's standing under the bound on kept instances. Before level 3, every instance is RECENT."""
+
+    # Later than Kept.passed_ms, and counted.
+    RECENT = 0
+    # Not counted, since it is under way or a replay may need it. It has a row in a list while it is unstarted.
+    ASIDE = 1
+    # Counted, though not later than Kept.passed_ms. It has a row in a list.
+    LATE = 2
 
 
 class WorkKind(IntEnum):
@@ -80,6 +92,8 @@ class WorkKind(IntEnum):
     LEFT_OUT = 9
     # Go on looking for workflows that were paused before level 3, below the id `told`.
     EARLIER_PAUSES = 10
+    # Tell the downstream jobs of `job` that no replay may bring its `instance` any more. From level 3 on.
+    RELEASE = 11
 
 
 @dataclass(slots=True)
@@ -130,6 +144,7 @@ class Instance:
     execution: int = 0
     # When the tick fired that began it, in this job or in one before.
     opened_ms: int = 0
+    place: int = Place.RECENT
 
     @property
     def ended(self) -> int:
@@ -155,12 +170,14 @@ class Instance:
 
     @classmethod
     def unpack(cls, value: bytes) -> "Instance":
-        state, succeeded, failed, skipped, revived, execution, opened_ms = _INSTANCE.unpack(value)
-        return cls(state, succeeded, failed, skipped, bool(revived), execution, opened_ms)
+        state, succeeded, failed, skipped, flags, execution, opened_ms = _INSTANCE.unpack(value)
+        return cls(state, succeeded, failed, skipped, flags & 1 == 1, execution, opened_ms, flags >> 1)
 
     def pack(self) -> bytes:
-        counts = self.succeeded, self.failed, self.skipped
-        return _INSTANCE.pack(self.state, *counts, self.revived, self.execution, self.opened_ms)
+        flags = self.place * 2 + self.revived
+        return _INSTANCE.pack(
+            self.state, self.succeeded, self.failed, self.skipped, flags, self.execution, self.opened_ms
+        )
 
 
 @dataclass(frozen=True, slots=True)
@@ -180,12 +197,12 @@ class Outcome:
 
 @dataclass(slots=True)
 class Kept:
-    """How many instances of a recurring job are kept, and up to where some have been dropped."""
+    """How many instances of a recurring job count towards the bound, and up to where some have been dropped."""
 
     count: int = 0
     dropped_until_ms: int = 0
     dropped_ms: int = 0
-    # The instances up to this scheduled time were under way at the last search for one to drop.
+    # The search for an instance to drop has passed those up to this scheduled time, which had to stay.
     passed_ms: int = 0
 
     @classmethod
@@ -211,10 +228,18 @@ class Work:
     opens_ms: int = 0
     # TELL: the downstream job told last, 0 before the first. JUDGE: the instance seen to last.
     told: int = 0
+    # The instance seen to last in the downstream job after `told`, if the news concerns many of its instances.
+    seen_ms: int = 0
 
     @classmethod
     def unpack_all(cls, value: bytes) -> list["Work"]:
+        if len(value) == _WORK_UNDER_WAY.size:
+            return [cls(*_WORK_UNDER_WAY.unpack(value))]
         return list(starmap(cls, _WORK.iter_unpack(value)))
 
     def pack(self) -> bytes:
         return _WORK.pack(self.kind, self.job, self.instance, self.execution, self.ended, self.opens_ms, self.told)
+
+    def pack_under_way(self) -> bytes:
+        """Like `pack`, for an item that has its own row and may have `seen_ms`."""
+        return self.pack() + self.seen_ms.to_bytes(8) if self.seen_ms else self.pack()

@@ -1,12 +1,14 @@
 """Reads and writes the rows of a dependent job and of its instances."""
 
 from dataclasses import dataclass
+from itertools import islice
 
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.occurrences import skipped
 from raftsched.store import keys, rows
-from raftsched.store.jobs.graph_rows import Ended, Instance, Wait, Work, WorkKind
+from raftsched.store.jobs.declarations import with_prefix
+from raftsched.store.jobs.graph_rows import Ended, Instance, Place, Wait, Work, WorkKind
 from raftsched.v1 import execution_pb2
 
 UPSTREAM = execution_pb2.SKIP_REASON_UPSTREAM
@@ -38,6 +40,23 @@ def counts_of(context: ApplyContext, waiting: Waiting, instance: bytes) -> Insta
 
 def save(context: ApplyContext, waiting: Waiting, instance_ms: int, state: Instance) -> None:
     context.writer.put(context.tables.waits, waiting.job_key + keys.pack_id(instance_ms), state.pack())
+    if state.place:
+        unlist(context, waiting, instance_ms)
+        if state.place == Place.LATE or state.is_unstarted:
+            key = keys.instance_list(waiting.job_key, state.place) + keys.pack_id(instance_ms)
+            context.writer.put(context.tables.waits, key, b"")
+
+
+def unlist(context: ApplyContext, waiting: Waiting, instance_ms: int) -> None:
+    for place in (Place.ASIDE, Place.LATE):
+        key = keys.instance_list(waiting.job_key, place) + keys.pack_id(instance_ms)
+        context.writer.delete(context.tables.waits, key)
+
+
+def listed_times_ms(context: ApplyContext, job_key: bytes, place: Place, limit: int | None = None) -> list[int]:
+    """The scheduled times in the list of a place, oldest first."""
+    found = with_prefix(context.writer, context.tables.waits, keys.instance_list(job_key, place))
+    return [keys.unpack_id(key[-keys.ID_BYTES :]) for key, _ in islice(found, limit)]
 
 
 def kept_times_ms(

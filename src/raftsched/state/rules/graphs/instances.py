@@ -22,42 +22,53 @@ from raftsched.state.rules.graphs.instance_rows import (
 from raftsched.state.rules.graphs.left_out import LeftOut, is_on_its_way
 from raftsched.state.rules.occurrences import overlap
 from raftsched.store import id_columns, keys, rows
-from raftsched.store.jobs.graph_rows import Ended, Instance, InstanceState, Outcome, Work, WorkKind
+from raftsched.store.jobs.graph_rows import Ended, Instance, InstanceState, Outcome, Place, Work, WorkKind
 from raftsched.v1 import event_pb2, execution_pb2
 
 # An instance that starts writes about so much more than one that is told something.
 _STEPS_TO_START = 5
+# From level 3 on, news for many of a job's instances reaches so many at a time.
+INSTANCES_AT_ONCE = 200
 # Jobs in any other state are not started by their upstreams.
 _WAITS = (rows.JOB_BLOCKED, rows.JOB_UPSTREAM_FAILED)
 
+# The steps taken, and the value of Work.seen_ms with which to go on in the same job; 0 at the end.
+Progress = tuple[int, int]
 
-def tell(context: ApplyContext, downstream: bytes, work: Work, *, revived: bool = False) -> int:
-    """Counts how the upstream `work.job` ended, unless that has been counted, and acts on the verdict; the steps taken.
+
+def tell(context: ApplyContext, downstream: bytes, work: Work, *, revived: bool = False) -> Progress:
+    """Counts how the upstream `work.job` ended, unless that has been counted, and acts on the verdict.
 
     An instance that begins here may begin as `revived`.
     """
     waiting = load(context, downstream)
     if waiting is None:
-        return 1
+        return 1, 0
+    if work.seen_ms:
+        return _judge_next(context, waiting, work.seen_ms)
     table, writer = context.tables.waits, context.writer
     instance = keys.pack_id(work.instance)
+    known = writer.get(table, downstream + instance)
+    opened_ms = work.opens_ms if work.instance else 0
+    counts = Instance.unpack(known) if known is not None else Instance(opened_ms=opened_ms, revived=revived)
+    if counts.place == Place.ASIDE:
+        # This end may be the last that the instance has stayed for.
+        context.graph.add(Work(WorkKind.CLOSE, keys.unpack_id(downstream), work.instance))
     outcome_key = downstream + instance + keys.pack_id(work.job)
     value = writer.get(table, outcome_key)
     if value is not None:
         before = Outcome.unpack(value)
         if not _outranks(context, work, before):
-            return 1
+            return 1, 0
     elif work.ended == Ended.NONE:
-        return 1
+        return 1, 0
     steps = 1
-    known = writer.get(table, downstream + instance)
     if known is None and work.instance:
-        if not work.opens_ms or not kept_instances.begin(context, waiting, work.instance, work.opens_ms):
-            return 1
+        place = kept_instances.begin(context, waiting, work.instance, work.opens_ms) if work.opens_ms else None
+        if place is None:
+            return 1, 0
+        counts.place = place
         steps += 1
-    opened_ms = work.opens_ms if work.instance else 0
-    counts = Instance.unpack(known) if known is not None else Instance(opened_ms=opened_ms, revived=revived)
-    if known is None and work.instance:
         for gone in id_columns.split_ids(waiting.wait.gone):
             if gone != keys.pack_id(work.job):
                 steps += _count_as_skipped(context, waiting, instance, counts, gone)
@@ -68,11 +79,31 @@ def tell(context: ApplyContext, downstream: bytes, work: Work, *, revived: bool 
         writer.delete(table, outcome_key)
     else:
         writer.put(table, outcome_key, Outcome(work.ended, work.execution).pack())
-    writer.put(table, downstream + instance, counts.pack())
+    save(context, waiting, work.instance, counts)
+    if not work.instance and waiting.wait.recurring:
+        judged, seen_ms = _judge_next(context, waiting, 0)
+        return steps + judged, seen_ms
     steps += _judge(context, waiting, work.instance)
     if known is None and work.instance and counts.ended + waiting.wait.once < waiting.wait.total:
         steps += _count_left_out(context, waiting, work.instance)
-    return steps
+    return steps, 0
+
+
+def _next_times_ms(
+    context: ApplyContext, waiting: Waiting, after_ms: int, until_ms: int = keys.MAX_MS
+) -> tuple[list[int], int]:
+    """The instances to see to next, and the time after which to go on; 0 if these are the last."""
+    limit = INSTANCES_AT_ONCE if context.level >= levels.LEVEL_3 else None
+    found = kept_times_ms(context, waiting.job_key, limit, after_ms, until_ms)
+    return found, found[-1] if len(found) == limit else 0
+
+
+def _judge_next(context: ApplyContext, waiting: Waiting, after_ms: int) -> Progress:
+    """Acts on the end of a one-off upstream, which counts in every instance."""
+    found, seen_ms = _next_times_ms(context, waiting, after_ms)
+    for time_ms in found:
+        _judge(context, waiting, time_ms)
+    return len(found), seen_ms
 
 
 def _outranks(context: ApplyContext, work: Work, before: Outcome) -> bool:
@@ -83,14 +114,15 @@ def _outranks(context: ApplyContext, work: Work, before: Outcome) -> bool:
     return work.execution > before.execution and not is_given_up
 
 
-def upstream_left_out(context: ApplyContext, downstream: bytes, first_ms: int, last_ms: int) -> int:
-    """Counts the upstreams that are left out of the job's instances between these times. Returns the steps taken."""
+def upstream_left_out(context: ApplyContext, downstream: bytes, work: Work) -> Progress:
+    """Counts the upstreams that are left out of the job's instances between the times of the work."""
     waiting = load(context, downstream)
     if waiting is None:
-        return 1
+        return 1, 0
+    first_ms, last_ms = work.instance, work.opens_ms
     context.graph.add_left_out(downstream, first_ms, last_ms)
-    found = kept_times_ms(context, waiting.job_key, after_ms=first_ms - 1, until_ms=last_ms)
-    return 1 + sum(_count_left_out(context, waiting, time_ms) for time_ms in found)
+    found, seen_ms = _next_times_ms(context, waiting, work.seen_ms or first_ms - 1, last_ms)
+    return 1 + sum(max(1, _count_left_out(context, waiting, time_ms)) for time_ms in found), seen_ms
 
 
 def opened(context: ApplyContext, job_key: bytes, instance_ms: int) -> int:
@@ -114,30 +146,35 @@ def _count_left_out(context: ApplyContext, waiting: Waiting, instance_ms: int) -
     return search.looked_at
 
 
-def upstream_gone(context: ApplyContext, downstream: bytes, upstream: bytes) -> int:
+def upstream_gone(context: ApplyContext, downstream: bytes, work: Work) -> Progress:
     """Counts a recurring upstream that will not run again as skipped in each instance that it has not ended in.
 
-    Returns the steps taken. Without any other that recurs no instance begins any more, so the job will not run either.
+    Without any other that recurs no instance begins any more, so the job will not run either.
     """
     waiting = load(context, downstream)
     if waiting is None:
-        return 1
-    wait = waiting.wait
+        return 1, 0
+    wait, upstream = waiting.wait, keys.pack_id(work.job)
     if upstream not in id_columns.split_ids(wait.gone):
         wait = waiting.wait = replace(wait, gone=wait.gone + upstream)
         context.writer.put(context.tables.waits, downstream, wait.pack())
-    found = kept_times_ms(context, waiting.job_key)
+    found, seen_ms = _next_times_ms(context, waiting, work.seen_ms)
+    steps = 1 + len(found)
     for time_ms in found:
         instance = keys.pack_id(time_ms)
         counts = counts_of(context, waiting, instance)
         if _count_as_skipped(context, waiting, instance, counts, upstream):
             save(context, waiting, time_ms, counts)
             _judge(context, waiting, time_ms)
+        if counts.place == Place.ASIDE:
+            steps += kept_instances.release(context, downstream, time_ms)
+    if seen_ms:
+        return steps, seen_ms
     _end_if_none_recurs(context, waiting)
     if context.level >= levels.LEVEL_3:
         # The job is now left out of the ticks that only this upstream could have brought.
         context.graph.add_left_out(downstream, 1, keys.MAX_MS)
-    return 1 + len(found)
+    return steps, 0
 
 
 def _end_if_none_recurs(context: ApplyContext, waiting: Waiting) -> None:
@@ -206,20 +243,13 @@ def left_queue(context: ApplyContext, job_key: bytes, instance_ms: int, executio
 
 def _judge(context: ApplyContext, waiting: Waiting, instance_ms: int) -> int:
     """Acts on the counts of one instance. Outcomes that count in all instances are added to each."""
-    if not waiting.wait.recurring:
-        counts = counts_of(context, waiting, keys.NO_INSTANCE)
-        _decide(context, waiting, 0, counts, counts)
-        return 1
     common = counts_of(context, waiting, keys.NO_INSTANCE)
-    if instance_ms:
+    if waiting.wait.recurring:
         counts = counts_of(context, waiting, keys.pack_id(instance_ms))
         _decide(context, waiting, instance_ms, counts, common, counts)
-        return 1
-    found = kept_times_ms(context, waiting.job_key)
-    for time_ms in found:
-        counts = counts_of(context, waiting, keys.pack_id(time_ms))
-        _decide(context, waiting, time_ms, counts, common, counts)
-    return len(found)
+    else:
+        _decide(context, waiting, 0, common, common)
+    return 1
 
 
 def _decide(context: ApplyContext, waiting: Waiting, instance_ms: int, state: Instance, *counts: Instance) -> None:

@@ -28,7 +28,7 @@ def is_on_its_way(context: ApplyContext, job_key: bytes, instance: bytes) -> boo
     while found and len(seen) <= _MOST_ABOVE:
         key = found.pop()
         value = writer.get(tables.waits, key)
-        if value is None or _is_cancelled(context, key):
+        if value is None or is_cancelled(context, key):
             continue
         if writer.get(tables.waits, key + instance) is not None:
             return True
@@ -38,7 +38,7 @@ def is_on_its_way(context: ApplyContext, job_key: bytes, instance: bytes) -> boo
     return False
 
 
-def _is_cancelled(context: ApplyContext, job_key: bytes) -> bool:
+def is_cancelled(context: ApplyContext, job_key: bytes) -> bool:
     """A deleted job counts too."""
     job_row = context.writer.get(context.tables.jobs, job_key)
     return job_row is None or job_row[rows.JOB_STATE] == rows.JOB_CANCELLED
@@ -87,7 +87,7 @@ class LeftOut:
     def _recurring(self, wait: Wait) -> list[bytes]:
         """The upstreams that may still bring ticks. An UPSTREAM_FAILED job counts as gone, but may have instances."""
         writer, edges = self._context.writer, self._context.tables.edges
-        gone = [upstream for upstream in id_columns.split_ids(wait.gone) if _is_cancelled(self._context, upstream)]
+        gone = [upstream for upstream in id_columns.split_ids(wait.gone) if is_cancelled(self._context, upstream)]
         return [
             upstream
             for upstream in id_columns.split_ids(wait.upstreams)

@@ -144,6 +144,9 @@ def _usual_instances(
     for job_key, its in kept.items():
         if its.count >= kept_instances.KEPT_INSTANCES_MAX or instances_ms[job_key] <= its.dropped_until_ms:
             del told[job_key]
+        elif instances_ms[job_key] <= its.passed_ms and context.level >= levels.LEVEL_3:
+            # The instance would be LATE.
+            del told[job_key]
     return told, kept
 
 
@@ -187,12 +190,12 @@ def needed_successes(head: bytes, wait_bytes: int, by_tick: bool) -> int:
 
 
 def _load_counts(context: ApplyContext, told: dict[bytes, _Told], successes: Sequence[_Success]) -> None:
-    """Reads the instances' rows. Drops the instances that have counted more than successes of other upstreams."""
+    """Reads the instances' rows. Leaves out old ones, and any that has counted more than other upstreams' successes."""
     writer, table = context.writer, context.tables.waits
     begun: dict[bytes, bytes] = {}
     for key, value in writer.get_many(table, [one.key for one in told.values()]):
         job_key, counts = key[: keys.ID_BYTES], Instance.unpack(value)
-        if counts.state != _OPEN or counts.failed or counts.skipped:
+        if counts.state != _OPEN or counts.failed or counts.skipped or counts.place:
             del told[job_key]
         else:
             told[job_key].counts, begun[job_key] = counts, key
@@ -220,8 +223,8 @@ def close(context: ApplyContext, batch: Sequence[Work]) -> tuple[list[Work], int
     for work, job_key, key in zip(batch, job_keys, instance_keys, strict=True):
         if work.instance and key in found and states.get(job_key) == rows.JOB_BLOCKED and len(gone) < MAX_EDGES:
             wait, counts = Wait.unpack(found[job_key]), Instance.unpack(found[key])
-            may_lack_one = counts.skipped and context.level >= levels.LEVEL_3
-            if counts.execution == work.execution and counts.ended == wait.total and not (wait.once or may_lack_one):
+            is_unusual = wait.once or counts.place or (counts.skipped and context.level >= levels.LEVEL_3)
+            if counts.execution == work.execution and counts.ended == wait.total and not is_unusual:
                 gone += [key, *[key + upstream for upstream in id_columns.split_ids(wait.upstreams)]]
                 closed.append(job_key)
                 continue

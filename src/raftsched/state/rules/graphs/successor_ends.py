@@ -8,7 +8,7 @@ from itertools import islice
 
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.graphs import dependents, holds
-from raftsched.state.rules.graphs.instance_rows import kept_times_ms
+from raftsched.state.rules.graphs.kept_instances import live_times_ms
 from raftsched.state.rules.occurrences import overlap_queue, unfinished
 from raftsched.store import keys, rows
 from raftsched.store.jobs import leaving
@@ -21,7 +21,7 @@ _MOST_SEARCHED = 1_000
 
 def unstarted(context: ApplyContext, job_key: bytes) -> dict[int, Instance]:
     """A recurring follower's instances that have yet to start, by scheduled time, oldest first."""
-    times_ms = {job_key + keys.pack_id(time_ms): time_ms for time_ms in kept_times_ms(context, job_key)}
+    times_ms = {job_key + keys.pack_id(time_ms): time_ms for time_ms in live_times_ms(context, job_key)}
     found = context.writer.get_many(context.tables.waits, times_ms)
     return {times_ms[key]: one for key, value in found if (one := Instance.unpack(value)).is_unstarted}
 

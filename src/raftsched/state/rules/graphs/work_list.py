@@ -181,7 +181,7 @@ def advance(context: ApplyContext, commands: Mapping[int, Callable[[ApplyContext
             rest, edges = (tell if work.kind == WorkKind.TELL else recurring_successes.close)(context, batch)
             context.graph.split(key, rest)
             left -= edges // _EDGES_PER_STEP
-        elif work.kind in (WorkKind.TELL, WorkKind.GONE, WorkKind.LEFT_OUT):
+        elif work.kind in (WorkKind.TELL, WorkKind.GONE, WorkKind.LEFT_OUT, WorkKind.RELEASE):
             left -= _tell(context, key, work, left)
         elif work.kind == WorkKind.JUDGE:
             left -= _judge(context, key, work, left)
@@ -214,19 +214,26 @@ def _tell(context: ApplyContext, key: bytes, work: Work, limit: int) -> int:
     upstream = keys.pack_id(work.job)
     downstreams = _edges_after(context, upstream, work.told, limit + 1)
     steps = 0
-    if work.kind == WorkKind.LEFT_OUT and not work.told:
+    if work.kind == WorkKind.LEFT_OUT and not (work.told or work.seen_ms):
         context.graph.begin_left_out(work)
-    for told, downstream in enumerate(downstreams):
+    told = 0
+    while told < len(downstreams):
         if steps >= limit:
             last = keys.unpack_id(downstreams[told - 1]) if told else work.told
             context.graph.replace(key, dataclasses.replace(work, told=last))
             return steps
-        if work.kind == WorkKind.GONE:
-            steps += instances.upstream_gone(context, downstream, upstream)
+        downstream = downstreams[told]
+        if work.kind == WorkKind.TELL:
+            taken, work.seen_ms = instances.tell(context, downstream, work)
+        elif work.kind == WorkKind.GONE:
+            taken, work.seen_ms = instances.upstream_gone(context, downstream, work)
         elif work.kind == WorkKind.LEFT_OUT:
-            steps += instances.upstream_left_out(context, downstream, work.instance, work.opens_ms)
+            taken, work.seen_ms = instances.upstream_left_out(context, downstream, work)
         else:
-            steps += instances.tell(context, downstream, work)
+            taken = kept_instances.release(context, downstream, work.instance)
+        steps += taken
+        if not work.seen_ms:
+            told += 1
     context.graph.done(key)
     if work.kind == WorkKind.TELL and work.instance:
         _tell_for_successor(context, work)

@@ -144,7 +144,9 @@ class Readers:
             self._rows_left -= 1
             for at in dict.fromkeys((instance, keys.NO_INSTANCE)):
                 value = self._context.writer.get(self._context.tables.waits, job_key + at + upstream)
-                if value is not None and (outcome := Outcome.unpack(value)).ended != Ended.SUCCEEDED:
+                outcome = Outcome.unpack(value) if value is not None else None
+                # A one-off's success is counted at once, but reaches the instances in steps.
+                if outcome and (outcome.ended != Ended.SUCCEEDED or self._context.graph.is_untold(upstream, at)):
                     yield upstream, at, outcome.execution
 
     def _has_unfinished(self, job_key: bytes, instance: bytes, execution: int) -> bool:

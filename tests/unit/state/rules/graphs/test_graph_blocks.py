@@ -9,7 +9,7 @@ import pytest
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.dag import Rule
-from raftsched.state.rules.graphs import recurring_successes, work_list
+from raftsched.state.rules.graphs import kept_instances, recurring_successes, work_list
 from raftsched.store import keys, rows
 from raftsched.store.jobs.graph_rows import Instance, Outcome
 from raftsched.v1 import job_pb2
@@ -35,7 +35,7 @@ def visible(node: Node) -> list[object]:
         found.append(rows.changed_job(job_row, last_execution=keys.NO_EXECUTION))
         found += [replace(row, previous=0, token=0) for row in node.executions_of(keys.unpack_id(job_key))]
     for key, value in node.table("waits"):
-        if len(key) == keys.ID_BYTES or key.endswith(keys.LAST_ID):
+        if len(key) == keys.ID_BYTES or key[keys.WAIT_INSTANCE] == keys.LAST_ID:
             found.append((key, value))
         else:
             row = Instance.unpack(value) if len(key) == 2 * keys.ID_BYTES else Outcome.unpack(value)
@@ -75,10 +75,11 @@ def history(node: Node, seed: int) -> list[object]:
     return seen
 
 
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize(("seed", "most_kept"), [(0, 1_000), (1, 1_000), (2, 1_000), (4, 1)])
 def test_blocks_start_the_runs_that_single_successes_do(
-    node: Node, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int
+    node: Node, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int, most_kept: int
 ) -> None:
+    monkeypatch.setattr(kept_instances, "KEPT_INSTANCES_MAX", most_kept)
     monkeypatch.setattr(recurring_successes, "MAX_FAN_OUT", 3)
     monkeypatch.setattr(recurring_successes, "MAX_EDGES", 25)
     in_blocks = history(node, seed)

@@ -70,14 +70,14 @@ def test_what_ran_and_was_dropped_does_not_run_again_when_an_upstream_catches_up
 def test_a_long_pause_keeps_the_latest_though_older_ones_are_under_way(
     world: Graph, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(kept_instances, "KEPT_INSTANCES_MAX", 80)
+    monkeypatch.setattr(kept_instances, "KEPT_INSTANCES_MAX", 10)
     ticks = recurring(world)
     (below,) = world.create([[]], outside={0: [ticks]}, overlap=QUEUE)
     minutes = [tick(world, ticks) for _ in range(70)]
     pause(world, below)
     for _ in range(60):
         minutes.append(tick(world, ticks))
-        assert kept(world, below) <= 81
+        assert kept(world, below) <= 80
     resume(world, below)
     world.run_all()
     assert skipped(world, below) == [(minute, PAUSED) for minute in minutes[70:120]]
