@@ -18,7 +18,7 @@ from raftsched.api.queues.limit_service import put_command
 from raftsched.api.schedules.calendar_service import checked_calendar
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits
-from raftsched.model.errors import InvalidField
+from raftsched.model.errors import InvalidField, RaftschedError
 from raftsched.state.queries.calendars import count_users, get_calendar
 from raftsched.state.rules.requests.idempotency_keys import FINGERPRINT_BYTES
 from raftsched.state.rules.requests.request_ids import was_carried_out
@@ -33,6 +33,9 @@ RESOURCES_MAX = 100_000
 # The rest of a command is for the request's id and the caller.
 _CHANGE_MAX_BYTES = COMMAND_MAX_BYTES - 4_096
 
+# A kind of resource, a namespace, and a name in it.
+Name = tuple[apply_pb2.ResourceKind, str, str]
+
 
 @dataclass(frozen=True, slots=True)
 class Resource:
@@ -40,35 +43,48 @@ class Resource:
 
     # The resource's field in the request, such as "jobs[3]". A pruned resource has none.
     path: str
-    key: bytes
+    name: Name
     planner: Callable[[Any, Ground], Plan]
     wanted: Message
     # See stages.py.
     stage: int
     uses_calendars: bool = False
 
+    @property
+    def key(self) -> bytes:
+        return declared_keys.declaration(*self.name)
+
     def plan(self, ground: Ground) -> Plan:
-        with within(self.path):
-            plan = self.planner(self.wanted, ground)
-            if plan.command.ByteSize() > _CHANGE_MAX_BYTES:
-                raise InvalidField(f"makes a log entry of more than {_CHANGE_MAX_BYTES:,} bytes")
+        try:
+            with within(self.path):
+                plan = self.planner(self.wanted, ground)
+                if plan.command.ByteSize() > _CHANGE_MAX_BYTES:
+                    raise InvalidField(f"makes a log entry of more than {_CHANGE_MAX_BYTES:,} bytes")
+        except RaftschedError:
+            # The upstreams, calendars and names that the first call had may be gone.
+            if not (ground.request_id and was_carried_out(ground.view, self._once(ground))):
+                raise
+            return self._left_alone(Plan(ground, *self.name), ground)
         if plan.writes and ground.request_id:
-            once, asked = plan.command.once, canonical_bytes(self.wanted) if self.path else b""
-            once.about, once.key = f"ensure/{self.key.hex()}", ground.request_id
-            once.fingerprint = keys.digest_key((ground.owner.encode(), asked))[:FINGERPRINT_BYTES]
-            if was_carried_out(ground.view, once):
-                plan.drop()
-                _unplan(self.wanted, ground)
+            plan.command.once.CopyFrom(self._once(ground))
+            if was_carried_out(ground.view, plan.command.once):
+                return self._left_alone(plan, ground)
         if plan.writes:
             ground.replaced.update(plan.ending_jobs)
         return plan
 
+    def _once(self, ground: Ground) -> command_pb2.Once:
+        asked = canonical_bytes(self.wanted) if self.path else b""
+        fingerprint = keys.digest_key((ground.owner.encode(), asked))[:FINGERPRINT_BYTES]
+        return command_pb2.Once(about=f"ensure/{self.key.hex()}", key=ground.request_id, fingerprint=fingerprint)
 
-def _unplan(wanted: Message, ground: Ground) -> None:
-    """Leaves the names of a job or of a workflow's steps with their present holders."""
-    nodes = wanted.nodes if isinstance(wanted, apply_pb2.WorkflowDefinition) else ()
-    for job in [wanted] if isinstance(wanted, job_pb2.Job) else [node.job for node in nodes]:
-        ground.planned.pop(job.name, None)
+    def _left_alone(self, plan: Plan, ground: Ground) -> Plan:
+        """The answer to a copy of an earlier call. The names of jobs and steps stay with their present holders."""
+        plan.drop()
+        nodes = self.wanted.nodes if isinstance(self.wanted, apply_pb2.WorkflowDefinition) else ()
+        for job in [self.wanted] if isinstance(self.wanted, job_pb2.Job) else [node.job for node in nodes]:
+            ground.planned.pop(job.name, None)
+        return plan
 
 
 def plan_all(request: apply_pb2.ApplyRequest, ground: Ground) -> list[tuple[Resource, Plan]]:
@@ -114,19 +130,20 @@ def _prunes(
     for declared in found:
         frees_name = not wanted.isdisjoint(range(declared.id, declared.id + declared.count))
         stage = stages.FREEING if frees_name else stages.PRUNES + declared.kind
-        yield Resource("", declared_keys.key_of(declared), _plan_prune, declared, stage)
+        kind = cast("apply_pb2.ResourceKind", declared.kind)
+        yield Resource("", (kind, declared.namespace, declared.name), _plan_prune, declared, stage)
 
 
 def _resources(request: apply_pb2.ApplyRequest, ground: Ground) -> Iterator[Resource]:
     """Also fills in the namespaces."""
-    namespace, key = request.namespace, declared_keys.declaration
+    namespace = request.namespace
     for number, given in enumerate(request.calendars):
         with within(path := f"calendars[{number}]", instead_of="calendar"):
             _settle_namespace(given, namespace)
             calendar = checked_calendar(given)
         yield Resource(
             path,
-            key(apply_pb2.RESOURCE_KIND_CALENDAR, namespace, given.name),
+            (apply_pb2.RESOURCE_KIND_CALENDAR, namespace, given.name),
             _plan_calendar,
             calendar,
             stages.CALENDARS,
@@ -136,7 +153,7 @@ def _resources(request: apply_pb2.ApplyRequest, ground: Ground) -> Iterator[Reso
             put = put_command(limit)
         yield Resource(
             path,
-            key(apply_pb2.RESOURCE_KIND_LIMIT, "", limit_name(put.scope, put.name)),
+            (apply_pb2.RESOURCE_KIND_LIMIT, "", limit_name(put.scope, put.name)),
             _plan_limit,
             put,
             stages.LIMITS,
@@ -148,7 +165,7 @@ def _resources(request: apply_pb2.ApplyRequest, ground: Ground) -> Iterator[Reso
     for number, (job, stage) in enumerate(zip(request.jobs, stages.of_jobs(request, ground.view), strict=True)):
         yield Resource(
             f"jobs[{number}]",
-            key(apply_pb2.RESOURCE_KIND_JOB, namespace, job.name),
+            (apply_pb2.RESOURCE_KIND_JOB, namespace, job.name),
             plan_job,
             job,
             stage,
@@ -166,7 +183,7 @@ def _resources(request: apply_pb2.ApplyRequest, ground: Ground) -> Iterator[Reso
         uses_calendars = any(node.job.cron.calendars for node in workflow.nodes)
         yield Resource(
             f"workflows[{number}]",
-            key(apply_pb2.RESOURCE_KIND_WORKFLOW, namespace, workflow.name),
+            (apply_pb2.RESOURCE_KIND_WORKFLOW, namespace, workflow.name),
             plan_workflow,
             workflow,
             stage,

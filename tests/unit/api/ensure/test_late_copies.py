@@ -1,0 +1,38 @@
+"""A copy of an apply that comes after other changes leaves the resources of its first call alone."""
+
+from dataclasses import replace
+from datetime import date
+from typing import Any
+
+import pytest
+
+from raftsched.client import Calendar, Client, IdempotencyConflict, JobSpec, Node, WorkflowSpec
+from tests.unit.api.ensure.ensure_support import follower, outcomes
+
+A = JobSpec("a", name="a", cron="* * * * *")
+CHAIN = [A, follower("b", "a")]
+FLOW = WorkflowSpec("w", [Node("a", A)])
+ON_WORKDAYS = [Calendar("holidays", dates=[date(2030, 1, 1)]), replace(A, calendars=["holidays"])]
+
+
+@pytest.mark.parametrize(
+    ("first", "later"), [(CHAIN, []), (CHAIN, [FLOW]), ([FLOW, follower("b", "a")], [A]), (ON_WORKDAYS, [])]
+)
+async def test_a_late_copy_needs_nothing_that_a_prune_has_taken(
+    sdk: Client, first: list[Any], later: list[Any]
+) -> None:
+    await sdk.apply(first, application="shop", request_id="first")
+    await outcomes(sdk, later)
+    records = [one async for one in sdk.audit()]
+    again = await sdk.apply(first, application="shop", request_id="first")
+    assert [one.outcome for one in again] == ["UNCHANGED", "UNCHANGED"]
+    assert [one async for one in sdk.audit()] == records
+
+
+async def test_a_late_copy_leaves_a_job_with_its_new_owner(sdk: Client) -> None:
+    await sdk.apply([A], application="shop", request_id="first")
+    await sdk.apply([A], application="other", take_over=True)
+    (again,) = await sdk.apply([A], application="shop", request_id="first")
+    assert (again.outcome, again.id) == ("UNCHANGED", 1)
+    with pytest.raises(IdempotencyConflict):
+        await sdk.apply([replace(A, priority=7)], application="shop", request_id="first")
