@@ -117,6 +117,7 @@ class JobLifecycle:
             job=request.id,
             payload=request.payload if request.HasField("payload") else None,
             content_type=await content_type_of(self._gate, request, context),
+            is_type_stated=bool(request.content_type),
             ignore_overlap=request.ignore_overlap,
             refuse_overlap=request.refuse_overlap,
             key=key_of(request),

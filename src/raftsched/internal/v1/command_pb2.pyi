@@ -898,20 +898,22 @@ class RetryNow(_message.Message):
     def __init__(self, execution: _Optional[int] = ..., job: _Optional[int] = ..., key: _Optional[str] = ..., by_name: bool = ...) -> None: ...
 
 class TriggerJob(_message.Message):
-    __slots__ = ("job", "payload", "ignore_overlap", "refuse_overlap", "key", "content_type")
+    __slots__ = ("job", "payload", "ignore_overlap", "refuse_overlap", "key", "content_type", "is_type_stated")
     JOB_FIELD_NUMBER: _ClassVar[int]
     PAYLOAD_FIELD_NUMBER: _ClassVar[int]
     IGNORE_OVERLAP_FIELD_NUMBER: _ClassVar[int]
     REFUSE_OVERLAP_FIELD_NUMBER: _ClassVar[int]
     KEY_FIELD_NUMBER: _ClassVar[int]
     CONTENT_TYPE_FIELD_NUMBER: _ClassVar[int]
+    IS_TYPE_STATED_FIELD_NUMBER: _ClassVar[int]
     job: int
     payload: bytes
     ignore_overlap: bool
     refuse_overlap: bool
     key: str
     content_type: str
-    def __init__(self, job: _Optional[int] = ..., payload: _Optional[bytes] = ..., ignore_overlap: bool = ..., refuse_overlap: bool = ..., key: _Optional[str] = ..., content_type: _Optional[str] = ...) -> None: ...
+    is_type_stated: bool
+    def __init__(self, job: _Optional[int] = ..., payload: _Optional[bytes] = ..., ignore_overlap: bool = ..., refuse_overlap: bool = ..., key: _Optional[str] = ..., content_type: _Optional[str] = ..., is_type_stated: bool = ...) -> None: ...
 
 class UpdateJob(_message.Message):
     __slots__ = ("job", "etag", "settings", "changes_name", "changes_payload", "changes_schedule")

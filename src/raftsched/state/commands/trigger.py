@@ -33,7 +33,7 @@ def apply_trigger_job(context: ApplyContext, command: command_pb2.TriggerJob) ->
     job_key, job_row = job_lookup.find(context, command.job)
     remembered = keys.trigger(job_key, command.key)
     known = context.writer.get(context.tables.idempotency, remembered) if command.key else None
-    fingerprint = _fingerprint(command)
+    fingerprint = _fingerprint(context, command)
     if known is not None:
         before, execution, scheduled_for_ms, skipped = rows.TRIGGERED.unpack(known)
         if before != fingerprint:
@@ -81,9 +81,10 @@ def _profile_of_payload(context: ApplyContext, job_row: bytes, command: command_
     return payload_types.retyped(context, of_job, command.content_type)
 
 
-def _fingerprint(command: command_pb2.TriggerJob) -> bytes:
+def _fingerprint(context: ApplyContext, command: command_pb2.TriggerJob) -> bytes:
     flags = bytes((command.HasField("payload"), command.ignore_overlap, command.refuse_overlap))
-    return keys.digest_key((flags, command.payload))[: idempotency_keys.FINGERPRINT_BYTES]
+    stated = [command.content_type.encode()] if command.is_type_stated and context.level >= levels.LEVEL_3 else []
+    return keys.digest_key((flags, command.payload, *stated))[: idempotency_keys.FINGERPRINT_BYTES]
 
 
 def free_time_ms(context: ApplyContext, job_key: bytes, job_row: bytes, from_ms: int) -> int:

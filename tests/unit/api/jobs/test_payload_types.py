@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from raftsched.client import Client, NodeTooOld, OverlapPolicy
+from raftsched.client import Client, IdempotencyConflict, NodeTooOld, OverlapPolicy
 from raftsched.dispatch.lease_encoding import lease_batch
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.content_types import JSON, TEXT, UNKNOWN
@@ -55,6 +55,18 @@ async def test_a_queued_and_a_replayed_trigger_keep_their_type_over_an_update(ap
     assert received(api) == (b"[2]", JSON)
     await sdk.replay([1])
     assert received(api) == (b"<a/>", "text/xml")
+
+
+async def test_a_request_id_stands_for_the_type_that_its_trigger_has_stated(sdk: Client) -> None:
+    job = await sdk.create("h", cron="@yearly", payload="a,b", content_type="text/csv", overlap=OverlapPolicy.ALLOW)
+    stated = await sdk.trigger(job.id, payload="<a/>", content_type="text/xml", request_id="stated")
+    derived = await sdk.trigger(job.id, payload="<a/>", request_id="derived")
+    await sdk.update(job.id, payload={"a": 1})
+    assert await sdk.trigger(job.id, payload="<a/>", content_type="text/xml", request_id="stated") == stated
+    assert await sdk.trigger(job.id, payload="<a/>", request_id="derived") == derived
+    for request_id, content_type in (("stated", "text/html"), ("stated", ""), ("derived", "text/html")):
+        with pytest.raises(IdempotencyConflict):
+            await sdk.trigger(job.id, payload="<a/>", content_type=content_type, request_id=request_id)
 
 
 async def test_a_backfill_takes_a_new_payload_with_its_type(api: Api, sdk: Client) -> None:
