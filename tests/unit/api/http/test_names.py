@@ -29,3 +29,10 @@ async def test_the_executions_of_a_name_include_the_old_ones(http: Http) -> None
         assert [one["job_id"] for one in (await http.ok(f"GET /api/jobs/{path}"))["items"]] == jobs
     assert (await http.send("GET /api/jobs/b/executions")).refusal == (404, "JOB_NOT_FOUND")
     assert (await http.send("GET /api/jobs/a/executions?job_name=up")).refusal == (400, "INVALID_FIELD")
+
+
+async def test_a_name_gives_the_earlier_ids_while_they_have_work(api: Api, http: Http) -> None:
+    assert (await http.ok("GET /api/jobs/a"))["earlier_ids"] == ["1"]
+    assert (await http.ok("GET /api/jobs/3"))["earlier_ids"] == []
+    run_all(api, 30)
+    assert (await http.ok("GET /api/jobs/a"))["earlier_ids"] == []
