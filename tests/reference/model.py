@@ -315,10 +315,12 @@ class Model:
             execution.queued_ms = self.now_ms if job.upstreams else 0
             job.queued.append(execution)
             return True
-        for older in job.in_the_way if job.spec.overlap == "REPLACE" else ():
-            self._end(older, "CANCELLED")
+        if job.spec.overlap == "REPLACE":
             for earlier in job.forerunners:
-                self._start_queued(earlier)
+                self.drop_queued(earlier)
+                earlier.is_queue_held = False
+            for older in job.in_the_way:
+                self._end(older, "CANCELLED")
         self._start(execution)
         return True
 

@@ -251,7 +251,11 @@ def _pass_queue(context: ApplyContext, job_key: bytes, job_row: bytes, takers: S
         if settings.overlap == job_pb2.OVERLAP_POLICY_QUEUE and taker_row[rows.JOB_STATE] == rows.JOB_PAUSED:
             is_passed = True
             for one in waiting:
-                place = overlap_queue.add(context, taker, one.scheduled_for_ms, one.cause, None, one.payload)
+                # A trigger's profile gives only the content type of its payload.
+                profile = one.profile if one.payload is not None else None
+                if profile is not None:
+                    context.catalog.keep_profile(profile)
+                place = overlap_queue.add(context, taker, one.scheduled_for_ms, one.cause, profile, one.payload)
                 start_deadline.watch_waiting(context, settings, taker, place, one.scheduled_for_ms, one.cause)
     for one in waiting if is_passed else ():
         overlap_queue.remove(context, job_key, one.place)

@@ -8,12 +8,12 @@ from raftsched.state.context import ApplyContext
 from raftsched.state.rules.firing.backfills import chunks, end, pass_over, pass_over_until
 from raftsched.state.rules.graphs import holds, workflows
 from raftsched.state.rules.jobs import held_work
-from raftsched.state.rules.occurrences import heirs, overlap, unfinished
+from raftsched.state.rules.occurrences import heirs, overlap
 from raftsched.store import keys, rows
-from raftsched.store.jobs import declared_keys, leaving
+from raftsched.store.jobs import declared_keys
 from raftsched.store.jobs.backfill_rows import BackfillRow, backfill_key, ticks_key
 from raftsched.store.jobs.declarations import get_declaration
-from raftsched.v1 import backfill_pb2, execution_pb2, job_pb2
+from raftsched.v1 import backfill_pb2, execution_pb2
 
 # Executions that one step of the search looks at.
 SEARCH_AT_ONCE = 1_000
@@ -90,13 +90,9 @@ def _fire(context: ApplyContext, number: int, backfill: BackfillRow, job_key: by
 
 
 def _must_wait(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
-    """While the job is paused, or its overlap policy would skip, queue or replace anything."""
-    if _is_paused(context, job_key, job_row) or overlap.is_refused(context, job_key, job_row):
-        return True
-    policy = context.catalog.profile(job_row[rows.JOB_PROFILE]).message.overlap
-    if policy not in (job_pb2.OVERLAP_POLICY_QUEUE, job_pb2.OVERLAP_POLICY_REPLACE):
-        return False
-    return bool(unfinished.of_job(context, job_key, 1))
+    """While the job is paused, or its overlap policy or that of its successor would skip, queue or replace anything."""
+    holders = [(job_key, job_row), *heirs.present(context, job_key)]
+    return _is_paused(context, job_key, job_row) or any(overlap.would_interfere(context, *one) for one in holders)
 
 
 def _is_paused(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
@@ -106,8 +102,7 @@ def _is_paused(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
         return job_row[rows.JOB_STATE] == rows.JOB_PAUSED
     if held_work.is_held(context, job_key):
         return True
-    present = [key for key in heirs.of_job(context, job_key) if not leaving.is_retired(writer, key)]
-    if any(row[rows.JOB_STATE] in rows.PAUSED_STATES for _, row in writer.get_many(context.tables.jobs, present)):
+    if any(row[rows.JOB_STATE] in rows.PAUSED_STATES for _, row in heirs.present(context, job_key)):
         return True
     workflow = holds.workflow_of(context, job_key)
     named = get_declaration(writer, declared_keys.workflow_name(workflow))

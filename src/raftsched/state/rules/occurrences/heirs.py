@@ -9,7 +9,7 @@ from raftsched.state.context import ApplyContext
 from raftsched.state.rules.jobs import held_work
 from raftsched.state.rules.occurrences import overlap_queue, unfinished
 from raftsched.store import id_columns, keys
-from raftsched.store.jobs import declared_keys, namesakes
+from raftsched.store.jobs import declared_keys, leaving, namesakes
 from raftsched.store.jobs.declarations import with_prefix
 from raftsched.store.meta import meta_keys
 
@@ -36,6 +36,12 @@ def of_job(context: ApplyContext, predecessor: bytes) -> list[bytes]:
     prefix = declared_keys.heirs_of(predecessor)
     found = with_prefix(context.writer, context.tables.declared, prefix) if context.heirs else ()
     return [key.removeprefix(prefix) for key, _ in found]
+
+
+def present(context: ApplyContext, predecessor: bytes) -> list[tuple[bytes, bytes]]:
+    """The keys and rows of a job's heirs that were not replaced or pruned in their turn."""
+    found = [key for key in of_job(context, predecessor) if not leaving.is_retired(context.writer, key)]
+    return context.writer.get_many(context.tables.jobs, found)
 
 
 def inherited(context: ApplyContext, job_key: bytes) -> list[unfinished.Execution]:

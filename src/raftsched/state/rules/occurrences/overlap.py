@@ -92,6 +92,12 @@ def is_refused(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
     return False
 
 
+def would_interfere(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
+    """Whether the job's policy would skip or queue an occurrence that came now, or let it replace another."""
+    policy = context.catalog.profile(job_row[rows.JOB_PROFILE]).overlap
+    return is_refused(context, job_key, job_row) or (policy in (_QUEUE, _REPLACE) and _is_busy(context, job_key))
+
+
 def start_waiting(context: ApplyContext, job_key: bytes) -> None:
     """Starts the next occurrence of the job's overlap queue, if nothing of the job is unfinished and it is not paused.
 
@@ -210,7 +216,10 @@ def _is_unfinished(context: ApplyContext, execution_key: bytes) -> bool:
 
 
 def _replace(context: ApplyContext, job_key: bytes) -> bool:
-    """Cancels the job's unfinished executions; returns whether there were any."""
+    """Cancels the unfinished executions of the job and its predecessors; returns whether there were any."""
+    # First of all, or the end of a predecessor's execution would start its next occurrence.
+    for earlier in heirs.earlier_holders(context, job_key):
+        drop_waiting(context, *earlier, execution_pb2.SKIP_REASON_OVERLAP)
     execution_keys = unfinished.of_job(context, job_key, REPLACE_AT_ONCE)
     execution_keys += [execution_key for execution_key, _ in heirs.inherited(context, job_key)]
     for execution_key in execution_keys:
