@@ -15,6 +15,9 @@ from raftsched.v1 import job_pb2
 from raftsched.v1.explain_pb2 import Explanation
 
 _ERROR_LENGTH = 200
+# No record tells which of these has used up a start deadline.
+LATE_CAUSES = "during a pause, behind an earlier run, or before a worker was free"
+LATE_REMEDY = "lengthen the job's start deadline, or add workers if they were short"
 
 
 def explain_execution(scene: Scene, record: ExecutionRecord) -> list[Explanation]:
@@ -86,10 +89,8 @@ def _dead(scene: Scene, record: ExecutionRecord, subject: str) -> Explanation:
 def _cancelled(scene: Scene, record: ExecutionRecord, settings: command_pb2.Profile, subject: str) -> Explanation:
     row = record.row
     if has_missed_deadline(scene.view, row):
-        summary = (
-            f"{subject} found no worker within its start deadline of {format_duration(settings.start_deadline_ms)}"
-        )
-        return say("START_DEADLINE", summary, "add workers, or lengthen the job's start deadline")
+        deadline = format_duration(settings.start_deadline_ms)
+        return say("START_DEADLINE", f"{subject} missed its start deadline of {deadline} {LATE_CAUSES}", LATE_REMEDY)
     replaced = ", or replaced by a newer run" if settings.overlap == job_pb2.OVERLAP_POLICY_REPLACE else ""
     return say(
         "CANCELLED", f"{subject} was cancelled{replaced}", "the audit trail names callers", f"audit --job {row.job}"

@@ -1,6 +1,6 @@
 """Explains one scheduled time of a job: a recorded occurrence, or a tick that the schedule moved or left out."""
 
-from raftsched.api.explain.executions import explain_execution
+from raftsched.api.explain.executions import LATE_CAUSES, LATE_REMEDY, explain_execution
 from raftsched.api.explain.scene import Scene, named, say
 from raftsched.api.explain.upstreams import failed_upstreams
 from raftsched.model.plans import Plan
@@ -29,8 +29,8 @@ _SKIPS: dict[int, tuple[str, str, str]] = {
     execution_pb2.SKIP_REASON_PAUSED: ("JOB_PAUSED", "the job was paused", BACKFILL),
     execution_pb2.SKIP_REASON_START_DEADLINE: (
         "START_DEADLINE",
-        "its start deadline passed during a pause, behind an earlier run, or before a worker was free",
-        "lengthen the job's start deadline, or add workers if they were short",
+        f"its start deadline passed {LATE_CAUSES}",
+        LATE_REMEDY,
     ),
     execution_pb2.SKIP_REASON_UPDATED: ("SCHEDULE_CHANGED", "the job was changed", BACKFILL),
 }

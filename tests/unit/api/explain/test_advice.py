@@ -200,3 +200,4 @@ async def test_workers_alone_are_not_blamed_for_a_deadline_that_passed_in_a_paus
     await desk.client.resume(job)
     desk.lease_after(seconds=0)
     await why(desk, job, "START_DEADLINE", "during a pause")
+    assert "during a pause" in (await desk.client.explain_execution(1)).summary
