@@ -277,12 +277,11 @@ class Deployments(Model):
             self.fire(job)
         if job.is_paused:
             queueing = [heir for heir in heirs if heir.is_paused and heir.spec.overlap == "QUEUE"]
-            for heir in queueing:
-                heir.queued = [
-                    replace(one, job=heir, deadline_ms=self._deadline_ms(heir, one.time_ms)) for one in job.queued
-                ]
-            if queueing:
-                job.queued = []
+            passed = [(one, heir) for heir in queueing for one in job.queued]
+            passed = [(one, heir) for one, heir in passed if heir.step == job.step or not one.has_own_payload]
+            for one, heir in passed:
+                heir.queued.append(replace(one, job=heir, deadline_ms=self._deadline_ms(heir, one.time_ms)))
+            job.queued = [one for one in job.queued if all(one is not other for other, _ in passed)]
             self.drop_queued(job)
             for heir in heirs:
                 heir.next_ms, heir.paused_ms = job.next_ms, job.paused_ms

@@ -311,7 +311,8 @@ class Model:
         if self.would_overlap(job):
             self.skip(job, execution.time_ms)
             return False
-        if job.spec.overlap == "QUEUE" and (job.in_the_way or job.queued):
+        is_behind_held = job.is_paused and any(earlier.queued for earlier in job.forerunners)
+        if job.spec.overlap == "QUEUE" and (job.in_the_way or job.queued or is_behind_held):
             execution.queued_ms = self.now_ms if job.upstreams else 0
             job.queued.append(execution)
             return True

@@ -10,6 +10,7 @@ from raftsched.api.jobs.convert import CommandBuilder
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.errors import JobStateForbids, NameTaken
+from raftsched.state.queries.backfills import running_backfill
 from raftsched.state.queries.jobs import JobRecord, find_job_by_name, get_job
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.jobs import leaving
@@ -101,6 +102,14 @@ def _compare(plan: Plan, stored: JobRecord, upstreams: Upstreams, ground: Ground
             plan.change.pauses.add(note=stored.pause_note)
     elif compared.differences:
         plan.change.updates.append(compared.update(ground))
+        if not recurs(job) and compared.changes_schedule and ground.level >= levels.LEVEL_3:
+            plan.result.differences.extend(_lost_backfill(stored, ground))
+
+
+def _lost_backfill(stored: JobRecord, ground: Ground) -> list[apply_pb2.FieldDifference]:
+    """The notice of the backfill that ends when its job becomes a one-off."""
+    backfill = running_backfill(ground.view, stored.id)
+    return [differences.difference("backfill", str(backfill.id), "cancelled")] if backfill else []
 
 
 def _changes_kind(stored: JobRecord, job: job_pb2.Job, ground: Ground) -> bool:

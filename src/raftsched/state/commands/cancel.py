@@ -10,12 +10,13 @@ from raftsched.state.context import ApplyContext, check_column
 from raftsched.state.results import CancelNeedsWorker, JobCancelled
 from raftsched.state.rules.executions import endings, lease_blocks
 from raftsched.state.rules.executions.transitions import CANCEL
-from raftsched.state.rules.firing import due, due_place
+from raftsched.state.rules.firing import backfills, due, due_place
 from raftsched.state.rules.graphs import work_list
 from raftsched.state.rules.jobs import declarations, retired
 from raftsched.state.rules.occurrences import catch_up, heirs, overlap, skipped, unfinished
 from raftsched.state.rules.retention import gaps
 from raftsched.store import id_columns, keys, rows
+from raftsched.store.jobs import leaving
 from raftsched.store.jobs.backfill_rows import running_backfills
 from raftsched.store.meta import meta_keys
 from raftsched.v1 import event_pb2, execution_pb2
@@ -92,6 +93,8 @@ def mark_cancelled(context: ApplyContext, job_key: bytes, job_row: bytes) -> Non
     context.state.jobs_cancelled += 1
     if newest == keys.NO_EXECUTION:
         context.writer.put(context.tables.deadlines, keys.deadline(keys.CANCELLED, context.now_ms, number), b"")
+    if context.level >= levels.LEVEL_3:
+        backfills.cancel_running(context, job_key)
     work_list.cancelled(context, job_key, job_row[rows.JOB_LAST_EXECUTION])
     retired.wake_drain(context, job_key)
 
@@ -141,7 +144,9 @@ def _stop_waiting(context: ApplyContext, number: int, job_row: bytes, job: rows.
         due_place.remove(context, job_key, job_row)
     elif job.state != rows.JOB_PAUSED and not is_starved:
         return
-    reason = execution_pb2.SKIP_REASON_PAUSED if job.state == rows.JOB_PAUSED else execution_pb2.SKIP_REASON_CANCELLED
+    # A prune or a replacement pauses a one-off only to keep it from firing until this cancel.
+    is_paused = job.state == rows.JOB_PAUSED and not leaving.is_retired(context.writer, job_key)
+    reason = execution_pb2.SKIP_REASON_PAUSED if is_paused else execution_pb2.SKIP_REASON_CANCELLED
     jitter_ms = context.catalog.profile(job_row[rows.JOB_PROFILE]).jitter_of(number)
     if is_starved:
         if context.level >= levels.LEVEL_3:

@@ -155,6 +155,8 @@ def replace(context: ApplyContext, declared: command_pb2.Declaration, created: S
             continue
         # A root without a predecessor follows the first old root, so that the roots share their ticks.
         takers = [key for key in new_roots if key == namesake or not (ended or key in taken)]
+        if job_row[rows.JOB_STATE] == rows.JOB_PAUSED:
+            _pass_queue(context, job_key, job_row, takers, namesake)
         ended.append(_end_series(context, job_key, job_row, takers, keeps_pace=keeps_pace))
     if jobs:
         walks.drain(context, declared)
@@ -230,8 +232,6 @@ def _end_series(
 ) -> Ended:
     """Completes a recurring job after its due ticks. Takers with the same schedule get the ticks that are left."""
     before = job_row
-    if job_row[rows.JOB_STATE] == rows.JOB_PAUSED:
-        _pass_queue(context, job_key, job_row, takers)
     if not keeps_pace:
         job_row = update.fire_due_ticks(context, job_key, job_row)
     takers = [key for key in takers if _can_take_ticks(context, job_key, job_row, _row(context, key))]
@@ -243,22 +243,25 @@ def _end_series(
     return Ended(job_key, before, 0, takers)
 
 
-def _pass_queue(context: ApplyContext, job_key: bytes, job_row: bytes, takers: Sequence[bytes]) -> None:
+def _pass_queue(
+    context: ApplyContext, job_key: bytes, job_row: bytes, takers: Sequence[bytes], namesake: bytes | None
+) -> None:
     """Moves a paused job's waiting occurrences to paused successors, since the old job is never resumed."""
-    waiting, is_passed = overlap_queue.of_job(context, job_key), False
+    waiting, passed = overlap_queue.of_job(context, job_key), set()
     for taker, taker_row in context.writer.get_many(context.tables.jobs, takers if waiting else ()):
         settings = context.catalog.profile(taker_row[rows.JOB_PROFILE])
-        if settings.overlap == job_pb2.OVERLAP_POLICY_QUEUE and taker_row[rows.JOB_STATE] == rows.JOB_PAUSED:
-            is_passed = True
-            for one in waiting:
-                # A trigger's profile gives only the content type of its payload.
-                profile = one.profile if one.payload is not None else None
-                if profile is not None:
-                    context.catalog.keep_profile(profile)
-                place = overlap_queue.add(context, taker, one.scheduled_for_ms, one.cause, profile, one.payload)
-                start_deadline.watch_waiting(context, settings, taker, place, one.scheduled_for_ms, one.cause)
-    for one in waiting if is_passed else ():
-        overlap_queue.remove(context, job_key, one.place)
+        if settings.overlap != job_pb2.OVERLAP_POLICY_QUEUE or taker_row[rows.JOB_STATE] != rows.JOB_PAUSED:
+            continue
+        # A trigger's payload is meant for one step. The profile beside it gives only its content type.
+        for one in (one for one in waiting if one.payload is None or taker == namesake):
+            profile = one.profile if one.payload is not None else None
+            if profile is not None:
+                context.catalog.keep_profile(profile)
+            place = overlap_queue.add(context, taker, one.scheduled_for_ms, one.cause, profile, one.payload)
+            start_deadline.watch_waiting(context, settings, taker, place, one.scheduled_for_ms, one.cause)
+            passed.add(one.place)
+    for place in sorted(passed):
+        overlap_queue.remove(context, job_key, place)
     overlap.drop_waiting(context, job_key, job_row, _UPDATED)
 
 

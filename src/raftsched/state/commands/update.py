@@ -9,7 +9,7 @@ from raftsched.state.context import ApplyContext
 from raftsched.state.memory.catalog import Profile
 from raftsched.state.results import JobChanged
 from raftsched.state.rules.executions import present_handler
-from raftsched.state.rules.firing import due_place, fire_singly
+from raftsched.state.rules.firing import backfills, due_place, fire_singly
 from raftsched.state.rules.graphs import holds, workflows
 from raftsched.state.rules.jobs import checks as job_checks
 from raftsched.state.rules.jobs import columns as job_columns
@@ -51,6 +51,8 @@ def apply_update_job(context: ApplyContext, command: command_pb2.UpdateJob) -> J
     settled_ms = settled_until_ms(context, job_key, job_row) if changes_schedule else 0
     if changes_schedule:
         _leave_schedule(context, job_key, job_row)
+        if not settings.schedules and context.level >= levels.LEVEL_3:
+            backfills.cancel_running(context, job_key)
     # The executions that have just fired came due before the change.
     for execution_key in _with_its_payload(context, job_key, job_row) if command.changes_payload else ():
         overlap.give_payload(context, execution_key, _payload(context, job_key, job_row), is_old=True)

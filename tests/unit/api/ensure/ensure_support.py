@@ -7,6 +7,7 @@ from datetime import UTC, datetime, timedelta
 from typing import Any, TypeVar
 
 from raftsched.client import Client, DependencyRule, Ensured, JobSpec, Node, WorkflowSpec
+from raftsched.dispatch.lease_encoding import lease_batch
 from raftsched.internal.v1 import command_pb2
 from raftsched.state.results import Leased
 from raftsched.v1 import worker_pb2
@@ -61,6 +62,14 @@ def run_all(api: Api, after_s: int = 0, failing: Collection[str] = ()) -> list[t
             (api.core.fail if handler in failing else api.core.succeed)(replace(leased, executions=[execution]))
     api.core.machine.commit()
     return ran
+
+
+def received(api: Api, *, fails: bool = False) -> tuple[bytes, str]:
+    """Runs the one execution that is ready."""
+    leased = api.core.lease(api.core.open_session())
+    (api.core.fail if fails else api.core.succeed)(leased)
+    (payload,), (kind,) = leased.payloads, lease_batch(leased).kinds
+    return payload, kind.content_type
 
 
 def expire(api: Api) -> None:

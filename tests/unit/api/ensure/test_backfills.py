@@ -8,7 +8,7 @@ import pytest
 
 from raftsched.client import BulkKind, Client, JobSpec, JobState, JobStateForbids, Node, WorkflowSpec
 from raftsched.internal.v1 import command_pb2
-from tests.unit.api.ensure.ensure_support import MINUTE, START, etl, follower, lease, outcomes, run_all
+from tests.unit.api.ensure.ensure_support import MINUTE, START, differences, etl, follower, lease, outcomes, run_all
 from tests.unit.api.search.bulk_leader import Leader
 from tests.unit.api.support import Api
 
@@ -161,3 +161,24 @@ async def test_why_advises_no_backfill_or_trigger_of_a_job_that_has_ended(api: A
     api.core.now_ms += 365 * 86_400_000
     await (sdk.cancel(1) if end == "cancel" else outcomes(sdk, []))
     assert await remedies() == []
+
+
+@pytest.mark.parametrize(("call", "name"), [("cancel", "a"), ("cancel_workflow", "w")])
+async def test_a_cancel_ends_a_backfill_without_waiting_for_its_next_step(sdk: Client, call: str, name: str) -> None:
+    await outcomes(sdk, [flow("a", "b")])
+    await begin(sdk)
+    await getattr(sdk, call)(name)
+    assert (await sdk.get_backfill(1)).state == "CANCELLED"
+
+
+@pytest.mark.parametrize("way", ["apply", "update"])
+async def test_a_job_that_becomes_a_one_off_runs_once(api: Api, sdk: Client, way: str) -> None:
+    await outcomes(sdk, [YEARLY])
+    await begin(sdk)
+    if way == "apply":
+        result = await sdk.ensure_job(JobSpec("a", name="a", run_at=START))
+        assert differences(result)["backfill"] == ("1", "cancelled")
+    else:
+        await sdk.update("a", run_at=START)
+    assert handlers_run(api) == ["a"]
+    assert (await sdk.get_backfill(1)).state == "CANCELLED"

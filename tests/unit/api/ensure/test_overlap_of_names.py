@@ -5,8 +5,7 @@ import pytest
 from raftsched.client import Client, JobSpec, Node, OverlapPolicy, WorkflowSpec
 from raftsched.internal.v1 import command_pb2
 from raftsched.state.results import Leased
-from tests.unit.api.ensure.ensure_support import MINUTE, START, lease, outcomes, run_all
-from tests.unit.api.jobs.test_payload_types import received
+from tests.unit.api.ensure.ensure_support import MINUTE, START, lease, outcomes, received, run_all
 from tests.unit.api.support import Api
 
 MINDFUL = [OverlapPolicy.SKIP, OverlapPolicy.QUEUE, OverlapPolicy.REPLACE]
@@ -74,3 +73,31 @@ async def test_a_queued_trigger_keeps_its_content_type_in_the_successors_queue(a
     api.core.succeed(running)
     await sdk.resume("a")
     assert received(api) == (b"<a/>", "text/xml")
+
+
+async def test_a_new_root_gets_no_payload_that_a_trigger_gave_to_another(api: Api, sdk: Client) -> None:
+    (old,) = flow("b", OverlapPolicy.QUEUE)
+    await outcomes(sdk, [old])
+    running = lease(api, 60)
+    await sdk.trigger("a", payload="for a")
+    await sdk.pause_workflow("w")
+    added = Node("z", JobSpec("z", cron="* * * * *", overlap=OverlapPolicy.QUEUE))
+    await outcomes(sdk, [WorkflowSpec("w", [*old.nodes, added])])
+    api.core.succeed(running)
+    await sdk.resume_workflow("w")
+    assert [handler for handler, _ in run_all(api)] == ["a"]
+
+
+async def test_a_trigger_in_a_pause_waits_behind_the_queue_of_an_earlier_holder(api: Api, sdk: Client) -> None:
+    await outcomes(sdk, flow("b", OverlapPolicy.QUEUE))
+    running, _ = lease(api, 60), lease(api, 60)
+    await outcomes(sdk, flow("c", OverlapPolicy.QUEUE))
+    await sdk.pause("a")
+    api.core.succeed(running)
+    api.core.now_ms += 5_000
+    await sdk.trigger("a")
+    await sdk.resume("a")
+    running = lease(api)
+    assert running.jobs == (1,)
+    api.core.succeed(running)
+    assert run_all(api) == [("a", 125)]

@@ -315,3 +315,10 @@ async def test_a_replacement_goes_on_with_a_paced_catch_up(api: Api, sdk: Client
     assert run_all(api, 4) == []
     for tick_s in (120, 180, 240):
         assert run_all(api, 5) == [(step, tick_s) for step in ("extract", "load", "mail", "audit")]
+
+
+async def test_a_pruned_one_off_that_was_due_is_not_recorded_as_paused(api: Api, sdk: Client) -> None:
+    await outcomes(sdk, [JobSpec("a", name="a", delay=MINUTE)])
+    api.core.now_ms += 70_000
+    await outcomes(sdk, [])
+    assert [one.skipped async for one in sdk.occurrences("a")] == ["CANCELLED"]

@@ -7,21 +7,13 @@ from typing import Any
 import pytest
 
 from raftsched.client import Client, IdempotencyConflict, NodeTooOld, OverlapPolicy
-from raftsched.dispatch.lease_encoding import lease_batch
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.content_types import JSON, TEXT, UNKNOWN
+from tests.unit.api.ensure.ensure_support import received
 from tests.unit.api.http.support import NIGHTLY, serving_http
 from tests.unit.api.support import START_MS, Api, running_api
 
 VENDOR = "application/vnd.api+json"
-
-
-def received(api: Api, *, fails: bool = False) -> tuple[bytes, str]:
-    """Runs the one execution that is ready."""
-    leased = api.core.lease(api.core.open_session())
-    (api.core.fail if fails else api.core.succeed)(leased)
-    (payload,), (kind,) = leased.payloads, lease_batch(leased).kinds
-    return payload, kind.content_type
 
 
 async def test_a_trigger_has_the_type_of_its_job_only_if_that_suits(api: Api) -> None:

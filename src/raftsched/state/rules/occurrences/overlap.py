@@ -67,7 +67,7 @@ def start(
             reason = execution_pb2.SKIP_REASON_OVERLAP
             skipped.record_one(context, job_key, job_row, reason, scheduled_for_ms, is_tick=not cause)
             return Start(None, queued=False, skipped=True, job_row=job_row)
-        if settings.overlap == _QUEUE and _must_wait(context, job_key):
+        if settings.overlap == _QUEUE and _must_wait(context, job_key, job_row):
             place = overlap_queue.add(context, job_key, scheduled_for_ms, cause, profile, payload)
             start_deadline.watch_waiting(context, settings, job_key, place, scheduled_for_ms, cause)
             return Start(None, queued=True, skipped=False, job_row=job_row)
@@ -200,8 +200,10 @@ def follow_ends(context: ApplyContext, ended: EndedExecutions, _status: Executio
             start_waiting(context, job_key)
 
 
-def _must_wait(context: ApplyContext, job_key: bytes) -> bool:
-    return _is_busy(context, job_key) or bool(overlap_queue.of_job(context, job_key, 1))
+def _must_wait(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
+    """A job's pause holds the queues of its predecessors too, and these go on first."""
+    earlier = heirs.earlier_holders(context, job_key) if job_row[rows.JOB_STATE] == rows.JOB_PAUSED else []
+    return _is_busy(context, job_key) or any(overlap_queue.holds(context, key, 1) for key in (job_key, *dict(earlier)))
 
 
 def _is_busy(context: ApplyContext, job_key: bytes) -> bool:
