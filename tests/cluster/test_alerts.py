@@ -70,7 +70,8 @@ def test_a_stalled_queue_a_silent_job_and_a_skipped_tick_are_told_once_across_le
         order = {"key": "report", "sleep_ms": 0, "failures": 0}
         client.create("record", payload=order, name="report", labels={"team": "a"}, every=timedelta(seconds=1))
         assert [next(told).type for _ in kinds] == [EventType.ALERT_RAISED] * 3
-        assert "raftsched why --queue default" in cli.text("alert", "list")
+        # The list works without a quorum, so it shows one node's state, which may lag behind the feed's node.
+        until(lambda: "raftsched why --queue default" in cli.text("alert", "list"), "the list has the stalled queue")
         cluster.nodes[cluster.leader()].kill()
         receiver.usual_answer = 204
         expect(receiver, RAISED, *kinds)
@@ -78,7 +79,7 @@ def test_a_stalled_queue_a_silent_job_and_a_skipped_tick_are_told_once_across_le
         cluster.start_worker("worker")
         expect(receiver, CLEARED, *kinds)
         assert next(told).type == EventType.ALERT_RESOLVED
-        assert "DELIVERED" in cli.text("alert", "channel", "history", "ops")
+        until(lambda: "DELIVERED" in cli.text("alert", "channel", "history", "ops"), "a delivery is recorded")
         lines = cli.text("events", "--job=report", "--no-follow", "--json").splitlines()
         assert [json.loads(line)["type"] for line in lines[:2]] == ["JOB_CREATED", "EXECUTION_PENDING"]
         assert cli.failure("alert", "channel", "delete", "ops")[1]["reason"] == "CHANNEL_IN_USE"

@@ -17,11 +17,11 @@ from tests.cluster.harness import Cluster, Machine
 from tests.cluster.ledger import timestamp
 from tests.cluster.processes import now_ms
 from tests.cluster.raw_worker import RawWorker
-from tests.waiting import PATIENCE, until
+from tests.waiting import DEADLINE_S, PATIENCE, until
 
 DISK_MEBIBYTES = 112
 QUEUE = "registered"
-# Jobs that surely fit are registered at once, the rest one by one: a second's worth must fit in the reserve.
+# These jobs fit on a disk. Further ones come one by one: a second's worth must fit in the reserve.
 BATCHES, BATCH = 4, 32
 BATCH_PAYLOAD, PAYLOAD = bytes(224 << 10), bytes(32 << 10)
 HOUR_MS = 3_600_000
@@ -62,9 +62,13 @@ def one_more() -> job_pb2.CreateJobRequest:
 
 
 def refusal_by(cluster: Cluster, number: int, request: job_pb2.CreateJobRequest) -> str:
-    """The reason; empty when the job was taken."""
+    return refusal_of(cluster.node(number).jobs.CreateJob, request)
+
+
+def refusal_of(create: grpc.UnaryUnaryMultiCallable, request: object) -> str:
+    """The reason; empty when the jobs were taken."""
     try:
-        cluster.node(number).jobs.CreateJob(request, timeout=10 * PATIENCE)
+        create(request, timeout=DEADLINE_S)
     except grpc.RpcError as error:
         code, reason, _ = error_of(error)
         assert code is grpc.StatusCode.RESOURCE_EXHAUSTED
@@ -86,10 +90,11 @@ def test_full_disks_refuse_new_jobs_until_old_ones_are_deleted(cluster: Cluster)
     registered_id = cluster.api.create(registered).job.id
     accepted = one_more()
     assert not refusal_by(cluster, 1, accepted)
-    for _ in range(BATCHES):
-        cluster.api.create_batch([later(BATCH_PAYLOAD)] * BATCH)
-    # The last batch may touch the reserve, so the first of these may be refused already.
-    reasons = (refusal_by(cluster, number, one_more()) for number in itertools.cycle((1, 2, 3)))
+    # Nodes measure their disks once a second, so the refusal may meet a batch or a single job.
+    batch = job_pb2.BatchCreateJobsRequest(jobs=[later(BATCH_PAYLOAD)] * BATCH)
+    batches = (refusal_of(cluster.node(1).jobs.BatchCreateJobs, batch) for _ in range(BATCHES))
+    singles = (refusal_by(cluster, number, one_more()) for number in itertools.cycle((1, 2, 3)))
+    reasons = itertools.chain(batches, singles)
     assert next(filter(None, reasons)) == "DISKS_NEARLY_FULL"
     told = {cluster_pb2.ALARM_KIND_DISK, cluster_pb2.ALARM_KIND_NO_NEW_WORK}
     until(lambda: all(told <= kinds for kinds in alarms(cluster)), "all nodes know of it")

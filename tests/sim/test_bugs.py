@@ -14,9 +14,15 @@ from tests.sim.world.timeline import Violation
 
 # Most are caught by the first; those that need a rare coincidence by one of so many.
 MOST_SEEDS = 12
+ALL_BUGS = [*BUGS, *RAFT_BUGS, *SCHEDULE_BUGS]
+# All bugs together take minutes, so the default tests look for a sample.
+CASES = [
+    pytest.param(bug, id=f"{bug.broken}: {bug.name}", marks=[pytest.mark.soak] if place % 6 else [])
+    for place, bug in enumerate(ALL_BUGS)
+]
 
 
-@pytest.mark.parametrize("bug", [*BUGS, *RAFT_BUGS, *SCHEDULE_BUGS], ids=lambda bug: f"{bug.broken}: {bug.name}")
+@pytest.mark.parametrize("bug", CASES)
 def test_a_known_fault_is_noticed(bug: Bug) -> None:
     others = []
     with bug.planted():
@@ -28,6 +34,13 @@ def test_a_known_fault_is_noticed(bug: Bug) -> None:
                     return
                 others.append(str(error).splitlines()[0])
     pytest.fail(f"not noticed in {MOST_SEEDS} seeds; other violations: {others}")
+
+
+@pytest.mark.parametrize("bug", ALL_BUGS, ids=lambda bug: bug.name)
+def test_the_code_that_a_bug_replaces_exists(bug: Bug) -> None:
+    """Planting raises AttributeError after a rename."""
+    with bug.planted():
+        pass
 
 
 def test_every_guard_is_taken_out_and_documented() -> None:
