@@ -139,7 +139,7 @@ async def run_command(
     place = contextlib.nullcontext(home) if has_home else _empty_folder(account)
     switch = account.uid != os.geteuid()
     with place as folder, _Output(on_output) as output, _input_file(stdin) as given:
-        process = await asyncio.create_subprocess_exec(
+        start = asyncio.create_subprocess_exec(
             variables["SHELL"],
             "-c",
             command,
@@ -153,13 +153,16 @@ async def run_command(
             group=account.gid if switch else None,
             extra_groups=os.getgrouplist(account.name, account.gid) if switch else None,
         )
-        output.begin()
+        starting = asyncio.create_task(start)
         try:
+            # A cancelled start would kill only the shell, which may have started other processes by then.
+            process = await asyncio.shield(starting)
+            output.begin()
             status = await process.wait()
             with contextlib.suppress(TimeoutError):
                 await asyncio.wait_for(output.ended.wait(), _OUTPUT_GRACE_S)
         except asyncio.CancelledError:
-            await _stop_group(process)
+            await _stop_group(await starting)
             raise
     return CommandEnd(status, bytes(output.tail), output.seen)
 

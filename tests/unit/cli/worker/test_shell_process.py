@@ -5,6 +5,7 @@ import contextlib
 import ctypes
 import os
 import pwd
+import subprocess
 from pathlib import Path
 
 import pytest
@@ -19,7 +20,7 @@ from raftsched.cli.worker.shell_process import (
     run_command,
 )
 from raftsched.client.messages.results import MAX_RESULT_BYTES
-from tests.waiting import DEADLINE_S, eventually
+from tests.waiting import DEADLINE_S, eventually, until
 
 
 @pytest.fixture
@@ -33,7 +34,7 @@ def alive(pid: int) -> bool:
     """Whether the process exists and is not only waiting to be reaped."""
     try:
         return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] != "Z"
-    except FileNotFoundError:
+    except (FileNotFoundError, ProcessLookupError):
         return False
 
 
@@ -107,6 +108,22 @@ async def test_cancelling_ends_the_command_and_everything_it_started(account: Ac
     with pytest.raises(asyncio.CancelledError):
         await running
     await eventually(lambda: not alive(pid))
+
+
+async def test_cancelling_during_the_start_ends_everything_too(
+    account: Account, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    class SlowStart(subprocess.Popen):
+        def __init__(self, *arguments: object, **options: object) -> None:
+            super().__init__(*arguments, **options)
+            until((tmp_path / "pid").exists)
+            running.cancel()
+
+    monkeypatch.setattr(subprocess, "Popen", SlowStart)
+    running = asyncio.create_task(run_command("sleep 600 & echo $! > pid.new; mv pid.new pid; wait", account=account))
+    with pytest.raises(asyncio.CancelledError):
+        await running
+    await eventually(lambda: not alive(int((tmp_path / "pid").read_text())))
 
 
 async def test_a_command_that_ignores_sigterm_is_killed(
