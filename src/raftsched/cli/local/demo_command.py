@@ -45,12 +45,10 @@ JOBS_SPAN_S = 20.0
 KILL_AFTER_S = 5.0
 RESTART_AFTER_S = 11.0
 
-_START_WITHIN_S = 20.0
-_ELECTION_WITHIN_S = 15.0
-_SETTLE_WITHIN_S = 20.0
+# The limit for each wait. On a crowded machine, the mere start of a node takes ten seconds.
+_WITHIN_S = 60.0
 _PROGRESS_EVERY_S = 2.0
 _LEAD_S = 2.0
-_CLIENT_TIMEOUT_S = 15.0
 
 
 @click.command("demo")
@@ -110,9 +108,7 @@ class _Show:
         """Returns the verdict; every process has ended then."""
         with (
             self._cluster as cluster,
-            SyncClient(
-                list(cluster.addresses.values()), NAMESPACE, timeout_s=_CLIENT_TIMEOUT_S, credentials=NO_TLS
-            ) as client,
+            SyncClient(list(cluster.addresses.values()), NAMESPACE, timeout_s=_WITHIN_S, credentials=NO_TLS) as client,
         ):
             self._start()
             first_run = datetime.now(UTC) + timedelta(seconds=_LEAD_S)
@@ -154,7 +150,7 @@ class _Show:
         cluster.start_nodes()
         for number, address in cluster.addresses.items():
             self._tell(f"node {number} started: {address}, process {cluster.nodes[number].pid}")
-        leader = cluster.wait_for(lambda: cluster.serving() and cluster.leader(), _START_WITHIN_S, "the first election")
+        leader = cluster.wait_for(lambda: cluster.serving() and cluster.leader(), _WITHIN_S, "the first election")
         self._tell(f"three nodes are up, node {leader} leads")
         for number in range(1, WORKERS + 1):
             arguments = ["raftsched.cli.local.demo_handlers:app", "--name", f"demo-worker-{number}"]
@@ -165,7 +161,7 @@ class _Show:
 
     def _kill_leader(self) -> int:
         cluster = self._cluster
-        killed = cluster.wait_for(cluster.leader, _ELECTION_WITHIN_S, "finding the leader")
+        killed = cluster.wait_for(cluster.leader, _WITHIN_S, "finding the leader")
         pid = cluster.nodes[killed].pid
         cluster.nodes[killed].kill()
         killed_s = time.monotonic()
@@ -175,14 +171,14 @@ class _Show:
             leader = cluster.leader()
             return leader if leader != killed else None
 
-        leader = cluster.wait_for(successor, _ELECTION_WITHIN_S, "the election of a new leader")
+        leader = cluster.wait_for(successor, _WITHIN_S, "the election of a new leader")
         self._tell(f"node {leader} leads after {time.monotonic() - killed_s:.1f} s; two of three nodes go on")
         return killed
 
     def _bring_back(self, number: int) -> None:
         cluster = self._cluster
-        leader = cluster.wait_for(cluster.leader, _ELECTION_WITHIN_S, "finding the leader")
-        before = cluster.wait_for(lambda: cluster.status(leader), _ELECTION_WITHIN_S, "asking the leader")
+        leader = cluster.wait_for(cluster.leader, _WITHIN_S, "finding the leader")
+        before = cluster.wait_for(lambda: cluster.status(leader), _WITHIN_S, "asking the leader")
         cluster.nodes[number].start()
         started_s = time.monotonic()
         self._tell(f"node {number} started again: process {cluster.nodes[number].pid}")
@@ -191,7 +187,7 @@ class _Show:
             own = cluster.status(number)
             return own is not None and own.applied_index >= before.commit_index and cluster.serving()
 
-        cluster.wait_for(caught_up, _ELECTION_WITHIN_S, f"node {number}'s way back")
+        cluster.wait_for(caught_up, _WITHIN_S, f"node {number}'s way back")
         self._tell(f"node {number} has caught up after {time.monotonic() - started_s:.1f} s: three nodes are up")
 
     def _cancel_crons(self, client: SyncClient, registered: Registered) -> None:
@@ -204,7 +200,7 @@ class _Show:
                     return False
                 return True
 
-            self._cluster.wait_for(cancelled, _SETTLE_WITHIN_S, "cancelling a cron between two runs of it")
+            self._cluster.wait_for(cancelled, _WITHIN_S, "cancelling a cron between two runs of it")
         self._tell("cancelled the crons")
 
     def _settle(self, client: SyncClient) -> None:
@@ -215,7 +211,7 @@ class _Show:
             return not any(next(jobs, None) for jobs in waiting)
 
         try:
-            self._cluster.wait_for(settled, _SETTLE_WITHIN_S, "the end of all jobs")
+            self._cluster.wait_for(settled, _WITHIN_S, "the end of all jobs")
         except TooSlow as error:
             # The verdict tells which jobs these are.
             self._tell(str(error))
@@ -230,7 +226,7 @@ class _Show:
             statuses = cluster.statuses()
             return len(statuses) == NODES and len({status.applied_index for status in statuses.values()}) == 1
 
-        cluster.wait_for(one_state, _SETTLE_WITHIN_S, "equal log indexes on all nodes")
+        cluster.wait_for(one_state, _WITHIN_S, "equal log indexes on all nodes")
         return [*judge(client, registered, runs), agreement_check(cluster.statuses(), NODES)]
 
     def _watch_until(self, moment_s: float) -> None:
@@ -241,7 +237,7 @@ class _Show:
                 self._tell_progress()
             return time.monotonic() >= moment_s
 
-        self._cluster.wait_for(over, moment_s - time.monotonic() + 1, "waiting")
+        self._cluster.wait_for(over, moment_s - time.monotonic() + _WITHIN_S, "waiting")
 
     def _tell_progress(self) -> None:
         runs = demo_record.read(self._record)

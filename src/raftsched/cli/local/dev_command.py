@@ -14,7 +14,7 @@ from raftsched.cli.printing.exit_codes import USAGE, Failure, reported
 from raftsched.cli.reading.values import HomePath, WholeNumber, Word
 
 DEFAULT_BASE_PORT = 7101
-_START_WITHIN_S = 30.0
+_START_WITHIN_S = 60.0
 _LOOK_EVERY_S = 0.3
 
 
