@@ -5,6 +5,7 @@ It also runs in the environments of earlier releases.
 """
 
 import atexit
+import ctypes
 import functools
 import gc
 import importlib
@@ -27,9 +28,14 @@ def can_fork(command: Sequence[str], environment: Mapping[str, str]) -> bool:
     """Whether a fork can stand for this command. Benchmarks measure starts and memory, so only tests fork."""
     return (
         "pytest" in sys.modules
-        and list(command[1:4]) in (["-m", MAIN, "node"], ["-m", MAIN, "worker"])
+        and list(_split(command)[1][1:4]) in (["-m", MAIN, "node"], ["-m", MAIN, "worker"])
         and not any(name.startswith(_READ_AT_START) for name in environment)
     )
+
+
+def _split(command: Sequence[str]) -> tuple[str, Sequence[str]]:
+    """The network namespace that the command enters, if any, and the command that it runs there."""
+    return (command[3], command[4:]) if list(command[:3]) == ["ip", "netns", "exec"] else ("", command)
 
 
 class Fork:
@@ -38,10 +44,12 @@ class Fork:
     def __init__(
         self, name: str, command: Sequence[str], cwd: Path, environment: Mapping[str, str], log_path: Path
     ) -> None:
-        python, _, _, *arguments = command
+        network, (python, _, _, *arguments) = _split(command)
         # Forks share their parent's hashes of strings. Nodes must not, or they would agree on the order of a set.
         self._parent = _parent(python, cwd, arguments[0], name if arguments[0] == "node" else "")
-        self.pid: int = self._parent.ask(arguments=arguments, environment=environment, log=str(log_path))
+        self.pid: int = self._parent.ask(
+            arguments=arguments, environment=environment, log=str(log_path), network=network
+        )
         self.returncode: int | None = None
 
     def poll(self) -> int | None:
@@ -99,10 +107,15 @@ def _serve() -> dict[str, Any] | None:
     return None
 
 
-def _become(arguments: list[str], environment: dict[str, str], log: str) -> None:
+def _become(arguments: list[str], environment: dict[str, str], log: str, network: str) -> None:
     with open(os.devnull) as nothing, open(log, "ab") as output:
         for descriptor, file in enumerate((nothing, output, output)):
             os.dup2(file.fileno(), descriptor)
+    if network:
+        with open(f"/var/run/netns/{network}") as namespace:
+            # Python has os.setns from 3.12 on.
+            if ctypes.CDLL(None, use_errno=True).setns(namespace.fileno(), 0):
+                raise OSError(ctypes.get_errno(), f"cannot enter the network namespace {network}")
     os.environ.clear()
     os.environ.update(environment)
     sys.argv[1:] = arguments

@@ -7,7 +7,6 @@ import json
 import sys
 import tomllib
 import urllib.request
-import venv
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -15,7 +14,7 @@ import pytest
 from packaging.requirements import Requirement
 
 from tests.cluster.harness import Cluster, Machine
-from tests.released.releases import ROOT, output_of
+from tests.released.releases import ROOT, install, output_of
 
 PROGRAM = """
 import sys, threading
@@ -87,9 +86,7 @@ def python() -> str:
     with (home / "lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         if not (home / "installed").exists():
-            venv.create(home / "venv", clear=True, symlinks=True)
-            pip = (sys.executable, "-m", "pip", "--python", interpreter)
-            output_of(*pip, "install", "--use-pep517", "--no-compile", "--editable", ROOT, *pins)
+            install(home / "venv", "--editable", ROOT, *pins)
             (home / "installed").touch()
     return str(interpreter)
 

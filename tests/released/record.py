@@ -11,7 +11,7 @@ from contextlib import closing
 from pathlib import Path
 
 from tests.released.mixed import MixedCluster
-from tests.released.releases import HERE, ROOT, install, output_of
+from tests.released.releases import HERE, ROOT, install, output_of, pip_of
 from tests.waiting import until
 from tests.webhook_receiver import receiving
 
@@ -42,9 +42,9 @@ def record(commit: str, into: Path, scratch: Path) -> Path:
         raise SystemExit(f"{folder} exists: the fixtures of a release never change")
     made.mkdir()
     constraints = Path(shutil.copy(source / ".ci" / "constraints.txt", made))
-    install(scratch / "venv", f"{source}[dev]", constraints)
+    install(scratch / "venv", f"{source}[dev]", "--constraint", constraints)
     python = str(scratch / "venv" / "bin" / "python")
-    output_of(python, "-m", "pip", "wheel", "--no-deps", "--wheel-dir", made, source)
+    output_of(*pip_of(scratch / "venv"), "wheel", "--no-deps", "--wheel-dir", made, source)
     _pack(made / "surface.json.xz", output_of(python, "-m", "tests.released.surface").encode())
     with tarfile.open(made / "proto.tar.xz", "w:xz") as archive:
         archive.add((source / "proto").resolve(), "proto", filter=_without_owner)

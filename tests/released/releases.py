@@ -67,7 +67,7 @@ class Released:
             # Test processes that run side by side install it once.
             fcntl.flock(lock, fcntl.LOCK_EX)
             if not (home / "installed").exists():
-                install(home / "venv", str(wheel), constraints)
+                install(home / "venv", wheel, "--constraint", constraints)
                 (home / "installed").touch()
         return str(home / "venv" / "bin" / "python")
 
@@ -76,9 +76,14 @@ class Released:
         return output_of(self.python, *arguments, given=given)
 
 
-def install(venv: Path, requirement: str, constraints: Path) -> None:
-    output_of(sys.executable, "-m", "venv", "--clear", venv)
-    output_of(venv / "bin" / "pip", "install", "--use-pep517", "--constraint", constraints, requirement)
+def install(venv: Path, *wanted: object) -> None:
+    """Makes an environment without a pip of its own. Modules are compiled when they are first used."""
+    output_of(sys.executable, "-m", "venv", "--clear", "--without-pip", venv)
+    output_of(*pip_of(venv), "install", "--use-pep517", "--no-compile", *wanted)
+
+
+def pip_of(venv: Path) -> tuple[object, ...]:
+    return sys.executable, "-m", "pip", "--disable-pip-version-check", "--python", venv
 
 
 def output_of(*command: object, given: str = "", cwd: Path = ROOT) -> str:

@@ -15,14 +15,15 @@ from tests.sim.world.timeline import Violation
 # Most are caught by the first; those that need a rare coincidence by one of so many.
 MOST_SEEDS = 12
 ALL_BUGS = [*BUGS, *RAFT_BUGS, *SCHEDULE_BUGS]
-# All bugs together take minutes, so the default tests look for a sample.
-CASES = [
-    pytest.param(bug, id=f"{bug.broken}: {bug.name}", marks=[pytest.mark.soak] if place % 6 else [])
-    for place, bug in enumerate(ALL_BUGS)
-]
+# All bugs together take minutes, so the default tests look for those of Raft and a sample of the others.
+USUAL_BUGS = [*BUGS[::4], *RAFT_BUGS, *SCHEDULE_BUGS[::4]]
 
 
-@pytest.mark.parametrize("bug", CASES)
+@pytest.mark.parametrize(
+    "bug",
+    [bug if bug in USUAL_BUGS else pytest.param(bug, marks=pytest.mark.soak) for bug in ALL_BUGS],
+    ids=lambda bug: f"{bug.broken}: {bug.name}",
+)
 def test_a_known_fault_is_noticed(bug: Bug) -> None:
     others = []
     with bug.planted():

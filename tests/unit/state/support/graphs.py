@@ -6,6 +6,8 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model.dag import Rule
 from raftsched.state.results import JobsCreated
 from raftsched.store import id_columns, keys, rows
+from raftsched.store.jobs.declarations import with_prefix
+from raftsched.store.writer import Writer
 from raftsched.v1 import job_pb2
 from tests.unit.state.support.machines import MINUTE_MS, SUCCEEDED, Node, profile
 
@@ -96,7 +98,9 @@ class Graph:
 
     def work(self) -> int:
         """Rows of the work list."""
-        return sum(key.startswith(keys.NO_JOB) for key, _ in self.node.table("waits"))
+        store = self.node.store
+        store.write_deferred()
+        return len(list(with_prefix(Writer(store), store.tables.waits, keys.NO_JOB)))
 
     def state(self, job: int) -> int:
         return self.node.job(job).state
