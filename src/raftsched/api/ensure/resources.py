@@ -127,9 +127,7 @@ def _prunes(
     names = ground.listed.union(node.job.name for workflow in request.workflows for node in workflow.nodes) - {""}
     holders = (job_names.holder(ground.view, request.namespace, name) for name in (names if ground.pruned else ()))
     wanted = {keys.unpack_id(job_key) for job_key in holders if job_key is not None}
-    for declared in found:
-        frees_name = not wanted.isdisjoint(range(declared.id, declared.id + declared.count))
-        stage = stages.FREEING if frees_name else stages.PRUNES + declared.kind
+    for declared, stage in zip(found, stages.of_prunes(found, wanted, ground.view), strict=True):
         kind = cast("apply_pb2.ResourceKind", declared.kind)
         yield Resource("", (kind, declared.namespace, declared.name), _plan_prune, declared, stage)
 

@@ -1,17 +1,21 @@
 """The order in which the resources of a request change. A stage begins when the one before is complete."""
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence, Set
 
+from raftsched.internal.v1 import command_pb2
 from raftsched.model.dag import ordered
 from raftsched.model.errors import DependencyCycle
-from raftsched.state.queries.jobs import find_job_by_name
+from raftsched.state.queries.jobs import find_job_by_name, get_job
+from raftsched.store import id_columns, keys
 from raftsched.store.environment import View
-from raftsched.store.jobs import declared_keys
-from raftsched.store.jobs.declarations import get_declaration
-from raftsched.v1 import apply_pb2
+from raftsched.store.jobs import declared_keys, namesakes
+from raftsched.store.jobs.declarations import draining, get_declaration, workflow_size
+from raftsched.v1 import apply_pb2, job_pb2
 
-# Jobs need their calendars. FREEING holds the prunes that free a name for the stages after it.
-CALENDARS, LIMITS, FREEING, JOBS, WORKFLOWS = range(5)
+# Jobs need their calendars.
+CALENDARS, LIMITS = range(2)
+# FREEING holds the prunes that free a name for the stages after it. The prunes of their heirs take the stages before.
+FREEING, JOBS, WORKFLOWS = range(1 << 20, (1 << 20) + 3)
 # Workflows and followers each take as many stages as they need.
 FOLLOWERS = 1 << 24
 # Jobs and workflows leave before the calendars that they use. The resource's kind is added.
@@ -54,3 +58,39 @@ def of_workflows(request: apply_pb2.ApplyRequest, view: View) -> Sequence[int]:
     for number in order:
         stages[number] = max([WORKFLOWS, *(stages[giver] + 1 for giver in givers[number])])
     return stages
+
+
+def of_prunes(found: Sequence[command_pb2.Declaration], wanted: Set[int], view: View) -> Sequence[int]:
+    """The stage of each prune. `wanted` are the jobs whose names the request gives to others.
+
+    A workflow goes after its heirs, since the cancel of its runs would start the ticks in their overlap queues.
+    """
+    stages = [PRUNES + one.kind if wanted.isdisjoint(range(one.id, one.id + one.count)) else FREEING for one in found]
+    numbers = {declared_keys.key_of(one): number for number, one in enumerate(found)}
+    givers: list[list[int]] = [[] for _ in found]
+    for number, one in enumerate(found):
+        for heir in {numbers.get(key, number) for key in _queueing_heirs(one, view)} - {number}:
+            givers[heir].append(number)
+    try:
+        order = ordered(givers, [one.name for one in found], "prune")
+    except DependencyCycle:
+        # No order serves workflows that have each taken a name from the other.
+        return stages
+    for number in order:
+        stages[number] = min([stages[number], *(stages[giver] - 1 for giver in givers[number])])
+    return stages
+
+
+def _queueing_heirs(declared: command_pb2.Declaration, view: View) -> Iterator[bytes]:
+    """The keys of the declarations whose jobs queue behind the replaced steps of a workflow."""
+    is_workflow = declared.kind == apply_pb2.RESOURCE_KIND_WORKFLOW
+    for first in draining(view, declared_keys.key_of(declared)) if is_workflow else ():
+        steps = id_columns.pack_id_range(first, workflow_size(view, first) or 0)
+        for heir in (heir for step in steps for heir in namesakes.heirs_of(view, step)):
+            job = get_job(view, keys.unpack_id(heir))
+            if job is None or job.profile.overlap != job_pb2.OVERLAP_POLICY_QUEUE:
+                continue
+            if not job.workflow:
+                yield declared_keys.declaration(apply_pb2.RESOURCE_KIND_JOB, declared.namespace, job.row.name)
+            elif (named := get_declaration(view, declared_keys.workflow_name(job.workflow))) is not None:
+                yield declared_keys.key_of(named)

@@ -4,6 +4,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from graphlib import CycleError, TopologicalSorter
+from itertools import permutations
 
 from raftsched.client import (
     InvalidField,
@@ -12,6 +13,7 @@ from raftsched.client import (
     JobNotFound,
     JobRunning,
     JobState,
+    OverlapPolicy,
     SyncClient,
     WorkflowNotFound,
 )
@@ -66,7 +68,7 @@ def _followers(client: SyncClient, reached: Mapping[Word, Sequence[Job]]) -> dic
     for word, jobs in reached.items():
         for job in jobs:
             words[job.id].append(word)
-    followers: dict[Word, list[Word]] = defaultdict(list)
+    followers = _queued_behind(reached)
     unread = [job for jobs in reached.values() for job in jobs]
     while unread:
         job = unread.pop()
@@ -77,6 +79,23 @@ def _followers(client: SyncClient, reached: Mapping[Word, Sequence[Job]]) -> dic
             for word in words[upstream]:
                 followers[word] += words[job.id]
     return followers
+
+
+def _queued_behind(reached: Mapping[Word, Sequence[Job]]) -> defaultdict[Word, list[Word]]:
+    """For each word, the other words with a job whose overlap queue waits for its runs."""
+    holders: dict[str | tuple[str, str], list[tuple[Word, Job]]] = defaultdict(list)
+    for word, jobs in reached.items():
+        for job in jobs:
+            if job.name:
+                holders[job.name].append((word, job))
+            if job.workflow_name:
+                holders[job.workflow_name, job.step].append((word, job))
+    behind: defaultdict[Word, list[Word]] = defaultdict(list)
+    for same in holders.values():
+        for (word, job), (other, heir) in permutations(same, 2):
+            if word != other and heir.id > job.id and heir.overlap == OverlapPolicy.QUEUE:
+                behind[word].append(other)
+    return behind
 
 
 def _behind_followers(order: Sequence[Word], followers: Mapping[Word, list[Word]]) -> list[Word]:

@@ -2,11 +2,12 @@
 
 from itertools import islice, takewhile
 
-from raftsched.store import keys, rows
+from raftsched.store import id_columns, keys, rows
 from raftsched.store.cursors import rows_beyond
 from raftsched.store.environment import View
 from raftsched.store.jobs import declared_keys
 from raftsched.store.jobs.declarations import draining, get_declaration, with_prefix, workflow_size
+from raftsched.store.meta import meta_keys
 from raftsched.store.writer import Writer
 from raftsched.v1 import apply_pb2
 
@@ -43,6 +44,17 @@ def of_step(reader: View | Writer, job: int) -> list[int]:
         return []
     name = reader.get(reader.tables.workflows, keys.workflow_node(workflow, job - workflow)) or b""
     return [steps[name] for first in of_workflow(reader, workflow) if name in (steps := steps_of(reader, first))]
+
+
+def heirs_of(reader: View | Writer, predecessor: bytes) -> list[bytes]:
+    """The keys of the later jobs whose overlap policies count this job's runs."""
+    prefix = declared_keys.heirs_of(predecessor)
+    return [key.removeprefix(prefix) for key, _ in with_prefix(reader, reader.tables.declared, prefix)]
+
+
+def predecessors_of(reader: View | Writer, job_key: bytes) -> list[bytes]:
+    """The keys of the earlier jobs whose runs this job's overlap policy counts, oldest first."""
+    return id_columns.split_ids(reader.get(reader.tables.meta, meta_keys.META_HEIR + job_key) or b"")
 
 
 def of_workflow(reader: View | Writer, workflow: int) -> list[int]:

@@ -8,9 +8,8 @@ from collections.abc import Iterable
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.jobs import held_work
 from raftsched.state.rules.occurrences import overlap_queue, unfinished
-from raftsched.store import id_columns, keys
+from raftsched.store import keys
 from raftsched.store.jobs import declared_keys, leaving, namesakes
-from raftsched.store.jobs.declarations import with_prefix
 from raftsched.store.meta import meta_keys
 
 
@@ -18,7 +17,7 @@ def link(context: ApplyContext, job_key: bytes, predecessors: Iterable[bytes]) -
     """Makes a new job the heir of jobs that are being drained, whatever its policy: an update may change that."""
     if found := sorted(predecessors):
         context.writer.put_same(context.tables.declared, [declared_keys.heirs_of(key) + job_key for key in found], b"")
-        _save(context, job_key, sorted({*_predecessors(context, job_key), *found}))
+        _save(context, job_key, sorted({*namesakes.predecessors_of(context.writer, job_key), *found}))
 
 
 def link_by_name(context: ApplyContext, namespace: str, name: str, job_key: bytes) -> None:
@@ -28,14 +27,12 @@ def link_by_name(context: ApplyContext, namespace: str, name: str, job_key: byte
 
 def unlink(context: ApplyContext, predecessor: bytes, job_key: bytes) -> None:
     context.writer.delete(context.tables.declared, declared_keys.heirs_of(predecessor) + job_key)
-    _save(context, job_key, [key for key in _predecessors(context, job_key) if key != predecessor])
+    _save(context, job_key, [key for key in namesakes.predecessors_of(context.writer, job_key) if key != predecessor])
 
 
 def of_job(context: ApplyContext, predecessor: bytes) -> list[bytes]:
     """The keys of a job's heirs."""
-    prefix = declared_keys.heirs_of(predecessor)
-    found = with_prefix(context.writer, context.tables.declared, prefix) if context.heirs else ()
-    return [key.removeprefix(prefix) for key, _ in found]
+    return namesakes.heirs_of(context.writer, predecessor) if context.heirs else []
 
 
 def present(context: ApplyContext, predecessor: bytes) -> list[tuple[bytes, bytes]]:
@@ -56,17 +53,13 @@ def earlier_holders(context: ApplyContext, job_key: bytes) -> list[tuple[bytes, 
     """The keys and rows of the job's predecessors, oldest first."""
     if job_key not in context.heirs:
         return []
-    return context.writer.get_many(context.tables.jobs, _predecessors(context, job_key))
+    return context.writer.get_many(context.tables.jobs, namesakes.predecessors_of(context.writer, job_key))
 
 
 def has_queue(context: ApplyContext, job_key: bytes) -> bool:
     """Whether occurrences may wait without an execution of the job before them: those of an heir, or held ones."""
     may_wait = job_key in context.heirs or held_work.is_held(context, job_key)
     return may_wait and overlap_queue.holds(context, job_key, 1)
-
-
-def _predecessors(context: ApplyContext, job_key: bytes) -> list[bytes]:
-    return id_columns.split_ids(context.writer.get(context.tables.meta, meta_keys.META_HEIR + job_key) or b"")
 
 
 def _save(context: ApplyContext, job_key: bytes, predecessors: list[bytes]) -> None:
