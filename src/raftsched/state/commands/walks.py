@@ -18,7 +18,7 @@ from raftsched.state.rules.occurrences import heirs, overlap, unfinished
 from raftsched.store import keys, rows
 from raftsched.store.jobs import declared_keys, leaving
 from raftsched.store.jobs.backfill_rows import running_backfills
-from raftsched.store.jobs.declarations import graph_work, is_changing, with_prefix
+from raftsched.store.jobs.declarations import graph_work, walk_actions, with_prefix
 from raftsched.store.jobs.graph_rows import Work, WorkKind
 from raftsched.v1 import execution_pb2, worker_pb2
 
@@ -28,6 +28,7 @@ _WORK_LOOKED_AT = 1_000
 _READS_A_STEP = 4
 # A job whose upstreams have all been cancelled may still have instances to start.
 _WAITS = (rows.JOB_BLOCKED, rows.JOB_UPSTREAM_FAILED)
+_STOPPING = {command_pb2.WALK_ACTION_PAUSE, command_pb2.WALK_ACTION_CANCEL, command_pb2.WALK_ACTION_DELETE}
 _REPLAY = execution_pb2.EXECUTION_CAUSE_REPLAY
 
 
@@ -93,7 +94,7 @@ def follow_ends(context: ApplyContext, ended: EndedExecutions, _status: Executio
     for _, execution_row in ended.items if context.heirs else ():
         for heir in heirs.of_job(context, execution_row[rows.EXECUTION_JOB]):
             # A walk that is about to pause or cancel the heir goes first.
-            if not is_changing(context.writer, holds.workflow_of(context, heir)):
+            if _STOPPING.isdisjoint(walk_actions(context.writer, holds.workflow_of(context, heir))):
                 overlap.start_waiting(context, heir)
     writer, table, prefix = context.writer, context.tables.declared, declared_keys.PARKED
     if not any(with_prefix(writer, table, prefix)):

@@ -82,8 +82,13 @@ def guard(reader: View | Writer, declared: command_pb2.Declaration) -> bytes:
 
 def is_changing(reader: View | Writer, workflow: int) -> bool:
     """Whether a pause, resume, cancel or delete has yet to reach some steps of the workflow."""
+    return any(action != command_pb2.WALK_ACTION_DRAIN for action in walk_actions(reader, workflow))
+
+
+def walk_actions(reader: View | Writer, workflow: int) -> Iterator[int]:
+    """The actions of the workflow's unfinished walks."""
     found = with_prefix(reader, reader.tables.declared, declared_keys.walks_of(workflow))
-    return any(command_pb2.Walk.FromString(value).action != command_pb2.WALK_ACTION_DRAIN for _, value in found)
+    return (command_pb2.Walk.FromString(value).action for _, value in found)
 
 
 def graph_work(reader: View | Writer) -> Iterator[Work]:
