@@ -2,9 +2,10 @@
 
 from itertools import islice
 
+from raftsched.api.explain.backfills import explain_backfill
 from raftsched.api.explain.executions import explain_execution
 from raftsched.api.explain.obstacles import missing_service, obstacles
-from raftsched.api.explain.occurrences import explain_backfill, explain_marks, explain_occurrence
+from raftsched.api.explain.occurrences import explain_marks, explain_occurrence
 from raftsched.api.explain.scene import Scene, pause_words, reason_of, say, withdraw
 from raftsched.api.explain.upstreams import current_instance_ms, failed_upstreams, lost_upstreams, unfinished_upstreams
 from raftsched.api.schedules.preview import registered_plan, runs_left

@@ -5,7 +5,6 @@ from raftsched.api.explain.scene import Scene, named, say
 from raftsched.api.explain.upstreams import failed_upstreams
 from raftsched.model.plans import Plan
 from raftsched.model.schedule_marks import MarkKind
-from raftsched.state.queries.backfills import next_owed_ms, running_backfill
 from raftsched.state.queries.jobs import JobRecord
 from raftsched.state.queries.occurrences import OccurrenceRecord
 from raftsched.store import keys, rows
@@ -67,21 +66,6 @@ def explain_occurrence(scene: Scene, job: JobRecord, item: OccurrenceRecord) -> 
     remedy = "" if BACKFILL in remedy and job.schedule is None else scene.for_new_runs(job.id, remedy)
     command = f"audit --job {job.id}" if reason in _IN_AUDIT else show
     return [say(reason, f"{name} skipped {runs} because {cause}", remedy, command)]
-
-
-def explain_backfill(scene: Scene, job: JobRecord, start_ms: int = 0, end_ms: int = keys.MAX_MS) -> list[Explanation]:
-    """The first run in this time that a backfill still owes."""
-    backfill = running_backfill(scene.view, job.id) if job.row.state != rows.JOB_CANCELLED else None
-    if backfill is None or (tick_ms := next_owed_ms(scene.view, backfill.id, start_ms)) is None or tick_ms >= end_ms:
-        return []
-    summary = f"backfill {backfill.id} of {scene.job(job.id)} has yet to start the run of {scene.at(tick_ms)}"
-    if paused_ms := scene.extra(job.id, keys.EXTRA_WORK_HELD):
-        summary += f", and stands still since the pause of {scene.at(paused_ms)}"
-        return [
-            say("JOB_PAUSED", summary, "resume the job, and any paused workflow or successor", f"job resume {job.id}")
-        ]
-    remedy = "a backfill runs its times in order, and waits during a pause"
-    return [say("CATCHING_UP", summary, remedy, f"backfill get {backfill.id}")]
 
 
 def explain_marks(scene: Scene, job: JobRecord, plan: Plan, after_ms: int, until_ms: int) -> list[Explanation]:

@@ -4,10 +4,10 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from datetime import date, datetime, time, timedelta
 
+from raftsched.api.explain.backfills import explain_backfill
 from raftsched.api.explain.jobs import explain_state
 from raftsched.api.explain.occurrences import (
     BACKFILL,
-    explain_backfill,
     explain_marks,
     explain_occurrence,
     scheduled_since_ms,

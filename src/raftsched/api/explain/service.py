@@ -7,6 +7,7 @@ from contextlib import suppress
 from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.calls.validate import check_id, check_queue, timestamp_ms
 from raftsched.api.core_gate import CoreGate, remaining_s
+from raftsched.api.explain.backfills import explain_backfill
 from raftsched.api.explain.executions import explain_execution
 from raftsched.api.explain.jobs import explain_job, explain_unfinished
 from raftsched.api.explain.periods import day_period, explain_period, has_records, minute_period
@@ -96,6 +97,7 @@ class ExplainService(explain_pb2_grpc.ExplainServiceServicer):
                 period = minute_period(scene, timestamp_ms(request.time, "time"))
             else:
                 found = explain_job(scene, job) + [one for old in earlier for one in explain_unfinished(scene, old)]
+                found += [one for old in earlier for one in explain_backfill(scene, old)]
                 return _about(found, job.id, job.profile.queue)
             recorded = [old for old in earlier if has_records(scene, old, period)]
             # A job that came later is no answer about the runs that its name had before.

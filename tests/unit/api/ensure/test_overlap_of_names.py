@@ -1,10 +1,13 @@
 """The overlap policy of a name holds between its holders, whichever of them has the queue or the backfill."""
 
+from dataclasses import replace
+
 import pytest
 
-from raftsched.client import Client, JobSpec, Node, OverlapPolicy, WorkflowSpec
+from raftsched.client import Client, Explanation, JobSpec, Node, OverlapPolicy, WorkflowSpec
 from raftsched.internal.v1 import command_pb2
 from raftsched.state.results import Leased
+from raftsched.state.rules.graphs import work_list
 from tests.unit.api.ensure.ensure_support import MINUTE, START, lease, outcomes, received, run_all
 from tests.unit.api.support import Api
 
@@ -101,3 +104,114 @@ async def test_a_trigger_in_a_pause_waits_behind_the_queue_of_an_earlier_holder(
     assert running.jobs == (1,)
     api.core.succeed(running)
     assert run_all(api) == [("a", 125)]
+
+
+def minutely(name: str) -> JobSpec:
+    return JobSpec(name, name=name, cron="* * * * *", overlap=OverlapPolicy.QUEUE)
+
+
+def alone(workflow: str, job: str) -> WorkflowSpec:
+    return WorkflowSpec(workflow, [Node("root", minutely(job))])
+
+
+@pytest.mark.parametrize("heirs", [[alone("w", "a")], [alone("w", "a"), alone("w", "c")], [minutely("a")]])
+@pytest.mark.parametrize("rest", [[], [JobSpec("b", name="b", cron="@yearly")]])
+async def test_a_prune_starts_no_tick_that_waits_behind_another_pruned_workflow(
+    api: Api, sdk: Client, heirs: list[WorkflowSpec | JobSpec], rest: list[JobSpec]
+) -> None:
+    await outcomes(sdk, [alone("v", "a")])
+    for heir in heirs:
+        api.core.now_ms += 60_000
+        api.core.fire()
+        await outcomes(sdk, [alone("v", "b"), heir])
+    api.core.now_ms += 60_000
+    api.core.fire()
+    await outcomes(sdk, rest)
+    assert [one.job_id async for one in sdk.find_executions(handler="a")] == [1]
+    assert run_all(api) == []
+
+
+def two_roots(last: str, policy: OverlapPolicy) -> list[WorkflowSpec]:
+    roots = [Node(name, replace(minutely(name), overlap=policy)) for name in "ab"]
+    return [WorkflowSpec("w", [*roots, Node(last, JobSpec(last), depends_on=["a", "b"])])]
+
+
+@pytest.mark.parametrize("policy", [*MINDFUL, OverlapPolicy.ALLOW])
+@pytest.mark.parametrize("successor", ["workflow", "jobs"])
+@pytest.mark.parametrize("paused", ["", "a"])
+async def test_the_backfills_of_two_holders_both_end(
+    api: Api, sdk: Client, policy: OverlapPolicy, successor: str, paused: str
+) -> None:
+    singles = [alone("w", "z"), *(replace(minutely(name), overlap=policy) for name in "ab")]
+    backfills = []
+    for resources in (two_roots("c", policy), two_roots("d", policy) if successor == "workflow" else singles):
+        await outcomes(sdk, resources)
+        backfills += [await sdk.create_backfill(name, START - 2 * MINUTE, START) for name in "ab"]
+    if paused:
+        await sdk.pause(paused)
+    for step in range(8):
+        if paused and step == 3:
+            await sdk.resume(paused)
+        api.core.succeed(step_backfills(api))
+    api.core.machine.commit()
+    assert [(await sdk.get_backfill(one.id)).state for one in backfills] == ["DONE"] * 4
+
+
+async def test_a_run_that_ends_during_a_resume_lets_the_queue_of_its_heir_go_on(
+    api: Api, sdk: Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The old backfill would wait for room in that queue, and the queue for the old workflow's end."""
+    await outcomes(sdk, flow("b", OverlapPolicy.SKIP))
+    backfill = await sdk.create_backfill("a", START - 2 * MINUTE, START)
+    running = step_backfills(api)
+    await outcomes(sdk, [WorkflowSpec("w", [Node("a", replace(minutely("a"), overlap_limit=1))])])
+    await sdk.trigger("a")
+    with monkeypatch.context() as patch:
+        patch.setattr(work_list, "MAX_STEPS", 0)
+        resume = command_pb2.ChangeWorkflow(workflow={"id": 3}, action=command_pb2.WALK_ACTION_RESUME)
+        api.core.apply(command_pb2.Command(change_workflow=resume))
+        api.core.succeed(running)
+    for job in (3, 1):
+        running = step_backfills(api)
+        assert running.jobs == (job,)
+        api.core.succeed(running)
+    api.core.machine.commit()
+    assert (await sdk.get_backfill(backfill.id)).state == "DONE"
+
+
+async def about_backfill(sdk: Client, job: int | str) -> Explanation:
+    answer = await sdk.explain(job)
+    (found,) = [one for one in (answer, *answer.also) if one.summary.startswith("Backfill")]
+    return found
+
+
+@pytest.mark.parametrize("policy", MINDFUL)
+async def test_why_names_the_run_of_another_holder_that_a_backfill_waits_for(
+    api: Api, sdk: Client, policy: OverlapPolicy
+) -> None:
+    await outcomes(sdk, flow("b", policy))
+    await sdk.create_backfill("a", START - 2 * MINUTE, START)
+    running = step_backfills(api)
+    await outcomes(sdk, flow("c", policy))
+    await sdk.create_backfill("a", START - 4 * MINUTE, START - 2 * MINUTE)
+    found = await about_backfill(sdk, 3)
+    assert (found.reason, found.command) == ("OVERLAP", "raftsched why --execution 1")
+    assert "job 1 (a)" in found.summary
+    api.core.succeed(running)
+    assert (await about_backfill(sdk, 3)).reason == "CATCHING_UP"
+    await sdk.cancel_backfill(2)
+    run = await sdk.trigger("a")
+    for job in (1, "a"):
+        found = await about_backfill(sdk, job)
+        assert (found.reason, found.command) == ("OVERLAP", f"raftsched why --execution {run.execution_id}")
+
+
+async def test_why_names_the_paused_successor_that_a_backfill_waits_for(api: Api, sdk: Client) -> None:
+    await outcomes(sdk, flow("b", OverlapPolicy.SKIP))
+    await sdk.create_backfill("a", START - MINUTE, START)
+    await sdk.pause("a")
+    await outcomes(sdk, flow("c", OverlapPolicy.SKIP))
+    found = await about_backfill(sdk, 1)
+    assert (found.reason, found.command) == ("JOB_PAUSED", "raftsched job resume 3")
+    await sdk.resume(3)
+    assert step_backfills(api).jobs == (1,)
