@@ -31,7 +31,7 @@ from raftsched.node.alerts.settings import AlertSettings
 from raftsched.state.commands import bulk
 from raftsched.state.memory import lanes
 from raftsched.state.results import Reclaimed, Result, SessionOpened
-from raftsched.state.rules.graphs import work_list
+from raftsched.state.rules.graphs import instances, work_list
 from raftsched.store import keys
 from tests.unit.api.support import LocalCore
 
@@ -49,7 +49,12 @@ SMALL_BACKLOGS = (
     (fire_ahead, "FULL", 3 * READY_ENOUGH),
     (fire_ahead, "CHUNK_ROWS", 2),
 )
-SMALL_STEPS = ((bulk, "STEP_ITEMS", 1), (bulk_pump, "STEP_ITEMS", 1), (work_list, "MAX_STEPS", 6))
+SMALL_STEPS = (
+    (bulk, "STEP_ITEMS", 1),
+    (bulk_pump, "STEP_ITEMS", 1),
+    (work_list, "MAX_STEPS", 6),
+    (instances, "INSTANCES_AT_ONCE", 1),
+)
 _MOST_ROUNDS = 5_000
 
 
