@@ -7,6 +7,7 @@ from raftsched.model.plans import Plan
 from raftsched.model.schedule_marks import MarkKind
 from raftsched.state.queries.jobs import JobRecord
 from raftsched.state.queries.occurrences import OccurrenceRecord
+from raftsched.state.rules.occurrences.calendars import found_by
 from raftsched.store import keys, rows
 from raftsched.v1 import execution_pb2
 from raftsched.v1.explain_pb2 import Explanation
@@ -63,9 +64,19 @@ def explain_occurrence(scene: Scene, job: JobRecord, item: OccurrenceRecord) -> 
     if item.skipped == execution_pb2.SKIP_REASON_UPSTREAM:
         return [failed_upstreams(scene, job, item.last_ms, f"{name} skipped {runs}")]
     reason, cause, remedy = _SKIPS[item.skipped]
-    remedy = "" if BACKFILL in remedy and job.schedule is None else scene.for_new_runs(job.id, remedy)
+    remedy = for_backfills(scene, job, remedy) if BACKFILL in remedy else scene.for_new_runs(job.id, remedy)
     command = f"audit --job {job.id}" if reason in _IN_AUDIT else show
     return [say(reason, f"{name} skipped {runs} because {cause}", remedy, command)]
+
+
+def for_backfills(scene: Scene, job: JobRecord, remedy: str = BACKFILL) -> str:
+    """Keeps a remedy that backfills a job only if the job can have a backfill. Its calendars decide the ticks."""
+    if job.schedule is None:
+        return ""
+    find = found_by(scene.view)
+    if gone := [use.calendar for use in job.schedule.calendars if find(use.namespace, use.calendar) is None]:
+        remedy = f"a backfill is refused until the calendar {gone[0]} exists again"
+    return scene.for_new_runs(job.id, remedy)
 
 
 def explain_marks(scene: Scene, job: JobRecord, plan: Plan, after_ms: int, until_ms: int) -> list[Explanation]:

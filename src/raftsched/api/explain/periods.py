@@ -7,9 +7,9 @@ from datetime import date, datetime, time, timedelta
 from raftsched.api.explain.backfills import explain_backfill
 from raftsched.api.explain.jobs import explain_state
 from raftsched.api.explain.occurrences import (
-    BACKFILL,
     explain_marks,
     explain_occurrence,
+    for_backfills,
     scheduled_since_ms,
 )
 from raftsched.api.explain.scene import MOST_BLOCKING, Scene, say
@@ -177,7 +177,7 @@ def _without_record(scene: Scene, job: JobRecord, plan: Plan | None, period: Per
         summary = f"{name} was not created until {scene.at(created_ms)}"
         if plan and plan.cron and not _first_tick(plan, period, 0):
             return [say("NOT_CREATED_YET", summary), _not_scheduled(scene, job, plan, period)]
-        return [say("NOT_CREATED_YET", summary, scene.for_new_runs(job.id, BACKFILL) if job.schedule else "")]
+        return [say("NOT_CREATED_YET", summary, for_backfills(scene, job))]
     if since_ms > max(created_ms, period.start_ms):
         summary = f"{absent}, and had another schedule until {scene.at(since_ms)}"
         return [say("SCHEDULE_CHANGED", summary, "the audit trail shows the change", f"audit --job {job.id}")]

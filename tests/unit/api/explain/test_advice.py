@@ -4,7 +4,7 @@ from datetime import timedelta
 
 import pytest
 
-from raftsched.client import DependencyRule, JobSpec, Node, WorkflowSpec
+from raftsched.client import Calendar, CatchUpPolicy, DependencyRule, InvalidField, JobSpec, Node, WorkflowSpec
 from raftsched.internal.v1 import command_pb2
 from tests.unit.api.desk import Desk
 from tests.unit.api.ensure.ensure_support import with_ticks
@@ -201,3 +201,26 @@ async def test_workers_alone_are_not_blamed_for_a_deadline_that_passed_in_a_paus
     desk.lease_after(seconds=0)
     await why(desk, job, "START_DEADLINE", "during a pause")
     assert "during a pause" in (await desk.client.explain_execution(1)).summary
+
+
+async def test_no_backfill_is_advised_while_the_calendar_of_an_ended_job_is_gone(desk: Desk) -> None:
+    hour, start, holidays = timedelta(hours=1), desk.now, Calendar("holidays")
+    await desk.client.put_calendar(holidays)
+    job = await desk.create(cron=HOURLY, calendars=["holidays"], max_runs=1, catch_up=CatchUpPolicy.NONE)
+    await desk.client.pause(job)
+    desk.advance(hours=3.5)
+    await desk.client.resume(job)
+    desk.core.fire()
+    desk.core.succeed(desk.lease_after(minutes=30))
+
+    async def remedies() -> set[str]:
+        skipped = await why(desk, job, "JOB_PAUSED", when=start + hour)
+        return {skipped.remedy, (await why(desk, job, "NOT_CREATED_YET", when=start - hour)).remedy}
+
+    await desk.client.delete_calendar("holidays")
+    assert await remedies() == {"A backfill is refused until the calendar holidays exists again."}
+    with pytest.raises(InvalidField, match="no calendar"):
+        await desk.client.create_backfill(job, start - hour, start + 2 * hour)
+    await desk.client.put_calendar(holidays)
+    assert await remedies() == {"A backfill runs past ticks."}
+    await desk.client.create_backfill(job, start - hour, start + 2 * hour)
