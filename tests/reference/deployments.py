@@ -145,7 +145,7 @@ class Deployments(Model):
 
     def deploy(self, namespace: str, resources: Sequence[Resource], told: Mapping[str, Ensured]) -> dict[str, str]:
         """Returns the outcome for each name. The cluster's answer, `told`, supplies the ids of new jobs."""
-        outcomes, self._early = {}, []
+        outcomes, self._early, self._too_early = {}, [], []
         for one in in_order(resources):
             ensure = self._ensure_job if isinstance(one, JobSpec) else self._ensure_workflow
             outcomes[one.name] = ensure((namespace, one.name), one, told[one.name])
@@ -199,7 +199,10 @@ class Deployments(Model):
                 return self._update(old, [spec])
             outcome = "REPLACED"
         if outcome != "ALREADY_RAN" and told.id not in self.jobs:
-            self._succeed(key, old, [self.create(told.id, spec, upstreams)], outcome)
+            new = self.create(told.id, spec, upstreams)
+            unknown = {one for one in upstreams if one.recurs} - {one for job in old for one in job.upstreams}
+            self._too_early += [(new, news) for news in self._news if news.job in unknown]
+            self._succeed(key, old, [new], outcome)
         return outcome
 
     def _ensure_workflow(self, key: Key, spec: WorkflowSpec, told: Ensured) -> str:

@@ -52,6 +52,8 @@ class Model:
         # The steps of the workflow that a bulk action is ending. They decide nothing until it has passed them all.
         self.spared: list[Job] = []
         self._news: deque[News] = deque()
+        # The news that was there before a deployment created this follower.
+        self._too_early: list[tuple[Job, News]] = []
         # All executions, in the order of their numbers.
         self.started: list[Execution] = []
 
@@ -362,7 +364,8 @@ class Model:
             self.judge(news.job)
         elif news.end != _FINISHED:
             for job in self.followers(news.job):
-                self._hear(job, news)
+                if not any(job is late and news is past for late, past in self._too_early):
+                    self._hear(job, news)
             if news.job.recurs and (heir := news.job.successor) and heir.recurs:
                 self._news.append(news._replace(job=heir))
 
