@@ -202,7 +202,8 @@ def update_job(world: World, step: Step) -> None:
         key = _id_or_name(world, step, job)
         step.text, step.targets = f"job update {key} --payload {payload}", [job]
         answer = attempt(world.clients[step.namespace].update, key, payload=payload)
-        expect(answer, world.model.update(job, replace(job.spec, payload=payload)), 0)
+        # An update that changes nothing is accepted, even for a cancelled job.
+        expect(answer, payload == job.spec.payload or world.model.update(job, replace(job.spec, payload=payload)), 0)
 
 
 def trigger_job(world: World, step: Step) -> None:
