@@ -62,13 +62,9 @@ def one_more() -> job_pb2.CreateJobRequest:
 
 
 def refusal_by(cluster: Cluster, number: int, request: job_pb2.CreateJobRequest) -> str:
-    return refusal_of(cluster.node(number).jobs.CreateJob, request)
-
-
-def refusal_of(create: grpc.UnaryUnaryMultiCallable, request: object) -> str:
-    """The reason; empty when the jobs were taken."""
+    """The reason; empty when the job was taken."""
     try:
-        create(request, timeout=DEADLINE_S)
+        cluster.node(number).jobs.CreateJob(request, timeout=DEADLINE_S)
     except grpc.RpcError as error:
         code, reason, _ = error_of(error)
         assert code is grpc.StatusCode.RESOURCE_EXHAUSTED
@@ -90,11 +86,10 @@ def test_full_disks_refuse_new_jobs_until_old_ones_are_deleted(cluster: Cluster)
     registered_id = cluster.api.create(registered).job.id
     accepted = one_more()
     assert not refusal_by(cluster, 1, accepted)
-    # Nodes measure their disks once a second, so the refusal may meet a batch or a single job.
-    batch = job_pb2.BatchCreateJobsRequest(jobs=[later(BATCH_PAYLOAD)] * BATCH)
-    batches = (refusal_of(cluster.node(1).jobs.BatchCreateJobs, batch) for _ in range(BATCHES))
-    singles = (refusal_by(cluster, number, one_more()) for number in itertools.cycle((1, 2, 3)))
-    reasons = itertools.chain(batches, singles)
+    # The log's file keeps the size of these batches. After more of them, an empty store would barely have room again.
+    for _ in range(BATCHES // 2):
+        cluster.api.create_batch([later(BATCH_PAYLOAD)] * BATCH)
+    reasons = (refusal_by(cluster, number, one_more()) for number in itertools.cycle((1, 2, 3)))
     assert next(filter(None, reasons)) == "DISKS_NEARLY_FULL"
     told = {cluster_pb2.ALARM_KIND_DISK, cluster_pb2.ALARM_KIND_NO_NEW_WORK}
     until(lambda: all(told <= kinds for kinds in alarms(cluster)), "all nodes know of it")
@@ -109,7 +104,6 @@ def test_full_disks_refuse_new_jobs_until_old_ones_are_deleted(cluster: Cluster)
     (execution,) = cluster.api.executions(registered_id)
     assert execution.state == execution_pb2.EXECUTION_STATE_SUCCEEDED
 
-    # The single jobs go too: a fast machine takes so many before it measures again that the batches do not make up.
     with ThreadPoolExecutor(8) as threads:
         list(threads.map(lambda job: delete(cluster, job.id), cluster.api.list_jobs(handler="later")))
     until(lambda: not refusal_by(cluster, 1, one_more()), "there is room again")

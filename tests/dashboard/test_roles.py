@@ -66,12 +66,14 @@ def settles_without_trouble(visitor: Visitor) -> None:
 
 
 def test_a_viewer_of_one_namespace_gets_pages_without_errors(visitor: Visitor, teams: Teams) -> None:
-    visitor.expected_refusals.add(401)
+    # A poll may carry the worker's token before the page knows its role.
+    visitor.expected_refusals |= {401, 403}
     visitor.open(teams.url)
     visitor.sign_in(teams.tokens["robot"])
     visitor.sees("does not include the dashboard")
     visitor.sign_in(teams.tokens["wallboard"])
     visitor.sees("Signed in as wallboard", "Viewer in sales", within=visitor.page.get_by_role("banner"))
+    visitor.expected_refusals.remove(403)
     visitor.sees("Read-only", within=visitor.truth)
     visitor.sees("no such box", within=visitor.card("Failures by cause"))
     visitor.sees("offer", within=visitor.card("Latest runs"))
