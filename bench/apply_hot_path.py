@@ -173,7 +173,7 @@ def drain(bench: Bench, session: int, jobs: int, batch: int) -> None:
 
 
 def profiler() -> "cProfile.Profile":
-    """Python's own. Run as a script, this folder comes first, and its profile.py would be taken for Python's."""
+    """Python's own. Run as a script, this directory comes first, and its profile.py would be taken for Python's."""
     sys.path[:] = [entry for entry in sys.path if Path(entry).resolve() != Path(__file__).resolve().parent]
     import cProfile
 

@@ -89,8 +89,8 @@ def batch_create(cluster: Cluster, jobs: int, creators: int) -> dict[str, Any]:
     }
 
 
-def run(arguments: argparse.Namespace, folder: Path) -> dict[str, Any]:
-    cluster = Cluster(folder / "cluster", nodes=arguments.nodes, session_ttl_ms=10_000)
+def run(arguments: argparse.Namespace, directory: Path) -> dict[str, Any]:
+    cluster = Cluster(directory / "cluster", nodes=arguments.nodes, session_ttl_ms=10_000)
     try:
         cluster.start()
         leader = cluster.leader()
@@ -133,11 +133,11 @@ def main() -> int:
     parser.add_argument("--batch-jobs", type=int, default=500_000)
     parser.add_argument("--creators", type=int, default=3, help="concurrent batch creates (3)")
     parser.add_argument("--nodes", type=int, default=3, choices=(1, 3, 5))
-    parser.add_argument("--data", type=Path, help="where nodes keep their data meanwhile (a temporary folder)")
+    parser.add_argument("--data", type=Path, help="where nodes keep their data meanwhile (a temporary directory)")
     parser.add_argument("--out", type=Path, default=RESULTS, help="where the JSON goes (bench/results)")
     arguments = parser.parse_args()
-    with tempfile.TemporaryDirectory(prefix="raftsched-create-", dir=arguments.data) as folder:
-        result = run(arguments, Path(folder))
+    with tempfile.TemporaryDirectory(prefix="raftsched-create-", dir=arguments.data) as directory:
+        result = run(arguments, Path(directory))
     single = result["one_client_ms"]["at_leader"]
     document = {
         "benchmark": "create",

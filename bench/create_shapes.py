@@ -77,7 +77,10 @@ def _cpu_s(processes: Sequence[psutil.Process]) -> float:
 @contextmanager
 def new_cluster(python: str) -> Iterator[Servers]:
     """The interpreter serves both nodes and callers."""
-    with tempfile.TemporaryDirectory(prefix="raftsched-create-") as folder, closing(Cluster(Path(folder))) as cluster:
+    with (
+        tempfile.TemporaryDirectory(prefix="raftsched-create-") as directory,
+        closing(Cluster(Path(directory))) as cluster,
+    ):
         for node in cluster.nodes.values():
             node.command[0] = python
         numbers = (cluster.start().leader(), *cluster.nodes)

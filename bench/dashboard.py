@@ -126,11 +126,11 @@ def scroll_graph(browser: Browser, shop: Shop, size: int) -> dict[str, Any]:
         }
 
 
-def run(arguments: argparse.Namespace, folder: Path) -> dict[str, Any]:
-    with closing(Registry(folder / "registry")) as registry:
+def run(arguments: argparse.Namespace, directory: Path) -> dict[str, Any]:
+    with closing(Registry(directory / "registry")) as registry:
         registry.add(arguments.jobs - arguments.rate * PERIOD_S, later_ms=now_ms() + 86_400_000)
-    cluster = Cluster(folder / "cluster", session_ttl_ms=10_000, worker_app="bench.support.handlers:app")
-    give_state(registry.folder, {number: cluster.data_dir(number) for number in cluster.nodes})
+    cluster = Cluster(directory / "cluster", session_ttl_ms=10_000, worker_app="bench.support.handlers:app")
+    give_state(registry.directory, {number: cluster.data_dir(number) for number in cluster.nodes})
     with closing(cluster), chromium() as browser:
         shop = Shop(cluster.start())
         for number in (1, 2):
@@ -154,13 +154,13 @@ def main() -> None:
     parser.add_argument("--minutes", type=float, default=60, help="the time for which the overview stays open (60)")
     parser.add_argument("--hurry", action="store_true", help="the overview refreshes several times a second")
     parser.add_argument("--graph-nodes", type=int, default=500)
-    parser.add_argument("--data", type=Path, help="where nodes keep their data meanwhile (a temporary folder)")
+    parser.add_argument("--data", type=Path, help="where nodes keep their data meanwhile (a temporary directory)")
     parser.add_argument("--out", type=Path, default=RESULTS, help="where the JSON goes (bench/results)")
     arguments = parser.parse_args()
     if arguments.jobs <= arguments.rate * PERIOD_S:
         parser.error(f"--jobs must be more than {PERIOD_S} times --rate")
-    with tempfile.TemporaryDirectory(prefix="raftsched-dashboard-", dir=arguments.data) as folder:
-        result = run(arguments, Path(folder))
+    with tempfile.TemporaryDirectory(prefix="raftsched-dashboard-", dir=arguments.data) as directory:
+        result = run(arguments, Path(directory))
     text = json.dumps({"benchmark": "dashboard", **describe_run(arguments.data), **result}, indent=2)
     arguments.out.mkdir(parents=True, exist_ok=True)
     (arguments.out / f"dashboard_{arguments.jobs}.json").write_text(text + "\n")

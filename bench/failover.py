@@ -141,9 +141,9 @@ def first_dispatches_ms(runs: Sequence[Run], killed_ms: Sequence[int]) -> list[i
     return result
 
 
-def run(kills: int, workers: int, seed: int, folder: Path) -> dict[str, Any]:
+def run(kills: int, workers: int, seed: int, directory: Path) -> dict[str, Any]:
     rng = random.Random(seed)
-    cluster = Cluster(folder / "cluster", session_ttl_ms=10_000)
+    cluster = Cluster(directory / "cluster", session_ttl_ms=10_000)
     try:
         cluster.start()
         for number in range(workers):
@@ -197,8 +197,8 @@ def main() -> int:
     parser.add_argument("--workers", type=int, default=2, help="worker processes (2)")
     parser.add_argument("--seed", type=int, default=1, help="decides when to kill (1)")
     arguments = parser.parse_args()
-    with tempfile.TemporaryDirectory(prefix="raftsched-failover-") as folder:
-        result = run(arguments.kills, arguments.workers, arguments.seed, Path(folder))
+    with tempfile.TemporaryDirectory(prefix="raftsched-failover-") as directory:
+        result = run(arguments.kills, arguments.workers, arguments.seed, Path(directory))
     dispatch = result["first_dispatch_after_kill_ms"]
     result["aims_met"] = (
         dispatch["p50"] <= DISPATCH_P50_AIM_MS

@@ -58,7 +58,7 @@ def parse(argv: Sequence[str] | None = None, description: str | None = __doc__) 
     parser.add_argument("--session-ttl-ms", type=int, default=10_000)
     parser.add_argument("--lead-s", type=float, help="from the first create to the due time (by the number of jobs)")
     parser.add_argument("--patience-s", type=float, default=300.0, help="give up so long after the due time (300)")
-    parser.add_argument("--data", type=Path, help="where nodes keep their data meanwhile (a temporary folder)")
+    parser.add_argument("--data", type=Path, help="where nodes keep their data meanwhile (a temporary directory)")
     parser.add_argument("--out", type=Path, default=RESULTS, help="where JSON and drain curve go (bench/results)")
     arguments = parser.parse_args(argv)
     if arguments.workflows:
@@ -94,8 +94,8 @@ def name_of(arguments: argparse.Namespace) -> str:
 
 
 def one_run(arguments: argparse.Namespace) -> Drain:
-    with tempfile.TemporaryDirectory(prefix="raftsched-hot-", dir=arguments.data) as folder:
-        return measure_drain(arguments, Path(folder))
+    with tempfile.TemporaryDirectory(prefix="raftsched-hot-", dir=arguments.data) as directory:
+        return measure_drain(arguments, Path(directory))
 
 
 def all_ran(result: dict[str, Any], jobs: int) -> bool:

@@ -26,14 +26,14 @@ def idle_percent(cluster: Cluster, seconds: float) -> dict[str, float]:
     return {name: 100 * used.cpu_s / (ended - began) for name, used in used_between(before, after).items()}
 
 
-def register(cluster: Cluster, jobs: int, folder: Path) -> None:
+def register(cluster: Cluster, jobs: int, directory: Path) -> None:
     """Gives every node the same registry, none of which is due for a month."""
-    registry = Registry(folder)
+    registry = Registry(directory)
     try:
         registry.add(jobs, later_ms=registry.now_ms + LATER_MS)
     finally:
         registry.close()
-    give_state(folder, {number: cluster.data_dir(number) for number in cluster.nodes})
+    give_state(directory, {number: cluster.data_dir(number) for number in cluster.nodes})
 
 
 def main() -> int:
@@ -42,19 +42,19 @@ def main() -> int:
     parser.add_argument("--nodes", type=int, default=3, choices=(1, 3, 5))
     parser.add_argument("--workers", type=int, default=0, help="idle workers beside them (0)")
     parser.add_argument("--registered", type=int, default=0, help="jobs that are registered and not due (0)")
-    parser.add_argument("--data", type=Path, help="where nodes keep their data meanwhile (a temporary folder)")
+    parser.add_argument("--data", type=Path, help="where nodes keep their data meanwhile (a temporary directory)")
     parser.add_argument("--out", type=Path, help="where the JSON goes too (nowhere)")
     arguments = parser.parse_args()
-    with tempfile.TemporaryDirectory(prefix="raftsched-idle-", dir=arguments.data) as folder:
+    with tempfile.TemporaryDirectory(prefix="raftsched-idle-", dir=arguments.data) as directory:
         cluster = Cluster(
-            Path(folder) / "cluster",
+            Path(directory) / "cluster",
             nodes=arguments.nodes,
             session_ttl_ms=10_000,
             worker_app="bench.support.handlers:app",
         )
         try:
             if arguments.registered:
-                register(cluster, arguments.registered, Path(folder) / "registry")
+                register(cluster, arguments.registered, Path(directory) / "registry")
             cluster.start()
             for number in range(arguments.workers):
                 cluster.start_worker(f"worker-{number + 1}")

@@ -56,7 +56,7 @@ def start_delays_ms(cluster: Cluster, due_ms: dict[int, int]) -> list[float]:
     execution_due = {cluster.api.executions(job_id)[0].id: time_ms for job_id, time_ms in due_ms.items()}
     for worker in cluster.workers.values():
         worker.terminate()
-    return [start - execution_due[execution] for execution, start in read_starts(cluster.runs_folder)]
+    return [start - execution_due[execution] for execution, start in read_starts(cluster.runs_directory)]
 
 
 def main() -> int:
@@ -65,9 +65,9 @@ def main() -> int:
     parser.add_argument("--starts", type=int, default=200, help="jobs whose start is timed (200)")
     parser.add_argument("--nodes", type=int, default=3, choices=(1, 3, 5))
     arguments = parser.parse_args()
-    with tempfile.TemporaryDirectory(prefix="raftsched-latency-") as folder:
+    with tempfile.TemporaryDirectory(prefix="raftsched-latency-") as directory:
         cluster = Cluster(
-            Path(folder) / "cluster",
+            Path(directory) / "cluster",
             nodes=arguments.nodes,
             session_ttl_ms=10_000,
             worker_app="bench.support.handlers:app",

@@ -107,8 +107,8 @@ async def first_page(api: Api, method: MethodDescriptor, fields: dict[str, Any])
     }
 
 
-async def measure_lists(folder: Path) -> None:
-    core = LocalCore(folder, map_size=None)
+async def measure_lists(directory: Path) -> None:
+    core = LocalCore(directory, map_size=None)
     core.now_ms = core.machine.now_ms
     async with another_node(core) as api:
         await api.channel.channel_ready()
@@ -119,9 +119,9 @@ async def measure_lists(folder: Path) -> None:
     core.machine.close()
 
 
-def measure_index(folder: Path) -> None:
+def measure_index(directory: Path) -> None:
     """Fires, leases and acknowledges the same batches in two stores in turn. Only one keeps the index."""
-    stores = {"with_index_us": History(folder / "with"), "without_index_us": History(folder / "without")}
+    stores = {"with_index_us": History(directory / "with"), "without_index_us": History(directory / "without")}
     vars(stores["without_index_us"].context.executions)["index"] = lambda *_: None
     spent_s: dict[str, list[float]] = {name: [] for name in stores}
     for _ in range(HOT_ROUNDS):
@@ -148,7 +148,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--jobs", type=int, default=10_000_000)
     parser.add_argument("--executions", type=int, default=100_000_000, help="rounded down to a multiple of --jobs")
-    parser.add_argument("--data", type=Path, help="keep the store in this folder, or use the store that is there")
+    parser.add_argument("--data", type=Path, help="keep the store in this directory, or use the store that is there")
     options = parser.parse_args()
     if not 1 <= options.jobs <= options.executions:
         parser.error("--jobs must be from 1 to --executions")
@@ -156,15 +156,15 @@ def main() -> None:
     sys.setswitchinterval(SWITCH_INTERVAL_S)
     gc.freeze()
     with tempfile.TemporaryDirectory() as temporary:
-        folder = options.data or Path(temporary)
-        if not (folder / "state").exists():
-            began_s, history = time.monotonic(), History(folder / "state")
+        directory = options.data or Path(temporary)
+        if not (directory / "state").exists():
+            began_s, history = time.monotonic(), History(directory / "state")
             history.fill(options.jobs, options.executions // options.jobs)
             history.close()
-            size_mib = (folder / "state" / "data.mdb").stat().st_size >> 20
+            size_mib = (directory / "state" / "data.mdb").stat().st_size >> 20
             print(json.dumps({"fill_s": round(time.monotonic() - began_s, 1), "store_mib": size_mib}), flush=True)
         measure_index(Path(temporary))
-        asyncio.run(measure_lists(folder))
+        asyncio.run(measure_lists(directory))
 
 
 if __name__ == "__main__":

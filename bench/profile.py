@@ -56,13 +56,13 @@ def roles(cluster: Cluster) -> dict[str, int]:
 class Recorder:
     """Samples the processes of a cluster while it is entered."""
 
-    def __init__(self, program: Path, folder: Path) -> None:
+    def __init__(self, program: Path, directory: Path) -> None:
         self._program = program
-        self._folder = folder
+        self._directory = directory
         self.cpu: dict[str, dict[int, Cpu]] = {}
 
     def samples(self, role: str) -> str:
-        return (self._folder / f"{role}.raw").read_text()
+        return (self._directory / f"{role}.raw").read_text()
 
     @contextmanager
     def beside(self, cluster: Cluster) -> Iterator[None]:
@@ -79,9 +79,9 @@ class Recorder:
                 process.wait(60)
 
     def _start(self, role: str, pid: int) -> subprocess.Popen[bytes]:
-        said = self._folder / f"{role}.log"
+        said = self._directory / f"{role}.log"
         command = [str(self._program), "record", f"--pid={pid}", "--native", "--threads", "--format=raw"]
-        command += [f"--rate={SAMPLES_PER_S}", f"--output={self._folder / f'{role}.raw'}"]
+        command += [f"--rate={SAMPLES_PER_S}", f"--output={self._directory / f'{role}.raw'}"]
         with said.open("wb") as log:
             process = subprocess.Popen(command, stdout=log, stderr=subprocess.STDOUT, start_new_session=True)
 
@@ -111,9 +111,9 @@ def main() -> int:
     except CannotInstall as error:
         raise SystemExit(f"py-spy could not be installed: {error}") from error
     with tempfile.TemporaryDirectory(prefix="raftsched-profile-", dir=arguments.data) as name:
-        folder = Path(name)
-        recorder = Recorder(program, folder)
-        drain = measure_drain(arguments, folder, recorder.beside)
+        directory = Path(name)
+        recorder = Recorder(program, directory)
+        drain = measure_drain(arguments, directory, recorder.beside)
         costs, waits_us = {}, {}
         for role, threads in recorder.cpu.items():
             samples, executions = list(parse_samples(recorder.samples(role))), executions_of(role, arguments)

@@ -111,11 +111,11 @@ def drain(registry: Registry, due: int, due_ms: int) -> dict[str, float]:
     return {**stages, "find_and_fire": round(median(part["find"] + part["fire"] for part in parts), 3)}
 
 
-def restarts_s(folder: Path, data_dir: Path) -> dict[str, Any]:
+def restarts_s(directory: Path, data_dir: Path) -> dict[str, Any]:
     """How long a node takes from the start of its process until it serves, on this state: when it has no log yet, and
     killed and started again; and what memory it has of its own then. The state is left without a log."""
     claim(data_dir, 1)
-    cluster = Cluster(folder, nodes=1, session_ttl_ms=10_000, machines={1: Machine(data_dir=data_dir)})
+    cluster = Cluster(directory, nodes=1, session_ttl_ms=10_000, machines={1: Machine(data_dir=data_dir)})
     try:
         first_s = seconds_to_serve(cluster)
         again_s = []
@@ -145,7 +145,7 @@ def seconds_to_serve(cluster: Cluster) -> float:
     return time.monotonic() - began
 
 
-def measure(folder: Path, data_dir: Path, size: int, due: int) -> dict[str, Any]:
+def measure(directory: Path, data_dir: Path, size: int, due: int) -> dict[str, Any]:
     """Grows the registry to this size and measures it."""
     began = time.monotonic()
     registry = Registry(data_dir / "state")
@@ -158,7 +158,7 @@ def measure(folder: Path, data_dir: Path, size: int, due: int) -> dict[str, Any]
         later_ms=scattered_ms + DAY_MS,
     )
     load_s = time.monotonic() - began
-    size_bytes = bytes_on_disk(registry.folder)
+    size_bytes = bytes_on_disk(registry.directory)
     costs = drain(registry, due, first_ms)
     scattered = drain(registry, due, scattered_ms)
     registry.close()
@@ -168,7 +168,7 @@ def measure(folder: Path, data_dir: Path, size: int, due: int) -> dict[str, Any]
         "bytes_per_job": round(size_bytes / size, 1),
         "cpu_us_per_execution": costs,
         "cpu_us_per_scattered_execution": scattered,
-        **restarts_s(folder / f"cluster-{size}", data_dir),
+        **restarts_s(directory / f"cluster-{size}", data_dir),
     }
 
 
@@ -176,16 +176,16 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--sizes", default="1000000,10000000", help="ascending, with commas (1 and 10 million)")
     parser.add_argument("--due", type=int, default=100_000, help="jobs that come due at each size (100,000)")
-    parser.add_argument("--data", type=Path, help="where the store is meanwhile (a temporary folder)")
+    parser.add_argument("--data", type=Path, help="where the store is meanwhile (a temporary directory)")
     parser.add_argument("--out", type=Path, default=RESULTS, help="where the JSON goes (bench/results)")
     arguments = parser.parse_args()
     sizes = [int(size) for size in arguments.sizes.split(",")]
     if sizes != sorted(sizes) or sizes[0] * DUE_TOGETHER < arguments.due:
         parser.error(f"--sizes ascend, and the first is at least {1 / DUE_TOGETHER:g} times --due")
     results: list[dict[str, Any]] = []
-    with tempfile.TemporaryDirectory(prefix="raftsched-registry-", dir=arguments.data) as folder:
+    with tempfile.TemporaryDirectory(prefix="raftsched-registry-", dir=arguments.data) as directory:
         for size in sizes:
-            results.append(measure(Path(folder), Path(folder) / "node", size, arguments.due))
+            results.append(measure(Path(directory), Path(directory) / "node", size, arguments.due))
             print(json.dumps(results[-1]), file=sys.stderr, flush=True)
     fire_us = [result["cpu_us_per_execution"]["find_and_fire"] for result in results]
     document = {

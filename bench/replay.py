@@ -25,9 +25,9 @@ FRESH_EVERY_S = 0.2
 BLOCK = 1_000
 
 
-def make_dead_letters(folder: Path, count: int) -> None:
+def make_dead_letters(directory: Path, count: int) -> None:
     """Fills a store with one-offs that have failed for good."""
-    registry = Registry(folder)
+    registry = Registry(directory)
     now_ms = registry.now_ms
     try:
         hello = command_pb2.OpenSession(worker="outage", queues=[QUEUE], ttl_ms=10_000)
@@ -79,17 +79,17 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--dead-letters", type=int, default=1_000_000, help="their number (1,000,000)")
     parser.add_argument("--kill-leader", action="store_true", help="kill the leader once the replay has begun")
-    parser.add_argument("--data", type=Path, help="where nodes keep their data meanwhile (a temporary folder)")
+    parser.add_argument("--data", type=Path, help="where nodes keep their data meanwhile (a temporary directory)")
     parser.add_argument("--out", type=Path, help="where the JSON goes too (nowhere)")
     arguments = parser.parse_args()
     count = arguments.dead_letters
-    with tempfile.TemporaryDirectory(prefix="raftsched-replay-", dir=arguments.data) as folder:
-        make_dead_letters(Path(folder) / "store", count)
+    with tempfile.TemporaryDirectory(prefix="raftsched-replay-", dir=arguments.data) as directory:
+        make_dead_letters(Path(directory) / "store", count)
         cluster = Cluster(
-            Path(folder) / "cluster", nodes=3, session_ttl_ms=10_000, worker_app="bench.support.handlers:app"
+            Path(directory) / "cluster", nodes=3, session_ttl_ms=10_000, worker_app="bench.support.handlers:app"
         )
         try:
-            give_state(Path(folder) / "store", {number: cluster.data_dir(number) for number in cluster.nodes})
+            give_state(Path(directory) / "store", {number: cluster.data_dir(number) for number in cluster.nodes})
             cluster.start().start_worker("worker-1")
             with SyncClient([*cluster.addresses.values()]) as client:
                 measured = replay(cluster, client, kill_leader=arguments.kill_leader)

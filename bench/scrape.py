@@ -48,10 +48,10 @@ def main() -> None:
     parser.add_argument("--jobs", type=int, default=1_000_000)
     parser.add_argument("--queues", type=int, default=10_000)
     arguments = parser.parse_args()
-    with tempfile.TemporaryDirectory() as folder, closing(Cluster(Path(folder) / "cluster", nodes=1)) as cluster:
-        with closing(Registry(Path(folder) / "registry")) as registry:
+    with tempfile.TemporaryDirectory() as directory, closing(Cluster(Path(directory) / "cluster", nodes=1)) as cluster:
+        with closing(Registry(Path(directory) / "registry")) as registry:
             registry.add(arguments.jobs, later_ms=now_ms() + 86_400_000)
-        give_state(registry.folder, {1: cluster.data_dir(1)})
+        give_state(registry.directory, {1: cluster.data_dir(1)})
         cluster.start()
         with SyncClient([cluster.addresses[1]]) as client:
             client.create_many(JobSpec("noop", queue=f"queue-{number}") for number in range(arguments.queues))

@@ -146,9 +146,9 @@ def occurrences(scheduled_ms: Numbers, from_ms: int, to_ms: int, rate: int, crea
     return (to_ms - from_ms) // 1_000 * rate + created - int(inside.sum())
 
 
-def run(arguments: argparse.Namespace, folder: Path) -> tuple[dict[str, Any], list[dict[str, float]]]:
+def run(arguments: argparse.Namespace, directory: Path) -> tuple[dict[str, Any], list[dict[str, float]]]:
     cluster = Cluster(
-        folder / "cluster", nodes=arguments.nodes, session_ttl_ms=10_000, worker_app="bench.support.handlers:app"
+        directory / "cluster", nodes=arguments.nodes, session_ttl_ms=10_000, worker_app="bench.support.handlers:app"
     )
     seconds = arguments.minutes * 60
     try:
@@ -172,7 +172,7 @@ def run(arguments: argparse.Namespace, folder: Path) -> tuple[dict[str, Any], li
             worker.terminate(60.0)
     finally:
         cluster.close()
-    scheduled_ms, started_ms = start_columns(cluster.runs_folder)
+    scheduled_ms, started_ms = start_columns(cluster.runs_directory)
     scheduled_ms = scheduled_ms.astype(np.int64)
     inside = (scheduled_ms >= from_ms) & (scheduled_ms < to_ms)
     delays_ms = (started_ms - scheduled_ms)[inside]
@@ -207,11 +207,11 @@ def main() -> int:
     parser.add_argument("--creates-per-s", type=float, default=200.0, help="one-offs created beside them (200)")
     parser.add_argument("--nodes", type=int, default=3, choices=(1, 3, 5))
     parser.add_argument("--workers", type=int, default=2)
-    parser.add_argument("--data", type=Path, help="where nodes keep their data meanwhile (a temporary folder)")
+    parser.add_argument("--data", type=Path, help="where nodes keep their data meanwhile (a temporary directory)")
     parser.add_argument("--out", type=Path, default=RESULTS, help="where JSON and picture go (bench/results)")
     arguments = parser.parse_args()
-    with tempfile.TemporaryDirectory(prefix="raftsched-steady-", dir=arguments.data) as folder:
-        result, samples = run(arguments, Path(folder))
+    with tempfile.TemporaryDirectory(prefix="raftsched-steady-", dir=arguments.data) as directory:
+        result, samples = run(arguments, Path(directory))
     # The store holds every execution and so grows by them, its free pages must not. Those of the log are more or fewer
     # by turns, as entries come and go: what cannot be had back shows in its file, which holds them too.
     grows = [

@@ -105,7 +105,10 @@ def main() -> None:
     parser.add_argument("--jobs", type=int, default=20_000, help="jobs of each drain")
     parser.add_argument("--rounds", type=int, default=5)
     options = parser.parse_args()
-    with tempfile.TemporaryDirectory() as folder, LocalCluster(Path(folder), free_ports(1), "task-cost") as cluster:
+    with (
+        tempfile.TemporaryDirectory() as directory,
+        LocalCluster(Path(directory), free_ports(1), "task-cost") as cluster,
+    ):
         cluster.start_nodes()
         cluster.wait_for(cluster.serving, _START_WITHIN_S, "the start of the node")
         for shape in SHAPES:

@@ -37,11 +37,11 @@ MOST_GROWTH_PER_UNIT = 2.0
 
 def run(case: str, size: int, data: Path | None) -> dict[str, Any]:
     """Runs a case once, and removes its data."""
-    with tempfile.TemporaryDirectory(prefix="raftsched-ten-times-", dir=data) as folder:
+    with tempfile.TemporaryDirectory(prefix="raftsched-ten-times-", dir=data) as directory:
         if case in ON_A_MACHINE:
-            return measure(ON_A_MACHINE[case](Path(folder), size), size, os.getpid())
+            return measure(ON_A_MACHINE[case](Path(directory), size), size, os.getpid())
         # Sessions outlast the run, so that heartbeats can be measured by themselves.
-        with closing(Cluster(Path(folder), nodes=1, session_ttl_ms=HOUR_MS)) as cluster:
+        with closing(Cluster(Path(directory), nodes=1, session_ttl_ms=HOUR_MS)) as cluster:
             cluster.start()
             return measure(ON_A_NODE[case](cluster.addresses[1], size), size, cluster.nodes[1].pid)
 
@@ -74,7 +74,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--case", choices=USUAL_SIZES, action="append", help="may be repeated (all)")
     parser.add_argument("--scale", type=float, default=1.0, help="multiplies all sizes (1)")
-    parser.add_argument("--data", type=Path, help="where up to 27 GB are kept meanwhile (a temporary folder)")
+    parser.add_argument("--data", type=Path, help="where up to 27 GB are kept meanwhile (a temporary directory)")
     parser.add_argument("--out", type=Path, help="where the JSON goes too (nowhere)")
     arguments = parser.parse_args()
     raise_open_files_limit()

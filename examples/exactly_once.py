@@ -46,8 +46,8 @@ async def main(database: Path) -> None:
 
 
 if __name__ == "__main__":
-    with TemporaryDirectory() as folder:
-        asyncio.run(main(Path(folder) / "books.db"))
+    with TemporaryDirectory() as directory:
+        asyncio.run(main(Path(directory) / "books.db"))
 
 # Output:
 # attempt 1: booked

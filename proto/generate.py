@@ -65,10 +65,13 @@ def compiler_python() -> tuple[str, str]:
 
 
 def _compiler_dir(version: str) -> Path:
-    """The folder that holds the compiler, apart from the newer packages of .venv. The first call installs it there."""
+    """The directory that holds the compiler, apart from the newer packages of .venv.
+
+    The first call installs it there.
+    """
     cache = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "raftsched"
-    folder = cache / f"{COMPILER.replace('==', '-')}-{version}-{sysconfig.get_platform()}"
-    if not folder.exists():
+    directory = cache / f"{COMPILER.replace('==', '-')}-{version}-{sysconfig.get_platform()}"
+    if not directory.exists():
         cache.mkdir(parents=True, exist_ok=True)
         with tempfile.TemporaryDirectory(dir=cache) as scratch:
             fresh = Path(scratch) / "compiler"
@@ -77,12 +80,12 @@ def _compiler_dir(version: str) -> Path:
             if subprocess.run(install, check=False).returncode:
                 raise SystemExit(f"{COMPILER} could not be installed for Python {version}; pip's message is above")
             try:
-                fresh.rename(folder)
+                fresh.rename(directory)
             except OSError:
                 # Another checkout may have been quicker.
-                if not folder.exists():
+                if not directory.exists():
                     raise
-    return folder
+    return directory
 
 
 def _write_comments(file: descriptor_pb2.FileDescriptorProto, target_dir: Path) -> None:

@@ -10,13 +10,13 @@ from raftsched.node.config import TlsFiles
 
 
 class Certs:
-    def __init__(self, folder: Path) -> None:
-        self.folder = folder
-        self.authority = folder / "authority.pem"
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
+        self.authority = directory / "authority.pem"
         self.do("init")
 
     def run(self, *arguments: str) -> Result:
-        return CliRunner().invoke(main, ["certs", *arguments, f"--dir={self.folder}"])
+        return CliRunner().invoke(main, ["certs", *arguments, f"--dir={self.directory}"])
 
     def do(self, *arguments: str) -> str:
         result = self.run(*arguments)
@@ -25,7 +25,7 @@ class Certs:
 
     def issue(self, name: str, *options: str) -> TlsFiles:
         self.do("issue", name, *options)
-        return TlsFiles(self.folder / f"{name}.pem", self.folder / f"{name}.key", self.authority)
+        return TlsFiles(self.directory / f"{name}.pem", self.directory / f"{name}.key", self.authority)
 
     def node(self, name: str = "node", *options: str) -> TlsFiles:
         return self.issue(name, "--host=127.0.0.1", *options)

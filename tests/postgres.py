@@ -22,16 +22,16 @@ _ACCOUNT_UNDER_ROOT = "nobody"
 
 
 class Postgres:
-    """Listens only on a socket in `folder`, which is its host for clients."""
+    """Listens only on a socket in `directory`, which is its host for clients."""
 
-    def __init__(self, folder: Path) -> None:
-        self.folder = folder
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
         debian = sorted(Path("/usr/lib/postgresql").glob("*/bin/initdb"))
         self._programs = Path(debian[-1] if debian else require_program("initdb")).resolve().parent
         self._account: dict[str, Any] = {}
         if os.geteuid() == 0:
             account = pwd.getpwnam(_ACCOUNT_UNDER_ROOT)
-            os.chown(folder, account.pw_uid, account.pw_gid)
+            os.chown(directory, account.pw_uid, account.pw_gid)
             self._account = {"user": account.pw_uid, "group": account.pw_gid, "extra_groups": []}
         self._server: subprocess.Popen[bytes] | None = None
         options = [f"--username={USER}", "--auth=trust", "--encoding=UTF8", "--no-locale", "--no-sync"]
@@ -39,7 +39,7 @@ class Postgres:
 
     def start(self) -> None:
         settings = ["--listen_addresses=", "--max_prepared_transactions=1"]
-        server = self._server = self._run("postgres", "-F", "-k", str(self.folder), *settings)
+        server = self._server = self._run("postgres", "-F", "-k", str(self.directory), *settings)
 
         def answers() -> bool:
             assert server.poll() is None, self._log()
@@ -57,28 +57,28 @@ class Postgres:
             self._server = None
 
     def connect(self, database: str = "postgres") -> psycopg.Connection[Any]:
-        return psycopg.connect(host=str(self.folder), user=USER, dbname=database, autocommit=True)
+        return psycopg.connect(host=str(self.directory), user=USER, dbname=database, autocommit=True)
 
     def url(self, database: str) -> str:
         """For SQLAlchemy."""
-        return f"postgresql+psycopg://{USER}@/{database}?host={self.folder}"
+        return f"postgresql+psycopg://{USER}@/{database}?host={self.directory}"
 
     def _run(self, program: str, *options: str) -> subprocess.Popen[bytes]:
-        command = [str(self._programs / program), "-D", str(self.folder / "data"), *options]
-        with (self.folder / "log").open("ab") as log:
-            return subprocess.Popen(command, cwd=self.folder, stdout=log, stderr=log, **self._account)
+        command = [str(self._programs / program), "-D", str(self.directory / "data"), *options]
+        with (self.directory / "log").open("ab") as log:
+            return subprocess.Popen(command, cwd=self.directory, stdout=log, stderr=log, **self._account)
 
     def _log(self) -> str:
-        return (self.folder / "log").read_text(errors="replace")
+        return (self.directory / "log").read_text(errors="replace")
 
 
 @contextlib.contextmanager
 def running_postgres() -> Iterator[Postgres]:
-    # Other accounts cannot enter pytest's folders, and a socket's path must be short.
-    folder = Path(tempfile.mkdtemp(prefix="raftsched-pg-", dir="/tmp"))
+    # Other accounts cannot enter pytest's directories, and a socket's path must be short.
+    directory = Path(tempfile.mkdtemp(prefix="raftsched-pg-", dir="/tmp"))
     with contextlib.ExitStack() as stack:
-        stack.callback(shutil.rmtree, folder)
-        server = Postgres(folder)
+        stack.callback(shutil.rmtree, directory)
+        server = Postgres(directory)
         stack.callback(server.stop)
         server.start()
         yield server

@@ -44,21 +44,21 @@ def quick_sample(items: list[pytest.Item]) -> list[pytest.Item]:
 
 
 def slow_first(items: list[pytest.Item], processes: int) -> list[pytest.Item]:
-    """Begins each process's share with whole folders of slow tests, and fills it up with unit tests.
+    """Begins each process's share with whole directories of slow tests, and fills it up with unit tests.
 
     xdist cuts the list into equal shares, and an idle process takes from the end of another's. Tests that wait for
-    nodes then run beside tests that compute, and a folder's browser or cluster is rarely started twice.
+    nodes then run beside tests that compute, and a directory's browser or cluster is rarely started twice.
     """
-    folders: dict[str, list[pytest.Item]] = defaultdict(list)
+    directories: dict[str, list[pytest.Item]] = defaultdict(list)
     for item in items:
-        folders[item.path.relative_to(TESTS).parts[0] if item.path.is_relative_to(TESTS) else ""].append(item)
-    fill = folders.pop(UNIT.name, [])
-    slow = sorted(folders.values(), key=len, reverse=True)
+        directories[item.path.relative_to(TESTS).parts[0] if item.path.is_relative_to(TESTS) else ""].append(item)
+    fill = directories.pop(UNIT.name, [])
+    slow = sorted(directories.values(), key=len, reverse=True)
     ordered: list[pytest.Item] = []
     end = 0
     for share in range(processes):
         end += (len(items) - end) // (processes - share)
-        ordered += [item for folder in slow[share::processes] for item in folder]
+        ordered += [item for directory in slow[share::processes] for item in directory]
         room = max(0, end - len(ordered))
         ordered += fill[:room]
         del fill[:room]

@@ -4,7 +4,7 @@
     python -m bench.compare all --jobs 100000 --runs 3
     python -m bench.compare all --midnight --runs 3
 
-The first time a peer is installed into a cache folder outside the repository ($RAFTSCHED_BENCH_CACHE). A round runs
+The first time a peer is installed into a cache directory outside the repository ($RAFTSCHED_BENCH_CACHE). A round runs
 every system once, one after the other, so that what the machine does meanwhile meets all alike.
 docs/benchmark-methods.md says what is measured and where each peer's settings come from.
 """
@@ -38,12 +38,12 @@ def mixed_load(jobs: int) -> MixedLoad:
 
 def run_own(jobs: int, arguments: argparse.Namespace) -> dict[str, Any]:
     """The same with raftsched, in processes of its own. Raises RuntimeError."""
-    with tempfile.TemporaryDirectory(prefix="raftsched-compare-") as folder:
+    with tempfile.TemporaryDirectory(prefix="raftsched-compare-") as directory:
         if arguments.midnight:
-            mixed = midnight.one_run(mixed_load(jobs), Path(folder) / "cluster")
+            mixed = midnight.one_run(mixed_load(jobs), Path(directory) / "cluster")
             return {**mixed, "jobs": jobs, "cpu_us_per_execution": mixed["cpu_us_per_execution"]["total"]}
         command = [sys.executable, "-m", "bench.hot_bucket", f"--jobs={jobs}", f"--nodes={arguments.nodes}"]
-        command += [f"--workers={arguments.workers}", f"--out={folder}"]
+        command += [f"--workers={arguments.workers}", f"--out={directory}"]
         command += [f"--lead-s={arguments.lead_s}"] if arguments.lead_s else []
         done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
     if done.returncode:
@@ -56,10 +56,10 @@ def run_peer(name: str, jobs: int, arguments: argparse.Namespace) -> dict[str, A
     """Raises CannotInstall, RuntimeError or AssertionError."""
     peer = PEERS[name]()
     peer.install()
-    with tempfile.TemporaryDirectory(prefix="raftsched-compare-", ignore_cleanup_errors=True) as folder:
+    with tempfile.TemporaryDirectory(prefix="raftsched-compare-", ignore_cleanup_errors=True) as directory:
         mixed = mixed_load(jobs) if arguments.midnight else None
         load = Load(jobs, arguments.workers, arguments.lead_s, arguments.patience_s, mixed)
-        return measure(peer, load, Path(folder))
+        return measure(peer, load, Path(directory))
 
 
 def describe(name: str, arguments: argparse.Namespace) -> dict[str, Any]:
@@ -104,7 +104,7 @@ def main() -> int:
     parser.add_argument("--nodes", type=int, default=3, choices=(1, 3, 5), help="of raftsched (3)")
     parser.add_argument("--lead-s", type=float, help="from the first create to the due time (by the number of jobs)")
     parser.add_argument("--patience-s", type=float, default=600.0, help="give a peer up so long after the due time")
-    parser.add_argument("--out", type=Path, help="folder for JSON and table (bench/results when all are run)")
+    parser.add_argument("--out", type=Path, help="directory for JSON and table (bench/results when all are run)")
     arguments = parser.parse_args()
     # Ended from outside, it stops what it started all the same.
     signal.signal(signal.SIGTERM, lambda _number, _frame: sys.exit(1))

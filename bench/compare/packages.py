@@ -1,5 +1,5 @@
-"""Gets what a peer needs into a cache folder outside the repository: packages of npm and PyPI in pinned versions, and
-Debian's builds of database servers. Nothing is installed into the system, so that no one needs to be root.
+"""Gets what a peer needs into a cache directory outside the repository: packages of npm and PyPI in pinned versions,
+and Debian's builds of database servers. Nothing is installed into the system, so that no one needs to be root.
 """
 
 import os
@@ -23,21 +23,21 @@ class CannotInstall(Exception):
 class Programs:
     """Server programs by name, and what their environment needs."""
 
-    folder: Path
+    directory: Path
     environment: Mapping[str, str]
 
     def path(self, name: str) -> str:
-        return str(self.folder / name)
+        return str(self.directory / name)
 
 
-def cache_folder() -> Path:
+def cache_directory() -> Path:
     """Made when it is not there; a user that servers run as may read it."""
     given = os.environ.get(CACHE_VARIABLE)
     # The home of root is closed to the user as whom PostgreSQL has to run.
     home = Path("/var/cache") if os.geteuid() == 0 else Path(os.environ.get("XDG_CACHE_HOME", Path.home() / ".cache"))
-    folder = Path(given) if given else home / "raftsched-bench"
-    folder.mkdir(parents=True, exist_ok=True)
-    return folder.resolve()
+    directory = Path(given) if given else home / "raftsched-bench"
+    directory.mkdir(parents=True, exist_ok=True)
+    return directory.resolve()
 
 
 def run_tool(command: Sequence[str], cwd: Path | None = None) -> None:
@@ -53,41 +53,41 @@ def run_tool(command: Sequence[str], cwd: Path | None = None) -> None:
         raise CannotInstall(f"{' '.join(command)}: {last}")
 
 
-def _install_once(folder: Path, wanted: Sequence[str]) -> bool:
-    """Whether these are still to be installed; if so the folder is empty. `_installed` says that it is done."""
-    marker = folder / "installed.txt"
+def _install_once(directory: Path, wanted: Sequence[str]) -> bool:
+    """Whether these are still to be installed; if so the directory is empty. `_installed` says that it is done."""
+    marker = directory / "installed.txt"
     if marker.exists() and marker.read_text().split() == list(wanted):
         return False
-    shutil.rmtree(folder, ignore_errors=True)
-    folder.mkdir(parents=True)
+    shutil.rmtree(directory, ignore_errors=True)
+    directory.mkdir(parents=True)
     return True
 
 
-def _installed(folder: Path, wanted: Sequence[str]) -> None:
-    (folder / "installed.txt").write_text("\n".join(wanted) + "\n")
+def _installed(directory: Path, wanted: Sequence[str]) -> None:
+    (directory / "installed.txt").write_text("\n".join(wanted) + "\n")
 
 
 def npm_packages(peer: str, wanted: Sequence[str]) -> Path:
-    """The folder for NODE_PATH. `wanted` are names with versions. Raises CannotInstall."""
+    """The directory for NODE_PATH. `wanted` are names with versions. Raises CannotInstall."""
     for tool in ("node", "npm"):
         if shutil.which(tool) is None:
             raise CannotInstall(f"{tool} is not there: install Node.js 20 or newer")
-    folder = cache_folder() / f"npm-{peer}"
-    if _install_once(folder, wanted):
-        (folder / "package.json").write_text('{"private": true}\n')
-        run_tool(["npm", "install", "--ignore-scripts", "--no-audit", "--no-fund", "--save-exact", *wanted], folder)
-        _installed(folder, wanted)
-    return folder / "node_modules"
+    directory = cache_directory() / f"npm-{peer}"
+    if _install_once(directory, wanted):
+        (directory / "package.json").write_text('{"private": true}\n')
+        run_tool(["npm", "install", "--ignore-scripts", "--no-audit", "--no-fund", "--save-exact", *wanted], directory)
+        _installed(directory, wanted)
+    return directory / "node_modules"
 
 
 def python_packages(peer: str, wanted: Sequence[str]) -> Path:
-    """The folder with the commands of a virtual environment of the peer's own. Raises CannotInstall."""
-    folder = cache_folder() / f"pip-{peer}"
-    if _install_once(folder, wanted):
-        run_tool([sys.executable, "-m", "venv", str(folder)])
-        run_tool([str(folder / "bin" / "python"), "-m", "pip", "install", "--quiet", *wanted])
-        _installed(folder, wanted)
-    return folder / "bin"
+    """The directory with the commands of a virtual environment of the peer's own. Raises CannotInstall."""
+    directory = cache_directory() / f"pip-{peer}"
+    if _install_once(directory, wanted):
+        run_tool([sys.executable, "-m", "venv", str(directory)])
+        run_tool([str(directory / "bin" / "python"), "-m", "pip", "install", "--quiet", *wanted])
+        _installed(directory, wanted)
+    return directory / "bin"
 
 
 def postgresql() -> Programs:
@@ -109,23 +109,23 @@ def redis() -> Programs:
 
 
 def unpacked(name: str, packages: Sequence[str], programs: str) -> Programs:
-    """Debian packages, downloaded and unpacked below the cache folder. Raises CannotInstall."""
-    folder = cache_folder() / f"debian-{name}"
-    if _install_once(folder, packages):
+    """Debian packages, downloaded and unpacked below the cache directory. Raises CannotInstall."""
+    directory = cache_directory() / f"debian-{name}"
+    if _install_once(directory, packages):
         for tool in ("apt-get", "dpkg-deb"):
             if shutil.which(tool) is None:
                 raise CannotInstall(f"{name} is not there, and this is no Debian to get it from: install it")
         try:
-            run_tool(["apt-get", "download", "--quiet", *packages], folder)
+            run_tool(["apt-get", "download", "--quiet", *packages], directory)
         except CannotInstall:
             if os.geteuid() != 0:
                 raise
             # The lists may be missing or old.
             run_tool(["apt-get", "update", "--quiet"])
-            run_tool(["apt-get", "download", "--quiet", *packages], folder)
-        for archive in sorted(folder.glob("*.deb")):
-            run_tool(["dpkg-deb", "--extract", str(archive), str(folder)])
+            run_tool(["apt-get", "download", "--quiet", *packages], directory)
+        for archive in sorted(directory.glob("*.deb")):
+            run_tool(["dpkg-deb", "--extract", str(archive), str(directory)])
             archive.unlink()
-        _installed(folder, packages)
-    libraries = [*folder.glob("usr/lib/*-linux-gnu"), *folder.glob("lib/*-linux-gnu")]
-    return Programs(folder / programs, {"LD_LIBRARY_PATH": ":".join(str(path) for path in libraries)})
+        _installed(directory, packages)
+    libraries = [*directory.glob("usr/lib/*-linux-gnu"), *directory.glob("lib/*-linux-gnu")]
+    return Programs(directory / programs, {"LD_LIBRARY_PATH": ":".join(str(path) for path in libraries)})

@@ -33,15 +33,15 @@ ASK_EVERY_S = 0.005
 class Running:
     """The processes of one run and where they write."""
 
-    folder: Path
+    directory: Path
     workers: list[subprocess.Popen[bytes]] = field(default_factory=list)
 
     @property
-    def starts_folder(self) -> Path:
-        return self.folder / "starts"
+    def starts_directory(self) -> Path:
+        return self.directory / "starts"
 
     def environment(self, url: str, more: Mapping[str, str]) -> dict[str, str]:
-        return {**os.environ, "BENCH_URL": url, "BENCH_STARTS": str(self.starts_folder), **more}
+        return {**os.environ, "BENCH_URL": url, "BENCH_STARTS": str(self.starts_directory), **more}
 
     def stop_workers(self) -> None:
         """Ends them and all they started."""
@@ -76,7 +76,7 @@ class Peer(ABC):
         """Raises CannotInstall."""
 
     @abstractmethod
-    def start_server(self, folder: Path) -> None: ...
+    def start_server(self, directory: Path) -> None: ...
 
     @property
     @abstractmethod
@@ -120,13 +120,13 @@ def run_checked(command: Sequence[str], environment: Mapping[str, str]) -> None:
         raise RuntimeError(f"{' '.join(command)} ended with status {done.returncode}: {said}")
 
 
-def noted_starts(folder: Path) -> int:
-    return sum(path.stat().st_size for path in folder.glob("*.starts")) // 8
+def noted_starts(directory: Path) -> int:
+    return sum(path.stat().st_size for path in directory.glob("*.starts")) // 8
 
 
-def read_noted_starts(folder: Path) -> "array[float]":
+def read_noted_starts(directory: Path) -> "array[float]":
     starts = array("d")
-    for path in sorted(folder.glob("*.starts")):
+    for path in sorted(directory.glob("*.starts")):
         starts.frombytes(path.read_bytes())
     return starts
 
@@ -150,17 +150,17 @@ def write_mixed(load: midnight.Load, path: Path) -> None:
             print(json.dumps([job.handler, job.name, job.priority, job.payload, job.run_at == due_time]), file=file)
 
 
-def measure(peer: Peer, load: Load, folder: Path) -> dict[str, Any]:
-    """One run, in an empty folder. Whatever it started has ended when it returns."""
-    running = Running(folder)
-    running.starts_folder.mkdir()
-    peer.start_server(folder / "server")
+def measure(peer: Peer, load: Load, directory: Path) -> dict[str, Any]:
+    """One run, in an empty directory. Whatever it started has ended when it returns."""
+    running = Running(directory)
+    running.starts_directory.mkdir()
+    peer.start_server(directory / "server")
     try:
         environment = running.environment(peer.url, peer.environment())
         peer.prepare(environment)
         if load.mixed:
-            write_mixed(load.mixed, folder / "mixed.jsonl")
-            environment["BENCH_MIXED"] = str(folder / "mixed.jsonl")
+            write_mixed(load.mixed, directory / "mixed.jsonl")
+            environment["BENCH_MIXED"] = str(directory / "mixed.jsonl")
         _start_workers(peer, running, load.workers, environment)
         return _drain(peer, running, load, environment)
     finally:
@@ -169,7 +169,7 @@ def measure(peer: Peer, load: Load, folder: Path) -> dict[str, Any]:
 
 
 def _start_workers(peer: Peer, running: Running, workers: int, environment: Mapping[str, str]) -> None:
-    with (running.folder / "workers.log").open("ab") as log:
+    with (running.directory / "workers.log").open("ab") as log:
         for command in peer.worker_commands(workers):
             worker = subprocess.Popen(
                 command,
@@ -202,16 +202,16 @@ def _drain(peer: Peer, running: Running, load: Load, environment: Mapping[str, s
     def all_started() -> bool:
         for worker in running.workers:
             if worker.poll() is not None:
-                said = (running.folder / "workers.log").read_text(errors="replace")[-2_000:]
+                said = (running.directory / "workers.log").read_text(errors="replace")[-2_000:]
                 raise RuntimeError(f"a worker of {peer.name} has ended: {said}")
-        return noted_starts(running.starts_folder) >= jobs
+        return noted_starts(running.starts_directory) >= jobs
 
     until(all_started, f"{peer.name} has started all jobs", patience_s, LOOK_EVERY_S)
     until(peer.is_drained, f"{peer.name} has recorded all completions", patience_s, ASK_EVERY_S)
     drain_s = time.time() - due_ms / 1_000
     cpu_s = sum(read_process(pid).cpu_s for pid in pids) - before
     running.stop_workers()
-    starts = read_noted_starts(running.starts_folder)
+    starts = read_noted_starts(running.starts_directory)
     delays_ms = [start - due_ms for start in starts]
     return {
         "jobs": jobs,

@@ -18,8 +18,8 @@ class _OnPostgresql(Peer):
     # True when not one row is left for which this holds.
     pending: ClassVar[str]
 
-    def start_server(self, folder: Path) -> None:
-        self._server = Postgresql(folder)
+    def start_server(self, directory: Path) -> None:
+        self._server = Postgresql(directory)
 
     @property
     def url(self) -> str:
@@ -45,8 +45,8 @@ class _OnRedis(Peer):
     # Each of these commands answers with the number of jobs that are not completed.
     pending: ClassVar[tuple[str, ...]]
 
-    def start_server(self, folder: Path) -> None:
-        self._server = Redis(folder)
+    def start_server(self, directory: Path) -> None:
+        self._server = Redis(directory)
 
     @property
     def url(self) -> str:

@@ -1,4 +1,6 @@
-"""PostgreSQL and Redis for one run: on a free port, with a data folder of their own, durable, and gone afterwards."""
+"""PostgreSQL and Redis for one run: on a free port, with a data directory of their own, durable, and gone
+afterwards.
+"""
 
 import os
 import pwd
@@ -56,18 +58,18 @@ class Postgresql:
         **POSTGRESQL_SETTINGS,
     }
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, directory: Path) -> None:
         self._programs = postgresql()
         self._user = _server_user()
-        folder.mkdir()
+        directory.mkdir()
         if self._user is not None:
-            shutil.chown(folder, self._user)
-            # Temporary folders are closed to other users; this one must be reached.
-            folder.parent.chmod(0o711)
-        self._log = folder.parent / "postgresql.log"
-        data, (self.port,) = folder / "data", free_ports(1)
+            shutil.chown(directory, self._user)
+            # Temporary directories are closed to other users; this one must be reached.
+            directory.parent.chmod(0o711)
+        self._log = directory.parent / "postgresql.log"
+        data, (self.port,) = directory / "data", free_ports(1)
         self._run("initdb", f"--pgdata={data}", "--auth=trust", "--username=bench", "--no-sync", "--encoding=UTF8")
-        options = {**POSTGRESQL_SETTINGS, "port": self.port, "unix_socket_directories": str(folder)}
+        options = {**POSTGRESQL_SETTINGS, "port": self.port, "unix_socket_directories": str(directory)}
         options["listen_addresses"] = "127.0.0.1"
         command = [self._programs.path("postgres"), "-D", str(data)]
         for name, value in options.items():
@@ -142,12 +144,20 @@ class Redis:
 
     settings: Mapping[str, str] = REDIS_SETTINGS
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, directory: Path) -> None:
         programs: Programs = redis()
-        folder.mkdir()
+        directory.mkdir()
         (self.port,) = free_ports(1)
-        self._log = folder.parent / "redis.log"
-        command = [programs.path("redis-server"), "--port", str(self.port), "--bind", "127.0.0.1", "--dir", str(folder)]
+        self._log = directory.parent / "redis.log"
+        command = [
+            programs.path("redis-server"),
+            "--port",
+            str(self.port),
+            "--bind",
+            "127.0.0.1",
+            "--dir",
+            str(directory),
+        ]
         for name, value in REDIS_SETTINGS.items():
             command += [f"--{name}", value]
         with self._log.open("ab") as log:

@@ -23,8 +23,10 @@ LOADS_PER_PLAIN = 5
 
 
 def measure(load: Load, arguments: argparse.Namespace, *, protected: bool = False) -> dict[str, Any]:
-    with tempfile.TemporaryDirectory(prefix="raftsched-midnight-") as folder:
-        return one_run(load, Path(folder) / "cluster", arguments.python, arguments.creates_per_s, protected=protected)
+    with tempfile.TemporaryDirectory(prefix="raftsched-midnight-") as directory:
+        return one_run(
+            load, Path(directory) / "cluster", arguments.python, arguments.creates_per_s, protected=protected
+        )
 
 
 def protected_in_turns(load: Load, arguments: argparse.Namespace) -> dict[str, Any]:

@@ -47,14 +47,14 @@ def is_over(cluster: Cluster, load: Load, due_ms: int) -> bool:
 
 def one_run(
     load: Load,
-    folder: Path,
+    directory: Path,
     python: str = sys.executable,
     creates_per_s: float = SLOWEST_CREATES_PER_S,
     *,
     protected: bool = False,
 ) -> dict[str, Any]:
     app = "bench.midnight.handlers:app"
-    with closing(Cluster(folder, session_ttl_ms=10_000, worker_app=app, protected=protected)) as cluster:
+    with closing(Cluster(directory, session_ttl_ms=10_000, worker_app=app, protected=protected)) as cluster:
         for node in cluster.nodes.values():
             node.command[0] = python
         cluster.start()
@@ -74,9 +74,9 @@ def one_run(
         cluster.wait_equal_digests()
         for worker in workers:
             worker.terminate()
-    executions, starts_ms = start_columns(cluster.runs_folder)
+    executions, starts_ms = start_columns(cluster.runs_directory)
     assert len(set(executions.tolist())) == load.due, "other executions ran than were due"
-    drain_s = (read_confirmations(cluster.runs_folder)[-1][0] - due_ms) / 1_000
+    drain_s = (read_confirmations(cluster.runs_directory)[-1][0] - due_ms) / 1_000
     return {
         "drain_per_s": round(load.due / drain_s),
         "last_late_s": round(drain_s - (load.spread_s - 1), 1),

@@ -33,8 +33,8 @@ _key = struct.Struct(">Q").pack
 class Layout(ABC):
     """`lease` returns the heads, and `end` tells whether all executions held the lease."""
 
-    def __init__(self, folder: str) -> None:
-        self._environment = lmdb.open(folder, map_size=1 << 34, max_dbs=4)
+    def __init__(self, directory: str) -> None:
+        self._environment = lmdb.open(directory, map_size=1 << 34, max_dbs=4)
         self._tables = {name: self._environment.open_db(name.encode()) for name in ("executions", "heads", "blocks")}
         self._write = self._environment.begin(write=True)
         self._digest = hashlib.sha256()
@@ -116,8 +116,8 @@ class Blocks(Layout):
 
     _EACH, _POINTER_BYTES = 125, 8
 
-    def __init__(self, folder: str) -> None:
-        super().__init__(folder)
+    def __init__(self, directory: str) -> None:
+        super().__init__(directory)
         self._blocks = 0
 
     def fire(self, ids: range, heads: Sequence[bytes]) -> None:
@@ -187,7 +187,7 @@ def main() -> None:
     order = in_turns(arguments.thousands * COMMAND_SIZE)
     spent_s: defaultdict[type[Layout], list[float]] = defaultdict(list)
     for kind in (Rows, Chunks, Blocks) * arguments.rounds:
-        with tempfile.TemporaryDirectory(prefix="raftsched-layouts-") as folder, closing(kind(folder)) as layout:
+        with tempfile.TemporaryDirectory(prefix="raftsched-layouts-") as directory, closing(kind(directory)) as layout:
             began_s = time.process_time()
             drain(layout, order)
             spent_s[kind].append(time.process_time() - began_s)

@@ -125,7 +125,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     add_options(parser)
     parser.add_argument("--lease-size", type=int, default=1_000, help="each lease is reported in two halves (1,000)")
-    parser.add_argument("--registries", type=Path, help="a folder that keeps the registered jobs for later runs")
+    parser.add_argument("--registries", type=Path, help="a directory that keeps the registered jobs for later runs")
     parser.add_argument("--profile", action="store_true", help="print where the time goes")
     arguments = parser.parse_args()
     for load in loads_of(arguments):

@@ -130,26 +130,26 @@ def _filling_s(arguments: argparse.Namespace) -> float:
 def built_registry(
     size: int, due: int, handler: str, level: int, data: Path | None, *, workflows: bool
 ) -> tuple[Path, list[int]]:
-    """The folder of a store that serves all runs of this process, and the ids of the jobs that are to run."""
-    folder = Path(tempfile.mkdtemp(prefix="raftsched-registry-", dir=data))
-    atexit.register(shutil.rmtree, folder)
-    with closing(Registry(folder, level=level)) as registry:
+    """The directory of a store that serves all runs of this process, and the ids of the jobs that are to run."""
+    directory = Path(tempfile.mkdtemp(prefix="raftsched-registry-", dir=data))
+    atexit.register(shutil.rmtree, directory)
+    with closing(Registry(directory, level=level)) as registry:
         if workflows:
-            return folder, registry.add_workflows(due // len(WORKFLOW), registry.now_ms)
+            return directory, registry.add_workflows(due // len(WORKFLOW), registry.now_ms)
         later_ms = registry.now_ms + 7 * 86_400_000
-        return folder, registry.add(size, [Due(registry.now_ms, due)], later_ms=later_ms, handler=handler)
+        return directory, registry.add(size, [Due(registry.now_ms, due)], later_ms=later_ms, handler=handler)
 
 
 def load_registry(cluster: Cluster, arguments: argparse.Namespace, due_time: DueTime) -> tuple[list[int], int]:
     """Gives every node the same registry. Returns the ids of the jobs that are due, and their time."""
     handler = "wait" if arguments.async_handler_ms else arguments.handler
     level = levels.HIGHEST if arguments.python == sys.executable else levels.LEVEL_1
-    folder, job_ids = built_registry(
+    directory, job_ids = built_registry(
         arguments.scattered, arguments.jobs, handler, level, arguments.data, workflows=arguments.workflows
     )
     due_ms = due_time(arguments)
-    move_due(folder, job_ids[:: len(WORKFLOW)] if arguments.workflows else job_ids, due_ms)
-    give_state(folder, {number: cluster.data_dir(number) for number in cluster.nodes})
+    move_due(directory, job_ids[:: len(WORKFLOW)] if arguments.workflows else job_ids, due_ms)
+    give_state(directory, {number: cluster.data_dir(number) for number in cluster.nodes})
     return job_ids, due_ms
 
 
@@ -165,13 +165,13 @@ def start(cluster: Cluster, arguments: argparse.Namespace) -> None:
 
 def measure_drain(
     arguments: argparse.Namespace,
-    folder: Path,
+    directory: Path,
     beside: Callable[[Cluster], AbstractContextManager[Any]] = nullcontext,
     due_time: DueTime = due_time_ms,
 ) -> Drain:
     """`beside` is entered just before the due time and left when all is over."""
     cluster = Cluster(
-        folder / "cluster",
+        directory / "cluster",
         nodes=arguments.nodes,
         session_ttl_ms=arguments.session_ttl_ms,
         worker_app="bench.support.handlers:app",
@@ -213,7 +213,7 @@ def measure_drain(
         for worker in cluster.workers.values():
             worker.terminate()
 
-    drain = summarize(arguments, cluster.runs_folder, due_ms)
+    drain = summarize(arguments, cluster.runs_directory, due_ms)
     drain.result.update(
         {
             "create_per_s": round((arguments.scattered or arguments.jobs) / create_s),
@@ -229,10 +229,10 @@ def measure_drain(
     return drain
 
 
-def summarize(arguments: argparse.Namespace, runs_folder: Path, due_ms: int) -> Drain:
+def summarize(arguments: argparse.Namespace, runs_directory: Path, due_ms: int) -> Drain:
     """From what the workers wrote down."""
-    executions, started_ms = start_columns(runs_folder)
-    confirmed = [((at_ms - due_ms) / 1_000, count) for at_ms, count in read_confirmations(runs_folder)]
+    executions, started_ms = start_columns(runs_directory)
+    confirmed = [((at_ms - due_ms) / 1_000, count) for at_ms, count in read_confirmations(runs_directory)]
     ids, first_ms = first_starts(executions, started_ms)
     delays_ms = started_ms - due_ms
     drain_s = confirmed[-1][0]

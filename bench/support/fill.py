@@ -69,12 +69,12 @@ class Due:
 
 
 class Registry:
-    """One store that grows. `folder` becomes the store's folder: a node's data folder / "state"."""
+    """One store that grows. `directory` becomes the store's directory: a node's data directory / "state"."""
 
-    def __init__(self, folder: Path, *, seed: int = 1, level: int = levels.HIGHEST) -> None:
-        self.folder = folder
+    def __init__(self, directory: Path, *, seed: int = 1, level: int = levels.HIGHEST) -> None:
+        self.directory = directory
         self._random = random.Random(seed)
-        self.machine = Machine(Store(folder), node_id=NODE)
+        self.machine = Machine(Store(directory), node_id=NODE)
         self.now_ms = max(self.machine.now_ms, time.time_ns() // 1_000_000)
         self.jobs = self.machine.counters.jobs
         # Before the first job, a level has nothing to migrate.
@@ -145,9 +145,9 @@ def _portions(count: int, due: Sequence[Due]) -> Iterator[tuple[int, list[int]]]
         yield size, due_here
 
 
-def move_due(folder: Path, job_ids: Sequence[int], due_ms: int) -> None:
+def move_due(directory: Path, job_ids: Sequence[int], due_ms: int) -> None:
     """Gives a closed store's earliest jobs another time. It edits their rows: commands would take ten times as long."""
-    with closing(Store(folder)) as store:
+    with closing(Store(directory)) as store:
         context = ApplyContext(store, NODE)
         context.now_ms = keys.MAX_MS - 1
         taken, _ = due_index.take(context, range(keys.SHARDS), len(job_ids))
@@ -175,5 +175,5 @@ def give_state(store: Path, data_dirs: Mapping[int, Path]) -> None:
 
 
 def claim(data_dir: Path, node: int) -> None:
-    """Makes a folder with a state that node's: none starts on one that does not say whose it is."""
+    """Makes a directory with a state that node's: none starts on one that does not say whose it is."""
     identity.write(data_dir, Identity(DEFAULT_CLUSTER_ID, node))

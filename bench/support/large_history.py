@@ -27,8 +27,8 @@ RUNNING = 50
 class History(Registry):
     """A store at the highest level, with a worker."""
 
-    def __init__(self, folder: Path) -> None:
-        super().__init__(folder)
+    def __init__(self, directory: Path) -> None:
+        super().__init__(directory)
         for level in range(self.machine.level + 1, levels.HIGHEST + 1):
             self.apply(Command(set_level={"level": level, "release": levels.RELEASE_OF_LEVEL[level]}))
         opened = self.apply(Command(open_session={"worker": "bench", "queues": ["default"], "ttl_ms": 60_000}))

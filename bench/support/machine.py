@@ -17,10 +17,10 @@ from tests.cluster.processes import ROOT
 FLUSHES = 50
 
 
-def flush_ms(folder: Path) -> dict[str, float]:
-    """How long the disk under this folder takes to make 4 KiB durable."""
+def flush_ms(directory: Path) -> dict[str, float]:
+    """How long the disk under this directory takes to make 4 KiB durable."""
     durations = []
-    with tempfile.TemporaryFile(dir=folder) as file:
+    with tempfile.TemporaryFile(dir=directory) as file:
         for _ in range(FLUSHES):
             file.write(os.urandom(4_096))
             file.flush()
@@ -48,8 +48,8 @@ def command(module: str, arguments: list[str]) -> str:
     return " ".join(["python -m", module.removesuffix(".__main__"), *shown])
 
 
-def describe_run(folder: Path | None = None) -> dict[str, Any]:
-    """`folder` is on the disk that was used; the default is the temporary folder."""
+def describe_run(directory: Path | None = None) -> dict[str, Any]:
+    """`directory` is on the disk that was used; the default is the temporary directory."""
     return {
         "command": command(sys.modules["__main__"].__spec__.name, sys.argv[1:]),
         "commit": commit(),
@@ -58,7 +58,7 @@ def describe_run(folder: Path | None = None) -> dict[str, Any]:
             "processor": processor(),
             "cores": os.cpu_count(),
             "memory_gib": round(os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES") / 2**30),
-            "flush_ms": flush_ms(folder or Path(tempfile.gettempdir())),
+            "flush_ms": flush_ms(directory or Path(tempfile.gettempdir())),
             "kernel": platform.release(),
             "python": platform.python_version(),
         },

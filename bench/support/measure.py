@@ -43,7 +43,7 @@ def read_process(pid: int) -> Reading:
 
 
 def environments(data_dir: Path) -> Iterable[Path]:
-    """The LMDB environments below a node's folder."""
+    """The LMDB environments below a node's directory."""
     return sorted(path.parent for path in data_dir.rglob("data.mdb"))
 
 

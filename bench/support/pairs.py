@@ -36,8 +36,8 @@ def measure_pair(plain: argparse.Namespace, other: argparse.Namespace, share: fl
             return (began_s[0] + lead_s(plain, other) + later_s) * 1_000
 
         try:
-            with tempfile.TemporaryDirectory(prefix="raftsched-hot-") as folder:
-                return measure_drain(arguments, Path(folder), until_both_have_drained, due_time_ms).result
+            with tempfile.TemporaryDirectory(prefix="raftsched-hot-") as directory:
+                return measure_drain(arguments, Path(directory), until_both_have_drained, due_time_ms).result
         except BaseException:
             started.abort()
             drained.abort()

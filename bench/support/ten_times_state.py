@@ -20,24 +20,26 @@ PAYLOADS_A_BATCH = 15
 TRIGGERS_AN_ENTRY = 100
 
 
-def due_jobs(folder: Path, size: int) -> Iterator[str]:
+def due_jobs(directory: Path, size: int) -> Iterator[str]:
     """One-offs that are due in the same millisecond."""
-    with _opened(folder) as bench:
+    with _opened(directory) as bench:
         yield from _create_and_drain(bench, size, limits.BATCH_MAX_JOBS, b"")
 
 
-def payloads(folder: Path, size: int) -> Iterator[str]:
+def payloads(directory: Path, size: int) -> Iterator[str]:
     """One-offs with payloads of the largest size."""
     needed_bytes = 1.25 * size * limits.PAYLOAD_MAX_BYTES
-    if shutil.disk_usage(folder).free < needed_bytes:
-        raise SystemExit(f"the payloads need {needed_bytes / 1e9:.0f} GB in {folder}; choose another disk with --data")
-    with _opened(folder) as bench:
+    if shutil.disk_usage(directory).free < needed_bytes:
+        raise SystemExit(
+            f"the payloads need {needed_bytes / 1e9:.0f} GB in {directory}; choose another disk with --data"
+        )
+    with _opened(directory) as bench:
         yield from _create_and_drain(bench, size, PAYLOADS_A_BATCH, os.urandom(limits.PAYLOAD_MAX_BYTES))
 
 
-def history(folder: Path, size: int) -> Iterator[str]:
+def history(directory: Path, size: int) -> Iterator[str]:
     """One job that is triggered again and again, and is then deleted with its executions."""
-    with _opened(folder) as bench:
+    with _opened(directory) as bench:
         (job,) = bench.create(1, bench.now_ms + DAY_MS, every_ms=DAY_MS, overlap=job_pb2.OVERLAP_POLICY_ALLOW)
         for done in range(0, size, TRIGGERS_AN_ENTRY):
             count = min(TRIGGERS_AN_ENTRY, size - done)
@@ -55,8 +57,8 @@ def history(folder: Path, size: int) -> Iterator[str]:
 
 
 @contextmanager
-def _opened(folder: Path) -> Iterator[Bench]:
-    bench = Bench(folder)
+def _opened(directory: Path) -> Iterator[Bench]:
+    bench = Bench(directory)
     with closing(bench.machine):
         yield bench
 

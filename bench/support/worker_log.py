@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from tests.cluster.run_log import FOLDER_VARIABLE
+from tests.cluster.run_log import DIRECTORY_VARIABLE
 
 if TYPE_CHECKING:
     import numpy as np
@@ -51,10 +51,10 @@ def note_confirmations(confirmed: Callable[[], int]) -> None:
 
 @atexit.register
 def _write() -> None:
-    folder = os.environ.get(FOLDER_VARIABLE)
-    if folder:
-        _write_columns(Path(folder) / f"{os.getpid()}.starts", _executions, _started_us)
-        _write_columns(Path(folder) / f"{os.getpid()}.confirmed", _confirmed, _confirmed_us)
+    directory = os.environ.get(DIRECTORY_VARIABLE)
+    if directory:
+        _write_columns(Path(directory) / f"{os.getpid()}.starts", _executions, _started_us)
+        _write_columns(Path(directory) / f"{os.getpid()}.confirmed", _confirmed, _confirmed_us)
 
 
 def _write_columns(path: Path, values: "array[int]", times_us: "array[int]") -> None:
@@ -63,19 +63,19 @@ def _write_columns(path: Path, values: "array[int]", times_us: "array[int]") -> 
         file.write(times_us[: len(values)].tobytes())
 
 
-def read_starts(folder: Path) -> Iterator[tuple[int, float]]:
+def read_starts(directory: Path) -> Iterator[tuple[int, float]]:
     """(execution, start in milliseconds since the epoch) of every handler call of the workers that have ended."""
-    for path in sorted(folder.glob("*.starts")):
+    for path in sorted(directory.glob("*.starts")):
         yield from _read_columns(path)
 
 
-def start_columns(folder: Path) -> "tuple[NDArray[np.uint64], NDArray[np.float64]]":
+def start_columns(directory: Path) -> "tuple[NDArray[np.uint64], NDArray[np.float64]]":
     """The same as two columns, for millions of them."""
     # Workers, which only write, need not load it.
     import numpy as np
 
     values, times_us = [np.empty(0, np.uint64)], [np.empty(0, np.int64)]
-    for path in sorted(folder.glob("*.starts")):
+    for path in sorted(directory.glob("*.starts")):
         data = path.read_bytes()
         half = len(data) // 2
         values.append(np.frombuffer(data[:half], np.uint64))
@@ -83,10 +83,10 @@ def start_columns(folder: Path) -> "tuple[NDArray[np.uint64], NDArray[np.float64
     return np.concatenate(values), np.concatenate(times_us) / 1_000
 
 
-def read_confirmations(folder: Path) -> list[tuple[float, int]]:
+def read_confirmations(directory: Path) -> list[tuple[float, int]]:
     """(milliseconds since the epoch, completions confirmed until then by all workers), in order of time."""
     steps = []
-    for path in sorted(folder.glob("*.confirmed")):
+    for path in sorted(directory.glob("*.confirmed")):
         before = 0
         for count, moment_ms in _read_columns(path):
             steps.append((moment_ms, count - before))

@@ -8,7 +8,7 @@ COPY src src
 RUN python -m venv /opt/raftsched && /opt/raftsched/bin/pip install --no-cache-dir --constraint constraints.txt .
 
 FROM python:3.11-slim-bookworm
-# A new volume of Docker takes the owner of the folder that it covers.
+# A new volume of Docker takes the owner of the directory that it covers.
 RUN useradd --uid 10001 --user-group --no-create-home --home-dir /nonexistent raftsched \
     && install -d -o raftsched -g raftsched -m 0700 /var/lib/raftsched /etc/raftsched/node /etc/raftsched/worker
 COPY --from=build /opt/raftsched /opt/raftsched

@@ -50,7 +50,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Synced writes on {{ $labels.instance }} take more than 100 ms."
-          description: "Give the data folder a faster disk, or a disk of its own."
+          description: "Give the data directory a faster disk, or a disk of its own."
 
       - alert: RaftschedDiskFillingUp
         expr: |

@@ -29,8 +29,8 @@ def _objection() -> str:
     _, objection = compiled(SOURCE)
     if objection:
         return objection
-    with tempfile.TemporaryDirectory() as folder:
-        clock = Clock(Path(folder) / "clock")
+    with tempfile.TemporaryDirectory() as directory:
+        clock = Clock(Path(directory) / "clock")
         clock.set_off(3_600)
         script = "import time; print(int(time.time()))"
         command = [sys.executable, "-c", script]

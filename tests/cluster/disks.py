@@ -45,9 +45,9 @@ def _objection() -> str:
         return "mounting a disk needs root"
     if missing := [command for command in _COMMANDS if shutil.which(command) is None]:
         return f"no {', '.join(missing)} here"
-    with tempfile.TemporaryDirectory() as folder:
+    with tempfile.TemporaryDirectory() as directory:
         try:
-            disk = Disk(Path(folder), mebibytes=8)
+            disk = Disk(Path(directory), mebibytes=8)
         except NoDisks as error:
             return f"no disk in a file here: {error}"
         try:
@@ -67,13 +67,13 @@ def require_disks() -> None:
 
 
 class Disk:
-    """A file system of so many mebibytes below `folder`, mounted at `path` until `close`. Raises NoDisks."""
+    """A file system of so many mebibytes below `directory`, mounted at `path` until `close`. Raises NoDisks."""
 
-    def __init__(self, folder: Path, *, mebibytes: int) -> None:
-        folder.mkdir(parents=True, exist_ok=True)
-        self.path = folder / "mounted"
+    def __init__(self, directory: Path, *, mebibytes: int) -> None:
+        directory.mkdir(parents=True, exist_ok=True)
+        self.path = directory / "mounted"
         self.path.mkdir()
-        self._image = folder / "image"
+        self._image = directory / "image"
         self._is_mounted = False
         with self._image.open("wb") as image:
             image.truncate(mebibytes << 20)
@@ -102,11 +102,11 @@ class Disk:
 
     def lose_power(self) -> None:
         """From now on every access fails, until `restore_power`; what was not synced is lost."""
-        folder = os.open(self.path, os.O_RDONLY)
+        directory = os.open(self.path, os.O_RDONLY)
         try:
-            fcntl.ioctl(folder, EXT4_IOC_SHUTDOWN, struct.pack("I", NO_LOG_FLUSH))
+            fcntl.ioctl(directory, EXT4_IOC_SHUTDOWN, struct.pack("I", NO_LOG_FLUSH))
         finally:
-            os.close(folder)
+            os.close(directory)
 
     def restore_power(self) -> None:
         """Mounts it again. No process may have files of it open."""

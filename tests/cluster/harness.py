@@ -15,7 +15,7 @@ from tests.cluster.links import Links
 from tests.cluster.namespaces import Namespaces
 from tests.cluster.processes import Process, free_ports, now_ms
 from tests.cluster.protection import Protection
-from tests.cluster.run_log import FOLDER_VARIABLE, read_runs
+from tests.cluster.run_log import DIRECTORY_VARIABLE, read_runs
 from tests.waiting import until
 
 WORKER_APP = "tests.cluster.handlers:app"
@@ -37,11 +37,11 @@ ORDINARY = Machine()
 
 
 class Cluster:
-    """Nodes numbered from 1. Everything it writes is below `folder`; `close` ends every process it started."""
+    """Nodes numbered from 1. Everything it writes is below `directory`; `close` ends every process it started."""
 
     def __init__(
         self,
-        folder: Path,
+        directory: Path,
         *,
         nodes: int = 3,
         session_ttl_ms: int = SESSION_TTL_MS,
@@ -55,10 +55,10 @@ class Cluster:
         protected: bool = False,
         machines: Mapping[int, Machine] | None = None,
     ) -> None:
-        self.folder = folder
+        self.directory = directory
         self._machines = dict(machines or {})
-        self.runs_folder = folder / "runs"
-        self.runs_folder.mkdir(parents=True)
+        self.runs_directory = directory / "runs"
+        self.runs_directory.mkdir(parents=True)
         numbers = range(1, nodes + 1)
         self._namespaces = Namespaces(numbers) if namespaces else None
         if self._namespaces is None:
@@ -68,7 +68,7 @@ class Cluster:
         else:
             self.addresses = self._namespaces.addresses
         self._links = Links(peer_ports(self.addresses)) if breakable_links else None
-        self.protection = Protection(folder / "secrets") if protected else None
+        self.protection = Protection(directory / "secrets") if protected else None
         self.api = Api(list(self.addresses.values()), self.protection and self.protection.admin_credentials())
         self._worker_app = worker_app
         self.workers: dict[str, Process] = {}
@@ -94,7 +94,7 @@ class Cluster:
         if self._links is not None:
             others = [peer for peer in self.addresses if peer != number]
             lines += ["[routes]", *(f'{peer} = "{self._links.address(number, peer)}"' for peer in others)]
-        config = self.folder / f"node-{number}.toml"
+        config = self.directory / f"node-{number}.toml"
         config.write_text("\n".join(lines) + "\n")
         command = [python, "-m", "raftsched.cli.main", "node", f"--config={config}"]
         if self.protection is not None:
@@ -105,7 +105,7 @@ class Cluster:
         if len(self.addresses) == 1:
             # Spares the wait of a lone node. Earlier releases ignore the variable.
             environment = {"RAFTSCHED_NEW_CLUSTER": "true", **environment}
-        return Process(f"node-{number}", command, self.folder / "logs" / f"node-{number}.log", environment)
+        return Process(f"node-{number}", command, self.directory / "logs" / f"node-{number}.log", environment)
 
     def _machine(self, number: int) -> Machine:
         return self._machines.get(number, ORDINARY)
@@ -123,7 +123,7 @@ class Cluster:
         return self._namespaces
 
     def data_dir(self, number: int) -> Path:
-        return self._machine(number).data_dir or self.folder / f"node-{number}"
+        return self._machine(number).data_dir or self.directory / f"node-{number}"
 
     def empty_data_dir(self, number: int) -> None:
         """As if the disk of a dead node had been replaced."""
@@ -181,8 +181,8 @@ class Cluster:
         command = [python, "-m", "raftsched.cli.main", "worker", self._worker_app, f"--name={name}", *options]
         command += [f"--node={address}" for address in addresses or self.addresses.values()]
         access = self.protection.environment(self.protection.worker_token) if self.protection else {}
-        environment = {**access, **(environment or {}), FOLDER_VARIABLE: str(self.runs_folder)}
-        worker = Process(name, command, self.folder / "logs" / f"{name}.log", environment)
+        environment = {**access, **(environment or {}), DIRECTORY_VARIABLE: str(self.runs_directory)}
+        worker = Process(name, command, self.directory / "logs" / f"{name}.log", environment)
         self.workers[name] = worker
         worker.start()
         until(
@@ -284,7 +284,7 @@ class Cluster:
         until(drained, "nothing is ready or leased", deadline_s)
 
     def runs(self) -> list[Run]:
-        return list(read_runs(self.runs_folder))
+        return list(read_runs(self.runs_directory))
 
     def logs(self) -> Iterator[str]:
         """The end of every process's log, for the report of a failed test."""

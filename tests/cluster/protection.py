@@ -10,22 +10,22 @@ from tests.cluster.commands import command
 
 
 class Protection:
-    """Writes its files to `folder`. All nodes share one certificate, for 127.0.0.1."""
+    """Writes its files to `directory`. All nodes share one certificate, for 127.0.0.1."""
 
-    def __init__(self, folder: Path) -> None:
-        command("certs", "init", f"--dir={folder}")
-        command("certs", "issue", "node", "--host=127.0.0.1", f"--dir={folder}")
-        self.authority = folder / "authority.pem"
+    def __init__(self, directory: Path) -> None:
+        command("certs", "init", f"--dir={directory}")
+        command("certs", "issue", "node", "--host=127.0.0.1", f"--dir={directory}")
+        self.authority = directory / "authority.pem"
         self.admin_token, self.cluster_secret = (command("certs", "secret").output.strip() for _ in range(2))
-        (folder / "admin.token").write_text(self.admin_token)
-        (folder / "cluster.secret").write_text(self.cluster_secret)
+        (directory / "admin.token").write_text(self.admin_token)
+        (directory / "cluster.secret").write_text(self.cluster_secret)
         self.node_options = [
-            *(f"--{port}-certificate={folder / 'node.pem'}" for port in ("tls", "http")),
-            *(f"--{port}-key={folder / 'node.key'}" for port in ("tls", "http")),
+            *(f"--{port}-certificate={directory / 'node.pem'}" for port in ("tls", "http")),
+            *(f"--{port}-key={directory / 'node.key'}" for port in ("tls", "http")),
             f"--tls-authority={self.authority}",
             "--no-tls-require-client-certificate",
-            f"--cluster-secret-file={folder / 'cluster.secret'}",
-            f"--auth-admin-token-file={folder / 'admin.token'}",
+            f"--cluster-secret-file={directory / 'cluster.secret'}",
+            f"--auth-admin-token-file={directory / 'admin.token'}",
             "--auth-enforce",
         ]
         # The cluster's own tokens, once they are made. Unlike the file's token, they have limits.

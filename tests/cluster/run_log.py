@@ -10,19 +10,19 @@ from typing import Any
 
 from tests.checker import Run
 
-FOLDER_VARIABLE = "RAFTSCHED_TEST_RUNS"
+DIRECTORY_VARIABLE = "RAFTSCHED_TEST_RUNS"
 
 
 class RunLog:
-    """The file of this process, in the folder that FOLDER_VARIABLE names."""
+    """The file of this process, in the directory that DIRECTORY_VARIABLE names."""
 
-    def __init__(self, folder: Path) -> None:
-        self._file = os.open(folder / f"{os.getpid()}.runs", os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o600)
+    def __init__(self, directory: Path) -> None:
+        self._file = os.open(directory / f"{os.getpid()}.runs", os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o600)
         self._calls = 0
 
     @classmethod
     def from_environment(cls) -> "RunLog":
-        return cls(Path(os.environ[FOLDER_VARIABLE]))
+        return cls(Path(os.environ[DIRECTORY_VARIABLE]))
 
     def started(self, **fields: Any) -> int:
         """Returns the number of the call, for `ended`."""
@@ -38,9 +38,9 @@ class RunLog:
         os.write(self._file, json.dumps(line).encode() + b"\n")
 
 
-def read_runs(folder: Path) -> Iterator[Run]:
-    """Every run that the processes of this folder wrote down, those that never ended included."""
-    for path in sorted(folder.glob("*.runs")):
+def read_runs(directory: Path) -> Iterator[Run]:
+    """Every run that the processes of this directory wrote down, those that never ended included."""
+    for path in sorted(directory.glob("*.runs")):
         calls: dict[int, dict[str, Any]] = {}
         # What follows the last line's end is being written: a reader may see half of an append.
         for line in path.read_text().split("\n")[:-1]:

@@ -16,7 +16,7 @@ def django_environment(
     postgres: Postgres, database: str, cluster: Cluster, database_keys: dict[str, Any], **raftsched: Any
 ) -> dict[str, str]:
     """The variables of a Django shop, whose tables are created here."""
-    keys = {"HOST": str(postgres.folder), "USER": USER, "NAME": database, **database_keys}
+    keys = {"HOST": str(postgres.directory), "USER": USER, "NAME": database, **database_keys}
     setting = {"NODES": list(cluster.addresses.values()), **raftsched}
     environment = {**SETTINGS, "SHOP_POSTGRES": json.dumps(keys), "SHOP_RAFTSCHED": json.dumps(setting)}
     migrate = [*MANAGE, "migrate", "--run-syncdb", "--verbosity=0"]
@@ -26,6 +26,6 @@ def django_environment(
 
 def started(cluster: Cluster, name: str, command: list[str], environment: dict[str, str]) -> Process:
     """A process that ends with the cluster, and whose log a failed test shows."""
-    process = cluster.workers[name] = Process(name, command, cluster.folder / "logs" / f"{name}.log", environment)
+    process = cluster.workers[name] = Process(name, command, cluster.directory / "logs" / f"{name}.log", environment)
     process.start()
     return process

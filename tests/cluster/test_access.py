@@ -100,7 +100,7 @@ async def test_protection_from_switching_it_on_to_a_last_backup(
     # The manual's way back from a lost admin token.
     (tmp_path / "admin.token").write_text("r" * 32)
     await asyncio.to_thread(cluster.nodes[1].terminate)
-    with (cluster.folder / "node-1.toml").open("a") as file:
+    with (cluster.directory / "node-1.toml").open("a") as file:
         file.write(f"[auth]\nadmin_token_file = {json.dumps(str(tmp_path / 'admin.token'))}\n")
     cluster.nodes[1].start()
     monkeypatch.delenv("RAFTSCHED_TOKEN")
@@ -108,7 +108,7 @@ async def test_protection_from_switching_it_on_to_a_last_backup(
     await typed(nodes[:1], f"token create --role admin bob --timeout {DEADLINE_S:.0f}s")
     listed = (await typed(nodes[:1], "token list"))["tokens"]
     assert [one["name"] for one in listed] == ["ann", "api", "bob", "workers"]
-    logs = "".join(path.read_text() for path in (cluster.folder / "logs").iterdir())
+    logs = "".join(path.read_text() for path in (cluster.directory / "logs").iterdir())
     assert not [name for name, token in tokens.items() if token in logs]
 
 

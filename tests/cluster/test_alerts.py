@@ -32,7 +32,7 @@ def receiver() -> Iterator[Receiver]:
 
 def configure(cluster: Cluster, receiver: Receiver, more: str = "") -> None:
     for number in cluster.nodes:
-        with (cluster.folder / f"node-{number}.toml").open("a") as settings:
+        with (cluster.directory / f"node-{number}.toml").open("a") as settings:
             settings.write(f'[alerts]\nallow_webhooks = ["{receiver.origin}"]\nqueue_stalled_after = "2s"\n{more}')
 
 

@@ -13,11 +13,11 @@ from tests.waiting import until
 NEW = "restored"
 
 
-def restored(backup: Path, folder: Path) -> Cluster:
+def restored(backup: Path, directory: Path) -> Cluster:
     """Three nodes of a new cluster, not started, each made from the backup by the command of the manual."""
-    cluster = Cluster(folder)
+    cluster = Cluster(directory)
     for number in cluster.nodes:
-        config = folder / f"node-{number}.toml"
+        config = directory / f"node-{number}.toml"
         config.write_text(f'cluster_id = "{NEW}"\n{config.read_text()}')
         command("restore", backup, "--data", cluster.data_dir(number), "--id", number, "--cluster-id", NEW)
     return cluster
@@ -114,12 +114,13 @@ def test_nodes_of_the_old_cluster_and_of_the_new_refuse_each_other(cluster: Clus
     command("restore", file, "--data", stray, "--id", 2, "--cluster-id", NEW)
     victim = cluster.nodes[2]
     victim.terminate()
-    # An operator who mixes up folders: the old settings do not open it, and with the new name the old nodes refuse it.
-    config = cluster.folder / "node-2.toml"
+    # An operator who mixes up directories: the old settings do not open it, and with the new name the old nodes refuse
+    # it.
+    config = cluster.directory / "node-2.toml"
     settings = config.read_text()
     config.write_text(settings.replace(str(cluster.data_dir(2)), str(stray)))
     victim.start()
-    until(lambda: not victim.alive, "the folder of another cluster is refused")
+    until(lambda: not victim.alive, "the directory of another cluster is refused")
     assert f"belongs to node 2 of cluster '{NEW}'" in victim.tail()
 
     config.write_text(f'cluster_id = "{NEW}"\n{config.read_text()}')

@@ -41,8 +41,8 @@ def test_a_node_with_damaged_files_stops_and_is_rebuilt_from_the_others(
     leader = cluster.leader()
     victim = next(number for number in cluster.nodes if number != leader)
     cluster.nodes[victim].kill()
-    (folder,) = [folder for folder in environments(cluster.data_dir(victim)) if folder.name == environment]
-    damage(folder / "data.mdb")
+    (directory,) = [directory for directory in environments(cluster.data_dir(victim)) if directory.name == environment]
+    damage(directory / "data.mdb")
 
     node = cluster.nodes[victim]
     node.start()

@@ -1,4 +1,6 @@
-"""A reader follows docs/django.md and docs/outbox.md in an empty folder, and the examples work as they are printed."""
+"""A reader follows docs/django.md and docs/outbox.md in an empty directory, and the examples work as they
+are printed.
+"""
 
 import os
 import re
@@ -52,20 +54,20 @@ with LocalCluster(shop.app) as cluster:
 """
 
 
-def save_blocks(page: Path, folder: Path) -> None:
+def save_blocks(page: Path, directory: Path) -> None:
     """The first line of each block names its file."""
     for block in code_blocks(page, "python"):
         name, is_added = FIRST_LINE.match(block).groups()
-        (folder / name).parent.mkdir(exist_ok=True)
-        with (folder / name).open("a" if is_added else "w") as file:
+        (directory / name).parent.mkdir(exist_ok=True)
+        with (directory / name).open("a" if is_added else "w") as file:
             file.write(block if HAS_TASKS else block.replace("django.tasks", "django_tasks"))
 
 
-def python(folder: Path, *arguments: str, **variables: str) -> str:
+def python(directory: Path, *arguments: str, **variables: str) -> str:
     environment = {name: text for name, text in os.environ.items() if not name.startswith("PYTEST_")} | variables
     done = subprocess.run(
         [sys.executable, *arguments],
-        cwd=folder,
+        cwd=directory,
         env=environment,
         capture_output=True,
         text=True,

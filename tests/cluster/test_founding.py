@@ -1,4 +1,4 @@
-"""A cluster has grown from one node, whose peers still name only itself. That node then loses its folder."""
+"""A cluster has grown from one node, whose peers still name only itself. That node then loses its directory."""
 
 from collections.abc import Iterator
 from pathlib import Path

@@ -35,12 +35,12 @@ def fetch(url: str, tls: ssl.SSLContext | None = None) -> bytes:
 
 
 class Prometheus(Process):
-    def __init__(self, folder: Path, cluster: Cluster) -> None:
+    def __init__(self, directory: Path, cluster: Cluster) -> None:
         rules = (MONITORING / "alerts.yml").read_text()
         for slow, quick in QUICKER.items():
             rules, count = re.subn(slow, quick, rules)
             assert count, slow
-        (folder / "alerts.yml").write_text(rules)
+        (directory / "alerts.yml").write_text(rules)
         scrape = {
             "job_name": "raftsched",
             "scheme": "https",
@@ -49,11 +49,11 @@ class Prometheus(Process):
             "static_configs": [{"targets": [cluster.http_url(one).removeprefix("https://") for one in cluster.nodes]}],
         }
         pace = {"scrape_interval": "1s", "evaluation_interval": "500ms"}
-        config = folder / "prometheus.yml"
+        config = directory / "prometheus.yml"
         config.write_text(json.dumps({"global": pace, "rule_files": ["alerts.yml"], "scrape_configs": [scrape]}))
         self.address = f"127.0.0.1:{free_ports(1)[0]}"
         command = [require_program("prometheus"), f"--config.file={config}", f"--web.listen-address={self.address}"]
-        super().__init__("prometheus", [*command, f"--storage.tsdb.path={folder / 'tsdb'}"], folder / "log", {})
+        super().__init__("prometheus", [*command, f"--storage.tsdb.path={directory / 'tsdb'}"], directory / "log", {})
 
     def query(self, expression: str) -> list[dict]:
         url = f"http://{self.address}/api/v1/query?{urllib.parse.urlencode({'query': expression})}"
@@ -64,7 +64,7 @@ class Prometheus(Process):
 
 
 def set_reserve(cluster: Cluster, number: int, size: str) -> None:
-    config = cluster.folder / f"node-{number}.toml"
+    config = cluster.directory / f"node-{number}.toml"
     config.write_text(re.sub(r"disk_reserve = .*", f'disk_reserve = "{size}"', config.read_text()))
 
 

@@ -30,12 +30,12 @@ PATHS = ("grants", "whoami", "audit", "alerts", "alert-channels", "status", "hea
 
 
 @contextmanager
-def mail_server(folder: Path) -> Iterator[int]:
+def mail_server(directory: Path) -> Iterator[int]:
     def authenticate(*dialogue: Any) -> AuthResult:
         return AuthResult(success=dialogue[-1] == LoginPassword(b"jobs", PASSWORD.encode()), handled=False)
 
     tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    tls.load_cert_chain(folder / "node.pem", folder / "node.key")
+    tls.load_cert_chain(directory / "node.pem", directory / "node.key")
     (port,) = free_ports(1)
     server = Controller(Sink(), "127.0.0.1", port, server_hostname="m", tls_context=tls, authenticator=authenticate)
     server.start()
@@ -62,7 +62,7 @@ class Scene:
         (self.files / "hook").write_text(self.receiver.secret)
         for number, node in self.cluster.nodes.items():
             node.command.append("--log-level=debug")
-            with (self.cluster.folder / f"node-{number}.toml").open("a") as settings:
+            with (self.cluster.directory / f"node-{number}.toml").open("a") as settings:
                 settings.write(
                     f'[alerts]\nallow_webhooks = ["{self.receiver.origin}", "http://{self.nowhere}"]\nproxy = "none"\n'
                     'allow_emails = ["@example.test"]\nsecrets_dir = "secrets"\nauthority = "secrets/authority.pem"\n'
@@ -135,7 +135,7 @@ def use_an_http_worker(scene: Scene) -> None:
         "RAFTSCHED_HANDLER_URL": f"http://ann:{URL_PASSWORD}@{scene.nowhere}/{URL_KEY}",
         "RAFTSCHED_HTTP_HEADERS": f"X-Secret: {HEADER}",
     }
-    log = scene.cluster.folder / "logs" / "worker.log"
+    log = scene.cluster.directory / "logs" / "worker.log"
     worker = Process("worker", [python, "-m", "raftsched.cli.main", *arguments], log, variables)
     scene.cluster.workers["worker"] = worker
     worker.start()

@@ -21,10 +21,10 @@ PAGE = ROOT / "docs" / "operating" / "security.md"
 
 
 class Reader:
-    """Types the page's lines in one folder. Ports of loopback stand for the page's three machines."""
+    """Types the page's lines in one directory. Ports of loopback stand for the page's three machines."""
 
-    def __init__(self, folder: Path) -> None:
-        self.folder = folder
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
         self.ports = free_ports(3)
         self.exported = {"RAFTSCHED_NODES": f"127.0.0.1:{self.ports[0]}"}
         self.processes: list[Process] = []
@@ -64,13 +64,13 @@ class Reader:
 
     def start(self, arguments: list[str], variables: dict[str, str]) -> None:
         def found(word: str) -> str:
-            """Processes start in another folder."""
-            return str(self.folder / word) if Path(word).is_file() else word
+            """Processes start in another directory."""
+            return str(self.directory / word) if Path(word).is_file() else word
 
         command = [sys.executable, "-m", "raftsched.cli.main", *map(found, arguments)]
         name = f"{arguments[0]}-{len(self.processes) + 1}"
         environment = {key: found(value) for key, value in variables.items()}
-        self.processes.append(Process(name, command, self.folder / f"{name}.log", environment))
+        self.processes.append(Process(name, command, self.directory / f"{name}.log", environment))
         self.processes[-1].start()
 
     def wait_serving(self, number: int, tls: ssl.SSLContext | None = None) -> None:
@@ -119,7 +119,7 @@ def test_one_machine(reader: Reader) -> None:
 
 
 def start_node(reader: Reader, number: int, settings: str) -> None:
-    """Gives the node a folder with only the files that its settings name."""
+    """Gives the node a directory with only the files that its settings name."""
     port, machine = reader.ports[number - 1], Path(f"machine-{number}")
     settings = settings.replace("node_id = 1", f"node_id = {number}").replace("node-1", f"node-{number}")
     settings = settings.replace("0.0.0.0:7100", f"127.0.0.1:{port}")

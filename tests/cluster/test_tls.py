@@ -38,13 +38,13 @@ def shown_at(port: int) -> bytes | None:
         return connected.getpeercert(binary_form=True)
 
 
-def hand_out(files: config.TlsFiles, folder: Path) -> config.TlsFiles:
-    """Copies the files to a machine's folder."""
-    folder.mkdir(exist_ok=True)
+def hand_out(files: config.TlsFiles, directory: Path) -> config.TlsFiles:
+    """Copies the files to a machine's directory."""
+    directory.mkdir(exist_ok=True)
     copies = []
     for file in (files.certificate, files.key, files.authority):
-        (folder / "new").write_bytes(file.read_bytes())
-        copies.append((folder / "new").replace(folder / file.name))
+        (directory / "new").write_bytes(file.read_bytes())
+        copies.append((directory / "new").replace(directory / file.name))
     return config.TlsFiles(*copies)
 
 
@@ -121,7 +121,7 @@ def test_nodes_with_a_secret_serve_clients_that_have_only_the_authority(tmp_path
                 until(lambda client=client: client.status().health == NodeHealth.SERVING)
         with SyncClient([cluster.addresses[1]], timeout_s=0.3) as client, pytest.raises(Unavailable):
             client.status()
-    files = [file for file in cluster.folder.rglob("*") if file.is_file() and file.stat().st_size < 1 << 26]
+    files = [file for file in cluster.directory.rglob("*") if file.is_file() and file.stat().st_size < 1 << 26]
     assert len(files) > 4
     assert not [file for file in files if secret.encode() in file.read_bytes()]
 

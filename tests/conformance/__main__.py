@@ -35,7 +35,7 @@ class Trial:
         self.keys: dict[int, str] = {}
         variables = {"RAFTSCHED_NODES": " ".join(cluster.addresses.values())}
         for language in builds.LANGUAGES:
-            command, log = [*builds.command(language), "worker"], cluster.folder / "logs" / f"{language}.log"
+            command, log = [*builds.command(language), "worker"], cluster.directory / "logs" / f"{language}.log"
             cluster.workers[language] = Process(language, command, log, variables)
 
     async def create_jobs(self, client: Client, until_s: float) -> None:
@@ -121,15 +121,15 @@ def main() -> int:
     parser.add_argument("--minutes", type=float, default=10, help="the length of the faults (default: 10)")
     parser.add_argument("--seed", type=int, default=random.randrange(1 << 32), help="fixes the order of the faults")
     options = parser.parse_args()
-    folder = Path(tempfile.mkdtemp(prefix="raftsched-conformance-"))
-    print(f"seed {options.seed}; a failed run keeps its logs in {folder}", flush=True)
-    with contextlib.closing(Cluster(folder / "cluster", session_ttl_ms=SESSION_TTL_MS)) as cluster:
+    directory = Path(tempfile.mkdtemp(prefix="raftsched-conformance-"))
+    print(f"seed {options.seed}; a failed run keeps its logs in {directory}", flush=True)
+    with contextlib.closing(Cluster(directory / "cluster", session_ttl_ms=SESSION_TTL_MS)) as cluster:
         trial = Trial(cluster, options.seed)
         cluster.start()
         problems = asyncio.run(trial.run(options.minutes))
     print("\n".join(problems[:20]) or "nothing was lost, and each key had one result")
     if not problems:
-        shutil.rmtree(folder)
+        shutil.rmtree(directory)
     return bool(problems)
 
 

@@ -36,10 +36,10 @@ _CHEAP_BUILDS = {
 }
 
 
-def shell(script: str, folder: Path, **environment: str) -> str:
+def shell(script: str, directory: Path, **environment: str) -> str:
     """The script's output. Raises AssertionError."""
     environment = {**os.environ, **_CHEAP_BUILDS, **environment}
-    done = subprocess.run(["bash", "-ec", script], cwd=folder, env=environment, capture_output=True, text=True)
+    done = subprocess.run(["bash", "-ec", script], cwd=directory, env=environment, capture_output=True, text=True)
     assert done.returncode == 0, f"{script}\n{done.stdout}{done.stderr}"
     return done.stdout
 
@@ -62,10 +62,10 @@ def typescript_project() -> Path:
     """A project with the quick start, and with the suite's program beside it."""
     require_program("npm")
 
-    def build(folder: Path) -> None:
-        _install("typescript", folder, "hello.ts", "ts")
-        shutil.copy(PROGRAMS / "main.ts", folder)
-        shell("npx tsc --strict --module nodenext --types node --skipLibCheck main.ts", folder)
+    def build(directory: Path) -> None:
+        _install("typescript", directory, "hello.ts", "ts")
+        shutil.copy(PROGRAMS / "main.ts", directory)
+        shell("npx tsc --strict --module nodenext --types node --skipLibCheck main.ts", directory)
 
     return _once("typescript", build, "proto", "clients/typescript", "tests/conformance/programs/main.ts")
 
@@ -77,29 +77,29 @@ def go_project() -> Path:
     if version and int(version[1]) < 21:
         pytest.skip("Go is older than 1.21, so it cannot fetch the toolchain that clients/go needs")
 
-    def build(folder: Path) -> None:
-        _install("go", folder, "main.go", "go")
-        (folder / "suite").mkdir()
-        shutil.copy(PROGRAMS / "main.go", folder / "suite")
-        shell("go build -o program ./suite", folder)
+    def build(directory: Path) -> None:
+        _install("go", directory, "main.go", "go")
+        (directory / "suite").mkdir()
+        shutil.copy(PROGRAMS / "main.go", directory / "suite")
+        shell("go build -o program ./suite", directory)
 
     return _once("go", build, "clients/go", "tests/conformance/programs/main.go")
 
 
-def clone_with_tools(folder: Path) -> Path:
+def clone_with_tools(directory: Path) -> Path:
     """Copies the clients and protos there, and lends them the npm packages that a build has installed."""
     tools = typescript_project().parent / "clone" / "clients" / "typescript" / "node_modules"
-    _copy(folder, "clients", "proto")
-    (folder / "clients" / "typescript" / "node_modules").symlink_to(tools)
+    _copy(directory, "clients", "proto")
+    (directory / "clients" / "typescript" / "node_modules").symlink_to(tools)
     # clients/generate would install the packages again if they were older than their list.
-    os.utime(folder / "clients" / "typescript" / "package-lock.json", (0, 0))
-    return folder
+    os.utime(directory / "clients" / "typescript" / "package-lock.json", (0, 0))
+    return directory
 
 
-def _install(language: str, folder: Path, file_name: str, tag: str) -> None:
-    (folder / file_name).write_text(code_blocks(ROOT / "clients" / language / "README.md", tag)[0])
-    clone = str(folder.parent / "clone")
-    shell("\n".join(readme_commands(language)[:-1]).replace(_CLONE_IN_README, clone), folder)
+def _install(language: str, directory: Path, file_name: str, tag: str) -> None:
+    (directory / file_name).write_text(code_blocks(ROOT / "clients" / language / "README.md", tag)[0])
+    clone = str(directory.parent / "clone")
+    shell("\n".join(readme_commands(language)[:-1]).replace(_CLONE_IN_README, clone), directory)
 
 
 @functools.cache

@@ -1,4 +1,4 @@
-"""The folders in clients/ are linted, their stubs are current, and their READMEs work as they are printed."""
+"""The directories in clients/ are linted, their stubs are current, and their READMEs work as they are printed."""
 
 import json
 import re

@@ -41,13 +41,15 @@ class Guarded:
 
 @pytest.fixture(scope="session")
 def guarded(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Guarded]:
-    folder = tmp_path_factory.mktemp("guarded")
-    place = Guarded([], folder / "certs")
+    directory = tmp_path_factory.mktemp("guarded")
+    place = Guarded([], directory / "certs")
     place.make_certificates()
-    (folder / "token").write_text(ADMIN_TOKEN)
-    access = {"RAFTSCHED_AUTH_ENFORCE": "true", "RAFTSCHED_AUTH_ADMIN_TOKEN_FILE": str(folder / "token")}
+    (directory / "token").write_text(ADMIN_TOKEN)
+    access = {"RAFTSCHED_AUTH_ENFORCE": "true", "RAFTSCHED_AUTH_ADMIN_TOKEN_FILE": str(directory / "token")}
     machine = Machine(environment=place.tls("node") | access)
-    with contextlib.closing(Cluster(folder / "cluster", nodes=1, session_ttl_ms=10_000, machines={1: machine})) as one:
+    with contextlib.closing(
+        Cluster(directory / "cluster", nodes=1, session_ttl_ms=10_000, machines={1: machine})
+    ) as one:
         one.nodes[1].start()
         place.nodes.append(one.addresses[1])
         yield place

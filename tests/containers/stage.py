@@ -16,7 +16,7 @@ from tests.cluster.processes import Process
 from tests.containers.tools import ROOT, instructions, output_of
 
 USER = instructions("USER")[0].partition(":")[0]
-# Runs in a mount namespace of its own. Empty folders first hide the machine's own at the mount points.
+# Runs in a mount namespace of its own. Empty directories first hide the machine's own at the mount points.
 _ENTER = """
 stage=$1; shift
 mount --bind "$stage" "$stage"
@@ -28,7 +28,7 @@ mount -t tmpfs none /opt
 mkdir /opt/raftsched
 mount --bind -o ro "$stage/image" /opt/raftsched
 while [ "$1" != -- ]; do mkdir -p "$2"; mount --bind -o "$3" "$1" "$2"; shift 3; done; shift
-for folder in / /etc /var/lib /opt "$stage"; do mount -o remount,bind,ro "$folder"; done
+for directory in / /etc /var/lib /opt "$stage"; do mount -o remount,bind,ro "$directory"; done
 cd "$stage/app"
 exec "$@"
 """
@@ -36,7 +36,7 @@ exec "$@"
 
 @dataclass(frozen=True)
 class Container:
-    """`mounts` holds a folder, its mount point, and "ro" or "rw"."""
+    """`mounts` holds a directory, its mount point, and "ro" or "rw"."""
 
     name: str
     command: Sequence[str]
@@ -44,36 +44,36 @@ class Container:
     mounts: Sequence[tuple[Path, str, str]] = field(default=())
 
 
-def build_image(folder: Path) -> None:
-    """Follows the Dockerfile's first stage, with the folder `image` for /opt/raftsched."""
-    source = folder / "source"
+def build_image(directory: Path) -> None:
+    """Follows the Dockerfile's first stage, with the directory `image` for /opt/raftsched."""
+    source = directory / "source"
     source.mkdir()
     for *names, target in (line.split() for line in instructions("COPY") if "--from" not in line):
         for name in names:
             (shutil.copytree if (ROOT / name).is_dir() else shutil.copy)(ROOT / name, source / target)
-    steps = instructions("RUN")[0].replace("/opt/raftsched", str(folder / "image"))
+    steps = instructions("RUN")[0].replace("/opt/raftsched", str(directory / "image"))
     output_of("sh", "-c", steps.replace("python -m", f"{sys.executable} -m"), cwd=source)
 
 
 class Stage:
-    """`folder` holds the image."""
+    """`directory` holds the image."""
 
-    def __init__(self, folder: Path) -> None:
-        self.folder = folder
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
         self.running: dict[str, Process] = {}
         self._network, self._numbers = Namespaces([]), itertools.count(1)
         self._places: dict[str, tuple[int, str]] = {}
         self._names: dict[str, str] = {}
         for name in ("volumes", "logs"):
-            shutil.rmtree(folder / name, ignore_errors=True)
+            shutil.rmtree(directory / name, ignore_errors=True)
         for name in ("etc", "app", "volumes"):
-            (folder / name).mkdir(exist_ok=True)
-        (folder / "etc/resolv.conf").write_text("nameserver 127.0.0.1\n")
-        (folder / "etc/nsswitch.conf").write_text("hosts: files\n")
-        (folder / "hosts").write_text("")
+            (directory / name).mkdir(exist_ok=True)
+        (directory / "etc/resolv.conf").write_text("nameserver 127.0.0.1\n")
+        (directory / "etc/nsswitch.conf").write_text("hosts: files\n")
+        (directory / "hosts").write_text("")
 
     def volume(self, name: str, files: Mapping[str, bytes] | None = None) -> Path:
-        path = self.folder / "volumes" / name
+        path = self.directory / "volumes" / name
         path.mkdir(exist_ok=True)
         shutil.chown(path, int(USER), int(USER))
         for file, content in (files or {}).items():
@@ -84,7 +84,7 @@ class Stage:
     def start(self, container: Container) -> Process:
         number = next(self._numbers)
         self._places[container.name] = number, self._network.add(number).rpartition(":")[0]
-        log = self.folder / "logs" / f"{container.name}.log"
+        log = self.directory / "logs" / f"{container.name}.log"
         process = self.running[container.name] = Process(container.name, self.inside(container), log, {})
         process.start()
         return process
@@ -94,7 +94,7 @@ class Stage:
         image = dict(pair.split("=") for pair in instructions("ENV")[0].replace("$PATH", "/usr/bin:/bin").split())
         return [
             *self._network.enter(self._places[container.name][0]),
-            *("unshare", "--mount", "--propagation=private", "sh", "-ec", _ENTER, "sh", str(self.folder)),
+            *("unshare", "--mount", "--propagation=private", "sh", "-ec", _ENTER, "sh", str(self.directory)),
             *(str(part) for mount in container.mounts for part in mount),
             *("--", "setpriv", f"--reuid={USER}", f"--regid={USER}", "--clear-groups", "--no-new-privs"),
             *("env", "-i", *(f"{name}={value}" for name, value in {**image, **container.variables}.items())),
@@ -106,7 +106,7 @@ class Stage:
 
     def publish(self, name: str, container: Container) -> None:
         self._names[name] = self.address(container)
-        (self.folder / "hosts").write_text("".join(f"{address} {host}\n" for host, address in self._names.items()))
+        (self.directory / "hosts").write_text("".join(f"{address} {host}\n" for host, address in self._names.items()))
 
     def stop(self, container: Container, *, grace_s: float = 0) -> None:
         """The old address stays silent afterwards."""

@@ -21,13 +21,13 @@ pytestmark = pytest.mark.soak
 
 
 class Kubernetes:
-    def __init__(self, folder: Path, port: int) -> None:
-        self.folder, self.url, self.token = folder, f"https://127.0.0.1:{port}", secrets.token_hex()
+    def __init__(self, directory: Path, port: int) -> None:
+        self.directory, self.url, self.token = directory, f"https://127.0.0.1:{port}", secrets.token_hex()
 
     def call(self, path: str, body: object = None) -> Any:
         headers = {"Authorization": f"Bearer {self.token}", "Content-Type": "application/json"}
         request = urllib.request.Request(self.url + path, json.dumps(body).encode() if body else None, headers)
-        https = urllib.request.HTTPSHandler(context=ssl.create_default_context(cafile=self.folder / "authority.pem"))
+        https = urllib.request.HTTPSHandler(context=ssl.create_default_context(cafile=self.directory / "authority.pem"))
         with urllib.request.build_opener(urllib.request.ProxyHandler({}), https).open(request, timeout=30) as answer:
             return json.load(answer)
 
@@ -40,10 +40,10 @@ class Kubernetes:
     def helm(self, *arguments: object) -> None:
         """Requires success without a warning, such as that of the Pod Security admission."""
         environment = {
-            "HOME": str(self.folder),
+            "HOME": str(self.directory),
             "HELM_KUBEAPISERVER": self.url,
             "HELM_KUBETOKEN": self.token,
-            "HELM_KUBECAFILE": str(self.folder / "authority.pem"),
+            "HELM_KUBECAFILE": str(self.directory / "authority.pem"),
             "HELM_NAMESPACE": "shop",
         }
         words = [tools("render") / "helm", *map(str, arguments)]

@@ -46,7 +46,7 @@ PATIENCE_S = 90
 @pytest.fixture(scope="module")
 def image() -> Iterator[Path]:
     require_namespaces()
-    # The image's user cannot enter pytest's folders.
+    # The image's user cannot enter pytest's directories.
     with tempfile.TemporaryDirectory() as name:
         Path(name).chmod(0o755)
         build_image(Path(name))

@@ -24,7 +24,7 @@ def output_of(*command: object, **options: Any) -> str:
 
 @functools.cache
 def tools(name: str) -> Path:
-    """The folder with a set of .ci/container-tools."""
+    """The directory with a set of .ci/container-tools."""
     if name != "hadolint":
         require_program("micromamba", advice="get it from conda-forge")
     return Path(output_of(ROOT / ".ci/container-tools", name).strip())

@@ -17,7 +17,7 @@ SCREENS = {
 }
 
 
-# With a wider scope, Playwright's event loop would still be running when other folders' tests start theirs.
+# With a wider scope, Playwright's event loop would still be running when other directories' tests start theirs.
 @pytest.fixture(scope="package")
 def browser() -> Iterator[Browser]:
     require_program("npm")

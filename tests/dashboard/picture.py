@@ -30,7 +30,11 @@ def add_load(shop: Shop) -> None:
 
 
 def main() -> None:
-    with tempfile.TemporaryDirectory() as folder, empty_shop(Path(folder), nodes=3) as shop, chromium() as browser:
+    with (
+        tempfile.TemporaryDirectory() as directory,
+        empty_shop(Path(directory), nodes=3) as shop,
+        chromium() as browser,
+    ):
         shop.start_worker("app-1", queues=("default", "billing", "mail", "search"))
         shop.start_worker("media-1", "--concurrency=128", queues=("images",))
         add_daily_business(shop)

@@ -85,9 +85,9 @@ class Shop:
 
 
 @contextmanager
-def empty_shop(folder: Path, nodes: int = 1) -> Iterator[Shop]:
+def empty_shop(directory: Path, nodes: int = 1) -> Iterator[Shop]:
     with closing(
-        Cluster(folder, nodes=nodes, session_ttl_ms=60_000, worker_app="tests.dashboard.handlers:app")
+        Cluster(directory, nodes=nodes, session_ttl_ms=60_000, worker_app="tests.dashboard.handlers:app")
     ) as cluster:
         shop = Shop(cluster.start())
         until(lambda: (status := shop.get("status"))["level"] == status["highest_level"], "the level has risen")

@@ -30,8 +30,8 @@ class Teams:
 @pytest.fixture(scope="module")
 def teams(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Teams]:
     """A node that enforces roles, with jobs in the namespaces sales and default."""
-    folder = tmp_path_factory.mktemp("teams") / "cluster"
-    with closing(Cluster(folder, nodes=1, worker_app="tests.dashboard.handlers:app")) as cluster:
+    directory = tmp_path_factory.mktemp("teams") / "cluster"
+    with closing(Cluster(directory, nodes=1, worker_app="tests.dashboard.handlers:app")) as cluster:
         cluster.nodes[1].command += [f"--auth-user-header={HEADER}", "--auth-trusted-proxy=127.0.0.1"]
         shop = Shop(cluster.start())
         until(lambda: (status := shop.get("status"))["level"] == status["highest_level"], "the level has risen")

@@ -1,6 +1,6 @@
 """The dashboard's files pass their type check, lint and format, and follow the rules of the house."""
 
-from raftsched.api.http.dashboard import FOLDER
+from raftsched.api.http.dashboard import DIRECTORY
 from tests.dashboard.tools import HERE, check_style, check_types
 
 
@@ -13,7 +13,7 @@ def test_biome_finds_nothing() -> None:
 
 
 def test_files_say_their_job_and_are_short() -> None:
-    texts = {path: path.read_text() for path in FOLDER.rglob("*") if path.suffix in (".js", ".css")}
+    texts = {path: path.read_text() for path in DIRECTORY.rglob("*") if path.suffix in (".js", ".css")}
     assert [
         path for path, text in texts.items() if not text.startswith(("// ", "/* ")) or text.count("\n") >= 500
     ] == []

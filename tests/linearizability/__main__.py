@@ -24,28 +24,30 @@ def main() -> int:
     parser.add_argument("--minutes", type=float, default=10, help="default: 10; a run has at least one round of faults")
     parser.add_argument("--seed", type=int, default=random.randrange(1_000_000), help="default: a random seed")
     parser.add_argument("--nodes", type=int, choices=(3, 5), default=3, help="default: 3")
-    parser.add_argument("--keep", type=Path, metavar="FOLDER", help="a new or empty folder for the history and logs")
+    parser.add_argument(
+        "--keep", type=Path, metavar="DIRECTORY", help="a new or empty directory for the history and logs"
+    )
     options = parser.parse_args()
     if (go := shutil.which("go")) is None:
         parser.error("go is not installed; on Debian, .ci/tools installs it")
     if options.keep and options.keep.exists() and (options.keep.is_file() or any(options.keep.iterdir())):
-        parser.error(f"--keep needs a new or empty folder, and {options.keep} is neither")
-    folder = (options.keep or Path(tempfile.mkdtemp(prefix="raftsched-linearizability-"))).resolve()
-    folder.mkdir(parents=True, exist_ok=True)
+        parser.error(f"--keep needs a new or empty directory, and {options.keep} is neither")
+    directory = (options.keep or Path(tempfile.mkdtemp(prefix="raftsched-linearizability-"))).resolve()
+    directory.mkdir(parents=True, exist_ok=True)
     # The nodes have process groups of their own, and would outlive a plain SIGTERM.
     signal.signal(signal.SIGTERM, signal.default_int_handler)
 
-    print(f"seed {options.seed}, {options.nodes} nodes, in {folder}", flush=True)
-    judge = Judge(go, folder)
-    recording = record(folder, nodes=options.nodes, seed=options.seed, seconds=60 * options.minutes)
+    print(f"seed {options.seed}, {options.nodes} nodes, in {directory}", flush=True)
+    judge = Judge(go, directory)
+    recording = record(directory, nodes=options.nodes, seed=options.seed, seconds=60 * options.minutes)
     print_counts(recording)
-    failures = [*recording.failures, *judge_recording(judge, recording, folder, options.seed)]
+    failures = [*recording.failures, *judge_recording(judge, recording, directory, options.seed)]
     for failure in failures:
         print(f"FAILED: {failure}")
     if failures or options.keep:
-        print(f"history.jsonl, faults.log and the nodes' logs are in {folder}")
+        print(f"history.jsonl, faults.log and the nodes' logs are in {directory}")
     else:
-        shutil.rmtree(folder)
+        shutil.rmtree(directory)
     return 1 if failures else 0
 
 
@@ -61,9 +63,9 @@ def print_counts(recording: Recording) -> None:
     print("faults:   ", listed(recording.faults, KINDS))
 
 
-def judge_recording(judge: Judge, recording: Recording, folder: Path, seed: int) -> list[str]:
+def judge_recording(judge: Judge, recording: Recording, directory: Path, seed: int) -> list[str]:
     """Prints the verdicts that pass, and returns the failures."""
-    verdict = judge.check([*recording.calls, *recording.final_reads], folder / "history.jsonl")
+    verdict = judge.check([*recording.calls, *recording.final_reads], directory / "history.jsonl")
     if verdict.rejected:
         first = ", ".join(verdict.rejected[:5])
         return [f"Porcupine rejects {len(verdict.rejected):,} parts, first {first}; see {verdict.picture}"]
@@ -73,7 +75,7 @@ def judge_recording(judge: Judge, recording: Recording, folder: Path, seed: int)
     if gaps := recording.gaps():
         return [f"the run proves too little: {'; '.join(gaps)}"]
     calls, read = with_stale_read(recording.calls, random.Random(seed))
-    if judge.check([*calls, *recording.final_reads], folder / "stale.jsonl").rejected != [f"job {read.job}"]:
+    if judge.check([*calls, *recording.final_reads], directory / "stale.jsonl").rejected != [f"job {read.job}"]:
         return [f"Porcupine does not single out the stale read in stale.jsonl: {read}"]
     print(f"Porcupine rejects a copy in which one read of {read.job} is stale")
     return []

@@ -31,10 +31,10 @@ class Verdict:
 
 
 class Judge:
-    """Compiles the program into `folder`. The first build downloads Porcupine."""
+    """Compiles the program into `directory`. The first build downloads Porcupine."""
 
-    def __init__(self, go: str, folder: Path) -> None:
-        self._program = folder.resolve() / "judge"
+    def __init__(self, go: str, directory: Path) -> None:
+        self._program = directory.resolve() / "judge"
         subprocess.run([go, "build", "-buildvcs=false", "-o", self._program, "."], cwd=SOURCE, check=True)
 
     def check(self, calls: Sequence[Call], path: Path, part_limit_s: float = PART_LIMIT_S) -> Verdict:

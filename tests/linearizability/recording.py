@@ -49,11 +49,13 @@ class Recording:
         ]
 
 
-def record(folder: Path, *, nodes: int, seed: int, seconds: float) -> Recording:
-    """Leaves the nodes' data and logs in `folder`, and the times of all faults in its faults.log."""
-    clocks = {node: MonotonicClock(folder / "clocks" / str(node)) for node in range(1, nodes + 1)}
+def record(directory: Path, *, nodes: int, seed: int, seconds: float) -> Recording:
+    """Leaves the nodes' data and logs in `directory`, and the times of all faults in its faults.log."""
+    clocks = {node: MonotonicClock(directory / "clocks" / str(node)) for node in range(1, nodes + 1)}
     machines = {node: Machine(environment=clock.environment) for node, clock in clocks.items()}
-    cluster = Cluster(folder, nodes=nodes, log_keep_entries=LOG_KEEP_ENTRIES, breakable_links=True, machines=machines)
+    cluster = Cluster(
+        directory, nodes=nodes, log_keep_entries=LOG_KEEP_ENTRIES, breakable_links=True, machines=machines
+    )
     with closing(cluster):
         cluster.start()
         stopwatch = Stopwatch()
@@ -69,7 +71,7 @@ def record(folder: Path, *, nodes: int, seed: int, seconds: float) -> Recording:
             # The history so far may show the cause.
             failures.append(f"the run broke off after {stopwatch.now_s():.1f} s: {error}")
         finally:
-            (folder / "faults.log").write_text("".join(f"{line}\n" for line in injector.log))
+            (directory / "faults.log").write_text("".join(f"{line}\n" for line in injector.log))
     failures += [f"{surprise} ({count} times)" for surprise, count in clients.surprises.items()]
     lasted_s = max((call.return_ns for call in clients.calls), default=0) / 1e9
     return Recording(lasted_s, clients.calls, final_reads, injector.counts, failures)

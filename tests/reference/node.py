@@ -203,7 +203,7 @@ class Wire:
 
 @contextmanager
 def reachable(path: Path, constants: tuple[tuple[Any, str, int], ...]) -> Iterator[Wire]:
-    """Starts a node in the folder. `constants` replace those of the product meanwhile."""
+    """Starts a node in the directory. `constants` replace those of the product meanwhile."""
     with ExitStack() as stack:
         loop = _Loop()
         stack.callback(loop.close)

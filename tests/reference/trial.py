@@ -70,8 +70,8 @@ def run(seed: int, numbers: Sequence[int] = range(STEPS)) -> Outcome:
         outcome.faults.setdefault(rule, Fault(rule, seed, text, [f"{step.namespace}: {step.text}" for step in steps]))
 
     with (
-        tempfile.TemporaryDirectory(dir=_MEMORY if _MEMORY.is_dir() else None) as folder,
-        node.reachable(Path(folder), constants) as wire,
+        tempfile.TemporaryDirectory(dir=_MEMORY if _MEMORY.is_dir() else None) as directory,
+        node.reachable(Path(directory), constants) as wire,
     ):
         world = World(wire, features)
         try:

@@ -75,8 +75,8 @@ def difference(golden: Log) -> str:
 
 @contextmanager
 def _empty_machine(level: int) -> Iterator[Machine]:
-    with tempfile.TemporaryDirectory(dir=_MEMORY if _MEMORY.is_dir() else None) as folder:
-        store = Store(Path(folder), map_size=1 << 32)
+    with tempfile.TemporaryDirectory(dir=_MEMORY if _MEMORY.is_dir() else None) as directory:
+        store = Store(Path(directory), map_size=1 << 32)
         if level > 1:
             # Release 0.1.0 cannot import this.
             from tests.unit.levels import raise_level

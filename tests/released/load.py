@@ -23,7 +23,7 @@ class Load:
         for name, python in (("old", old), ("new", NEW)):
             cluster.start_worker(f"worker-{name}", "--concurrency=100", python=python)
             command = [python, "-m", "tests.released.caller", name, *cluster.addresses.values()]
-            caller = Process(f"caller-{name}", command, cluster.folder / "logs" / f"caller-{name}.log", {})
+            caller = Process(f"caller-{name}", command, cluster.directory / "logs" / f"caller-{name}.log", {})
             cluster.workers[caller.name] = caller
             self._callers.append(caller)
             caller.start()
@@ -40,7 +40,7 @@ class Load:
 
     def wait_progress(self) -> None:
         """Waits until both workers have run something more, and both callers have made more calls."""
-        files = [*self._cluster.runs_folder.iterdir(), *(caller.log_path for caller in self._callers)]
+        files = [*self._cluster.runs_directory.iterdir(), *(caller.log_path for caller in self._callers)]
         sizes = {file: file.stat().st_size for file in files}
 
         def have_grown() -> bool:

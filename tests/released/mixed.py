@@ -15,17 +15,17 @@ NEW = sys.executable
 class MixedCluster(Cluster):
     """Releases are named by their interpreters."""
 
-    def __init__(self, folder: Path, **settings: Any) -> None:
-        super().__init__(folder, session_ttl_ms=10_000, **settings)
+    def __init__(self, directory: Path, **settings: Any) -> None:
+        super().__init__(directory, session_ttl_ms=10_000, **settings)
 
     def install(self, number: int, python: str, *options: str) -> None:
         """The node runs this release from its next start on."""
-        config = self.folder / f"node-{number}.toml"
+        config = self.directory / f"node-{number}.toml"
         self.nodes[number].command = [python, "-m", "raftsched.cli.main", "node", f"--config={config}", *options]
 
     def configure(self, number: int, table: str) -> None:
         """Adds a TOML table to the node's file."""
-        with (self.folder / f"node-{number}.toml").open("a") as settings:
+        with (self.directory / f"node-{number}.toml").open("a") as settings:
             settings.write(table)
 
     def start_all(self, python: str, *options: str) -> None:

@@ -33,13 +33,13 @@ GOLDEN_TESTS = (
 
 
 def record(commit: str, into: Path, scratch: Path) -> Path:
-    """Returns the new folder, named after the commit's version. An existing folder is never changed."""
+    """Returns the new directory, named after the commit's version. An existing directory is never changed."""
     source, made = scratch / "source", scratch / "made"
     output_of("git", "clone", ROOT, source)
     output_of("git", "checkout", output_of("git", "rev-parse", commit).strip(), cwd=source)
-    folder = into / tomllib.loads((source / "pyproject.toml").read_text())["project"]["version"]
-    if folder.exists():
-        raise SystemExit(f"{folder} exists: the fixtures of a release never change")
+    directory = into / tomllib.loads((source / "pyproject.toml").read_text())["project"]["version"]
+    if directory.exists():
+        raise SystemExit(f"{directory} exists: the fixtures of a release never change")
     made.mkdir()
     constraints = Path(shutil.copy(source / ".ci" / "constraints.txt", made))
     install(scratch / "venv", f"{source}[dev]", "--constraint", constraints)
@@ -50,7 +50,7 @@ def record(commit: str, into: Path, scratch: Path) -> Path:
         archive.add((source / "proto").resolve(), "proto", filter=_without_owner)
     _record_data(python, made, scratch)
     _record_golden_logs(python, made, source)
-    return Path(shutil.copytree(made, folder))
+    return Path(shutil.copytree(made, directory))
 
 
 def _record_data(python: str, made: Path, scratch: Path) -> None:
@@ -61,7 +61,7 @@ def _record_data(python: str, made: Path, scratch: Path) -> None:
         cluster.start_all(python)
         until(lambda: all(one.level == one.highest_level for one in cluster.statuses().values()), "the level has risen")
         arguments = (f"{receiver.origin}/hooks", receiver.secret, *cluster.addresses.values())
-        # From standard input, so that the stored tracebacks name no folder.
+        # From standard input, so that the stored tracebacks name no directory.
         facts = output_of(python, "-", *arguments, given=(HERE / "stored.py").read_text())
         cluster.operate("backup", scratch / "cluster.backup")
     _pack(made / "facts.json.xz", facts.encode())
@@ -90,7 +90,7 @@ if __name__ == "__main__":
     parser = argparse.ArgumentParser(prog="python -m tests.released.record", description=__doc__)
     parser.add_argument("commit", help="the commit that is released")
     parser.add_argument(
-        "--into", type=Path, default=HERE, help="the parent of the new folder (default: tests/released)"
+        "--into", type=Path, default=HERE, help="the parent of the new directory (default: tests/released)"
     )
     given = parser.parse_args()
     # Clients would otherwise state this user and host, and the audit trail would keep them.

@@ -22,12 +22,12 @@ ROOT = HERE.parents[1]
 
 @dataclass(frozen=True)
 class Released:
-    """One release and its folder; README.md lists the files."""
+    """One release and its directory; README.md lists the files."""
 
-    folder: Path
+    directory: Path
 
     def __str__(self) -> str:
-        return self.folder.name
+        return self.directory.name
 
     @property
     def level(self) -> int:
@@ -39,11 +39,11 @@ class Released:
         return _numbers(str(self)) >= _numbers(version)
 
     def unpacked(self, name: str) -> bytes:
-        return lzma.decompress((self.folder / f"{name}.xz").read_bytes())
+        return lzma.decompress((self.directory / f"{name}.xz").read_bytes())
 
     def extract(self, name: str, into: Path) -> Path:
-        """Unpacks an archive and returns the folder that it holds."""
-        with tarfile.open(self.folder / f"{name}.tar.xz") as archive:
+        """Unpacks an archive and returns the directory that it holds."""
+        with tarfile.open(self.directory / f"{name}.tar.xz") as archive:
             # Python has filters from 3.11.4 on, and warns without one from 3.12 on.
             archive.extraction_filter = getattr(tarfile, "data_filter", None)
             archive.extractall(into)
@@ -58,8 +58,8 @@ class Released:
     @cached_property
     def python(self) -> str:
         """An interpreter with this release and the dependencies that it was tested with."""
-        (wheel,) = self.folder.glob("*.whl")
-        constraints = self.folder / "constraints.txt"
+        (wheel,) = self.directory.glob("*.whl")
+        constraints = self.directory / "constraints.txt"
         content = hashlib.sha256(wheel.read_bytes() + constraints.read_bytes()).hexdigest()[:8]
         home = Path(sys.prefix) / "releases" / f"{self}-{content}"
         home.mkdir(parents=True, exist_ok=True)

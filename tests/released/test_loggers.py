@@ -20,7 +20,7 @@ def logger_names(sources: Iterable[tuple[str, str]]) -> set[str]:
 
 @pytest.mark.parametrize("package", ["raftsched.client", "raftsched.cli"])
 def test_the_loggers_in_users_processes_keep_their_names(package: str) -> None:
-    (path,) = PREVIOUS.folder.glob("*.whl")
+    (path,) = PREVIOUS.directory.glob("*.whl")
     with zipfile.ZipFile(path) as wheel:
         then = logger_names((name, wheel.read(name).decode()) for name in wheel.namelist() if name.endswith(".py"))
     source = ROOT / "src"

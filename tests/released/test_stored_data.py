@@ -1,4 +1,4 @@
-"""Data folders and backups of every release open whole, and go on working at today's level."""
+"""Data directories and backups of every release open whole, and go on working at today's level."""
 
 import asyncio
 import json
@@ -27,10 +27,10 @@ def _keep_history(cluster: MixedCluster) -> None:
 
 # The routes of breakable links lead to today's ports, whatever addresses the recorded membership has.
 @pytest.mark.parametrize("cluster", [{"breakable_links": True}], indirect=True)
-def test_data_folders_of_killed_nodes_open_whole(release: Released, cluster: MixedCluster, tmp_path: Path) -> None:
-    folders = release.extract("data", tmp_path)
+def test_data_directories_of_killed_nodes_open_whole(release: Released, cluster: MixedCluster, tmp_path: Path) -> None:
+    directories = release.extract("data", tmp_path)
     for number in cluster.nodes:
-        shutil.move(folders / f"node-{number}", cluster.data_dir(number))
+        shutil.move(directories / f"node-{number}", cluster.data_dir(number))
     cluster.start_all(NEW)
     require_whole(release.document("facts"), cluster)
 

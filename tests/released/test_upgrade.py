@@ -122,7 +122,7 @@ def test_the_old_release_is_kept_out_once_the_level_has_risen(
     told = f"has format {format_of_level(HIGHEST)}" if release == FIRST else f"install raftsched {needed} or later"
     refusal = refusal_to_start(cluster, 3)
     assert told in refusal
-    assert ("this is no damage" if release == FIRST else "the folder is not damaged") in refusal
+    assert ("this is no damage" if release == FIRST else "the directory is not damaged") in refusal
 
     cluster.empty_data_dir(3)
     node.start()
@@ -150,7 +150,7 @@ def test_an_old_node_stops_before_a_rise_that_only_its_log_holds(
     cluster.wait_level(HIGHEST)
     with SyncClient([cluster.addresses[2]]) as client:
         client.create("later", delay=3_600)
-    # A crash between the log's write and the state's commit leaves such a folder.
+    # A crash between the log's write and the state's commit leaves such a directory.
     node.kill()
     shutil.copytree(tmp_path / "before", state, dirs_exist_ok=True)
 
@@ -225,6 +225,6 @@ def _cluster_status(cluster: MixedCluster) -> dict:
     return json.loads(cluster.operate("status", "--json", exit_code=None))["cluster"]
 
 
-def contents(folder: Path) -> dict[Path, bytes]:
+def contents(directory: Path) -> dict[Path, bytes]:
     """Every file but LMDB's tables of readers, which hold no data."""
-    return {path: path.read_bytes() for path in folder.rglob("*") if path.is_file() and path.name != "lock.mdb"}
+    return {path: path.read_bytes() for path in directory.rglob("*") if path.is_file() and path.name != "lock.mdb"}

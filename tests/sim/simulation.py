@@ -55,7 +55,7 @@ RECOVER_US = 30 * SECOND_US
 DRAIN_US = 600 * SECOND_US
 # Nothing may be overdue by more, once all is drained.
 OVERDUE_MS = 2_000
-# A folder in memory, where there is one: syncs cost nothing there.
+# A directory in memory, where there is one: syncs cost nothing there.
 MEMORY = Path("/dev/shm")
 
 
@@ -171,7 +171,7 @@ class Outcome:
 class Simulation:
     """Made and run once. `run` raises Violation."""
 
-    def __init__(self, seed: int, folder: Path, settings: Settings) -> None:
+    def __init__(self, seed: int, directory: Path, settings: Settings) -> None:
         self.seed = seed
         self.settings = settings
         self.timeline = Timeline(settings.wall_start_ms)
@@ -188,7 +188,7 @@ class Simulation:
         self.nodes = [
             SimNode(
                 number,
-                folder / f"n{number}",
+                directory / f"n{number}",
                 members=settings.nodes,
                 timeline=self.timeline,
                 network=self.network,
@@ -441,9 +441,9 @@ class Simulation:
 
 
 def simulate(seed: int, *, fault_s: float = 240.0, settings: Settings | None = None) -> Outcome:
-    """Runs one seed in a folder of its own. Raises Violation, which tells how to run it again."""
-    folder = Path(tempfile.mkdtemp(prefix="raftsched-sim-", dir=MEMORY if MEMORY.is_dir() else None))
-    simulation = Simulation(seed, folder, settings or Settings.drawn(seed, fault_s=fault_s))
+    """Runs one seed in a directory of its own. Raises Violation, which tells how to run it again."""
+    directory = Path(tempfile.mkdtemp(prefix="raftsched-sim-", dir=MEMORY if MEMORY.is_dir() else None))
+    simulation = Simulation(seed, directory, settings or Settings.drawn(seed, fault_s=fault_s))
     try:
         margin_ms = simulation.settings.replace_margin_ms
         backlogs = small_backlogs() if simulation.settings.has_bursts else nullcontext()
@@ -472,7 +472,7 @@ def simulate(seed: int, *, fault_s: float = 240.0, settings: Settings | None = N
             with quiet_logs():
                 simulation.close()
         finally:
-            shutil.rmtree(folder, ignore_errors=True)
+            shutil.rmtree(directory, ignore_errors=True)
 
 
 def commit() -> str:

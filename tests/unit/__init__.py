@@ -1,1 +1,1 @@
-"""Unit tests; folders mirror src/raftsched."""
+"""Unit tests; directories mirror src/raftsched."""

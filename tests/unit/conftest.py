@@ -15,12 +15,12 @@ MEMORY = Path("/dev/shm")
 LEAST_FREE_BYTES = 4 << 30
 
 
-def _is_usable(folder: Path) -> bool:
+def _is_usable(directory: Path) -> bool:
     """Some tests run scripts that they have written."""
     return (
-        os.access(folder, os.W_OK)
-        and not os.statvfs(folder).f_flag & os.ST_NOEXEC
-        and shutil.disk_usage(folder).free >= LEAST_FREE_BYTES
+        os.access(directory, os.W_OK)
+        and not os.statvfs(directory).f_flag & os.ST_NOEXEC
+        and shutil.disk_usage(directory).free >= LEAST_FREE_BYTES
     )
 
 
@@ -28,7 +28,7 @@ def _is_usable(folder: Path) -> bool:
 def tmp_path_factory(tmp_path_factory: pytest.TempPathFactory) -> Iterator[pytest.TempPathFactory]:
     """pytest's own factory, with another base."""
     on_disk = tmp_path_factory.getbasetemp()
-    with _folder_in(MEMORY if _is_usable(MEMORY) else on_disk) as base:
+    with _directory_in(MEMORY if _is_usable(MEMORY) else on_disk) as base:
         factory = copy.copy(tmp_path_factory)
         factory._basetemp = base
         yield factory
@@ -43,12 +43,12 @@ def _tempfile_uses_the_same_base(tmp_path_factory: pytest.TempPathFactory) -> It
 
 @pytest.fixture
 def tmp_path(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
-    """Like pytest's own, but the folder is removed after its test."""
-    with _folder_in(tmp_path_factory.getbasetemp()) as folder:
-        yield folder
+    """Like pytest's own, but the directory is removed after its test."""
+    with _directory_in(tmp_path_factory.getbasetemp()) as directory:
+        yield directory
 
 
 @contextmanager
-def _folder_in(parent: Path) -> Iterator[Path]:
-    with tempfile.TemporaryDirectory(prefix="raftsched-", dir=parent, ignore_cleanup_errors=True) as folder:
-        yield Path(folder).resolve()
+def _directory_in(parent: Path) -> Iterator[Path]:
+    with tempfile.TemporaryDirectory(prefix="raftsched-", dir=parent, ignore_cleanup_errors=True) as directory:
+        yield Path(directory).resolve()

@@ -4,7 +4,7 @@ import re
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
-_FOLDERS = ("bench", "clients", "cluster", "docs", "examples", "proto", "src", "tests")
+_DIRECTORIES = ("bench", "clients", "cluster", "docs", "examples", "proto", "src", "tests")
 _NOT_OURS = {"__pycache__", "node_modules", "raftsched.egg-info", ".venv"}
 _BUILT = ("clients/java/target", "clients/typescript/dist", "clients/typescript/src/gen")
 _FENCED = re.compile(r"^ *```(\w*)\n(.*?)^ *```$", re.MULTILINE | re.DOTALL)
@@ -16,10 +16,10 @@ def is_ours(path: Path) -> bool:
     return _NOT_OURS.isdisjoint(inside.parts) and not any(map(inside.is_relative_to, _BUILT))
 
 
-# The files and folders of the project.
+# The files and directories of the project.
 PATHS = [
     *ROOT.iterdir(),
-    *(path for folder in _FOLDERS for path in (ROOT / folder).rglob("*") if is_ours(path)),
+    *(path for directory in _DIRECTORIES for path in (ROOT / directory).rglob("*") if is_ours(path)),
 ]
 # Benchmarks generate the pages in bench/results.
 PAGES = sorted(path for path in PATHS if path.suffix == ".md" and path.parent != ROOT / "bench" / "results")

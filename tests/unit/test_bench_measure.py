@@ -11,7 +11,7 @@ import lmdb
 from bench.support import worker_log
 from bench.support.drain_curve import draw
 from bench.support.measure import bytes_on_disk, commits_of, environments, percentile, read_process, spread_ms
-from tests.cluster.run_log import FOLDER_VARIABLE
+from tests.cluster.run_log import DIRECTORY_VARIABLE
 
 
 def test_percentiles_are_values_that_occurred() -> None:
@@ -23,15 +23,15 @@ def test_percentiles_are_values_that_occurred() -> None:
 
 
 def test_commits_are_counted_beside_the_process_that_makes_them(tmp_path: Path) -> None:
-    folder = tmp_path / "node" / "log"
-    folder.mkdir(parents=True)
-    with lmdb.open(str(folder), lib_version=0) as environment:
+    directory = tmp_path / "node" / "log"
+    directory.mkdir(parents=True)
+    with lmdb.open(str(directory), lib_version=0) as environment:
         for number in range(5):
             with environment.begin(write=True) as transaction:
                 transaction.put(b"key", b"%d" % number)
-    assert list(environments(tmp_path)) == [folder]
-    assert commits_of(folder) == 5
-    assert bytes_on_disk(folder) > 0
+    assert list(environments(tmp_path)) == [directory]
+    assert commits_of(directory) == 5
+    assert bytes_on_disk(directory) > 0
 
 
 def test_processor_time_of_this_process_is_seen() -> None:
@@ -43,7 +43,7 @@ def test_processor_time_of_this_process_is_seen() -> None:
 
 
 def test_starts_are_read_as_they_were_noted(tmp_path: Path, monkeypatch) -> None:  # type: ignore[no-untyped-def]
-    monkeypatch.setenv(FOLDER_VARIABLE, str(tmp_path))
+    monkeypatch.setenv(DIRECTORY_VARIABLE, str(tmp_path))
     for execution in (3, 1, 2):
         worker_log.note_start(execution)
     worker_log._write()

@@ -62,7 +62,7 @@ def shared_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalCl
 
 @pytest.fixture
 def cluster(shared_cluster: LocalCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> LocalCluster:
-    """The cluster, as a reader in an empty folder finds it."""
+    """The cluster, as a reader in an empty directory finds it."""
     monkeypatch.setenv("RAFTSCHED_NODES", shared_cluster.addresses[1])
     monkeypatch.chdir(tmp_path)
     return shared_cluster

@@ -65,12 +65,12 @@ LEFT_UNDONE = re.compile(r"\b(TO" + r"DO|FIX" + r"ME|XX" + r"X)\b")
 
 
 def is_generated(path: Path) -> bool:
-    return any(path.is_relative_to(folder) for folder in GENERATED) and path.name != "__init__.py"
+    return any(path.is_relative_to(directory) for directory in GENERATED) and path.name != "__init__.py"
 
 
-def own_python_files(*folders: str) -> list[Path]:
-    """Python files below these folders of the repository that people maintain."""
-    files = (path for folder in folders for path in sorted((ROOT / folder).rglob("*.py")))
+def own_python_files(*directories: str) -> list[Path]:
+    """Python files below these directories of the repository that people maintain."""
+    files = (path for directory in directories for path in sorted((ROOT / directory).rglob("*.py")))
     return [path for path in files if not is_generated(path) and ".venv" not in path.parts]
 
 
@@ -209,9 +209,9 @@ def test_state_names_the_fields_of_rows_and_tells_keys_from_rows() -> None:
     assert not problems, "\n".join(problems)
 
 
-def test_every_folder_of_the_package_is_a_known_layer() -> None:
-    folders = {path.name for path in PACKAGE.iterdir() if path.is_dir() and path.name != "__pycache__"}
-    assert folders <= {*LAYERS, "client", "dashboard", "v1", "internal"}
+def test_every_directory_of_the_package_is_a_known_layer() -> None:
+    directories = {path.name for path in PACKAGE.iterdir() if path.is_dir() and path.name != "__pycache__"}
+    assert directories <= {*LAYERS, "client", "dashboard", "v1", "internal"}
 
 
 def test_no_test_module_is_imported() -> None:
@@ -222,8 +222,8 @@ def test_no_test_module_is_imported() -> None:
 
 def test_unit_tests_mirror_the_source() -> None:
     unit = ROOT / "tests" / "unit"
-    folders = {path.parent.relative_to(unit) for path in unit.rglob("test_*.py")}
-    assert not [folder for folder in folders if not (PACKAGE / folder).is_dir()]
+    directories = {path.parent.relative_to(unit) for path in unit.rglob("test_*.py")}
+    assert not [directory for directory in directories if not (PACKAGE / directory).is_dir()]
 
 
 @pytest.mark.parametrize(
@@ -293,7 +293,9 @@ def test_committed_stubs_are_what_protoc_makes_of_the_protos(generate: Any, tmp_
 
     fresh = {path.relative_to(tmp_path): path.read_bytes() for path in tmp_path.rglob("*_pb2*")}
     committed = {
-        path.relative_to(ROOT / "src"): path.read_bytes() for folder in GENERATED for path in folder.rglob("*_pb2*.py*")
+        path.relative_to(ROOT / "src"): path.read_bytes()
+        for directory in GENERATED
+        for path in directory.rglob("*_pb2*.py*")
     }
     committed = {path: data for path, data in committed.items() if path.suffix != ".pyc"}
     assert sorted(fresh) == sorted(committed)
@@ -317,10 +319,10 @@ def test_strict_types_hold() -> None:
     run_tool("mypy", "--strict")
 
 
-@pytest.mark.parametrize("folder", ["src", "proto", "bench", "tests", "cluster", "examples"])
-def test_files_say_their_one_reason_to_exist_and_are_short(folder: str) -> None:
+@pytest.mark.parametrize("directory", ["src", "proto", "bench", "tests", "cluster", "examples"])
+def test_files_say_their_one_reason_to_exist_and_are_short(directory: str) -> None:
     problems = []
-    for path in own_python_files(folder):
+    for path in own_python_files(directory):
         text = path.read_text()
         is_room = path.is_relative_to(PACKAGE) and not any(map(path.is_relative_to, GENERATED))
         is_empty_package = path.name == "__init__.py" and not text.strip() and not is_room

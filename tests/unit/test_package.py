@@ -23,37 +23,37 @@ PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
 VERSION = PROJECT["version"]
 
 
-def python(folder: Path, *arguments: str) -> str:
-    done = subprocess.run([sys.executable, *arguments], cwd=folder, capture_output=True, text=True, check=False)
+def python(directory: Path, *arguments: str) -> str:
+    done = subprocess.run([sys.executable, *arguments], cwd=directory, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
     return done.stdout
 
 
-def files_in(folder: Path) -> set[str]:
-    paths = [path for path in folder.rglob("*") if path.is_file() and "__pycache__" not in path.parts]
-    return {str(path.relative_to(folder)) for path in paths}
+def files_in(directory: Path) -> set[str]:
+    paths = [path for path in directory.rglob("*") if path.is_file() and "__pycache__" not in path.parts]
+    return {str(path.relative_to(directory)) for path in paths}
 
 
 @pytest.fixture(scope="module")
 def sdist(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The source archive, unpacked."""
-    folder = tmp_path_factory.mktemp("sdist")
-    python(ROOT, "-m", "hatchling", "build", "--target", "sdist", "--directory", str(folder))
-    with tarfile.open(folder / f"raftsched-{VERSION}.tar.gz") as archive:
+    directory = tmp_path_factory.mktemp("sdist")
+    python(ROOT, "-m", "hatchling", "build", "--target", "sdist", "--directory", str(directory))
+    with tarfile.open(directory / f"raftsched-{VERSION}.tar.gz") as archive:
         # Python has extraction filters from 3.11.4 on, and warns from 3.12 on if none is chosen.
         archive.extraction_filter = getattr(tarfile, "data_filter", None)
-        archive.extractall(folder)
-    return folder / f"raftsched-{VERSION}"
+        archive.extractall(directory)
+    return directory / f"raftsched-{VERSION}"
 
 
 @pytest.fixture(scope="module")
 def wheel(sdist: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The wheel built from the source archive, unpacked."""
-    folder = tmp_path_factory.mktemp("wheel")
-    python(sdist, "-m", "hatchling", "build", "--target", "wheel", "--directory", str(folder))
-    with zipfile.ZipFile(folder / f"raftsched-{VERSION}-py3-none-any.whl") as archive:
-        archive.extractall(folder / "unpacked")
-    return folder / "unpacked"
+    directory = tmp_path_factory.mktemp("wheel")
+    python(sdist, "-m", "hatchling", "build", "--target", "wheel", "--directory", str(directory))
+    with zipfile.ZipFile(directory / f"raftsched-{VERSION}-py3-none-any.whl") as archive:
+        archive.extractall(directory / "unpacked")
+    return directory / "unpacked"
 
 
 @pytest.mark.skipif(not (ROOT / ".git").exists(), reason="not a git checkout")

@@ -25,11 +25,11 @@ def test_by_mark(): ...
 """
 
 
-def outcome_of(folder: Path, files: dict[str, str], *options: str, **environment: str) -> str:
+def outcome_of(directory: Path, files: dict[str, str], *options: str, **environment: str) -> str:
     """The output of pytest for these files, under the suite's settings."""
     for name, text in files.items():
-        (folder / name).write_text(text)
-    command = [sys.executable, "-m", "pytest", "-q", "-ppytest_timeout", "-ptests.conftest", *options, str(folder)]
+        (directory / name).write_text(text)
+    command = [sys.executable, "-m", "pytest", "-q", "-ppytest_timeout", "-ptests.conftest", *options, str(directory)]
     environment = {**os.environ, "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1", **environment}
     return subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, timeout=DEADLINE_S).stdout
 
@@ -77,7 +77,7 @@ def test_the_quick_run_has_all_checks_and_the_first_cheap_functions_of_each_file
 @pytest.mark.parametrize("unit_tests", [0, 3, 50])
 def test_every_order_holds_each_test_once(processes: int, unit_tests: int) -> None:
     counts = {"cluster": 9, "released": 1, "sim": 4, "unit": unit_tests}
-    items = [item(f"{folder}/a.py::f{number}") for folder, count in counts.items() for number in range(count)]
+    items = [item(f"{directory}/a.py::f{number}") for directory, count in counts.items() for number in range(count)]
     ordered = [one.nodeid for one in slow_first(items, processes)]
     assert sorted(ordered) == sorted(one.nodeid for one in items)
     if (processes, unit_tests) == (2, 50):

@@ -1,1 +1,1 @@
-"""The `raftsched` command, with a folder for each group of subcommands. `main.py` lists them, and loads only one."""
+"""The `raftsched` command, with a directory for each group of subcommands. `main.py` lists them, and loads only one."""

@@ -1,4 +1,4 @@
-"""`--reload`: runs a command as a child, and restarts it when a Python file in the current folder changes."""
+"""`--reload`: runs a command as a child, and restarts it when a Python file in the current directory changes."""
 
 import contextlib
 import importlib.util

@@ -12,7 +12,7 @@
 
     app.run()
 
-The modules at the top of this folder define the public classes, and keep their import paths from release to release.
+The modules at the top of this directory define the public classes, and keep their import paths from release to release.
 The methods of Client live in `calls/`. Conversions are in `messages/`, and connections in `transport/`.
 """
 

@@ -1,4 +1,4 @@
-// Starts the dashboard. docs/dashboard.md describes its folders.
+// Starts the dashboard. docs/dashboard.md describes its directories.
 
 import { keepFresh } from "./api/live.js";
 import { dropUnused, read } from "./api/readings.js";

@@ -1,4 +1,4 @@
-"""A note in a node's folder that its state is damaged, or differs from the others': it counts until a repair.
+"""A note in a node's directory that its state is damaged, or differs from the others': it counts until a repair.
 
 Without it a restart would forget damage that only a comparison with the other nodes had shown, and the node would serve
 wrong answers, lead, and fill others with them.
@@ -8,7 +8,7 @@ import os
 from pathlib import Path
 
 from raftsched.model.errors import StoreCorrupt
-from raftsched.store.files.durable import sync_folder
+from raftsched.store.files.durable import sync_directory
 
 NAME = "damaged.txt"
 
@@ -20,7 +20,7 @@ def write(data_dir: Path, problem: str) -> None:
         file.write(f"{problem}\n")
         file.flush()
         os.fsync(file.fileno())
-    sync_folder(data_dir)
+    sync_directory(data_dir)
 
 
 def refuse_if_there(data_dir: Path) -> None:
@@ -33,4 +33,4 @@ def refuse_if_there(data_dir: Path) -> None:
 def remove(data_dir: Path) -> None:
     """Raises OSError."""
     (data_dir / NAME).unlink(missing_ok=True)
-    sync_folder(data_dir)
+    sync_directory(data_dir)

@@ -1,4 +1,4 @@
-"""The file that names a data folder's owner. It is written before anything else in the folder."""
+"""The file that names a data directory's owner. It is written before anything else in the directory."""
 
 import json
 from dataclasses import asdict, dataclass

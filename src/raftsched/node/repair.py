@@ -17,7 +17,7 @@ from raftsched.node import damage_note
 from raftsched.raft.log import RaftLog
 from raftsched.store.content import content_hash
 from raftsched.store.environment import Store, unusable
-from raftsched.store.files.durable import sync_folder
+from raftsched.store.files.durable import sync_directory
 from raftsched.store.files.structure import check_structure
 
 LOG, STATE, SNAPSHOTS = "log", "state", "snapshots"
@@ -37,9 +37,9 @@ class Findings:
 
 @dataclass(frozen=True, slots=True)
 class Repaired:
-    """The files that were moved, their new folder and their bytes; `folder` is None if nothing was moved."""
+    """The files that were moved, their new directory and their bytes; `directory` is None if nothing was moved."""
 
-    folder: Path | None
+    directory: Path | None
     moved: tuple[str, ...]
     size: int
     findings: Findings
@@ -64,26 +64,26 @@ def set_aside(data_dir: Path, *, everything: bool) -> Repaired:
         damage_note.remove(data_dir)
         return Repaired(None, (), 0, findings)
     prefix = time.strftime("damaged-%Y%m%dT%H%M%SZ-", time.gmtime())
-    folder = data_dir / Path(tempfile.mkdtemp(prefix=prefix, dir=data_dir)).name
+    directory = data_dir / Path(tempfile.mkdtemp(prefix=prefix, dir=data_dir)).name
     for name in present:
         # A rename within one file system is atomic.
-        (data_dir / name).rename(folder / name)
-    for changed in (folder, data_dir):
-        sync_folder(changed)
+        (data_dir / name).rename(directory / name)
+    for changed in (directory, data_dir):
+        sync_directory(changed)
     # The note goes last: a damaged state must not be served without it.
     damage_note.remove(data_dir)
-    size = sum(path.stat().st_blocks * 512 for path in folder.rglob("*") if path.is_file())
-    return Repaired(folder, present, size, findings)
+    size = sum(path.stat().st_blocks * 512 for path in directory.rglob("*") if path.is_file())
+    return Repaired(directory, present, size, findings)
 
 
-def _problem(read: Callable[[Path], None], folder: Path) -> str:
-    if not (folder / "data.mdb").exists():
+def _problem(read: Callable[[Path], None], directory: Path) -> str:
+    if not (directory / "data.mdb").exists():
         return ""
-    lock = folder / "lock.mdb"
+    lock = directory / "lock.mdb"
     had_lock = lock.exists()
     try:
-        check_structure(folder / "data.mdb", max_bytes=None)
-        read(folder)
+        check_structure(directory / "data.mdb", max_bytes=None)
+        read(directory)
     except StoreCorrupt as error:
         return error.message
     finally:
@@ -101,20 +101,20 @@ def _noted(data_dir: Path) -> str:
     return ""
 
 
-def _read_log(folder: Path) -> None:
-    log = RaftLog(folder)
+def _read_log(directory: Path) -> None:
+    log = RaftLog(directory)
     try:
         log.check()
     finally:
         log.close()
 
 
-def _read_state(folder: Path) -> None:
-    store = Store(folder)
+def _read_state(directory: Path) -> None:
+    store = Store(directory)
     try:
         with store.read() as view:
             content_hash(view)
     except lmdb.Error as error:
-        raise unusable(folder, error) from error
+        raise unusable(directory, error) from error
     finally:
         store.close()

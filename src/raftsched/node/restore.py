@@ -14,7 +14,7 @@ from raftsched.node import identity
 from raftsched.node.identity import RESTORING, Identity
 from raftsched.store.environment import Store, unusable
 from raftsched.store.files.backup_file import BackupHeader, read_backup
-from raftsched.store.files.durable import sync_folder
+from raftsched.store.files.durable import sync_directory
 from raftsched.store.files.structure import check_structure
 from raftsched.store.meta import meta_keys
 from raftsched.store.records.feed_rows import META_FEED, FeedHead
@@ -33,12 +33,12 @@ Read = Callable[[Callable[[bytes], object]], BackupHeader]
 
 
 def restore(backup: Path, data_dir: Path, owner: Identity, read: Read | None = None) -> BackupHeader:
-    """Makes the folder, which must hold neither state nor log, that node's.
+    """Makes the directory, which must hold neither state nor log, that node's.
 
     `read` takes the place of `read_backup` for a backup that is no file.
 
-    Raises StoreCorrupt for a bad backup, OSError. A failure leaves the folder as it was. An interruption leaves a
-    folder that no node starts with: restore it again. Without a log the node takes the state's index for the log's
+    Raises StoreCorrupt for a bad backup, OSError. A failure leaves the directory as it was. An interruption leaves a
+    directory that no node starts with: restore it again. Without a log the node takes the state's index for the log's
     start when it opens, and does not count as one that has held all that was committed; nor do the others of the new
     cluster, so they elect each other as at any cluster's first start.
     """
@@ -55,12 +55,12 @@ def restore(backup: Path, data_dir: Path, owner: Identity, read: Read | None = N
             _make_new(staged, header, backup)
         except lmdb.Error as error:
             raise unusable(staged, error) from error
-        sync_folder(staged)
+        sync_directory(staged)
         # The owner is written first. A state without one would go to any node started there, even one of the old
         # cluster.
         identity.write(data_dir, owner)
         staged.rename(data_dir / "state")
-        sync_folder(data_dir)
+        sync_directory(data_dir)
     except BaseException:
         with suppress(OSError):
             if not staged.exists():
@@ -79,15 +79,15 @@ def _new_index(old: int) -> int:
 def _clear(data_dir: Path) -> None:
     """Removes the files of a restore. Raises OSError."""
     identity.remove(data_dir)
-    # The staging folder goes last: no node starts while it is there.
+    # The staging directory goes last: no node starts while it is there.
     shutil.rmtree(data_dir / RESTORING)
 
 
-def _make_new(folder: Path, header: BackupHeader, backup: Path) -> None:
+def _make_new(directory: Path, header: BackupHeader, backup: Path) -> None:
     """Checks the state, removes the old cluster's members and duties, and moves the index beyond the old ones."""
-    data = folder / "data.mdb"
+    data = directory / "data.mdb"
     check_structure(data, max_bytes=None)
-    store = Store(folder)
+    store = Store(directory)
     try:
         with store.read() as view:
             state, feed = view.state(), FeedHead.read(view)
@@ -103,7 +103,7 @@ def _make_new(folder: Path, header: BackupHeader, backup: Path) -> None:
         store.commit()
     finally:
         store.close()
-    (folder / "lock.mdb").unlink(missing_ok=True)
+    (directory / "lock.mdb").unlink(missing_ok=True)
     with data.open("rb") as file:
         # The store's commits leave their root page to the next one.
         os.fsync(file.fileno())

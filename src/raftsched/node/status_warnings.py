@@ -60,6 +60,6 @@ def warnings_of(
     if members and members.voters - {config.node_id} and len(config.peers) == 1 and config.new_cluster is not False:
         found.append(
             f"the peers of node {config.node_id} name no other member, so it could found a second cluster after losing"
-            " its folder: see docs/operating/membership.md"
+            " its directory: see docs/operating/membership.md"
         )
     return tuple(found)

@@ -205,13 +205,13 @@ class _Pace:
     and busy state would fill the disks of all nodes at the same time.
     """
 
-    def __init__(self, cancelled: threading.Event, held: HeldView, share: float, folder: Path) -> None:
+    def __init__(self, cancelled: threading.Event, held: HeldView, share: float, directory: Path) -> None:
         self._cancelled = cancelled
         self._held = held
         self._rest_per_work = 1 / share - 1
         self._since_s = time.monotonic()
-        self._folder = folder
-        self._must_stay_free = shutil.disk_usage(folder).free // 2
+        self._directory = directory
+        self._must_stay_free = shutil.disk_usage(directory).free // 2
 
     def __call__(self) -> None:
         if self._rest_per_work > 0:
@@ -221,7 +221,7 @@ class _Pace:
                 self._since_s = time.monotonic()
         if self._cancelled.is_set() or self._held.is_in_the_way:
             raise _CancelledError
-        if (free := shutil.disk_usage(self._folder).free) < self._must_stay_free:
+        if (free := shutil.disk_usage(self._directory).free) < self._must_stay_free:
             raise _CancelledError(f"half of what was free on the disk was used up meanwhile, {free >> 20} MiB are left")
 
 

@@ -49,7 +49,7 @@ class Founding:
         if not self._roster.peers and self._consensus.is_leader and self._roster.has_heard_of_newer:
             raise InvalidField(
                 "this node has founded a cluster of its own, but another cluster with the same cluster_id counts it as"
-                " a member. To rejoin that cluster, name all its members in peers and empty the data folder, which"
+                " a member. To rejoin that cluster, name all its members in peers and empty the data directory, which"
                 " loses the jobs that this node took alone. To keep this cluster, stop the other nodes",
                 field="peers",
             )

@@ -17,7 +17,7 @@ from raftsched.raft.log_records import Change, Delete, LogEntry, LogState, Put
 from raftsched.raft.log_roots import check_roots
 from raftsched.raft.ports import Background
 from raftsched.store.environment import unusable
-from raftsched.store.files.durable import sync_folder
+from raftsched.store.files.durable import sync_directory
 from raftsched.store.files.structure import check_end, check_structure
 
 # LMDB 0.9's file format: the one that its tools and older bindings read.
@@ -99,8 +99,8 @@ class RaftLog:
         self._state_db = self._env.open_db(b"state")
         if is_new:
             # LMDB does not sync directories: a new log that vanished in a power loss would take its votes with it.
-            for folder in (self._path, self._path.parent):
-                sync_folder(folder)
+            for directory in (self._path, self._path.parent):
+                sync_directory(directory)
 
     def _load(self, verify_bytes: int) -> None:
         with self._env.begin(buffers=True) as txn:

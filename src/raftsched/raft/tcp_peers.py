@@ -415,7 +415,9 @@ class TcpPeers(PeerTransport):
                 problem=f"node {hello.node} is no other member of this cluster", membership_index=self._members.index
             )
         elif self._runs_twice(hello):
-            problem = f"another process runs as node {hello.node}: stop the one with a copy of its folder or settings"
+            problem = (
+                f"another process runs as node {hello.node}: stop the one with a copy of its directory or settings"
+            )
         elif len((self._callers.keys() | {hello.node}) - self._members.addresses.keys()) > MAX_GUESTS:
             problem = f"there are {MAX_GUESTS} other nodes already that are no members here"
         else:

@@ -21,7 +21,7 @@ from raftsched.model.errors import ImpossibleState, NodeDraining, OtherFormat, S
 from raftsched.model.meters import DISK_BOUNDS_S, Series
 from raftsched.store import keys
 from raftsched.store.files import disk_space
-from raftsched.store.files.durable import sync_folder
+from raftsched.store.files.durable import sync_directory
 from raftsched.store.files.row_copy import copy_rows
 from raftsched.store.files.structure import check_end, check_structure
 from raftsched.store.formats import check_level, format_of_level, level_of_format
@@ -180,13 +180,13 @@ class HeldView:
         return self._is_wanted()
 
 
-def unusable(folder: Path, error: lmdb.Error) -> StoreCorrupt | OSError:
-    """The exception for an LMDB error in a folder: OSError if the system refused to read or write, else damage."""
+def unusable(directory: Path, error: lmdb.Error) -> StoreCorrupt | OSError:
+    """The exception for an LMDB error in a directory: OSError if the system refused to read or write, else damage."""
     if type(error) not in _SYSTEM_ERRORS:
-        return StoreCorrupt(f"{folder}: {error}")
+        return StoreCorrupt(f"{directory}: {error}")
     # A full disk is an "Input/output error" too, where a part of the write had room.
-    free = shutil.disk_usage(folder).free
-    return OSError(f"the files in {folder} cannot be used: {error}; {free >> 20} MiB are free on that disk")
+    free = shutil.disk_usage(directory).free
+    return OSError(f"the files in {directory} cannot be used: {error}; {free >> 20} MiB are free on that disk")
 
 
 class Store:
@@ -363,7 +363,7 @@ class Store:
             self.abort()
             self._env.close()
             staged.replace(self.path / "data.mdb")
-            sync_folder(self.path)
+            sync_directory(self.path)
             self._open()
             self._closed = False
         finally:
@@ -400,9 +400,9 @@ class Store:
             raise
 
 
-def _map_bytes(folder: Path) -> int:
+def _map_bytes(directory: Path) -> int:
     """The map exceeds the disk, even an enlarged one: a map fills without warning, on all nodes at one entry."""
-    disks = -(-2 * shutil.disk_usage(folder).total // LEAST_MAP_BYTES)
+    disks = -(-2 * shutil.disk_usage(directory).total // LEAST_MAP_BYTES)
     return min(max(disks, 1) * LEAST_MAP_BYTES, MOST_MAP_BYTES)
 
 

@@ -68,10 +68,10 @@ class LocalCluster:
         self._is_working = False
         self._is_closed = False
         with ExitStack() as stack:
-            folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="raftsched-testing-")))
+            directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="raftsched-testing-")))
             self._thread = LoopThread()
             stack.callback(self._thread.close, _end_other_tasks, _PATIENCE_S)
-            self._node = self._on_node(_start_node(folder, now_ms))
+            self._node = self._on_node(_start_node(directory, now_ms))
             stack.callback(lambda: self._on_node(_stop_node(self._node)))
             channel = cast("grpc.aio.Channel", LocalChannel(self._node))
             stack.enter_context(stand_in.serving(stand_in.StandIn(lambda: channel, LONGEST_WAIT_S, _WAIT_ADVICE)))
@@ -249,8 +249,8 @@ def _time_ms(time: datetime, field: str) -> int:
     return (time - EPOCH) // _MS
 
 
-async def _start_node(folder: Path, now_ms: int) -> LocalNode:
-    return LocalNode(folder, now_ms)
+async def _start_node(directory: Path, now_ms: int) -> LocalNode:
+    return LocalNode(directory, now_ms)
 
 
 async def _jump(node: LocalNode, time_ms: int) -> None:

@@ -136,8 +136,8 @@ class _SteppedCore(Core):
 class LocalNode:
     """Made, used and closed on one event loop. It leads and serves as soon as it is made."""
 
-    def __init__(self, folder: Path, now_ms: int) -> None:
-        config = NodeConfig(node_id=1, data_dir=folder, listen=ADDRESS, peers={1: ADDRESS}, verify_every_ms=0)
+    def __init__(self, directory: Path, now_ms: int) -> None:
+        config = NodeConfig(node_id=1, data_dir=directory, listen=ADDRESS, peers={1: ADDRESS}, verify_every_ms=0)
         self.loop = asyncio.get_running_loop()
         self._clock = _Clock(now_ms)
         self._hub: WorkerHub = WorkerHub(lambda relayed: self.core.relay_cancel(relayed))

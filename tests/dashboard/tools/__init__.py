@@ -8,7 +8,7 @@ import sys
 import tempfile
 from pathlib import Path
 
-from raftsched.api.http.dashboard import FOLDER
+from raftsched.api.http.dashboard import DIRECTORY
 from tests.dashboard.tools.api_types import declarations
 from tests.programs import require_program
 from tests.released.releases import output_of
@@ -34,14 +34,14 @@ def node_modules() -> Path:
 
 def check_types() -> str:
     """Checks the JSDoc types, and each call against the OpenAPI document. Raises AssertionError."""
-    with tempfile.TemporaryDirectory() as folder:
-        Path(folder, "api.d.ts").write_text(declarations())
-        project = {"extends": str(HERE / "tsconfig.json"), "include": ["api.d.ts", str(FOLDER)]}
-        Path(folder, "tsconfig.json").write_text(json.dumps(project))
-        return output_of(node_modules() / ".bin" / "tsc", "--project", folder)
+    with tempfile.TemporaryDirectory() as directory:
+        Path(directory, "api.d.ts").write_text(declarations())
+        project = {"extends": str(HERE / "tsconfig.json"), "include": ["api.d.ts", str(DIRECTORY)]}
+        Path(directory, "tsconfig.json").write_text(json.dumps(project))
+        return output_of(node_modules() / ".bin" / "tsc", "--project", directory)
 
 
 def check_style(*options: str) -> str:
     """Checks lint and format. Raises AssertionError."""
     biome = node_modules() / ".bin" / "biome"
-    return output_of(biome, "check", "--error-on-warnings", f"--config-path={HERE}", *options, cwd=FOLDER)
+    return output_of(biome, "check", "--error-on-warnings", f"--config-path={HERE}", *options, cwd=DIRECTORY)

@@ -356,7 +356,7 @@ class Faults:
         node.crash()
         node.damaged = True
         self._timeline.note("is damaged", node.number, kind)
-        files = {"log": node.folder / "log" / "data.mdb", "state": node.folder / "state" / "data.mdb"}
+        files = {"log": node.directory / "log" / "data.mdb", "state": node.directory / "state" / "data.mdb"}
         if kind == "entry":
             flip_bit(files["log"], record or state, self._rng)
         elif kind.endswith("short"):
@@ -373,7 +373,7 @@ class Faults:
             return False
         node.damaged = True
         self._timeline.note("rots", node.number)
-        flip_bit(node.folder / "log" / "data.mdb", record, self._rng)
+        flip_bit(node.directory / "log" / "data.mdb", record, self._rng)
         return True
 
     def _some_entry(self, node: SimNode) -> bytes | None:

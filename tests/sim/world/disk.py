@@ -1,4 +1,4 @@
-"""One node's disk: slow, full, cut off from power, or damaged. The files are LMDB's own, in a folder in memory."""
+"""One node's disk: slow, full, cut off from power, or damaged. The files are LMDB's own, in a directory in memory."""
 
 import random
 import shutil
@@ -24,8 +24,8 @@ _TXN_ID_AT = 144
 class Disk:
     """What the backgrounds and the store of one node ask before they touch its files."""
 
-    def __init__(self, folder: Path) -> None:
-        self.folder = folder
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
         self.is_full = False
         # The next snapshot that was received cannot be put in the state's place.
         self.will_fail_install = False
@@ -51,11 +51,11 @@ class Disk:
             return False
         self.newest_commit_is_loose = False
         self.newest_index = self.sure_index
-        return undo_newest_commit(self.folder / "state" / "data.mdb")
+        return undo_newest_commit(self.directory / "state" / "data.mdb")
 
     def empty(self) -> None:
         """A new disk in place of the old one."""
-        shutil.rmtree(self.folder, ignore_errors=True)
+        shutil.rmtree(self.directory, ignore_errors=True)
         self.newest_commit_is_loose = False
         self.newest_index = self.sure_index = 0
 

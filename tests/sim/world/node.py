@@ -61,7 +61,7 @@ class SimNode:
     def __init__(
         self,
         number: int,
-        folder: Path,
+        directory: Path,
         *,
         members: int,
         timeline: Timeline,
@@ -73,9 +73,9 @@ class SimNode:
         find: Callable[[int], "SimNode"],
     ) -> None:
         self.number = number
-        self.folder = folder
+        self.directory = directory
         self.clock = SimClock(timeline)
-        self.disk = Disk(folder)
+        self.disk = Disk(directory)
         self.core: SimCore | None = None
         self.is_paused = False
         self.is_corrupt = False
@@ -97,7 +97,7 @@ class SimNode:
         self._round_us = round_us
         self._config = NodeConfig(
             node_id=number,
-            data_dir=folder,
+            data_dir=directory,
             listen=f"n{number}:1",
             peers={other: f"n{other}:1" for other in range(1, members + 1)},
             **settings,

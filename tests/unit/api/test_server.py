@@ -180,9 +180,9 @@ async def test_with_a_certificate_only_encrypted_connections_are_served(tmp_path
     core.machine.close()
 
 
-def make_certificate(folder: Path) -> tuple[bytes, bytes]:
+def make_certificate(directory: Path) -> tuple[bytes, bytes]:
     """A key and a certificate for localhost that is its own authority."""
-    key, certificate = folder / "key.pem", folder / "certificate.pem"
+    key, certificate = directory / "key.pem", directory / "certificate.pem"
     command = ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes"]
     command += ["-keyout", str(key), "-out", str(certificate), "-days", "2"]
     command += ["-subj", "/CN=localhost", "-addext", "subjectAltName=DNS:localhost"]

@@ -54,8 +54,8 @@ class CommandLine:
 
 @pytest.fixture(scope="session")
 def cli(tmp_path_factory: pytest.TempPathFactory) -> Iterator[CommandLine]:
-    folder: Path = tmp_path_factory.mktemp("cluster")
-    with LocalCluster(folder, free_ports(1), "cli-tests") as cluster:
+    directory: Path = tmp_path_factory.mktemp("cluster")
+    with LocalCluster(directory, free_ports(1), "cli-tests") as cluster:
         cluster.start_nodes()
         cluster.wait_for(cluster.serving, DEADLINE_S, "the start of the node")
         cluster.start_worker("shell worker", ["--shell", "--queue", SHELL_QUEUE, "--name", "shell"])

@@ -19,15 +19,15 @@ WORKER_COMMAND = (sys.executable, "-m", "raftsched.cli.main", "worker", "shop:ap
 @dataclass
 class Program:
     process: asyncio.subprocess.Process
-    folder: Path
+    directory: Path
 
     @property
     def out(self) -> str:
-        return (self.folder / "out").read_text()
+        return (self.directory / "out").read_text()
 
     @property
     def err(self) -> str:
-        return (self.folder / "err").read_text()
+        return (self.directory / "err").read_text()
 
     async def exit_code(self) -> int:
         return await asyncio.wait_for(self.process.wait(), DEADLINE_S)
@@ -35,16 +35,16 @@ class Program:
 
 @contextlib.asynccontextmanager
 async def program(
-    folder: Path, addresses: Sequence[str], source: str, command: Sequence[str] = SCRIPT
+    directory: Path, addresses: Sequence[str], source: str, command: Sequence[str] = SCRIPT
 ) -> AsyncIterator[Program]:
     """Saves `source` as shop.py and starts `command` beside it. Its process group is killed at the end."""
-    (folder / "shop.py").write_text(textwrap.dedent(source))
+    (directory / "shop.py").write_text(textwrap.dedent(source))
     env = {**os.environ, "RAFTSCHED_NODES": ",".join(addresses), "PYTHONUNBUFFERED": ""}
-    with (folder / "out").open("w") as out, (folder / "err").open("w") as err:
+    with (directory / "out").open("w") as out, (directory / "err").open("w") as err:
         process = await asyncio.create_subprocess_exec(
-            *command, cwd=folder, env=env, stdout=out, stderr=err, start_new_session=True
+            *command, cwd=directory, env=env, stdout=out, stderr=err, start_new_session=True
         )
-    started = Program(process, folder)
+    started = Program(process, directory)
     try:
         yield started
     finally:

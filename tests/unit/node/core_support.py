@@ -29,8 +29,8 @@ class LoopSide:
         self.stopped.set_result(error)
 
 
-async def started(folder: Path) -> tuple[Core, LoopSide]:
-    config = NodeConfig(node_id=1, data_dir=folder, listen="127.0.0.1:1", peers={1: "127.0.0.1:1"})
+async def started(directory: Path) -> tuple[Core, LoopSide]:
+    config = NodeConfig(node_id=1, data_dir=directory, listen="127.0.0.1:1", peers={1: "127.0.0.1:1"})
     peers = TcpPeers(
         node_id=1,
         peers=config.peers,

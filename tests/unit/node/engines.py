@@ -17,10 +17,10 @@ from tests.unit.raft.support import MemoryTransport
 
 
 def open_engine(
-    folder: Path, of_type: type[Engine] = Engine, *, nodes: int = 1, clock_type: type[SystemClock] = SystemClock
+    directory: Path, of_type: type[Engine] = Engine, *, nodes: int = 1, clock_type: type[SystemClock] = SystemClock
 ) -> Engine:
     peers = {number: f"127.0.0.1:{7099 + number}" for number in range(1, nodes + 1)}
-    config = NodeConfig(node_id=1, data_dir=folder, listen=peers[1], peers=peers)
+    config = NodeConfig(node_id=1, data_dir=directory, listen=peers[1], peers=peers)
     return of_type(
         config,
         Outside(

@@ -19,23 +19,23 @@ class Killed(BaseException):
 
 
 class Disk:
-    """A folder in which names last once their folder has been synced. What files contain is taken to last."""
+    """A directory in which names last once their directory has been synced. What files contain is taken to last."""
 
     def __init__(self, root: Path, aside: Path) -> None:
-        """`aside`: a folder to make on the same file system."""
+        """`aside`: a directory to make on the same file system."""
         self.root = root
         self._aside = aside
         aside.mkdir()
-        # By a folder's inode: its names when it was last synced, and their inodes.
+        # By a directory's inode: its names when it was last synced, and their inodes.
         self._names: dict[int, dict[str, int]] = {}
-        for folder, _, _ in os.walk(root):
-            self.synced(folder)
+        for directory, _, _ in os.walk(root):
+            self.synced(directory)
 
-    def synced(self, folder: str | int) -> None:
-        """Takes note of what survives; nothing when it is no folder."""
-        if not os.path.isdir(folder):
+    def synced(self, directory: str | int) -> None:
+        """Takes note of what survives; nothing when it is no directory."""
+        if not os.path.isdir(directory):
             return
-        path = Path(folder if isinstance(folder, str) else f"/proc/self/fd/{folder}").resolve()
+        path = Path(directory if isinstance(directory, str) else f"/proc/self/fd/{directory}").resolve()
         names = self._names[path.stat().st_ino] = {}
         for child in path.iterdir():
             names[child.name] = child.stat().st_ino
@@ -44,27 +44,27 @@ class Disk:
                 # Whatever becomes of its names, the file is there.
                 kept.hardlink_to(child)
 
-    def made(self, folder: Path) -> None:
+    def made(self, directory: Path) -> None:
         """It may have got the inode of one that is gone."""
-        self._names[folder.stat().st_ino] = {}
+        self._names[directory.stat().st_ino] = {}
 
     def lose_power(self) -> None:
-        """Takes the folder back to what was synced."""
+        """Takes the directory back to what was synced."""
         root = self.root.stat().st_ino
         shutil.rmtree(self.root)
         self._build(root, self.root)
 
-    def _build(self, inode: int, folder: Path) -> None:
-        folder.mkdir()
+    def _build(self, inode: int, directory: Path) -> None:
+        directory.mkdir()
         for name, child in self._names[inode].items():
             if (kept := self._aside / str(child)).exists():
-                shutil.copy(kept, folder / name)
+                shutil.copy(kept, directory / name)
             else:
-                self._build(child, folder / name)
+                self._build(child, directory / name)
 
 
 class Interruption:
-    """Counts the steps that change folders or sync, and has the one numbered `at` be the last that is not done."""
+    """Counts the steps that change directories or sync, and has the one numbered `at` be the last that is not done."""
 
     def __init__(self, at: int, disk: Disk, refusal: int = 0) -> None:
         """`refusal`: an errno to fail with, that step alone when it is ENOSPC, else all that follow too; 0 kills."""

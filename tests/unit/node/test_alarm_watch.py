@@ -63,9 +63,9 @@ def test_stalled_queues_are_bounded_and_a_paused_one_is_not_stalled(node: Node) 
     assert watch_for(node, LEADER, 10) == others
 
 
-def settings_of(folder: Path, text: str) -> AlertSettings:
-    (folder / "node.toml").write_text(f'node_id = 1\ndata_dir = "d"\nlisten = "127.0.0.1:7100"\n{text}')
-    return node_config(read_settings_file(folder / "node.toml")).alerts
+def settings_of(directory: Path, text: str) -> AlertSettings:
+    (directory / "node.toml").write_text(f'node_id = 1\ndata_dir = "d"\nlisten = "127.0.0.1:7100"\n{text}')
+    return node_config(read_settings_file(directory / "node.toml")).alerts
 
 
 def test_the_documented_settings_are_read(tmp_path: Path) -> None:

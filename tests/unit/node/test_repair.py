@@ -18,7 +18,7 @@ ENTRIES = 20
 
 @pytest.fixture
 def data_dir(tmp_path: Path) -> Path:
-    """A stopped node's folder."""
+    """A stopped node's directory."""
     log = RaftLog(tmp_path / "log")
     log.set_term(3, 1)
     for index in range(1, ENTRIES + 1):
@@ -53,11 +53,11 @@ def test_to_examine_them_leaves_no_file_that_the_nodes_own_user_could_not_open(d
 
 def test_a_whole_log_stays_and_the_state_goes(data_dir: Path) -> None:
     repaired = set_aside(data_dir, everything=False)
-    assert repaired.folder is not None
+    assert repaired.directory is not None
     assert repaired.moved == ("snapshots", "state")
-    assert repaired.size == sum(path.stat().st_blocks * 512 for path in repaired.folder.rglob("*.mdb"))
-    assert {path.name for path in data_dir.iterdir()} == {"log", "node.json", repaired.folder.name}
-    assert (repaired.folder / "state" / "data.mdb").exists()
+    assert repaired.size == sum(path.stat().st_blocks * 512 for path in repaired.directory.rglob("*.mdb"))
+    assert {path.name for path in data_dir.iterdir()} == {"log", "node.json", repaired.directory.name}
+    assert (repaired.directory / "state" / "data.mdb").exists()
     log = RaftLog(data_dir / "log")
     assert (log.last_index, log.term, log.vote) == (ENTRIES, 3, 1)
     log.close()
@@ -76,11 +76,11 @@ def test_a_whole_log_goes_when_everything_is_to(data_dir: Path) -> None:
     assert set_aside(data_dir, everything=True).moved == ("snapshots", "state", "log")
 
 
-def test_two_repairs_in_one_second_keep_both_folders(data_dir: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_two_repairs_in_one_second_keep_both_directories(data_dir: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("time.gmtime", lambda: (2030, 1, 1, 0, 0, 0, 1, 1, 0))
-    folders = {set_aside(data_dir, everything=everything).folder for everything in (False, True)}
-    assert folders == set(data_dir.glob("damaged-20300101T000000Z*"))
-    assert len(folders) == 2
+    directories = {set_aside(data_dir, everything=everything).directory for everything in (False, True)}
+    assert directories == set(data_dir.glob("damaged-20300101T000000Z*"))
+    assert len(directories) == 2
 
 
 def test_damage_in_the_structure_of_the_state_is_found(data_dir: Path) -> None:
@@ -97,7 +97,7 @@ def test_a_repair_that_fails_leaves_the_note_that_keeps_the_state_from_serving(
 ) -> None:
     damage_note.write(data_dir, "it differs")
 
-    def fail(_folder: Path, **_options: int) -> None:
+    def fail(_directory: Path, **_options: int) -> None:
         raise OSError(28, "No space left on device")
 
     with monkeypatch.context() as patch:
@@ -110,9 +110,9 @@ def test_a_repair_that_fails_leaves_the_note_that_keeps_the_state_from_serving(
     damage_note.refuse_if_there(data_dir)
 
 
-def test_an_empty_folder_is_left_alone(tmp_path: Path) -> None:
+def test_an_empty_directory_is_left_alone(tmp_path: Path) -> None:
     repaired = set_aside(tmp_path, everything=True)
-    assert (repaired.folder, repaired.moved, repaired.size) == (None, (), 0)
+    assert (repaired.directory, repaired.moved, repaired.size) == (None, (), 0)
     assert list(tmp_path.iterdir()) == []
 
 

@@ -95,10 +95,10 @@ def test_indexes_go_on_beyond_those_of_a_cluster_restored_before_from_the_same_b
 ) -> None:
     def restored(name: str, now_s: float) -> int:
         monkeypatch.setattr("time.time", lambda: now_s)
-        folder = tmp_path / name
-        folder.mkdir()
-        restore(backup, folder, Identity(name, 1))
-        machine = Machine(Store(folder / "state"), node_id=1)
+        directory = tmp_path / name
+        directory.mkdir()
+        restore(backup, directory, Identity(name, 1))
+        machine = Machine(Store(directory / "state"), node_id=1)
         machine.close()
         return machine.applied_index
 
@@ -110,7 +110,7 @@ def test_indexes_go_on_beyond_those_of_a_cluster_restored_before_from_the_same_b
     assert restored("third", 0) > 1_000_000
 
 
-def test_a_restored_folder_holds_nothing_else(backup: Path, data_dir: Path) -> None:
+def test_a_restored_directory_holds_nothing_else(backup: Path, data_dir: Path) -> None:
     restore(backup, data_dir, OWNER)
     assert sorted(path.relative_to(data_dir).as_posix() for path in data_dir.rglob("*")) == [
         *(NAME, "state", "state/data.mdb")
@@ -124,7 +124,7 @@ def test_what_an_interrupted_restore_left_is_replaced(backup: Path, data_dir: Pa
     assert {path.name for path in data_dir.iterdir()} == {NAME, "state"}
 
 
-def test_a_damaged_backup_leaves_the_folder_as_it_was(backup: Path, data_dir: Path) -> None:
+def test_a_damaged_backup_leaves_the_directory_as_it_was(backup: Path, data_dir: Path) -> None:
     data = bytearray(backup.read_bytes())
     data[len(data) // 2] ^= 1
     backup.write_bytes(data)
@@ -139,7 +139,7 @@ def test_a_header_that_tells_of_another_state_is_refused(backup: Path, data_dir:
     assert list(data_dir.iterdir()) == []
 
 
-def test_a_disk_that_is_full_when_the_state_is_changed_is_named_and_the_folder_left_as_it_was(
+def test_a_disk_that_is_full_when_the_state_is_changed_is_named_and_the_directory_left_as_it_was(
     backup: Path, data_dir: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def fail(_store: Store) -> None:

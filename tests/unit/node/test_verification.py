@@ -59,14 +59,14 @@ class HeldBackground:
 class Node:
     """Node 1 of three: a state and a log, without anything around them."""
 
-    def __init__(self, folder: Path, *, members: int = 3) -> None:
-        self.store = Store(folder / "state")
+    def __init__(self, directory: Path, *, members: int = 3) -> None:
+        self.store = Store(directory / "state")
         self.machine = Machine(self.store, node_id=1)
-        self.log = RaftLog(folder / "log")
+        self.log = RaftLog(directory / "log")
         self.log.set_term(1, 1)
         self.background: Any = HeldBackground()
         self.members = range(1, members + 1)
-        self.folder = folder
+        self.directory = directory
         self.create(JOBS)
         self.machine.commit()
         self.verifications = self.make(share=1.0)
@@ -104,7 +104,7 @@ class Node:
 
     def damage(self, name: str, text: bytes) -> None:
         """Under the open file: LMDB maps it, so it is seen at once."""
-        with (self.folder / name / "data.mdb").open("r+b") as file:
+        with (self.directory / name / "data.mdb").open("r+b") as file:
             data = file.read()
             assert text in data
             file.seek(0)
@@ -259,7 +259,7 @@ def test_a_page_of_another_kind_is_not_taken_for_whole(node: Node) -> None:
     node.verify()
     before = node.hash
     # A page of the table of payloads becomes one of another kind.
-    with (node.folder / "state" / "data.mdb").open("r+b") as file:
+    with (node.directory / "state" / "data.mdb").open("r+b") as file:
         at = file.read().index(b"00002900") // 4_096 * 4_096
         file.seek(at + 10)
         file.write(b"\x20\x00")

@@ -21,8 +21,8 @@ from tests.unit.state.support.machines import START_MS
 
 
 @contextmanager
-def running(folder: Path, clock: ManualClock, **settings: Any) -> Iterator[Engine]:
-    config = NodeConfig(node_id=1, data_dir=folder, listen="127.0.0.1:7100", peers={1: "127.0.0.1:7100"}, **settings)
+def running(directory: Path, clock: ManualClock, **settings: Any) -> Iterator[Engine]:
+    config = NodeConfig(node_id=1, data_dir=directory, listen="127.0.0.1:7100", peers={1: "127.0.0.1:7100"}, **settings)
     outside = Outside(clock, random.Random(1), MemoryTransport(), InlineBackground(), InlineBackground(), Deaf())
     engine = Engine(config, outside)
     try:

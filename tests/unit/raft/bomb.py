@@ -4,7 +4,7 @@ from pathlib import Path
 
 
 class Bomb:
-    """Makes a folder on the machine that unpickles it."""
+    """Makes a directory on the machine that unpickles it."""
 
     def __init__(self, path: Path) -> None:
         self.path = path

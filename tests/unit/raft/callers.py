@@ -39,28 +39,28 @@ def has_hung_up(connected: socket.socket) -> bool:
         return True
 
 
-def make_certificate(folder: Path, names: str, signed_by: Path | None = None, *, days: int = 2) -> Path:
-    """In a new folder, for these subject alternative names; signed by that folder's, else by itself."""
-    folder.mkdir()
+def make_certificate(directory: Path, names: str, signed_by: Path | None = None, *, days: int = 2) -> Path:
+    """In a new directory, for these subject alternative names; signed by that directory's, else by itself."""
+    directory.mkdir()
     command = ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes"]
-    command += ["-subj", f"/CN={folder.name}", "-addext", f"subjectAltName={names}", "-days", str(days)]
-    command += ["-keyout", str(folder / "key.pem"), "-out", str(folder / "certificate.pem")]
+    command += ["-subj", f"/CN={directory.name}", "-addext", f"subjectAltName={names}", "-days", str(days)]
+    command += ["-keyout", str(directory / "key.pem"), "-out", str(directory / "certificate.pem")]
     if signed_by is not None:
         command += ["-CA", str(signed_by / "certificate.pem"), "-CAkey", str(signed_by / "key.pem")]
         command += ["-addext", "basicConstraints=critical,CA:FALSE"]
     subprocess.run(command, check=True, capture_output=True)
-    return folder
+    return directory
 
 
-def tls_of(folder: Path, authority: Path) -> Proof:
+def tls_of(directory: Path, authority: Path) -> Proof:
     return watch_tls(
-        TlsFiles(folder / "certificate.pem", folder / "key.pem", authority / "certificate.pem")
+        TlsFiles(directory / "certificate.pem", directory / "key.pem", authority / "certificate.pem")
     ).value.proof
 
 
-def make_tls(folder: Path) -> Proof:
+def make_tls(directory: Path) -> Proof:
     """A certificate for 127.0.0.1 that is its own authority."""
-    made = make_certificate(folder, "IP:127.0.0.1")
+    made = make_certificate(directory, "IP:127.0.0.1")
     return tls_of(made, made)
 
 

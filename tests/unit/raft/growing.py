@@ -26,16 +26,16 @@ class Asked:
 class GrowingCluster(SimCluster):
     """`join` starts a node that was not there before; `add` and `remove` ask a node for a change."""
 
-    def __init__(self, folder: Path, *, nodes: int, seed: int, **settings: Any) -> None:
-        self._folder = folder
+    def __init__(self, directory: Path, *, nodes: int, seed: int, **settings: Any) -> None:
+        self._directory = directory
         self._settings = settings
-        super().__init__(folder, nodes=nodes, seed=seed, **settings)
+        super().__init__(directory, nodes=nodes, seed=seed, **settings)
 
     def join(self, number: int) -> None:
-        folder = self._folder / f"n{number}"
+        directory = self._directory / f"n{number}"
         peers = [*self.nodes, number]
-        config = timed_config(node_id=number, peers=peers, snapshot_dir=folder / "snapshots", **self._settings)
-        self.nodes[number] = SimNode(number, folder, config)
+        config = timed_config(node_id=number, peers=peers, snapshot_dir=directory / "snapshots", **self._settings)
+        self.nodes[number] = SimNode(number, directory, config)
         self.start(number)
 
     def take_away(self, number: int) -> None:

@@ -55,7 +55,7 @@ class LiveNode:
     def __init__(
         self,
         number: int,
-        folder: Path,
+        directory: Path,
         addresses: dict[int, str],
         *,
         cluster_id: str = "test",
@@ -63,7 +63,7 @@ class LiveNode:
         **settings: Any,
     ) -> None:
         self.number = number
-        self.folder = folder
+        self.directory = directory
         self.addresses = addresses
         self.reports: list[tuple[int, bytes]] = []
         self.error: Exception | None = None
@@ -104,12 +104,12 @@ class LiveNode:
         self.peers.wake()
 
     def _run(self) -> None:
-        self.folder.mkdir(parents=True, exist_ok=True)
-        self.machine = EchoMachine(self.folder / "state.json", self.number)
-        log = RaftLog(self.folder / "log", background=ThreadBackground(self.peers.wake, name="log"))
+        self.directory.mkdir(parents=True, exist_ok=True)
+        self.machine = EchoMachine(self.directory / "state.json", self.number)
+        log = RaftLog(self.directory / "log", background=ThreadBackground(self.peers.wake, name="log"))
         self.replica = Replica(
             RaftConfig(
-                node_id=self.number, peers=self.addresses, snapshot_dir=self.folder / "snapshots", **self._settings
+                node_id=self.number, peers=self.addresses, snapshot_dir=self.directory / "snapshots", **self._settings
             ),
             log=log,
             machine=self.machine,

@@ -23,7 +23,7 @@ class Solo:
 
     def __init__(
         self,
-        folder: Path,
+        directory: Path,
         *,
         nodes: int = 3,
         is_slow: bool = False,
@@ -31,21 +31,21 @@ class Solo:
         rng: random.Random | None = None,
         **settings: Any,
     ) -> None:
-        folder.mkdir(parents=True, exist_ok=True)
+        directory.mkdir(parents=True, exist_ok=True)
         self.clock = SimClock()
         self.disk = ManualBackground(is_automatic=not is_slow)
         self.files = ManualBackground(is_automatic=not is_slow)
-        self.log = RaftLog(folder / "log", background=self.disk)
+        self.log = RaftLog(directory / "log", background=self.disk)
         if joined:
             self.log.set_joined()
             self.log.flush()
             self.disk.run_all()
             self.log.poll()
-        self.machine = ChainMachine(folder / "state.json")
+        self.machine = ChainMachine(directory / "state.json")
         self.transport = MemoryTransport()
         self.effects: list[Effects] = []
         self.replica = Replica(
-            timed_config(node_id=1, peers=range(1, nodes + 1), snapshot_dir=folder / "snapshots", **settings),
+            timed_config(node_id=1, peers=range(1, nodes + 1), snapshot_dir=directory / "snapshots", **settings),
             log=self.log,
             machine=self.machine,
             transport=self.transport,

@@ -29,8 +29,8 @@ def chunks_from(leader: Solo, to: int = 2) -> list[peer_pb2.PeerMessage]:
     return chunks
 
 
-def leader_with_state(folder: Path, *, commands: int = 5, **settings: Any) -> Solo:
-    leader = Solo(folder, snapshot_chunk_bytes=1_000, **settings)
+def leader_with_state(directory: Path, *, commands: int = 5, **settings: Any) -> Solo:
+    leader = Solo(directory, snapshot_chunk_bytes=1_000, **settings)
     leader.lead_with_quorum()
     for number in range(commands):
         leader.replica.propose(b"%d" % number, 1)

@@ -254,10 +254,10 @@ class MemoryNetwork:
 
 @dataclass
 class SimNode:
-    """One node over its crashes: its folder stays, the rest is made anew."""
+    """One node over its crashes: its directory stays, the rest is made anew."""
 
     number: int
-    folder: Path
+    directory: Path
     config: RaftConfig
     clock: SimClock = field(default_factory=SimClock)
     lives: int = 0
@@ -285,7 +285,7 @@ class Violation(AssertionError):
 class SimCluster:
     """Runs nodes under one seed and checks what Raft promises at every step."""
 
-    def __init__(self, folder: Path, *, nodes: int, seed: int, **settings: Any) -> None:
+    def __init__(self, directory: Path, *, nodes: int, seed: int, **settings: Any) -> None:
         self.rng = random.Random(seed)
         self.now_s = 100.0
         self._events: list[tuple[float, int, Callable[[], None]]] = []
@@ -303,9 +303,9 @@ class SimCluster:
         self.nodes = {
             number: SimNode(
                 number,
-                folder / f"n{number}",
+                directory / f"n{number}",
                 timed_config(
-                    node_id=number, peers=members, snapshot_dir=folder / f"n{number}" / "snapshots", **settings
+                    node_id=number, peers=members, snapshot_dir=directory / f"n{number}" / "snapshots", **settings
                 ),
             )
             for number in members
@@ -322,15 +322,15 @@ class SimCluster:
         node = self.nodes[number]
         node.lives += 1
         life = node.lives
-        node.folder.mkdir(parents=True, exist_ok=True)
+        node.directory.mkdir(parents=True, exist_ok=True)
         node.clock.now_s = self.now_s
         node.background, node.files = ManualBackground(), ManualBackground()
         for background in (node.background, node.files):
             background.on_submit = lambda background=background: self._at(
                 self.now_s + self.rng.uniform(*self.flush_s), lambda: self._work(node, life, background)
             )
-        node.machine = ChainMachine(node.folder / "state.json")
-        node.log = RaftLog(node.folder / "log", background=node.background, cache_bytes=2_000)
+        node.machine = ChainMachine(node.directory / "state.json")
+        node.log = RaftLog(node.directory / "log", background=node.background, cache_bytes=2_000)
         node.transport = MemoryTransport(self.network, number)
         node.replica = Replica(
             node.config,
@@ -370,7 +370,7 @@ class SimCluster:
                 other.transport.disconnect(number)
 
     def wipe(self, number: int) -> None:
-        shutil.rmtree(self.nodes[number].folder)
+        shutil.rmtree(self.nodes[number].directory)
 
     def partition(self, *groups: set[int]) -> None:
         self.network.blocked = {

@@ -61,9 +61,9 @@ class Failpoints:
 Step = Callable[[Solo], None]
 
 
-def story(folder: Path) -> tuple[list[Step], str]:
+def story(directory: Path) -> tuple[list[Step], str]:
     """The steps of one follower's life, and the state it must end with."""
-    leader = leader_with_state(folder / "leader", commands=30)
+    leader = leader_with_state(directory / "leader", commands=30)
     for _ in range(3):
         leader.replica.step_down()
         leader.become_leader()
@@ -104,7 +104,7 @@ def story(folder: Path) -> tuple[list[Step], str]:
         solo.settle()
 
     steps: list[Step] = [grow, overwrite, install, go_on]
-    reference = Solo(folder / "reference", log_keep_entries=3)
+    reference = Solo(directory / "reference", log_keep_entries=3)
     for step in steps:
         step(reference)
     chain = reference.machine.chain
@@ -127,9 +127,9 @@ def test_a_node_killed_at_any_step_keeps_its_word_and_ends_where_the_others_are(
     crash_at, seen = 0, set()
     while True:
         crash_at += 1
-        folder = tmp_path / f"crash {crash_at}"
+        directory = tmp_path / f"crash {crash_at}"
         points = Failpoints(crash_at)
-        solo = Solo(folder, log_keep_entries=3)
+        solo = Solo(directory, log_keep_entries=3)
         points.watch(solo)
         try:
             for step in steps:
@@ -143,7 +143,7 @@ def test_a_node_killed_at_any_step_keeps_its_word_and_ends_where_the_others_are(
         else:
             solo.close()
             break
-        again = Solo(folder, log_keep_entries=3)
+        again = Solo(directory, log_keep_entries=3)
         place = f"crash {crash_at}, {points.names[-1]}"
         assert again.log.last_index >= promised, place
         assert again.log.term >= term, place
@@ -154,7 +154,7 @@ def test_a_node_killed_at_any_step_keeps_its_word_and_ends_where_the_others_are(
         for step in steps:
             step(again)
         assert again.machine.chain == chain, place
-        assert not list((folder / "snapshots").iterdir()), place
+        assert not list((directory / "snapshots").iterdir()), place
         again.close()
     assert {name.removeprefix("before ").removeprefix("after ") for name in seen} == {
         "state commit",

@@ -231,15 +231,15 @@ def test_stock_node_commits_beyond_its_log_after_a_crash(tmp_path: Path) -> None
 
 def test_the_commit_index_never_passes_the_log_whatever_a_crash_loses(tmp_path: Path) -> None:
     for survives in range(3):
-        folder = tmp_path / str(survives)
-        solo = Solo(folder, is_slow=True)
+        directory = tmp_path / str(survives)
+        solo = Solo(directory, is_slow=True)
         solo.append(prev=0, prev_term=0, entries=[(1, A)], commit=1)
         solo.append(prev=1, prev_term=1, entries=[(1, A), (1, B)], commit=3)
         for _ in range(survives):
             solo.disk.run_one()
             solo.log.poll()
         solo.close()
-        log = RaftLog(folder / "log")
+        log = RaftLog(directory / "log")
         assert log.commit_index <= log.last_index == (0, 1, 3)[survives]
         log.close()
 

@@ -15,14 +15,14 @@ from tests.waiting import DEADLINE_S, eventually
 
 
 class LiveCluster:
-    def __init__(self, folder: Path, **settings: int) -> None:
-        self.folder = folder
+    def __init__(self, directory: Path, **settings: int) -> None:
+        self.directory = directory
         self.settings = settings
         self.addresses = free_addresses(3)
         self.nodes: dict[int, LiveNode] = {}
 
     async def start(self, number: int) -> LiveNode:
-        node = LiveNode(number, self.folder / f"n{number}", self.addresses, **self.settings)
+        node = LiveNode(number, self.directory / f"n{number}", self.addresses, **self.settings)
         self.nodes[number] = node
         await node.start()
         return node
@@ -49,8 +49,8 @@ class LiveCluster:
 
 
 @asynccontextmanager
-async def running(folder: Path, **settings: int) -> AsyncIterator[LiveCluster]:
-    cluster = LiveCluster(folder, **settings)
+async def running(directory: Path, **settings: int) -> AsyncIterator[LiveCluster]:
+    cluster = LiveCluster(directory, **settings)
     try:
         for number in cluster.addresses:
             await cluster.start(number)
@@ -114,7 +114,7 @@ async def test_a_node_that_comes_back_with_an_empty_disk_gets_the_state(tmp_path
     async with running(tmp_path, log_keep_entries=10, snapshot_chunk_bytes=1_000) as cluster:
         away = cluster.other_than(await cluster.leader())
         await cluster.stop(away)
-        shutil.rmtree(cluster.folder / f"n{away}")
+        shutil.rmtree(cluster.directory / f"n{away}")
         leader = await cluster.leader()
         async with asyncio.timeout(DEADLINE_S):
             while leader.replica.first_log_index <= 10:

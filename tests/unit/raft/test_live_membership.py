@@ -21,8 +21,8 @@ NOT_NOW = (MembershipChangeInProgress, LeaderNotReady, QuorumAtRisk)
 class Nodes:
     """Three nodes of a cluster, and two that may join it."""
 
-    def __init__(self, folder: Path) -> None:
-        self.folder = folder
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
         self.addresses = free_addresses(5)
         self.nodes: dict[int, LiveNode] = {}
 
@@ -30,7 +30,7 @@ class Nodes:
         """It knows of the first three and itself."""
         known = {other: address for other, address in self.addresses.items() if other <= 3 or other == number}
         node = self.nodes[number] = LiveNode(
-            number, self.folder / f"n{number}", known, log_keep_entries=10, snapshot_chunk_bytes=1_000
+            number, self.directory / f"n{number}", known, log_keep_entries=10, snapshot_chunk_bytes=1_000
         )
         await node.start()
         return node
@@ -114,7 +114,7 @@ async def test_a_node_that_knows_only_former_members_is_found_by_the_present_one
     for number in range(30):
         await propose(await nodes.leader(), f"{number}")
     await nodes.stop(3)
-    shutil.rmtree(nodes.folder / "n3")
+    shutil.rmtree(nodes.directory / "n3")
     back = await nodes.start(3)
     await eventually(lambda: back.replica.membership.voters == {3, 4, 5})
     await propose(back)

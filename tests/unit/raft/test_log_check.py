@@ -15,9 +15,9 @@ TRANSACTION = 144
 FLIPS = 300
 
 
-def written(folder: Path, count: int = 60, *, flush_every: int = 1) -> RaftLog:
+def written(directory: Path, count: int = 60, *, flush_every: int = 1) -> RaftLog:
     """A log with a compacted beginning, entries of several pages, and many flushes."""
-    log = RaftLog(folder)
+    log = RaftLog(directory)
     log.set_term(1, 1)
     for index in range(1, count + 1):
         log.append(index, 1, b"%d" % index * (3_000 if index % 20 == 0 else 40))
@@ -38,24 +38,24 @@ def content(log: RaftLog) -> object:
 
 @pytest.fixture(scope="module")
 def whole(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    folder = tmp_path_factory.mktemp("whole")
-    written(folder).close()
-    return folder
+    directory = tmp_path_factory.mktemp("whole")
+    written(directory).close()
+    return directory
 
 
-def flipped(whole: Path, folder: Path, position: int, bit: int) -> Path:
-    shutil.rmtree(folder, ignore_errors=True)
-    folder.mkdir()
+def flipped(whole: Path, directory: Path, position: int, bit: int) -> Path:
+    shutil.rmtree(directory, ignore_errors=True)
+    directory.mkdir()
     data = bytearray((whole / "data.mdb").read_bytes())
     data[position] ^= 1 << bit
-    (folder / "data.mdb").write_bytes(data)
-    return folder
+    (directory / "data.mdb").write_bytes(data)
+    return directory
 
 
-def found_or_content(folder: Path) -> object:
+def found_or_content(directory: Path) -> object:
     """None when the damage is found."""
     try:
-        log = RaftLog(folder)
+        log = RaftLog(directory)
     except StoreCorrupt:
         return None
     try:

@@ -12,7 +12,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from raftsched.cli.certs import folder, signing
+from raftsched.cli.certs import directory, signing
 from raftsched.internal.v1.peer_pb2 import Hello, PeerMessage
 from raftsched.node.credentials.files import watch_tls
 from raftsched.raft.peer_connection import MAX_FIRST_BYTES, PeerConnection, peer_address
@@ -32,9 +32,9 @@ TLS_ALERT = b"\x15"
 
 @asynccontextmanager
 async def running(
-    folder: Path, addresses: dict[int, str], proof: Proof, count: int = 1
+    directory: Path, addresses: dict[int, str], proof: Proof, count: int = 1
 ) -> AsyncIterator[list[LiveNode]]:
-    nodes = [LiveNode(number, folder / f"{number}", addresses, proof=proof) for number in range(1, count + 1)]
+    nodes = [LiveNode(number, directory / f"{number}", addresses, proof=proof) for number in range(1, count + 1)]
     for node in nodes:
         await node.start()
     try:
@@ -114,9 +114,11 @@ async def test_a_clients_certificate_gets_no_answer_even_as_a_guest_on_a_nodes_h
     certs, addresses = Certs(tmp_path / "certs"), free_addresses(3)
     own, client, named = certs.node(), certs.issue("client"), certs.issue("named")
     # Other authorities put host names into clients' certificates too.
-    holder = signing.holder_of(folder._read(named.certificate)[0])
+    holder = signing.holder_of(directory._read(named.certificate)[0])
     holder = signing.Holder(holder.subject, holder.public_key, [signing.host_name("127.0.0.1")], is_node=False)
-    folder._write_certificates(named.certificate, [folder.CertificateFolder(certs.folder)._authority().sign(holder, 1)])
+    directory._write_certificates(
+        named.certificate, [directory.CertificateDirectory(certs.directory)._authority().sign(holder, 1)]
+    )
     guest = PeerMessage(
         hello=Hello(node=7, cluster="test", to=1, version="0.1.0", address=addresses.pop(3), membership_index=9)
     )

@@ -77,9 +77,9 @@ def test_raft_keeps_its_promises_while_nodes_come_and_go(tmp_path: Path, nodes: 
     run(tmp_path, nodes, seed, faults)
 
 
-def run(folder: Path, nodes: int, seed: int, faults: str) -> None:
+def run(directory: Path, nodes: int, seed: int, faults: str) -> None:
     cluster = GrowingCluster(
-        folder, nodes=nodes, seed=seed, log_keep_entries=20, compact_max_entries=7, snapshot_chunk_bytes=1_000
+        directory, nodes=nodes, seed=seed, log_keep_entries=20, compact_max_entries=7, snapshot_chunk_bytes=1_000
     )
     chaos = MembershipChaos(cluster, FAULTS[faults])
     chaos.run(steps=20)

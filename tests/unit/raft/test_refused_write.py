@@ -29,12 +29,12 @@ def append(log: RaftLog) -> None:
     log.flush()
 
 
-def write_logs(folder: Path) -> None:
+def write_logs(directory: Path) -> None:
     """Runs with refusing_disk.c. Prints each log's name and how many entries it confirmed before the refusal."""
     countdown = ctypes.c_int.in_dll(ctypes.CDLL(None), "calls_until_refusal")
     for call in itertools.count(1):
         countdown.value, confirmed = call, 0
-        with suppress(lmdb.Error, OSError), closing(RaftLog(folder / str(call))) as log:
+        with suppress(lmdb.Error, OSError), closing(RaftLog(directory / str(call))) as log:
             while confirmed < ENTRIES:
                 append(log)
                 confirmed += 1

@@ -66,9 +66,9 @@ raise SystemExit(DiscoverRunner(verbosity=0).run_tests(["__main__"]))
 """
 
 
-def run_pytest(folder: Path) -> str:
+def run_pytest(directory: Path) -> str:
     others = [f"-pno:{name}" for name in ("schemathesis", "anyio", "hypothesispytest", "asyncio", "xdist")]
-    return output_of(sys.executable, "-m", "pytest", "-q", "-Werror", "--strict-markers", *others, cwd=folder)
+    return output_of(sys.executable, "-m", "pytest", "-q", "-Werror", "--strict-markers", *others, cwd=directory)
 
 
 def test_the_examples_of_the_manual_pass(tmp_path: Path) -> None:

@@ -11,7 +11,7 @@ _PREFIX = "whsec_"
 _FORM = f'"{_PREFIX}" and the base64 of 24 to 64 random bytes, such as whsec_$(openssl rand -base64 32)'
 # The key sizes that Standard Webhooks allows.
 _KEY_BYTES = range(24, 65)
-# A caller chooses the name, so it must not lead out of the folder.
+# A caller chooses the name, so it must not lead out of the directory.
 _FILE_NAME = re.compile(r"\w[\w.-]{0,127}", re.ASCII)
 _FILE_MAX_BYTES = 1_024
 
@@ -25,7 +25,7 @@ def signing_key(channel: AlertChannel, settings: AlertSettings) -> bytes:
     if channel.secret:
         raise _wrong_file("and channel.secret exclude each other; give one")
     text = _read(channel.secret_file, settings)
-    # The prefix marks a file as meant for webhooks. Other secrets in the folder must sign nothing.
+    # The prefix marks a file as meant for webhooks. Other secrets in the directory must sign nothing.
     if text.startswith(_PREFIX) and (key := _key_in(text)):
         return key
     raise _wrong_file(f"names a file that must hold {_FORM}")
@@ -33,7 +33,9 @@ def signing_key(channel: AlertChannel, settings: AlertSettings) -> bytes:
 
 def _read(name: str, settings: AlertSettings) -> str:
     if not _FILE_NAME.fullmatch(name) or name.startswith(_PREFIX):
-        raise _wrong_file("must be the name of a file without a folder, such as ops.secret, and not the secret itself")
+        raise _wrong_file(
+            "must be the name of a file without a directory, such as ops.secret, and not the secret itself"
+        )
     if settings.secrets_dir is None:
         raise _wrong_file("needs secrets_dir under [alerts] in the settings of every node")
     path = settings.secrets_dir / name

@@ -75,7 +75,7 @@ async def _to_its_end(call: Callable[[], T]) -> T:
 
 
 def _copy_path(store: Store) -> Path:
-    """The copy lies among the outgoing snapshots, whose folder is cleared at the next start."""
-    folder = store.path.parent / "snapshots"
-    folder.mkdir(exist_ok=True)
-    return folder / f"backup-{uuid.uuid4().hex}.snapshot"
+    """The copy lies among the outgoing snapshots, whose directory is cleared at the next start."""
+    directory = store.path.parent / "snapshots"
+    directory.mkdir(exist_ok=True)
+    return directory / f"backup-{uuid.uuid4().hex}.snapshot"

@@ -16,7 +16,7 @@ from raftsched.api.http.sites import member_origins
 from raftsched.api.ports import Core
 from raftsched.model.job_settings import SETTINGS
 
-FOLDER = Path(__file__).parents[2] / "dashboard"
+DIRECTORY = Path(__file__).parents[2] / "dashboard"
 
 # Later styles override earlier ones.
 _STYLES = ("theme", "shell", "content", "controls", "charts")
@@ -39,7 +39,7 @@ class Dashboard:
         names = " ".join(
             one.name + ":ms" * one.stored.endswith("_ms") for one in SETTINGS if one.topic and "." not in one.name
         )
-        page = (FOLDER / "index.html").read_text(encoding="utf-8")
+        page = (DIRECTORY / "index.html").read_text(encoding="utf-8")
         calls = {f"{route.verb} {re.sub('=[^}]*', '', route.template)}": route.method.name for route in ROUTES}
         for name, content in {"job-settings": names, "call-names": json.dumps(calls)}.items():
             page = page.replace(f'name="{name}" content=""', f'name="{name}" content="{html.escape(content)}"')
@@ -67,8 +67,8 @@ class Dashboard:
 
 @cache
 def _files() -> Mapping[str, bytes]:
-    paths = sorted(path for path in FOLDER.rglob("*") if path.suffix in _CONTENT_TYPES)
-    texts = {path.relative_to(FOLDER).as_posix(): path.read_text(encoding="utf-8") for path in paths}
+    paths = sorted(path for path in DIRECTORY.rglob("*") if path.suffix in _CONTENT_TYPES)
+    texts = {path.relative_to(DIRECTORY).as_posix(): path.read_text(encoding="utf-8") for path in paths}
     texts["all.js"] = join_modules({name: text for name, text in texts.items() if name.endswith(".js")})
     texts["all.css"] = "\n".join(texts[f"styles/{name}.css"] for name in _STYLES)
     return {name: text.encode() for name, text in texts.items()}

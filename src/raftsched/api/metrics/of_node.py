@@ -34,7 +34,7 @@ def disk(vitals: Vitals, store: Store) -> Iterator[Metric]:
     yield histograms("log_fsync_seconds", "The time of a synced write to the log.", [], {(): vitals.log_flushes})
     yield histograms("state_commit_seconds", "The time of a commit of the state.", [], {(): store.commits})
     free, room, reserve = vitals.disk or (None, None, None)
-    yield gauge("disk_free_bytes", "Free space on the data folder's disk.", free)
+    yield gauge("disk_free_bytes", "Free space on the data directory's disk.", free)
     yield gauge("disk_room_bytes", "Free space, plus the reusable space in the node's files.", room)
     yield gauge("disk_reserve_bytes", "The room that is kept for registered jobs.", reserve)
     yield gauge("refuses_work", "1 if new work is refused because of full disks.", vitals.refuses_work)

@@ -16,7 +16,7 @@ from raftsched.cli.reading.values import HomePath, WholeNumber
 if TYPE_CHECKING:
     from cryptography.x509 import Certificate
 
-    from raftsched.cli.certs.folder import CertificateFolder
+    from raftsched.cli.certs.directory import CertificateDirectory
 
     Written = dict[Path, Certificate]
 
@@ -31,7 +31,7 @@ def _days_option(default: int) -> Callable[[Callable[..., Any]], Callable[..., A
 
 
 def _writes(function: Callable[..., "Written"]) -> Callable[..., None]:
-    """For a command: hands it the folder, and prints the certificates that it wrote."""
+    """For a command: hands it the directory, and prints the certificates that it wrote."""
 
     @click.option(
         "--dir",
@@ -39,23 +39,23 @@ def _writes(function: Callable[..., "Written"]) -> Callable[..., None]:
         type=HomePath(path_type=Path, file_okay=False),
         envvar="RAFTSCHED_CERTS_DIR",
         default="certs",
-        help="Folder of the authority and its certificates.  [default: RAFTSCHED_CERTS_DIR, else certs]",
+        help="Directory of the authority and its certificates.  [default: RAFTSCHED_CERTS_DIR, else certs]",
     )
     @click.option("--json", "as_json", is_flag=True, help="Print the answer as one JSON document.")
     @functools.wraps(function)
-    def in_folder(path: Path, as_json: bool, **options: Any) -> None:
+    def in_directory(path: Path, as_json: bool, **options: Any) -> None:
         # Imported here so that help pages come without the library cryptography.
-        from raftsched.cli.certs.folder import CertificateFolder
+        from raftsched.cli.certs.directory import CertificateDirectory
 
         as_json = chosen_connection(as_json=as_json).as_json
         with reported(as_json=as_json):
             try:
-                written = function(CertificateFolder(path), **options)
+                written = function(CertificateDirectory(path), **options)
             except OSError as error:
                 raise Failure(f"{error.filename or path}: {error.strerror}") from error
             _print(written, as_json)
 
-    return in_folder
+    return in_directory
 
 
 def _print(written: "Written", as_json: bool) -> None:
@@ -83,10 +83,10 @@ def certs() -> None:
 
 
 @certs.command("init")
-@click.option("--next", "is_next", is_flag=True, help="Begin to exchange the folder's authority for a new one.")
+@click.option("--next", "is_next", is_flag=True, help="Begin to exchange the directory's authority for a new one.")
 @_days_option(3_650)
 @_writes
-def init(folder: "CertificateFolder", is_next: bool, days: int) -> "Written":
+def init(directory: "CertificateDirectory", is_next: bool, days: int) -> "Written":
     """Make an authority: authority.pem and authority.key.
 
     Give authority.pem to all nodes, workers and clients. Keep authority.key off their machines.
@@ -98,7 +98,7 @@ def init(folder: "CertificateFolder", is_next: bool, days: int) -> "Written":
       raftsched certs init
       raftsched certs init --next
     """
-    return folder.init(days, is_next=is_next)
+    return directory.init(days, is_next=is_next)
 
 
 @certs.command("issue")
@@ -112,7 +112,7 @@ def init(folder: "CertificateFolder", is_next: bool, days: int) -> "Written":
 )
 @_days_option(365)
 @_writes
-def issue(folder: "CertificateFolder", name: str, hosts: tuple[str, ...], days: int) -> "Written":
+def issue(directory: "CertificateDirectory", name: str, hosts: tuple[str, ...], days: int) -> "Written":
     """Make a certificate and its key: NAME.pem and NAME.key.
 
     A certificate without --host is for a client or worker, and cannot act as a node. No certificate outlasts its
@@ -129,15 +129,15 @@ def issue(folder: "CertificateFolder", name: str, hosts: tuple[str, ...], days: 
         names = list(dict.fromkeys(map(host_name, hosts)))
     except ValueError as error:
         raise click.BadParameter(str(error), param_hint="--host") from None
-    return folder.issue(name, names, days)
+    return directory.issue(name, names, days)
 
 
 @certs.command("renew")
 @click.argument("names", nargs=-1, metavar="[NAME]...")
 @_days_option(365)
 @_writes
-def renew(folder: "CertificateFolder", names: tuple[str, ...], days: int) -> "Written":
-    """Sign certificates again; without NAME, all in the folder.
+def renew(directory: "CertificateDirectory", names: tuple[str, ...], days: int) -> "Written":
+    """Sign certificates again; without NAME, all in the directory.
 
     Names, hosts and keys stay. Copy each NAME.pem over the old file: nodes, workers and clients need no restart.
 
@@ -146,19 +146,19 @@ def renew(folder: "CertificateFolder", names: tuple[str, ...], days: int) -> "Wr
       raftsched certs renew
       raftsched certs renew node-1 --days 90
     """
-    return folder.renew(names, days)
+    return directory.renew(names, days)
 
 
 @certs.command("retire")
 @_writes
-def retire(folder: "CertificateFolder") -> "Written":
+def retire(directory: "CertificateDirectory") -> "Written":
     """End an exchange: drop the earlier authorities from authority.pem.
 
     \b
     Examples:
       raftsched certs retire
     """
-    return folder.retire()
+    return directory.retire()
 
 
 @certs.command("secret")

@@ -16,7 +16,7 @@ from raftsched.cli.cluster.backup_pipes import is_pipe, opened_pipe, pass_on
 from raftsched.cli.cluster.node_answers import ask_nodes
 from raftsched.cli.cluster.node_stubs import cluster_stub, first_answer, token_metadata
 from raftsched.cli.connection import Connection, chosen_connection, connects
-from raftsched.cli.node.data_folder import locked
+from raftsched.cli.node.data_directory import locked
 from raftsched.cli.printing.answers import print_answer
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP, UNAVAILABLE, USAGE, Failure, reported
 from raftsched.cli.printing.output import print_facts, print_json
@@ -28,7 +28,7 @@ from raftsched.model.errors import RaftschedError
 from raftsched.node import damage_note, identity
 from raftsched.node.identity import RESTORING, Identity
 from raftsched.store.files.backup_file import BackupHeader, read_backup, read_backup_from
-from raftsched.store.files.durable import make_folder, sync_folder
+from raftsched.store.files.durable import make_directory, sync_directory
 from raftsched.v1 import cluster_pb2
 
 _PATH = HomePath(path_type=Path)
@@ -62,7 +62,7 @@ def backup(connection: Connection, file: Path, without_quorum: bool) -> None:
         if not is_piped and file.exists():
             raise click.UsageError(f"{file} exists already")
         if not file.parent.is_dir():
-            raise click.UsageError(f"there is no folder {file.parent} to write {file.name} to")
+            raise click.UsageError(f"there is no directory {file.parent} to write {file.name} to")
     except OSError as error:
         raise click.UsageError(f"{file}: {error.strerror}") from error
     with connection.client() as client:
@@ -118,7 +118,7 @@ def _to_file(source: _Source, addresses: Sequence[str], file: Path) -> tuple[str
         if file.exists():
             raise Failure(f"another command has written {file} meanwhile; the file is left unchanged")
         partial.rename(file)
-    sync_folder(file.absolute().parent)
+    sync_directory(file.absolute().parent)
     return address, header
 
 
@@ -184,12 +184,12 @@ def _knows_most(connection: Connection, client: SyncClient) -> str:
 
 @click.command("restore")
 @click.argument("file", type=_PATH)
-@click.option("--data", "data_dir", type=_PATH, required=True, help="Data folder to create for the new node.")
+@click.option("--data", "data_dir", type=_PATH, required=True, help="Data directory to create for the new node.")
 @click.option("--id", "node_id", type=WholeNumber(1, 65_535), required=True, help="The new node's number.")
 @click.option("--cluster-id", required=True, help="Name of the new cluster; must differ from the old name.")
 @click.option("--json", "as_json", is_flag=True, help="Print the answer as one JSON document.")
 def restore(file: Path, data_dir: Path, node_id: int, cluster_id: str, as_json: bool) -> None:
-    """Create a data folder for a NEW cluster from a backup.
+    """Create a data directory for a NEW cluster from a backup.
 
     Run the command once for each node of the new cluster, with the same FILE, then start all nodes. FILE may be a
     pipe, or - for standard input.
@@ -205,7 +205,7 @@ def restore(file: Path, data_dir: Path, node_id: int, cluster_id: str, as_json: 
       raftsched restore r.backup --data /var/lib/raftsched --id 3 --cluster-id production-2
 
     \b
-    Exit codes: 0 done, 1 the file is damaged or the folder cannot be used, 2 wrong usage.
+    Exit codes: 0 done, 1 the file is damaged or the directory cannot be used, 2 wrong usage.
     """
     as_json = chosen_connection(as_json=as_json).as_json
 
@@ -226,10 +226,10 @@ def restore(file: Path, data_dir: Path, node_id: int, cluster_id: str, as_json: 
     with reported(as_json=as_json):
         try:
             if not is_pipe(file):
-                # A bad file is refused before a folder is made. A pipe can be read only once.
+                # A bad file is refused before a directory is made. A pipe can be read only once.
                 read(lambda _data: None)
             _refuse_if_used(data_dir)
-            make_folder(data_dir)
+            make_directory(data_dir)
             with locked(data_dir):
                 # Again: a node may have been started there meanwhile.
                 _refuse_if_used(data_dir)
@@ -245,14 +245,14 @@ def restore(file: Path, data_dir: Path, node_id: int, cluster_id: str, as_json: 
 
 
 def _refuse_if_used(data_dir: Path) -> None:
-    """Raises Failure when the folder holds anything of a node."""
+    """Raises Failure when the directory holds anything of a node."""
     # An identity file beside an interrupted restore belongs to that restore.
     own = () if (data_dir / RESTORING).exists() else (identity.NAME,)
     for name in (*own, "log", "state", damage_note.NAME):
         if (data_dir / name).exists():
             raise Failure(
-                f"the data folder {data_dir} holds a {name} already",
-                advice="name a new folder with --data, or move this folder's content elsewhere",
+                f"the data directory {data_dir} holds a {name} already",
+                advice="name a new directory with --data, or move this directory's content elsewhere",
             )
 
 

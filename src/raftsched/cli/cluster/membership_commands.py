@@ -52,7 +52,7 @@ def remove(connection: Connection, node_id: int, request_id: str | None) -> None
     """Remove a node from the cluster, whether it runs or not.
 
     A leader hands over first. The command is refused if too few of the remaining nodes are connected. The removed node
-    keeps its data but takes no further part: stop it, and empty its folder before you reuse the folder.
+    keeps its data but takes no further part: stop it, and empty its directory before you reuse the directory.
 
     \b
     Example:

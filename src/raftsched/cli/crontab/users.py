@@ -22,7 +22,7 @@ _USUAL_USERS = re.compile(r"root|nobody|www|www-data|wwwrun|apache|postgres|ubun
 # No program takes these words as its first arguments.
 _ONLY_A_COMMAND = re.compile(r"""(?:cd|if|\[|\[\[|\{) |\(|test -[a-zA-Z] +[/~$"']|command -""")
 _LIKE_A_COMMAND = re.compile(r"[/~.$]|\w+=")
-# Folders, data files, and subcommands that share their name with a program.
+# Directories, data files, and subcommands that share their name with a program.
 _LIKE_AN_ARGUMENT = re.compile(
     r"[.~]|[^=]*/|[^=]*\.(?:conf|cfg|ini|toml|ya?ml|json|xml|csv|txt|log|sql|db)"
     r"|sync|test|install|import|prune|clear|reset|dump|ping|watch"

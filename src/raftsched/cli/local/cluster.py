@@ -28,31 +28,34 @@ class PortTaken(Exception):
 
 
 class OtherPorts(Exception):
-    """The cluster of this folder has `ports`, by which its nodes know each other."""
+    """The cluster of this directory has `ports`, by which its nodes know each other."""
 
-    def __init__(self, folder: Path, ports: Sequence[int]) -> None:
+    def __init__(self, directory: Path, ports: Sequence[int]) -> None:
         self.ports = ports
-        super().__init__(f"the nodes in {folder} know each other by the ports {', '.join(map(str, ports))}")
+        super().__init__(f"the nodes in {directory} know each other by the ports {', '.join(map(str, ports))}")
 
 
 class LocalCluster:
-    """Nodes 1 to n at `ports` of 127.0.0.1, with their data and logs below `folder`, which makes them one cluster.
+    """Nodes 1 to n at `ports` of 127.0.0.1, with their data and logs below `directory`, which makes them one cluster.
 
     Leaving the `with` block kills the remaining processes: everything confirmed is on disk. `stop` ends it the proper
     way.
     """
 
-    def __init__(self, folder: Path, ports: Sequence[int], name: str, node_options: Sequence[str] = ()) -> None:
-        self.folder = folder
-        self._cluster_id = _cluster_id(folder, name)
+    def __init__(self, directory: Path, ports: Sequence[int], name: str, node_options: Sequence[str] = ()) -> None:
+        self.directory = directory
+        self._cluster_id = _cluster_id(directory, name)
         self.addresses = {number: f"127.0.0.1:{port}" for number, port in enumerate(ports, start=1)}
         if len(ports) == 1:
             node_options = [*node_options, "--new-cluster"]
         self.nodes = {
             number: Child(
                 f"node {number}",
-                [*node_arguments(number, self.addresses, folder / f"node-{number}", self._cluster_id), *node_options],
-                folder / "logs" / f"node-{number}.log",
+                [
+                    *node_arguments(number, self.addresses, directory / f"node-{number}", self._cluster_id),
+                    *node_options,
+                ],
+                directory / "logs" / f"node-{number}.log",
             )
             for number in self.addresses
         }
@@ -71,15 +74,15 @@ class LocalCluster:
     def start_nodes(self) -> None:
         """Starts all nodes; returns at once. Raises OtherPorts, PortTaken."""
         ports = [int(address.rpartition(":")[2]) for address in self.addresses.values()]
-        record = self.folder / "ports"
+        record = self.directory / "ports"
         begun_with = [int(port) for port in record.read_text().split()] if record.exists() else ports
         if begun_with != ports:
-            raise OtherPorts(self.folder, begun_with)
+            raise OtherPorts(self.directory, begun_with)
         for number, address in self.addresses.items():
             if (port := taken_port(address)) is not None:
                 raise PortTaken(f"node {number} cannot listen on 127.0.0.1:{port}: another process uses that port")
-        # A folder of nodes without a record is an older one: these may be the wrong ports.
-        if not any(self.folder.glob("node-*")):
+        # A directory of nodes without a record is an older one: these may be the wrong ports.
+        if not any(self.directory.glob("node-*")):
             record.write_text(" ".join(map(str, ports)) + "\n")
         for node in self.nodes.values():
             node.start()
@@ -89,7 +92,7 @@ class LocalCluster:
         command = ["worker", *arguments]
         for address in self.addresses.values():
             command += ["--node", address]
-        worker = Child(name, command, self.folder / "logs" / f"{name.replace(' ', '-')}.log", environment)
+        worker = Child(name, command, self.directory / "logs" / f"{name.replace(' ', '-')}.log", environment)
         worker.start()
         self.workers.append(worker)
         return worker
@@ -141,7 +144,7 @@ class LocalCluster:
             if answer:
                 return answer
             if time.monotonic() > deadline_s:
-                raise TooSlow(f"{what} took longer than {within_s:.0f} s; the logs are in {self.folder / 'logs'}")
+                raise TooSlow(f"{what} took longer than {within_s:.0f} s; the logs are in {self.directory / 'logs'}")
             time.sleep(_POLL_S)
 
     def check(self) -> None:
@@ -155,10 +158,10 @@ class LocalCluster:
         return complaints + end_children([node for node in self.nodes.values() if node.alive], STOP_GRACE_S)
 
 
-def _cluster_id(folder: Path, name: str) -> str:
-    """The same for a folder each time, and no other's: nodes of two clusters on one machine refuse each other."""
-    file = folder / "cluster-id"
+def _cluster_id(directory: Path, name: str) -> str:
+    """The same for a directory each time, and no other's: nodes of two clusters on one machine refuse each other."""
+    file = directory / "cluster-id"
     if not file.exists():
-        folder.mkdir(parents=True, exist_ok=True)
+        directory.mkdir(parents=True, exist_ok=True)
         file.write_text(f"{name}-{secrets.token_hex(4)}\n")
     return file.read_text().strip()

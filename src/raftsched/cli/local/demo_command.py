@@ -54,11 +54,11 @@ _LEAD_S = 2.0
 @click.command("demo")
 @click.option(
     "--data",
-    "folder",
+    "directory",
     type=click.Path(path_type=Path, file_okay=False),
-    help="Empty or new folder in which to keep data and logs.  [default: a temporary folder, kept only on failure]",
+    help="Empty or new directory for the data and logs.  [default: a temporary directory, kept only on failure]",
 )
-def demo(folder: Path | None) -> None:
+def demo(directory: Path | None) -> None:
     """Show that no job is lost when the leader is killed.
 
     The demo takes half a minute. It starts three nodes and two workers on this machine and registers several hundred
@@ -76,7 +76,7 @@ def demo(folder: Path | None) -> None:
     for number in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, _interrupt)
     with reported(as_json=False):
-        data = _prepare(folder)
+        data = _prepare(directory)
         try:
             checks = _Show(data).run()
         except (PortTaken, ProcessEnded, TooSlow) as error:
@@ -90,17 +90,17 @@ def demo(folder: Path | None) -> None:
         if not all(one.holds for one in checks):
             raise Failure("not everything held", advice=f"read the logs in {data / 'logs'}")
         click.echo("\nNothing was lost.")
-        if folder is None:
+        if directory is None:
             shutil.rmtree(data)
 
 
 class _Show:
     """The demo's acts, in order."""
 
-    def __init__(self, folder: Path) -> None:
-        self._record = folder / "runs.jsonl"
-        self._folder = folder
-        self._cluster = LocalCluster(folder, free_ports(NODES), "demo")
+    def __init__(self, directory: Path) -> None:
+        self._record = directory / "runs.jsonl"
+        self._directory = directory
+        self._cluster = LocalCluster(directory, free_ports(NODES), "demo")
         self._began_s = time.monotonic()
         self._told_s = 0.0
 
@@ -146,7 +146,7 @@ class _Show:
 
     def _start(self) -> None:
         cluster = self._cluster
-        self._tell(f"data and logs are in {self._folder}")
+        self._tell(f"data and logs are in {self._directory}")
         cluster.start_nodes()
         for number, address in cluster.addresses.items():
             self._tell(f"node {number} started: {address}, process {cluster.nodes[number].pid}")
@@ -256,10 +256,10 @@ def _interrupt(_number: int, _frame: FrameType | None) -> None:
     raise KeyboardInterrupt
 
 
-def _prepare(folder: Path | None) -> Path:
-    if folder is None:
+def _prepare(directory: Path | None) -> Path:
+    if directory is None:
         return Path(tempfile.mkdtemp(prefix="raftsched-demo-"))
-    folder.mkdir(parents=True, exist_ok=True)
-    if any(folder.iterdir()):
-        raise Failure(f"{folder} is not empty: the demo starts from nothing", exit_code=USAGE)
-    return folder.resolve()
+    directory.mkdir(parents=True, exist_ok=True)
+    if any(directory.iterdir()):
+        raise Failure(f"{directory} is not empty: the demo starts from nothing", exit_code=USAGE)
+    return directory.resolve()

@@ -21,11 +21,11 @@ _LOOK_EVERY_S = 0.3
 @click.command("dev")
 @click.option(
     "--data",
-    "folder",
+    "directory",
     type=HomePath(path_type=Path, file_okay=False),
     default=Path("raftsched-dev"),
     show_default=True,
-    help="Folder for data and logs. A restart with the same folder, nodes and ports continues the cluster.",
+    help="Directory for data and logs. A restart with the same directory, nodes and ports continues the cluster.",
 )
 @click.option("--nodes", "count", type=Word(("1", "3", "5")), default="3", show_default=True, help="Number of nodes.")
 @click.option(
@@ -38,7 +38,7 @@ _LOOK_EVERY_S = 0.3
 @click.option(
     "--worker", "application", metavar="MODULE:APP", help="Also run a worker with these handlers; see raftsched worker."
 )
-@click.option("--reload", is_flag=True, help="Restart that worker when a Python file in this folder changes.")
+@click.option("--reload", is_flag=True, help="Restart that worker when a Python file in this directory changes.")
 @click.option("--shell", is_flag=True, help="Also run a worker that runs shell commands; see raftsched worker --shell.")
 @click.option(
     "--allow-webhook",
@@ -48,7 +48,7 @@ _LOOK_EVERY_S = 0.3
     help="Let alerts be posted to this URL and the paths below it; repeat for several.",
 )
 def dev(
-    folder: Path,
+    directory: Path,
     count: str,
     base_port: int,
     application: str | None,
@@ -74,14 +74,14 @@ def dev(
         if base_port + int(count) > 65_536:
             raise Failure("--base-port leaves no room for all nodes", exit_code=USAGE)
         try:
-            folder.mkdir(parents=True, exist_ok=True)
+            directory.mkdir(parents=True, exist_ok=True)
             options = [f"--allow-webhook={url}" for url in webhooks]
-            cluster = LocalCluster(folder.resolve(), range(base_port, base_port + int(count)), "dev", options)
+            cluster = LocalCluster(directory.resolve(), range(base_port, base_port + int(count)), "dev", options)
         except OSError as error:
             raise Failure(
-                f"{error.filename or folder}: {error.strerror}",
+                f"{error.filename or directory}: {error.strerror}",
                 exit_code=USAGE,
-                advice="choose another folder with --data",
+                advice="choose another directory with --data",
             ) from error
         # The signals so far. Setting an Event would deadlock if the signal came within its `wait`.
         stop: list[int] = []
@@ -118,7 +118,7 @@ def dev(
 
 
 def _other_ports_advice(ports: Sequence[int]) -> str:
-    other = "choose another folder with --data"
+    other = "choose another directory with --data"
     if list(ports) != list(range(ports[0], ports[0] + len(ports))):
         # The ports are not those of `dev`; a demo may have chosen them.
         return other

@@ -1,1 +1,1 @@
-"""`raftsched node` and `repair`: a node's settings, and the owner of its data folder."""
+"""`raftsched node` and `repair`: a node's settings, and the owner of its data directory."""

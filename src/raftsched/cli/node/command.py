@@ -9,7 +9,7 @@ from typing import Any
 import click
 
 from raftsched.cli.node.auth_options import auth_options
-from raftsched.cli.node.data_folder import claimed
+from raftsched.cli.node.data_directory import claimed
 from raftsched.cli.node.http_options import http_options
 from raftsched.cli.node.repair_command import not_to_be_repaired
 from raftsched.cli.node.settings import (
@@ -36,7 +36,7 @@ _PATH = HomePath(path_type=Path)
 @click.option(
     "--id", "node_id", type=int, envvar="RAFTSCHED_NODE_ID", help="This node's number in the cluster, from 1."
 )
-@click.option("--data", "data_dir", type=_PATH, envvar="RAFTSCHED_DATA", help="Folder for the node's log and state.")
+@click.option("--data", "data_dir", type=_PATH, envvar="RAFTSCHED_DATA", help="Directory for the node's log and state.")
 @click.option(
     "--listen",
     type=ADDRESS,
@@ -67,7 +67,7 @@ _PATH = HomePath(path_type=Path)
 @click.option(
     "--new-cluster/--no-new-cluster",
     default=None,
-    help="With an empty folder: found a cluster without waiting, or only ever join one.  [default: found one unless "
+    help="With an empty directory: found a cluster without waiting, or only ever join one.  [default: found one unless "
     "members call]",
 )
 @click.option(
@@ -107,7 +107,7 @@ _PATH = HomePath(path_type=Path)
     metavar="URL",
     help="Let alerts be posted to this URL and the paths below it; repeat for several.",
 )
-@click.option("--alert-secrets-dir", type=_PATH, help="Folder with the files that channels name by --secret-file.")
+@click.option("--alert-secrets-dir", type=_PATH, help="Directory with the files that channels name by --secret-file.")
 def node(config_file: Path | None, peers: tuple[tuple[int, str], ...], **options: Any) -> None:
     """Run one node of a cluster, until SIGTERM or Ctrl-C.
 
@@ -171,7 +171,7 @@ def node(config_file: Path | None, peers: tuple[tuple[int, str], ...], **options
             if isinstance(error, ImpossibleState):
                 # If all nodes meet the same fault, their disks are not to blame, and no node could rebuild them.
                 advice += (
-                    ". If the other nodes stop with the same error, the cause is not damage: leave all folders "
+                    ". If the other nodes stop with the same error, the cause is not damage: leave all directories "
                     "unchanged"
                 )
             raise Failure(error.message, reason=error.reason, advice=advice) from error

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 import click
 
 from raftsched.cli.connection import chosen_connection
-from raftsched.cli.node.data_folder import locked
+from raftsched.cli.node.data_directory import locked
 from raftsched.cli.printing.exit_codes import Failure, reported
 from raftsched.cli.printing.output import print_json
 from raftsched.cli.reading.values import HomePath
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     type=HomePath(path_type=Path, file_okay=False),
     envvar="RAFTSCHED_DATA",
     required=True,
-    help="The node's data folder.",
+    help="The node's data directory.",
 )
 @click.option("--all", "everything", is_flag=True, help="Set the log aside too, even if it is intact.")
 @click.option("--check", is_flag=True, help="Only look for damage: change nothing, exit with 1 if there is any.")
@@ -32,15 +32,15 @@ if TYPE_CHECKING:
 def repair(data_dir: Path, everything: bool, check: bool, as_json: bool) -> None:
     """Prepare a damaged node to be rebuilt by the others.
 
-    Stop the node, run this command, and start the node again. The command moves the node's state into a folder named
+    Stop the node, run this command, and start the node again. The command moves the node's state into a directory named
     damaged-TIME, along with the log if the log is damaged. The restarted node keeps its place in the cluster and
-    fetches the missing data from the leader. Delete the folder once the node serves again.
+    fetches the missing data from the leader. Delete the directory once the node serves again.
 
     The other nodes must hold the data that this node gives up. A node without its log counts for nothing until it
     has recovered. Repair one node at a time. Never set aside the logs of a majority, or the state of all nodes.
 
     \b
-    Exit codes: 0 done, or --check found nothing; 1 --check found damage, or the folder is in use or not a node's.
+    Exit codes: 0 done, or --check found nothing; 1 --check found damage, or the directory is in use or not a node's.
 
     \b
     Examples:
@@ -54,7 +54,7 @@ def repair(data_dir: Path, everything: bool, check: bool, as_json: bool) -> None
     with reported(as_json=as_json):
         try:
             if not (data_dir / identity.NAME).exists():
-                raise Failure(f"{data_dir} is not the data folder of a node: it has no {identity.NAME}")
+                raise Failure(f"{data_dir} is not the data directory of a node: it has no {identity.NAME}")
             with locked(data_dir):
                 if check:
                     _tell_findings(examine(data_dir), as_json)
@@ -71,7 +71,7 @@ def not_to_be_repaired(error: OtherFormat) -> Failure:
     return Failure(
         error.message,
         reason=error.reason,
-        advice="the folder is not damaged, so do not repair it: run a release that reads these files "
+        advice="the directory is not damaged, so do not repair it: run a release that reads these files "
         "(docs/operating/upgrade.md)",
     )
 
@@ -88,18 +88,20 @@ def _tell_findings(findings: "Findings", as_json: bool) -> None:
 
 def _tell_repaired(repaired: "Repaired", as_json: bool) -> None:
     if as_json:
-        folder = str(repaired.folder) if repaired.folder else None
-        print_json({"folder": folder, "moved": repaired.moved, "bytes": repaired.size, "findings": repaired.findings})
+        directory = str(repaired.directory) if repaired.directory else None
+        print_json(
+            {"folder": directory, "moved": repaired.moved, "bytes": repaired.size, "findings": repaired.findings}
+        )
         return
     for problem in (repaired.findings.log_problem, repaired.findings.state_problem):
         if problem:
             click.echo(f"found: {problem}")
-    if repaired.folder is None:
-        click.echo("nothing to set aside: the folder holds neither state nor log")
+    if repaired.directory is None:
+        click.echo("nothing to set aside: the directory holds neither state nor log")
         return
-    click.echo(f"set aside: {', '.join(repaired.moved)} in {repaired.folder}, {repaired.size >> 10} KiB")
+    click.echo(f"set aside: {', '.join(repaired.moved)} in {repaired.directory}, {repaired.size >> 10} KiB")
     if "log" in repaired.moved:
         click.echo("The node counts for nothing until it is SERVING: stop or repair no other node before that.")
     else:
         click.echo("The log is whole and stays: the node votes as before.")
-    click.echo(f"Start the node. When it serves again, delete {repaired.folder}.")
+    click.echo(f"Start the node. When it serves again, delete {repaired.directory}.")

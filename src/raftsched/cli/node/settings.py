@@ -93,7 +93,7 @@ def _variable_value(name: str, text: str, read: "_Reader") -> Any:
         found = read(name, value, Path.cwd())
     except ValueError as error:
         raise SettingsError(str(error)) from None
-    # A path in a variable is relative to the current folder, not to the file.
+    # A path in a variable is relative to the current directory, not to the file.
     return str(found[name]) if read is _path else value
 
 
@@ -198,13 +198,13 @@ _PASSED_ON = (
 _Reader = Callable[[str, Any, Path], dict[str, Any]]
 
 
-def _integer(key: str, value: Any, _folder: Path) -> dict[str, Any]:
+def _integer(key: str, value: Any, _directory: Path) -> dict[str, Any]:
     if not isinstance(value, int) or isinstance(value, bool):
         raise ValueError(f"{key} must be a whole number, not {value!r}")
     return {key: value}
 
 
-def _text(key: str, value: Any, _folder: Path) -> dict[str, Any]:
+def _text(key: str, value: Any, _directory: Path) -> dict[str, Any]:
     if not isinstance(value, str) or not value:
         # A list or table may hold a URL with a password.
         raise ValueError(
@@ -215,40 +215,40 @@ def _text(key: str, value: Any, _folder: Path) -> dict[str, Any]:
     return {key: value}
 
 
-def _path(key: str, value: Any, folder: Path) -> dict[str, Any]:
-    _text(key, value, folder)
-    return {key: _with_key(key, lambda text: home_path(text, folder), value)}
+def _path(key: str, value: Any, directory: Path) -> dict[str, Any]:
+    _text(key, value, directory)
+    return {key: _with_key(key, lambda text: home_path(text, directory), value)}
 
 
-def _address(key: str, value: Any, folder: Path) -> dict[str, Any]:
-    _text(key, value, folder)
+def _address(key: str, value: Any, directory: Path) -> dict[str, Any]:
+    _text(key, value, directory)
     return {key: _with_key(key, parse_address, value)}
 
 
-def _peers(key: str, value: Any, folder: Path) -> dict[str, Any]:
+def _peers(key: str, value: Any, directory: Path) -> dict[str, Any]:
     if not isinstance(value, dict):
         raise ValueError(f'{key} must be a table of node ids and addresses, such as 2 = "10.0.0.2:7100"')
     peers: dict[int, str] = {}
     for number, address in value.items():
         if not number.isascii() or not number.isdigit():
             raise ValueError(f"{key}: {number!r} is not a node id")
-        peers |= {int(number): _address(f"{key}.{number}", address, folder)[f"{key}.{number}"]}
+        peers |= {int(number): _address(f"{key}.{number}", address, directory)[f"{key}.{number}"]}
     return {key: peers}
 
 
-def _duration(key: str, value: Any, folder: Path) -> dict[str, Any]:
-    _text(key, value, folder)
+def _duration(key: str, value: Any, directory: Path) -> dict[str, Any]:
+    _text(key, value, directory)
     duration_ms = _with_key(key, read_duration_ms, value)
     return {"drain_grace_s": duration_ms / 1000} if key == "drain_grace" else {f"{key}_ms": duration_ms}
 
 
-def _size(key: str, value: Any, folder: Path) -> dict[str, Any]:
-    _text(key, value, folder)
+def _size(key: str, value: Any, directory: Path) -> dict[str, Any]:
+    _text(key, value, directory)
     return {f"{key}_bytes": _with_key(key, parse_size, value)}
 
 
 def _choice(*choices: str) -> _Reader:
-    def read(key: str, value: Any, _folder: Path) -> dict[str, Any]:
+    def read(key: str, value: Any, _directory: Path) -> dict[str, Any]:
         word = usual_word(str(value))
         if word not in choices:
             raise ValueError(f"{key} must be one of {', '.join(choices)}, not {value!r}")
@@ -257,27 +257,27 @@ def _choice(*choices: str) -> _Reader:
     return read
 
 
-def _flag(key: str, value: Any, _folder: Path) -> dict[str, Any]:
+def _flag(key: str, value: Any, _directory: Path) -> dict[str, Any]:
     if not isinstance(value, bool):
         raise ValueError(f"{key} must be true or false, without quotes, not {value!r}")
     return {key: value}
 
 
-def _texts(key: str, value: Any, folder: Path) -> dict[str, Any]:
-    return {key: [_text(key, one, folder)[key] for one in (value if isinstance(value, list) else [value])]}
+def _texts(key: str, value: Any, directory: Path) -> dict[str, Any]:
+    return {key: [_text(key, one, directory)[key] for one in (value if isinstance(value, list) else [value])]}
 
 
-def _prefixed(key: str, value: Any, folder: Path) -> dict[str, Any]:
-    return {f"{key}_{part}": one for part, one in _parts(key, value, folder).items()}
+def _prefixed(key: str, value: Any, directory: Path) -> dict[str, Any]:
+    return {f"{key}_{part}": one for part, one in _parts(key, value, directory).items()}
 
 
-def _retention(key: str, value: Any, folder: Path) -> dict[str, Any]:
+def _retention(key: str, value: Any, directory: Path) -> dict[str, Any]:
     fields = {"max_age_ms": "age_ms", "request_ids_ms": "request_id_age_ms", "max_executions": "executions"}
-    return {key: {fields.get(part, part): one for part, one in _parts(key, value, folder).items()}}
+    return {key: {fields.get(part, part): one for part, one in _parts(key, value, directory).items()}}
 
 
-def _alerts(key: str, value: Any, folder: Path) -> dict[str, Any]:
-    settings = _parts(key, value, folder)
+def _alerts(key: str, value: Any, directory: Path) -> dict[str, Any]:
+    settings = _parts(key, value, directory)
     if "authority" in settings and not settings["authority"].is_file():
         raise ValueError(f"{key}.authority: there is no file {settings['authority']}")
     settings["allow_emails"] = tuple(settings.get("allow_emails", ()))
@@ -293,8 +293,8 @@ def _read_password(name: str) -> str:
     return decoded(read_file(Path(name), max_mib=1)).rstrip("\r\n")
 
 
-def _smtp(key: str, value: Any, folder: Path) -> dict[str, Any]:
-    settings = _parts(key, value, folder)
+def _smtp(key: str, value: Any, directory: Path) -> dict[str, Any]:
+    settings = _parts(key, value, directory)
     if not {"server", "sender"} <= settings.keys():
         raise ValueError(f'[{key}] needs server = "HOST:PORT" and sender = "ADDRESS"')
     if path := settings.pop("password_file", None):
@@ -306,11 +306,11 @@ def _smtp(key: str, value: Any, folder: Path) -> dict[str, Any]:
         raise ValueError(f"{error.field} {error.message}") from None
 
 
-def _parts(key: str, value: Any, folder: Path) -> dict[str, Any]:
+def _parts(key: str, value: Any, directory: Path) -> dict[str, Any]:
     """Reads one of _TABLES."""
     readers = _TABLES[key]
     _check_table(key, value, [*readers])
-    found = (readers[part](f"{key}.{part}", one, folder) for part, one in value.items())
+    found = (readers[part](f"{key}.{part}", one, directory) for part, one in value.items())
     return {name.removeprefix(f"{key}."): one for settings in found for name, one in settings.items()}
 
 

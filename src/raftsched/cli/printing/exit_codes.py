@@ -108,7 +108,7 @@ _ADVICE = {
     "NODE_DRAINING": "name another node with --node",
     "NODE_DIVERGED": "name another node with --node. To rebuild the diverged node, stop it, run raftsched "
     "repair --data "
-    "ITS_FOLDER, and start it",
+    "ITS_DIRECTORY, and start it",
     "NOT_A_MEMBER": "name another node with --node",
     "UNAVAILABLE": "start a node (raftsched dev), or name one that runs (--node or RAFTSCHED_NODES); "
     "nodes with TLS want the --tls options too",

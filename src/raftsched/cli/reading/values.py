@@ -88,15 +88,15 @@ def usual_word(text: str) -> str:
     return _SYNONYMS.get(word, word)
 
 
-def home_path(text: str, folder: Path = Path()) -> Path:
-    """Expands ~ and $VARIABLE in a path that no shell has seen; `folder` is its base. Raises ValueError."""
+def home_path(text: str, directory: Path = Path()) -> Path:
+    """Expands ~ and $VARIABLE in a path that no shell has seen; `directory` is its base. Raises ValueError."""
     # Release 0.1.0 took both literally, and a node must still find the data that it stored there.
-    if os.path.exists(folder / text):
-        return folder / text
+    if os.path.exists(directory / text):
+        return directory / text
     expanded = os.path.expanduser(os.path.expandvars(text))
     if expanded.startswith("~") or "$" in expanded:
         raise ValueError(f"{text!r} names an unknown user or variable; write the full path")
-    return folder / expanded
+    return directory / expanded
 
 
 class HomePath(click.Path):

@@ -77,7 +77,7 @@ _HTTP_TIMEOUT_MS = 600_000
     metavar="DURATION",
     help="Time that handlers get to finish when the worker stops.  [default: the application's]",
 )
-@click.option("--reload", is_flag=True, help="For development: restart when a Python file in this folder changes.")
+@click.option("--reload", is_flag=True, help="For development: restart when a Python file in this directory changes.")
 @click.option("--trace", is_flag=True, help="Export a span for each attempt; see docs/traces.md.")
 @click.option("--log-format", type=Word(LOG_FORMATS), default="text", show_default=True, help="Format of log lines.")
 @click.option("--log-level", type=Word(LOG_LEVELS), default="info", show_default=True, help="Lowest level to log.")
@@ -100,9 +100,9 @@ def worker(
 ) -> None:
     """Run a worker, until SIGTERM or Ctrl-C.
 
-    MODULE is a module that can be imported from the current folder, and APP is a raftsched.client.Worker in it. Options
-    override the application's settings. After the first signal the worker takes no new work and lets its handlers
-    finish. After a second signal it no longer waits. SIGHUP reloads the TLS files.
+    MODULE is a module that can be imported from the current directory, and APP is a raftsched.client.Worker in it.
+    Options override the application's settings. After the first signal the worker takes no new work and lets its
+    handlers finish. After a second signal it no longer waits. SIGHUP reloads the TLS files.
 
     With --shell the worker runs the handler shell.run. WHOEVER CAN REGISTER JOBS CAN THEN RUN ANY COMMAND HERE as the
     worker's user. A worker that runs as root switches to the user that a job names; other workers refuse jobs for other
@@ -187,7 +187,7 @@ def _module_and_attribute(application: str) -> tuple[str, str]:
 
 def _load(application: str) -> Worker:
     module_name, attribute = _module_and_attribute(application)
-    # Modules in the current folder can be imported, as with `python -m`.
+    # Modules in the current directory can be imported, as with `python -m`.
     sys.path.insert(0, os.getcwd())
     try:
         module = importlib.import_module(module_name)
@@ -197,7 +197,7 @@ def _load(application: str) -> Worker:
         raise Failure(
             f"there is no module {error.name} here or among the installed ones",
             exit_code=USAGE,
-            advice="run the command in the folder that holds the module",
+            advice="run the command in the directory that holds the module",
         ) from error
     app = getattr(module, attribute, None)
     if not isinstance(app, Worker):

@@ -136,9 +136,9 @@ async def run_command(
     variables.update(LOGNAME=account.name, USER=account.name)
     home = variables["HOME"]
     has_home = await asyncio.to_thread(os.path.isdir, home)
-    place = contextlib.nullcontext(home) if has_home else _empty_folder(account)
+    place = contextlib.nullcontext(home) if has_home else _empty_directory(account)
     switch = account.uid != os.geteuid()
-    with place as folder, _Output(on_output) as output, _input_file(stdin) as given:
+    with place as directory, _Output(on_output) as output, _input_file(stdin) as given:
         start = asyncio.create_subprocess_exec(
             variables["SHELL"],
             "-c",
@@ -147,7 +147,7 @@ async def run_command(
             stdout=output.write_end,
             stderr=output.write_end,
             env=variables,
-            cwd=folder,
+            cwd=directory,
             start_new_session=True,
             user=account.uid if switch else None,
             group=account.gid if switch else None,
@@ -220,17 +220,19 @@ def _input_file(text: str) -> Iterator[IO[bytes]]:
 
 
 @contextlib.contextmanager
-def _empty_folder(account: Account) -> Iterator[str]:
+def _empty_directory(account: Account) -> Iterator[str]:
     """Stands in for a missing home, as Debian's cron runs such jobs too. In /, relative paths could do harm."""
-    folder = tempfile.mkdtemp(prefix="raftsched-shell-")
+    directory = tempfile.mkdtemp(prefix="raftsched-shell-")
     try:
-        os.chown(folder, account.uid, -1)
-        yield folder
+        os.chown(directory, account.uid, -1)
+        yield directory
     finally:
         try:
-            os.rmdir(folder)
+            os.rmdir(directory)
         except OSError as error:
-            log.warning("the folder of a command without a home stays", extra={"folder": folder, "why": error.strerror})
+            log.warning(
+                "the directory of a command without a home stays", extra={"folder": directory, "why": error.strerror}
+            )
 
 
 async def _stop_group(process: asyncio.subprocess.Process) -> None:

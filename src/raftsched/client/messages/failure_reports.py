@@ -22,7 +22,7 @@ _APPLICATION_FRAMES = 5
 _FRAME_BYTES = 600
 # A long message leaves the rest of the room to the frames.
 _LEAST_HEADING_BYTES = 1024
-_LIBRARY_FOLDER = re.compile(r".*/(?:site|dist)-packages/[^/]+")
+_LIBRARY_DIRECTORY = re.compile(r".*/(?:site|dist)-packages/[^/]+")
 _STANDARD_LIBRARY = (traceback.__file__.rpartition("/")[0] + "/", "<frozen ")
 _MAX_CAUSES = 3
 # Python replaces a StopIteration that leaves a coroutine with a RuntimeError of this text.
@@ -31,7 +31,7 @@ REPLACED_STOP_ITERATION = "coroutine raised StopIteration"
 _SPAWNED_MAIN = "__mp_main__"
 _SPAWNED_PREFIX = f"{_SPAWNED_MAIN}."
 # The code that calls handlers.
-_OWN_FOLDERS = tuple(f"{__file__.rsplit('/', 3)[0]}/{name}/" for name in ("client", "testing"))
+_OWN_DIRECTORIES = tuple(f"{__file__.rsplit('/', 3)[0]}/{name}/" for name in ("client", "testing"))
 # Python may add more than the message to these: a source line, or a suggestion.
 _EMBELLISHED = (SyntaxError, NameError, AttributeError, ImportError)
 _MAX_REMEMBERED = 1_000
@@ -145,7 +145,7 @@ def causes_of(error: BaseException) -> Iterator[BaseException]:
 
 def is_own_file(filename: str) -> bool:
     """Whether a file belongs to the SDK. Tracebacks leave out its frames."""
-    return filename.startswith(_OWN_FOLDERS)
+    return filename.startswith(_OWN_DIRECTORIES)
 
 
 def _with_frames(error: BaseException) -> str:
@@ -248,7 +248,7 @@ def _most_wanted(frames: Sequence[traceback.FrameSummary]) -> list[int]:
 
 
 def _library_of(filename: str) -> str:
-    """The folder of the installed package or standard library that holds a file; empty for any other file."""
-    if installed := _LIBRARY_FOLDER.match(filename):
+    """The directory of the installed package or standard library that holds a file; empty for any other file."""
+    if installed := _LIBRARY_DIRECTORY.match(filename):
         return installed[0]
     return _STANDARD_LIBRARY[0] if filename.startswith(_STANDARD_LIBRARY) else ""

@@ -100,7 +100,7 @@ class AlertSettings:
     authority: Path | None = None
     # The proxy for webhooks, or NO_PROXY. Empty: HTTP_PROXY and HTTPS_PROXY decide.
     proxy: str = field(default="", repr=False, kw_only=True)
-    # The only folder from which channels may take their secrets.
+    # The only directory from which channels may take their secrets.
     secrets_dir: Path | None = field(default=None, kw_only=True)
     # 0: never.
     queue_stalled_after_ms: int = 300_000
@@ -115,7 +115,7 @@ class AlertSettings:
         if self.proxy not in ("", NO_PROXY):
             _parse_proxy(self.proxy, "alerts.proxy")
         if self.secrets_dir is not None and not self.secrets_dir.is_dir():
-            raise InvalidField(f"must be a folder, which {self.secrets_dir} is not", field="alerts.secrets_dir")
+            raise InvalidField(f"must be a directory, which {self.secrets_dir} is not", field="alerts.secrets_dir")
         if self.allow_emails and self.smtp is None:
             raise InvalidField("needs a mail server in [alerts.smtp]", field="alerts.allow_emails")
 

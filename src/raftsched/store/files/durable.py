@@ -1,25 +1,27 @@
-"""Changes to folders that last: until a folder is synced, a power loss may take back the names it was given or lost."""
+"""Changes to directories that last: until a directory is synced, a power loss may take back the names it was given or
+lost.
+"""
 
 import os
 from pathlib import Path
 
 
-def sync_folder(folder: Path) -> None:
-    """Makes the creations, renames and removals in this folder survive a power loss. Raises OSError."""
-    descriptor = os.open(folder, os.O_RDONLY)
+def sync_directory(directory: Path) -> None:
+    """Makes the creations, renames and removals in this directory survive a power loss. Raises OSError."""
+    descriptor = os.open(directory, os.O_RDONLY)
     try:
         os.fsync(descriptor)
     finally:
         os.close(descriptor)
 
 
-def make_folder(folder: Path) -> None:
-    """Makes the folder and its missing parents, for this user only. Raises OSError."""
-    missing = [one for one in (folder, *folder.parents) if not one.exists()]
+def make_directory(directory: Path) -> None:
+    """Makes the directory and its missing parents, for this user only. Raises OSError."""
+    missing = [one for one in (directory, *directory.parents) if not one.exists()]
     # Payloads are nobody else's business.
-    folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+    directory.mkdir(mode=0o700, parents=True, exist_ok=True)
     for made in missing:
-        sync_folder(made.parent)
+        sync_directory(made.parent)
 
 
 def write_file(file: Path, text: str) -> None:
@@ -30,4 +32,4 @@ def write_file(file: Path, text: str) -> None:
         opened.flush()
         os.fsync(opened.fileno())
     new.rename(file)
-    sync_folder(file.parent)
+    sync_directory(file.parent)

@@ -142,9 +142,9 @@ def authenticate(*arguments: Any) -> AuthResult:
 @pytest.mark.filterwarnings("ignore:Session.login_data is deprecated")
 @pytest.mark.parametrize("security", ["none", "starttls", "tls"])
 async def test_an_alert_arrives_by_e_mail(tmp_path: Path, security: str) -> None:
-    folder, mailbox = make_certificate(tmp_path / "mail", "IP:127.0.0.1"), Mailbox()
+    directory, mailbox = make_certificate(tmp_path / "mail", "IP:127.0.0.1"), Mailbox()
     tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    tls.load_cert_chain(folder / "certificate.pem", folder / "key.pem")
+    tls.load_cert_chain(directory / "certificate.pem", directory / "key.pem")
     options: dict[str, Any] = {}
     if security == "starttls":
         options = {"tls_context": tls, "require_starttls": True, "auth_required": True, "authenticator": authenticate}
@@ -156,7 +156,7 @@ async def test_an_alert_arrives_by_e_mail(tmp_path: Path, security: str) -> None
     alert = alert_pb2.Alert(id=7, message="Job Grüße\nhas a dead letter.", next_step="Replay it.")
     delivery = alert_pb2.AlertDelivery(message_id="msg_1", type="alert.raised", alert=alert)
 
-    async def send(address: str, authority: Path | None = folder / "certificate.pem") -> Outcome:
+    async def send(address: str, authority: Path | None = directory / "certificate.pem") -> Outcome:
         sender = Sender(AlertSettings((), ("@example.test",), smtp, authority), "test")
         return await sender.send(alert_pb2.AlertChannel(email=address), delivery)
 

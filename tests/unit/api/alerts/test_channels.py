@@ -189,10 +189,10 @@ async def test_a_mail_server_is_understood(server: MailServer, step: str, answer
 
 
 async def test_a_wrong_password_stops_the_channel(server: MailServer, tmp_path: Path) -> None:
-    folder, tls = make_certificate(tmp_path / "mail", "IP:127.0.0.1"), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    tls.load_cert_chain(folder / "certificate.pem", folder / "key.pem")
+    directory, tls = make_certificate(tmp_path / "mail", "IP:127.0.0.1"), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    tls.load_cert_chain(directory / "certificate.pem", directory / "key.pem")
     server.options = {"tls_context": tls, "authenticator": lambda *_: AuthResult(success=False, handled=False)}
-    sender = server.sender("ann", "wrong", authority=folder / "certificate.pem")
+    sender = server.sender("ann", "wrong", authority=directory / "certificate.pem")
     outcome = await sender.send(alert_pb2.AlertChannel(email="ops@example.test"), MESSAGE)
     assert (outcome.verdict, outcome.error[:8]) == (Verdict.CHANNEL_REFUSED, "SMTP 535")
 

@@ -23,10 +23,10 @@ from tests.webhook_receiver import Receiver
 
 @pytest.fixture
 def settings(tmp_path: Path, receiver: Receiver) -> AlertSettings:
-    folder = tmp_path / "secrets"
-    folder.mkdir()
-    (folder / "ops.secret").write_text(f"{receiver.secret}\n")
-    return AlertSettings((receiver.origin,), secrets_dir=folder)
+    directory = tmp_path / "secrets"
+    directory.mkdir()
+    (directory / "ops.secret").write_text(f"{receiver.secret}\n")
+    return AlertSettings((receiver.origin,), secrets_dir=directory)
 
 
 @asynccontextmanager
@@ -63,20 +63,29 @@ async def test_the_file_signs_each_message_and_stays_out_of_the_state(
 
 @pytest.mark.parametrize(
     "name",
-    ["../outside", "{folder}/../outside", "{folder}/ops.secret", "..", "ops.secret\n", "sub", "other", "{secret}"],
+    [
+        "../outside",
+        "{directory}/../outside",
+        "{directory}/ops.secret",
+        "..",
+        "ops.secret\n",
+        "sub",
+        "other",
+        "{secret}",
+    ],
 )
-def test_a_caller_can_name_only_a_webhooks_secret_in_the_folder(settings: AlertSettings, name: str) -> None:
-    folder, secret = settings.secrets_dir, "whsec_" + "s3cr" * 8
-    (folder.parent / "outside").write_text(secret)
-    (folder / "other").write_text(secret.removeprefix("whsec_"))
-    (folder / "sub").mkdir()
+def test_a_caller_can_name_only_a_webhooks_secret_in_the_directory(settings: AlertSettings, name: str) -> None:
+    directory, secret = settings.secrets_dir, "whsec_" + "s3cr" * 8
+    (directory.parent / "outside").write_text(secret)
+    (directory / "other").write_text(secret.removeprefix("whsec_"))
+    (directory / "sub").mkdir()
     with pytest.raises(InvalidField) as caught:
-        signing_key(AlertChannel(secret_file=name.format(folder=folder, secret=secret)), settings)
+        signing_key(AlertChannel(secret_file=name.format(directory=directory, secret=secret)), settings)
     assert caught.value.field == "channel.secret_file"
     assert "s3cr" not in str(caught.value)
 
 
-def test_a_file_needs_the_folder_and_excludes_a_secret(settings: AlertSettings) -> None:
+def test_a_file_needs_the_directory_and_excludes_a_secret(settings: AlertSettings) -> None:
     with pytest.raises(InvalidField, match="needs secrets_dir"):
         signing_key(AlertChannel(secret_file="ops.secret"), AlertSettings())
     with pytest.raises(InvalidField, match="exclude each other"):
@@ -91,7 +100,7 @@ async def test_a_file_needs_level_3(tmp_path: Path, settings: AlertSettings, rec
                 await client.put_alert_channel("ops", url=receiver.url, secret_file="ops.secret")
 
 
-def test_the_folder_comes_from_the_file_or_the_option(tmp_path: Path, settings: AlertSettings) -> None:
+def test_the_directory_comes_from_the_file_or_the_option(tmp_path: Path, settings: AlertSettings) -> None:
     file = tmp_path / "node.toml"
     file.write_text('node_id = 1\ndata_dir = "d"\nlisten = "127.0.0.1:7100"\n[alerts]\nsecrets_dir = "secrets"')
     for option, expected in ((None, settings.secrets_dir), (tmp_path, tmp_path)):

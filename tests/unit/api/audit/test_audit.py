@@ -198,8 +198,8 @@ async def test_creates_push_out_only_creates_and_age_removes_every_row(api: Api,
 
 
 async def test_a_certificate_comes_before_the_statement(api: Api, tmp_path: Path) -> None:
-    folder = make_certificate(tmp_path / "billing", "IP:127.0.0.1")
-    key, certificate = (folder / "key.pem").read_bytes(), (folder / "certificate.pem").read_bytes()
+    directory = make_certificate(tmp_path / "billing", "IP:127.0.0.1")
+    key, certificate = (directory / "key.pem").read_bytes(), (directory / "certificate.pem").read_bytes()
     served = grpc.ssl_server_credentials([(key, certificate)], certificate, require_client_auth=True)
     server = ApiServer(api.core, listen="127.0.0.1:0", credentials=served)
     address, credentials = (

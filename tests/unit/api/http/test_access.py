@@ -58,10 +58,10 @@ async def test_the_port_is_no_way_around_client_certificates(api: Api) -> None:
 
 
 async def test_https_is_served_with_a_certificate(api: Api, tmp_path: Path) -> None:
-    folder = make_certificate(tmp_path / "node", "IP:127.0.0.1")
-    trust = ssl.create_default_context(cafile=folder / "certificate.pem")
+    directory = make_certificate(tmp_path / "node", "IP:127.0.0.1")
+    trust = ssl.create_default_context(cafile=directory / "certificate.pem")
     async with (
-        serving_http(api, certificate=folder / "certificate.pem", key=folder / "key.pem") as http,
+        serving_http(api, certificate=directory / "certificate.pem", key=directory / "key.pem") as http,
         http.session.get(f"{http.url}/api/jobs", ssl=trust) as response,
     ):
         assert (response.url.scheme, (await response.json())["items"]) == ("https", [])

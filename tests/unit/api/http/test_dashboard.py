@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from raftsched.api.http.dashboard import FOLDER
+from raftsched.api.http.dashboard import DIRECTORY
 from raftsched.api.http.joined_modules import join_modules
 from tests.unit.api.http.support import Http
 
@@ -16,7 +16,7 @@ async def test_the_page_loads_every_file_and_has_a_strict_policy(http: Http) -> 
     assert not re.search(r"unsafe|\*", policy)
     names = re.findall(r'"(dashboard/[^"]+)"', page.body.decode())
     served = b"".join([(await http.send(f"GET /{name}")).body for name in names])
-    missing = [path.name for path in FOLDER.rglob("*.*") if path.read_bytes().splitlines()[0] not in served]
+    missing = [path.name for path in DIRECTORY.rglob("*.*") if path.read_bytes().splitlines()[0] not in served]
     assert missing == ["index.html"]
 
 

@@ -16,8 +16,8 @@ JOB = "jobs:\n  a:\n    handler: h\n    every: 5m\n"
 
 def read(text: str, suffix: str = ".yaml") -> tuple[list[Any], list[str]]:
     """The resources and the warnings."""
-    with tempfile.TemporaryDirectory() as folder, click.Context(click.Command("apply")) as context:
-        file = Path(folder, f"f{suffix}")
+    with tempfile.TemporaryDirectory() as directory, click.Context(click.Command("apply")) as context:
+        file = Path(directory, f"f{suffix}")
         file.write_text(text, encoding="utf-8")
         return Manifest([file]).resources, list(context.meta.get(input_warnings.__name__, ()))
 

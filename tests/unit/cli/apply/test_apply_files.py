@@ -19,9 +19,9 @@ JOB = "jobs:\n  a:\n    handler: h\n    every: 5m\n"
 BOMB = "x-0: &n0 [a]\n" + "".join(f"x-{n + 1}: &n{n + 1} [*n{n}, *n{n}]\n" for n in range(40))
 
 
-def read(folder: Path, text: str, encoding: str = "utf-8") -> Manifest:
-    (folder / "f").write_bytes(text.encode(encoding))
-    return Manifest([folder / "f"])
+def read(directory: Path, text: str, encoding: str = "utf-8") -> Manifest:
+    (directory / "f").write_bytes(text.encode(encoding))
+    return Manifest([directory / "f"])
 
 
 @pytest.mark.parametrize("example", [TOML, YAML])

@@ -55,13 +55,13 @@ def test_certificates_pass_the_strict_checks_for_their_hosts_and_uses(certs: Cer
             shake_hands(node, client, "127.0.0.2")
         with pytest.raises(ssl.SSLError, match="purpose"):
             shake_hands(client, client, "ann@example.org")
-    assert {stat.S_IMODE(file.stat().st_mode) for file in certs.folder.glob("*.key")} == {0o600}
-    assert len(list(certs.folder.iterdir())) == 6
+    assert {stat.S_IMODE(file.stat().st_mode) for file in certs.directory.glob("*.key")} == {0o600}
+    assert len(list(certs.directory.iterdir())) == 6
 
 
 def test_a_renewal_changes_only_the_named_certificate_and_ends_with_the_authority(certs: Certs) -> None:
     node, client = certs.node("node", "--days=1"), certs.issue("client")
-    before = {file: file.read_bytes() for file in certs.folder.iterdir()}
+    before = {file: file.read_bytes() for file in certs.directory.iterdir()}
     (answer,) = json.loads(certs.do("renew", "node", "--days=9999", "--json"))["certificates"]
     assert (answer["file"], answer["subject"]) == (str(node.certificate), "CN=node")
     assert [file for file, content in before.items() if file.read_bytes() != content] == [node.certificate]
@@ -90,12 +90,12 @@ def test_an_exchange_ends_only_when_all_certificates_are_of_the_new_authority(ce
 def test_certificates_of_openssl_are_renewed_and_move_to_a_strict_authority(certs: Certs, tmp_path: Path) -> None:
     authority = make_certificate(tmp_path / "authority", "DNS:authority")
     for made in (authority, make_certificate(tmp_path / "node", "IP:127.0.0.1", authority)):
-        (made / "certificate.pem").replace(certs.folder / f"{made.name}.pem")
-        (made / "key.pem").replace(certs.folder / f"{made.name}.key")
+        (made / "certificate.pem").replace(certs.directory / f"{made.name}.pem")
+        (made / "key.pem").replace(certs.directory / f"{made.name}.key")
     assert "node.pem" in certs.do("renew")
     for step in (("init", "--next"), ("renew",), ("retire",)):
         certs.do(*step)
-    node = TlsFiles(certs.folder / "node.pem", certs.folder / "node.key", certs.authority)
+    node = TlsFiles(certs.directory / "node.pem", certs.directory / "node.key", certs.authority)
     shake_hands(node, node)
 
 
@@ -117,10 +117,10 @@ def test_a_refused_command_changes_no_file(
     certs: Certs, arguments: tuple[str, ...], exit_code: int, problem: str
 ) -> None:
     certs.node()
-    before = {file: file.read_bytes() for file in certs.folder.iterdir()}
+    before = {file: file.read_bytes() for file in certs.directory.iterdir()}
     result = certs.run(*arguments)
     assert (result.exit_code, problem in result.stderr) == (exit_code, True), result.output
-    assert {file: file.read_bytes() for file in certs.folder.iterdir()} == before
+    assert {file: file.read_bytes() for file in certs.directory.iterdir()} == before
 
 
 def test_each_secret_is_new_and_fit_for_the_file() -> None:

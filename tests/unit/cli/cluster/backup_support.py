@@ -8,13 +8,13 @@ from raftsched.store.meta import meta_keys
 from raftsched.store.meta.meta_rows import StateRow
 
 
-def backup_of(state: StateRow, folder: Path, name: str) -> Path:
+def backup_of(state: StateRow, directory: Path, name: str) -> Path:
     """A backup file whose header tells of `state`; it holds an empty one."""
-    store = Store(folder / "old")
+    store = Store(directory / "old")
     store.write.put(meta_keys.META_STATE, StateRow().pack(), db=store.tables.meta)
     store.commit()
-    store.copy_to(copy := folder / f"copy-{name}")
+    store.copy_to(copy := directory / f"copy-{name}")
     store.close()
     header = describe(state, size=copy.stat().st_size, cluster_id="old", node=1, version="0")
-    (folder / name).write_bytes(b"".join(backup_chunks(header, copy)))
-    return folder / name
+    (directory / name).write_bytes(b"".join(backup_chunks(header, copy)))
+    return directory / name

@@ -1,4 +1,4 @@
-"""What `raftsched cluster backup`, `restore` and `repair` refuse before they ask a cluster or change a folder."""
+"""What `raftsched cluster backup`, `restore` and `repair` refuse before they ask a cluster or change a directory."""
 
 import errno
 import json
@@ -6,20 +6,20 @@ from pathlib import Path
 
 import pytest
 from click.testing import CliRunner
+from raftsched.cli.node.data_directory import claimed
 
 from raftsched.cli.main import main
-from raftsched.cli.node.data_folder import claimed
 from raftsched.node.identity import RESTORING
 from raftsched.store.files.backup_file import backup_chunks, describe
 from raftsched.store.meta.meta_rows import StateRow
 from tests.unit.cli.cluster.backup_support import backup_of
 
 
-def test_a_folder_that_is_not_there_is_named(tmp_path: Path) -> None:
+def test_a_directory_that_is_not_there_is_named(tmp_path: Path) -> None:
     file = tmp_path / "none" / "b"
     result = CliRunner().invoke(main, ["cluster", "backup", str(file), "--node", "127.0.0.1:1"])
     assert result.exit_code == 2, result.output
-    assert f"there is no folder {file.parent} to write b to" in " ".join(result.stderr.split())
+    assert f"there is no directory {file.parent} to write b to" in " ".join(result.stderr.split())
     assert not file.parent.exists()
 
 
@@ -31,20 +31,20 @@ def test_json_may_be_asked_for_before_the_command(command: tuple[str, ...], tmp_
 
 
 @pytest.mark.parametrize(("command", "code"), [(("repair", "--data"), 1), (("cluster", "backup"), 2)])
-def test_a_folder_that_only_root_may_enter_is_told_in_a_line(
+def test_a_directory_that_only_root_may_enter_is_told_in_a_line(
     command: tuple[str, ...], code: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def refused(path: Path) -> bool:
         raise PermissionError(errno.EACCES, "Permission denied", str(path))
 
-    # Tests may run as root, whom no folder refuses.
+    # Tests may run as root, whom no directory refuses.
     monkeypatch.setattr(Path, "exists", refused)
     result = CliRunner().invoke(main, [*command, str(tmp_path / "closed")])
     assert (result.exit_code, type(result.exception)) == (code, SystemExit)
     assert "Permission denied" in result.stderr
 
 
-def test_after_a_restore_that_failed_midway_the_folder_is_still_nobodys(tmp_path: Path) -> None:
+def test_after_a_restore_that_failed_midway_the_directory_is_still_nobodys(tmp_path: Path) -> None:
     wrong, right = backup_of(StateRow(applied_index=7), tmp_path, "wrong"), backup_of(StateRow(), tmp_path, "right")
     command = ["restore", "--data", str(tmp_path / "data"), "--cluster-id", "new"]
     assert CliRunner().invoke(main, [*command, "--id", "1", str(wrong)]).exit_code == 1
@@ -68,7 +68,7 @@ def test_no_node_starts_where_a_restore_was_cut_off_and_the_next_restore_mends_i
 
 
 @pytest.mark.parametrize("left", ["log", "state", "damaged.txt", "node.json"])
-def test_a_restore_leaves_a_folder_alone_that_holds_anything_of_another_node(left: str, tmp_path: Path) -> None:
+def test_a_restore_leaves_a_directory_alone_that_holds_anything_of_another_node(left: str, tmp_path: Path) -> None:
     """With the note of its damage the new node would not start, and be told to give up the restored state."""
     (tmp_path / "copy").write_bytes(b"state")
     header = describe(StateRow(), size=5, cluster_id="old", node=1, version="0")

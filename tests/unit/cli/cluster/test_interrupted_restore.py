@@ -1,4 +1,4 @@
-"""Whatever ends a restore, and wherever: no other node takes the folder over, and the next restore fills it."""
+"""Whatever ends a restore, and wherever: no other node takes the directory over, and the next restore fills it."""
 
 import errno
 import shutil
@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 from click.testing import CliRunner
+from raftsched.cli.node.data_directory import claimed
 
 from raftsched.cli.main import main
-from raftsched.cli.node.data_folder import claimed
 from raftsched.cli.printing.exit_codes import Failure
 from raftsched.store.environment import Store
 from raftsched.store.meta.meta_rows import StateRow
@@ -42,15 +42,15 @@ def holds_the_state(data_dir: Path) -> bool:
 
 
 @pytest.mark.parametrize("end", ["killed", "loses power", "full", "read-only"])
-def test_no_step_of_a_restore_leaves_a_folder_that_another_node_takes_over(end: str, tmp_path: Path) -> None:
+def test_no_step_of_a_restore_leaves_a_directory_that_another_node_takes_over(end: str, tmp_path: Path) -> None:
     backup = backup_of(StateRow(), tmp_path, "backup")
     refusal = {"full": errno.ENOSPC, "read-only": errno.EROFS}.get(end, 0)
     at = 0
     while True:
         at += 1
-        folder = tmp_path / f"step {at}"
-        folder.mkdir()
-        disk, data_dir = Disk(folder, tmp_path / f"aside {at}"), folder / "data"
+        directory = tmp_path / f"step {at}"
+        directory.mkdir()
+        disk, data_dir = Disk(directory, tmp_path / f"aside {at}"), directory / "data"
         interruption, is_done = Interruption(at, disk, refusal), False
         with interruption.watching():
             is_done = restored(backup, data_dir)
@@ -62,9 +62,9 @@ def test_no_step_of_a_restore_leaves_a_folder_that_another_node_takes_over(end: 
             assert not can_start(data_dir, 1, "old"), at
             assert can_start(data_dir, 1, "new"), at
         else:
-            # What was begun is not taken for a new node's folder, or nothing of it is left.
+            # What was begun is not taken for a new node's directory, or nothing of it is left.
             copy = tmp_path / f"copy {at}"
-            shutil.copytree(folder, copy)
+            shutil.copytree(directory, copy)
             assert not (can_start(copy / "data", 1, "old") and any(data_dir.glob("state*"))), at
             assert restored(backup, data_dir), at
             assert can_start(data_dir, 1, "new"), at

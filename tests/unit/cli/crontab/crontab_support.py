@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-FOLDER = Path(__file__).parent / "data" / "crontabs"
+DIRECTORY = Path(__file__).parent / "data" / "crontabs"
 
 # File -> (line, schedule, user, beginning of the command) of each line that is not a comment.
 LINES = {

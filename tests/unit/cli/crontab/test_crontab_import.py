@@ -20,7 +20,7 @@ from raftsched.cli.main import main
 from raftsched.client import OverlapPolicy, SyncClient
 from raftsched.model.zones import zone
 from tests.unit.cli.conftest import SHELL_QUEUE, CommandLine
-from tests.unit.cli.crontab.crontab_support import FOLDER, LINES, REFUSED
+from tests.unit.cli.crontab.crontab_support import DIRECTORY, LINES, REFUSED
 from tests.waiting import until
 
 CRONTAB = """\
@@ -38,8 +38,8 @@ CRON_TZ=Mars/Olympus
 """
 
 
-def written(folder: Path, text: str = CRONTAB) -> str:
-    file = folder / "tab"
+def written(directory: Path, text: str = CRONTAB) -> str:
+    file = directory / "tab"
     file.write_text(text)
     return str(file)
 
@@ -264,10 +264,10 @@ def test_people_see_a_table_notes_and_refused_lines(tmp_path: Path) -> None:
 @pytest.mark.cluster
 @pytest.mark.parametrize("name", sorted(LINES))
 def test_the_samples_list_with_the_right_next_times(cli: CommandLine, name: str) -> None:
-    arguments = ("--system", "--tz", "America/New_York", "--queue", "idle", str(FOLDER / name))
+    arguments = ("--system", "--tz", "America/New_York", "--queue", "idle", str(DIRECTORY / name))
     before = datetime.now(zone("America/New_York"))
     document = imported(cli, *arguments, code=1 if name in REFUSED or not LINES[name] else 0)
-    jobs = cli.document("job", "list", "--label", f"crontab.source={FOLDER / name}")["jobs"] if LINES[name] else []
+    jobs = cli.document("job", "list", "--label", f"crontab.source={DIRECTORY / name}")["jobs"] if LINES[name] else []
     taken = [line for line in document["lines"] if line["outcome"] != "refused"]
     assert [job["name"] for job in jobs] == [line["name"] for line in taken]
     after = datetime.now(zone("America/New_York"))
@@ -295,12 +295,12 @@ PROGRAMS = (
     "/usr/sbin/night-shift",
     "/usr/sbin/timetable",
 )
-SYSTEM_FOLDERS = re.compile(r"(?<![\w/])/(?=(?:usr|etc|sbin|bin|run|var)/)")
+SYSTEM_DIRECTORIES = re.compile(r"(?<![\w/])/(?=(?:usr|etc|sbin|bin|run|var)/)")
 
 
 @pytest.fixture
 def sandbox(tmp_path: Path) -> Path:
-    """A small root folder with programs that only write down how they were called; `date` says it is the 5th."""
+    """A small root directory with programs that only write down how they were called; `date` says it is the 5th."""
     root = tmp_path / "root"
     for program in PROGRAMS:
         path = root / program.lstrip("/")
@@ -322,7 +322,7 @@ def test_the_commands_of_the_samples_run(cli: CommandLine, sandbox: Path, name: 
     old_page.touch()
     os.utime(old_page, (0, 0))
     options = ImportOptions(name, "", SHELL_QUEUE, "UTC", None, OverlapPolicy.SKIP, 1, None, None)
-    planned, _ = plan(parse_crontab((FOLDER / name).read_bytes(), system=True), options)
+    planned, _ = plan(parse_crontab((DIRECTORY / name).read_bytes(), system=True), options)
     for job in planned:
         payload = inside(sandbox, job.spec.payload)
         created = cli.document("job", "create", "shell.run", "--queue", SHELL_QUEUE, "--payload", json.dumps(payload))
@@ -333,13 +333,13 @@ def test_the_commands_of_the_samples_run(cli: CommandLine, sandbox: Path, name: 
 
 
 def inside(root: Path, payload: dict[str, Any]) -> dict[str, Any]:
-    """The same job with the system's folders in the sandbox, run as the worker's user."""
-    environment = {key: SYSTEM_FOLDERS.sub(f"{root}/", value) for key, value in payload["env"].items()}
+    """The same job with the system's directories in the sandbox, run as the worker's user."""
+    environment = {key: SYSTEM_DIRECTORIES.sub(f"{root}/", value) for key, value in payload["env"].items()}
     environment["SHELL"] = payload["env"].get("SHELL", "/bin/sh")
     # The programs of the sandbox come before real ones of the same name.
     own = environment.get("PATH", f"{root}/usr/bin").replace(":/sbin:/bin", "")
     environment["PATH"] = f"{own}:{root}/usr/bin:/usr/bin:/bin"
-    command = SYSTEM_FOLDERS.sub(f"{root}/", payload["command"])
+    command = SYSTEM_DIRECTORIES.sub(f"{root}/", payload["command"])
     return payload | {"command": command, "env": environment, "user": None}
 
 

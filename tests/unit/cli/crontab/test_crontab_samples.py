@@ -14,18 +14,18 @@ from raftsched.cli.main import main
 from raftsched.model.recurrence import CronSchedule
 from raftsched.model.schedule import ticks_after
 from raftsched.model.zones import zone
-from tests.unit.cli.crontab.crontab_support import FOLDER, LINES, REFUSED
+from tests.unit.cli.crontab.crontab_support import DIRECTORY, LINES, REFUSED
 
 ENVIRONMENT = {"bakery": {"SHELL", "PATH"}, "ferry": {"MAILTO", "SETTINGS", "NICENESS"}}
 
 
 def test_every_file_is_expected() -> None:
-    assert sorted(path.name for path in FOLDER.iterdir()) == sorted(LINES)
+    assert sorted(path.name for path in DIRECTORY.iterdir()) == sorted(LINES)
 
 
 @pytest.mark.parametrize("name", sorted(LINES))
 def test_each_line_is_taken_with_its_user_environment_and_command(name: str) -> None:
-    crontab = parse_crontab((FOLDER / name).read_bytes(), system=True)
+    crontab = parse_crontab((DIRECTORY / name).read_bytes(), system=True)
     assert [(one.line, one.expression, one.user) for one in crontab.entries] == [line[:3] for line in LINES[name]]
     for entry, line in zip(crontab.entries, LINES[name], strict=True):
         assert entry.command.startswith(line[3])
@@ -46,7 +46,7 @@ def test_each_line_ticks_when_debians_cron_would(name: str, time_zone: str) -> N
 
 
 def dry_run(name: str) -> tuple[dict[str, Any], int]:
-    arguments = ["crontab", "import", "--dry-run", "--json", "--system", "--tz", "Europe/Berlin", str(FOLDER / name)]
+    arguments = ["crontab", "import", "--dry-run", "--json", "--system", "--tz", "Europe/Berlin", str(DIRECTORY / name)]
     result = CliRunner().invoke(main, arguments)
     return json.loads(result.stdout), result.exit_code
 

@@ -40,7 +40,7 @@ def test_the_demo_kills_the_leader_and_loses_nothing(tmp_path: Path) -> None:
     assert "FAILED" not in done.stdout
 
 
-def test_the_demo_wants_an_empty_folder(tmp_path: Path) -> None:
+def test_the_demo_wants_an_empty_directory(tmp_path: Path) -> None:
     (tmp_path / "something").touch()
     result = CliRunner().invoke(main, ["demo", "--data", str(tmp_path)])
     assert result.exit_code == 2
@@ -50,10 +50,19 @@ def test_the_demo_wants_an_empty_folder(tmp_path: Path) -> None:
 class Dev:
     """`raftsched dev` in a process of its own."""
 
-    def __init__(self, folder: Path) -> None:
-        self.output = folder / "dev.out"
+    def __init__(self, directory: Path) -> None:
+        self.output = directory / "dev.out"
         self.port = free_base_port()
-        command = [sys.executable, "-u", "-m", "raftsched.cli.main", "dev", "--data", str(folder / "data"), "--shell"]
+        command = [
+            sys.executable,
+            "-u",
+            "-m",
+            "raftsched.cli.main",
+            "dev",
+            "--data",
+            str(directory / "data"),
+            "--shell",
+        ]
         command += ["--base-port", str(self.port)]
         with self.output.open("wb") as output:
             self.process = subprocess.Popen(command, stdout=output, stderr=output)
@@ -124,7 +133,7 @@ def test_dev_ends_with_1_when_a_node_dies_and_names_it(dev: Dev) -> None:
 
 
 @pytest.mark.cluster
-def test_dev_says_at_once_which_ports_the_cluster_of_a_folder_has(dev: Dev) -> None:
+def test_dev_says_at_once_which_ports_the_cluster_of_a_directory_has(dev: Dev) -> None:
     dev.process.send_signal(signal.SIGINT)
     dev.end()
     data = str(dev.output.parent / "data")
@@ -134,7 +143,7 @@ def test_dev_says_at_once_which_ports_the_cluster_of_a_folder_has(dev: Dev) -> N
         assert f"--base-port {dev.port} --nodes 3" in result.stderr
 
 
-def test_dev_says_that_a_folder_cannot_be_used(tmp_path: Path) -> None:
+def test_dev_says_that_a_directory_cannot_be_used(tmp_path: Path) -> None:
     (tmp_path / "file").touch()
     result = CliRunner().invoke(main, ["dev", "--data", str(tmp_path / "file" / "data")])
     assert result.exit_code == 2

@@ -15,9 +15,9 @@ WITH_TOKEN = 'write_token_file = "token"\n'
 WITH_TLS = 'certificate = "token"\nkey = "token"\n'
 
 
-def config_of(folder: Path, http: str, token: bytes = TOKEN.encode(), **options: Any) -> NodeConfig:
-    (folder / "token").write_bytes(token)
-    file = folder / "node.toml"
+def config_of(directory: Path, http: str, token: bytes = TOKEN.encode(), **options: Any) -> NodeConfig:
+    (directory / "token").write_bytes(token)
+    file = directory / "node.toml"
     file.write_text(f'node_id = 1\ndata_dir = "data"\nlisten = "127.0.0.1:7100"\n[http]\n{http}', encoding="utf-8")
     return node_config(combine({"http_hosts": (), **options}, read_settings_file(file)))
 

@@ -46,8 +46,8 @@ def run(*arguments: str, environment: dict[str, str] | None = None) -> Result:
     return CliRunner().invoke(main, ["node", *arguments], env=environment)
 
 
-def written(folder: Path, text: str) -> Path:
-    path = folder / "node.toml"
+def written(directory: Path, text: str) -> Path:
+    path = directory / "node.toml"
     path.write_text(text)
     return path
 
@@ -243,6 +243,6 @@ def test_settings_are_read_as_people_write_them(tmp_path: Path, monkeypatch: pyt
         "log_level": "warning",
         "disk_reserve_bytes": 10**9,
     }
-    # A node that already has its data in a folder named ~ keeps them.
+    # A node that already has its data in a directory named ~ keeps them.
     (tmp_path / "~/data").mkdir(parents=True)
     assert read_settings_file(file)["data_dir"] == tmp_path / "~/data"

@@ -4,10 +4,10 @@ from pathlib import Path
 
 import pytest
 from click.testing import CliRunner
+from raftsched.cli.node.data_directory import claimed
 
 from raftsched.cli.main import main
 from raftsched.cli.node import command as node_command
-from raftsched.cli.node.data_folder import claimed
 from raftsched.model import levels
 from raftsched.node import damage_note
 from raftsched.store.environment import Store

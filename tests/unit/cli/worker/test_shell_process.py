@@ -25,7 +25,7 @@ from tests.waiting import DEADLINE_S, eventually, until
 
 @pytest.fixture
 def account(tmp_path: Path) -> Account:
-    """The user of this process, at home in an empty folder."""
+    """The user of this process, at home in an empty directory."""
     own = own_account()
     return Account(own.name, own.uid, own.gid, str(tmp_path))
 
@@ -186,15 +186,15 @@ async def test_a_worker_that_ends_leaves_no_command_behind(account: Account, tmp
             os.killpg(pid, 9)
 
 
-async def test_without_a_home_a_command_runs_in_an_empty_folder(account: Account) -> None:
+async def test_without_a_home_a_command_runs_in_an_empty_directory(account: Account) -> None:
     lost = Account(account.name, account.uid, account.gid, f"{account.home}/gone")
     end = await run_command("pwd; echo $HOME; ls -A", account=lost)
-    folder, home = end.result().decode().splitlines()
+    directory, home = end.result().decode().splitlines()
     assert (end.status, home) == (0, lost.home)
-    assert not await asyncio.to_thread(os.path.exists, folder)
+    assert not await asyncio.to_thread(os.path.exists, directory)
 
 
-async def test_the_path_has_the_sbin_folders(account: Account) -> None:
+async def test_the_path_has_the_sbin_directories(account: Account) -> None:
     assert {b"/usr/sbin", b"/sbin"} <= set((await run_command("echo $PATH", account=account)).result().split(b":"))
 
 

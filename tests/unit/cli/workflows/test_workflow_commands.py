@@ -15,8 +15,8 @@ def shell(command: str, **fields: Any) -> dict[str, Any]:
     return {"handler": "shell.run", "queue": SHELL_QUEUE, "payload": {"command": command}, **fields}
 
 
-def write(folder: Path, *nodes: dict[str, Any]) -> str:
-    path = folder / "workflow.json"
+def write(directory: Path, *nodes: dict[str, Any]) -> str:
+    path = directory / "workflow.json"
     path.write_text(json.dumps({"nodes": nodes}))
     return str(path)
 

@@ -19,14 +19,14 @@ def calling(filename: str, name: str, inner: Callable[[], None], depth: int = 1)
     return inner
 
 
-@pytest.mark.parametrize("folder", ["/srv/shop", "/venv/lib/python3.11/site-packages/shop"])
+@pytest.mark.parametrize("directory", ["/srv/shop", "/venv/lib/python3.11/site-packages/shop"])
 @pytest.mark.parametrize("message", ["duplicate key", "long " * 2_000], ids=["short", "long"])
-def test_frames_of_the_application_outlast_those_of_libraries(folder: str, message: str) -> None:
+def test_frames_of_the_application_outlast_those_of_libraries(directory: str, message: str) -> None:
     def execute() -> None:
         raise ValueError(message)
 
-    save = calling(f"{folder}/models.py", "save_order", calling(LIBRARY, "insert", execute, 20))
-    handler = calling(f"{folder}/jobs.py", "import_orders", calling(LIBRARY, "atomic", save, 20))
+    save = calling(f"{directory}/models.py", "save_order", calling(LIBRARY, "insert", execute, 20))
+    handler = calling(f"{directory}/jobs.py", "import_orders", calling(LIBRARY, "atomic", save, 20))
     with pytest.raises(ValueError, match=message[:9]) as raised:
         handler()
     text = describe(raised.value.with_traceback(raised.tb.tb_next))

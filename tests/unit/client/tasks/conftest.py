@@ -1,4 +1,4 @@
-"""One real node for the tests of this folder."""
+"""One real node for the tests of this directory."""
 
 from collections.abc import Iterator
 

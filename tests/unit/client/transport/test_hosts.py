@@ -13,8 +13,8 @@ from tests.unit.client.programs import program
 from tests.unit.client.scripted_jobs import JobsNode, hang
 
 
-async def output_of(folder: Path, node: JobsNode, source: str) -> list[str]:
-    async with program(folder, [node.address], source) as script:
+async def output_of(directory: Path, node: JobsNode, source: str) -> list[str]:
+    async with program(directory, [node.address], source) as script:
         assert await script.exit_code() == 0
         assert "Traceback" not in script.err
         return script.out.splitlines()

@@ -30,7 +30,7 @@ def test_only_the_authority_that_signed_the_node_counts(tmp_path: Path) -> None:
     authorities = [make_certificate(tmp_path / f"for-{days}", "DNS:ca", days=days) for days in (1, 40, 900)]
     node = make_certificate(tmp_path / "node", "DNS:node", authorities[1], days=5)
     bundle = tmp_path / "bundle.pem"
-    bundle.write_bytes(b"".join((folder / "certificate.pem").read_bytes() for folder in authorities))
+    bundle.write_bytes(b"".join((directory / "certificate.pem").read_bytes() for directory in authorities))
     tls = TlsFiles(node / "certificate.pem", node / "key.pem", bundle)
     assert days_left(credentials_of(tls=tls)) == {"node": 5, "authority": 40}
 

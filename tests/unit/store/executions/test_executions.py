@@ -22,8 +22,8 @@ STATES = [bytes((number,)) * columns.STATE_BYTES for number in range(3)]
 class Kept:
     """A store, and what it should hold."""
 
-    def __init__(self, folder: Path) -> None:
-        self.store = Store(folder)
+    def __init__(self, directory: Path) -> None:
+        self.store = Store(directory)
         self.executions = Executions(Writer(self.store))
         self.rows: dict[int, bytes] = {}
 
@@ -88,8 +88,8 @@ def random_row(rng: random.Random) -> bytes:
 @given(seed=st.integers(0, 1 << 32))
 def test_what_is_read_is_what_was_written_last(seed: int) -> None:
     rng = random.Random(seed)
-    with tempfile.TemporaryDirectory() as folder:
-        kept = Kept(Path(folder))
+    with tempfile.TemporaryDirectory() as directory:
+        kept = Kept(Path(directory))
         for _ in range(30):
             first, count = rng.randint(0, LAST), rng.choice((1, 3, columns.CHUNK, rng.randint(1, 200)))
             some = rng.sample(range(LAST), min(count, 20))

@@ -104,24 +104,24 @@ def test_a_flipped_bit_is_found_or_changes_the_content_hash_or_does_nothing(
     assert count_before == sum(map(len, rows_before.values()))
     found = changed = harmless = 0
     for turn in range(FLIPS // 4):
-        folder = tmp_path / str(turn)
-        folder.mkdir()
+        directory = tmp_path / str(turn)
+        directory.mkdir()
         data = bytearray(whole.read_bytes())
         # Page headers and the pages' lists of rows are few bytes; half of the flips go there.
         position = chance.randrange(len(data))
         if turn % 2:
             position = position // 4_096 * 4_096 + chance.randrange(200)
         data[position] ^= 1 << chance.randrange(8)
-        (folder / "data.mdb").write_bytes(data)
+        (directory / "data.mdb").write_bytes(data)
         try:
-            rows_now, hash_now, _ = read_all(folder)
+            rows_now, hash_now, _ = read_all(directory)
         except StoreCorrupt:
             found += 1
         else:
             assert (hash_now == hash_before) == (rows_now == rows_before), f"silent change at {position}"
             changed += rows_now != rows_before
             harmless += rows_now == rows_before
-        shutil.rmtree(folder)
+        shutil.rmtree(directory)
     assert found > 0
     assert changed > 0
     assert harmless > 0
@@ -181,9 +181,9 @@ def test_a_view_is_held_across_commits_until_the_store_wants_it_back(tmp_path: P
     closing.join()
 
 
-def short_file(folder: Path) -> Path:
+def short_file(directory: Path) -> Path:
     """A store whose file is shorter than its root says, since LMDB never wrote pages that came and went in a commit."""
-    store = Store(folder)
+    store = Store(directory)
     writer = Writer(store)
     writer.put(writer.tables.jobs, b"kept", b"kept")
     store.commit()
@@ -194,7 +194,7 @@ def short_file(folder: Path) -> Path:
         writer.delete(writer.tables.due, number)
     store.commit()
     store.close()
-    return folder / "data.mdb"
+    return directory / "data.mdb"
 
 
 @pytest.mark.parametrize("is_large", [False, True])

@@ -1,4 +1,4 @@
-"""The folder of an authority: authority.pem and authority.key, and NAME.pem and NAME.key for each certificate."""
+"""The directory of an authority: authority.pem and authority.key, and NAME.pem and NAME.key for each certificate."""
 
 import os
 import re
@@ -17,13 +17,13 @@ from cryptography.hazmat.primitives.asymmetric.types import CertificateIssuerPri
 
 from raftsched.cli.certs import signing
 from raftsched.cli.printing.exit_codes import USAGE, Failure
-from raftsched.store.files.durable import make_folder, sync_folder
+from raftsched.store.files.durable import make_directory, sync_directory
 
 _AUTHORITY = "authority"
 _NAME = re.compile(r"\w[\w.@-]{0,63}", re.ASCII)
 
 
-class CertificateFolder:
+class CertificateDirectory:
     """Methods return the certificates that they wrote, by file. They raise Failure and OSError."""
 
     def __init__(self, path: Path) -> None:
@@ -37,7 +37,7 @@ class CertificateFolder:
             )
         earlier = self._bundle() if is_next else []
         authority = signing.new_authority(days)
-        make_folder(self._path)
+        make_directory(self._path)
         # The bundle comes first, so that it always holds the key's certificate.
         _write_certificates(self._bundle_file, [authority.certificate, *earlier])
         _write_key(self._key_file, authority.key)
@@ -151,4 +151,4 @@ def _replace(file: Path, content: bytes, mode: int) -> None:
     finally:
         with suppress(FileNotFoundError):
             os.unlink(new)
-    sync_folder(file.parent)
+    sync_directory(file.parent)

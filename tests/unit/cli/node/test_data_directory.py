@@ -1,42 +1,42 @@
-"""A data folder is held by one process and belongs to one node."""
+"""A data directory is held by one process and belongs to one node."""
 
 import multiprocessing
 from multiprocessing.synchronize import Event
 from pathlib import Path
 
 import pytest
+from raftsched.cli.node.data_directory import claimed
 
-from raftsched.cli.node.data_folder import claimed
 from raftsched.cli.printing.exit_codes import Failure
 from raftsched.node import identity
 from tests.waiting import DEADLINE_S
 
 
-def test_a_folder_is_made_for_its_owner_only(tmp_path: Path) -> None:
+def test_a_directory_is_made_for_its_owner_only(tmp_path: Path) -> None:
     with claimed(tmp_path / "new" / "data", 1, "c"):
         pass
     assert (tmp_path / "new" / "data").stat().st_mode & 0o777 == 0o700
 
 
-def test_the_same_node_may_have_its_folder_again(tmp_path: Path) -> None:
+def test_the_same_node_may_have_its_directory_again(tmp_path: Path) -> None:
     for _ in range(2):
         with claimed(tmp_path, 1, "c"):
             pass
 
 
-def hold(folder: Path, held: Event, let_go: Event) -> None:
-    with claimed(folder, 1, "c"):
+def hold(directory: Path, held: Event, let_go: Event) -> None:
+    with claimed(directory, 1, "c"):
         held.set()
         let_go.wait(DEADLINE_S)
 
 
-def test_a_folder_in_use_is_refused_until_the_other_process_ends(tmp_path: Path) -> None:
+def test_a_directory_in_use_is_refused_until_the_other_process_ends(tmp_path: Path) -> None:
     spawn = multiprocessing.get_context("spawn")
     held, let_go = spawn.Event(), spawn.Event()
     holder = spawn.Process(target=hold, args=(tmp_path, held, let_go))
     holder.start()
     assert held.wait(DEADLINE_S)
-    with pytest.raises(Failure, match="another process uses the data folder"), claimed(tmp_path, 1, "c"):
+    with pytest.raises(Failure, match="another process uses the data directory"), claimed(tmp_path, 1, "c"):
         pass
     holder.kill()
     holder.join()
@@ -45,7 +45,7 @@ def test_a_folder_in_use_is_refused_until_the_other_process_ends(tmp_path: Path)
 
 
 @pytest.mark.parametrize(("node_id", "cluster_id"), [(2, "c"), (1, "d")])
-def test_another_nodes_folder_is_refused(tmp_path: Path, node_id: int, cluster_id: str) -> None:
+def test_another_nodes_directory_is_refused(tmp_path: Path, node_id: int, cluster_id: str) -> None:
     with claimed(tmp_path, 1, "c"):
         pass
     with (
@@ -60,7 +60,7 @@ def test_another_nodes_folder_is_refused(tmp_path: Path, node_id: int, cluster_i
         pass
 
 
-def test_a_folder_that_cannot_be_made_is_named(tmp_path: Path) -> None:
+def test_a_directory_that_cannot_be_made_is_named(tmp_path: Path) -> None:
     (tmp_path / "file").touch()
     with pytest.raises(Failure, match="cannot be used"), claimed(tmp_path / "file" / "data", 1, "c"):
         pass
@@ -68,7 +68,7 @@ def test_a_folder_that_cannot_be_made_is_named(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("name", ["log", "state"])
 def test_what_does_not_say_whose_it_is_becomes_nobodys_by_itself(name: str, tmp_path: Path) -> None:
-    """Copied from another node's folder without the rest, say."""
+    """Copied from another node's directory without the rest, say."""
     (tmp_path / name).mkdir()
     with pytest.raises(Failure, match=f"holds a {name}, but no node.json") as refused, claimed(tmp_path, 1, "c"):
         pass
