@@ -19,11 +19,11 @@ from tests.webhook_receiver import receiving
 GOLDEN_TESTS = (
     "tests/unit/state",
     "tests/unit/api/alerts/test_alert_service.py",
-    "tests/unit/api/ensure/test_apply.py",
+    "tests/unit/api/apply/test_apply.py",
     "tests/unit/api/audit/test_audit.py",
     "tests/unit/api/search/test_bulk_service.py",
     "tests/unit/api/cluster/test_cluster_changes.py",
-    "tests/unit/api/ensure/test_ensure_job.py",
+    "tests/unit/api/apply/test_ensure_job.py",
     "tests/unit/api/jobs/test_job_names.py",
     "tests/unit/api/queues/test_queue_service.py",
     "tests/unit/api/workflows/test_workflow_lifecycle.py",

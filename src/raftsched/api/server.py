@@ -15,11 +15,11 @@ from raftsched.api.access.guard import Guard
 from raftsched.api.access.identities import NODE_ADMIN, node_tokens
 from raftsched.api.access.service import AccessService
 from raftsched.api.alerts.service import AlertService
+from raftsched.api.apply.service import ApplyService
 from raftsched.api.audit.service import AuditService
 from raftsched.api.calls.interceptor import CallInterceptor
 from raftsched.api.cluster.service import ClusterService
 from raftsched.api.core_gate import CoreGate
-from raftsched.api.ensure.service import ApplyService
 from raftsched.api.executions.dedup_service import DedupService
 from raftsched.api.executions.event_service import EventService
 from raftsched.api.executions.service import ExecutionService

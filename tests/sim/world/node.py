@@ -12,9 +12,9 @@ from google.protobuf.message import Message
 
 from raftsched.api.access.guard import Guard
 from raftsched.api.access.service import AccessService
+from raftsched.api.apply.service import ApplyService
 from raftsched.api.calls.unknown_fields import check_on_arrival
 from raftsched.api.core_gate import CoreGate
-from raftsched.api.ensure.service import ApplyService
 from raftsched.api.executions.dedup_service import DedupService
 from raftsched.api.executions.service import ExecutionService
 from raftsched.api.executions.worker_service import END_OF_STREAM, WorkerService, worker_settings

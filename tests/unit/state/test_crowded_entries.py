@@ -12,8 +12,8 @@ from typing import Any
 
 import pytest
 
-from raftsched.api.ensure.plans import Ground
-from raftsched.api.ensure.resources import plan_all
+from raftsched.api.apply.plans import Ground
+from raftsched.api.apply.resources import plan_all
 from raftsched.api.workflows.reads import list_workflows
 from raftsched.dispatch.worker_messages import fail_commands
 from raftsched.internal.v1 import alerting_pb2

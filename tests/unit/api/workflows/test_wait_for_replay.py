@@ -6,7 +6,7 @@ import pytest
 
 from raftsched.client import Client, DependencyRule, JobFailed, JobSpec, Node, WaitTimeout
 from raftsched.state.rules.graphs import work_list
-from tests.unit.api.ensure.ensure_support import lease, run_all
+from tests.unit.api.apply.ensure_support import lease, run_all
 from tests.unit.api.support import Api
 
 

@@ -8,7 +8,7 @@ from raftsched.client import Client, JobSpec, Node
 from raftsched.internal.v1 import command_pb2
 from raftsched.state.rules.graphs import work_list
 from raftsched.store.jobs.declarations import graph_work
-from tests.unit.api.ensure.ensure_support import MINUTE, lease, run_all
+from tests.unit.api.apply.ensure_support import MINUTE, lease, run_all
 from tests.unit.api.support import running_api
 
 

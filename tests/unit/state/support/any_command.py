@@ -5,8 +5,8 @@ import random
 from hypothesis import strategies as st
 from hypothesis.stateful import invariant, precondition, rule
 
-from raftsched.api.ensure.plans import Ground
-from raftsched.api.ensure.resources import plan_all
+from raftsched.api.apply.plans import Ground
+from raftsched.api.apply.resources import plan_all
 from raftsched.internal.v1 import alerting_pb2, command_pb2, grants_pb2
 from raftsched.model.alerts import IMMEDIATE_KINDS
 from raftsched.model.grants import token_hash

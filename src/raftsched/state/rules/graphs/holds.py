@@ -11,7 +11,7 @@ held: only successes start it, and its rule is not given up.
 A command line that lists its jobs needs no hold: cli/jobs/ending_order.py ends the followers first.
 
 The end of a run also starts the next tick of an heir's overlap queue (occurrences/heirs.py), so heirs end first. They
-are newer, which serves bulk actions and command lines. api/ensure/stages.py orders the prunes of an apply.
+are newer, which serves bulk actions and command lines. api/apply/stages.py orders the prunes of an apply.
 """
 
 from raftsched.model import levels

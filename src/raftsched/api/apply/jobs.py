@@ -2,10 +2,10 @@
 
 from collections.abc import Mapping, Sequence
 
-from raftsched.api.ensure import differences
-from raftsched.api.ensure.comparison import Comparison, asked_times, asks_for_another_run, missed_ticks, recurs
-from raftsched.api.ensure.plans import Ground, Plan, Upstream
-from raftsched.api.ensure.upstreams import Upstreams, find_upstreams, require_existing
+from raftsched.api.apply import differences
+from raftsched.api.apply.comparison import Comparison, asked_times, asks_for_another_run, missed_ticks, recurs
+from raftsched.api.apply.plans import Ground, Plan, Upstream
+from raftsched.api.apply.upstreams import Upstreams, find_upstreams, require_existing
 from raftsched.api.jobs.convert import CommandBuilder
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels

@@ -5,8 +5,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 
+from raftsched.api.apply.differences import difference
 from raftsched.api.audit.actions import ensured_record
-from raftsched.api.ensure.differences import difference
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.errors import OwnedByOther, RaftschedError

@@ -3,10 +3,10 @@
 import copy
 from collections.abc import Mapping, Sequence
 
-from raftsched.api.ensure import differences
-from raftsched.api.ensure.comparison import Comparison, asked_times, asks_for_another_run, missed_ticks, recurs
-from raftsched.api.ensure.jobs import holds_name, rule_text
-from raftsched.api.ensure.plans import Ground, Plan, Upstream, within
+from raftsched.api.apply import differences
+from raftsched.api.apply.comparison import Comparison, asked_times, asks_for_another_run, missed_ticks, recurs
+from raftsched.api.apply.jobs import holds_name, rule_text
+from raftsched.api.apply.plans import Ground, Plan, Upstream, within
 from raftsched.api.workflows.convert import check_graph, create_workflow_command
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import InvalidField, NameTaken, WorkflowNotFound

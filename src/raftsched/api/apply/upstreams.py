@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
-from raftsched.api.ensure.plans import Ground, Upstream
+from raftsched.api.apply.plans import Ground, Upstream
 from raftsched.api.jobs.names import upstream_names
 from raftsched.model import levels
 from raftsched.model.errors import InvalidField, JobNotFound

@@ -5,10 +5,10 @@ from collections.abc import Callable, Iterator
 from typing import TypeVar
 
 from raftsched.api.access.guard import require_queues
+from raftsched.api.apply.plans import Ground, Plan, Upstream
+from raftsched.api.apply.resources import Resource, plan_all
 from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.core_gate import CoreGate
-from raftsched.api.ensure.plans import Ground, Plan, Upstream
-from raftsched.api.ensure.resources import Resource, plan_all
 from raftsched.api.schedules.tick_wait import wait_for_ticks
 from raftsched.api.workflows.lifecycle import wait_for_walks
 from raftsched.internal.v1 import command_pb2

@@ -9,9 +9,9 @@ from functools import cached_property
 from itertools import islice
 from typing import cast
 
+from raftsched.api.apply import differences
+from raftsched.api.apply.plans import Ground
 from raftsched.api.calls import validate
-from raftsched.api.ensure import differences
-from raftsched.api.ensure.plans import Ground
 from raftsched.api.jobs import delays
 from raftsched.api.jobs.convert import CommandBuilder, refuse_output_fields
 from raftsched.api.jobs.messages import comparable_message, job_message, timestamp

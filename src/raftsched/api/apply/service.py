@@ -4,12 +4,12 @@ import asyncio
 from collections.abc import Callable
 from typing import Any
 
+from raftsched.api.apply.rollout import Rollout
 from raftsched.api.calls import validate
 from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.calls.level_wait import require_level
 from raftsched.api.calls.unknown_fields import refuse_unknown_fields
 from raftsched.api.core_gate import CoreGate
-from raftsched.api.ensure.rollout import Rollout
 from raftsched.api.jobs.messages import job_message
 from raftsched.api.jobs.settings import DEFAULT_NAMESPACE
 from raftsched.model import levels

@@ -6,13 +6,13 @@ from typing import Any, cast
 
 from google.protobuf.message import Message
 
+from raftsched.api.apply import differences, stages
+from raftsched.api.apply.jobs import plan_job
+from raftsched.api.apply.plans import Ground, Plan, within
+from raftsched.api.apply.workflows import plan_workflow
 from raftsched.api.calls import validate
 from raftsched.api.calls.canonical import canonical_bytes
 from raftsched.api.calls.unknown_fields import refuse_unknown_fields
-from raftsched.api.ensure import differences, stages
-from raftsched.api.ensure.jobs import plan_job
-from raftsched.api.ensure.plans import Ground, Plan, within
-from raftsched.api.ensure.workflows import plan_workflow
 from raftsched.api.jobs.creation import COMMAND_MAX_BYTES
 from raftsched.api.queues.limit_service import put_command
 from raftsched.api.schedules.calendar_service import checked_calendar
