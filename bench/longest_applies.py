@@ -17,8 +17,8 @@ from typing import Any
 
 from bench.apply_hot_path import QUEUE, START_MS
 from bench.support.single_machine import DAY_MS, Bench, ack, fail, profile
-from raftsched.dispatch.fire_pump import FIRE_LIMIT
-from raftsched.dispatch.lease_pump import LEASE_LIMIT, MAX_FREE_CREDIT
+from raftsched.dispatch.fire_loop import FIRE_LIMIT
+from raftsched.dispatch.lease_loop import LEASE_LIMIT, MAX_FREE_CREDIT
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits
 from raftsched.model.dag import Rule

@@ -20,8 +20,8 @@ from typing import Any
 from bench.apply_hot_path import NODE, QUEUE, START_MS
 from bench.support.measure import spread_ms
 from bench.support.single_machine import Bench, ack, profile
-from raftsched.dispatch.fire_pump import FirePump
-from raftsched.dispatch.lease_pump import LeasePump
+from raftsched.dispatch.fire_loop import FirePump
+from raftsched.dispatch.lease_loop import LeasePump
 from raftsched.dispatch.ports import OnResult
 from raftsched.internal.v1 import command_pb2
 from raftsched.state.results import Leased

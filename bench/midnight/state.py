@@ -19,7 +19,7 @@ from raftsched.api.jobs.creation import converted
 from raftsched.api.schedules.recurrence import no_calendar
 from raftsched.api.workflows.convert import create_workflow_command
 from raftsched.client.messages.convert import job_message, node_message
-from raftsched.dispatch.fire_pump import FIRE_LIMIT
+from raftsched.dispatch.fire_loop import FIRE_LIMIT
 from raftsched.dispatch.worker_messages import ack_commands, fail_commands
 from raftsched.internal.v1 import command_pb2
 from raftsched.state.results import Fired, Leased, Rejected, SessionOpened

@@ -7,9 +7,9 @@ from pathlib import Path
 from typing import Any
 
 from bench.apply_hot_path import NODE, QUEUE, START_MS, open_machine
-from raftsched.dispatch.fire_pump import FIRE_LIMIT
+from raftsched.dispatch.fire_loop import FIRE_LIMIT
 from raftsched.dispatch.leader_duties import TICK_LIMIT
-from raftsched.dispatch.lease_pump import LEASE_LIMIT
+from raftsched.dispatch.lease_loop import LEASE_LIMIT
 from raftsched.internal.v1 import command_pb2
 from raftsched.state.results import Leased, Rejected, Result
 from raftsched.v1 import job_pb2

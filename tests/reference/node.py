@@ -24,7 +24,7 @@ from raftsched.api.server import _public_services
 from raftsched.cli.main import main
 from raftsched.client import SyncClient, sync
 from raftsched.client.transport import channels
-from raftsched.dispatch import bulk_pump, fire_ahead, fire_pump
+from raftsched.dispatch import bulk_loop, fire_ahead, fire_loop
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.limits import DAY_MS
 from raftsched.node.alerts.settings import AlertSettings
@@ -40,18 +40,18 @@ ADDRESS = "in-process:1"
 READY_ENOUGH = 4
 # These keep their proportions, so a few jobs behave as thousands do.
 SMALL_BACKLOGS = (
-    (fire_pump, "READY_ENOUGH", READY_ENOUGH),
-    (fire_pump, "READY_ENOUGH_SHARED", 4 * READY_ENOUGH),
-    (fire_pump, "FIRE_LIMIT", 1),
-    (fire_pump, "LIGHT_FIRE_LIMIT", 2),
-    (fire_pump, "BEHIND_MS", 0),
+    (fire_loop, "READY_ENOUGH", READY_ENOUGH),
+    (fire_loop, "READY_ENOUGH_SHARED", 4 * READY_ENOUGH),
+    (fire_loop, "FIRE_LIMIT", 1),
+    (fire_loop, "LIGHT_FIRE_LIMIT", 2),
+    (fire_loop, "BEHIND_MS", 0),
     (lanes, "FULL", 3 * READY_ENOUGH),
     (fire_ahead, "FULL", 3 * READY_ENOUGH),
     (fire_ahead, "CHUNK_ROWS", 2),
 )
 SMALL_STEPS = (
     (bulk, "STEP_ITEMS", 1),
-    (bulk_pump, "STEP_ITEMS", 1),
+    (bulk_loop, "STEP_ITEMS", 1),
     (work_list, "MAX_STEPS", 6),
     (instances, "INSTANCES_AT_ONCE", 1),
 )
@@ -65,8 +65,8 @@ class Node(LocalCore):
         super().__init__(path)
         self.path = path
         self._monotonic_s = 0.0
-        self._bulk = bulk_pump.BulkPump(self.machine, self._propose, self, refusal_of_work=lambda: None)
-        self._fire = fire_pump.FirePump(
+        self._bulk = bulk_loop.BulkPump(self.machine, self._propose, self, refusal_of_work=lambda: None)
+        self._fire = fire_loop.FirePump(
             node_id=1, machine=self.machine, submit=self._propose, clock=self, served_queues=self.machine.served_queues
         )
         gate = CoreGate(self)

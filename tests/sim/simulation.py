@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from unittest import mock
 
-from raftsched.dispatch import tick_pump
+from raftsched.dispatch import tick_loop
 from raftsched.model import levels
 from raftsched.model.retention import RetentionSettings
 from raftsched.v1.cluster_pb2 import NODE_HEALTH_SERVING as SERVING
@@ -129,7 +129,7 @@ class Settings:
             worker_reach=rng.choice((0, 0, 1, 2)),
             retention=RetentionSettings(age_ms=0, request_id_age_ms=0) if corrected else _drawn_retention(rng),
             wall_start_ms=rng.choice((WALL_START_MS, *CHANGES_MS)),
-            replace_margin_ms=rng.choice((4_000, 4_000, tick_pump.REPLACE_MARGIN_MS)),
+            replace_margin_ms=rng.choice((4_000, 4_000, tick_loop.REPLACE_MARGIN_MS)),
             has_bursts=rng.random() < 0.25 or has_blocks,
             has_blocks=has_blocks,
             upgrade_share=rng.uniform(0.1, 0.8) if mixed else 0.0,
@@ -455,7 +455,7 @@ def simulate(seed: int, *, fault_s: float = 240.0, settings: Settings | None = N
             backlogs,
             in_blocks() if simulation.settings.has_blocks else nullcontext(),
             sweeps,
-            mock.patch.object(tick_pump, "REPLACE_MARGIN_MS", margin_ms),
+            mock.patch.object(tick_loop, "REPLACE_MARGIN_MS", margin_ms),
         ):
             return simulation.run()
     except Violation as error:

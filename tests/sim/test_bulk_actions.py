@@ -2,7 +2,7 @@
 
 import pytest
 
-from raftsched.dispatch import bulk_pump
+from raftsched.dispatch import bulk_loop
 from raftsched.state.rules.records import audit
 from tests.sim.faults.plan import FaultPlan
 from tests.sim.simulation import Settings, simulate
@@ -18,7 +18,7 @@ def test_bulk_actions_end_despite_crashes() -> None:
 
 
 def test_an_action_that_passes_over_its_items_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(bulk_pump, "find_items", lambda _view, action, _passed, **_bounds: ({}, action.newest_id))
+    monkeypatch.setattr(bulk_loop, "find_items", lambda _view, action, _passed, **_bounds: ({}, action.newest_id))
     with pytest.raises(Violation, match="has left out"):
         simulate(1, settings=BUSY)
 

@@ -4,7 +4,7 @@ The three commands then share a log entry, and the job starts after one round to
 guess costs two commands that find nothing: the pumps still see to the job.
 """
 
-from raftsched.dispatch.lease_pump import LeasePump
+from raftsched.dispatch.lease_loop import LeasePump
 from raftsched.dispatch.ports import Clock, MachineViews, Submit
 from raftsched.internal.v1 import command_pb2
 from raftsched.state.results import Result

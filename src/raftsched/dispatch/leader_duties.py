@@ -8,10 +8,10 @@ from collections.abc import Mapping
 from typing import Protocol
 
 from raftsched.dispatch.ports import Clock, Submit
-from raftsched.dispatch.reclaim_pump import ReclaimPump, ReclaimViews
+from raftsched.dispatch.reclaim_loop import ReclaimPump, ReclaimViews
 from raftsched.dispatch.shards import assign_shards, worth_moving
-from raftsched.dispatch.sweep_pump import SweepPump, SweepViews
-from raftsched.dispatch.tick_pump import TickPump, TickViews
+from raftsched.dispatch.sweep_loop import SweepPump, SweepViews
+from raftsched.dispatch.tick_loop import TickPump, TickViews
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.retention import RetentionSettings
 from raftsched.model.zones import TZDATA, ZoneData

@@ -10,8 +10,8 @@ from typing import ParamSpec, Protocol
 
 from raftsched.dispatch.failure_log import FailureLog
 from raftsched.dispatch.lease_encoding import lease_batch
+from raftsched.dispatch.lease_loop import LeasePump
 from raftsched.dispatch.lease_pace import LeasePace
-from raftsched.dispatch.lease_pump import LeasePump
 from raftsched.dispatch.worker_hub import WorkerHub, cancel_message
 from raftsched.dispatch.worker_messages import (
     ack_commands,

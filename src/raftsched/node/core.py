@@ -16,7 +16,7 @@ from functools import partial
 from typing import Protocol, TypeVar
 
 from raftsched.dispatch.cluster_view import ClusterView
-from raftsched.dispatch.lease_pump import LeasePump
+from raftsched.dispatch.lease_loop import LeasePump
 from raftsched.dispatch.pending import OnResult
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels

@@ -7,18 +7,18 @@ import logging
 from collections.abc import Callable
 from dataclasses import replace
 
-from raftsched.dispatch.bulk_pump import BulkPump
+from raftsched.dispatch.bulk_loop import BulkPump
 from raftsched.dispatch.cluster_view import ClusterView
-from raftsched.dispatch.fire_pump import FirePump
+from raftsched.dispatch.fire_loop import FirePump
 from raftsched.dispatch.head_start import HeadStart
 from raftsched.dispatch.leader_duties import LeaderDuties
-from raftsched.dispatch.lease_pump import LeasePump
+from raftsched.dispatch.lease_loop import LeasePump
 from raftsched.dispatch.pending import OnResult, PendingTable
 from raftsched.internal.v1 import command_pb2, report_pb2
 from raftsched.model.errors import NodeDiverged, NodeDraining, NoQuorum
 from raftsched.model.levels import LEVEL_2
 from raftsched.node import damage_note
-from raftsched.node.alerts.pump import AlertPump
+from raftsched.node.alerts.alert_loop import AlertPump
 from raftsched.node.chores import Chores
 from raftsched.node.clock_keeper import ClockKeeper
 from raftsched.node.cluster_clock import ClusterClock
@@ -32,7 +32,7 @@ from raftsched.node.peer_notes import PeerNotes
 from raftsched.node.readiness import Readiness
 from raftsched.node.reports import ReportSchedule
 from raftsched.node.status_warnings import warnings_of
-from raftsched.node.timings_pump import TimingsPump
+from raftsched.node.timings_loop import TimingsPump
 from raftsched.node.upgrade import Upgrade
 from raftsched.node.verification import Verifications
 from raftsched.node.verify_timer import VerifyTimer

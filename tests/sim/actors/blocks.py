@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from unittest import mock
 
-from raftsched.dispatch import fire_ahead, fire_pump
+from raftsched.dispatch import fire_ahead, fire_loop
 from raftsched.state.memory import lanes
 from raftsched.v1 import worker_pb2
 from tests.sim.actors import handlers, worker
@@ -36,7 +36,7 @@ def in_blocks() -> Iterator[None]:
         # Results gather for as long as a quick handler may run.
         mock.patch.multiple(worker, CONCURRENCY=60, GATHER_US=150 * MILLISECOND_US, report_message=_joined_report),
         mock.patch.object(handlers, "OWN_DELAY_SHARE", 0.03),
-        mock.patch.multiple(fire_pump, FIRE_LIMIT=10, LIGHT_FIRE_LIMIT=14),
+        mock.patch.multiple(fire_loop, FIRE_LIMIT=10, LIGHT_FIRE_LIMIT=14),
         mock.patch.multiple(fire_ahead, FULL=_FULL, CHUNK_ROWS=12),
         mock.patch.object(lanes, "FULL", _FULL),
     ):

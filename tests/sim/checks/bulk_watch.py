@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager
 from unittest import mock
 
-from raftsched.dispatch import bulk_pump
+from raftsched.dispatch import bulk_loop
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.bulk_kinds import ON_EXECUTIONS
@@ -20,7 +20,7 @@ _WAITING = (rows.JOB_WAITING, rows.JOB_STARVED, rows.JOB_BLOCKED)
 
 def small_steps() -> AbstractContextManager[object]:
     """Lets faults and other commands come between the steps of an action."""
-    return mock.patch.multiple(bulk_pump, STEP_ITEMS=2, PAUSE_S=0.2)
+    return mock.patch.multiple(bulk_loop, STEP_ITEMS=2, PAUSE_S=0.2)
 
 
 class BulkWatch:

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager
 from unittest import mock
 
-from raftsched.dispatch import fire_ahead, fire_pump, sweep_pump
+from raftsched.dispatch import fire_ahead, fire_loop, sweep_loop
 from raftsched.state.memory import lanes, mixed_lanes, ready
 from raftsched.state.rules.firing import fire_order
 
@@ -26,9 +26,9 @@ _SMALL = (
     (fire_ahead, "FULL", 4),
     (fire_ahead, "CHUNK_ROWS", 6),
     (fire_ahead, "STEP_ROWS", 60),
-    (fire_pump, "FIRE_LIMIT", 3),
-    (fire_pump, "READY_ENOUGH", 8),
-    (fire_pump, "BEHIND_MS", 20),
+    (fire_loop, "FIRE_LIMIT", 3),
+    (fire_loop, "READY_ENOUGH", 8),
+    (fire_loop, "BEHIND_MS", 20),
 )
 
 
@@ -44,4 +44,4 @@ def small_backlogs() -> Iterator[None]:
 def small_sweeps() -> AbstractContextManager[object]:
     """Sweeps follow each other at once, in small steps."""
     waits = {"LOOKING_WAIT_S": 0.1, "REMOVING_WAIT_S": 0.1, "LEAST_PAUSE_S": 0.5, "PAUSE_PER_LOOK_S": 0.0}
-    return mock.patch.multiple(sweep_pump, LIMIT=60, **waits)
+    return mock.patch.multiple(sweep_loop, LIMIT=60, **waits)

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable
 
-from raftsched.dispatch.lease_pump import LeasePump
+from raftsched.dispatch.lease_loop import LeasePump
 from raftsched.dispatch.worker_hub import WorkerHub
 from raftsched.dispatch.worker_stream import WorkerSettings, WorkerStream
 from raftsched.internal.v1 import command_pb2

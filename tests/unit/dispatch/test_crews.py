@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from raftsched.dispatch import fire_pump
-from raftsched.dispatch.lease_pump import LeasePump
+from raftsched.dispatch import fire_loop
+from raftsched.dispatch.lease_loop import LeasePump
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import OutcomeUnknown
 from raftsched.state.results import Leased, Rejected
@@ -23,7 +23,7 @@ class Pumps:
         self.granted: list[Leased] = []
         node.do(command_pb2.AssignShards(owners=[1] * keys.SHARDS))
         self.lease = LeasePump(machine=node.machine, submit=self.submitted, clock=self.clock)
-        self.fire = fire_pump.FirePump(
+        self.fire = fire_loop.FirePump(
             node_id=1,
             machine=node.machine,
             submit=self.submitted,
@@ -65,8 +65,8 @@ def pumps(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Pumps]:
 def test_a_backlog_that_nobody_can_run_blocks_nothing_and_is_not_asked_for(
     pumps: Pumps, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(fire_pump, "READY_ENOUGH", 20)
-    monkeypatch.setattr(fire_pump, "FIRE_LIMIT", 20)
+    monkeypatch.setattr(fire_loop, "READY_ENOUGH", 20)
+    monkeypatch.setattr(fire_loop, "FIRE_LIMIT", 20)
     pumps.node.create(200, handler="nobodys")
     pumps.node.create(handler="mine", due_ms=pumps.node.now_ms + 1_000)
     pumps.connect("mine")

@@ -9,9 +9,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from raftsched.dispatch import fire_ahead, fire_pump
+from raftsched.dispatch import fire_ahead, fire_loop
 from raftsched.dispatch.fire_ahead import LOOK_BACK_MS, PASS_EVERY_S
-from raftsched.dispatch.fire_pump import BEHIND_MS, FirePump
+from raftsched.dispatch.fire_loop import BEHIND_MS, FirePump
 from raftsched.dispatch.ports import OnResult
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import OutcomeUnknown
@@ -34,8 +34,8 @@ def small(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(fire_ahead, "FULL", FULL)
     monkeypatch.setattr(fire_ahead, "STEP_ROWS", STEP_ROWS)
     monkeypatch.setattr(fire_ahead, "CHUNK_ROWS", 100)
-    monkeypatch.setattr(fire_pump, "FIRE_LIMIT", FIRE_LIMIT)
-    monkeypatch.setattr(fire_pump, "READY_ENOUGH", FULL // 2)
+    monkeypatch.setattr(fire_loop, "FIRE_LIMIT", FIRE_LIMIT)
+    monkeypatch.setattr(fire_loop, "READY_ENOUGH", FULL // 2)
 
 
 class Pumped:
@@ -143,7 +143,7 @@ def test_another_lane_of_the_same_tenant_gets_past_a_backlog(tmp_path: Path, lev
 
 
 def test_a_second_backlog_keeps_its_turns_while_fire_rests(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(fire_pump, "READY_ENOUGH_SHARED", 500)
+    monkeypatch.setattr(fire_loop, "READY_ENOUGH_SHARED", 500)
     node.create(3_000, due_ms=START_MS)
     second = node.create(400, due_ms=START_MS + 1_000, handler="other")
     pumped = Pumped(node)
@@ -166,7 +166,7 @@ def test_all_that_is_behind_fires_in_the_end(node: Node) -> None:
 
 
 def test_where_there_is_one_lane_nothing_is_looked_at(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(fire_pump, "READY_ENOUGH", 80)
+    monkeypatch.setattr(fire_loop, "READY_ENOUGH", 80)
     node.create(1_000, due_ms=START_MS)
     pumped = Pumped(node)
     session = node.open_session(ttl_ms=3_600_000)

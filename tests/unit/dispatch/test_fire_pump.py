@@ -1,6 +1,6 @@
 """When due rows are fired."""
 
-from raftsched.dispatch.fire_pump import CLOCK_BEHIND_WAIT_S, READY_ENOUGH, READY_ENOUGH_SHARED, FirePump
+from raftsched.dispatch.fire_loop import CLOCK_BEHIND_WAIT_S, READY_ENOUGH, READY_ENOUGH_SHARED, FirePump
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import OutcomeUnknown
 from raftsched.state.results import Fired, Rejected

@@ -4,8 +4,8 @@ from collections import deque
 
 import pytest
 
+from raftsched.dispatch.lease_loop import PAYLOAD_BYTES_LIMIT
 from raftsched.dispatch.lease_pace import SMALLEST_ALLOWANCE_BYTES, LeasePace
-from raftsched.dispatch.lease_pump import PAYLOAD_BYTES_LIMIT
 from raftsched.state.results import Leased
 from raftsched.v1 import worker_pb2
 from tests.unit.dispatch.stream_support import Setup, hello

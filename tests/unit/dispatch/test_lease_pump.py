@@ -2,7 +2,7 @@
 
 import pytest
 
-from raftsched.dispatch.lease_pump import (
+from raftsched.dispatch.lease_loop import (
     EMPTY_WAIT_S,
     ENOUGH_FOR_ALL,
     LEASE_LIMIT,

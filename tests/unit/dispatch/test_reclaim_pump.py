@@ -4,7 +4,7 @@ import logging
 
 import pytest
 
-from raftsched.dispatch.reclaim_pump import (
+from raftsched.dispatch.reclaim_loop import (
     FAILED_WAIT_S,
     IDLE_WAIT_S,
     LONGEST_PASS_WAIT_S,

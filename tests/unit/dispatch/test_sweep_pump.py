@@ -2,7 +2,7 @@
 
 import pytest
 
-from raftsched.dispatch.sweep_pump import FAILED_WAIT_S, LEAST_PAUSE_S, LOOKING_WAIT_S, SweepPump
+from raftsched.dispatch.sweep_loop import FAILED_WAIT_S, LEAST_PAUSE_S, LOOKING_WAIT_S, SweepPump
 from raftsched.model.errors import NoQuorum
 from raftsched.state.results import Reclaimed, Rejected, Result
 from tests.unit.dispatch.support import ManualClock, Submitted, Views

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from raftsched.dispatch.tick_pump import (
+from raftsched.dispatch.tick_loop import (
     AT_ONCE,
     JOBS_PER_MS,
     REPLACE_EACH_MS,

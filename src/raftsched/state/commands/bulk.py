@@ -1,6 +1,6 @@
 """Bulk actions: CreateBulkAction, CancelBulkAction, and BulkStep, which changes a few of an action's items.
 
-The leader searches for the items (dispatch/bulk_pump.py), so replicas never evaluate a filter. Each item is changed by
+The leader searches for the items (dispatch/bulk_loop.py), so replicas never evaluate a filter. Each item is changed by
 the function of the single command. The action's position is in the store, so any leader continues it.
 """
 

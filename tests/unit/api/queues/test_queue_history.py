@@ -10,7 +10,7 @@ from raftsched.client import Client, JobSpec, NodeTooOld, QueueNotFound, QueueOu
 from raftsched.dispatch.pending import OnResult
 from raftsched.internal.v1.command_pb2 import Command
 from raftsched.model import levels
-from raftsched.node.timings_pump import EVERY_S, TimingsPump
+from raftsched.node.timings_loop import EVERY_S, TimingsPump
 from raftsched.state.queries import outlook
 from tests.unit.api.desk import Desk
 from tests.unit.api.support import LocalCore, running_api

@@ -1,6 +1,6 @@
 """The leader's pump of bulk actions, stepped by hand."""
 
-from raftsched.dispatch import bulk_pump
+from raftsched.dispatch import bulk_loop
 from raftsched.dispatch.pending import OnResult
 from raftsched.internal.v1 import command_pb2
 from tests.unit.api.support import Api
@@ -13,7 +13,7 @@ class Leader:
         self.core = core = api.core
         self.now_s = 0.0
         self.proposed: list[tuple[command_pb2.Command, OnResult]] = []
-        self.pump = bulk_pump.BulkPump(
+        self.pump = bulk_loop.BulkPump(
             machine=core.machine, submit=self.submit, clock=self, refusal_of_work=core.refusal_of_work
         )
 

@@ -24,7 +24,7 @@ from raftsched.client import (
     WorkflowSpec,
 )
 from raftsched.client.errors import DisksNearlyFull
-from raftsched.dispatch import bulk_pump
+from raftsched.dispatch import bulk_loop
 from raftsched.state.commands import bulk
 from tests.unit.api.apply.ensure_support import expire, run_all
 from tests.unit.api.search.bulk_leader import Leader
@@ -153,12 +153,12 @@ async def test_actions_take_turns_and_a_cancel_voids_the_step_under_way(api: Api
 async def test_a_replay_waits_for_workers_and_for_room(
     api: Api, client: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(bulk_pump, "BACKLOG", 10)
+    monkeypatch.setattr(bulk_loop, "BACKLOG", 10)
     session = await make_dead(api, client, ["a"] * 600)
     await client.create_bulk_action(REPLAY, all=True)
     leader = Leader(api)
     assert [leader.step(), leader.step()] == [True, False]
-    leader.now_s += bulk_pump.LONGEST_HOLD_S
+    leader.now_s += bulk_loop.LONGEST_HOLD_S
     assert [leader.step(), leader.step()] == [True, False]
     api.core.succeed(api.core.lease(session))
     api.core.takes_work = False

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from raftsched.dispatch.ports import OnResult
-from raftsched.dispatch.tick_pump import REPLACE_EACH_MS, REPLACE_MARGIN_MS, TickPump
+from raftsched.dispatch.tick_loop import REPLACE_EACH_MS, REPLACE_MARGIN_MS, TickPump
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.instants import TickSearch
 from raftsched.model.recurrence import CronSchedule, Fold, Gap

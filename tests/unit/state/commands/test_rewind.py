@@ -9,7 +9,7 @@ from google.protobuf.duration_pb2 import Duration
 from raftsched.api.jobs.convert import create_jobs_command
 from raftsched.api.jobs.messages import job_message, timestamp
 from raftsched.api.jobs.update import update_command
-from raftsched.dispatch.tick_pump import TickPump
+from raftsched.dispatch.tick_loop import TickPump
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import ClockUnsure
 from raftsched.model.limits import DAY_MS, HOUR_MS, YEAR_MS
