@@ -5,8 +5,8 @@ from multiprocessing.synchronize import Event
 from pathlib import Path
 
 import pytest
-from raftsched.cli.node.data_directory import claimed
 
+from raftsched.cli.node.data_directory import claimed
 from raftsched.cli.printing.exit_codes import Failure
 from raftsched.node import identity
 from tests.waiting import DEADLINE_S
