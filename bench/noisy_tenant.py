@@ -20,8 +20,8 @@ from typing import Any
 from bench.apply_hot_path import NODE, QUEUE, START_MS
 from bench.support.measure import spread_ms
 from bench.support.single_machine import Bench, ack, profile
-from raftsched.dispatch.fire_loop import FirePump
-from raftsched.dispatch.lease_loop import LeasePump
+from raftsched.dispatch.fire_loop import FireLoop
+from raftsched.dispatch.lease_loop import LeaseLoop
 from raftsched.dispatch.ports import OnResult
 from raftsched.internal.v1 import command_pb2
 from raftsched.state.results import Leased
@@ -68,14 +68,14 @@ class Run:
         self._clock = clock
         bench.do(command_pb2.AssignShards(owners=[NODE] * 32))
         session = bench.open_session()
-        self._fire = FirePump(
+        self._fire = FireLoop(
             node_id=NODE,
             machine=bench.machine,
             submit=self._submit,
             clock=clock,
             served_queues=lambda: (QUEUE,),
         )
-        self._lease = LeasePump(machine=bench.machine, submit=self._submit, clock=clock)
+        self._lease = LeaseLoop(machine=bench.machine, submit=self._submit, clock=clock)
         self._lease.open(1, session, [QUEUE], self._on_leased)
         self._credit = CREDIT
         # (when the handler ends, what it holds)

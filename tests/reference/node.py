@@ -65,8 +65,8 @@ class Node(LocalCore):
         super().__init__(path)
         self.path = path
         self._monotonic_s = 0.0
-        self._bulk = bulk_loop.BulkPump(self.machine, self._propose, self, refusal_of_work=lambda: None)
-        self._fire = fire_loop.FirePump(
+        self._bulk = bulk_loop.BulkLoop(self.machine, self._propose, self, refusal_of_work=lambda: None)
+        self._fire = fire_loop.FireLoop(
             node_id=1, machine=self.machine, submit=self._propose, clock=self, served_queues=self.machine.served_queues
         )
         gate = CoreGate(self)

@@ -37,7 +37,7 @@ class _Replay:
     stepped_s: float
 
 
-class BulkPump:
+class BulkLoop:
     """Stepped at least once a second while this node leads. Replays wait while there is a `refusal_of_work`."""
 
     def __init__(
@@ -54,7 +54,7 @@ class BulkPump:
         self._replays: dict[int, _Replay] = {}
 
     def step(self, now_s: float) -> float | None:
-        """Proposes a step of the next action in turn. Returns as FirePump.step."""
+        """Proposes a step of the next action in turn. Returns as FireLoop.step."""
         if self._in_flight or self._idle_at_index == self._machine.applied_index:
             return None
         if now_s < self._not_before_s:

@@ -26,7 +26,7 @@ CLOCK_BEHIND_WAIT_S = 0.01
 BEHIND_MS = 100
 
 
-class FirePump:
+class FireLoop:
     """`served_queues` gives the queues that some live worker of the cluster serves."""
 
     def __init__(

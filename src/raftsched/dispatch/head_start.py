@@ -4,7 +4,7 @@ The three commands then share a log entry, and the job starts after one round to
 guess costs two commands that find nothing: the pumps still see to the job.
 """
 
-from raftsched.dispatch.lease_loop import LeasePump
+from raftsched.dispatch.lease_loop import LeaseLoop
 from raftsched.dispatch.ports import Clock, MachineViews, Submit
 from raftsched.internal.v1 import command_pb2
 from raftsched.state.results import Result
@@ -14,11 +14,11 @@ from raftsched.store import keys
 class HeadStart:
     """One job at a time gets it. While creates overlap, the pumps' batches are cheaper."""
 
-    def __init__(self, machine: MachineViews, submit: Submit, clock: Clock, lease_pump: LeasePump) -> None:
+    def __init__(self, machine: MachineViews, submit: Submit, clock: Clock, lease_loop: LeaseLoop) -> None:
         self._machine = machine
         self._submit = submit
         self._clock = clock
-        self._lease_pump = lease_pump
+        self._lease_loop = lease_loop
         self._in_flight = False
 
     def follow(self, command: command_pb2.Command) -> None:
@@ -32,7 +32,7 @@ class HeadStart:
         profile = command_pb2.Profile.FromString(create.profiles[job.profile])
         if self._machine.ready_by_queue.get(profile.queue):
             return
-        if lease := self._lease_pump.lease_for(profile.queue, profile.handler, profile.namespace):
+        if lease := self._lease_loop.lease_for(profile.queue, profile.handler, profile.namespace):
             self._in_flight = True
             # The job's shard follows from its id, which is not known yet.
             fire = command_pb2.Fire(shards=range(keys.SHARDS), limit=1)

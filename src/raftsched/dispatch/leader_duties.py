@@ -8,10 +8,10 @@ from collections.abc import Mapping
 from typing import Protocol
 
 from raftsched.dispatch.ports import Clock, Submit
-from raftsched.dispatch.reclaim_loop import ReclaimPump, ReclaimViews
+from raftsched.dispatch.reclaim_loop import ReclaimLoop, ReclaimViews
 from raftsched.dispatch.shards import assign_shards, worth_moving
-from raftsched.dispatch.sweep_loop import SweepPump, SweepViews
-from raftsched.dispatch.tick_loop import TickPump, TickViews
+from raftsched.dispatch.sweep_loop import SweepLoop, SweepViews
+from raftsched.dispatch.tick_loop import TickLoop, TickViews
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.retention import RetentionSettings
 from raftsched.model.zones import TZDATA, ZoneData
@@ -59,9 +59,9 @@ class LeaderDuties:
         self._announce_at_s: float | None = None
         self._tick_in_flight = False
         self._tick_not_before_s = 0.0
-        self._ticks = TickPump(machine=machine, submit=submit, clock=clock, on_result=self.review_now, zones=zones)
-        self._reclaim = ReclaimPump(machine=machine, submit=submit, clock=clock, settings=retention)
-        self._sweep = SweepPump(machine=machine, submit=submit, clock=clock)
+        self._ticks = TickLoop(machine=machine, submit=submit, clock=clock, on_result=self.review_now, zones=zones)
+        self._reclaim = ReclaimLoop(machine=machine, submit=submit, clock=clock, settings=retention)
+        self._sweep = SweepLoop(machine=machine, submit=submit, clock=clock)
         self._assigning = False
         self._reviewed_s = NEVER_S
         # Looked up once per applied entry.
@@ -91,7 +91,7 @@ class LeaderDuties:
         self._submit(command_pb2.Command(leader_started=started), 1, on_result, timeout_s=3600.0)
 
     def step(self, live_nodes: Mapping[int, int]) -> float | None:
-        """Proposes due commands. `live_nodes`: workers' credit at each node in contact. Returns as FirePump.step."""
+        """Proposes due commands. `live_nodes`: workers' credit at each node in contact. Returns as FireLoop.step."""
         now_s = self._clock.monotonic()
         if not self._started:
             # Nothing may expire before LeaderStarted has set the grace.

@@ -86,7 +86,7 @@ class _Crew:
     refill_wait_s: float = 0.0
 
 
-class LeasePump:
+class LeaseLoop:
     """One Lease under way per stream; credit that came in meanwhile goes into the next."""
 
     def __init__(self, *, machine: MachineViews, submit: Submit, clock: Clock) -> None:
@@ -167,7 +167,7 @@ class LeasePump:
                     crew.ask_from_s = now_s if is_first else now_s + OTHERS_FIRST_S
 
     def step(self) -> float | None:
-        """Proposes Leases for ready executions that nobody has asked for yet. Returns as FirePump.step."""
+        """Proposes Leases for ready executions that nobody has asked for yet. Returns as FireLoop.step."""
         self._review()
         ready = self._machine.ready_by_queue
         waits_s = [0.0] if self._unreviewed else []

@@ -41,7 +41,7 @@ class ReclaimViews(MachineViews, Protocol):
     def reclaim_is_due(self, settings: RetentionSettings, now_ms: int) -> bool: ...
 
 
-class ReclaimPump:
+class ReclaimLoop:
     """Stepped while this node leads."""
 
     def __init__(self, *, machine: ReclaimViews, submit: Submit, clock: Clock, settings: RetentionSettings) -> None:
@@ -57,7 +57,7 @@ class ReclaimPump:
         self._is_over_quota = False
 
     def step(self, now_s: float) -> float | None:
-        """Proposes the next step if it is time. Returns as FirePump.step."""
+        """Proposes the next step if it is time. Returns as FireLoop.step."""
         self._watch_dead_letters()
         if self._in_flight:
             return None

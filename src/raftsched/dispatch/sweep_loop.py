@@ -30,7 +30,7 @@ class SweepViews(Protocol):
     def sweep_is_due(self) -> bool: ...
 
 
-class SweepPump:
+class SweepLoop:
     """Stepped at least once a second while this node leads."""
 
     def __init__(self, *, machine: SweepViews, submit: Submit, clock: Clock) -> None:
@@ -43,7 +43,7 @@ class SweepPump:
         self._removed = 0
 
     def step(self, now_s: float) -> float | None:
-        """Proposes the next step if it is time. Returns as FirePump.step."""
+        """Proposes the next step if it is time. Returns as FireLoop.step."""
         if now_s < self._not_before_s:
             return self._not_before_s - now_s
         if not self._in_flight and self._machine.sweep_is_due():

@@ -65,7 +65,7 @@ class TickViews(MachineViews, Protocol):
     def find_calendar(self, namespace: str, name: str) -> bytes | None: ...
 
 
-class TickPump:
+class TickLoop:
     """`on_result` is called when there may be more to do at once. `zones`: by whose rules clocks change."""
 
     def __init__(

@@ -10,7 +10,7 @@ from typing import ParamSpec, Protocol
 
 from raftsched.dispatch.failure_log import FailureLog
 from raftsched.dispatch.lease_encoding import lease_batch
-from raftsched.dispatch.lease_loop import LeasePump
+from raftsched.dispatch.lease_loop import LeaseLoop
 from raftsched.dispatch.lease_pace import LeasePace
 from raftsched.dispatch.worker_hub import WorkerHub, cancel_message
 from raftsched.dispatch.worker_messages import (
@@ -72,7 +72,7 @@ class StreamCore(Protocol):
     """A stream's view of the core thread; all of it is called on the loop."""
 
     @property
-    def lease_pump(self) -> LeasePump: ...
+    def lease_loop(self) -> LeaseLoop: ...
 
     @property
     def level(self) -> int: ...
@@ -164,7 +164,7 @@ class WorkerStream:
             self.session = await self._open_session(hello)
         self._hub.add(self)
         session, queues, handlers = self.session, tuple(hello.queues), frozenset(hello.handlers)
-        self._core.post(lambda: self._core.lease_pump.open(self._id, session, queues, self._on_leased, handlers))
+        self._core.post(lambda: self._core.lease_loop.open(self._id, session, queues, self._on_leased, handlers))
         settings = self._settings
         if hello.sends_receipts:
             self._pace = LeasePace(settings.heartbeat_interval_ms / 1000)
@@ -216,7 +216,7 @@ class WorkerStream:
         self._failure_log.end_period()
         if self.session:
             self._hub.remove(self)
-            self._core.post(lambda: self._core.lease_pump.close(self._id))
+            self._core.post(lambda: self._core.lease_loop.close(self._id))
             logger.info("worker disconnected", extra={"worker": self.worker, "session": self.session})
 
     async def handle(self, message: worker_pb2.WorkerMessage) -> None:
@@ -312,11 +312,11 @@ class WorkerStream:
             self._held_credit = total
             return
         self._held_credit = 0
-        self._core.post(lambda: self._core.lease_pump.credit(self._id, total))
+        self._core.post(lambda: self._core.lease_loop.credit(self._id, total))
 
     def _withdraw(self, total: int) -> None:
         self._held_credit = min(self._held_credit, total)
-        self._core.post(lambda: self._core.lease_pump.withdraw(self._id, total))
+        self._core.post(lambda: self._core.lease_loop.withdraw(self._id, total))
 
     def _settle(
         self,
@@ -440,7 +440,7 @@ class WorkerStream:
 
     def _follow_pace(self) -> None:
         if self._pace is not None:
-            self._core.lease_pump.limit_payloads(self._id, self._pace.room_bytes)
+            self._core.lease_loop.limit_payloads(self._id, self._pace.room_bytes)
 
     def _send_lease(self, leased: Leased, wants_receipt: bool) -> None:
         if execution_log.isEnabledFor(logging.DEBUG):

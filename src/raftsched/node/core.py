@@ -16,7 +16,7 @@ from functools import partial
 from typing import Protocol, TypeVar
 
 from raftsched.dispatch.cluster_view import ClusterView
-from raftsched.dispatch.lease_loop import LeasePump
+from raftsched.dispatch.lease_loop import LeaseLoop
 from raftsched.dispatch.pending import OnResult
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
@@ -125,8 +125,8 @@ class Core:
         return self.machine.level
 
     @property
-    def lease_pump(self) -> LeasePump:
-        return self._engine.lease_pump
+    def lease_loop(self) -> LeaseLoop:
+        return self._engine.lease_loop
 
     def wall_ms(self) -> int:
         """The time of day by the cluster's clocks, never behind the replicated one. Raises ClockUnsure."""

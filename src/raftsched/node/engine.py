@@ -7,18 +7,18 @@ import logging
 from collections.abc import Callable
 from dataclasses import replace
 
-from raftsched.dispatch.bulk_loop import BulkPump
+from raftsched.dispatch.bulk_loop import BulkLoop
 from raftsched.dispatch.cluster_view import ClusterView
-from raftsched.dispatch.fire_loop import FirePump
+from raftsched.dispatch.fire_loop import FireLoop
 from raftsched.dispatch.head_start import HeadStart
 from raftsched.dispatch.leader_duties import LeaderDuties
-from raftsched.dispatch.lease_loop import LeasePump
+from raftsched.dispatch.lease_loop import LeaseLoop
 from raftsched.dispatch.pending import OnResult, PendingTable
 from raftsched.internal.v1 import command_pb2, report_pb2
 from raftsched.model.errors import NodeDiverged, NodeDraining, NoQuorum
 from raftsched.model.levels import LEVEL_2
 from raftsched.node import damage_note
-from raftsched.node.alerts.alert_loop import AlertPump
+from raftsched.node.alerts.alert_loop import AlertLoop
 from raftsched.node.chores import Chores
 from raftsched.node.clock_keeper import ClockKeeper
 from raftsched.node.cluster_clock import ClusterClock
@@ -32,7 +32,7 @@ from raftsched.node.peer_notes import PeerNotes
 from raftsched.node.readiness import Readiness
 from raftsched.node.reports import ReportSchedule
 from raftsched.node.status_warnings import warnings_of
-from raftsched.node.timings_loop import TimingsPump
+from raftsched.node.timings_loop import TimingsLoop
 from raftsched.node.upgrade import Upgrade
 from raftsched.node.verification import Verifications
 from raftsched.node.verify_timer import VerifyTimer
@@ -139,9 +139,9 @@ class Engine:
         # Request numbers start at random, whatever the clock says: entries of earlier processes may be applied again.
         first_request = 1 + outside.rng.getrandbits(REQUEST_BITS)
         self._pending = PendingTable(node_id=config.node_id, first_request=first_request, propose=self.replica.propose)
-        self.lease_pump = LeasePump(machine=self.machine, submit=self.submit, clock=self.clock)
-        self._head_start = HeadStart(self.machine, self.submit, self.clock, self.lease_pump)
-        self._fire_pump = FirePump(
+        self.lease_loop = LeaseLoop(machine=self.machine, submit=self.submit, clock=self.clock)
+        self._head_start = HeadStart(self.machine, self.submit, self.clock, self.lease_loop)
+        self._fire_loop = FireLoop(
             node_id=config.node_id,
             machine=self.machine,
             submit=self.submit,
@@ -156,7 +156,7 @@ class Engine:
             session_grace_ms=config.session_ttl_ms,
             retention=config.retention,
         )
-        self._bulk_pump = BulkPump(self.machine, self.submit, self.clock, refusal_of_work=self.disk_watch.refusal)
+        self._bulk_loop = BulkLoop(self.machine, self.submit, self.clock, refusal_of_work=self.disk_watch.refusal)
         self._upgrade = Upgrade(
             replace(outside.release, holds=config.upgrade_hold),
             machine=self.machine,
@@ -164,10 +164,10 @@ class Engine:
             transport=outside.transport,
             alarm_after_s=config.upgrade_alarm_after_ms / 1000,
         )
-        self._alerts = AlertPump(
+        self._alerts = AlertLoop(
             config, self.machine, self.submit, self.clock, self.view, self.disk_watch.refusal, self.credential_status
         )
-        self._timings = TimingsPump(self.machine, self.submit, first_batch=first_request)
+        self._timings = TimingsLoop(self.machine, self.submit, first_batch=first_request)
         self._clock_keeper = ClockKeeper(self.clock, self.machine, self.replica)
         self._reports = ReportSchedule(
             config.node_id, leader=lambda: self.replica.leader_id, send_alone=outside.transport.send_report
@@ -192,7 +192,7 @@ class Engine:
         self._follow_leadership()
         now_s = self.clock.monotonic()
         if not self._draining:
-            waits += self._fire_pump.step(), self.lease_pump.step()
+            waits += self._fire_loop.step(), self.lease_loop.step()
         waits.append(self._chores.step(now_s, is_busy=applied_index < self.replica.last_log_index))
         alarm_s = self._pending.step(now_s)
         waits.append(None if alarm_s is None else max(0.0, alarm_s - now_s))
@@ -209,7 +209,7 @@ class Engine:
         self._timings.step(now_s, is_draining=self._draining)
         if self.replica.is_leader:
             self._verify_timer.step(now_s)
-            waits += self._bulk_pump.step(now_s), self._duties.step(self._live_nodes(now_s))
+            waits += self._bulk_loop.step(now_s), self._duties.step(self._live_nodes(now_s))
         waits.append(max(0.0, self._reports.next_overdue_s - now_s))
         return min(wait for wait in waits if wait is not None)
 
@@ -262,7 +262,7 @@ class Engine:
     def drain(self) -> None:
         """Fires and leases nothing more, hands leadership over; work under way goes on."""
         self._draining = True
-        self.lease_pump.stop()
+        self.lease_loop.stop()
         self.replica.transfer_leadership(None)
 
     def close(self, *, commit: bool) -> None:
@@ -290,7 +290,7 @@ class Engine:
         if effects.results and not self._pending.is_of_this_process(effects.results[-1][0]):
             # An earlier life of this node may have proposed the timings of this entry.
             self.machine.tally.timings.take()
-        self.lease_pump.applied(own=any(not isinstance(result, Leased) for _, result in effects.results))
+        self.lease_loop.applied(own=any(not isinstance(result, Leased) for _, result in effects.results))
         for ended in effects.leases_ended:
             self._listener.lease_ended(ended)
         for relayed in effects.cancels_relayed:
@@ -301,7 +301,7 @@ class Engine:
     def _give_back_orphan(self, result: Result) -> None:
         """A command that had been proposed twice was applied twice: the second lease is given back."""
         if isinstance(result, Leased) and result.executions:
-            self.lease_pump.give_back(result)
+            self.lease_loop.give_back(result)
         elif isinstance(result, SessionOpened):
             close = command_pb2.CloseSession(session=result.session)
             self.submit(command_pb2.Command(close_session=close), 1, lambda _result: None)
@@ -404,7 +404,7 @@ class Engine:
     @property
     def _dispatch_capacity(self) -> int:
         """Workers go on giving credit while a node drains, but it fires and leases nothing: its shards are to go."""
-        return 0 if self._draining else self.lease_pump.capacity
+        return 0 if self._draining else self.lease_loop.capacity
 
     # --- status -----------------------------------------------------------------------------------------------------
 

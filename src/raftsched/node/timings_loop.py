@@ -14,7 +14,7 @@ EVERY_S = 5.0
 _TIMEOUT_S = 60.0
 
 
-class TimingsPump:
+class TimingsLoop:
     """Stepped on every node. `first_batch` must be far from the batches of other nodes and earlier lives."""
 
     def __init__(self, machine: Machine, submit: Submit, first_batch: int) -> None:

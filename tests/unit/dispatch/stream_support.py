@@ -2,7 +2,7 @@
 
 from collections.abc import Callable
 
-from raftsched.dispatch.lease_loop import LeasePump
+from raftsched.dispatch.lease_loop import LeaseLoop
 from raftsched.dispatch.worker_hub import WorkerHub
 from raftsched.dispatch.worker_stream import WorkerSettings, WorkerStream
 from raftsched.internal.v1 import command_pb2
@@ -27,7 +27,7 @@ class LoopOnlyCore:
     def __init__(self) -> None:
         self.views = Views(ready_by_queue={"default": 10})
         self.pump_submitted = Submitted()
-        self.lease_pump = LeasePump(machine=self.views, submit=self.pump_submitted, clock=ManualClock())
+        self.lease_loop = LeaseLoop(machine=self.views, submit=self.pump_submitted, clock=ManualClock())
         self.submitted = Submitted()
         self.sessions = {7}
         self.level = 1

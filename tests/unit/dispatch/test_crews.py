@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from raftsched.dispatch import fire_loop
-from raftsched.dispatch.lease_loop import LeasePump
+from raftsched.dispatch.lease_loop import LeaseLoop
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import OutcomeUnknown
 from raftsched.state.results import Leased, Rejected
@@ -22,8 +22,8 @@ class Pumps:
         self.node, self.clock, self.submitted = node, ManualClock(wall=node.now_ms), Submitted()
         self.granted: list[Leased] = []
         node.do(command_pb2.AssignShards(owners=[1] * keys.SHARDS))
-        self.lease = LeasePump(machine=node.machine, submit=self.submitted, clock=self.clock)
-        self.fire = fire_loop.FirePump(
+        self.lease = LeaseLoop(machine=node.machine, submit=self.submitted, clock=self.clock)
+        self.fire = fire_loop.FireLoop(
             node_id=1,
             machine=node.machine,
             submit=self.submitted,

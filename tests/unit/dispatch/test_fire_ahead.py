@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from raftsched.dispatch import fire_ahead, fire_loop
 from raftsched.dispatch.fire_ahead import LOOK_BACK_MS, PASS_EVERY_S
-from raftsched.dispatch.fire_loop import BEHIND_MS, FirePump
+from raftsched.dispatch.fire_loop import BEHIND_MS, FireLoop
 from raftsched.dispatch.ports import OnResult
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import OutcomeUnknown
@@ -50,7 +50,7 @@ class Pumped:
         self.lose_next = False
         node.do(command_pb2.AssignShards(owners=[node.node_id] * keys.SHARDS))
         node.open_session()
-        self.pump = FirePump(
+        self.pump = FireLoop(
             node_id=node.node_id,
             machine=node.machine,
             submit=self._submit,

@@ -1,15 +1,15 @@
 """When due rows are fired."""
 
-from raftsched.dispatch.fire_loop import CLOCK_BEHIND_WAIT_S, READY_ENOUGH, READY_ENOUGH_SHARED, FirePump
+from raftsched.dispatch.fire_loop import CLOCK_BEHIND_WAIT_S, READY_ENOUGH, READY_ENOUGH_SHARED, FireLoop
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import OutcomeUnknown
 from raftsched.state.results import Fired, Rejected
 from tests.unit.dispatch.support import ManualClock, Submitted, Views
 
 
-def make(views: Views, *served: str) -> tuple[FirePump, Submitted, ManualClock]:
+def make(views: Views, *served: str) -> tuple[FireLoop, Submitted, ManualClock]:
     submitted, clock = Submitted(), ManualClock()
-    pump = FirePump(node_id=1, machine=views, submit=submitted, clock=clock, served_queues=lambda: served)
+    pump = FireLoop(node_id=1, machine=views, submit=submitted, clock=clock, served_queues=lambda: served)
     return pump, submitted, clock
 
 

@@ -27,8 +27,8 @@ def granted(engine: Engine) -> list[Leased]:
     opened = answer_to(engine, command_pb2.Command(open_session=session))
     assert isinstance(opened, SessionOpened)
     leases: list[Leased] = []
-    engine.lease_pump.open(1, opened.session, [QUEUE], leases.append)
-    engine.lease_pump.credit(1, 10)
+    engine.lease_loop.open(1, opened.session, [QUEUE], leases.append)
+    engine.lease_loop.credit(1, 10)
     return leases
 
 
@@ -73,8 +73,8 @@ def test_the_lease_goes_to_a_worker_of_the_jobs_namespace(engine: Engine) -> Non
         session = command_pb2.OpenSession(worker="w", queues=[QUEUE], ttl_ms=60_000, namespace=namespace)
         opened = answer_to(engine, command_pb2.Command(open_session=session))
         assert isinstance(opened, SessionOpened)
-        engine.lease_pump.open(stream, opened.session, [QUEUE], granted.append)
-        engine.lease_pump.credit(stream, 10)
+        engine.lease_loop.open(stream, opened.session, [QUEUE], granted.append)
+        engine.lease_loop.credit(stream, 10)
     create(engine, namespace="shop")
     assert (len(leases["bank"]), len(leases["shop"])) == (0, 1)
     assert create(engine, namespace="unserved")[0] == 1

@@ -40,7 +40,7 @@ def test_batches_fill_the_line_and_arrive_within_a_heartbeat(bytes_per_s: float,
 @pytest.mark.parametrize("sends_receipts", [True, False])
 async def test_only_a_worker_that_sends_receipts_is_waited_for(sends_receipts: bool) -> None:
     setup, first = Setup(), hello()
-    pump, submitted = setup.core.lease_pump, setup.core.pump_submitted
+    pump, submitted = setup.core.lease_loop, setup.core.pump_submitted
     first.hello.sends_receipts = sends_receipts
     await setup.stream.hello(first)
     await setup.stream.handle(worker_pb2.WorkerMessage(credit=worker_pb2.Credit(total=10)))

@@ -10,7 +10,7 @@ from raftsched.dispatch.lease_loop import (
     OTHERS_FIRST_S,
     REFILL_WAIT_S,
     STREAMS_AT_ONCE,
-    LeasePump,
+    LeaseLoop,
 )
 from raftsched.model.errors import OutcomeUnknown
 from raftsched.state.results import Leased, Rejected
@@ -26,7 +26,7 @@ class Setup:
     def __init__(self, ready: int = 10_000) -> None:
         self.views = Views(ready_by_queue={"default": ready})
         self.submitted, self.clock = Submitted(), ManualClock()
-        self.pump = LeasePump(machine=self.views, submit=self.submitted, clock=self.clock)
+        self.pump = LeaseLoop(machine=self.views, submit=self.submitted, clock=self.clock)
         self.granted: list[Leased] = []
         self.pump.open(1, 7, ["default"], self.granted.append)
 

@@ -11,7 +11,7 @@ from raftsched.dispatch.reclaim_loop import (
     LOOKING_WAIT_S,
     PASS_WAIT_S,
     REMOVING_WAIT_S,
-    ReclaimPump,
+    ReclaimLoop,
 )
 from raftsched.model.errors import InvalidField, NoQuorum
 from raftsched.model.retention import RetentionSettings
@@ -24,7 +24,7 @@ SETTINGS = RetentionSettings(age_ms=5_000, executions=7, request_id_age_ms=9_000
 class Bench:
     def __init__(self) -> None:
         self.machine, self.submitted, self.clock = Views(reclaim_due=True), Submitted(), ManualClock()
-        self.pump = ReclaimPump(machine=self.machine, submit=self.submitted, clock=self.clock, settings=SETTINGS)
+        self.pump = ReclaimLoop(machine=self.machine, submit=self.submitted, clock=self.clock, settings=SETTINGS)
 
     def step(self) -> float | None:
         return self.pump.step(self.clock.now_s)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from raftsched.dispatch.sweep_loop import FAILED_WAIT_S, LEAST_PAUSE_S, LOOKING_WAIT_S, SweepPump
+from raftsched.dispatch.sweep_loop import FAILED_WAIT_S, LEAST_PAUSE_S, LOOKING_WAIT_S, SweepLoop
 from raftsched.model.errors import NoQuorum
 from raftsched.state.results import Reclaimed, Rejected, Result
 from tests.unit.dispatch.support import ManualClock, Submitted, Views
@@ -10,7 +10,7 @@ from tests.unit.dispatch.support import ManualClock, Submitted, Views
 
 def pause_after(results: list[Result]) -> float | None:
     clock, submitted = ManualClock(), Submitted()
-    pump = SweepPump(machine=Views(sweep_due=True), submit=submitted, clock=clock)
+    pump = SweepLoop(machine=Views(sweep_due=True), submit=submitted, clock=clock)
     for result in results:
         clock.now_s += LEAST_PAUSE_S
         pump.step(clock.now_s)
@@ -22,7 +22,7 @@ def pause_after(results: list[Result]) -> float | None:
 
 def test_nothing_is_proposed_while_no_sweep_is_due() -> None:
     clock, submitted = ManualClock(), Submitted()
-    assert SweepPump(machine=Views(), submit=submitted, clock=clock).step(clock.now_s + LEAST_PAUSE_S) is None
+    assert SweepLoop(machine=Views(), submit=submitted, clock=clock).step(clock.now_s + LEAST_PAUSE_S) is None
     assert not submitted.commands
 
 

@@ -10,7 +10,7 @@ from raftsched.dispatch.tick_loop import (
     REPLACE_EACH_MS,
     REPLACE_MARGIN_MS,
     SEARCH_AGAIN_S,
-    TickPump,
+    TickLoop,
 )
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.instants import SEARCH_MAX
@@ -39,7 +39,7 @@ class Setup:
         self.views, self.submitted, self.clock = views, Submitted(), ManualClock()
         self.more = 0
         given = {"zones": zones} if zones is not None else {}
-        self.pump = TickPump(machine=views, submit=self.submitted, clock=self.clock, on_result=self._on_result, **given)
+        self.pump = TickLoop(machine=views, submit=self.submitted, clock=self.clock, on_result=self._on_result, **given)
 
     def _on_result(self) -> None:
         self.more += 1
@@ -82,7 +82,7 @@ def test_of_very_many_short_schedules_a_part_is_looked_at_in_one_step(
     need = TickTables.need
     monkeypatch.setattr(TickTables, "need", lambda tables, number: looked_at.append(number) or need(tables, number))
     clock, submitted = ManualClock(wall=START_MS + MINUTE_MS), Submitted()
-    TickPump(machine=node.machine, submit=submitted, clock=clock, on_result=lambda: None).step()
+    TickLoop(machine=node.machine, submit=submitted, clock=clock, on_result=lambda: None).step()
     assert len(submitted.commands) == AT_ONCE
     assert len(looked_at) < 1_000
     node.machine.close()
@@ -189,7 +189,7 @@ def test_jobs_that_are_gone_do_not_put_off_new_ticks(tmp_path: Path) -> None:
     create.schedules[0].rules.time_zone_database = "2000a"
     node.do(create)
     clock, submitted = ManualClock(wall=node.now_ms), Submitted()
-    TickPump(machine=node.machine, submit=submitted, clock=clock, on_result=lambda: None).step()
+    TickLoop(machine=node.machine, submit=submitted, clock=clock, on_result=lambda: None).step()
     after_ms = {command.replace_ticks.after_ms for command in submitted.commands if command.HasField("replace_ticks")}
     assert after_ms == {node.now_ms + REPLACE_MARGIN_MS + REPLACE_EACH_MS}
     node.machine.close()

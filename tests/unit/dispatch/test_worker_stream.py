@@ -219,7 +219,7 @@ async def test_a_renewal_that_is_lost_is_not_answered(setup: Setup) -> None:
 
 async def test_credit_is_leased_and_the_block_is_sent_in_columns(setup: Setup) -> None:
     await setup.stream.handle(WorkerMessage(credit=worker_pb2.Credit(total=2)))
-    setup.core.lease_pump.step()
+    setup.core.lease_loop.step()
     setup.core.pump_submitted.answer(Leased(7, 9, [5, 6], [1, 2], [10, 20], [1, 2], [1, 3], [b"", b"x"], kinds=KINDS))
     (message,) = setup.sent()
     assert message is not None
@@ -231,7 +231,7 @@ async def test_credit_is_leased_and_the_block_is_sent_in_columns(setup: Setup) -
 
 async def test_columns_that_say_nothing_stay_empty(setup: Setup) -> None:
     await setup.stream.handle(WorkerMessage(credit=worker_pb2.Credit(total=2)))
-    setup.core.lease_pump.step()
+    setup.core.lease_loop.step()
     setup.core.pump_submitted.answer(Leased(7, 9, [5, 6], [1, 2], [10, 20], [1, 1], [3, 3], kinds=KINDS))
     (message,) = setup.sent()
     assert message is not None
@@ -351,7 +351,7 @@ async def test_a_worker_that_does_not_read_is_refused(setup: Setup, monkeypatch:
 async def test_a_closed_stream_gets_no_more_leases_and_is_not_found_any_more(setup: Setup) -> None:
     await setup.stream.handle(WorkerMessage(credit=worker_pb2.Credit(total=2)))
     setup.stream.closed()
-    setup.core.lease_pump.step()
+    setup.core.lease_loop.step()
     assert setup.core.pump_submitted.commands == []
     assert setup.hub.stream_count == 0
 
@@ -384,11 +384,11 @@ async def test_credit_waits_while_much_is_unread_and_counts_once_it_is_read(
     for _ in range(2):
         setup.stream.send(ServerMessage())
     await setup.stream.handle(WorkerMessage(credit=worker_pb2.Credit(total=2)))
-    setup.core.lease_pump.step()
+    setup.core.lease_loop.step()
     assert setup.core.pump_submitted.commands == []
     setup.stream.outbox.get_nowait()
     setup.stream.written()
-    setup.core.lease_pump.step()
+    setup.core.lease_loop.step()
     assert setup.core.pump_submitted.commands[0].lease.limit == 2
 
 

@@ -53,8 +53,8 @@ def test_what_was_leased_before_a_crash_is_not_taken_back_when_the_log_is_applie
     )
     assert isinstance(opened, SessionOpened)
     granted: list[Leased] = []
-    engine.lease_pump.open(1, opened.session, [QUEUE], granted.append)
-    engine.lease_pump.credit(1, 10)
+    engine.lease_loop.open(1, opened.session, [QUEUE], granted.append)
+    engine.lease_loop.credit(1, 10)
     answer_to(engine, command_pb2.Command(create_jobs=create_command(3, due_ms=engine.clock.wall_ms())))
     run_until(engine, lambda: sum(len(leased.executions) for leased in granted) == 3)
     last = engine.machine.applied_index
@@ -79,8 +79,8 @@ def test_a_backlog_that_a_limit_holds_back_is_left_alone_until_there_is_room(tmp
     limit = command_pb2.PutLimit(scope=limit_pb2.LIMIT_SCOPE_TENANT, name="t", concurrency=1)
     answer_to(engine, command_pb2.Command(put_limit=limit))
     granted: list[Leased] = []
-    engine.lease_pump.open(1, opened.session, [QUEUE], granted.append)
-    engine.lease_pump.credit(1, 10)
+    engine.lease_loop.open(1, opened.session, [QUEUE], granted.append)
+    engine.lease_loop.credit(1, 10)
     create = create_command(50, due_ms=engine.clock.wall_ms(), tenant="t")
     answer_to(engine, command_pb2.Command(create_jobs=create))
     for number in range(1, 4):
@@ -103,11 +103,11 @@ def test_a_backlog_that_a_limit_holds_back_is_left_alone_until_there_is_room(tmp
 def test_a_node_that_drains_does_not_count_for_dispatch_though_workers_go_on_giving_credit(tmp_path: Path) -> None:
     engine = open_engine(tmp_path)
     engine._reports.follow_members([1, 2])
-    engine.lease_pump.open(1, 7, [QUEUE], lambda _leased: None)
-    engine.lease_pump.credit(1, 10)
+    engine.lease_loop.open(1, 7, [QUEUE], lambda _leased: None)
+    engine.lease_loop.credit(1, 10)
     assert report_pb2.NodeReport.FromString(engine._report_for(2)).worker_credit == 10
     engine.drain()
-    engine.lease_pump.credit(1, 20)
+    engine.lease_loop.credit(1, 20)
     engine._reports.report_at_once()
     assert report_pb2.NodeReport.FromString(engine._report_for(2)).worker_credit == 0
     engine.close(commit=True)
@@ -213,8 +213,8 @@ def test_a_job_that_is_due_is_fired_and_leased_without_waiting_for_a_timer(tmp_p
     )
     assert isinstance(opened, SessionOpened)
     granted: list[Leased] = []
-    engine.lease_pump.open(1, opened.session, [QUEUE], granted.append)
-    engine.lease_pump.credit(1, 1)
+    engine.lease_loop.open(1, opened.session, [QUEUE], granted.append)
+    engine.lease_loop.credit(1, 1)
     engine.submit(
         command_pb2.Command(create_jobs=create_command(due_ms=engine.machine.now_ms)), 1, lambda _result: None
     )

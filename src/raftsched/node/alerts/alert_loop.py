@@ -23,7 +23,7 @@ BUSY_PAUSE_S = 0.05
 _SUMMARIES_A_REPORT = 100
 
 
-class AlertPump:
+class AlertLoop:
     """Stepped on every node. `refusal` says why new work is refused, if it is."""
 
     def __init__(

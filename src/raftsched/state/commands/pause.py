@@ -58,7 +58,7 @@ def pause_job(context: ApplyContext, command: command_pb2.PauseJob) -> JobChange
         if command.note:
             _note_again(context, job_key, command.note)
         return JobChanged(command.job)
-    if held_work.is_held(context, job_key):
+    if held_work.is_paused(context, job_key):
         return JobChanged(command.job)
     if is_pausable(context, job_row) or _has_queue(context, job_key, job_row):
         _pause(context, job_key, job_row, command.note)
@@ -98,7 +98,7 @@ def resume_job(context: ApplyContext, command: command_pb2.ResumeJob) -> JobChan
     """
     job_key, job_row = job_lookup.find(context, command.job)
     if job_row[rows.JOB_STATE] not in rows.PAUSED_STATES:
-        if held_work.is_held(context, job_key):
+        if held_work.is_paused(context, job_key):
             _release_replaced(context, job_key)
             overlap.release_waiting(context, job_key)
         elif _is_over(context, job_row):

@@ -82,7 +82,9 @@ def _is_held_by_pause(context: ApplyContext, job_key: bytes) -> bool:
     if context.level < levels.LEVEL_3:
         return False
     workflow = holds.workflow_of(context, job_key)
-    return held_work.is_held(context, job_key) or bool(workflow and workflows.has_only_paused_steps(context, workflow))
+    return held_work.is_paused(context, job_key) or bool(
+        workflow and workflows.has_only_paused_steps(context, workflow)
+    )
 
 
 def _pause_anew(context: ApplyContext, job_key: bytes) -> None:

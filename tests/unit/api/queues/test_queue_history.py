@@ -10,18 +10,18 @@ from raftsched.client import Client, JobSpec, NodeTooOld, QueueNotFound, QueueOu
 from raftsched.dispatch.pending import OnResult
 from raftsched.internal.v1.command_pb2 import Command
 from raftsched.model import levels
-from raftsched.node.timings_loop import EVERY_S, TimingsPump
+from raftsched.node.timings_loop import EVERY_S, TimingsLoop
 from raftsched.state.queries import outlook
 from tests.unit.api.desk import Desk
 from tests.unit.api.support import LocalCore, running_api
 
 
-def pump_of(core: LocalCore) -> TimingsPump:
+def pump_of(core: LocalCore) -> TimingsLoop:
     def submit(command: Command, ops: int, on_result: OnResult, *, timeout_s: float = 5.0) -> None:
         assert ops > 0 < timeout_s
         on_result(core.apply(command))
 
-    return TimingsPump(core.machine, submit, first_batch=1)
+    return TimingsLoop(core.machine, submit, first_batch=1)
 
 
 async def test_a_history_holds_outcomes_waits_and_durations(desk: Desk) -> None:

@@ -13,7 +13,7 @@ class Leader:
         self.core = core = api.core
         self.now_s = 0.0
         self.proposed: list[tuple[command_pb2.Command, OnResult]] = []
-        self.pump = bulk_loop.BulkPump(
+        self.pump = bulk_loop.BulkLoop(
             machine=core.machine, submit=self.submit, clock=self, refusal_of_work=core.refusal_of_work
         )
 

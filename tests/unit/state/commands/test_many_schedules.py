@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from raftsched.dispatch.ports import OnResult
-from raftsched.dispatch.tick_loop import REPLACE_EACH_MS, REPLACE_MARGIN_MS, TickPump
+from raftsched.dispatch.tick_loop import REPLACE_EACH_MS, REPLACE_MARGIN_MS, TickLoop
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.instants import TickSearch
 from raftsched.model.recurrence import CronSchedule, Fold, Gap
@@ -83,7 +83,7 @@ class Leader:
     def __init__(self, node: Node, zones: ZoneData = TZDATA) -> None:
         self._node = node
         self._zones = zones
-        self._pump = TickPump(machine=node.machine, submit=self, clock=self, on_result=lambda: None, zones=zones)
+        self._pump = TickLoop(machine=node.machine, submit=self, clock=self, on_result=lambda: None, zones=zones)
 
     def wall_ms(self) -> int:
         return self._node.now_ms

@@ -9,7 +9,7 @@ from google.protobuf.duration_pb2 import Duration
 from raftsched.api.jobs.convert import create_jobs_command
 from raftsched.api.jobs.messages import job_message, timestamp
 from raftsched.api.jobs.update import update_command
-from raftsched.dispatch.tick_loop import TickPump
+from raftsched.dispatch.tick_loop import TickLoop
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import ClockUnsure
 from raftsched.model.limits import DAY_MS, HOUR_MS, YEAR_MS
@@ -52,7 +52,7 @@ def run_every(node: Node, job: int, minutes: int) -> None:
 
 def work(node: Node) -> None:
     """Does all that a leader and a worker have to do at this moment."""
-    pump = TickPump(
+    pump = TickLoop(
         machine=node.machine,
         submit=lambda command, _ops, on_result: on_result(node.do(command)),
         clock=ManualClock(wall=node.now_ms),

@@ -86,7 +86,7 @@ def test_neither_store_nor_memory_grows_with_names_that_come_and_go(node: Node) 
         sweep(node, 25)
         assert not interned(node)
         assert not node.machine.ready_by_queue
-        # A node's TimingsPump takes these every few seconds.
+        # A node's TimingsLoop takes these every few seconds.
         node.machine.tally.timings.take()
         sizes.append((len(node.table("meta")), items_in(node.machine, set())))
     assert set(sizes[6:]) <= set(sizes[:6])

@@ -100,7 +100,7 @@ def _is_paused(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
     writer = context.writer
     if job_row[rows.JOB_STATE] != rows.JOB_COMPLETED or context.level < levels.LEVEL_3:
         return job_row[rows.JOB_STATE] == rows.JOB_PAUSED
-    if held_work.is_held(context, job_key):
+    if held_work.is_paused(context, job_key):
         return True
     if any(row[rows.JOB_STATE] in rows.PAUSED_STATES for _, row in heirs.present(context, job_key)):
         return True

@@ -13,7 +13,11 @@ from raftsched.store.writer import has_so_many
 
 def hold(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
     """Returns whether the job is COMPLETED and has work to hold."""
-    if context.level < levels.LEVEL_3 or job_row[rows.JOB_STATE] != rows.JOB_COMPLETED or not _owes(context, job_key):
+    if (
+        context.level < levels.LEVEL_3
+        or job_row[rows.JOB_STATE] != rows.JOB_COMPLETED
+        or not _has_pending_work(context, job_key)
+    ):
         return False
     mark(context, job_key)
     return True
@@ -21,26 +25,26 @@ def hold(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
 
 def mark(context: ApplyContext, job_key: bytes) -> None:
     """Pauses a COMPLETED job, whether or not it has work."""
-    if context.level >= levels.LEVEL_3 and not is_held(context, job_key):
+    if context.level >= levels.LEVEL_3 and not is_paused(context, job_key):
         context.writer.put(context.tables.extras, _key(job_key), keys.pack_id(context.now_ms))
 
 
-def is_held(context: ApplyContext, job_key: bytes) -> bool:
+def is_paused(context: ApplyContext, job_key: bytes) -> bool:
     return context.writer.get(context.tables.extras, _key(job_key)) is not None
 
 
 def release(context: ApplyContext, job_key: bytes) -> bool:
     """Returns whether the job was held."""
-    return is_held(context, job_key) and context.writer.delete(context.tables.extras, _key(job_key))
+    return is_paused(context, job_key) and context.writer.delete(context.tables.extras, _key(job_key))
 
 
 def release_if_idle(context: ApplyContext, job_key: bytes) -> None:
     """Call when an occurrence has left the overlap queue, or a backfill has ended."""
-    if is_held(context, job_key) and not _owes(context, job_key):
+    if is_paused(context, job_key) and not _has_pending_work(context, job_key):
         release(context, job_key)
 
 
-def _owes(context: ApplyContext, job_key: bytes) -> bool:
+def _has_pending_work(context: ApplyContext, job_key: bytes) -> bool:
     has_queue = has_so_many(context.writer, context.tables.extras, keys.extra(job_key, keys.EXTRA_WAITING), 1)
     return has_queue or bool(running_backfills(context.writer, job_key))
 

@@ -58,7 +58,7 @@ def earlier_holders(context: ApplyContext, job_key: bytes) -> list[tuple[bytes, 
 
 def has_queue(context: ApplyContext, job_key: bytes) -> bool:
     """Whether occurrences may wait without an execution of the job before them: those of an heir, or held ones."""
-    may_wait = job_key in context.heirs or held_work.is_held(context, job_key)
+    may_wait = job_key in context.heirs or held_work.is_paused(context, job_key)
     return may_wait and overlap_queue.holds(context, job_key, 1)
 
 

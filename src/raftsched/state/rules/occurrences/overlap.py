@@ -109,7 +109,7 @@ def start_waiting(context: ApplyContext, job_key: bytes) -> None:
     if job_row is None or job_row[rows.JOB_STATE] in (rows.JOB_PAUSED, rows.JOB_HELD, rows.JOB_CANCELLED):
         return
     settings = context.catalog.profile(job_row[rows.JOB_PROFILE])
-    while (first := overlap_queue.of_job(context, job_key, 1)) and not held_work.is_held(context, job_key):
+    while (first := overlap_queue.of_job(context, job_key, 1)) and not held_work.is_paused(context, job_key):
         (occurrence,) = first
         overlap_queue.remove(context, job_key, occurrence.place)
         if start_deadline.is_over(context, settings, occurrence.scheduled_for_ms, occurrence.cause):
