@@ -14,7 +14,7 @@ from raftsched.state.commands.create import apply_create_jobs
 from raftsched.state.commands.put_limit import apply_delete_limit, apply_put_limit
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Ensured
-from raftsched.state.rules.jobs import declarations, held_work
+from raftsched.state.rules.jobs import completed_pause, declarations
 from raftsched.state.rules.jobs import lookup as job_lookup
 from raftsched.state.rules.occurrences import skipped
 from raftsched.store import id_columns, keys, rows
@@ -140,7 +140,7 @@ def pause_new(context: ApplyContext, change: command_pb2.Ensure, created: Sequen
         if _state(context, created[paused.job]) != rows.JOB_COMPLETED:
             pause.pause_job(context, command_pb2.PauseJob(job=created[paused.job], note=paused.note))
         else:
-            held_work.mark(context, keys.pack_id(created[paused.job]))
+            completed_pause.mark(context, keys.pack_id(created[paused.job]))
 
 
 def _complete_ended(context: ApplyContext, change: command_pb2.Ensure, created: Sequence[int]) -> None:

@@ -12,7 +12,7 @@ from raftsched.state.results import JobChanged
 from raftsched.state.rules.executions.transitions import IS_TERMINAL
 from raftsched.state.rules.firing import due_place
 from raftsched.state.rules.graphs import holds
-from raftsched.state.rules.jobs import held_work, retired
+from raftsched.state.rules.jobs import completed_pause, retired
 from raftsched.state.rules.jobs import lookup as job_lookup
 from raftsched.state.rules.occurrences import catch_up, heirs, overlap, overlap_queue
 from raftsched.store import keys, rows
@@ -58,14 +58,14 @@ def pause_job(context: ApplyContext, command: command_pb2.PauseJob) -> JobChange
         if command.note:
             _note_again(context, job_key, command.note)
         return JobChanged(command.job)
-    if held_work.is_paused(context, job_key):
+    if completed_pause.is_paused(context, job_key):
         return JobChanged(command.job)
     if is_pausable(context, job_row) or _has_queue(context, job_key, job_row):
         _pause(context, job_key, job_row, command.note)
-    elif not held_work.hold(context, job_key, job_row):
+    elif not completed_pause.hold(context, job_key, job_row):
         raise JobStateForbids("no occurrence of the job is to come that could be paused", job=str(command.job))
     for earlier in _replaced_by(context, job_key):
-        held_work.hold(context, *earlier)
+        completed_pause.hold(context, *earlier)
     return JobChanged(command.job)
 
 
@@ -98,7 +98,7 @@ def resume_job(context: ApplyContext, command: command_pb2.ResumeJob) -> JobChan
     """
     job_key, job_row = job_lookup.find(context, command.job)
     if job_row[rows.JOB_STATE] not in rows.PAUSED_STATES:
-        if held_work.is_paused(context, job_key):
+        if completed_pause.is_paused(context, job_key):
             _release_replaced(context, job_key)
             overlap.release_waiting(context, job_key)
         elif _is_over(context, job_row):

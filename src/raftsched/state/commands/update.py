@@ -13,7 +13,7 @@ from raftsched.state.rules.firing import backfills, due_place, fire_singly
 from raftsched.state.rules.graphs import holds, workflows
 from raftsched.state.rules.jobs import checks as job_checks
 from raftsched.state.rules.jobs import columns as job_columns
-from raftsched.state.rules.jobs import declarations, held_work, new_jobs, retired
+from raftsched.state.rules.jobs import completed_pause, declarations, new_jobs, retired
 from raftsched.state.rules.jobs import lookup as job_lookup
 from raftsched.state.rules.occurrences import catch_up, overlap, skipped, unfinished
 from raftsched.state.rules.occurrences.ticks_had import settled_until_ms
@@ -72,7 +72,7 @@ def apply_update_job(context: ApplyContext, command: command_pb2.UpdateJob) -> J
         context.writer.delete(context.tables.extras, keys.extra(job_key, keys.EXTRA_RUNS))
         _take_name(context, job_key, job_row, profile.message.namespace)
         if stays_paused:
-            held_work.release(context, job_key)
+            completed_pause.release(context, job_key)
             _pause_anew(context, job_key)
     return JobChanged(command.job)
 
@@ -82,7 +82,7 @@ def _is_held_by_pause(context: ApplyContext, job_key: bytes) -> bool:
     if context.level < levels.LEVEL_3:
         return False
     workflow = holds.workflow_of(context, job_key)
-    return held_work.is_paused(context, job_key) or bool(
+    return completed_pause.is_paused(context, job_key) or bool(
         workflow and workflows.has_only_paused_steps(context, workflow)
     )
 
@@ -93,7 +93,7 @@ def _pause_anew(context: ApplyContext, job_key: bytes) -> None:
     if pause.is_pausable(context, job_row):
         pause.pause_job(context, command_pb2.PauseJob(job=keys.unpack_id(job_key)))
     else:
-        held_work.hold(context, job_key, job_row)
+        completed_pause.hold(context, job_key, job_row)
 
 
 def check_update(context: ApplyContext, command: command_pb2.UpdateJob) -> None:

@@ -13,7 +13,7 @@ from raftsched.state.context import ApplyContext
 from raftsched.state.memory.ended_executions import EndedExecutions
 from raftsched.state.rules.executions.revoke import revoke
 from raftsched.state.rules.graphs import handover, holds
-from raftsched.state.rules.jobs import declarations, held_work, retired
+from raftsched.state.rules.jobs import completed_pause, declarations, retired
 from raftsched.state.rules.occurrences import heirs, overlap, unfinished
 from raftsched.store import keys, rows
 from raftsched.store.jobs import declared_keys, leaving
@@ -109,7 +109,7 @@ def follow_ends(context: ApplyContext, ended: EndedExecutions, _status: Executio
 def _act(context: ApplyContext, walk: command_pb2.Walk, job_key: bytes, job_row: bytes) -> None:
     job, state = keys.unpack_id(job_key), job_row[rows.JOB_STATE]
     if walk.action == command_pb2.WALK_ACTION_PAUSE:
-        held_work.hold(context, job_key, job_row)
+        completed_pause.hold(context, job_key, job_row)
         if pause.is_pausable(context, job_row) or state in rows.PAUSED_STATES:
             pause.pause_job(context, command_pb2.PauseJob(job=job, note=walk.note))
     elif walk.action == command_pb2.WALK_ACTION_RESUME:

@@ -7,7 +7,7 @@ from raftsched.model.limits import JITTER_MAX_MS
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.firing.backfills import chunks, end, pass_over, pass_over_until
 from raftsched.state.rules.graphs import holds, workflows
-from raftsched.state.rules.jobs import held_work
+from raftsched.state.rules.jobs import completed_pause
 from raftsched.state.rules.occurrences import heirs, overlap
 from raftsched.store import keys, rows
 from raftsched.store.jobs import declared_keys
@@ -100,7 +100,7 @@ def _is_paused(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
     writer = context.writer
     if job_row[rows.JOB_STATE] != rows.JOB_COMPLETED or context.level < levels.LEVEL_3:
         return job_row[rows.JOB_STATE] == rows.JOB_PAUSED
-    if held_work.is_paused(context, job_key):
+    if completed_pause.is_paused(context, job_key):
         return True
     if any(row[rows.JOB_STATE] in rows.PAUSED_STATES for _, row in heirs.present(context, job_key)):
         return True

@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 from raftsched.state.context import ApplyContext
-from raftsched.state.rules.jobs import held_work, retired
+from raftsched.state.rules.jobs import completed_pause, retired
 from raftsched.store import id_columns, keys
 from raftsched.store.jobs.backfill_rows import (
     BackfillRow,
@@ -30,7 +30,7 @@ def end(context: ApplyContext, number: int, row: BackfillRow, state: int) -> Non
     context.writer.delete(context.tables.deadlines, keys.deadline(keys.BACKFILL, row.next_ms, number))
     ended = replace(row, state=state, next_ms=0, search=0)
     context.writer.put(context.tables.backfills, backfill_key(number), ended.pack())
-    held_work.release_if_idle(context, keys.pack_id(row.job))
+    completed_pause.release_if_idle(context, keys.pack_id(row.job))
     retired.wake_drain(context, keys.pack_id(row.job))
 
 

@@ -6,7 +6,7 @@ The link between the two lasts until the earlier job is cancelled. From level 3 
 from collections.abc import Iterable
 
 from raftsched.state.context import ApplyContext
-from raftsched.state.rules.jobs import held_work
+from raftsched.state.rules.jobs import completed_pause
 from raftsched.state.rules.occurrences import overlap_queue, unfinished
 from raftsched.store import keys
 from raftsched.store.jobs import declared_keys, leaving, namesakes
@@ -58,7 +58,7 @@ def earlier_holders(context: ApplyContext, job_key: bytes) -> list[tuple[bytes, 
 
 def has_queue(context: ApplyContext, job_key: bytes) -> bool:
     """Whether occurrences may wait without an execution of the job before them: those of an heir, or held ones."""
-    may_wait = job_key in context.heirs or held_work.is_paused(context, job_key)
+    may_wait = job_key in context.heirs or completed_pause.is_paused(context, job_key)
     return may_wait and overlap_queue.holds(context, job_key, 1)
 
 

@@ -14,7 +14,7 @@ from raftsched.state.rules.executions import payload_types
 from raftsched.state.rules.executions.revoke import revoke
 from raftsched.state.rules.executions.transitions import IS_TERMINAL
 from raftsched.state.rules.firing.spawn import spawn
-from raftsched.state.rules.jobs import held_work
+from raftsched.state.rules.jobs import completed_pause
 from raftsched.state.rules.occurrences import heirs, overlap_queue, skipped, start_deadline, unfinished
 from raftsched.store import keys, rows
 from raftsched.store.jobs.graph_rows import Work, WorkKind
@@ -109,7 +109,7 @@ def start_waiting(context: ApplyContext, job_key: bytes) -> None:
     if job_row is None or job_row[rows.JOB_STATE] in (rows.JOB_PAUSED, rows.JOB_HELD, rows.JOB_CANCELLED):
         return
     settings = context.catalog.profile(job_row[rows.JOB_PROFILE])
-    while (first := overlap_queue.of_job(context, job_key, 1)) and not held_work.is_paused(context, job_key):
+    while (first := overlap_queue.of_job(context, job_key, 1)) and not completed_pause.is_paused(context, job_key):
         (occurrence,) = first
         overlap_queue.remove(context, job_key, occurrence.place)
         if start_deadline.is_over(context, settings, occurrence.scheduled_for_ms, occurrence.cause):
@@ -131,7 +131,7 @@ def start_waiting(context: ApplyContext, job_key: bytes) -> None:
 
 def release_waiting(context: ApplyContext, job_key: bytes) -> bool:
     """Lets the held work of a COMPLETED job go on. Returns whether it was held."""
-    if was_held := held_work.release(context, job_key):
+    if was_held := completed_pause.release(context, job_key):
         start_waiting(context, job_key)
     return was_held
 

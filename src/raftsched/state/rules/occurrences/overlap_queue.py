@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 
 from raftsched.state.context import ApplyContext
-from raftsched.state.rules.jobs import held_work, retired
+from raftsched.state.rules.jobs import completed_pause, retired
 from raftsched.store import keys, rows
 from raftsched.store.writer import has_so_many
 
@@ -78,5 +78,5 @@ def add(
 def remove(context: ApplyContext, job_key: bytes, place: int) -> None:
     context.writer.delete(context.tables.extras, keys.extra_waiting(job_key, place))
     context.catalog.marks.user_left()
-    held_work.release_if_idle(context, job_key)
+    completed_pause.release_if_idle(context, job_key)
     retired.wake_drain(context, job_key)
