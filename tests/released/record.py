@@ -21,7 +21,7 @@ GOLDEN_TESTS = (
     "tests/unit/api/alerts/test_alert_service.py",
     "tests/unit/api/apply/test_apply.py",
     "tests/unit/api/audit/test_audit.py",
-    "tests/unit/api/search/test_bulk_service.py",
+    "tests/unit/api/bulk/test_bulk_service.py",
     "tests/unit/api/cluster/test_cluster_changes.py",
     "tests/unit/api/apply/test_ensure_job.py",
     "tests/unit/api/jobs/test_job_names.py",

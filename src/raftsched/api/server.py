@@ -17,6 +17,7 @@ from raftsched.api.access.service import AccessService
 from raftsched.api.alerts.service import AlertService
 from raftsched.api.apply.service import ApplyService
 from raftsched.api.audit.service import AuditService
+from raftsched.api.bulk.service import BulkService
 from raftsched.api.calls.interceptor import CallInterceptor
 from raftsched.api.cluster.service import ClusterService
 from raftsched.api.core_gate import CoreGate
@@ -31,7 +32,6 @@ from raftsched.api.queues.limit_service import LimitService
 from raftsched.api.queues.service import QueueService
 from raftsched.api.schedules.backfill_service import BackfillService
 from raftsched.api.schedules.calendar_service import CalendarService
-from raftsched.api.search.bulk_service import BulkService
 from raftsched.api.workflows.service import WorkflowService
 from raftsched.node.alerts.settings import AlertSettings
 from raftsched.node.auth_settings import AuthSettings

@@ -13,6 +13,7 @@ from google.protobuf.message import Message
 from raftsched.api.access.guard import Guard
 from raftsched.api.access.service import AccessService
 from raftsched.api.apply.service import ApplyService
+from raftsched.api.bulk.service import BulkService
 from raftsched.api.calls.unknown_fields import check_on_arrival
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.executions.dedup_service import DedupService
@@ -24,7 +25,6 @@ from raftsched.api.queues.limit_service import LimitService
 from raftsched.api.queues.service import QueueService
 from raftsched.api.schedules.backfill_service import BackfillService
 from raftsched.api.schedules.calendar_service import CalendarService
-from raftsched.api.search.bulk_service import BulkService
 from raftsched.api.workflows.service import WorkflowService
 from raftsched.dispatch.worker_hub import WorkerHub
 from raftsched.internal.v1 import command_pb2, peer_pb2

@@ -7,7 +7,7 @@ from click.testing import CliRunner, Result
 from raftsched.cli.main import main
 from raftsched.client import BulkKind, JobSpec, Role
 from tests.unit.api.access.support import Teams
-from tests.unit.api.search.bulk_leader import Leader
+from tests.unit.api.bulk.bulk_leader import Leader
 
 
 async def test_a_command_changes_a_job_by_its_id_alone(teams: Teams) -> None:

@@ -11,7 +11,7 @@ import pytest
 from raftsched.api.search import searching
 from raftsched.client import BulkKind, Client, JobOrder, JobSpec, Node, NodeTooOld, RaftschedError, WorkflowSpec
 from raftsched.model import levels
-from tests.unit.api.search.bulk_leader import Leader
+from tests.unit.api.bulk.bulk_leader import Leader
 from tests.unit.api.search.support import MINUTE, START, fail_next
 from tests.unit.api.support import Api, running_api
 from tests.unit.cli.conftest import CommandLine

@@ -6,12 +6,12 @@ from typing import Any
 
 import pytest
 
-from raftsched.api.search import bulk_service
+from raftsched.api.bulk import service
 from raftsched.client import BulkKind, CatchUpPolicy, ExecutionState, InvalidField, JitterMode, JobSpec, OverlapPolicy
 from raftsched.model.jitter import job_jitter_ms
 from raftsched.state.queries import backlogs
+from tests.unit.api.bulk.bulk_leader import Leader
 from tests.unit.api.desk import Desk
-from tests.unit.api.search.bulk_leader import Leader
 from tests.unit.api.support import Api
 
 CANCEL = BulkKind.CANCEL_EXECUTIONS
@@ -24,8 +24,8 @@ async def test_a_queue_is_emptied_while_fire_goes_on(
     api: Api, desk: Desk, monkeypatch: pytest.MonkeyPatch, max_rows: int, fired: int, passes_due_jobs: bool
 ) -> None:
     monkeypatch.setattr(backlogs, "MAX_ROWS", max_rows)
-    monkeypatch.setattr(bulk_service, "PREVIEW_TURNS", 2)
-    monkeypatch.setattr(bulk_service, "TURN_COST", 100)
+    monkeypatch.setattr(service, "PREVIEW_TURNS", 2)
+    monkeypatch.setattr(service, "TURN_COST", 100)
     client = desk.client
     await client.create_many([JobSpec("h", queue="mail"), JobSpec("h", queue="mail"), JobSpec("h")] * 200)
     later = await desk.create(queue="mail", delay=MINUTE)

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from raftsched.api.search import bulk_service
+from raftsched.api.bulk import service
 from raftsched.client import (
     BulkAction,
     BulkActionNotFound,
@@ -27,7 +27,7 @@ from raftsched.client.errors import DisksNearlyFull
 from raftsched.dispatch import bulk_loop
 from raftsched.state.commands import bulk
 from tests.unit.api.apply.ensure_support import expire, run_all
-from tests.unit.api.search.bulk_leader import Leader
+from tests.unit.api.bulk.bulk_leader import Leader
 from tests.unit.api.support import Api
 
 REPLAY = BulkKind.REPLAY_DEAD_LETTERS
@@ -61,8 +61,8 @@ async def finish(api: Api, client: Client, action: BulkAction) -> BulkAction:
 async def test_a_replay_takes_each_match_once_and_oldest_first_though_all_die_again(
     api: Api, client: Client, every: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(bulk_service, "PREVIEW_TURNS", 2)
-    monkeypatch.setattr(bulk_service, "TURN_COST", 100)
+    monkeypatch.setattr(service, "PREVIEW_TURNS", 2)
+    monkeypatch.setattr(service, "TURN_COST", 100)
     session = await make_dead(api, client, ["other" if number % every else "mail" for number in range(900)])
     letters = [one async for one in client.dead_letters(linearizable=True)]
     wanted = sorted((one.execution.id, one.execution.job_id) for one in letters if one.handler == "mail")
