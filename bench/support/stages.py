@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 # From the innermost frame outwards, the first that is found here says the stage. Files that several stages share
-# (ready.py, writer.py) are not listed: they count to whoever called them, and so does native code.
+# (state/scheduler/ready.py, writer.py) are not listed: they count to whoever called them, and so does native code.
 _STAGES: Sequence[tuple[str, str]] = (
     (r"take_digest \(raftsched/store/writer\.py", "digest"),
     (r"\(raftsched/state/\w+/(graph\w*|instances|spawn)\.py", "starting dependents"),

@@ -29,9 +29,9 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model.limits import DAY_MS
 from raftsched.node.alerts.settings import AlertSettings
 from raftsched.state.commands import bulk
-from raftsched.state.memory import lanes
 from raftsched.state.results import Reclaimed, Result, SessionOpened
 from raftsched.state.rules.graphs import instances, work_list
+from raftsched.state.scheduler import lanes
 from raftsched.store import keys
 from tests.unit.api.support import LocalCore
 

@@ -2,7 +2,7 @@
 
 This file also runs in the environments of earlier releases, so it uses only what all of them have:
 `python -m tests.released.golden` reads logs from its input and writes them with that release's digests.
-Arguments such as `raftsched.state.memory.lanes.FULL=4` set constants first, as the simulator does.
+Arguments such as `raftsched.state.scheduler.lanes.FULL=4` set constants first, as the simulator does.
 """
 
 import base64

@@ -6,8 +6,8 @@ from unittest import mock
 import pytest
 
 from raftsched.dispatch.head_start import HeadStart
-from raftsched.state.memory.crews import Crews
-from raftsched.state.memory.ready import ReadyLanes
+from raftsched.state.scheduler.ready import ReadyLanes
+from raftsched.state.scheduler.worker_groups import Crews
 from tests.sim.faults.plan import FaultPlan
 from tests.sim.simulation import Settings, simulate
 from tests.sim.world.timeline import Violation

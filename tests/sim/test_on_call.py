@@ -2,7 +2,7 @@
 
 import pytest
 
-from raftsched.state.memory.queues import Queues
+from raftsched.state.scheduler.queues import Queues
 from raftsched.store.queues.queue_rows import QueuePauseRow
 from tests.sim.faults.plan import FaultPlan
 from tests.sim.simulation import Settings, Simulation, simulate

@@ -15,7 +15,7 @@ from collections import Counter
 from collections.abc import Sequence
 
 from raftsched.dispatch.ports import Clock, MachineViews
-from raftsched.state.memory.lanes import FULL
+from raftsched.state.scheduler.lanes import FULL
 from raftsched.store import keys
 
 # Rows looked at in one step: some 10 ms.

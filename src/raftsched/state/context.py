@@ -16,18 +16,18 @@ from raftsched.state.earlier.names import NameWriterOfLevel1
 from raftsched.state.memory.access import AccessBook
 from raftsched.state.memory.alerts import AlertBook
 from raftsched.state.memory.catalog import Catalog
-from raftsched.state.memory.crews import Crews
+from raftsched.state.memory.dependency_queue import GraphWork
 from raftsched.state.memory.ended_executions import EndedExecutions
 from raftsched.state.memory.feed import Feed
-from raftsched.state.memory.graph_inbox import GraphWork
-from raftsched.state.memory.limits import Limits
-from raftsched.state.memory.queues import Queues
-from raftsched.state.memory.ready import ReadyLanes
+from raftsched.state.memory.job_metrics import Tally
 from raftsched.state.memory.refusals import Refusals
-from raftsched.state.memory.suspects import Suspects
-from raftsched.state.memory.tally import Tally
 from raftsched.state.memory.ticks import TickTables
 from raftsched.state.results import Effects
+from raftsched.state.scheduler.limits import Limits
+from raftsched.state.scheduler.queues import Queues
+from raftsched.state.scheduler.ready import ReadyLanes
+from raftsched.state.scheduler.suspects import Suspects
+from raftsched.state.scheduler.worker_groups import Crews
 from raftsched.store import keys, rows
 from raftsched.store.environment import Store, level_of
 from raftsched.store.executions.table import Executions

@@ -35,8 +35,8 @@ from raftsched.state.commands.table import DATED, END_FOLLOWERS, function_of
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.access import AccessBook
 from raftsched.state.memory.catalog import decode_profile
+from raftsched.state.memory.job_metrics import Tally
 from raftsched.state.memory.refusals import is_refusal
-from raftsched.state.memory.tally import Tally
 from raftsched.state.memory.ticks import ScheduleNeed
 from raftsched.state.results import Effects, Rejected, Result
 from raftsched.state.rules.alerts.immediate import raise_and_resolve

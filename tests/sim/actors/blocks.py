@@ -5,7 +5,7 @@ from contextlib import contextmanager
 from unittest import mock
 
 from raftsched.dispatch import fire_ahead, fire_loop
-from raftsched.state.memory import lanes
+from raftsched.state.scheduler import lanes
 from raftsched.v1 import worker_pb2
 from tests.sim.actors import handlers, worker
 from tests.sim.actors.holdings import Result, report_message

@@ -17,11 +17,11 @@ from raftsched.raft import log_records
 from raftsched.raft.log import RaftLog
 from raftsched.state.commands import cancel, dedup, retention, settle, table, update
 from raftsched.state.context import ApplyContext
-from raftsched.state.memory import limits
 from raftsched.state.results import CancelNeedsWorker, JobCancelled
 from raftsched.state.rules.firing import due
 from raftsched.state.rules.graphs import dependents
 from raftsched.state.rules.requests import idempotency_keys
+from raftsched.state.scheduler import limits
 from raftsched.store import keys
 from raftsched.store.executions import groups
 from raftsched.store.jobs.graph_rows import Ended

@@ -12,7 +12,7 @@ from raftsched.model.retention import RetentionSettings
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.commands import fire, restamp, retention, update
 from raftsched.state.context import ApplyContext
-from raftsched.state.memory import catalog, tick_rules
+from raftsched.state.memory import catalog, tick_versions
 from raftsched.state.rules.executions.transitions import IS_TERMINAL
 from raftsched.state.rules.firing import due
 from raftsched.state.rules.firing.due import Taken
@@ -130,7 +130,7 @@ SCHEDULE_BUGS = (
     Bug(
         "deletes calendars in use",
         "the look at who uses a calendar removed",
-        lambda: mock.patch.object(tick_rules.TableRules, "is_calendar_used", return_value=False),
+        lambda: mock.patch.object(tick_versions.TableRules, "is_calendar_used", return_value=False),
         ("which is not there", "there is no calendar"),
         (),
         client_pause_s=(0.02, 0.1),
@@ -140,7 +140,7 @@ SCHEDULE_BUGS = (
     Bug(
         "keeps ticks that are gone",
         "a calendar changes, and ticks are not evaluated anew",
-        _patched(tick_rules.TableRules, "calendar_changed"),
+        _patched(tick_versions.TableRules, "calendar_changed"),
         "ticks by its calendars of",
         (),
         client_pause_s=(0.05, 0.3),

@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
-from raftsched.state.memory.limits import key_slot, slots_of
+from raftsched.state.scheduler.limits import key_slot, slots_of
 from raftsched.store import rows
 from raftsched.store.queues import limit_rows
 from tests.sim.world.timeline import Violation

@@ -6,8 +6,8 @@ from contextlib import AbstractContextManager, ExitStack, contextmanager
 from unittest import mock
 
 from raftsched.dispatch import fire_ahead, fire_loop, sweep_loop
-from raftsched.state.memory import lanes, mixed_lanes, ready
 from raftsched.state.rules.firing import fire_order
+from raftsched.state.scheduler import lanes, mixed_lanes, ready
 
 # Whose jobs come in bursts, under a limit of one at a time.
 TENANT = "c"

@@ -15,8 +15,8 @@ from raftsched.dispatch.fire_loop import BEHIND_MS, FireLoop
 from raftsched.dispatch.ports import OnResult
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import OutcomeUnknown
-from raftsched.state.memory import lanes
 from raftsched.state.results import Fired, LimitStored, Rejected
+from raftsched.state.scheduler import lanes
 from raftsched.store import keys
 from raftsched.v1 import limit_pb2
 from tests.unit.dispatch.support import ManualClock

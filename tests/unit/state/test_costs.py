@@ -14,9 +14,9 @@ from typing import Any
 import pytest
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.state.memory.lane_trees import Tree
-from raftsched.state.memory.limits import Limits
 from raftsched.state.results import Fired
+from raftsched.state.scheduler.lane_trees import Tree
+from raftsched.state.scheduler.limits import Limits
 from raftsched.store import keys
 from raftsched.v1 import limit_pb2
 from tests.unit.state.support.costs import PAGE_BYTES, count_calls, written_bytes

@@ -24,7 +24,7 @@ from raftsched.state.queries import bulk_search
 from raftsched.state.rules.graphs import work_list
 from raftsched.state.rules.jobs import bulk_actions
 from raftsched.store import id_columns, keys, rows
-from raftsched.store.records.census_rows import WATCH_LABEL, WATCH_VALUE
+from raftsched.store.records.stored_count_rows import WATCH_LABEL, WATCH_VALUE
 from raftsched.v1 import apply_pb2, bulk_pb2, job_pb2, worker_pb2, workflow_pb2
 from tests.unit.state.support.alerts import put_channel, put_rule, story
 from tests.unit.state.support.applications import drawn_application

@@ -6,9 +6,9 @@ from pathlib import Path
 import pytest
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.state.memory import lane_trees, mixed_lanes
-from raftsched.state.memory.lanes import Lanes
 from raftsched.state.results import Fired
+from raftsched.state.scheduler import lane_trees, mixed_lanes
+from raftsched.state.scheduler.lanes import Lanes
 from raftsched.store import id_columns, keys
 from raftsched.v1 import limit_pb2
 from tests.unit.state.support.machines import ALL_SHARDS, CANCELLED, MINUTE_MS, Node, create_command

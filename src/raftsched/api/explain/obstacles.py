@@ -11,8 +11,8 @@ from raftsched.model.handler_sets import Lack, lack_of, lack_words
 from raftsched.model.phrases import counted
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.memory.catalog import Profile
-from raftsched.state.memory.limits import handler_slot, key_slot, queue_slot, slots_of, tenant_slot
 from raftsched.state.queries.executions import ExecutionRecord, get_execution
+from raftsched.state.scheduler.limits import handler_slot, key_slot, queue_slot, slots_of, tenant_slot
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.environment import View
 from raftsched.store.executions.table import ExecutionReader

@@ -9,9 +9,9 @@ from raftsched.api.jobs.messages import optional_timestamp
 from raftsched.model.phrases import counted, listed, moment, rough_span, sentence
 from raftsched.state.machine import Machine
 from raftsched.state.memory.catalog import Profile, decode_profile
-from raftsched.state.memory.queues import QueueStats
 from raftsched.state.queries.backlogs import queue_figures
 from raftsched.state.queries.executions import get_execution
+from raftsched.state.scheduler.queues import QueueStats
 from raftsched.store import keys, rows
 from raftsched.store.environment import View
 from raftsched.store.jobs import leaving

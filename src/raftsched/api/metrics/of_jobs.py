@@ -8,14 +8,14 @@ from prometheus_client.core import Metric
 
 from raftsched.api.metrics.families import counters, gauge, gauges, histograms, largest
 from raftsched.model.meters import OTHER, Labels, Reader
-from raftsched.state.memory.limits import Limits
-from raftsched.state.memory.queues import QueueStats
-from raftsched.state.memory.tally import Tally
+from raftsched.state.memory.job_metrics import Tally
 from raftsched.state.queries import census, cluster
 from raftsched.state.queries.backlogs import QueueFigures
+from raftsched.state.scheduler.limits import Limits
+from raftsched.state.scheduler.queues import QueueStats
 from raftsched.store import keys
 from raftsched.store.environment import View
-from raftsched.store.records.census_rows import DEAD_COUNT, PAUSED_COUNT
+from raftsched.store.records.stored_count_rows import DEAD_COUNT, PAUSED_COUNT
 from raftsched.v1 import limit_pb2
 
 MOST_QUEUES = 30

@@ -16,14 +16,14 @@ from raftsched.api.search.paging import Listing, Paging, decode_text_token, enco
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels, limits
 from raftsched.model.errors import QueueNotFound
-from raftsched.state.memory.queue_meters import Flow
-from raftsched.state.memory.queues import QueueStats
 from raftsched.state.queries.backlogs import queue_figures
 from raftsched.state.queries.cluster import get_worker
 from raftsched.state.queries.outlook import count_retrying, count_scheduled
 from raftsched.state.queries.pages import PAGE_MAX_BYTES
 from raftsched.state.queries.queue_history import queue_history
 from raftsched.state.queries.queues import list_queues
+from raftsched.state.scheduler.queue_meters import Flow
+from raftsched.state.scheduler.queues import QueueStats
 from raftsched.store.environment import View
 from raftsched.store.queues.history_rows import STEP_MS, Figures
 from raftsched.v1 import queue_pb2, queue_pb2_grpc

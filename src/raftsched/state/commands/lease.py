@@ -11,7 +11,6 @@ from raftsched.model.suspicion import ALONE
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.commands.cancel import end_as_cancelled
 from raftsched.state.context import ApplyContext
-from raftsched.state.memory.ready import ReadyLanes
 from raftsched.state.results import Leased
 from raftsched.state.rules.executions import failures, lease_blocks, notes
 from raftsched.state.rules.executions.transitions import LEASE
@@ -19,6 +18,7 @@ from raftsched.state.rules.graphs import upstreams
 from raftsched.state.rules.occurrences import start_deadline
 from raftsched.state.rules.records import tallies, traces
 from raftsched.state.rules.row_budget import Budget
+from raftsched.state.scheduler.ready import ReadyLanes
 from raftsched.store import id_columns, rows
 from raftsched.store.executions import groups
 from raftsched.store.executions.groups import Group

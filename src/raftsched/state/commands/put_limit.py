@@ -6,9 +6,9 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits
 from raftsched.model.errors import InvalidField
 from raftsched.state.context import ApplyContext
-from raftsched.state.memory.limits import EXECUTION, content_at, handler_slot, queue_slot, tenant_slot
 from raftsched.state.results import Done, LimitStored
 from raftsched.state.rules.jobs import declarations
+from raftsched.state.scheduler.limits import EXECUTION, content_at, handler_slot, queue_slot, tenant_slot
 from raftsched.store import keys
 from raftsched.store.jobs import declared_keys
 from raftsched.store.jobs.declarations import limit_name

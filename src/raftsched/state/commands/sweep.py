@@ -17,8 +17,8 @@ import lmdb
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.state.context import ApplyContext
-from raftsched.state.memory.limits import handler_slot, queue_slot, tenant_slot
 from raftsched.state.results import Reclaimed
+from raftsched.state.scheduler.limits import handler_slot, queue_slot, tenant_slot
 from raftsched.store import keys, rows
 from raftsched.store.jobs.backfill_rows import BackfillRow, backfill_key
 from raftsched.store.meta import meta_keys, sweep_rows

@@ -16,7 +16,7 @@ from raftsched.model.errors import ImpossibleState, InvalidField
 from raftsched.model.jitter import job_jitter_ms
 from raftsched.model.limits import OVERLAP_QUEUE_DEFAULT
 from raftsched.model.sums import sums
-from raftsched.state.memory.marks import Marks
+from raftsched.state.memory.sweep_marks import Marks
 from raftsched.store import keys, rows
 from raftsched.store.environment import Reader, level_of
 from raftsched.store.meta import meta_keys, meta_rows, sweep_rows

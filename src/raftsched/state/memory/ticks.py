@@ -18,7 +18,7 @@ from raftsched.model.errors import ImpossibleState
 from raftsched.model.limits import SECOND_MS
 from raftsched.model.schedule import latest_interval_tick
 from raftsched.state.memory.catalog import Catalog, Schedule
-from raftsched.state.memory.tick_rules import TableRules
+from raftsched.state.memory.tick_versions import TableRules
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.meta import meta_keys, meta_rows
 from raftsched.store.writer import Writer

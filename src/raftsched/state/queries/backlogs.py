@@ -8,9 +8,9 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from itertools import takewhile
 
-from raftsched.state.memory.queues import Backlog, Queues, QueueStats
 from raftsched.state.queries.cluster import oldest_due_ms
 from raftsched.state.queries.jobs import get_profile
+from raftsched.state.scheduler.queues import Backlog, Queues, QueueStats
 from raftsched.store import keys, rows
 from raftsched.store.environment import View
 from raftsched.store.id_ranges import neighbours_of

@@ -8,7 +8,7 @@ from typing import NamedTuple
 from raftsched.state.memory.catalog import decode_profile
 from raftsched.store import keys, rows
 from raftsched.store.environment import View
-from raftsched.store.records.census_rows import WATCHED
+from raftsched.store.records.stored_count_rows import WATCHED
 
 # A scrape reads no more rows of one kind.
 MOST_ROWS = 100_000

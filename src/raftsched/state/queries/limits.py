@@ -4,14 +4,14 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
 from raftsched.state.memory.catalog import MOST_INTERNED
-from raftsched.state.memory.limits import slot_of_row
 from raftsched.state.queries.pages import Page
+from raftsched.state.scheduler.limits import slot_of_row
 from raftsched.store import keys
 from raftsched.store.environment import View
 from raftsched.store.queues import limit_rows
 from raftsched.v1 import limit_pb2
 
-# Counts the executions that are leased or running under a slot; see state/memory/limits.py.
+# Counts the executions that are leased or running under a slot; see state/scheduler/limits.py.
 LeasedUnder = Callable[[int], int]
 
 _KINDS = {

@@ -4,9 +4,9 @@ from collections.abc import Iterator
 from heapq import merge, nsmallest
 from itertools import groupby, takewhile
 
-from raftsched.state.memory.queues import QueueStats
 from raftsched.state.queries.backlogs import QueueFigures
 from raftsched.state.queries.pages import Page
+from raftsched.state.scheduler.queues import QueueStats
 from raftsched.store import keys
 from raftsched.store.environment import View
 

@@ -19,7 +19,7 @@ from raftsched.internal.v1.batch_parts_pb2 import JobParts
 from raftsched.model import limits
 from raftsched.model.errors import InvalidField
 from raftsched.state.results import JobsCreated, Rejected
-from raftsched.store.records.census_rows import WATCH_LABEL, WATCH_VALUE
+from raftsched.store.records.stored_count_rows import WATCH_LABEL, WATCH_VALUE
 from raftsched.v1 import job_pb2
 from tests.unit.state.support.machines import START_MS, Node, profile
 

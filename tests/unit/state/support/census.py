@@ -6,7 +6,7 @@ from raftsched.state.machine import Machine
 from raftsched.state.memory.catalog import decode_profile
 from raftsched.state.queries import census
 from raftsched.store import keys, rows
-from raftsched.store.records.census_rows import DEAD_COUNT, JOBS_LEFT, PAUSED_COUNT, WATCH_LABEL, WATCH_VALUE
+from raftsched.store.records.stored_count_rows import DEAD_COUNT, JOBS_LEFT, PAUSED_COUNT, WATCH_LABEL, WATCH_VALUE
 
 
 def check_census(machine: Machine) -> None:

@@ -7,7 +7,7 @@ from raftsched.state.commands import pause, schedules
 from raftsched.state.commands.rewind import history
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.catalog import Schedule
-from raftsched.state.memory.tick_rules import calendar_keys
+from raftsched.state.memory.tick_versions import calendar_keys
 from raftsched.state.rules.firing import due_place
 from raftsched.state.rules.jobs.checks import name_holder
 from raftsched.store import keys, rows

@@ -3,7 +3,7 @@
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.ended_executions import EndedExecutions
-from raftsched.state.memory.queue_meters import Flow
+from raftsched.state.scheduler.queue_meters import Flow
 
 
 def ended(context: ApplyContext, executions: EndedExecutions, status: ExecutionState) -> None:

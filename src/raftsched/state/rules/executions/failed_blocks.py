@@ -13,10 +13,10 @@ from raftsched.model.handler_sets import HANDLER_MISSING_CLASS
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.ended_executions import EndedExecutions
-from raftsched.state.memory.queue_meters import Flow
 from raftsched.state.rules.executions import attempts, endings, failures, lease_blocks, run_times
 from raftsched.state.rules.executions.transitions import BURY, FAIL
 from raftsched.state.rules.firing import due
+from raftsched.state.scheduler.queue_meters import Flow
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.executions import columns, groups
 from raftsched.store.executions.columns import Segment

@@ -9,12 +9,12 @@ from raftsched.model.retry import RUN_TIMEOUT_CLASS, backoff_ms, is_retryable
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.catalog import Profile
-from raftsched.state.memory.queue_meters import Flow
 from raftsched.state.rules.executions import attempts, endings, run_times
 from raftsched.state.rules.executions.revoke import end_as_revoked
 from raftsched.state.rules.executions.transitions import BURY, FAIL, LOSE, SNOOZE
 from raftsched.state.rules.firing import due
 from raftsched.state.rules.records import census
+from raftsched.state.scheduler.queue_meters import Flow
 from raftsched.store import keys, rows
 from raftsched.v1 import execution_pb2
 

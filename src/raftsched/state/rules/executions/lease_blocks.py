@@ -8,7 +8,7 @@ from itertools import filterfalse
 
 from raftsched.model.errors import ImpossibleState
 from raftsched.state.context import ApplyContext
-from raftsched.state.memory.queue_meters import Flow
+from raftsched.state.scheduler.queue_meters import Flow
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.executions.groups import Group, tally
 

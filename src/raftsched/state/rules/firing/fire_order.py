@@ -8,7 +8,7 @@ from collections.abc import Collection, Iterator, Sequence
 from operator import itemgetter
 
 from raftsched.state.context import ApplyContext, grouped
-from raftsched.state.memory.selection import priority_of
+from raftsched.state.scheduler.selection import priority_of
 from raftsched.store.queues import lane_keys
 
 # A lease takes a long stretch of each of so few lanes, so they stay whole.

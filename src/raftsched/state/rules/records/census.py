@@ -10,7 +10,7 @@ from raftsched.model import levels
 from raftsched.state.context import ApplyContext
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.cursors import find_among, seek_back
-from raftsched.store.records.census_rows import (
+from raftsched.store.records.stored_count_rows import (
     DEAD_COUNT,
     JOBS_LEFT,
     LETTERS_LEFT,

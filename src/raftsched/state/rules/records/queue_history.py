@@ -5,7 +5,7 @@ cost work for each execution. Only the proposing node measures them, and it brin
 """
 
 from raftsched.state.context import ApplyContext
-from raftsched.state.memory.queue_meters import Flow
+from raftsched.state.scheduler.queue_meters import Flow
 from raftsched.store.queues import history_rows
 from raftsched.store.queues.history_rows import Figures
 

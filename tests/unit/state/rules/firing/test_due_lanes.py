@@ -4,8 +4,8 @@ import pytest
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import InvalidField
-from raftsched.state.memory import lanes
 from raftsched.state.results import Fired
+from raftsched.state.scheduler import lanes
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.queues import lane_keys
 from tests.unit.state.support.machines import MINUTE_MS, START_MS, Node

@@ -9,9 +9,9 @@ import pytest
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import InvalidField
 from raftsched.model.handler_sets import HANDLER_MISSING_CLASS
-from raftsched.state.memory.turns import Selector
 from raftsched.state.results import Done, Leased
 from raftsched.state.rules.executions.missing_handlers import REMEMBERED_MS
+from raftsched.state.scheduler.round_robin import Selector
 from raftsched.store import keys
 from raftsched.v1 import limit_pb2
 from tests.unit.state.support.machines import DEAD_LETTER, PENDING, QUEUE, Node

@@ -1,6 +1,6 @@
 """The execution queue: PENDING executions as ranges (store/queues/ready_rows.py), in lanes of like executions.
 
-A lease takes from the front of lanes; which lanes, and how much of each, is dealt out in turns.py.
+A lease takes from the front of lanes; which lanes, and how much of each, is dealt out in state/scheduler/round_robin.py.
 """
 
 from __future__ import annotations
@@ -16,14 +16,14 @@ from raftsched.model.errors import ImpossibleState
 from raftsched.model.handler_sets import HandlerSet
 from raftsched.model.sums import add_count, sums
 from raftsched.state.memory.catalog import Catalog
-from raftsched.state.memory.crew_lanes import CrewLanes
-from raftsched.state.memory.crew_turns import CrewTurns
-from raftsched.state.memory.lanes import Lanes
-from raftsched.state.memory.limits import Limits
-from raftsched.state.memory.mixed_lanes import MixedLanes
-from raftsched.state.memory.queues import Queues
-from raftsched.state.memory.selection import FrontReader, Portion, Selection, priority_of
-from raftsched.state.memory.turns import Deal, ReadTurn, Selector
+from raftsched.state.scheduler.lanes import Lanes
+from raftsched.state.scheduler.limits import Limits
+from raftsched.state.scheduler.mixed_lanes import MixedLanes
+from raftsched.state.scheduler.queues import Queues
+from raftsched.state.scheduler.round_robin import Deal, ReadTurn, Selector
+from raftsched.state.scheduler.selection import FrontReader, Portion, Selection, priority_of
+from raftsched.state.scheduler.worker_group_cursors import CrewTurns
+from raftsched.state.scheduler.worker_group_lanes import CrewLanes
 from raftsched.store import keys, rows
 from raftsched.store.cursors import seek_back
 from raftsched.store.executions import columns

@@ -4,8 +4,8 @@ from pathlib import Path
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import InvalidField, QueueNotFound
-from raftsched.state.memory.queues import QueueStats
 from raftsched.state.results import Done
+from raftsched.state.scheduler.queues import QueueStats
 from raftsched.v1 import limit_pb2
 from tests.unit.state.support.machines import MINUTE_MS, QUEUE, START_MS, Node
 from tests.unit.state.support.workers import crash_with_all

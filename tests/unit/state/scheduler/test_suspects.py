@@ -6,8 +6,8 @@ from typing import Any
 import pytest
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.state.memory.suspects import LONG_RUN_MS
 from raftsched.state.results import Leased
+from raftsched.state.scheduler.suspects import LONG_RUN_MS
 from tests.unit.state.support.machines import CANCELLED, DEAD_LETTER, LEASED, QUEUE, SUCCEEDED, Node, cancel_command
 from tests.unit.state.support.workers import TTL_MS, crash, crash_with_all
 

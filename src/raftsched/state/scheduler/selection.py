@@ -1,4 +1,4 @@
-"""The executions that one lease takes: the front of each lane, as far as the lane was dealt (turns.py)."""
+"""The executions that one lease takes: the front of each lane, as far as the lane was dealt (state/scheduler/round_robin.py)."""
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
@@ -11,8 +11,8 @@ import lmdb
 from raftsched.model.errors import ImpossibleState
 from raftsched.model.handler_sets import HandlerSet
 from raftsched.model.sums import add_count
-from raftsched.state.memory.mixed_lanes import MixedLanes
-from raftsched.state.memory.turns import Deal
+from raftsched.state.scheduler.mixed_lanes import MixedLanes
+from raftsched.state.scheduler.round_robin import Deal
 from raftsched.store.queues import lane_keys
 from raftsched.store.queues.ready_rows import RANGE_COUNT, RANGE_READY_MS
 

@@ -9,8 +9,8 @@ from hypothesis import strategies as st
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import InvalidField
-from raftsched.state.memory.turns import PRIORITY_TURN
 from raftsched.state.results import Leased, LimitStored
+from raftsched.state.scheduler.round_robin import PRIORITY_TURN
 from raftsched.v1 import limit_pb2
 from tests.unit.state.support.machines import Node
 

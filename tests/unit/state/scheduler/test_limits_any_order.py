@@ -13,8 +13,8 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.state.memory import lanes
 from raftsched.state.results import Leased
+from raftsched.state.scheduler import lanes
 from raftsched.store import keys
 from raftsched.v1 import limit_pb2
 from tests.unit.state.support.machines import LEASED, RUNNING, Node

@@ -6,9 +6,9 @@ from typing import NamedTuple, Protocol
 from raftsched.model import levels
 from raftsched.model.sums import sums
 from raftsched.state.memory.catalog import Catalog
-from raftsched.state.memory.crews import Crews
-from raftsched.state.memory.limits import Limits, queue_slot
-from raftsched.state.memory.queue_meters import Flow, Rates, ReadyAges
+from raftsched.state.scheduler.limits import Limits, queue_slot
+from raftsched.state.scheduler.queue_meters import Flow, Rates, ReadyAges
+from raftsched.state.scheduler.worker_groups import Crews
 from raftsched.store import keys, rows
 from raftsched.store.environment import Reader
 from raftsched.store.meta.rewind_rows import RewindRow

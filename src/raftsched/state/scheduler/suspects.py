@@ -9,8 +9,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from raftsched.model.handler_sets import HandlerSet
 from raftsched.model.suspicion import ALONE, group_size, is_suspect
 from raftsched.state.memory.catalog import Catalog
-from raftsched.state.memory.queues import Queues
-from raftsched.state.memory.ready import ReadyLanes
+from raftsched.state.scheduler.queues import Queues
+from raftsched.state.scheduler.ready import ReadyLanes
 from raftsched.store import keys, rows
 from raftsched.store.executions.table import Executions
 from raftsched.store.queues import lane_keys

@@ -16,8 +16,8 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import chain, islice, repeat
 from typing import NamedTuple
 
-from raftsched.state.memory.lanes import Lanes
-from raftsched.state.memory.limits import Limits, handler_slot, key_slot, queue_slot, tenant_slot
+from raftsched.state.scheduler.lanes import Lanes
+from raftsched.state.scheduler.limits import Limits, handler_slot, key_slot, queue_slot, tenant_slot
 from raftsched.store import keys
 from raftsched.store.queues import lane_keys, limit_rows
 

@@ -13,7 +13,7 @@ from functools import partial
 from itertools import islice
 
 from raftsched.model.errors import ImpossibleState
-from raftsched.state.memory.queues import Queues
+from raftsched.state.scheduler.queues import Queues
 from raftsched.store import keys
 from raftsched.store.queues import lane_keys, ready_rows
 from raftsched.store.writer import Writer

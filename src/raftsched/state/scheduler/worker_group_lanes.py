@@ -10,8 +10,8 @@ from itertools import compress
 
 from raftsched.model.handler_sets import HandlerSet
 from raftsched.state.memory.catalog import Catalog
-from raftsched.state.memory.crews import Crews
-from raftsched.state.memory.lanes import Lanes
+from raftsched.state.scheduler.lanes import Lanes
+from raftsched.state.scheduler.worker_groups import Crews
 from raftsched.store import keys
 from raftsched.store.queues import lane_keys
 

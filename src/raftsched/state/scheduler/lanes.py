@@ -15,8 +15,8 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, S
 from heapq import heappop, heappush, merge
 
 from raftsched.model.sums import add_count
-from raftsched.state.memory.lane_trees import LimitedTree, Tree
-from raftsched.state.memory.limits import handler_slot, key_slot
+from raftsched.state.scheduler.lane_trees import LimitedTree, Tree
+from raftsched.state.scheduler.limits import handler_slot, key_slot
 from raftsched.store.queues import lane_keys
 
 # A lane with so many ready executions is full: there is no hurry to fire more of it. The number exceeds all nodes'
