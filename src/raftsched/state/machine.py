@@ -47,7 +47,7 @@ from raftsched.state.rules.records import audit, census, queue_history
 from raftsched.state.rules.requests import pinned_names, request_ids
 from raftsched.store import keys, rows
 from raftsched.store.environment import DAMAGE, Store, View
-from raftsched.store.jobs.graph_rows import WorkKind
+from raftsched.store.jobs.dependency_rows import WorkKind
 from raftsched.store.meta import meta_keys, meta_rows
 from raftsched.store.meta.rewind_rows import RewindRow
 

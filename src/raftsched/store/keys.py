@@ -303,7 +303,7 @@ def edges_of(upstream: bytes) -> bytes:
     return upstream + NO_JOB
 
 
-# waits: of jobs that depend on others; what the rows hold is said in graph_rows.py
+# waits: of jobs that depend on others; what the rows hold is said in dependency_rows.py
 #   (downstream job u64) -> Wait
 #   (downstream job u64, instance u64) -> Instance
 #   (downstream job u64, instance u64, upstream job u64) -> Outcome

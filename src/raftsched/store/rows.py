@@ -41,7 +41,7 @@ JOB_FIRED = 2
 # A recurring job whose schedule's tick table has run out; a row in starved waits for more ticks.
 JOB_STARVED = 3
 JOB_CANCELLED = 4
-# A job that waits for those it depends on; one with a tick for each run stays so (see graph_rows.py).
+# A job that waits for those it depends on; one with a tick for each run stays so (see dependency_rows.py).
 JOB_BLOCKED = 7
 # A job that runs once, and whose rule cannot be met any more unless an upstream's dead letter is replayed; or one with
 # a tick for each run, and no upstream that brings another.

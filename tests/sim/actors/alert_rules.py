@@ -11,7 +11,7 @@ from raftsched.model.transitions import ExecutionState
 from raftsched.state.machine import Machine
 from raftsched.state.memory.alerts import Rule
 from raftsched.store import id_columns, keys, rows
-from raftsched.store.jobs.graph_rows import Wait
+from raftsched.store.jobs.dependency_rows import Wait
 from raftsched.v1 import alert_pb2
 from tests.sim.world.node import SimNode
 from tests.unit.state.support.alerts import put_channel, put_rule

@@ -19,7 +19,7 @@ from raftsched.state.rules.firing.due import Taken
 from raftsched.state.rules.graphs import instances
 from raftsched.state.rules.requests import request_ids
 from raftsched.store import id_columns, keys, rows
-from raftsched.store.jobs.graph_rows import Work
+from raftsched.store.jobs.dependency_rows import Work
 from tests.sim.bugs.planted import Bug
 
 _tell = instances.tell

@@ -8,7 +8,7 @@ from raftsched.model.jitter import job_jitter_ms
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.occurrences import ran_ahead
 from raftsched.store import id_columns, keys, rows
-from raftsched.store.jobs.graph_rows import Wait
+from raftsched.store.jobs.dependency_rows import Wait
 from raftsched.v1 import execution_pb2, job_pb2
 from tests.sim.checks.ledger import JobRecord, Ledger
 from tests.sim.world.timeline import Violation

@@ -13,7 +13,7 @@ from raftsched.state.queries.jobs import JobRecord, get_job
 from raftsched.state.queries.occurrences import OccurrencePosition, list_occurrences
 from raftsched.state.queries.search.executions import chain
 from raftsched.store import id_columns, keys, rows
-from raftsched.store.jobs.graph_rows import Ended, Instance, InstanceState, Outcome
+from raftsched.store.jobs.dependency_rows import Ended, Instance, InstanceState, Outcome
 from raftsched.v1.explain_pb2 import Explanation
 
 # The upstreams among which one is looked for that may still end.

@@ -7,7 +7,7 @@ from raftsched.state.rules.graphs import workflows
 from raftsched.store import keys
 from raftsched.store.jobs import leaving
 from raftsched.store.jobs.declarations import is_changing, workflow_size
-from raftsched.store.jobs.graph_rows import Work, WorkKind
+from raftsched.store.jobs.dependency_rows import Work, WorkKind
 
 
 def begin_level(context: ApplyContext) -> None:

@@ -20,7 +20,7 @@ from raftsched.state.rules.occurrences import skipped
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.jobs import declared_keys, leaving
 from raftsched.store.jobs.declarations import guard, is_changing, workflow_size
-from raftsched.store.jobs.graph_rows import Work, WorkKind
+from raftsched.store.jobs.dependency_rows import Work, WorkKind
 from raftsched.v1 import apply_pb2, execution_pb2
 
 _UPDATED = execution_pb2.SKIP_REASON_UPDATED

@@ -17,7 +17,7 @@ from raftsched.state.rules.jobs import lookup as job_lookup
 from raftsched.state.rules.occurrences import catch_up, heirs, overlap, overlap_queue
 from raftsched.store import keys, rows
 from raftsched.store.jobs import leaving, namesakes
-from raftsched.store.jobs.graph_rows import Work, WorkKind
+from raftsched.store.jobs.dependency_rows import Work, WorkKind
 from raftsched.v1 import event_pb2
 
 _PAUSABLE = (rows.JOB_WAITING, rows.JOB_STARVED, rows.JOB_BLOCKED)

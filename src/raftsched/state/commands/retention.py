@@ -28,7 +28,7 @@ from raftsched.state.rules.retention.kept_executions import OldestKept, oldest_k
 from raftsched.state.rules.retention.readers import Readers, is_finished
 from raftsched.state.rules.retention.removal import remove_closed_jobs, remove_executions
 from raftsched.store import keys, rows
-from raftsched.store.jobs.graph_rows import EDGES_RECURRING
+from raftsched.store.jobs.dependency_rows import EDGES_RECURRING
 from raftsched.store.meta import meta_keys
 
 # Rows one command may look at: more would hold up everything else that waits for its turn.

@@ -19,7 +19,7 @@ from raftsched.store import keys, rows
 from raftsched.store.jobs import declared_keys, leaving
 from raftsched.store.jobs.backfill_rows import running_backfills
 from raftsched.store.jobs.declarations import graph_work, walk_actions, with_prefix
-from raftsched.store.jobs.graph_rows import Work, WorkKind
+from raftsched.store.jobs.dependency_rows import Work, WorkKind
 from raftsched.v1 import execution_pb2, worker_pb2
 
 # A drain looks through so many rows of the work list. If there are more, it lets them go first.

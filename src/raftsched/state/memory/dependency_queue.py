@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 
 from raftsched.store import keys
 from raftsched.store.jobs.declarations import graph_work
-from raftsched.store.jobs.graph_rows import EDGES_RECURRING, Work, WorkKind
+from raftsched.store.jobs.dependency_rows import EDGES_RECURRING, Work, WorkKind
 from raftsched.store.writer import Writer
 
 # By job: the number of its items for each instance, and for whether they may begin that instance.

@@ -14,8 +14,8 @@ from raftsched.store.environment import View, level_of
 from raftsched.store.executions.table import ExecutionReader
 from raftsched.store.jobs import leaving, namesakes
 from raftsched.store.jobs import names as job_names
+from raftsched.store.jobs.dependency_rows import WAIT_RECURRING, Wait
 from raftsched.store.jobs.etag import etag_of
-from raftsched.store.jobs.graph_rows import WAIT_RECURRING, Wait
 from raftsched.store.jobs.step_names import StepName, step_name
 from raftsched.store.meta import sweep_rows
 from raftsched.v1 import job_pb2

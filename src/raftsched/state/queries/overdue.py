@@ -13,7 +13,7 @@ from raftsched.store import id_columns, keys, rows
 from raftsched.store.environment import View
 from raftsched.store.executions.table import ExecutionReader
 from raftsched.store.jobs.declarations import with_prefix
-from raftsched.store.jobs.graph_rows import Wait
+from raftsched.store.jobs.dependency_rows import Wait
 from raftsched.v1 import alert_pb2, execution_pb2
 
 # The search goes back this far at most. For unfinished executions, it ends after so many finished ones in a row.

@@ -7,7 +7,7 @@ from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.jobs import JobRecord, last_execution_row
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.environment import View
-from raftsched.store.jobs.graph_rows import Ended, Instance, InstanceState, Outcome, Wait
+from raftsched.store.jobs.dependency_rows import Ended, Instance, InstanceState, Outcome, Wait
 
 # The reads of dependencies in one search, which reads each at most twice.
 _MOST_EDGES = 10_000

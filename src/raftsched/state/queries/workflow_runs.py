@@ -21,7 +21,7 @@ from raftsched.store import id_columns, keys, rows
 from raftsched.store.environment import View
 from raftsched.store.executions.table import ExecutionReader
 from raftsched.store.jobs.declarations import graph_work, workflow_size
-from raftsched.store.jobs.graph_rows import Instance, InstanceState, Wait, WorkKind
+from raftsched.store.jobs.dependency_rows import Instance, InstanceState, Wait, WorkKind
 from raftsched.v1 import execution_pb2
 from raftsched.v1 import workflow_pb2 as states
 

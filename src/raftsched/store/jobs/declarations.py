@@ -15,7 +15,7 @@ from raftsched.store import id_columns, keys, rows
 from raftsched.store.environment import Reader, View
 from raftsched.store.jobs import declared_keys
 from raftsched.store.jobs import names as job_names
-from raftsched.store.jobs.graph_rows import Work
+from raftsched.store.jobs.dependency_rows import Work
 from raftsched.store.writer import Writer
 from raftsched.v1 import apply_pb2, limit_pb2
 

@@ -12,7 +12,7 @@ from raftsched.state.rules.firing import due_place
 from raftsched.state.rules.jobs.checks import name_holder
 from raftsched.store import keys, rows
 from raftsched.store.jobs import leaving
-from raftsched.store.jobs.graph_rows import Kept
+from raftsched.store.jobs.dependency_rows import Kept
 
 # A job that was to run "now" has the time of the node that took it. Nodes' clocks are closer than this.
 _NOW_WITHIN_MS = 2_000

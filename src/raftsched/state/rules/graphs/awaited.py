@@ -12,7 +12,7 @@ from raftsched.state.rules.graphs.instance_rows import Waiting
 from raftsched.state.rules.graphs.left_out import is_cancelled
 from raftsched.state.rules.retention import readers
 from raftsched.store import id_columns, keys, rows
-from raftsched.store.jobs.graph_rows import EDGES_RECURRING, Ended, Instance, InstanceState, Outcome
+from raftsched.store.jobs.dependency_rows import EDGES_RECURRING, Ended, Instance, InstanceState, Outcome
 
 
 def must_stay(context: ApplyContext, waiting: Waiting, instance_ms: int, state: Instance) -> bool:

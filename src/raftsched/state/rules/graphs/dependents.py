@@ -10,7 +10,7 @@ from raftsched.model.errors import InvalidField, JobNotFound
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext, check_column
 from raftsched.store import id_columns, keys, rows
-from raftsched.store.jobs.graph_rows import (
+from raftsched.store.jobs.dependency_rows import (
     EDGES_ONCE,
     EDGES_RECURRING,
     Ended,

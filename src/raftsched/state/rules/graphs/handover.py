@@ -10,7 +10,7 @@ from raftsched.state.rules.occurrences import overlap_queue, skipped
 from raftsched.store import id_columns, keys
 from raftsched.store.jobs import leaving
 from raftsched.store.jobs.declarations import with_prefix
-from raftsched.store.jobs.graph_rows import EDGES_RECURRING, Ended, Outcome, Wait, Work, WorkKind
+from raftsched.store.jobs.dependency_rows import EDGES_RECURRING, Ended, Outcome, Wait, Work, WorkKind
 from raftsched.v1 import execution_pb2
 
 # The ends of upstreams that one successor is told of at once.

@@ -8,7 +8,7 @@ from raftsched.state.context import ApplyContext
 from raftsched.state.rules.occurrences import skipped
 from raftsched.store import keys, rows
 from raftsched.store.jobs.declarations import with_prefix
-from raftsched.store.jobs.graph_rows import Ended, Instance, Place, Wait, Work, WorkKind
+from raftsched.store.jobs.dependency_rows import Ended, Instance, Place, Wait, Work, WorkKind
 from raftsched.v1 import execution_pb2
 
 UPSTREAM = execution_pb2.SKIP_REASON_UPSTREAM

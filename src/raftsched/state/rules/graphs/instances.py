@@ -22,7 +22,7 @@ from raftsched.state.rules.graphs.instance_rows import (
 from raftsched.state.rules.graphs.left_out import LeftOut, is_on_its_way
 from raftsched.state.rules.occurrences import overlap
 from raftsched.store import id_columns, keys, rows
-from raftsched.store.jobs.graph_rows import Ended, Instance, InstanceState, Outcome, Place, Work, WorkKind
+from raftsched.store.jobs.dependency_rows import Ended, Instance, InstanceState, Outcome, Place, Work, WorkKind
 from raftsched.v1 import event_pb2, execution_pb2
 
 # An instance that starts writes about so much more than one that is told something.

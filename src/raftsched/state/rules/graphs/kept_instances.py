@@ -23,7 +23,7 @@ from raftsched.state.rules.graphs.instance_rows import (
 )
 from raftsched.state.rules.retention import readers
 from raftsched.store import id_columns, keys, rows
-from raftsched.store.jobs.graph_rows import (
+from raftsched.store.jobs.dependency_rows import (
     EDGES_RECURRING,
     Ended,
     Instance,

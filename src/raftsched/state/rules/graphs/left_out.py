@@ -12,7 +12,7 @@ from raftsched.state.context import ApplyContext
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.cursors import rows_beyond
 from raftsched.store.jobs.declarations import with_prefix
-from raftsched.store.jobs.graph_rows import EDGES_RECURRING, Wait
+from raftsched.store.jobs.dependency_rows import EDGES_RECURRING, Wait
 from raftsched.v1 import execution_pb2
 
 # The skipped triggers that may stand within a range.

@@ -11,7 +11,7 @@ from raftsched.state.context import ApplyContext
 from raftsched.state.rules.firing.spawn import spawn_dependents
 from raftsched.state.rules.graphs.recurring_successes import downstreams_of, needed_successes, put_waits, starts_freely
 from raftsched.store import id_columns, keys, rows
-from raftsched.store.jobs.graph_rows import (
+from raftsched.store.jobs.dependency_rows import (
     WAIT_HEAD,
     Ended,
     Instance,

@@ -16,7 +16,7 @@ from raftsched.state.rules.executions.transitions import IS_TERMINAL
 from raftsched.state.rules.firing.spawn import spawn_dependents
 from raftsched.state.rules.graphs import instances, kept_instances
 from raftsched.store import id_columns, keys, rows
-from raftsched.store.jobs.graph_rows import (
+from raftsched.store.jobs.dependency_rows import (
     WAIT_HEAD,
     Ended,
     Instance,

@@ -13,7 +13,7 @@ from raftsched.state.rules.occurrences import overlap_queue, unfinished
 from raftsched.store import keys, rows
 from raftsched.store.jobs import leaving
 from raftsched.store.jobs.declarations import with_prefix
-from raftsched.store.jobs.graph_rows import Ended, Instance, InstanceState, Work, WorkKind, upstreams_of
+from raftsched.store.jobs.dependency_rows import Ended, Instance, InstanceState, Work, WorkKind, upstreams_of
 
 # The jobs above an upstream that are searched for ticks.
 _MOST_SEARCHED = 1_000

@@ -6,7 +6,7 @@ from raftsched.state.context import ApplyContext
 from raftsched.state.results import Upstream
 from raftsched.store import id_columns, keys
 from raftsched.store.executions.groups import Group, jobs, scheduled_times_ms, tally
-from raftsched.store.jobs.graph_rows import WAIT_RECURRING, Ended, pack_outcome, unpack_outcome, upstreams_of
+from raftsched.store.jobs.dependency_rows import WAIT_RECURRING, Ended, pack_outcome, unpack_outcome, upstreams_of
 from raftsched.v1 import worker_pb2
 
 # The most upstreams looked up for one lease: more would hold up the commands behind it.

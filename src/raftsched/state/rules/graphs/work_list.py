@@ -29,7 +29,7 @@ from raftsched.store import id_columns, keys, rows
 from raftsched.store.executions import groups
 from raftsched.store.jobs import leaving
 from raftsched.store.jobs.declarations import is_any_draining, workflow_size
-from raftsched.store.jobs.graph_rows import (
+from raftsched.store.jobs.dependency_rows import (
     EDGES_ONCE,
     EDGES_RECURRING,
     WAIT_RECURRING,

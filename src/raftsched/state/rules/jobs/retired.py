@@ -6,7 +6,7 @@ from raftsched.model.errors import JobStateForbids
 from raftsched.state.context import ApplyContext
 from raftsched.store import keys
 from raftsched.store.jobs import declared_keys, leaving
-from raftsched.store.jobs.graph_rows import Work, WorkKind
+from raftsched.store.jobs.dependency_rows import Work, WorkKind
 
 
 def mark(context: ApplyContext, job_key: bytes, value: bytes, successor: bytes = b"") -> None:

@@ -17,7 +17,7 @@ from raftsched.state.rules.firing.spawn import spawn
 from raftsched.state.rules.jobs import completed_pause
 from raftsched.state.rules.occurrences import heirs, overlap_queue, skipped, start_deadline, unfinished
 from raftsched.store import keys, rows
-from raftsched.store.jobs.graph_rows import Work, WorkKind
+from raftsched.store.jobs.dependency_rows import Work, WorkKind
 from raftsched.v1 import execution_pb2, job_pb2, worker_pb2
 
 # Unfinished executions of one job that one occurrence replaces; more can only come from replays and triggers that

@@ -13,7 +13,7 @@ from raftsched.state.rules.executions.transitions import IS_TERMINAL
 from raftsched.store import keys, rows
 from raftsched.store.jobs import leaving
 from raftsched.store.jobs.declarations import with_prefix
-from raftsched.store.jobs.graph_rows import (
+from raftsched.store.jobs.dependency_rows import (
     EDGES_RECURRING,
     WAIT_RECURRING,
     Ended,

@@ -12,7 +12,7 @@ from raftsched.model import levels
 from raftsched.model.dag import Rule
 from raftsched.state.rules.graphs import instances, kept_instances, successor_ends, work_list
 from raftsched.store import id_columns, keys
-from raftsched.store.jobs.graph_rows import Instance, Kept, Place
+from raftsched.store.jobs.dependency_rows import Instance, Kept, Place
 from raftsched.v1 import execution_pb2, job_pb2
 from tests.unit.state.support import retention
 from tests.unit.state.support.graphs import ALL_SUCCESS, NONE_FAILED, Graph

@@ -11,7 +11,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model.dag import Rule
 from raftsched.state.rules.graphs import kept_instances, recurring_successes, work_list
 from raftsched.store import keys, rows
-from raftsched.store.jobs.graph_rows import Instance, Outcome
+from raftsched.store.jobs.dependency_rows import Instance, Outcome
 from raftsched.v1 import job_pb2
 from tests.unit.state.support.costs import count_calls
 from tests.unit.state.support.graphs import Graph

@@ -8,7 +8,7 @@ from raftsched.model.dag import Rule
 from raftsched.state.queries.workflow_runs import UNFINISHED
 from raftsched.state.queries.workflow_runs import Graph as Runs
 from raftsched.store import keys
-from raftsched.store.jobs.graph_rows import Instance, InstanceState
+from raftsched.store.jobs.dependency_rows import Instance, InstanceState
 from raftsched.v1 import job_pb2
 from tests.unit.state.support.graphs import ALL_DONE, Graph
 from tests.unit.state.support.machines import MINUTE_MS, Node
