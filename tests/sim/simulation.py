@@ -325,8 +325,8 @@ class Simulation:
             f"{len(self.ledger.jobs)} jobs, {counts.entries} entries, {counts.elections} elections, "
             f"{counts.snapshots} snapshots, removed {self.witness.archive.summary()}, "
             f"ticks replaced {self.witness.history.replaced}, early {self.witness.due_times.early}, "
-            f"culprits {self.witness.crews.culprits}, alerts {dict(self.witness.feed.raised)}, "
-            f"ahead {counts.ahead}, confined {self.witness.crews.confined}, reads {self._readers.answered}, "
+            f"culprits {self.witness.worker_groups.culprits}, alerts {dict(self.witness.feed.raised)}, "
+            f"ahead {counts.ahead}, confined {self.witness.worker_groups.confined}, reads {self._readers.answered}, "
             f"calls {self.ledger.calls}, faults {self.faults.begun}"
         )
 

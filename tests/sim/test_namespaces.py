@@ -7,7 +7,7 @@ import pytest
 
 from raftsched.dispatch.head_start import HeadStart
 from raftsched.state.scheduler.ready import ReadyLanes
-from raftsched.state.scheduler.worker_groups import Crews
+from raftsched.state.scheduler.worker_groups import WorkerGroups
 from tests.sim.faults.plan import FaultPlan
 from tests.sim.simulation import Settings, simulate
 from tests.sim.world.timeline import Violation
@@ -28,10 +28,13 @@ def test_a_backlog_moves_to_its_namespaces_and_all_of_it_runs() -> None:
 
 
 def test_a_lease_of_another_namespace_is_noticed() -> None:
-    def forgetful(crews: Crews, session: int) -> object:
-        return crews.row_of(session).handlers
+    def forgetful(worker_groups: WorkerGroups, session: int) -> object:
+        return worker_groups.row_of(session).handlers
 
-    with mock.patch.object(Crews, "handlers_of", forgetful), pytest.raises(Violation, match="of another namespace"):
+    with (
+        mock.patch.object(WorkerGroups, "handlers_of", forgetful),
+        pytest.raises(Violation, match="of another namespace"),
+    ):
         simulate(1, settings=SETTINGS)
 
 

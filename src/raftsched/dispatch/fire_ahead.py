@@ -93,7 +93,7 @@ class FireAhead:
             _, start = heapq.heappop(self._heads)
             # Up to the end of the second in which another shard has something due.
             until_ms = min(began_ms, self._heads[0][0] * 1_000 + 999) if self._heads else began_ms
-            look = self._machine.look_at_due(start, until_ms, CHUNK_ROWS - len(picked))
+            look = self._machine.scan_due(start, until_ms, CHUNK_ROWS - len(picked))
             picked += self._pick(look.keys, look.lanes)
             left -= len(look.keys) + LOOK_ROWS
             self._anew_from_s += len(look.keys) * REST_PER_ROW_S
@@ -124,7 +124,7 @@ class FireAhead:
         """The lanes with a good share of the oldest second's first rows."""
         oldest_ms = self._machine.next_due_ms(shards) or 0
         until_ms = min(now_ms, oldest_ms // 1_000 * 1_000 + 999)
-        looks = [self._machine.look_at_due(keys.due_from(shard, 0), until_ms, FRONT_ROWS) for shard in shards]
+        looks = [self._machine.scan_due(keys.due_from(shard, 0), until_ms, FRONT_ROWS) for shard in shards]
         counts = Counter(lane for look in looks for lane in look.lanes)
         least = FED_SHARE * counts.total()
         return {lane for lane, count in counts.items() if count >= least}
@@ -134,7 +134,7 @@ class FireAhead:
         from_ms = max(0, self._began_ms - LOOK_BACK_MS) if self._began_ms is not None else 0
         self._began_ms = now_ms
         for shard in shards:
-            look = self._machine.look_at_due(keys.due_from(shard, from_ms), now_ms, 0)
+            look = self._machine.scan_due(keys.due_from(shard, from_ms), now_ms, 0)
             if look.following is not None:
                 self._push(look.following, now_ms)
 

@@ -122,7 +122,7 @@ class FireLoop:
         return any(
             self._machine.leasable(queue, handlers) < self._enough(queue)
             for queue in served
-            for handlers in self._machine.crews_of(queue)
+            for handlers in self._machine.worker_groups_of(queue)
         )
 
     def _enough(self, queue: str) -> int:

@@ -47,7 +47,7 @@ class _Stream:
     unnamed: frozenset[str]
     is_naming: bool = False
     # One for each of its queues; none while it waits for its handlers to be named, or is closed.
-    crews: list["_Crew"] = field(default_factory=list)
+    worker_groups: list["_WorkerGroup"] = field(default_factory=list)
     credit_total: int = 0
     # Sent, or asked for and not answered yet.
     promised: int = 0
@@ -69,7 +69,7 @@ class _Stream:
 
 
 @dataclass(slots=True)
-class _Crew:
+class _WorkerGroup:
     """The streams that serve one queue with the same handlers. There may be ten thousand, so few are looked at."""
 
     queue: str
@@ -95,7 +95,7 @@ class LeaseLoop:
         self._clock = clock
         self._streams: dict[int, _Stream] = {}
         # By queue and handlers. The last crew served comes last, so that crews under one limit take turns.
-        self._crews: dict[str, dict[HandlerSet, _Crew]] = {}
+        self._worker_groups: dict[str, dict[HandlerSet, _WorkerGroup]] = {}
         # The queues that may have both something ready and a stream with room. Steps and entries look at no others.
         self._awake: dict[str, None] = {}
         self._unreviewed: deque[int] = deque()
@@ -121,7 +121,7 @@ class LeaseLoop:
         stream = self._streams.pop(stream_id, None)
         if stream is not None:
             self.capacity -= stream.capacity
-            self._leave_crews(stream_id, stream)
+            self._leave_worker_groups(stream_id, stream)
 
     def credit(self, stream_id: int, total: int) -> None:
         """The stream may have been sent `total` executions since it began."""
@@ -158,13 +158,13 @@ class LeaseLoop:
         """An entry has been applied. `own`: this node's commands may have made its executions ready."""
         now_s = self._clock.monotonic()
         for queue in self._awake_queues():
-            for crew in self._crews[queue].values():
-                leasable = self._machine.leasable(queue, crew.handlers)
+            for worker_group in self._worker_groups[queue].values():
+                leasable = self._machine.leasable(queue, worker_group.handlers)
                 if not leasable:
-                    crew.ask_from_s = None
-                elif crew.ask_from_s is None:
+                    worker_group.ask_from_s = None
+                elif worker_group.ask_from_s is None:
                     is_first = own or leasable >= ENOUGH_FOR_ALL
-                    crew.ask_from_s = now_s if is_first else now_s + OTHERS_FIRST_S
+                    worker_group.ask_from_s = now_s if is_first else now_s + OTHERS_FIRST_S
 
     def step(self) -> float | None:
         """Proposes Leases for ready executions that nobody has asked for yet. Returns as FireLoop.step."""
@@ -172,14 +172,14 @@ class LeaseLoop:
         ready = self._machine.ready_by_queue
         waits_s = [0.0] if self._unreviewed else []
         for queue in self._awake_queues():
-            crews = list(self._crews[queue].values())
+            worker_groups = list(self._worker_groups[queue].values())
             # Crews may have handlers in common: one execution is not asked for by all of them.
-            unclaimed = ready[queue] - sum(map(self._claimed, crews))
-            for crew in crews:
-                if crew.with_room and unclaimed > 0:
-                    unclaimed += self._claimed(crew)
-                    self._ask(crew, waits_s)
-                    unclaimed -= self._claimed(crew)
+            unclaimed = ready[queue] - sum(map(self._claimed, worker_groups))
+            for worker_group in worker_groups:
+                if worker_group.with_room and unclaimed > 0:
+                    unclaimed += self._claimed(worker_group)
+                    self._ask(worker_group, waits_s)
+                    unclaimed -= self._claimed(worker_group)
         return min(waits_s, default=None)
 
     def lease_for(self, queue: str, handler: str, namespace: str) -> Callable[[], None] | None:
@@ -187,22 +187,23 @@ class LeaseLoop:
         if self._machine.has_suspects():
             # A session may have to run empty for a suspect of another queue.
             return None
-        for crew in self._crews.get(queue, {}).values():
-            if crew.with_room and crew.handlers.takes(handler, namespace):
-                return partial(self._lease, *next(iter(crew.with_room.items())), 1)
+        for worker_group in self._worker_groups.get(queue, {}).values():
+            if worker_group.with_room and worker_group.handlers.takes(handler, namespace):
+                return partial(self._lease, *next(iter(worker_group.with_room.items())), 1)
         return None
 
     def _awake_queues(self) -> list[str]:
         """Wakes the queues that have filled, and drops those with nothing to ask for. `_note_room` wakes queues too."""
         for queue in self._machine.take_filled_queues():
-            for crew in self._crews.get(queue, {}).values():
-                crew.ask_from_s = None
+            for worker_group in self._worker_groups.get(queue, {}).values():
+                worker_group.ask_from_s = None
                 self._awake[queue] = None
         ready = self._machine.ready_by_queue
         self._awake = {
             queue: None
             for queue in self._awake
-            if ready.get(queue) and any(crew.with_room for crew in self._crews.get(queue, {}).values())
+            if ready.get(queue)
+            and any(worker_group.with_room for worker_group in self._worker_groups.get(queue, {}).values())
         }
         return list(self._awake)
 
@@ -222,30 +223,30 @@ class LeaseLoop:
         handlers = self._machine.handlers_of(stream.session)
         if stream.unnamed and self._machine.level >= levels.LEVEL_2:
             if handlers.all_but or not handlers.has_all(stream.unnamed):
-                self._leave_crews(stream_id, stream)
+                self._leave_worker_groups(stream_id, stream)
                 self._name_handlers(stream_id, stream)
                 return
             stream.unnamed = frozenset()
-        if stream.crews and stream.crews[0].handlers == handlers:
+        if stream.worker_groups and stream.worker_groups[0].handlers == handlers:
             return
-        self._leave_crews(stream_id, stream)
+        self._leave_worker_groups(stream_id, stream)
         for queue in stream.queues:
-            crew = self._crews.setdefault(queue, {}).setdefault(handlers, _Crew(queue, handlers))
-            crew.streams += 1
-            crew.asked += stream.asked
-            stream.crews.append(crew)
+            worker_group = self._worker_groups.setdefault(queue, {}).setdefault(handlers, _WorkerGroup(queue, handlers))
+            worker_group.streams += 1
+            worker_group.asked += stream.asked
+            stream.worker_groups.append(worker_group)
         self._note_room(stream_id, stream)
 
-    def _leave_crews(self, stream_id: int, stream: _Stream) -> None:
-        for crew in stream.crews:
-            crew.with_room.pop(stream_id, None)
-            crew.streams -= 1
-            crew.asked -= stream.asked
-            if not crew.streams:
-                del self._crews[crew.queue][crew.handlers]
-            if not self._crews[crew.queue]:
-                del self._crews[crew.queue]
-        stream.crews = []
+    def _leave_worker_groups(self, stream_id: int, stream: _Stream) -> None:
+        for worker_group in stream.worker_groups:
+            worker_group.with_room.pop(stream_id, None)
+            worker_group.streams -= 1
+            worker_group.asked -= stream.asked
+            if not worker_group.streams:
+                del self._worker_groups[worker_group.queue][worker_group.handlers]
+            if not self._worker_groups[worker_group.queue]:
+                del self._worker_groups[worker_group.queue]
+        stream.worker_groups = []
 
     def _name_handlers(self, stream_id: int, stream: _Stream) -> None:
         def on_result(_result: Result) -> None:
@@ -259,70 +260,77 @@ class LeaseLoop:
             named = command_pb2.NameHandlers(session=stream.session, handlers=sorted(stream.unnamed))
             self._submit(command_pb2.Command(name_handlers=named), 1, on_result)
 
-    def _claimed(self, crew: _Crew) -> int:
+    def _claimed(self, worker_group: _WorkerGroup) -> int:
         """How many executions the crew's Leases under way are likely to get."""
-        return min(crew.asked, self._machine.leasable(crew.queue, crew.handlers)) if crew.asked else 0
+        return (
+            min(worker_group.asked, self._machine.leasable(worker_group.queue, worker_group.handlers))
+            if worker_group.asked
+            else 0
+        )
 
-    def _ask(self, crew: _Crew, waits_s: list[float]) -> None:
+    def _ask(self, worker_group: _WorkerGroup, waits_s: list[float]) -> None:
         """Proposes Leases for the executions that a crew can run. Adds to `waits_s` when to look again."""
         machine, now_s = self._machine, self._clock.monotonic()
-        suspects = machine.suspects_for(crew.queue, crew.handlers)
-        leasable = machine.leasable(crew.queue, crew.handlers) + suspects
+        suspects = machine.suspects_for(worker_group.queue, worker_group.handlers)
+        leasable = machine.leasable(worker_group.queue, worker_group.handlers) + suspects
         if leasable:
-            wait_s = (crew.ask_from_s or 0.0) - now_s
-        elif (refill_ms := machine.refill_ms(crew.queue, crew.handlers)) is not None:
+            wait_s = (worker_group.ask_from_s or 0.0) - now_s
+        elif (refill_ms := machine.refill_ms(worker_group.queue, worker_group.handlers)) is not None:
             # A rate's next execution is not known to be leasable before it is asked for.
-            wait_s, leasable = self._refill_wait_s(crew, refill_ms), 1
+            wait_s, leasable = self._refill_wait_s(worker_group, refill_ms), 1
         else:
             return
         if wait_s > 0:
             waits_s.append(wait_s)
             return
-        candidates = self._admitted(crew, waits_s) if machine.has_suspects() else crew.with_room.items()
-        streams, asked = [*islice(candidates, STREAMS_AT_ONCE)], crew.asked
+        candidates = self._admitted(worker_group, waits_s) if machine.has_suspects() else worker_group.with_room.items()
+        streams, asked = [*islice(candidates, STREAMS_AT_ONCE)], worker_group.asked
         # The most room first; for a few executions the other streams need not ask too.
         for stream_id, stream in sorted(streams, key=lambda item: -item[1].free):
-            if crew.asked >= leasable:
+            if worker_group.asked >= leasable:
                 return
             if stream.not_before_s > now_s:
                 waits_s.append(stream.not_before_s - now_s)
             else:
                 self._lease(stream_id, stream, min(stream.free, LEASE_LIMIT))
-        if len(streams) == STREAMS_AT_ONCE and asked < crew.asked < leasable:
+        if len(streams) == STREAMS_AT_ONCE and asked < worker_group.asked < leasable:
             waits_s.append(0.0)
 
-    def _admitted(self, crew: _Crew, waits_s: list[float]) -> Iterator[tuple[int, _Stream]]:
+    def _admitted(self, worker_group: _WorkerGroup, waits_s: list[float]) -> Iterator[tuple[int, _Stream]]:
         """The streams with room whose sessions get something now, by the rules for suspects."""
-        for stream_id, stream in crew.with_room.items():
-            from_ms = self._machine.leasable_from_ms(stream.session, crew.queue)
-            if from_ms and (wait_s := self._refill_wait_s(crew, from_ms)) > 0:
+        for stream_id, stream in worker_group.with_room.items():
+            from_ms = self._machine.leasable_from_ms(stream.session, worker_group.queue)
+            if from_ms and (wait_s := self._refill_wait_s(worker_group, from_ms)) > 0:
                 waits_s.append(wait_s)
             elif from_ms is not None:
                 yield stream_id, stream
 
-    def _refill_wait_s(self, crew: _Crew, refill_ms: int) -> float:
+    def _refill_wait_s(self, worker_group: _WorkerGroup, refill_ms: int) -> float:
         refill_s = (refill_ms - max(self._clock.wall_ms(), self._machine.now_ms)) / 1000
-        return max(refill_s, crew.refill_not_before_s - self._clock.monotonic())
+        return max(refill_s, worker_group.refill_not_before_s - self._clock.monotonic())
 
     def _note_asked(self, stream: _Stream, limit: int) -> None:
         """The Lease under way of a stream asks for so many; 0: there is none."""
-        for crew in stream.crews:
-            crew.asked += limit - stream.asked
+        for worker_group in stream.worker_groups:
+            worker_group.asked += limit - stream.asked
         stream.asked = limit
 
     def _note_room(self, stream_id: int, stream: _Stream) -> None:
         """Call after each change of a stream's credit or queues."""
         has_room = stream.free > 0 and stream.payload_bytes_limit > 0 and not stream.asked
-        for crew in stream.crews:
+        for worker_group in stream.worker_groups:
             if has_room:
-                crew.with_room[stream_id] = stream
-                self._awake[crew.queue] = None
+                worker_group.with_room[stream_id] = stream
+                self._awake[worker_group.queue] = None
             else:
-                crew.with_room.pop(stream_id, None)
+                worker_group.with_room.pop(stream_id, None)
 
     def _lease(self, stream_id: int, stream: _Stream, limit: int) -> None:
         self._note_asked(stream, limit)
-        stream.refills_ms = {crew.queue: self._machine.refill_ms(crew.queue, crew.handlers) for crew in stream.crews}
+        stream.refills_ms = {
+            worker_group.queue: self._machine.refill_ms(worker_group.queue, worker_group.handlers)
+            for worker_group in stream.worker_groups
+        }
         stream.promised += limit
         self._note_room(stream_id, stream)
         # Queues come first in turn, or an endless backlog would leave nothing to the queues after it.
@@ -341,9 +349,11 @@ class LeaseLoop:
                 self._place(stream_id, stream)
                 self._note_room(stream_id, stream)
             if isinstance(result, Leased) and granted:
-                for crew in stream.crews:
-                    crew.refill_wait_s = 0.0
-                    self._crews[crew.queue][crew.handlers] = self._crews[crew.queue].pop(crew.handlers)
+                for worker_group in stream.worker_groups:
+                    worker_group.refill_wait_s = 0.0
+                    self._worker_groups[worker_group.queue][worker_group.handlers] = self._worker_groups[
+                        worker_group.queue
+                    ].pop(worker_group.handlers)
                 if is_open:
                     stream.on_leased(result)
                 else:
@@ -356,16 +366,19 @@ class LeaseLoop:
     def _came_back_empty(self, stream: _Stream) -> None:
         now_s = self._clock.monotonic()
         stream.not_before_s = now_s + EMPTY_WAIT_S
-        for crew in stream.crews:
-            if self._machine.leasable(crew.queue, crew.handlers):
+        for worker_group in stream.worker_groups:
+            if self._machine.leasable(worker_group.queue, worker_group.handlers):
                 continue
-            asked_ms, refill_ms = stream.refills_ms.get(crew.queue), self._machine.refill_ms(crew.queue, crew.handlers)
+            asked_ms, refill_ms = (
+                stream.refills_ms.get(worker_group.queue),
+                self._machine.refill_ms(worker_group.queue, worker_group.handlers),
+            )
             if refill_ms is not None and asked_ms in (None, refill_ms):
                 # No other node was quicker: the replicated clock counts, and this node's clock is ahead of it.
-                crew.refill_not_before_s = now_s + (refill_ms - self._machine.now_ms) / 1000
+                worker_group.refill_not_before_s = now_s + (refill_ms - self._machine.now_ms) / 1000
                 continue
-            crew.refill_wait_s = min(2 * crew.refill_wait_s or REFILL_WAIT_S, REFILL_WAIT_MAX_S)
-            crew.refill_not_before_s = now_s + crew.refill_wait_s
+            worker_group.refill_wait_s = min(2 * worker_group.refill_wait_s or REFILL_WAIT_S, REFILL_WAIT_MAX_S)
+            worker_group.refill_not_before_s = now_s + worker_group.refill_wait_s
 
     def give_back(self, leased: Leased) -> None:
         """Releases a block that reached nobody. If this is lost, the next heartbeat's list of leases does it."""

@@ -22,7 +22,7 @@ class MachineViews(Protocol):
 
     def next_due_ms(self, shards: Sequence[int]) -> int | None: ...
 
-    def look_at_due(self, start: bytes, until_ms: int, limit: int) -> DueLanes:
+    def scan_due(self, start: bytes, until_ms: int, limit: int) -> DueLanes:
         """The due rows of one shard from the key `start` on, up to that time, and the lanes that they belong to."""
 
     def ready_in(self, lane: bytes) -> int:
@@ -35,7 +35,7 @@ class MachineViews(Protocol):
     def take_filled_queues(self) -> Collection[str]:
         """The queues that have gone from empty to ready since the last call."""
 
-    def crews_of(self, queue: str) -> Sequence[HandlerSet]: ...
+    def worker_groups_of(self, queue: str) -> Sequence[HandlerSet]: ...
 
     def handlers_of(self, session: int) -> HandlerSet: ...
 

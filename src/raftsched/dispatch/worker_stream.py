@@ -35,7 +35,7 @@ logger = logging.getLogger(__name__)
 execution_log = logging.getLogger("raftsched.execution")
 
 # Messages of one stream that wait for the quorum; the stream is not read while it has more, so TCP slows its sender.
-MAX_UNANSWERED = 256
+MAX_IN_FLIGHT = 256
 # A stream that sends more than this is broken or hostile: 4,000 messages of one execution each already fill a core.
 MAX_MESSAGES_PER_S = 4_000
 # A stream that has more messages than this unread is leased nothing more; if it has not taken one of them for so
@@ -207,7 +207,7 @@ class WorkerStream:
             raise TypeError(f"OpenSession yielded {result!r}")
         return result.session
 
-    async def all_answered(self) -> None:
+    async def wait_until_idle(self) -> None:
         """Returns once nothing the worker sent waits for the quorum."""
         await self._idle.wait()
 
@@ -288,12 +288,12 @@ class WorkerStream:
         """Counts a message as unanswered until the returned function is called."""
         self._unanswered += 1
         self._idle.clear()
-        if self._unanswered >= MAX_UNANSWERED:
+        if self._unanswered >= MAX_IN_FLIGHT:
             self._room.clear()
 
         def answered(*args: P.args, **kwargs: P.kwargs) -> None:
             self._unanswered -= 1
-            if self._unanswered < MAX_UNANSWERED:
+            if self._unanswered < MAX_IN_FLIGHT:
                 self._room.set()
             answer(*args, **kwargs)
             if not self._unanswered:

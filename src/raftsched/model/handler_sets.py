@@ -59,11 +59,11 @@ class Lack(Enum):
     HANDLER = auto()
 
 
-def lack_of(crews: Collection[HandlerSet], handler: str, namespace: str) -> Lack | None:
+def lack_of(worker_groups: Collection[HandlerSet], handler: str, namespace: str) -> Lack | None:
     """None if one of a queue's crews can take such an execution. An empty `handler` or `namespace` stands for any."""
-    if not crews:
+    if not worker_groups:
         return Lack.WORKER
-    if not (serving := [crew for crew in crews if not namespace or crew.serves(namespace)]):
+    if not (serving := [crew for crew in worker_groups if not namespace or crew.serves(namespace)]):
         return Lack.NAMESPACE
     return Lack.HANDLER if handler and not any(handler in crew for crew in serving) else None
 

@@ -22,7 +22,7 @@ from raftsched.raft.log import RaftLog
 from raftsched.raft.ports import Background, Clock
 from raftsched.state.machine import Machine
 from raftsched.store.content import content_hash
-from raftsched.store.environment import DAMAGE, HeldView, Store
+from raftsched.store.environment import CORRUPTION_ERRORS, DetachedView, Store
 from raftsched.v1 import cluster_pb2
 
 logger = logging.getLogger(__name__)
@@ -85,7 +85,7 @@ class Verifications:
         self._share = share
         self._check: _Check | None = None
         # The views of the reading under way, and of readings that wait for a cancelled one to end.
-        self._held: list[HeldView] = []
+        self._held: list[DetachedView] = []
         # Peer -> the index and hash of the newest verification that it has completed.
         self._peers: dict[int, tuple[int, bytes]] = {}
 
@@ -153,7 +153,7 @@ class Verifications:
         for held in self._held:
             held.close()
 
-    def _finished(self, check: _Check, held: HeldView, found: _Found | None, error: Exception | None) -> None:
+    def _finished(self, check: _Check, held: DetachedView, found: _Found | None, error: Exception | None) -> None:
         held.close()
         self._held.remove(held)
         check.duration_ms = round((self._clock.monotonic() - check.began_s) * 1000)
@@ -205,7 +205,7 @@ class _Pace:
     and busy state would fill the disks of all nodes at the same time.
     """
 
-    def __init__(self, cancelled: threading.Event, held: HeldView, share: float, directory: Path) -> None:
+    def __init__(self, cancelled: threading.Event, held: DetachedView, share: float, directory: Path) -> None:
         self._cancelled = cancelled
         self._held = held
         self._rest_per_work = 1 / share - 1
@@ -219,17 +219,17 @@ class _Pace:
             if worked_s >= STRETCH_S:
                 self._cancelled.wait(worked_s * self._rest_per_work)
                 self._since_s = time.monotonic()
-        if self._cancelled.is_set() or self._held.is_in_the_way:
+        if self._cancelled.is_set() or self._held.is_blocking_store:
             raise _CancelledError
         if (free := shutil.disk_usage(self._directory).free) < self._must_stay_free:
             raise _CancelledError(f"half of what was free on the disk was used up meanwhile, {free >> 20} MiB are left")
 
 
-def _read(held: HeldView, state: Path, log: RaftLog, pace: _Pace) -> _Found:
+def _read(held: DetachedView, state: Path, log: RaftLog, pace: _Pace) -> _Found:
     """Runs in the background. The view of the state is let go before the log is read."""
     try:
         digest, rows = content_hash(held.view, pace)
-    except DAMAGE as error:
+    except CORRUPTION_ERRORS as error:
         raise StoreCorrupt(f"{state / 'data.mdb'} is damaged: {error}") from error
     finally:
         held.close()

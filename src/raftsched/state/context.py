@@ -13,13 +13,13 @@ from raftsched.model.transitions import ExecutionState
 from raftsched.state.earlier.executions import ExecutionsOfLevel1, ExecutionsOfLevel2
 from raftsched.state.earlier.feed import FeedOfLevel1, FeedOfLevel2
 from raftsched.state.earlier.names import NameWriterOfLevel1
-from raftsched.state.memory.access import AccessBook
-from raftsched.state.memory.alerts import AlertBook
+from raftsched.state.memory.access import AccessState
+from raftsched.state.memory.alerts import AlertIndex
 from raftsched.state.memory.catalog import Catalog
-from raftsched.state.memory.dependency_queue import GraphWork
+from raftsched.state.memory.dependency_queue import DependencyQueue
 from raftsched.state.memory.ended_executions import EndedExecutions
 from raftsched.state.memory.feed import Feed
-from raftsched.state.memory.job_metrics import Tally
+from raftsched.state.memory.job_metrics import JobMetrics
 from raftsched.state.memory.refusals import Refusals
 from raftsched.state.memory.ticks import TickTables
 from raftsched.state.results import Effects
@@ -27,7 +27,7 @@ from raftsched.state.scheduler.limits import Limits
 from raftsched.state.scheduler.queues import Queues
 from raftsched.state.scheduler.ready import ReadyLanes
 from raftsched.state.scheduler.suspects import Suspects
-from raftsched.state.scheduler.worker_groups import Crews
+from raftsched.state.scheduler.worker_groups import WorkerGroups
 from raftsched.store import keys, rows
 from raftsched.store.environment import Store, level_of
 from raftsched.store.executions.table import Executions
@@ -49,8 +49,8 @@ _WRITERS_OF_LEVEL: dict[int, tuple[type[Executions], type[Feed], type[NameWriter
 class ApplyContext:
     """One per machine and loaded store. Everything in memory but the tally is derived from the store alone."""
 
-    def __init__(self, store: Store, node_id: int, tally: Tally | None = None) -> None:
-        self.tally = tally or Tally()
+    def __init__(self, store: Store, node_id: int, tally: JobMetrics | None = None) -> None:
+        self.tally = tally or JobMetrics()
         self.node_id = node_id
         self.writer = Writer(store)
         self.tables = store.tables
@@ -60,22 +60,22 @@ class ApplyContext:
         self.catalog = Catalog(self.writer, self.state)
         self._take_level(level_of(self.writer))
         self.sessions = self._load_sessions()
-        self.crews = Crews(self.writer, self.sessions)
+        self.worker_groups = WorkerGroups(self.writer, self.sessions)
         self.limits = Limits(self.writer, self.catalog)
-        self.queues: Queues = Queues(self.writer, self.catalog, self.crews, self.limits, self)
+        self.queues: Queues = Queues(self.writer, self.catalog, self.worker_groups, self.limits, self)
         self.ready = ReadyLanes(self.writer, self.catalog, self.queues)
         self.suspects = Suspects(self.writer, self.catalog, self.queues, self.sessions, self.executions)
         self.ticks = TickTables(self.writer, self.catalog)
-        self.graph = GraphWork(self.writer)
-        self.alerts = AlertBook(self.writer)
-        self.access = AccessBook.load(self.writer)
+        self.graph = DependencyQueue(self.writer)
+        self.alerts = AlertIndex(self.writer)
+        self.access = AccessState.load(self.writer)
         self.refusals = Refusals(self.writer)
         # Keys of jobs that were cancelled while more executions than one command looks at might be unfinished.
         self.cancelling = self._load_jobs(meta_keys.META_CANCELLING)
         # Keys of jobs whose unfinished executions are kept track of for a while, see unfinished.py.
         self.tracked = self._load_jobs(meta_keys.META_TRACKED)
         # Keys of jobs that count the runs of earlier holders of their names, see heirs.py.
-        self.heirs = self._load_jobs(meta_keys.META_HEIR)
+        self.heirs = self._load_jobs(meta_keys.META_SUCCESSOR)
         owners = self.writer.get(self.tables.meta, meta_keys.META_SHARD_OWNERS)
         self.shard_owners: tuple[int, ...] = meta_rows.SHARD_OWNERS.unpack(owners) if owners else (0,) * keys.SHARDS
         membership = self.writer.get(self.tables.meta, meta_keys.META_MEMBERSHIP)

@@ -33,9 +33,9 @@ from raftsched.state.commands.lease import leasable_from_ms
 from raftsched.state.commands.rewind.steps import begin_rewind
 from raftsched.state.commands.table import DATED, END_FOLLOWERS, function_of
 from raftsched.state.context import ApplyContext
-from raftsched.state.memory.access import AccessBook
+from raftsched.state.memory.access import AccessState
 from raftsched.state.memory.catalog import decode_profile
-from raftsched.state.memory.job_metrics import Tally
+from raftsched.state.memory.job_metrics import JobMetrics
 from raftsched.state.memory.refusals import is_refusal
 from raftsched.state.memory.ticks import ScheduleNeed
 from raftsched.state.results import Effects, Rejected, Result
@@ -46,7 +46,7 @@ from raftsched.state.rules.graphs import work_list
 from raftsched.state.rules.records import audit, census, queue_history
 from raftsched.state.rules.requests import pinned_names, request_ids
 from raftsched.store import keys, rows
-from raftsched.store.environment import DAMAGE, Store, View
+from raftsched.store.environment import CORRUPTION_ERRORS, Store, View
 from raftsched.store.jobs.dependency_rows import WorkKind
 from raftsched.store.meta import meta_keys, meta_rows
 from raftsched.store.meta.rewind_rows import RewindRow
@@ -57,7 +57,7 @@ _UNREADABLE = (struct.error, UnicodeDecodeError, DecodeError, LookupError)
 # A fencing token is the entry's index and, in its last bits, the command's position in the entry.
 TOKEN_POSITION_BITS = 16
 MAX_COMMANDS = 1 << TOKEN_POSITION_BITS
-_GRAPH_COMMANDS = {int(WorkKind.WALK): walks.go_on, int(WorkKind.EARLIER_PAUSES): earlier_pauses.go_on}
+_GRAPH_COMMANDS = {int(WorkKind.WORKFLOW_OPERATION): walks.go_on, int(WorkKind.EARLIER_PAUSES): earlier_pauses.go_on}
 _POSITION = struct.Struct(">QQ")
 
 
@@ -85,12 +85,12 @@ class Machine:
     # The index of the last entry that held a membership, and that membership; (0, b"") when there was none.
     membership: tuple[int, bytes]
     # The grants and the access mode.
-    access: AccessBook
+    access: AccessState
 
     def __init__(self, store: Store, *, node_id: int) -> None:
         self._store = store
         self._node_id = node_id
-        self.tally = Tally()
+        self.tally = JobMetrics()
         # Called on the core thread when `access` has changed.
         self.access_watchers: list[Callable[[], None]] = []
         self.dirty_ops = 0
@@ -99,7 +99,7 @@ class Machine:
     def _load(self) -> None:
         try:
             self._context = ApplyContext(self._store, self._node_id, self.tally)
-        except (*DAMAGE, *_UNREADABLE, ImpossibleState, StoreCorrupt) as error:
+        except (*CORRUPTION_ERRORS, *_UNREADABLE, ImpossibleState, StoreCorrupt) as error:
             raise StoreCorrupt(f"{self._store.path / 'data.mdb'} is damaged: {error}") from error
         state = self._context.state
         self.applied_index = self.committed_index = state.applied_index
@@ -217,7 +217,7 @@ class Machine:
                 result = apply(context, getattr(command, name))
         except _FATAL:
             raise
-        except DAMAGE as error:
+        except CORRUPTION_ERRORS as error:
             raise StoreCorrupt(f"{self._store.path / 'data.mdb'} is damaged: {error} in {name}") from error
         except _UNREADABLE as error:
             raise ImpossibleState(f"{name} met a row in {self._store.path} that it cannot read: {error!r}") from error
@@ -231,7 +231,7 @@ class Machine:
     def _advance_graphs(self) -> None:
         try:
             work_list.advance(self._context, _GRAPH_COMMANDS)
-        except DAMAGE as error:
+        except CORRUPTION_ERRORS as error:
             raise StoreCorrupt(f"{self._store.path / 'data.mdb'} is damaged: {error} in a graph") from error
         except _UNREADABLE as error:
             raise ImpossibleState(f"a graph met a row in {self._store.path} that cannot be read: {error!r}") from error
@@ -246,7 +246,7 @@ class Machine:
             # This row bypasses the digest, because it holds the digest.
             self._store.write.put(meta_keys.META_STATE, context.state.pack(), db=context.tables.meta)
             self._store.commit()
-        except DAMAGE as error:
+        except CORRUPTION_ERRORS as error:
             raise StoreCorrupt(f"{self._store.path / 'data.mdb'} is damaged: {error} in a commit") from error
         self.committed_index = self.applied_index
         self.dirty_ops = 0
@@ -283,7 +283,7 @@ class Machine:
         """When the earliest due row of these shards is due; None when there is none."""
         return due.next_due_ms(self._context, shards)
 
-    def look_at_due(self, start: bytes, until_ms: int, limit: int) -> due_lanes.DueLanes:
+    def scan_due(self, start: bytes, until_ms: int, limit: int) -> due_lanes.DueLanes:
         """The due rows of one shard from the key `start` on, up to that time, and the lanes that they will be ready in.
 
         The clock does not matter. Costs about a microsecond a row.
@@ -295,7 +295,7 @@ class Machine:
         return self._context.ready.mixed_heads(queue, most)
 
     def ready_lanes(self, queue: str) -> Mapping[str, Collection[bytes]]:
-        """See CrewLanes.by_handler."""
+        """See WorkerGroupLanes.by_handler."""
         return self._context.ready.lanes_by_handler(queue)
 
     def ready_in(self, lane: bytes) -> int:
@@ -309,18 +309,18 @@ class Machine:
 
     def served_queues(self) -> Collection[str]:
         """The queues that some open session serves."""
-        return self._context.crews.queues
+        return self._context.worker_groups.queues
 
     def take_filled_queues(self) -> Collection[str]:
         return self.queues.take_filled()
 
-    def crews_of(self, queue: str) -> Sequence[HandlerSet]:
+    def worker_groups_of(self, queue: str) -> Sequence[HandlerSet]:
         """The different sets of handlers with which open sessions serve a queue. Any thread."""
-        return self._context.crews.serving(queue)
+        return self._context.worker_groups.serving(queue)
 
     def handlers_of(self, session: int) -> HandlerSet:
         """The handlers whose executions a session is leased. Any thread."""
-        return self._context.crews.handlers_of(session)
+        return self._context.worker_groups.handlers_of(session)
 
     def leasable(self, queue: str, handlers: HandlerSet = ANY_HANDLER) -> int:
         """Ready executions of these handlers that no limit is known to hold back, without suspects."""

@@ -37,7 +37,7 @@ LMDB_MAJOR = 0
 # Read transactions at once, all threads and processes together.
 MAX_READERS = 1024
 # LMDB's errors for damaged pages.
-DAMAGE = (
+CORRUPTION_ERRORS = (
     lmdb.CorruptedError,
     lmdb.CursorFullError,
     lmdb.InvalidError,
@@ -166,7 +166,7 @@ class View:
         return meta_rows.StateRow.unpack(value) if value is not None else meta_rows.StateRow()
 
 
-class HeldView:
+class DetachedView:
     """A view opened on one thread to be read on another, for longer than a `read`; `close` it as soon as possible."""
 
     def __init__(self, view: View, close: Callable[[], None], is_wanted: Callable[[], bool]) -> None:
@@ -175,7 +175,7 @@ class HeldView:
         self._is_wanted = is_wanted
 
     @property
-    def is_in_the_way(self) -> bool:
+    def is_blocking_store(self) -> bool:
         """Whether the store waits for this view, in order to be replaced or closed."""
         return self._is_wanted()
 
@@ -243,7 +243,7 @@ class Store:
             began_s = time.monotonic()
             try:
                 self._write.commit()
-            except DAMAGE as error:
+            except CORRUPTION_ERRORS as error:
                 raise StoreCorrupt(f"{self.path / 'data.mdb'} is damaged: {error}") from error
             self._write = None
             self.commits.observe(time.monotonic() - began_s)
@@ -270,7 +270,7 @@ class Store:
         try:
             with self._env.begin() as txn:
                 yield View(txn, self.tables)
-        except DAMAGE as error:
+        except CORRUPTION_ERRORS as error:
             self.damage = f"{self.path / 'data.mdb'} is damaged: {error}"
             raise StoreCorrupt(self.damage) from error
         finally:
@@ -300,11 +300,11 @@ class Store:
             self.path / "data.mdb", freed_before=oldest, wanted_bytes=wanted_bytes, within_s=within_s
         )
 
-    def hold(self) -> HeldView:
+    def hold(self) -> DetachedView:
         """A view of the newest commit for another thread. Raises NodeDraining when the store is closed."""
         stack = ExitStack()
         view = stack.enter_context(self.read())
-        return HeldView(view, stack.close, lambda: self._replacing or self._closed)
+        return DetachedView(view, stack.close, lambda: self._replacing or self._closed)
 
     def copy_to(self, path: Path) -> meta_rows.StateRow:
         """Writes a compact copy of the newest commit to a new file, synced, and says how far it is. Any thread.

@@ -28,7 +28,7 @@ def column_of(first: int, count: int) -> bytes:
     return b"".join(pages)
 
 
-def neighbours_of(key: bytes, count: int) -> list[bytes]:
+def consecutive_keys(key: bytes, count: int) -> list[bytes]:
     """`count` keys from this one on. They must differ in their last byte alone."""
     start, first = key[:-1], key[-1]
     return [start + last for last in _LAST_BYTE_EACH[first : first + count]]

@@ -26,7 +26,7 @@ _SMALL_ID = struct.Struct(">I")
 _SHARD = struct.Struct(">H")
 _DUE = struct.Struct(">HQQQ")
 _TICK = struct.Struct(">IQ")
-_STARVED = struct.Struct(">IQ")
+_AWAITING_TICKS = struct.Struct(">IQ")
 _PAIR = struct.Struct(">QQ")
 _DEAD_LETTER = struct.Struct(">IQQ")
 _DEADLINE = struct.Struct(">BQQQ")
@@ -154,11 +154,11 @@ def unpack_tick(key: bytes) -> tuple[int, int]:
 
 
 # starved: (schedule u32, job u64) -> empty
-STARVED_JOB = slice(4, 12)
+AWAITING_TICKS_JOB = slice(4, 12)
 
 
-def starved(schedule: int, job: int) -> bytes:
-    return _STARVED.pack(schedule, job)
+def awaiting_ticks(schedule: int, job: int) -> bytes:
+    return _AWAITING_TICKS.pack(schedule, job)
 
 
 # calendars: namespace, a zero byte, name -> rows.CALENDAR and a serialized raftsched.v1.Calendar. In order of name.
@@ -213,7 +213,7 @@ EXTRA_WORKFLOW = 6
 EXTRA_FAILURES_IN_A_ROW = 5
 EXTRA_RETENTION = 7
 EXTRA_TICK_NUMBER = 8
-EXTRA_BESIDE = 9
+EXTRA_OUT_OF_ORDER = 9
 EXTRA_LAST_TRIGGER = 10
 EXTRA_GAP = 11
 EXTRA_PASSED = 12
@@ -221,9 +221,9 @@ EXTRA_SCHEDULED_SINCE = 13
 EXTRA_UNSEARCHED = 14
 EXTRA_DELAYED = 15
 EXTRA_READERS = 16
-EXTRA_LEAVING = 17
+EXTRA_RETIREMENT = 17
 EXTRA_PREDECESSOR = 18
-EXTRA_WORK_HELD = 19
+EXTRA_COMPLETED_PAUSE = 19
 # The highest of these.
 EXTRA_LAST = 19
 
@@ -237,9 +237,9 @@ def extra_waiting(job_key: bytes, place: int) -> bytes:
     return extra(job_key, EXTRA_WAITING) + pack_id(place)
 
 
-def extra_beside(job_key: bytes, scheduled_for_ms: int, execution_key: bytes) -> bytes:
+def extra_out_of_order(job_key: bytes, scheduled_for_ms: int, execution_key: bytes) -> bytes:
     """An execution that was started beside the schedule, hence is out of order among those of its job."""
-    return extra(job_key, EXTRA_BESIDE) + pack_id(scheduled_for_ms) + execution_key
+    return extra(job_key, EXTRA_OUT_OF_ORDER) + pack_id(scheduled_for_ms) + execution_key
 
 
 def extra_gap(job_key: bytes, execution_key: bytes) -> bytes:
@@ -309,7 +309,7 @@ def edges_of(upstream: bytes) -> bytes:
 #   (downstream job u64, instance u64, upstream job u64) -> Outcome
 #   (downstream job u64, LAST_ID) -> Kept
 #   (downstream job u64, LAST_ID, place u8, instance u64) -> b"": the instance is in the list of that Place
-#   (upstream job u64, LAST_ID, first_ms u64, last_ms u64) -> b"": work of the kind LEFT_OUT waits
+#   (upstream job u64, LAST_ID, first_ms u64, last_ms u64) -> b"": work of the kind EXCLUDED waits
 #   (0 u64, number u64) -> Work: what is to be told to downstream jobs, in order
 # The instance is the scheduled_for_ms that a tick hands down, 0 for what has no tick.
 NO_JOB = bytes(ID_BYTES)
@@ -322,7 +322,7 @@ def instance_list(job_key: bytes, place: int) -> bytes:
     return job_key + LAST_ID + bytes((place,))
 
 
-def left_out_mark(job_key: bytes, first_ms: int, last_ms: int) -> bytes:
+def excluded_flag(job_key: bytes, first_ms: int, last_ms: int) -> bytes:
     return job_key + LAST_ID + pack_id(first_ms) + pack_id(last_ms)
 
 

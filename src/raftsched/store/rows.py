@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 #   25 schedule u32 (0: one-off) | 29 created_ms u64 | 37 cancelled_ms u64 | 45 name: u16 length, utf-8
 #   then labels, each: u8 length, key, u16 length, value (utf-8), in order of key.
 # scheduled_for_ms: of the occurrence that waits in due; of the newest one once a one-off has fired; the last one
-# that was fired or skipped while JOB_STARVED.
+# that was fired or skipped while JOB_AWAITING_TICKS.
 JOB = struct.Struct(">BQQIIIQQH")
 JOB_STATE = 0
 JOB_LAST_EXECUTION = slice(1, 9)
@@ -39,7 +39,7 @@ JOB_WAITING = 1
 # A one-off that has fired: its outcome is in its last execution.
 JOB_FIRED = 2
 # A recurring job whose schedule's tick table has run out; a row in starved waits for more ticks.
-JOB_STARVED = 3
+JOB_AWAITING_TICKS = 3
 JOB_CANCELLED = 4
 # A job that waits for those it depends on; one with a tick for each run stays so (see dependency_rows.py).
 JOB_BLOCKED = 7
@@ -47,13 +47,13 @@ JOB_BLOCKED = 7
 # a tick for each run, and no upstream that brings another.
 JOB_UPSTREAM_FAILED = 8
 # Nothing waits in due; an extra says since when, and scheduled_for_ms is that of the occurrence that would wait.
-# With a row in starved it is the last one that was fired or skipped, as while JOB_STARVED.
+# With a row in starved it is the last one that was fired or skipped, as while JOB_AWAITING_TICKS.
 JOB_PAUSED = 5
 # A job that waits for those it depends on, and is paused: their ends are counted, and nothing follows from them yet.
-JOB_HELD = 9
-PAUSED_STATES = (JOB_PAUSED, JOB_HELD)
+JOB_BLOCKED_PAUSED = 9
+PAUSED_STATES = (JOB_PAUSED, JOB_BLOCKED_PAUSED)
 # A job with a schedule has a next tick in these states.
-TICKING_STATES = (JOB_WAITING, JOB_STARVED, JOB_PAUSED)
+TICKING_STATES = (JOB_WAITING, JOB_AWAITING_TICKS, JOB_PAUSED)
 # A recurring job that is through: its schedule has ended, or it has run max_runs times.
 JOB_COMPLETED = 6
 
@@ -143,15 +143,15 @@ RETENTION = struct.Struct(">QB")
 #   EXTRA_FAILURES_IN_A_ROW: dead letters since the last success u32
 #   EXTRA_LAST_TRIGGER: scheduled_for_ms u64 of the newest execution that was triggered
 #   EXTRA_PACED: due_ms u64 of the job's due row, where catch-up moved it
-#   EXTRA_WORK_HELD: paused_ms u64 of the pause that holds the overlap queue and backfill of a COMPLETED job
+#   EXTRA_COMPLETED_PAUSE: paused_ms u64 of the pause that holds the overlap queue and backfill of a COMPLETED job
 #   EXTRA_WORKFLOW: workflow u64
 #   EXTRA_TICK_NUMBER: the number u64 (see ticks) of the tick that a paused job waits for
-#   EXTRA_BESIDE: empty
+#   EXTRA_OUT_OF_ORDER: empty
 #   EXTRA_GAP: the execution u64 to go on at, see state/rules/retention/gaps.py
 #   EXTRA_SCHEDULED_SINCE: up to when the job had the ticks of an earlier schedule, u64; absent: it has had no other
 #   EXTRA_UNSEARCHED: empty; any number of executions may be under way since before a change of policy
 #   EXTRA_READERS, then an execution: the follower u64 to go on at, see state/rules/retention/readers.py
-#   EXTRA_LEAVING, EXTRA_PREDECESSOR: see store/jobs/leaving.py
+#   EXTRA_RETIREMENT, EXTRA_PREDECESSOR: see store/jobs/leaving.py
 #   EXTRA_DELAYED: the time u64 that the delay of a one-off came to; a rewind of the clock moves it
 #   EXTRA_PASSED: an execution u64 that retention may remove if nothing before it is under way, and where the search for
 #     that goes on u64
@@ -408,14 +408,14 @@ class LeaseRow:
         leased_ms, timeouts, profiles = LEASE_HEAD.unpack_from(value)
         numbers = struct.unpack_from(f">{timeouts}Q{2 * profiles}I", value, LEASE_HEAD.size)
         start = LEASE_HEAD.size + 8 * timeouts + 8 * profiles
-        tallies = numbers[timeouts:]
-        return cls(leased_ms, numbers[:timeouts], value[start:], dict(zip(tallies[::2], tallies[1::2], strict=True)))
+        counts = numbers[timeouts:]
+        return cls(leased_ms, numbers[:timeouts], value[start:], dict(zip(counts[::2], counts[1::2], strict=True)))
 
     def pack(self) -> bytes:
-        timeouts, tallies = self.run_timeouts_ms, [0, 0] * len(self.profiles)
-        tallies[::2], tallies[1::2] = self.profiles, self.profiles.values()
+        timeouts, counts = self.run_timeouts_ms, [0, 0] * len(self.profiles)
+        counts[::2], counts[1::2] = self.profiles, self.profiles.values()
         head = LEASE_HEAD.pack(self.leased_ms, len(timeouts), len(self.profiles))
-        return head + struct.pack(f">{len(timeouts)}Q{len(tallies)}I", *timeouts, *tallies) + self.executions
+        return head + struct.pack(f">{len(timeouts)}Q{len(counts)}I", *timeouts, *counts) + self.executions
 
 
 @dataclass(frozen=True, slots=True)

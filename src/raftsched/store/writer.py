@@ -61,7 +61,7 @@ class Writer:
         """The value of each key, or None."""
         return list(map(self._store.write.cursor(table).get, wanted))
 
-    def get_neighbours(self, table: lmdb._Database, wanted: Sequence[bytes], counts: Sequence[int]) -> list[bytes]:
+    def get_consecutive(self, table: lmdb._Database, wanted: Sequence[bytes], counts: Sequence[int]) -> list[bytes]:
         """Like `get_all`, for keys that come in groups of neighbours. A step costs a third of a search."""
         if len(wanted) < _FEWEST_STEPS * len(counts):
             return self.get_all(table, wanted)
@@ -149,7 +149,7 @@ class Writer:
         self._count(table, b"-", b"".join(keys), b"")
         self.written_rows += len(keys)
 
-    def delete_neighbours(self, table: lmdb._Database, keys: Sequence[bytes]) -> None:
+    def delete_adjacent(self, table: lmdb._Database, keys: Sequence[bytes]) -> None:
         """Like delete_many, for ascending keys with no other between them: each delete finds the next in place."""
         cursor = self._store.write.cursor(table)
         if not cursor.set_key(keys[0]):
@@ -170,7 +170,7 @@ class Writer:
         update(values)
 
 
-def has_so_many(writer: Writer, table: lmdb._Database, prefix: bytes, count: int) -> bool:
+def has_at_least(writer: Writer, table: lmdb._Database, prefix: bytes, count: int) -> bool:
     """Whether at least `count` keys of the table, 1 or more, begin with this. A thousand take a tenth of a ms."""
     cursor = writer.cursor(table)
     if not cursor.set_range(prefix):

@@ -17,7 +17,7 @@ from tests.sim.checks.settlement import StateView
 from tests.sim.world.timeline import Violation
 from tests.unit.state.support.applications import EVERY_MS, drawn_application, job
 
-_LIVE = (rows.JOB_WAITING, rows.JOB_STARVED, rows.JOB_PAUSED)
+_LIVE = (rows.JOB_WAITING, rows.JOB_AWAITING_TICKS, rows.JOB_PAUSED)
 _ACTIONS = ("Pause", "Resume", "Resume", "Trigger", "Trigger", "Cancel", "Delete")
 
 
@@ -109,7 +109,7 @@ def judge(ledger: Ledger, view: StateView, until_ms: int) -> str:
         declared_keys.unpack_walk(walk_key)[0]
         for key, walk_key in view.table("declared")
         if key == declared_keys.awaited(key[-keys.ID_BYTES :])
-        and jobs[keys.unpack_id(key[-keys.ID_BYTES :])].state == rows.JOB_HELD
+        and jobs[keys.unpack_id(key[-keys.ID_BYTES :])].state == rows.JOB_BLOCKED_PAUSED
     }
     for number, row in jobs.items():
         if row.state == rows.JOB_COMPLETED and row.scheduled_for_ms < until_ms and number not in awaiting:

@@ -15,7 +15,7 @@ from raftsched.store import keys, rows
 from raftsched.v1 import bulk_pb2
 from tests.sim.world.timeline import Violation
 
-_WAITING = (rows.JOB_WAITING, rows.JOB_STARVED, rows.JOB_BLOCKED)
+_WAITING = (rows.JOB_WAITING, rows.JOB_AWAITING_TICKS, rows.JOB_BLOCKED)
 
 
 def small_steps() -> AbstractContextManager[object]:

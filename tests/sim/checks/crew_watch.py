@@ -50,7 +50,7 @@ class CrewWatch:
 
     def _check_worker(self, context: ApplyContext, execution: int, session: int, profile: bytes) -> None:
         settings = context.catalog.profile(profile).message
-        if settings.handler not in context.crews.handlers_of(session):
+        if settings.handler not in context.worker_groups.handlers_of(session):
             raise Violation(f"execution {execution} was leased to a worker without the handler {settings.handler}")
         # The worker's name tells its token's namespace, whatever the state has made of the token.
         if namespace := context.sessions[session].worker.partition("@")[2]:

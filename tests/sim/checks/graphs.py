@@ -14,7 +14,7 @@ _ALL_DONE = job_pb2.DEPENDENCY_RULE_ALL_DONE
 _ANY_SUCCESS = job_pb2.DEPENDENCY_RULE_ANY_SUCCESS
 _NONE_FAILED = job_pb2.DEPENDENCY_RULE_NONE_FAILED
 RULES = (_ALL_SUCCESS, _ALL_DONE, _ANY_SUCCESS, _NONE_FAILED)
-_TO_COME = (rows.JOB_WAITING, rows.JOB_STARVED, rows.JOB_PAUSED, rows.JOB_BLOCKED, rows.JOB_HELD)
+_TO_COME = (rows.JOB_WAITING, rows.JOB_AWAITING_TICKS, rows.JOB_PAUSED, rows.JOB_BLOCKED, rows.JOB_BLOCKED_PAUSED)
 _SUCCEEDED, _FAILED, _SKIPPED = ExecutionState.SUCCEEDED, ExecutionState.DEAD_LETTER, ExecutionState.CANCELLED
 
 # The accounts of the jobs that one depends on; None: it was deleted, and nothing is known of it.
@@ -89,7 +89,7 @@ def _expect_instances(account: Account, upstreams: Upstreams, times_ms: set[int]
     account.optional += sorted(possible)
     if account.record.cancel_asked_ms is not None or account.row is None or len(known) < len(upstreams):
         return
-    if account.row.state == rows.JOB_HELD:
+    if account.row.state == rows.JOB_BLOCKED_PAUSED:
         # What its upstreams let run starts once it is resumed.
         return
     if all(_ticks(upstream) or _has_only_succeeded(upstream) for upstream in known):

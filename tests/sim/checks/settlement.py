@@ -25,9 +25,9 @@ _ONE_AT_A_TIME = (
     job_pb2.OVERLAP_POLICY_QUEUE,
     job_pb2.OVERLAP_POLICY_REPLACE,
 )
-_GOES_ON = (rows.JOB_WAITING, rows.JOB_STARVED, rows.JOB_PAUSED)
+_GOES_ON = (rows.JOB_WAITING, rows.JOB_AWAITING_TICKS, rows.JOB_PAUSED)
 _OF_SERIES = (0, execution_pb2.EXECUTION_CAUSE_DEPENDENCY)
-_UNFIRED = {rows.JOB_WAITING, rows.JOB_STARVED}
+_UNFIRED = {rows.JOB_WAITING, rows.JOB_AWAITING_TICKS}
 
 
 class StateView(Node):
@@ -70,12 +70,12 @@ class StateView(Node):
         # A deleted job's history goes in later steps, and with it the extras of its executions.
         going = {keys.unpack_deadline(key)[2] for key, _ in self.table("deadlines") if key[0] == keys.DELETION}
         extras = {(keys.unpack_id(key[: keys.ID_BYTES]), key[keys.ID_BYTES]) for key, _ in self.table("extras")}
-        of_history = (keys.EXTRA_BESIDE, keys.EXTRA_GAP)
+        of_history = (keys.EXTRA_OUT_OF_ORDER, keys.EXTRA_GAP)
         astray = {job for job, kind in extras if job not in going or kind not in of_history} - jobs.keys()
         if astray:
             raise Violation(f"extras of jobs that are not there: {sorted(astray)[:5]}")
         names = Counter(
-            row.name for row in jobs.values() if row.name and row.state in (rows.JOB_WAITING, rows.JOB_STARVED)
+            row.name for row in jobs.values() if row.name and row.state in (rows.JOB_WAITING, rows.JOB_AWAITING_TICKS)
         )
         if names and max(names.values()) > 1:
             raise Violation(f"two live jobs have the same name: {names}")

@@ -105,7 +105,7 @@ class Witness:
         self.bulk = BulkWatch()
         self.history = History()
         self.limits = LimitWatch()
-        self.crews = CrewWatch()
+        self.worker_groups = CrewWatch()
         self.feed = FeedWatch()
         self.due_times = DueTimes()
         # The replicated clock, as far as any node has applied it.
@@ -325,7 +325,7 @@ class Witness:
                 self.archive.began(row.job, execution)
                 self.history.fired(machine._context, execution, row)
                 continue
-            self.crews.changed(machine._context, execution, old, value)
+            self.worker_groups.changed(machine._context, execution, old, value)
             if status in _OVER:
                 self.history.ended_ms.setdefault(execution, now_ms)
             if status != old[rows.EXECUTION_STATUS] and (old[rows.EXECUTION_STATUS], status) not in _ALLOWED:

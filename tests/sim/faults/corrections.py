@@ -111,7 +111,7 @@ class Corrections:
             ranges[job].append((first_ms, row.last_scheduled_for_ms))
         checked = 0
         for job, job_row in view.jobs().items():
-            if not job_row.schedule or job_row.state not in (rows.JOB_WAITING, rows.JOB_STARVED):
+            if not job_row.schedule or job_row.state not in (rows.JOB_WAITING, rows.JOB_AWAITING_TICKS):
                 continue
             skipped = ranges[job] + [(first_ms, last_ms) for first_ms, last_ms, _, _ in view.skipped(job)]
             # Ticks that waited in an overlap queue may be skipped after the rewind, for other reasons.

@@ -56,7 +56,7 @@ class Views:
         before, self._ready_before = self._ready_before, frozenset(ready)
         return [queue for queue in ready if queue not in before]
 
-    def crews_of(self, _queue: str) -> Sequence[HandlerSet]:
+    def worker_groups_of(self, _queue: str) -> Sequence[HandlerSet]:
         return (ANY_HANDLER,)
 
     def handlers_of(self, _session: int) -> HandlerSet:
@@ -84,7 +84,7 @@ class Views:
     def next_due_ms(self, shards: Sequence[int]) -> int | None:
         return self.due_ms if shards else None
 
-    def look_at_due(self, _start: bytes, _until_ms: int, _limit: int) -> DueLanes:
+    def scan_due(self, _start: bytes, _until_ms: int, _limit: int) -> DueLanes:
         return DueLanes([], [], None)
 
     def ready_in(self, _lane: bytes) -> int:

@@ -265,7 +265,7 @@ async def test_a_release_that_the_quorum_did_not_take_is_submitted_again(
     first, second = setup.core.submitted.commands
     assert first == second
     setup.answer(Settled([]))
-    await setup.stream.all_answered()
+    await setup.stream.wait_until_idle()
     assert setup.core.submitted.waiting == []
 
 
@@ -314,7 +314,7 @@ async def test_a_stream_that_floods_is_refused_with_a_typed_error(
 async def test_a_stream_with_too_much_unanswered_is_not_read_until_there_is_room(
     setup: Setup, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(worker_stream, "MAX_UNANSWERED", 2)
+    monkeypatch.setattr(worker_stream, "MAX_IN_FLIGHT", 2)
     for sequence in (1, 2):
         await setup.stream.handle(ack(sequence))
     third = asyncio.create_task(setup.stream.handle(ack(3)))
@@ -328,7 +328,7 @@ async def test_a_stream_with_too_much_unanswered_is_not_read_until_there_is_room
 async def test_a_stream_is_not_read_while_most_parts_of_a_long_message_are_unanswered(
     setup: Setup, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(worker_stream, "MAX_UNANSWERED", 2)
+    monkeypatch.setattr(worker_stream, "MAX_IN_FLIGHT", 2)
     failures = [worker_pb2.Failure(token=1, execution_id=number) for number in range(1, 2 * FAILED_AT_ONCE + 2)]
     await setup.stream.handle(WorkerMessage(fail=worker_pb2.Fail(sequence=1, failures=failures)))
     following = asyncio.create_task(setup.stream.handle(ack(2)))
@@ -358,7 +358,7 @@ async def test_a_closed_stream_gets_no_more_leases_and_is_not_found_any_more(set
 
 async def test_all_answered_waits_for_the_quorum(setup: Setup) -> None:
     await setup.stream.handle(ack())
-    waiting = asyncio.create_task(setup.stream.all_answered())
+    waiting = asyncio.create_task(setup.stream.wait_until_idle())
     await asyncio.sleep(0)
     assert not waiting.done()
     setup.core.submitted.answer(Settled([]))

@@ -81,7 +81,7 @@ def test_schedules_of_another_release_are_found_at_the_same_cost_however_many_th
     for first, last in ((1, 50), (51, 500)):
         for number in range(first, last + 1):
             node.machine._context.catalog.intern_schedule(command_pb2.Schedule(every_ms=number).SerializeToString())
-            node.machine._context.catalog.marks.user_left()
+            node.machine._context.catalog.marks.note_reference_dropped()
             rules.write(
                 Schedule(Number(number), command_pb2.Schedule(), 0, 0), meta_rows.TickTableRow(False, 0, "2026a")
             )

@@ -54,7 +54,9 @@ def test_lanes_sort_by_queue_then_from_the_highest_priority_down() -> None:
     lanes = [lane_keys.lane(queue, priority, tenant) for queue in (1, 2) for priority in (9, 5, 0) for tenant in (1, 2)]
     assert lanes == sorted(lanes)
     assert [lane_keys.lane_queue(lane) for lane in lanes] == [1] * 6 + [2] * 6
-    assert [keys.unpack_small_id(lane[lane_keys.PRIORITY_PREFIX_BYTES : lane_keys.SHARE_BYTES]) for lane in lanes] == [
+    assert [
+        keys.unpack_small_id(lane[lane_keys.PRIORITY_PREFIX_BYTES : lane_keys.TENANT_QUEUE_BYTES]) for lane in lanes
+    ] == [
         1,
         2,
     ] * 6
@@ -90,8 +92,8 @@ def test_unpacking_gives_back_what_was_packed() -> None:
     assert keys.unpack_pair(keys.skipped(5, 6)) == (5, 6)
     assert keys.unpack_deadline(keys.deadline(keys.RUN_TIMEOUT, 7, 8, 9)) == (keys.RUN_TIMEOUT, 7, 8, 9)
     assert keys.unpack_tick(keys.tick(3, 4)) == (3, 4)
-    assert keys.starved(3, 4) == keys.pack_small_id(3) + keys.pack_id(4)
-    assert keys.starved(3, 4)[keys.STARVED_JOB] == keys.pack_id(4)
+    assert keys.awaiting_ticks(3, 4) == keys.pack_small_id(3) + keys.pack_id(4)
+    assert keys.awaiting_ticks(3, 4)[keys.AWAITING_TICKS_JOB] == keys.pack_id(4)
     assert keys.unpack_dead_letter(keys.dead_letter(1, 2, 3)) == (1, 2, 3)
     assert keys.unpack_small_id(keys.pack_small_id(77)) == 77
 

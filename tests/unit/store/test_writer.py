@@ -38,7 +38,7 @@ def test_a_row_that_must_be_there_and_is_not_is_fatal(writer: Writer) -> None:
     for call in (
         lambda: writer.get_all(jobs, [KEYS[0], b"none"]),
         lambda: writer.delete_many(jobs, [KEYS[0], b"none"]),
-        lambda: writer.delete_neighbours(jobs, [b"none", KEYS[0]]),
+        lambda: writer.delete_adjacent(jobs, [b"none", KEYS[0]]),
     ):
         with pytest.raises(ImpossibleState):
             call()
@@ -59,15 +59,15 @@ def test_keys_and_values_must_be_as_many(writer: Writer) -> None:
 def test_neighbours_are_deleted_together(writer: Writer) -> None:
     jobs = writer.tables.jobs
     writer.put_many(jobs, KEYS, VALUES)
-    writer.delete_neighbours(jobs, KEYS[3:9])
-    writer.delete_neighbours(jobs, KEYS[0:1])
+    writer.delete_adjacent(jobs, KEYS[3:9])
+    writer.delete_adjacent(jobs, KEYS[0:1])
     assert [key for key, _ in writer.cursor(jobs)] == KEYS[1:3] + KEYS[9:]
 
 
 def test_a_gap_between_neighbours_is_fatal(writer: Writer) -> None:
     writer.put_many(writer.tables.jobs, KEYS, VALUES)
     with pytest.raises(ImpossibleState):
-        writer.delete_neighbours(writer.tables.jobs, [KEYS[3], KEYS[5]])
+        writer.delete_adjacent(writer.tables.jobs, [KEYS[3], KEYS[5]])
 
 
 def test_one_value_for_many_keys(writer: Writer) -> None:
@@ -85,8 +85,8 @@ CALLS: list[Callable[[Writer], object]] = [
     lambda writer: writer.put_same(writer.tables.jobs, [b"k", b"l"], b"v"),
     lambda writer: writer.delete(writer.tables.jobs, KEYS[0]),
     lambda writer: writer.delete(writer.tables.jobs, KEYS[1]),
-    lambda writer: writer.delete_neighbours(writer.tables.jobs, KEYS[0:2]),
-    lambda writer: writer.delete_neighbours(writer.tables.jobs, KEYS[1:3]),
+    lambda writer: writer.delete_adjacent(writer.tables.jobs, KEYS[0:2]),
+    lambda writer: writer.delete_adjacent(writer.tables.jobs, KEYS[1:3]),
 ]
 
 
@@ -122,7 +122,7 @@ def test_written_rows_are_counted(writer: Writer) -> None:
 def test_neighbours_are_read_in_groups_and_must_all_exist(writer: Writer, counts: list[int], missing: int) -> None:
     jobs, wanted = writer.tables.jobs, [*KEYS[12:], KEYS[8], *KEYS[:5]]
     writer.put_many(jobs, KEYS, VALUES)
-    assert writer.get_neighbours(jobs, wanted, counts) == [key * 3 for key in wanted]
+    assert writer.get_consecutive(jobs, wanted, counts) == [key * 3 for key in wanted]
     writer.delete(jobs, KEYS[missing])
     with pytest.raises(ImpossibleState):
-        writer.get_neighbours(jobs, wanted, counts)
+        writer.get_consecutive(jobs, wanted, counts)

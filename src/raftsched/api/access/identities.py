@@ -7,7 +7,7 @@ from raftsched.api.calls.callers import PERSON_PROPERTY, presented_caller
 from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.model import grants
 from raftsched.model.errors import PermissionDenied, RaftschedError, Unauthenticated
-from raftsched.state.memory.access import AccessBook
+from raftsched.state.memory.access import AccessState
 from raftsched.v1 import access_pb2, audit_pb2
 from raftsched.v1.access_pb2 import Grant
 
@@ -55,7 +55,7 @@ def bearer_token(header: str) -> str:
 
 
 def identify(
-    context: RpcContext, book: AccessBook, of_node: Mapping[bytes, Grant], now_ms: Callable[[], int]
+    context: RpcContext, book: AccessState, of_node: Mapping[bytes, Grant], now_ms: Callable[[], int]
 ) -> Identity:
     """A token comes before a person, and a person before a certificate. Messages never quote a token."""
     caller = presented_caller(context)
@@ -83,7 +83,7 @@ def identify(
     return Identity(caller, grant)
 
 
-def _grant_of_name(context: RpcContext, book: AccessBook, kind: int, shown_name: str) -> Grant | None:
+def _grant_of_name(context: RpcContext, book: AccessState, kind: int, shown_name: str) -> Grant | None:
     """The name must be the caller's to the letter: the shown name may have been cut short or cleaned."""
     proven = context.auth_context()
     keys = (PERSON_PROPERTY, "x509_subject", "x509_subject_alternative_name")

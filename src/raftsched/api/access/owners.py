@@ -85,7 +85,7 @@ def bulk_namespace(action: bulk_pb2.BulkAction) -> str:
 
 def _of_job_name(view: View, name: tuple[str, str]) -> list[Profile]:
     declared = get_declaration(view, declared_keys.declaration(apply_pb2.RESOURCE_KIND_JOB, *name))
-    return _of_jobs(view, {int.from_bytes(job_names.holder(view, *name) or b""), declared.id if declared else 0})
+    return _of_jobs(view, {int.from_bytes(job_names.current_job(view, *name) or b""), declared.id if declared else 0})
 
 
 def _steps_by_name(view: View, name: tuple[str, str]) -> range:

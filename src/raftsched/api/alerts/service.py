@@ -46,8 +46,8 @@ class AlertService(alert_pb2_grpc.AlertServiceServicer):
 
         def walk(view: View) -> Rows:
             if request.resolved:
-                return alert_rows.walk_back(view, alert_rows.RESOLVED, paging.position or keys.MAX_ID)
-            return alert_rows.walk(view, alert_rows.OPEN, keys.pack_id(paging.position or 0))
+                return alert_rows.scan_back(view, alert_rows.RESOLVED, paging.position or keys.MAX_ID)
+            return alert_rows.scan(view, alert_rows.OPEN, keys.pack_id(paging.position or 0))
 
         def decode(_view: View, value: bytes) -> Alert | None:
             alert = Alert.FromString(value)
@@ -137,7 +137,7 @@ class AlertService(alert_pb2_grpc.AlertServiceServicer):
         def walk(view: View) -> Rows:
             if get_channel(view, request.channel) is None:
                 raise ChannelNotFound(f"There is no alert channel named {request.channel!r}.", field="channel")
-            return alert_rows.walk_back(view, prefix, paging.position or keys.MAX_ID)
+            return alert_rows.scan_back(view, prefix, paging.position or keys.MAX_ID)
 
         found, last, index = await self._page(request, context, walk, lambda _view, value: decode_delivery(value))
         token = paging.token(alert_rows.number_of(last) if last else None)
@@ -166,7 +166,7 @@ class AlertService(alert_pb2_grpc.AlertServiceServicer):
         """A page's items, its next token, and the index."""
         after = decode_text_token(request.page_token, Listing.ALERTS, prefix).encode()
         found, last, index = await self._page(
-            request, context, lambda view: alert_rows.walk(view, prefix, after), decode
+            request, context, lambda view: alert_rows.scan(view, prefix, after), decode
         )
         return found, encode_text_token(Listing.ALERTS, prefix, last[len(prefix) :].decode()) if last else "", index
 

@@ -206,7 +206,7 @@ class Comparison:
         if not interval.HasField("start"):
             interval.start.FromMilliseconds(self._now_ms + every_ms if begins_later else tick_ms)
             return begins_later
-        if row.state in (rows.JOB_COMPLETED, rows.JOB_STARVED):
+        if row.state in (rows.JOB_COMPLETED, rows.JOB_AWAITING_TICKS):
             return not is_as_before
         start_ms = interval.start.ToMilliseconds()
         return bool((tick_ms - start_ms) % every_ms) or start_ms > tick_ms or (begins_later and start_ms != tick_ms)

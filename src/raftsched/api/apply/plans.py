@@ -98,7 +98,7 @@ class Ground:
 
     def _is_left_waiting(self, namespace: str, follower: int) -> bool:
         job = get_job(self.view, follower)
-        if job is None or job.row.state not in (rows.JOB_BLOCKED, rows.JOB_HELD):
+        if job is None or job.row.state not in (rows.JOB_BLOCKED, rows.JOB_BLOCKED_PAUSED):
             return False
         is_listed = job.profile.namespace == namespace and job.row.name in self.listed
         return not is_listed and not leaving.is_retired(self.view, keys.pack_id(follower))

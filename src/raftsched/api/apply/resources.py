@@ -125,7 +125,7 @@ def _prunes(
     request: apply_pb2.ApplyRequest, found: list[command_pb2.Declaration], ground: Ground
 ) -> Iterator[Resource]:
     names = ground.listed.union(node.job.name for workflow in request.workflows for node in workflow.nodes) - {""}
-    holders = (job_names.holder(ground.view, request.namespace, name) for name in (names if ground.pruned else ()))
+    holders = (job_names.current_job(ground.view, request.namespace, name) for name in (names if ground.pruned else ()))
     wanted = {keys.unpack_id(job_key) for job_key in holders if job_key is not None}
     for declared, stage in zip(found, stages.of_prunes(found, wanted, ground.view), strict=True):
         kind = cast("apply_pb2.ResourceKind", declared.kind)

@@ -148,7 +148,7 @@ class FailureListing:
         group, times_ms = self._groups[failure.id]
         times_ms.append(execution_index.change_ms(execution_row))
         if execution_row[rows.EXECUTION_STATUS] == ExecutionState.DEAD_LETTER:
-            group.dead_letters += not execution_index.is_settled(execution_row)
+            group.dead_letters += not execution_index.is_resolved(execution_row)
         handler = get_profile(view, execution_row[rows.EXECUTION_PROFILE]).handler
         if len(group.handlers) < MAX_GROUP_HANDLERS and handler not in group.handlers:
             group.handlers.append(handler)

@@ -82,7 +82,7 @@ class ExecutionService(execution_pb2_grpc.ExecutionServiceServicer):
 
     def _explained(self, view: View, record: ExecutionRecord) -> execution_pb2.Execution:
         execution = execution_message(record)
-        execution.wait_reason = execution_wait_reason(view, self._core.machine.crews_of, record.row)
+        execution.wait_reason = execution_wait_reason(view, self._core.machine.worker_groups_of, record.row)
         return execution
 
     async def ListSkippedOccurrences(

@@ -70,7 +70,7 @@ class WorkerService(worker_pb2_grpc.WorkerServiceServicer):
             if reader in done:
                 # The worker has closed its side, but still gets the answers to its messages.
                 async with asyncio.timeout(LAST_ANSWERS_TIMEOUT_S):
-                    await stream.all_answered()
+                    await stream.wait_until_idle()
                     stream.end()
                     await writer
             if stream.refusal is not None:

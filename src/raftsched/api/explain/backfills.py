@@ -29,7 +29,7 @@ def explain_backfill(scene: Scene, job: JobRecord, start_ms: int = 0, end_ms: in
     if paused := next((heir.id for heir in heirs if heir.row.state in rows.PAUSED_STATES), 0):
         summary += f", and stands still while its successor, {scene.job(paused)}, is paused"
         return [say("JOB_PAUSED", summary, "resume the successor", f"job resume {paused}")]
-    if paused_ms := scene.extra(job.id, keys.EXTRA_WORK_HELD):
+    if paused_ms := scene.extra(job.id, keys.EXTRA_COMPLETED_PAUSE):
         summary += f", and stands still since the pause of {scene.at(paused_ms)}"
         return [
             say("JOB_PAUSED", summary, "resume the job, and any paused workflow or successor", f"job resume {job.id}")

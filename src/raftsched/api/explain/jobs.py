@@ -89,7 +89,7 @@ def explain_state(scene: Scene, job: JobRecord) -> list[Explanation]:
     match job.row.state:
         case rows.JOB_WAITING:
             return _waiting(scene, job, name)
-        case rows.JOB_PAUSED | rows.JOB_HELD:
+        case rows.JOB_PAUSED | rows.JOB_BLOCKED_PAUSED:
             record = last_pause(scene.view, job.id, job.paused_ms)
             paused = pause_words(scene, job.paused_ms, caller_name(record.caller) if record else "", job.pause_note)
             kind, number = ("workflow", job.workflow) if _is_paused_whole(scene, job.workflow) else ("job", job.id)
@@ -99,7 +99,7 @@ def explain_state(scene: Scene, job: JobRecord) -> list[Explanation]:
             found = say("CANCELLED", summary, "register the job again", f"audit --job {job.id}")
         case rows.JOB_COMPLETED:
             found = _completed(scene, job, name)
-        case rows.JOB_STARVED:
+        case rows.JOB_AWAITING_TICKS:
             summary = f"{name} waits for the leader to compute its next tick"
             found = say("AWAITING_TICKS", summary, "if this lasts, check that its calendars leave any day open")
         case rows.JOB_BLOCKED if leaving.mark_of(scene.view, keys.pack_id(job.id)) == leaving.HELD:
@@ -118,7 +118,7 @@ def explain_state(scene: Scene, job: JobRecord) -> list[Explanation]:
 def _is_paused_whole(scene: Scene, workflow: int) -> bool:
     """Whether several steps are paused and no other waits. Resuming only one of them would not let a run finish."""
     states = [row.state for row in Graph(scene.view, workflow).jobs.values()] if workflow else []
-    has_waiting = any(state in (rows.JOB_WAITING, rows.JOB_STARVED, rows.JOB_BLOCKED) for state in states)
+    has_waiting = any(state in (rows.JOB_WAITING, rows.JOB_AWAITING_TICKS, rows.JOB_BLOCKED) for state in states)
     return not has_waiting and sum(state in rows.PAUSED_STATES for state in states) > 1
 
 
@@ -128,7 +128,9 @@ def _retired(scene: Scene, job: JobRecord, name: str) -> Explanation | None:
     if record is None and (job.row.state == rows.JOB_CANCELLED or not leaving.is_retired(scene.view, job_key)):
         return None
     # A paused step of a replaced workflow still finishes the runs that have reached it, once it is resumed.
-    if job.row.state == rows.JOB_HELD and scene.view.get(scene.view.tables.declared, declared_keys.awaited(job_key)):
+    if job.row.state == rows.JOB_BLOCKED_PAUSED and scene.view.get(
+        scene.view.tables.declared, declared_keys.awaited(job_key)
+    ):
         return None
     is_pruned = record.action.endswith("prune") if record else leaving.mark_of(scene.view, job_key) == leaving.PRUNED
     subject = f"its workflow {record.name if record else job.workflow}" if job.workflow else "it"

@@ -60,8 +60,8 @@ def missing_service(scene: Scene, queue: str, handler: str, subject: str, namesp
         yield say(
             "QUEUE_PAUSED", f"{because} the queue {queue} {paused}", "resume the queue", named("queue resume", queue)
         )
-    sessions, show = queues.crews.sessions_of(queue, handler, namespace), named("queue workers", queue)
-    if lack := lack_of(scene.machine.crews_of(queue), handler, namespace):
+    sessions, show = queues.worker_groups.sessions_of(queue, handler, namespace), named("queue workers", queue)
+    if lack := lack_of(scene.machine.worker_groups_of(queue), handler, namespace):
         summary = f"{because} {lack_words(lack, queue, handler, namespace)}"
         reason, remedy = _REMEDIES[lack]
         yield say(reason, summary, remedy, "queue list" if lack is Lack.WORKER else show)
@@ -73,7 +73,7 @@ def obstacle_kinds(scene: Scene, profile: Profile) -> tuple[bool, ...]:
     """A cheap summary of what holds a lane back; all false if nothing does."""
     limits, settings = scene.machine.queues.limits, profile.message
     return (
-        lack_of(scene.machine.crews_of(settings.queue), settings.handler, settings.namespace) is not None,
+        lack_of(scene.machine.worker_groups_of(settings.queue), settings.handler, settings.namespace) is not None,
         _is_key_taken(scene, profile),
         *(limits.room(slot, scene.now_ms) == 0 for _, _, slot in _scopes(profile)),
     )
@@ -128,7 +128,7 @@ def _scopes(profile: Profile) -> tuple[tuple[str, str, int], ...]:
 
 def _is_key_taken(scene: Scene, profile: Profile) -> bool:
     key, limits = profile.concurrency_key, scene.machine.queues.limits
-    return bool(key) and not limits.key_room(key, profile.message.concurrency_limit)
+    return bool(key) and not limits.key_capacity(key, profile.message.concurrency_limit)
 
 
 def _full_limits(scene: Scene, profile: Profile, subject: str) -> Iterator[Explanation]:
@@ -182,12 +182,16 @@ def _leased_under(scene: Scene, slot: int) -> Iterator[tuple[int, int]]:
 def _turn(scene: Scene, profile: Profile, subject: str) -> Explanation:
     """Higher priorities count only where they can be leased, and by the same workers."""
     settings, ahead, heads = profile.message, 0, []
-    crews = [one for one in scene.machine.crews_of(settings.queue) if one.takes(settings.handler, settings.namespace)]
+    worker_groups = [
+        one for one in scene.machine.worker_groups_of(settings.queue) if one.takes(settings.handler, settings.namespace)
+    ]
     for head in lane_heads(scene, profile.queue):
         other = scene.profile(head.row.profile)
         if other.message.priority <= settings.priority:
             break
-        if not any(obstacle_kinds(scene, other)) and not lack_of(crews, other.message.handler, other.message.namespace):
+        if not any(obstacle_kinds(scene, other)) and not lack_of(
+            worker_groups, other.message.handler, other.message.namespace
+        ):
             ahead += scene.machine.ready_in(other.lane)
             heads.append(head.id)
     show, stats = named("queue get", settings.queue), scene.queue(settings.queue)

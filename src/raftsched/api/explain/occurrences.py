@@ -54,7 +54,7 @@ def explain_occurrence(scene: Scene, job: JobRecord, item: OccurrenceRecord) -> 
     if item.queued and job.row.state in rows.PAUSED_STATES:
         summary = f"{name} holds back its run of {first} until the job is resumed"
         return [say("JOB_PAUSED", summary, "ask about the job for the pause", scene.ask_about(job.id))]
-    if item.queued and (paused_ms := scene.extra(job.id, keys.EXTRA_WORK_HELD)):
+    if item.queued and (paused_ms := scene.extra(job.id, keys.EXTRA_COMPLETED_PAUSE)):
         summary = f"{name} holds back its run of {first} since the pause of {scene.at(paused_ms)}"
         return [say("JOB_PAUSED", summary, "resume the job", f"job resume {job.id}")]
     if item.queued:

@@ -110,7 +110,7 @@ def failed_upstreams(scene: Scene, job: JobRecord, instance_ms: int, subject: st
     """Explains an instance whose rule cannot be met. Its outcomes may have been dropped since."""
     outcomes = _outcomes(scene, job, instance_ms)
     failed = [upstream for upstream, outcome in outcomes.items() if outcome.ended == Ended.FAILED]
-    skipped = [upstream for upstream, outcome in outcomes.items() if outcome.ended in (Ended.SKIPPED, Ended.LEFT_OUT)]
+    skipped = [upstream for upstream, outcome in outcomes.items() if outcome.ended in (Ended.SKIPPED, Ended.EXCLUDED)]
     if job.profile.dependency_rule == Rule.NONE_FAILED:
         skipped = []
     causes = [f"{scene.jobs(jobs)} {verb}" for jobs, verb in ((failed, "failed"), (skipped, "did not run")) if jobs]
@@ -152,7 +152,7 @@ def _absent_roots(scene: Scene, job: JobRecord, instance_ms: int) -> list[int]:
             absent.append(one.id)
             continue
         lacking = [key for key, outcome in _outcomes(scene, one, instance_ms).items() if outcome.ended == Ended.NONE]
-        if not lacking or not one.wait.recurring or one.row.state == rows.JOB_HELD:
+        if not lacking or not one.wait.recurring or one.row.state == rows.JOB_BLOCKED_PAUSED:
             return []
         waiting += filter(None, (get_job(scene.view, upstream) for upstream in lacking if upstream not in seen))
         seen.update(lacking)

@@ -36,7 +36,7 @@ _ALERT_OF_ALARM: dict[int, int] = {
 
 
 def open_alarms(view: View) -> list[Alert]:
-    found = (Alert.FromString(value) for _, value in alert_rows.walk(view, alert_rows.OPEN))
+    found = (Alert.FromString(value) for _, value in alert_rows.scan(view, alert_rows.OPEN))
     return [add_words(alert) for alert in takewhile(lambda alert: not alert.rule, found)]
 
 
@@ -63,7 +63,7 @@ def alarm_problems(
 
 def rule_problems(view: View) -> list[HealthProblem]:
     """Shows the newest open alert of each rule, newest first."""
-    newest = (Alert.FromString(value) for _, value in islice(alert_rows.walk_back(view, alert_rows.OPEN), MAX_ALERTS))
+    newest = (Alert.FromString(value) for _, value in islice(alert_rows.scan_back(view, alert_rows.OPEN), MAX_ALERTS))
     by_rule: dict[tuple[str, str], list[Alert]] = {}
     for alert in takewhile(lambda alert: alert.rule, newest):
         by_rule.setdefault((alert.namespace, alert.rule), []).append(alert)
@@ -97,7 +97,7 @@ def _of_alert(kind: str, alert: Alert) -> HealthProblem:
 
 
 def channel_problems(view: View) -> list[HealthProblem]:
-    names = [key.removeprefix(alert_rows.CHANNELS).decode() for key, _ in alert_rows.walk(view, alert_rows.CHANNELS)]
+    names = [key.removeprefix(alert_rows.CHANNELS).decode() for key, _ in alert_rows.scan(view, alert_rows.CHANNELS)]
     failing = [found for name in names if (found := _of_channel(view, name))]
     return first_few(failing, lambda found: found, "alert channels that fail", "alert channel list")
 

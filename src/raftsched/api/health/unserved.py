@@ -36,19 +36,19 @@ class _Search:
         self.lanes: dict[_Missing, list[bytes]] = {}
         self._view = view
 
-    def look_at(self, queue: str, handler: str, lanes: Collection[bytes], crews: Sequence[HandlerSet]) -> None:
-        for crew in crews:
+    def look_at(self, queue: str, handler: str, lanes: Collection[bytes], worker_groups: Sequence[HandlerSet]) -> None:
+        for crew in worker_groups:
             self.work += 1
             if handler in crew and not crew.namespace:
                 return
-        for namespace, own in self._by_namespace(list(lanes), crews):
-            self.work += len(crews)
-            if lack := lack_of(crews, handler, namespace):
+        for namespace, own in self._by_namespace(list(lanes), worker_groups):
+            self.work += len(worker_groups)
+            if lack := lack_of(worker_groups, handler, namespace):
                 missing = _Missing(lack, queue, handler if lack is Lack.HANDLER else "", namespace)
                 self.lanes.setdefault(missing, []).extend(own)
 
-    def _by_namespace(self, lanes: list[bytes], crews: Sequence[HandlerSet]) -> list[tuple[str, list[bytes]]]:
-        if not any(crew.namespace for crew in crews):
+    def _by_namespace(self, lanes: list[bytes], worker_groups: Sequence[HandlerSet]) -> list[tuple[str, list[bytes]]]:
+        if not any(crew.namespace for crew in worker_groups):
             return [("", lanes)]
         by_name: dict[tuple[int, int], list[bytes]] = {}
         for lane in lanes[:MAX_WORK]:
@@ -69,12 +69,12 @@ def unserved_problems(
             break
         if queue in machine.queues.pauses:
             continue
-        if not (crews := machine.crews_of(queue)):
+        if not (worker_groups := machine.worker_groups_of(queue)):
             queues.append(queue)
             continue
         for handler, lanes in sorted(machine.ready_lanes(queue).items()):
             if search.work <= MAX_WORK:
-                search.look_at(queue, handler, lanes, crews)
+                search.look_at(queue, handler, lanes, worker_groups)
 
     def no_worker(queue: str) -> HealthProblem:
         stats = figures.stats(queue)

@@ -27,7 +27,7 @@ Name = tuple[str, str]
 def id_of(view: View, namespace: str, name: str, field: str = "") -> int:
     """Raises JobNotFound."""
     namespace = namespace or DEFAULT_NAME
-    job_key = job_names.holder(view, namespace, name)
+    job_key = job_names.current_job(view, namespace, name)
     if job_key is None:
         message = f"There is no job named {name!r} in the namespace {namespace}."
         raise JobNotFound(message, field=field, namespace=namespace, name=name)

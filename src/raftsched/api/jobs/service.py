@@ -114,7 +114,7 @@ class JobService(JobLifecycle, job_pb2_grpc.JobServiceServicer):
         with self._core.store.read() as view:
             record = _look_up(view, request)
             job = job_message(record)
-            job.wait_reason = job_wait_reason(view, self._core.machine.crews_of, record)
+            job.wait_reason = job_wait_reason(view, self._core.machine.worker_groups_of, record)
             job.awaits_replay = awaits_replay(view, record)
             if key == "name":
                 job.earlier_ids.extend(namesakes.of_job(view, job.namespace, job.name, job.id))

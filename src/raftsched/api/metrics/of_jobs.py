@@ -8,7 +8,7 @@ from prometheus_client.core import Metric
 
 from raftsched.api.metrics.families import counters, gauge, gauges, histograms, largest
 from raftsched.model.meters import OTHER, Labels, Reader
-from raftsched.state.memory.job_metrics import Tally
+from raftsched.state.memory.job_metrics import JobMetrics
 from raftsched.state.queries import census, cluster
 from raftsched.state.queries.backlogs import QueueFigures
 from raftsched.state.scheduler.limits import Limits
@@ -26,7 +26,7 @@ MOST_JOBS = 35
 _OVERDUE_AFTER_MS = 60_000
 
 
-def events(tally: Tally, now_ms: int, read: Reader) -> Iterator[Metric]:
+def events(tally: JobMetrics, now_ms: int, read: Reader) -> Iterator[Metric]:
     by_outcome, occurrences = ["namespace", "outcome", "reason"], tally.occurrences.read(now_ms)
     counted = read(tally.occurrences, now_ms)
     yield counters("occurrences_total", "Occurrences that have ended or were skipped.", by_outcome, counted)
@@ -50,7 +50,7 @@ def events(tally: Tally, now_ms: int, read: Reader) -> Iterator[Metric]:
 def queues(figures: QueueFigures, view: View) -> Iterator[Metric]:
     pauses = figures.live.pauses.copy()
     waiting = [name for name in figures.longest_waiting() if name not in pauses]
-    served = heapq.nsmallest(MOST_QUEUES, list(figures.live.crews.queues))
+    served = heapq.nsmallest(MOST_QUEUES, list(figures.live.worker_groups.queues))
     names = dict.fromkeys(chain(waiting[:MOST_QUEUES], pauses, served, cluster.queue_names(view, MOST_QUEUES)))
     shown: dict[Labels, QueueStats] = {(name,): figures.stats(name) for name in list(names)[:MOST_QUEUES]}
     ready = {key: one.ready for key, one in shown.items()}

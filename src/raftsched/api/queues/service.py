@@ -140,7 +140,7 @@ class QueueService(queue_pb2_grpc.QueueServiceServicer):
 
     def _workers(self, queue: str, paging: Paging) -> queue_pb2.ListWorkersResponse:
         machine = self._core.machine
-        sessions = machine.queues.crews.sessions_of(queue) if queue else list(machine.sessions)
+        sessions = machine.queues.worker_groups.sessions_of(queue) if queue else list(machine.sessions)
         following = nsmallest(paging.limit + 1, (session for session in sessions if session >= (paging.position or 0)))
         with self._core.store.read() as view:
             response = queue_pb2.ListWorkersResponse(total=len(sessions), index=view.state().applied_index)

@@ -194,7 +194,7 @@ def _ticks(view: View, job: JobRecord, start_ms: int, end_ms: int, now_ms: int) 
     past_ms = {
         rows.JOB_WAITING: scheduled_for_ms,
         rows.JOB_PAUSED: scheduled_for_ms,
-        rows.JOB_STARVED: scheduled_for_ms + 1,
+        rows.JOB_AWAITING_TICKS: scheduled_for_ms + 1,
     }.get(job.row.state, now_ms)
     until_ms = min(end_ms, past_ms) - 1
     wanted = limits.BACKFILL_MAX_TICKS + 1

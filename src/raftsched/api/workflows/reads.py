@@ -149,7 +149,7 @@ def _state(graph: Graph, last: Run | None) -> workflow_pb2.WorkflowState:
     if graph.is_paused:
         return workflow_pb2.WORKFLOW_STATE_PAUSED
     roots = {row.state for row in graph.roots.values()}
-    if roots & {rows.JOB_WAITING, rows.JOB_STARVED}:
+    if roots & {rows.JOB_WAITING, rows.JOB_AWAITING_TICKS}:
         return workflow_pb2.WORKFLOW_STATE_SCHEDULED
     if last and last.state in UNFINISHED:
         return workflow_pb2.WORKFLOW_STATE_ACTIVE

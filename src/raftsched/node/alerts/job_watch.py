@@ -110,7 +110,7 @@ class JobWatch:
         for rule in list(self._book.rules.values()):
             message, view = rule.message, self._machine.view()
             if message.kind in alerts.TIMED_KINDS and message.job_name:
-                yield job_names.holder(view, message.namespace, message.job_name) or keys.NO_JOB
+                yield job_names.current_job(view, message.namespace, message.job_name) or keys.NO_JOB
             else:
                 watches_unnamed |= message.kind in alerts.TIMED_KINDS and not message.job_id
                 yield keys.pack_id(message.job_id)

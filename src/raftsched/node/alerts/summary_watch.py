@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from raftsched.model import alerts
 from raftsched.state.machine import Machine
 from raftsched.state.memory import job_history
-from raftsched.state.memory.alerts import AlertBook, Rule, rules_of_job
+from raftsched.state.memory.alerts import AlertIndex, Rule, rules_of_job
 from raftsched.store import keys, rows
 from raftsched.store.executions.table import ExecutionReader
 from raftsched.v1.alert_pb2 import Alert
@@ -71,7 +71,7 @@ class SummaryWatch:
         return not any(later > number and job_history.is_fresh_success(execution) for later, execution in recent)
 
 
-def _calm_summaries(book: AlertBook, now_ms: int) -> Iterator[tuple[Rule, Alert]]:
+def _calm_summaries(book: AlertIndex, now_ms: int) -> Iterator[tuple[Rule, Alert]]:
     """The summaries whose earlier alerts are over, and whose rules have gone a whole window without filling up."""
     for summary in book.by_job.get(keys.NO_JOB, {}).values():
         rule = book.rule_of(summary)

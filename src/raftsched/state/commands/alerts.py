@@ -98,9 +98,9 @@ def apply_delete_channel(context: ApplyContext, command: alerting_pb2.DeleteAler
     del book.channels[name]
     channel_health.forget(context, name)
     context.writer.delete(context.tables.alerts, alert_rows.channel(name))
-    for prefix in (alert_rows.deliveries_of(name), alert_rows.OUTBOX + alert_rows.deliveries_of(name)):
-        if gone := [key for key, _ in alert_rows.walk(context.writer, prefix)]:
-            context.writer.delete_neighbours(context.tables.alerts, gone)
+    for prefix in (alert_rows.deliveries_of(name), alert_rows.DELIVERY_QUEUE + alert_rows.deliveries_of(name)):
+        if gone := [key for key, _ in alert_rows.scan(context.writer, prefix)]:
+            context.writer.delete_adjacent(context.tables.alerts, gone)
     return Done()
 
 

@@ -34,7 +34,7 @@ from raftsched.v1 import backfill_pb2
 
 _RUNNING = int(backfill_pb2.BACKFILL_STATE_RUNNING)
 _CANCELLED = int(backfill_pb2.BACKFILL_STATE_CANCELLED)
-_NOT_IN = (rows.JOB_CANCELLED, rows.JOB_BLOCKED, rows.JOB_HELD, rows.JOB_UPSTREAM_FAILED)
+_NOT_IN = (rows.JOB_CANCELLED, rows.JOB_BLOCKED, rows.JOB_BLOCKED_PAUSED, rows.JOB_UPSTREAM_FAILED)
 
 
 def apply_create_backfill(context: ApplyContext, command: command_pb2.CreateBackfill) -> BackfillChanged:
@@ -104,7 +104,7 @@ def undecided_from_ms(context: ApplyContext, job_row: bytes) -> int:
     scheduled_for_ms = keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR])
     if job_row[rows.JOB_STATE] in (rows.JOB_WAITING, rows.JOB_PAUSED):
         return scheduled_for_ms
-    return scheduled_for_ms + 1 if job_row[rows.JOB_STATE] == rows.JOB_STARVED else context.now_ms + 1
+    return scheduled_for_ms + 1 if job_row[rows.JOB_STATE] == rows.JOB_AWAITING_TICKS else context.now_ms + 1
 
 
 def _check(command: command_pb2.CreateBackfill) -> tuple[int, ...]:
@@ -160,7 +160,7 @@ def _check_job(
     expected.priority = profile.priority
     if profile != expected or profile.priority > limits.PRIORITY_MAX:
         raise InvalidField("is not the job's with another priority", field="profile")
-    context.catalog.check_room([command.profile])
+    context.catalog.check_capacity([command.profile])
 
 
 def _running(context: ApplyContext, job_key: bytes) -> int:

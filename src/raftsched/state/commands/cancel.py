@@ -136,7 +136,7 @@ def _stop_waiting(context: ApplyContext, number: int, job_row: bytes, job: rows.
         schedule = context.catalog.schedule(job_row[rows.JOB_SCHEDULE])
         context.ticks.use(schedule, -1)
         # A paused job may have such a row too.
-        is_starved = context.writer.delete(context.tables.starved, keys.starved(job.schedule, number))
+        is_starved = context.writer.delete(context.tables.starved, keys.awaiting_ticks(job.schedule, number))
         timetable = context.ticks.timetable(schedule)
         tick_number = catch_up.number_beside_table(context, timetable, job_key, job.scheduled_for_ms)
         catch_up.caught_up(context, job_key, job_row)

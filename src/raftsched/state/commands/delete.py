@@ -128,5 +128,5 @@ def _remove_skipped(context: ApplyContext, job_key: bytes) -> int:
                 break
             found.append(key)
     if found:
-        context.writer.delete_neighbours(context.tables.skipped, found)
+        context.writer.delete_adjacent(context.tables.skipped, found)
     return len(found)

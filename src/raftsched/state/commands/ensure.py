@@ -84,9 +84,9 @@ def _keep(context: ApplyContext, job: int) -> None:
     """Takes the mark from a job that stays after all: a held follower, or a pruned one-off that has fired."""
     job_key = keys.pack_id(job)
     if mark := leaving.mark_of(context.writer, job_key):
-        context.writer.delete(context.tables.extras, keys.extra(job_key, keys.EXTRA_LEAVING))
+        context.writer.delete(context.tables.extras, keys.extra(job_key, keys.EXTRA_RETIREMENT))
     if mark == leaving.HELD:
-        context.graph.add(Work(WorkKind.JUDGE, job))
+        context.graph.add(Work(WorkKind.EVALUATE, job))
 
 
 def _check(context: ApplyContext, change: command_pb2.Ensure) -> None:
@@ -149,7 +149,7 @@ def _complete_ended(context: ApplyContext, change: command_pb2.Ensure, created: 
         if new.schedule and change.create.schedules[new.schedule - 1].has_ended:
             job_key, job_row = job_lookup.find(context, job)
             is_interval = context.catalog.schedule(job_row[rows.JOB_SCHEDULE]).every_ms
-            if is_interval or job_row[rows.JOB_STATE] == rows.JOB_STARVED:
+            if is_interval or job_row[rows.JOB_STATE] == rows.JOB_AWAITING_TICKS:
                 update.complete_now(context, job_key, job_row)
 
 

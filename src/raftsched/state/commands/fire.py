@@ -36,7 +36,7 @@ MAX_FIRED = 10_000
 LIGHT_FROM, LIGHT_ROWS = 1_000, 1.2
 
 _WAITING = bytes((rows.JOB_WAITING,))
-_STARVED = bytes((rows.JOB_STARVED,))
+_STARVED = bytes((rows.JOB_AWAITING_TICKS,))
 _PENDING = status(ExecutionState.PENDING)
 # Local names spare the loops below an attribute look-up for each row.
 _STATE = rows.JOB_STATE
@@ -130,7 +130,7 @@ def _fire_singly(context: ApplyContext, jobs: Sequence[tuple[bytes, bytes, bytes
 
 def read_jobs(context: ApplyContext, taken: Taken) -> tuple[DueJobs, Sequence[Profile], bool]:
     """The jobs; the profile of each, or one if all share profile and schedule; and whether any has run before."""
-    job_rows = context.writer.get_neighbours(context.tables.jobs, taken.jobs, taken.counts)
+    job_rows = context.writer.get_consecutive(context.tables.jobs, taken.jobs, taken.counts)
     # The two extremes have a beginning in common only if all rows have it. Rows begin with state and newest execution.
     lowest, highest = min(job_rows), max(job_rows)
     if not lowest[_STATE] == highest[_STATE] == rows.JOB_WAITING:

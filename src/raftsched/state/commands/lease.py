@@ -64,9 +64,9 @@ def leasable_from_ms(context: ApplyContext, session: int, queue: str) -> int | N
     if session not in context.sessions:
         return None
     offered = [ready for ready, _ in _offers(context, session)]
-    if context.suspects.is_being_emptied(session, context.now_ms):
+    if context.suspects.is_reserved_for_suspect(session, context.now_ms):
         offered = [ready for ready in offered if ready.suspicion == ALONE]
-    times_ms = [ready.leasable_from_ms(queue, context.crews.handlers_of(session)) for ready in offered]
+    times_ms = [ready.leasable_from_ms(queue, context.worker_groups.handlers_of(session)) for ready in offered]
     return min((time_ms for time_ms in times_ms if time_ms is not None), default=None)
 
 
@@ -82,7 +82,7 @@ def _startable(context: ApplyContext, taken: list[Group]) -> list[Group]:
     """The taken executions that may still be leased; the others are ended."""
     if context.cancelling:
         taken = _checked(context, taken, _without_cancelled)
-    found = context.catalog.traits(groups.tally(taken))
+    found = context.catalog.traits(groups.count_by_profile(taken))
     if any(traits.max_elapsed_ms for traits in found):
         taken = _checked(context, taken, failures.without_late)
     if any(traits.start_deadline_ms for traits in found):
@@ -94,7 +94,7 @@ def _take(
     context: ApplyContext, command: command_pb2.Lease, ready: ReadyLanes, queues: Sequence[int], limit: int
 ) -> list[Group]:
     """Takes up to `limit` executions out of the ready queue, or as many as their payloads together allow."""
-    handlers, payload_bytes_limit = context.crews.handlers_of(command.session), command.payload_bytes_limit
+    handlers, payload_bytes_limit = context.worker_groups.handlers_of(command.session), command.payload_bytes_limit
     selection = ready.select(queues, limit, context.limits, context.now_ms, handlers)
     found = _fetch(context, selection.ids())
     if _fitting(context, found, payload_bytes_limit) < groups.count(found):
@@ -160,7 +160,7 @@ def _without_cancelled(
 def _write(context: ApplyContext, session: int, taken: Sequence[Group]) -> None:
     lease = id_columns.pack_ids((session, context.token, context.now_ms)) + _LEASED
     context.executions.put_groups(sorted([one.leased(lease) for one in taken], key=lambda one: one.ids[0]))
-    lease_blocks.add(context, session, groups.ids(taken), groups.tally(taken))
+    lease_blocks.add(context, session, groups.ids(taken), groups.count_by_profile(taken))
     context.suspects.hold(session, taken[0].suspicion, groups.count(taken))
 
 
@@ -178,7 +178,7 @@ def _told(context: ApplyContext, session: int, taken: Sequence[Group]) -> Leased
         scheduled_for_ms=groups.scheduled_times_ms(heads),
         attempts=[count + 1 for count in failure_counts] if any(failure_counts) else [1] * len(failure_counts),
         profiles=groups.profile_ids(heads),
-        kinds=context.catalog.kinds(groups.tally(taken)),
+        kinds=context.catalog.kinds(groups.count_by_profile(taken)),
         traces=traces.of_block(context, taken),
         progress=notes.progress_of(context, executions),
         payloads=_payloads(context, taken) if groups.have_payloads(taken) else (),

@@ -18,10 +18,10 @@ def apply_name_handlers(context: ApplyContext, command: command_pb2.NameHandlers
         not 1 <= len(name) <= HANDLER_MAX_LENGTH or "\0" in name for name in command.handlers
     ):
         raise InvalidField("is empty, or holds a text that is no name of a handler", field="handlers")
-    before = context.crews.row_of(command.session).handlers
+    before = context.worker_groups.row_of(command.session).handlers
     handlers = HandlerSet(command.handlers if before.all_but else before.names.union(command.handlers))
     if len(handlers.names) > SESSION_HANDLERS_MAX:
         raise InvalidField(f"holds more than {SESSION_HANDLERS_MAX:,} names", field="handlers")
     if command.session in context.sessions and handlers != before:
-        context.crews.change(command.session, HandlersRow(handlers))
+        context.worker_groups.change(command.session, HandlersRow(handlers))
     return Done()

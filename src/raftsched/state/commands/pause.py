@@ -20,7 +20,7 @@ from raftsched.store.jobs import leaving, namesakes
 from raftsched.store.jobs.dependency_rows import Work, WorkKind
 from raftsched.v1 import event_pb2
 
-_PAUSABLE = (rows.JOB_WAITING, rows.JOB_STARVED, rows.JOB_BLOCKED)
+_PAUSABLE = (rows.JOB_WAITING, rows.JOB_AWAITING_TICKS, rows.JOB_BLOCKED)
 _OVER = (rows.JOB_CANCELLED, rows.JOB_COMPLETED)
 
 
@@ -37,7 +37,7 @@ def apply_resume_job(context: ApplyContext, command: command_pb2.ResumeJob) -> J
     """Works like resume_job. A step's pause has outlasted replacements, so it ends for the replaced steps too."""
     changed = resume_job(context, command)
     for job_key, job_row in _earlier_steps(context, command.job):
-        if job_row[rows.JOB_STATE] == rows.JOB_HELD:
+        if job_row[rows.JOB_STATE] == rows.JOB_BLOCKED_PAUSED:
             resume_job(context, command_pb2.ResumeJob(job=keys.unpack_id(job_key)))
     return changed
 
@@ -109,13 +109,13 @@ def resume_job(context: ApplyContext, command: command_pb2.ResumeJob) -> JobChan
         retired.refuse_new_work(context, job_key)
     context.feed.job(event_pb2.EVENT_TYPE_JOB_RESUMED, job_key, job_row)
     _release_replaced(context, job_key)
-    if job_row[rows.JOB_STATE] == rows.JOB_HELD:
+    if job_row[rows.JOB_STATE] == rows.JOB_BLOCKED_PAUSED:
         _let_go(context, job_key, job_row)
         return JobChanged(command.job)
     _note_resumption(context, job_key, job_row)
-    starved = keys.starved(keys.unpack_small_id(job_row[rows.JOB_SCHEDULE]), command.job)
+    starved = keys.awaiting_ticks(keys.unpack_small_id(job_row[rows.JOB_SCHEDULE]), command.job)
     if context.writer.get(context.tables.starved, starved) is not None:
-        context.writer.put(context.tables.jobs, job_key, rows.changed_job(job_row, state=rows.JOB_STARVED))
+        context.writer.put(context.tables.jobs, job_key, rows.changed_job(job_row, state=rows.JOB_AWAITING_TICKS))
         schedules.look_at_starved(context, context.catalog.schedule(job_row[rows.JOB_SCHEDULE]))
     else:
         job_row = rows.changed_job(job_row, state=rows.JOB_WAITING)
@@ -133,7 +133,7 @@ def _let_go(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
     for kind in (keys.EXTRA_PAUSE, keys.EXTRA_FAILURES_IN_A_ROW):
         context.writer.delete(context.tables.extras, keys.extra(job_key, kind))
     overlap.start_waiting(context, job_key)
-    context.graph.add(Work(WorkKind.JUDGE, keys.unpack_id(job_key)))
+    context.graph.add(Work(WorkKind.EVALUATE, keys.unpack_id(job_key)))
     retired.wake_drain(context, job_key)
 
 
@@ -185,7 +185,9 @@ def _pause(context: ApplyContext, job_key: bytes, job_row: bytes, note: str) -> 
         due_place.remove(context, job_key, job_row)
     remember_tick(context, job_key, job_row, waits=waits)
     paused = (
-        rows.JOB_HELD if job_row[rows.JOB_STATE] in (rows.JOB_BLOCKED, rows.JOB_UPSTREAM_FAILED) else rows.JOB_PAUSED
+        rows.JOB_BLOCKED_PAUSED
+        if job_row[rows.JOB_STATE] in (rows.JOB_BLOCKED, rows.JOB_UPSTREAM_FAILED)
+        else rows.JOB_PAUSED
     )
     context.writer.put(context.tables.jobs, job_key, rows.changed_job(job_row, state=paused))
     context.feed.job(event_pb2.EVENT_TYPE_JOB_PAUSED, job_key, job_row)

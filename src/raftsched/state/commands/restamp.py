@@ -146,7 +146,7 @@ def _restamp(
             moves.due_ms.append(context.catalog.profile(job_row[rows.JOB_PROFILE]).due_ms(job, next_ms))
         return
     job_row = rows.changed_job(
-        job_row, state=rows.JOB_PAUSED if is_paused else rows.JOB_STARVED, scheduled_for_ms=had_ms
+        job_row, state=rows.JOB_PAUSED if is_paused else rows.JOB_AWAITING_TICKS, scheduled_for_ms=had_ms
     )
     context.writer.put(context.tables.jobs, job_key, job_row)
     context.writer.put(context.tables.starved, job_row[rows.JOB_SCHEDULE] + job_key, b"")

@@ -37,7 +37,7 @@ MAX_ROWS = 5_000
 _ASIDE = 10
 _DEAD_LETTER = int(ExecutionState.DEAD_LETTER)
 # The states of dependent jobs, some of which run for each tick.
-_WAITS = (rows.JOB_BLOCKED, rows.JOB_HELD, rows.JOB_UPSTREAM_FAILED)
+_WAITS = (rows.JOB_BLOCKED, rows.JOB_BLOCKED_PAUSED, rows.JOB_UPSTREAM_FAILED)
 # Dead letters in a row that one look passes.
 _PASS_AT_MOST = 1_000
 # A follower reads a skip only when another upstream ends for that tick (graphs/left_out.py), so skips stay this long.

@@ -79,9 +79,9 @@ def _stamp(context: ApplyContext, schedule: Schedule, limit: int) -> int:
     prefix = keys.pack_small_id(schedule.id)
     cursor = writer.cursor(tables.starved)
     found = []
-    if cursor.set_range(keys.starved(schedule.id, from_job)):
+    if cursor.set_range(keys.awaiting_ticks(schedule.id, from_job)):
         found = [key for key in islice(cursor.iternext(values=False), limit + 1) if key.startswith(prefix)]
-    rest = found.pop()[keys.STARVED_JOB] if len(found) > limit else None
+    rest = found.pop()[keys.AWAITING_TICKS_JOB] if len(found) > limit else None
     if found:
         _stamp_jobs(context, schedule, found)
     # This comes last: the step above asks for a look at an ended schedule's starved jobs, which has just been made.
@@ -95,7 +95,7 @@ def _stamp(context: ApplyContext, schedule: Schedule, limit: int) -> int:
 def _stamp_jobs(context: ApplyContext, schedule: Schedule, starved: list[bytes]) -> None:
     writer, tables = context.writer, context.tables
     timetable = context.ticks.timetable(schedule)
-    found = writer.get_all(tables.jobs, [key[keys.STARVED_JOB] for key in starved])
+    found = writer.get_all(tables.jobs, [key[keys.AWAITING_TICKS_JOB] for key in starved])
     job_keys, job_values, gone = [], [], []
     due_jobs, due_ms = [], []
     for tick, jobs in grouped(
@@ -108,7 +108,7 @@ def _stamp_jobs(context: ApplyContext, schedule: Schedule, starved: list[bytes])
             continue
         following = keys.pack_id(next_ms)
         for key, job_row in jobs:
-            job = keys.unpack_id(key[keys.STARVED_JOB])
+            job = keys.unpack_id(key[keys.AWAITING_TICKS_JOB])
             profile = context.catalog.profile(job_row[rows.JOB_PROFILE])
             is_paused = job_row[rows.JOB_STATE] == rows.JOB_PAUSED
             if not is_paused:
@@ -118,7 +118,7 @@ def _stamp_jobs(context: ApplyContext, schedule: Schedule, starved: list[bytes])
             job_values.append(
                 state + job_row[rows.JOB_LAST_EXECUTION] + following + job_row[rows.JOB_AFTER_SCHEDULED_FOR]
             )
-            job_keys.append(key[keys.STARVED_JOB])
+            job_keys.append(key[keys.AWAITING_TICKS_JOB])
             gone.append(key)
     if gone:
         writer.delete_many(tables.starved, gone)
@@ -128,11 +128,11 @@ def _stamp_jobs(context: ApplyContext, schedule: Schedule, starved: list[bytes])
 
 def _complete(context: ApplyContext, jobs: Sequence[tuple[bytes, bytes]]) -> None:
     """Ends jobs that no tick comes for any more; those that are paused once they are resumed."""
-    over = [(key, job_row) for key, job_row in jobs if job_row[rows.JOB_STATE] == rows.JOB_STARVED]
+    over = [(key, job_row) for key, job_row in jobs if job_row[rows.JOB_STATE] == rows.JOB_AWAITING_TICKS]
     if over:
         context.writer.delete_many(context.tables.starved, [key for key, _ in over])
     for key, job_row in over:
-        completion.complete(context, key[keys.STARVED_JOB], job_row)
+        completion.complete(context, key[keys.AWAITING_TICKS_JOB], job_row)
 
 
 def _trim(context: ApplyContext, schedule: Schedule) -> None:

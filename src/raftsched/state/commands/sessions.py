@@ -43,8 +43,8 @@ def apply_open_session(context: ApplyContext, command: command_pb2.OpenSession) 
     context.sessions[session] = row
     if namespace:
         namespace_lanes.begin(context)
-        context.crews.keep_to(session, namespace)
-    context.crews.join(session)
+        context.worker_groups.restrict_to_namespace(session, namespace)
+    context.worker_groups.join(session)
     return SessionOpened(session)
 
 
@@ -91,7 +91,7 @@ def end(context: ApplyContext, session: int, budget: Budget, *, crashed: bool = 
             _expire_now(context, session)
             return
         lost += _lose_block(context, key, crashed_with)
-    context.crews.end(session)
+    context.worker_groups.end(session)
     row = context.sessions.pop(session)
     context.writer.delete(context.tables.deadlines, _expiry(session, row))
     ended = replace(row, open=False, draining=False, ended_ms=context.now_ms)

@@ -273,7 +273,10 @@ def _can_take_ticks(context: ApplyContext, job_key: bytes, job_row: bytes, taker
     if any(row[rows.JOB_STATE] not in (rows.JOB_WAITING, rows.JOB_PAUSED) for row in (job_row, taker_row)):
         return False
     schedule = context.catalog.schedule(job_row[rows.JOB_SCHEDULE])
-    if context.writer.get(context.tables.starved, keys.starved(schedule.id, keys.unpack_id(job_key))) is not None:
+    if (
+        context.writer.get(context.tables.starved, keys.awaiting_ticks(schedule.id, keys.unpack_id(job_key)))
+        is not None
+    ):
         return False
     return not schedule.every_ms or (next_ms - tick_ms) % schedule.every_ms == 0
 

@@ -224,12 +224,12 @@ def _remove_names(context: ApplyContext, found: list[_Row], step: _Step) -> None
 def _remove_turns(context: ApplyContext, found: list[_Row], step: _Step) -> None:
     """Removes the turns of queues and tenants that are gone."""
     for key, _ in found:
-        prefix = key.removeprefix(meta_keys.meta_turn(b""))
+        prefix = key.removeprefix(meta_keys.meta_cursor(b""))
         names = [keys.interned_text(keys.QUEUE, lane_keys.lane_queue(prefix))]
-        if tenant := prefix[lane_keys.PRIORITY_PREFIX_BYTES : lane_keys.SHARE_BYTES]:
+        if tenant := prefix[lane_keys.PRIORITY_PREFIX_BYTES : lane_keys.TENANT_QUEUE_BYTES]:
             names.append(keys.interned_text(keys.TENANT, keys.unpack_small_id(tenant)))
         if len(context.writer.get_many(context.tables.interned, names)) < len(names):
-            context.ready.remove_turn(prefix)
+            context.ready.remove_cursor(prefix)
             step.removed += 1
 
 
@@ -243,5 +243,5 @@ _PHASES = (
     _Phase("profiles", _remove_profiles, removes=True),
     _Phase("schedules", _remove_schedules, removes=True),
     _Phase("interned", _remove_names, (keys.interned_text(0, 0), keys.LAST_ID), removes=True),
-    _Phase("meta", _remove_turns, (meta_keys.meta_turn(b""), meta_keys.meta_turn(keys.LAST_ID)), removes=True),
+    _Phase("meta", _remove_turns, (meta_keys.meta_cursor(b""), meta_keys.meta_cursor(keys.LAST_ID)), removes=True),
 )

@@ -17,7 +17,7 @@ from raftsched.store.records import trace_rows
 from raftsched.v1 import execution_pb2
 
 # No execution of such a job is ever to begin, or only when those it depends on let it.
-_NOT_IN = (rows.JOB_CANCELLED, rows.JOB_BLOCKED, rows.JOB_HELD, rows.JOB_UPSTREAM_FAILED)
+_NOT_IN = (rows.JOB_CANCELLED, rows.JOB_BLOCKED, rows.JOB_BLOCKED_PAUSED, rows.JOB_UPSTREAM_FAILED)
 _SECOND_MS = 1_000
 
 
@@ -77,7 +77,7 @@ def _profile_of_payload(context: ApplyContext, job_row: bytes, command: command_
     of_job = job_row[rows.JOB_PROFILE]
     if command.content_type in ("", context.catalog.profile(of_job).message.content_type):
         return of_job
-    context.catalog.check_room([payload_types.serialized_with(context, of_job, command.content_type)])
+    context.catalog.check_capacity([payload_types.serialized_with(context, of_job, command.content_type)])
     return payload_types.retyped(context, of_job, command.content_type)
 
 

@@ -28,7 +28,7 @@ FIRE_AT_ONCE = 200
 KEEP_PAYLOADS = 100
 
 _NEVER_AGAIN = (rows.JOB_CANCELLED,)
-_NO_SCHEDULE = (rows.JOB_FIRED, rows.JOB_BLOCKED, rows.JOB_HELD, rows.JOB_UPSTREAM_FAILED)
+_NO_SCHEDULE = (rows.JOB_FIRED, rows.JOB_BLOCKED, rows.JOB_BLOCKED_PAUSED, rows.JOB_UPSTREAM_FAILED)
 
 
 def apply_update_job(context: ApplyContext, command: command_pb2.UpdateJob) -> JobChanged:
@@ -41,7 +41,7 @@ def apply_update_job(context: ApplyContext, command: command_pb2.UpdateJob) -> J
     new = settings.jobs[0]
     changes_schedule = command.changes_schedule and not _is_same_cron(context, settings, job_row)
     profile = context.catalog.intern_profile(settings.profiles[0])
-    context.catalog.marks.user_left()
+    context.catalog.marks.note_reference_dropped()
     was_completed = job_row[rows.JOB_STATE] == rows.JOB_COMPLETED
     stays_paused = was_completed and changes_schedule and _is_held_by_pause(context, job_key)
     # A time that moves is another thing: a job that runs once, and has not yet, just waits for the other one.
@@ -257,7 +257,7 @@ def _skip_what_is_due(context: ApplyContext, job_key: bytes, job_row: bytes, rea
     """Records the ticks that have passed unfired. A paused job's ticks have the reason PAUSED."""
     if job_row[rows.JOB_STATE] == rows.JOB_PAUSED:
         reason = execution_pb2.SKIP_REASON_PAUSED
-    starved = keys.starved(keys.unpack_small_id(job_row[rows.JOB_SCHEDULE]), keys.unpack_id(job_key))
+    starved = keys.awaiting_ticks(keys.unpack_small_id(job_row[rows.JOB_SCHEDULE]), keys.unpack_id(job_key))
     is_starved = context.writer.get(context.tables.starved, starved) is not None
     if (
         job_row[rows.JOB_STATE] in (rows.JOB_WAITING, rows.JOB_PAUSED)
@@ -377,16 +377,18 @@ def _change_schedule(
                 due_ms = next_interval_tick(pending.schedule.every_ms, due_ms, after_ms)
             if pending.schedule.end_ms and due_ms >= pending.schedule.end_ms:
                 # The update has come too late for any tick: the job is completed as one whose ticks have run out.
-                due_ms, state = after_ms, rows.JOB_STARVED
+                due_ms, state = after_ms, rows.JOB_AWAITING_TICKS
         else:
             first_ms = context.ticks.timetable(pending.schedule).after(after_ms)
-            due_ms, state = (first_ms, rows.JOB_WAITING) if first_ms is not None else (after_ms, rows.JOB_STARVED)
+            due_ms, state = (
+                (first_ms, rows.JOB_WAITING) if first_ms is not None else (after_ms, rows.JOB_AWAITING_TICKS)
+            )
         context.ticks.note_early(pending.schedule, profile.early_ms)
     changed = rows.changed_job(
         job_row, state=rows.JOB_PAUSED if is_paused else state, scheduled_for_ms=due_ms, schedule=new_schedule
     )
     context.writer.put(context.tables.jobs, job_key, changed)
-    if state == rows.JOB_STARVED:
+    if state == rows.JOB_AWAITING_TICKS:
         context.writer.put(context.tables.starved, new_schedule + job_key, b"")
         schedules.look_at_starved(context, context.catalog.schedule(new_schedule))
     elif not is_paused:
@@ -402,7 +404,7 @@ def _leave_schedule(context: ApplyContext, job_key: bytes, job_row: bytes) -> No
     if job_row[rows.JOB_SCHEDULE] == rows.NO_SCHEDULE:
         return
     schedule = context.catalog.schedule(job_row[rows.JOB_SCHEDULE])
-    context.writer.delete(context.tables.starved, keys.starved(schedule.id, keys.unpack_id(job_key)))
+    context.writer.delete(context.tables.starved, keys.awaiting_ticks(schedule.id, keys.unpack_id(job_key)))
     catch_up.caught_up(context, job_key, job_row)
     if job_row[rows.JOB_STATE] != rows.JOB_COMPLETED:
         context.ticks.use(schedule, -1)

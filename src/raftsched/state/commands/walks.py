@@ -113,12 +113,14 @@ def _act(context: ApplyContext, walk: command_pb2.Walk, job_key: bytes, job_row:
         if pause.is_pausable(context, job_row) or state in rows.PAUSED_STATES:
             pause.pause_job(context, command_pb2.PauseJob(job=job, note=walk.note))
     elif walk.action == command_pb2.WALK_ACTION_RESUME:
-        if state == rows.JOB_HELD or (state == rows.JOB_PAUSED and not leaving.is_retired(context.writer, job_key)):
+        if state == rows.JOB_BLOCKED_PAUSED or (
+            state == rows.JOB_PAUSED and not leaving.is_retired(context.writer, job_key)
+        ):
             pause.resume_job(context, command_pb2.ResumeJob(job=job))
         overlap.release_waiting(context, job_key)
     elif walk.action == command_pb2.WALK_ACTION_RELEASE:
         if state in _WAITS:
-            context.graph.add(Work(WorkKind.JUDGE, job))
+            context.graph.add(Work(WorkKind.EVALUATE, job))
         retired.wake_drain(context, job_key)
     else:
         _cancel(context, job_key, job_row)
@@ -142,7 +144,7 @@ def _history_steps(context: ApplyContext, walk: command_pb2.Walk, job_key: bytes
     """The cost of searching a dependent job's history for unfinished executions."""
     if walk.action in (command_pb2.WALK_ACTION_PAUSE, command_pb2.WALK_ACTION_RESUME, command_pb2.WALK_ACTION_RELEASE):
         return 0
-    history = with_prefix(context.writer, context.tables.extras, keys.extra(job_key, keys.EXTRA_BESIDE))
+    history = with_prefix(context.writer, context.tables.extras, keys.extra(job_key, keys.EXTRA_OUT_OF_ORDER))
     return sum(1 for _ in islice(history, unfinished.MAX_EXECUTIONS))
 
 
@@ -176,7 +178,7 @@ def _owes_runs(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
         return True
     if leaving.mark_of(context.writer, job_key) != leaving.REPLACED:
         return False
-    if job_row[rows.JOB_STATE] == rows.JOB_HELD:
+    if job_row[rows.JOB_STATE] == rows.JOB_BLOCKED_PAUSED:
         return bool(holds.workflow_of(context, job_key)) and handover.has_unstarted(context, job_key)
     return job_row[rows.JOB_STATE] != rows.JOB_CANCELLED and bool(running_backfills(context.writer, job_key))
 
@@ -194,7 +196,7 @@ def _end_pass(context: ApplyContext, walk: command_pb2.Walk, work_key: bytes) ->
     is_quiet, looked_at, others = not walk.has_waited, 0, 0
     for work in graph_work(context.writer) if is_quiet and walk.count > 1 else ():
         looked_at += 1
-        if work.kind != WorkKind.WALK:
+        if work.kind != WorkKind.WORKFLOW_OPERATION:
             others += 1
             if others > _WORK_LOOKED_AT or walk.first <= work.job < walk.first + walk.count:
                 is_quiet = False
@@ -214,7 +216,7 @@ def _parking(execution_row: bytes) -> bytes:
 
 
 def _queue(context: ApplyContext, walk: command_pb2.Walk) -> None:
-    context.graph.add(Work(WorkKind.WALK, walk.first, execution=walk.token))
+    context.graph.add(Work(WorkKind.WORKFLOW_OPERATION, walk.first, execution=walk.token))
 
 
 def _draining(walk: command_pb2.Walk) -> bytes:

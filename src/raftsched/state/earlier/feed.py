@@ -13,7 +13,11 @@ class FeedOfLevel2(Feed):
 
     def executions(self, changed: Sequence[Group], event_type: int = 0) -> None:
         found: dict[Source, dict[int, list[Change]]] = {}
-        common = {traits.source for traits in self._catalog.traits(groups.tally(changed))} if changed[1:] else set()
+        common = (
+            {traits.source for traits in self._catalog.traits(groups.count_by_profile(changed))}
+            if changed[1:]
+            else set()
+        )
         for one in changed:
             each = self._catalog.traits_of(groups.profile_ids(one.heads)) if len(common) != 1 else []
             its_type, (source, *others) = event_type or one.status, {traits.source for traits in set(each)} or common

@@ -12,14 +12,14 @@ from raftsched.v1.access_pb2 import ACCESS_MODE_OPEN, Grant
 
 
 @dataclass(frozen=True, eq=False)
-class AccessBook:
+class AccessState:
     """Each change makes a new book, so any thread may read one."""
 
     mode: int
     by_name: Mapping[str, PutGrant]
 
     @classmethod
-    def load(cls, writer: Writer) -> "AccessBook":
+    def load(cls, writer: Writer) -> "AccessState":
         meta = writer.tables.meta
         stored = [PutGrant.FromString(value) for _, value in with_prefix(writer, meta, meta_keys.META_GRANT)]
         mode = int.from_bytes(writer.get(meta, meta_keys.META_ACCESS_MODE) or b"")

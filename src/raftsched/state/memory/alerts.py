@@ -81,7 +81,7 @@ def rules_of_job(groups: Iterable[RuleGroup], job: int, job_row: bytes) -> list[
     return sorted(found, key=lambda rule: rule.key) if found else found
 
 
-class AlertBook:
+class AlertIndex:
     """Mirrors the table `alerts`, which state/rules/alerts/ writes. Only the core thread uses it."""
 
     def __init__(self, writer: Writer) -> None:
@@ -90,7 +90,7 @@ class AlertBook:
         self._groups: dict[tuple[int, str, str, str], RuleGroup] = {}
         self.channels = {
             (channel := AlertChannel.FromString(value)).name: channel
-            for _, value in alert_rows.walk(writer, alert_rows.CHANNELS)
+            for _, value in alert_rows.scan(writer, alert_rows.CHANNELS)
         }
         self.open: dict[int, Alert] = {}
         self.alarms: dict[Subject, Alert] = {}
@@ -98,11 +98,11 @@ class AlertBook:
         self.by_job: dict[bytes, dict[int, Alert]] = {}
         # These count changes since the state was loaded, for the node's own use.
         self.timed_rules_version = self.outbox_version = 0
-        for key, value in alert_rows.walk(writer, alert_rows.RULES):
+        for key, value in alert_rows.scan(writer, alert_rows.RULES):
             rule = self.add_rule(AlertRule.FromString(value))
             if window := writer.get(writer.tables.alerts, alert_rows.WINDOWS + key):
                 rule.window_ms, rule.raised, rule.filled_ms = alert_rows.WINDOW.unpack(window)
-        for _, value in alert_rows.walk(writer, alert_rows.OPEN):
+        for _, value in alert_rows.scan(writer, alert_rows.OPEN):
             self.add(Alert.FromString(value))
 
     def groups(self, kinds: Iterable[int], source: Source) -> list[RuleGroup]:

@@ -16,7 +16,7 @@ from raftsched.model.errors import ImpossibleState, InvalidField
 from raftsched.model.jitter import job_jitter_ms
 from raftsched.model.limits import OVERLAP_QUEUE_DEFAULT
 from raftsched.model.sums import sums
-from raftsched.state.memory.sweep_marks import Marks
+from raftsched.state.memory.sweep_marks import SweepMarks
 from raftsched.store import keys, rows
 from raftsched.store.environment import Reader, level_of
 from raftsched.store.meta import meta_keys, meta_rows, sweep_rows
@@ -200,7 +200,7 @@ class Catalog:
         self._writer = writer
         self._tables = writer.tables
         self._state = state
-        self.marks = Marks(writer)
+        self.marks = SweepMarks(writer)
         # The least retention age of any profile (0: none), and whether any profile limits the number of executions.
         value = writer.get(writer.tables.meta, meta_keys.META_RETENTION)
         self.least_age_ms, self.counts_executions = rows.RETENTION.unpack(value) if value is not None else (0, 0)
@@ -213,7 +213,7 @@ class Catalog:
         self._schedules: dict[bytes, Schedule] = {}
         self._queue_names: dict[int, str] = {}
         self._handler_names: dict[int, str] = {}
-        # The rows meta_keys.meta_share that were read or written, by queue.
+        # The rows meta_keys.meta_sole_lane that were read or written, by queue.
         self._shares: dict[int, bytes | None] = {}
 
     def _forget_profiles(self) -> None:
@@ -280,10 +280,10 @@ class Catalog:
             found[profile.id] = kind
         return found
 
-    def traits(self, tally: Mapping[int, int]) -> Mapping[Traits, int]:
+    def traits(self, profile_counts: Mapping[int, int]) -> Mapping[Traits, int]:
         """Turns counts by profile id into counts by traits. The tally must not change afterwards."""
-        if tally is not self._latest[0]:
-            self._latest = tally, sums(self.traits_of(tally), tally.values())
+        if profile_counts is not self._latest[0]:
+            self._latest = profile_counts, sums(self.traits_of(profile_counts), profile_counts.values())
         return self._latest[1]
 
     def traits_of(self, profile_ids: Collection[int]) -> list[Traits]:
@@ -333,7 +333,7 @@ class Catalog:
             self._lane_namespaces[name] = read_namespace(self._writer, name)
         return self._lane_namespaces[name]
 
-    def tell_namespaces_apart(self, *, moves_lanes: bool) -> None:
+    def split_lanes_by_namespace(self, *, moves_lanes: bool) -> None:
         """Gives each namespace lanes of its own from now on."""
         self._writer.put(self._tables.meta, meta_keys.META_LANES_BY_NAMESPACE, meta_keys.MOVING if moves_lanes else b"")
         self.by_namespace, self.moves_lanes = True, moves_lanes
@@ -348,7 +348,7 @@ class Catalog:
         value = self._writer.get(self._tables.interned, key)
         return keys.unpack_small_id(value) if value is not None else None
 
-    def check_room(self, profiles: Sequence[bytes], schedules: Sequence[bytes] = ()) -> None:
+    def check_capacity(self, profiles: Sequence[bytes], schedules: Sequence[bytes] = ()) -> None:
         """Raises InvalidField when one of these, serialized, is new and none can be added any more."""
         for ids, field, given, count in (
             (self._tables.profile_ids, "profiles", profiles, self._state.profiles),
@@ -395,10 +395,10 @@ class Catalog:
         names = (namespace, queue, tenant, handler, concurrency_key)
         self._writer.put(self._tables.profiles, key, rows.PROFILE.pack(*names) + serialized)
         if (known := self._share(queue)) != b"":
-            end = lane_keys.LANE_BYTES if level_of(self._writer) >= levels.LEVEL_3 else lane_keys.SHARE_BYTES
+            end = lane_keys.LANE_BYTES if level_of(self._writer) >= levels.LEVEL_3 else lane_keys.TENANT_QUEUE_BYTES
             if known != (share := self.profile(key).lane[lane_keys.QUEUE_BYTES : end]):
                 self._shares[queue] = b"" if known else share
-                self._writer.put(self._tables.meta, meta_keys.meta_share(queue), self._shares[queue] or b"")
+                self._writer.put(self._tables.meta, meta_keys.meta_sole_lane(queue), self._shares[queue] or b"")
         return key
 
     def _note_retention(self, message: command_pb2.Profile) -> None:
@@ -436,7 +436,7 @@ class Catalog:
 
     def _share(self, queue: int) -> bytes | None:
         if queue not in self._shares:
-            self._shares[queue] = self._writer.get(self._tables.meta, meta_keys.meta_share(queue))
+            self._shares[queue] = self._writer.get(self._tables.meta, meta_keys.meta_sole_lane(queue))
         return self._shares[queue]
 
     def intern(self, kind: int, text: str) -> int:
@@ -474,7 +474,7 @@ class Catalog:
         self._writer.delete(self._tables.interned, keys.interned(kind, text))
         self._writer.delete(self._tables.interned, keys.interned_text(kind, number))
         if kind == keys.QUEUE:
-            self._writer.delete(self._tables.meta, meta_keys.meta_share(number))
+            self._writer.delete(self._tables.meta, meta_keys.meta_sole_lane(number))
             self._queue_names.pop(number, None)
             self._shares.pop(number, None)
         elif kind == keys.HANDLER:

@@ -13,7 +13,7 @@ from raftsched.store.writer import Writer
 _Ends = dict[int, dict[tuple[int, bool], int]]
 
 
-class GraphWork:
+class DependencyQueue:
     """Derived from the store when it is loaded. While no job depends on another it costs nothing."""
 
     def __init__(self, writer: Writer) -> None:
@@ -35,34 +35,34 @@ class GraphWork:
         self._next += 1
         self._count([work], 1)
 
-    def add_left_out(self, job_key: bytes, first_ms: int, last_ms: int) -> None:
+    def add_excluded(self, job_key: bytes, first_ms: int, last_ms: int) -> None:
         """Has a recurring job's downstream jobs look at these ticks, unless that work already waits.
 
         A mark stands for the waiting work. Without it, a job would be told once for each path from the root.
         """
-        writer, mark = self._writer, keys.left_out_mark(job_key, first_ms, last_ms)
+        writer, mark = self._writer, keys.excluded_flag(job_key, first_ms, last_ms)
         is_followed = writer.get(writer.tables.edges, keys.edges_of(job_key)) == EDGES_RECURRING
         if is_followed and writer.get(self._table, mark) is None:
             writer.put(self._table, mark, b"")
-            self.add(Work(WorkKind.LEFT_OUT, keys.unpack_id(job_key), first_ms, opens_ms=last_ms))
+            self.add(Work(WorkKind.EXCLUDED, keys.unpack_id(job_key), first_ms, opens_ms=last_ms))
 
     def is_untold(self, job_key: bytes, instance: bytes) -> bool:
         """Whether followers have yet to hear of an end of this instance."""
         ends, time_ms = self._ends_of(job_key), keys.unpack_id(instance)
         return (time_ms, True) in ends or (time_ms, False) in ends
 
-    def untold_ticks(self, job_key: bytes) -> list[int]:
+    def pending_end_ticks(self, job_key: bytes) -> list[int]:
         """The scheduled times of the job's untold ends that may begin an instance."""
         return [time_ms for time_ms, opens in self._ends_of(job_key) if opens]
 
-    def is_skip_untold(self, job_key: bytes, time_ms: int) -> bool:
-        """Whether the work that `add_left_out` has added for this single tick still waits."""
-        return self._writer.get(self._table, keys.left_out_mark(job_key, time_ms, time_ms)) is not None
+    def is_skip_pending(self, job_key: bytes, time_ms: int) -> bool:
+        """Whether the work that `add_excluded` has added for this single tick still waits."""
+        return self._writer.get(self._table, keys.excluded_flag(job_key, time_ms, time_ms)) is not None
 
-    def begin_left_out(self, work: Work) -> None:
-        """Removes the mark of work that `add_left_out` has added."""
-        self._writer.delete(self._table, keys.left_out_mark(keys.pack_id(work.job), work.instance, work.opens_ms))
-        self.look_again()
+    def begin_excluded(self, work: Work) -> None:
+        """Removes the mark of work that `add_excluded` has added."""
+        self._writer.delete(self._table, keys.excluded_flag(keys.pack_id(work.job), work.instance, work.opens_ms))
+        self.refresh_has_edges()
 
     def add_batch(self, batch: Sequence[Work]) -> None:
         """Adds one row. It takes a number for each item, which leaves room for `split`."""
@@ -88,7 +88,7 @@ class GraphWork:
 
     def replace(self, key: bytes, work: Work) -> None:
         """The first row, part of which is done."""
-        self._writer.put(self._table, key, work.pack_under_way())
+        self._writer.put(self._table, key, work.pack_in_progress())
 
     def done(self, key: bytes) -> None:
         """Removes the first row."""
@@ -99,7 +99,7 @@ class GraphWork:
             # The numbers start anew, so that they too follow from the store alone.
             self._next, self._ends = 1, None
 
-    def look_again(self) -> None:
+    def refresh_has_edges(self) -> None:
         """Call after rows of a graph were removed: memory must follow from the store alone."""
         self.has_edges = self._is_in_use()
 
@@ -113,7 +113,7 @@ class GraphWork:
         if self._ends is None:
             return
         for work in items:
-            if work.kind == WorkKind.TELL:
+            if work.kind == WorkKind.NOTIFY:
                 ends, end = self._ends.setdefault(work.job, {}), (work.instance, bool(work.opens_ms))
                 if count := ends.pop(end, 0) + change:
                     ends[end] = count

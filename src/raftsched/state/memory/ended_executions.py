@@ -5,7 +5,7 @@ from functools import cached_property
 
 from raftsched.store import keys
 from raftsched.store.executions.columns import of_row
-from raftsched.store.executions.groups import Group, tally
+from raftsched.store.executions.groups import Group, count_by_profile
 
 
 class EndedExecutions:
@@ -22,14 +22,14 @@ class EndedExecutions:
         return cls([of_row(keys.unpack_id(execution_key), execution_row)], are_skipped=is_skipped)
 
     @cached_property
-    def tally(self) -> Mapping[int, int]:
+    def count_by_profile(self) -> Mapping[int, int]:
         """The number of executions by the id of their profile."""
-        return tally(self.groups)
+        return count_by_profile(self.groups)
 
     @cached_property
     def profiles(self) -> frozenset[bytes]:
         """The keys of the profiles that they have."""
-        return frozenset(map(keys.pack_small_id, self.tally))
+        return frozenset(map(keys.pack_small_id, self.profile_counts))
 
     @cached_property
     def items(self) -> list[tuple[bytes, bytes]]:

@@ -4,7 +4,7 @@ from raftsched.model.meters import Meter
 from raftsched.state.memory.timings import Timings
 
 
-class Tally:
+class JobMetrics:
     """The bounds keep a scrape below 1,000 series. rules/records/tallies.py does the counting."""
 
     def __init__(self) -> None:

@@ -8,7 +8,7 @@ from raftsched.store.meta.sweep_rows import IDS_PER_ROW, META_MARKS, META_SWEEP,
 from raftsched.store.writer import Writer
 
 
-class Marks:
+class SweepMarks:
     """A copy in memory of the sweep's rows, so that other commands pay nothing between sweeps. Core thread only."""
 
     def __init__(self, writer: Writer) -> None:
@@ -56,7 +56,7 @@ class Marks:
             value = self._bits[kind, group].to_bytes(IDS_PER_ROW // 8)
             self._writer.put(self._meta, sweep_rows.marks_key(kind, group), value)
 
-    def user_left(self) -> None:
+    def note_reference_dropped(self) -> None:
         """Asks for another sweep. Call when a row that names a profile, a schedule or a name goes, or names another."""
         if self.is_swept:
             self.is_swept = False

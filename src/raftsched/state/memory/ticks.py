@@ -105,7 +105,7 @@ class TickTables:
         """A new table of a schedule in use; the old one, if any, is no longer needed by any job."""
         old = self._keys_before(schedule.id, keys.MAX_MS)
         if old:
-            self._writer.delete_neighbours(self._tables.ticks, old)
+            self._writer.delete_adjacent(self._tables.ticks, old)
         self.rules.write(schedule, rules or meta_rows.TickTableRow())
         self._put(schedule, ticks_ms, 1)
 
@@ -130,7 +130,7 @@ class TickTables:
                     number = keys.unpack_id(value)
                 old.append(key)
         if old:
-            self._writer.delete_neighbours(self._tables.ticks, old)
+            self._writer.delete_adjacent(self._tables.ticks, old)
         self.rules.write(schedule, rules)
         self._put(schedule, ticks_ms, number)
 
@@ -154,13 +154,13 @@ class TickTables:
                     break
                 old.append(key)
         if old:
-            self._writer.delete_neighbours(self._tables.ticks, old)
+            self._writer.delete_adjacent(self._tables.ticks, old)
 
     def remove_some(self, schedule: int, limit: int) -> int:
         """Removes up to `limit` ticks of an unused schedule. Returns how many; fewer means that its table is gone."""
         old = self._keys_before(schedule, keys.MAX_MS, limit)
         if old:
-            self._writer.delete_neighbours(self._tables.ticks, old)
+            self._writer.delete_adjacent(self._tables.ticks, old)
         if len(old) < limit:
             for key_of in (
                 meta_keys.meta_tick_table,

@@ -39,8 +39,10 @@ def decode_delivery(value: bytes) -> AlertDelivery:
 
 def channels_with_messages(view: View) -> list[str]:
     """The names of the channels that have pending deliveries."""
-    names = (key.removeprefix(alert_rows.CHANNELS).decode() for key, _ in alert_rows.walk(view, alert_rows.CHANNELS))
-    return [name for name in names if any(alert_rows.walk(view, alert_rows.OUTBOX + alert_rows.deliveries_of(name)))]
+    names = (key.removeprefix(alert_rows.CHANNELS).decode() for key, _ in alert_rows.scan(view, alert_rows.CHANNELS))
+    return [
+        name for name in names if any(alert_rows.scan(view, alert_rows.DELIVERY_QUEUE + alert_rows.deliveries_of(name)))
+    ]
 
 
 def channel_health(view: View, name: str) -> ChannelHealth:
@@ -48,9 +50,12 @@ def channel_health(view: View, name: str) -> ChannelHealth:
     if value := view.get(view.tables.alerts, alert_rows.health(name)):
         return ChannelHealth.FromString(value)
     prefix = alert_rows.deliveries_of(name)
-    pending = (key.removeprefix(alert_rows.OUTBOX) for key, _ in alert_rows.walk(view, alert_rows.OUTBOX + prefix))
+    pending = (
+        key.removeprefix(alert_rows.DELIVERY_QUEUE)
+        for key, _ in alert_rows.scan(view, alert_rows.DELIVERY_QUEUE + prefix)
+    )
     oldest = view.get_many(view.tables.alerts, list(islice(pending, _MESSAGES_FOR_HEALTH)))
-    values = dict(chain(oldest, islice(alert_rows.walk_back(view, prefix), _MESSAGES_FOR_HEALTH)))
+    values = dict(chain(oldest, islice(alert_rows.scan_back(view, prefix), _MESSAGES_FOR_HEALTH)))
     attempts = [attempt for key in sorted(values) for attempt in AlertDelivery.FromString(values[key]).attempts]
     attempts.sort(key=lambda attempt: ms_of(attempt.time))
     failed = list(takewhile(lambda attempt: attempt.error, reversed(attempts)))
@@ -85,14 +90,14 @@ def due_deliveries(view: View, channel: str, now_ms: int, limit: int) -> Due:
     is_held = bool(retries_ms) or health.state == alert_pb2.CHANNEL_STATE_STOPPED
     due: list[AlertDelivery] = []
     subjects: set[bytes] = set()
-    for key, value in alert_rows.walk(view, alert_rows.OUTBOX + alert_rows.deliveries_of(channel)):
+    for key, value in alert_rows.scan(view, alert_rows.DELIVERY_QUEUE + alert_rows.deliveries_of(channel)):
         subject, tried_ms, retry_ms = alert_rows.WAITING.unpack(value)
         if subject in subjects or (is_held and subject != _SUBJECT_OF_TESTS):
             continue
         subjects.add(subject)
         if waits(tried_ms, retry_ms):
             retries_ms.append(retry_ms)
-        elif row := view.get(view.tables.alerts, key.removeprefix(alert_rows.OUTBOX)):
+        elif row := view.get(view.tables.alerts, key.removeprefix(alert_rows.DELIVERY_QUEUE)):
             due.append(decode_delivery(row))
             if len(due) == limit:
                 break

@@ -13,7 +13,7 @@ from raftsched.state.queries.jobs import get_profile
 from raftsched.state.scheduler.queues import Backlog, Queues, QueueStats
 from raftsched.store import keys, rows
 from raftsched.store.environment import View
-from raftsched.store.id_ranges import neighbours_of
+from raftsched.store.id_ranges import consecutive_keys
 
 # No further shard is begun after so many due rows. Two million neighbours that are due together take fewer.
 MAX_ROWS = 40_000
@@ -109,7 +109,7 @@ class _Count:
         for key, size in sample:
             self.work += _ROW_WORK + size
             # A deleted job may have left a retry behind.
-            if job_rows := view.get_many(view.tables.jobs, neighbours_of(key[keys.DUE_JOB], size)):
+            if job_rows := view.get_many(view.tables.jobs, consecutive_keys(key[keys.DUE_JOB], size)):
                 profiles = [job_row[rows.JOB_PROFILE] for _, job_row in job_rows]
                 jobs.update(profiles)
                 # A job may have been created for a time long past.

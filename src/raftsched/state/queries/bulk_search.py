@@ -70,7 +70,7 @@ def _takes_completed(view: View, kind: int, job: int, job_row: bytes) -> tuple[b
         return True, 0
     if kind == bulk_pb2.BULK_KIND_CANCEL_JOBS:
         return _has_unfinished(view, job, job_row)
-    is_held = view.get(view.tables.extras, keys.extra(keys.pack_id(job), keys.EXTRA_WORK_HELD)) is not None
+    is_held = view.get(view.tables.extras, keys.extra(keys.pack_id(job), keys.EXTRA_COMPLETED_PAUSE)) is not None
     return is_held if kind == bulk_pb2.BULK_KIND_RESUME_JOBS else not is_held and _owes_runs(view, job), 0
 
 

@@ -44,7 +44,7 @@ def with_new_holders(view: View, wanted: FeedFilter) -> FeedFilter:
     """Adds the jobs of each name that has a new holder. Jobs stay in the filter, so their deletion is told too."""
     namespace, joining = wanted.namespace or DEFAULT_NAME, set[int]()
     for name in wanted.names:
-        if (job_key := job_names.holder(view, namespace, name)) and keys.unpack_id(job_key) not in wanted.jobs:
+        if (job_key := job_names.current_job(view, namespace, name)) and keys.unpack_id(job_key) not in wanted.jobs:
             joining |= jobs_of_name(view, namespace, name)
     return replace(wanted, jobs=wanted.jobs | joining) if joining else wanted
 

@@ -76,14 +76,14 @@ def get_job_as_created(view: View, job: int) -> JobRecord | None:
 
 def find_job_by_name(view: View, namespace: str, name: str) -> JobRecord | None:
     """The newest job that took this name, whatever became of it."""
-    job_key = job_names.holder(view, namespace, name)
+    job_key = job_names.current_job(view, namespace, name)
     return get_job(view, keys.unpack_id(job_key)) if job_key is not None else None
 
 
 def jobs_of_name(view: View, namespace: str, name: str) -> set[int]:
     """The newest job that took this name, and the replaced and pruned jobs of the name that are still kept."""
     namespace = namespace or DEFAULT_NAME
-    newest = int.from_bytes(job_names.holder(view, namespace, name) or b"")
+    newest = int.from_bytes(job_names.current_job(view, namespace, name) or b"")
     retired = (job for job in holders_of(view, namespace, name) if leaving.is_retired(view, keys.pack_id(job)))
     steps = namesakes.kept_steps(view, newest, name) if level_of(view) >= levels.LEVEL_3 else ()
     moved = namesakes.retired_steps(view, namespace, name)
@@ -188,7 +188,9 @@ def _pause(view: View, job: int) -> tuple[int, str]:
 
 
 def _held_ms(view: View, job: int) -> int:
-    return int.from_bytes(view.get(view.tables.extras, keys.extra(keys.pack_id(job), keys.EXTRA_WORK_HELD)) or b"")
+    return int.from_bytes(
+        view.get(view.tables.extras, keys.extra(keys.pack_id(job), keys.EXTRA_COMPLETED_PAUSE)) or b""
+    )
 
 
 def _profile_row(view: View, profile: bytes) -> bytes:

@@ -7,7 +7,7 @@ from raftsched.store import keys, rows
 from raftsched.store.environment import View
 from raftsched.store.meta import meta_keys, meta_rows
 
-_LIVE = (rows.JOB_WAITING, rows.JOB_STARVED, rows.JOB_PAUSED)
+_LIVE = (rows.JOB_WAITING, rows.JOB_AWAITING_TICKS, rows.JOB_PAUSED)
 
 
 def short_schedules(view: View, jobs: Iterable[int], now_ms: int) -> dict[int, int]:
@@ -33,7 +33,7 @@ def awaits_stamp(view: View, jobs: Iterable[int], now_ms: int) -> bool:
     return any(
         row.scheduled_for_ms < now_ms
         and view.get(view.tables.meta, meta_keys.meta_stamping(row.schedule)) is not None
-        and view.get(view.tables.starved, keys.starved(row.schedule, job)) is not None
+        and view.get(view.tables.starved, keys.awaiting_ticks(row.schedule, job)) is not None
         for job, row in _recurring(view, jobs)
     )
 

@@ -162,7 +162,9 @@ class _Walk:
 
     def _ran_ahead(self, execution: int, execution_row: bytes) -> bool:
         """A tick that ran while the clock was ahead is out of order in the chain, and stands in the index instead."""
-        key = keys.extra_beside(self._job_key, keys.unpack_id(execution_row[_SCHEDULED_FOR]), keys.pack_id(execution))
+        key = keys.extra_out_of_order(
+            self._job_key, keys.unpack_id(execution_row[_SCHEDULED_FOR]), keys.pack_id(execution)
+        )
         return self._view.get(self._view.tables.extras, key) is not None
 
     def _skip_link(self, previous: int) -> None:
@@ -173,7 +175,7 @@ class _Walk:
             self.chain_from = previous
 
     def _beside(self) -> Iterator[tuple[int, int, int, bytes]]:
-        prefix = keys.extra(self._job_key, keys.EXTRA_BESIDE)
+        prefix = keys.extra(self._job_key, keys.EXTRA_OUT_OF_ORDER)
         cursor = self._view.cursor(self._view.tables.extras)
         found = cursor.set_range(prefix + keys.pack_id(self._before_ms))
         found = cursor.prev() if found else cursor.last()
@@ -199,7 +201,7 @@ class _Walk:
                 yield time_ms + is_backfilled, _SKIPPED, time_ms, value
 
     def _has_beside(self, time_ms: int) -> bool:
-        prefix = keys.extra_beside(self._job_key, time_ms, b"")
+        prefix = keys.extra_out_of_order(self._job_key, time_ms, b"")
         return any(with_prefix(self._view, self._view.tables.extras, prefix))
 
     def _queue(self) -> Iterator[tuple[int, int, int, bytes]]:

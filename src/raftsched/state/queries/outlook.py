@@ -9,7 +9,7 @@ from raftsched.state.queries.search.executions import newest_first
 from raftsched.state.queries.search.steps import take
 from raftsched.store import keys, rows
 from raftsched.store.environment import View
-from raftsched.store.id_ranges import neighbours_of
+from raftsched.store.id_ranges import consecutive_keys
 from raftsched.v1 import execution_pb2
 
 # In about microseconds.
@@ -41,7 +41,7 @@ def count_scheduled(view: View, queue: str, now_ms: int) -> Count:
         work += _ROW_WORK
         if value[rows.DUE_KIND] != rows.DUE_RETRY:
             size = value[rows.DUE_COUNT] if len(value) > 1 else 1
-            job_rows = view.get_many(view.tables.jobs, neighbours_of(key[keys.DUE_JOB], size))
+            job_rows = view.get_many(view.tables.jobs, consecutive_keys(key[keys.DUE_JOB], size))
             known = is_of_queue.cache_info().currsize
             number += sum(is_of_queue(job_row[rows.JOB_PROFILE]) for _, job_row in job_rows)
             work += size + _ROW_WORK * (is_of_queue.cache_info().currsize - known)

@@ -133,7 +133,7 @@ class OverdueSearch:
         prefix = keys.extra(self._job_key, keys.EXTRA_WAITING)
         for _, value in islice(with_prefix(self._view, self._view.tables.extras, prefix), 1):
             scheduled_for_ms, cause, _ = rows.WAITING.unpack_from(value)
-            held = self._view.get(self._view.tables.extras, keys.extra(self._job_key, keys.EXTRA_WORK_HELD))
+            held = self._view.get(self._view.tables.extras, keys.extra(self._job_key, keys.EXTRA_COMPLETED_PAUSE))
             if cause & rows.CAUSE_BITS in _TICKS and self._job.state != rows.JOB_PAUSED and held is None:
                 yield Since(scheduled_for_ms + self._jitter_ms)
 

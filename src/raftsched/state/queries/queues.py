@@ -19,7 +19,7 @@ def list_queues(
 ) -> Page[QueueStats, str]:
     """Up to `limit` queues whose names follow `after`. With `busy`, idle queues that are not paused are left out."""
     start = max(prefix, after + "\0")
-    without_jobs = (name for name in [*figures.live.pauses, *figures.live.crews.queues] if name >= start)
+    without_jobs = (name for name in [*figures.live.pauses, *figures.live.worker_groups.queues] if name >= start)
     # A name may come twice: paused and served.
     merged = merge(_interned(view, start), nsmallest(2 * (MAX_EXAMINED if busy else limit) + 1, without_jobs))
     items: list[QueueStats] = []

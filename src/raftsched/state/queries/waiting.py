@@ -15,26 +15,26 @@ from raftsched.store.environment import View
 CrewsOf = Callable[[str], Sequence[HandlerSet]]
 
 
-def execution_wait_reason(view: View, crews_of: CrewsOf, row: rows.ExecutionRow) -> str:
+def execution_wait_reason(view: View, worker_groups_of: CrewsOf, row: rows.ExecutionRow) -> str:
     """Empty unless the execution is PENDING and waits for more than its turn or a limit."""
     if row.status != ExecutionState.PENDING:
         return ""
-    reason = _lack_of_workers(crews_of, get_profile(view, keys.pack_small_id(row.profile)))
+    reason = _lack_of_workers(worker_groups_of, get_profile(view, keys.pack_small_id(row.profile)))
     if reason or not suspicion.is_suspect(row.suspicion):
         return reason
     needed = "nothing else" if row.suspicion == suspicion.ALONE else "few other such executions"
     return f"its workers died repeatedly, so it needs a worker that runs {needed}"
 
 
-def job_wait_reason(view: View, crews_of: CrewsOf, job: JobRecord) -> str:
+def job_wait_reason(view: View, worker_groups_of: CrewsOf, job: JobRecord) -> str:
     """The reason of the job's newest execution, or of an occurrence that is overdue behind a backlog."""
     newest = get_execution(view, job.row.last_execution) if job.row.last_execution else None
-    reason = execution_wait_reason(view, crews_of, newest.row) if newest is not None else ""
+    reason = execution_wait_reason(view, worker_groups_of, newest.row) if newest is not None else ""
     if not reason and job.waits and job.row.scheduled_for_ms <= view.state().now_ms:
-        return _lack_of_workers(crews_of, job.profile)
+        return _lack_of_workers(worker_groups_of, job.profile)
     return reason
 
 
-def _lack_of_workers(crews_of: CrewsOf, profile: command_pb2.Profile) -> str:
-    lack = lack_of(crews_of(profile.queue), profile.handler, profile.namespace)
+def _lack_of_workers(worker_groups_of: CrewsOf, profile: command_pb2.Profile) -> str:
+    lack = lack_of(worker_groups_of(profile.queue), profile.handler, profile.namespace)
     return lack_words(lack, profile.queue, profile.handler, profile.namespace) if lack else ""

@@ -38,7 +38,7 @@ _OF_EXECUTION: dict[int, states.RunState] = {
 _OF_UNFIRED_JOB = {
     rows.JOB_CANCELLED: states.RUN_STATE_CANCELLED,
     rows.JOB_PAUSED: states.RUN_STATE_PAUSED,
-    rows.JOB_HELD: states.RUN_STATE_PAUSED,
+    rows.JOB_BLOCKED_PAUSED: states.RUN_STATE_PAUSED,
     rows.JOB_UPSTREAM_FAILED: states.RUN_STATE_UPSTREAM_FAILED,
     rows.JOB_COMPLETED: states.RUN_STATE_NO_RECORD,
 }
@@ -114,7 +114,7 @@ class Graph:
     @property
     def is_paused(self) -> bool:
         """Whether pauses keep the roots from firing or, after their last run, keep all other steps from starting."""
-        live = (rows.JOB_WAITING, rows.JOB_STARVED, rows.JOB_BLOCKED, *rows.PAUSED_STATES)
+        live = (rows.JOB_WAITING, rows.JOB_AWAITING_TICKS, rows.JOB_BLOCKED, *rows.PAUSED_STATES)
         for jobs in (self.roots, self.jobs):
             if found := {row.state for row in jobs.values()}.intersection(live):
                 return found.issubset(rows.PAUSED_STATES)
@@ -188,7 +188,7 @@ class Graph:
                 if has_missed_deadline(self.view, execution.row):
                     return Cell(states.RUN_STATE_SKIPPED, execution, execution_pb2.SKIP_REASON_START_DEADLINE)
                 return Cell(_OF_EXECUTION[execution.row.status], execution)
-            if node.row.state == rows.JOB_HELD and self._instance(node, 0).state == InstanceState.UNMET:
+            if node.row.state == rows.JOB_BLOCKED_PAUSED and self._instance(node, 0).state == InstanceState.UNMET:
                 return Cell(states.RUN_STATE_UPSTREAM_FAILED)
         return _unfired(node)
 
@@ -256,8 +256,8 @@ class _Untold:
     def __init__(self, view: View) -> None:
         work = list(islice(graph_work(view), _WORK_LOOKED_AT))
         self._is_cut_off = len(work) == _WORK_LOOKED_AT
-        self._ends = {(one.job, one.instance) for one in work if one.kind in (WorkKind.TELL, WorkKind.LEFT_QUEUE)}
-        self._jobs = {one.job for one in work if one.kind in (WorkKind.GONE, WorkKind.LEFT_OUT)}
+        self._ends = {(one.job, one.instance) for one in work if one.kind in (WorkKind.NOTIFY, WorkKind.LEFT_QUEUE)}
+        self._jobs = {one.job for one in work if one.kind in (WorkKind.GONE, WorkKind.EXCLUDED)}
 
     def may_hold(self, job: int, time_ms: int) -> bool:
         """Also true if the list is too long to tell, since a run must not seem to end early."""

@@ -9,8 +9,8 @@ from raftsched.store.queues import lane_keys
 
 # The length of a prefix's parent in the tree, by the prefix's own length.
 PARENT_BYTES = {
-    lane_keys.LANE_BYTES: lane_keys.SHARE_BYTES,
-    lane_keys.SHARE_BYTES: lane_keys.PRIORITY_PREFIX_BYTES,
+    lane_keys.LANE_BYTES: lane_keys.TENANT_QUEUE_BYTES,
+    lane_keys.TENANT_QUEUE_BYTES: lane_keys.PRIORITY_PREFIX_BYTES,
     lane_keys.PRIORITY_PREFIX_BYTES: lane_keys.QUEUE_BYTES,
 }
 # Removing one item from a longer list costs more than finding it.

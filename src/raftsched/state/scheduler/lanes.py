@@ -68,7 +68,7 @@ class Lanes:
             if has_trees or (has_parked and self._is_limited(lane)):
                 tree = self._tree_of(lane, is_new=not before)
                 if lane not in self._parked:
-                    tree.change_open(lane[: lane_keys.SHARE_BYTES], by)
+                    tree.change_open(lane[: lane_keys.TENANT_QUEUE_BYTES], by)
             else:
                 total += by
             if count >= FULL:
@@ -80,7 +80,7 @@ class Lanes:
                 if before:
                     continue
             turned.append(lane)
-            share = lane[: lane_keys.SHARE_BYTES]
+            share = lane[: lane_keys.TENANT_QUEUE_BYTES]
             if lane[lane_keys.LANE_CONCURRENCY_KEY] != lane_keys.NO_CONCURRENCY_KEY:
                 if left := keyed.get(share, 0) + (1 if count else -1):
                     keyed[share] = left
@@ -104,7 +104,7 @@ class Lanes:
         return turned
 
     def _is_limited(self, lane: bytes) -> bool:
-        share = lane[: lane_keys.SHARE_BYTES]
+        share = lane[: lane_keys.TENANT_QUEUE_BYTES]
         return lane in self._parked or share in self._parked or share in self._common.open_by_share
 
     @property
@@ -170,7 +170,7 @@ class Lanes:
         if prefix in self._parked:
             return
         if len(prefix) == lane_keys.LANE_BYTES:
-            share, count = prefix[: lane_keys.SHARE_BYTES], self.counts[prefix]
+            share, count = prefix[: lane_keys.TENANT_QUEUE_BYTES], self.counts[prefix]
             tree = self._tree_of(prefix)
             limited = self._limited.get(slot)
             if limited is not None and tree is limited:
@@ -182,7 +182,7 @@ class Lanes:
                 self._move(prefix, limited)
                 self.shut(slot, until_ms)
                 return
-        elif len(prefix) == lane_keys.SHARE_BYTES:
+        elif len(prefix) == lane_keys.TENANT_QUEUE_BYTES:
             for tree in (self._common, *self._limited_in.get(prefix[: lane_keys.QUEUE_BYTES], {}).values()):
                 tree.park_share(prefix)
         self._parked[prefix] = slot
@@ -217,14 +217,14 @@ class Lanes:
                 if prefix not in self.counts:
                     continue
                 tree = self._tree_of(prefix)
-                tree.change_open(prefix[: lane_keys.SHARE_BYTES], self.counts[prefix])
+                tree.change_open(prefix[: lane_keys.TENANT_QUEUE_BYTES], self.counts[prefix])
                 tree.bring_in(prefix)
-            elif len(prefix) == lane_keys.SHARE_BYTES:
+            elif len(prefix) == lane_keys.TENANT_QUEUE_BYTES:
                 for tree in (self._common, *self._limited_in.get(prefix[: lane_keys.QUEUE_BYTES], {}).values()):
                     tree.unpark_share(prefix)
         self._refills.pop(slot, None)
 
-    def unpark_refilled(self, now_ms: int) -> None:
+    def unthrottle_refilled(self, now_ms: int) -> None:
         """Brings back the lanes that waited for a time that has come."""
         while True:
             refill_ms = self._next_refill_ms(b"")
@@ -292,7 +292,7 @@ class Lanes:
         if isinstance(before, LimitedTree):
             self._forget(before, lane)
         self._enter(lane, tree)
-        tree.change_open(lane[: lane_keys.SHARE_BYTES], self.counts[lane])
+        tree.change_open(lane[: lane_keys.TENANT_QUEUE_BYTES], self.counts[lane])
         tree.bring_in(lane)
 
     def _enter(self, lane: bytes, tree: LimitedTree) -> None:

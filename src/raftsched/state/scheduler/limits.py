@@ -139,7 +139,7 @@ class Limits:
             rooms.append(content_at(row, now_ms) // EXECUTION)
         return max(0, min(rooms))
 
-    def key_room(self, concurrency_key: int, concurrency_limit: int) -> int:
+    def key_capacity(self, concurrency_key: int, concurrency_limit: int) -> int:
         """Like `room`, for jobs that name this key with this limit."""
         return max(0, concurrency_limit - self._leased.get(_KEY | concurrency_key, 0))
 

@@ -8,7 +8,7 @@ from raftsched.model.sums import sums
 from raftsched.state.memory.catalog import Catalog
 from raftsched.state.scheduler.limits import Limits, queue_slot
 from raftsched.state.scheduler.queue_meters import Flow, Rates, ReadyAges
-from raftsched.state.scheduler.worker_groups import Crews
+from raftsched.state.scheduler.worker_groups import WorkerGroups
 from raftsched.store import keys, rows
 from raftsched.store.environment import Reader
 from raftsched.store.meta.rewind_rows import RewindRow
@@ -47,11 +47,13 @@ class Backlog(NamedTuple):
 class Queues:
     """The core thread changes it, and any thread may read it. Other threads copy a dict before they walk through it."""
 
-    def __init__(self, writer: Writer, catalog: Catalog, crews: Crews, limits: Limits, present: Present) -> None:
+    def __init__(
+        self, writer: Writer, catalog: Catalog, worker_groups: WorkerGroups, limits: Limits, present: Present
+    ) -> None:
         self._writer = writer
         self._catalog = catalog
         self._present = present
-        self.crews = crews
+        self.worker_groups = worker_groups
         self.limits = limits
         self.pauses = {
             key.decode(): QueuePauseRow.unpack(value) for key, value in writer.cursor(writer.tables.queue_pauses)
@@ -81,7 +83,7 @@ class Queues:
         key = keys.interned(keys.QUEUE, name)
         if not name or len(key) > keys.MAX_KEY_BYTES:
             return False
-        is_named = name == "default" or name in self.pauses or name in self.crews.queues
+        is_named = name == "default" or name in self.pauses or name in self.worker_groups.queues
         return is_named or reader.get(reader.tables.interned, key) is not None
 
     def stats(self, name: str, now_ms: int) -> QueueStats:
@@ -93,7 +95,7 @@ class Queues:
             name,
             ages.count if ages is not None else 0,
             self.limits.leased(queue_slot(self._numbers.get(name, 0))),
-            self.crews.count(name),
+            self.worker_groups.count(name),
             max(0, now_ms - since_ms) if since_ms else 0,
             self.pauses.get(name),
         )

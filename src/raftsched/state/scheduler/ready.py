@@ -20,10 +20,10 @@ from raftsched.state.scheduler.lanes import Lanes
 from raftsched.state.scheduler.limits import Limits
 from raftsched.state.scheduler.mixed_lanes import MixedLanes
 from raftsched.state.scheduler.queues import Queues
-from raftsched.state.scheduler.round_robin import Deal, ReadTurn, Selector
+from raftsched.state.scheduler.round_robin import Allocation, Allocator, ReadCursor
 from raftsched.state.scheduler.selection import FrontReader, Portion, Selection, priority_of
-from raftsched.state.scheduler.worker_group_cursors import CrewTurns
-from raftsched.state.scheduler.worker_group_lanes import CrewLanes
+from raftsched.state.scheduler.worker_group_cursors import WorkerGroupCursors
+from raftsched.state.scheduler.worker_group_lanes import WorkerGroupLanes
 from raftsched.store import keys, rows
 from raftsched.store.cursors import seek_back
 from raftsched.store.executions import columns
@@ -36,24 +36,24 @@ from raftsched.store.writer import Writer
 # New executions of one queue and priority make a mixed range if the lane changes so often among them.
 MIXED_FROM = 16
 # Turns kept in memory; when there are more, all are forgotten and read anew.
-CACHED_TURNS = 100_000
+CACHED_CURSORS = 100_000
 
 
 class _Turns(dict[bytes, bytes]):
-    """The rows meta_keys.meta_turn that were read or written, by prefix. A missing row is empty."""
+    """The rows meta_keys.meta_cursor that were read or written, by prefix. A missing row is empty."""
 
     def __init__(self, writer: Writer) -> None:
         self._writer = writer
 
     def __missing__(self, prefix: bytes) -> bytes:
-        if len(self) >= CACHED_TURNS:
+        if len(self) >= CACHED_CURSORS:
             self.clear()
-        turn = self[prefix] = self._writer.get(self._writer.tables.meta, meta_keys.meta_turn(prefix)) or b""
+        turn = self[prefix] = self._writer.get(self._writer.tables.meta, meta_keys.meta_cursor(prefix)) or b""
         return turn
 
     def store(self, turns: Mapping[bytes, bytes]) -> None:
         if changed := {prefix: turn for prefix, turn in turns.items() if self[prefix] != turn}:
-            turn_keys = list(map(meta_keys.meta_turn(b"").__add__, changed))
+            turn_keys = list(map(meta_keys.meta_cursor(b"").__add__, changed))
             self._writer.put_each(self._writer.tables.meta, turn_keys, list(changed.values()))
             self.update(changed)
 
@@ -73,10 +73,10 @@ class ReadyLanes:
         self._meta = writer.tables.meta
         self._catalog = catalog
         self._board = queues
-        self._crews = queues.crews
+        self._worker_groups = queues.worker_groups
         self._lanes = Lanes()
-        self._crew_lanes = CrewLanes(self._lanes, catalog, queues.crews)
-        self._crew_turns = None if suspicion else CrewTurns(writer)
+        self._group_lanes = WorkerGroupLanes(self._lanes, catalog, queues.worker_groups)
+        self._group_cursors = None if suspicion else WorkerGroupCursors(writer)
         self._turns = _Turns(writer)
         self.by_queue: dict[str, int] = {}
         # By name.
@@ -149,18 +149,18 @@ class ReadyLanes:
 
     def select(self, queues: Iterable[int], limit: int, limits: Limits, now_ms: int, handlers: HandlerSet) -> Selection:
         """Up to `limit` executions of these handlers, taken from the queues in this order. Changes nothing."""
-        seen: dict[bytes, tuple[Lanes, ReadTurn]] = {}
+        seen: dict[bytes, tuple[Lanes, ReadCursor]] = {}
         in_part: dict[bytes, HandlerSet] = {}
         for queue in map(keys.pack_small_id, queues):
-            lanes = self._crew_lanes.seen_by(queue, handlers)
-            lanes.unpark_refilled(now_ms)
-            if self._crew_turns is None:
+            lanes = self._group_lanes.seen_by(queue, handlers)
+            lanes.unthrottle_refilled(now_ms)
+            if self._group_cursors is None:
                 seen[queue] = lanes, lambda _prefix: b""
             elif lanes is self._lanes:
                 seen[queue] = lanes, self._turns.__getitem__
             else:
-                seen[queue], in_part[queue] = (lanes, partial(self._crew_turns.get, handlers)), handlers
-        return Selection(self._front_reader(), Selector(limits, now_ms).select(seen, limit), in_part)
+                seen[queue], in_part[queue] = (lanes, partial(self._group_cursors.get, handlers)), handlers
+        return Selection(self._front_reader(), Allocator(limits, now_ms).select(seen, limit), in_part)
 
     def _front_reader(self) -> FrontReader:
         return FrontReader(self._writer.cursor(self._table), self._head, self._in_ranges, self._mixed)
@@ -173,16 +173,16 @@ class ReadyLanes:
             if mixed_amounts:
                 self._mixed.take(priority, mixed_amounts, mixed_ids)
             self._count(priority[: lane_keys.QUEUE_BYTES], amounts, list(map(neg, amounts.values())))
-        if self._crew_turns is None:
+        if self._group_cursors is None:
             return
         for queue, turns in selection.turns.items():
             if (handlers := selection.partial.get(queue)) is None:
                 self._turns.store(turns)
                 continue
-            serving = self._crews.serving(self._catalog.queue_name(lane_keys.lane_queue(queue)))
+            serving = self._worker_groups.serving(self._catalog.queue_name(lane_keys.lane_queue(queue)))
             for prefix, turn in turns.items():
-                self._crew_turns.put(handlers, prefix, turn, serving)
-        self._forget_crew_turns(selection.amounts)
+                self._group_cursors.put(handlers, prefix, turn, serving)
+        self._drop_idle_group_cursors(selection.amounts)
 
     def _remove_portions(self, portions: Sequence[Portion]) -> None:
         _, amounts, _, lanes, range_keys, stamps = zip(*portions, strict=True)
@@ -203,15 +203,15 @@ class ReadyLanes:
     def _row(self, lane: bytes, first: int, count: int, stamp: bytes) -> tuple[bytes, bytes]:
         return self._head + lane + keys.pack_id(first), keys.pack_small_id(count) + stamp
 
-    def _forget_crew_turns(self, lanes: Iterable[bytes]) -> None:
+    def _drop_idle_group_cursors(self, lanes: Iterable[bytes]) -> None:
         """Removes the crews' turns where nothing waits any more, after executions have left these lanes."""
-        if not self._crew_turns:
+        if not self._group_cursors:
             return
-        for share in sorted({lane[: lane_keys.SHARE_BYTES] for lane in lanes}):
-            if not self._crew_lanes.has_ready(share[: lane_keys.QUEUE_BYTES]):
-                self._crew_turns.forget_queue(share[: lane_keys.QUEUE_BYTES])
+        for share in sorted({lane[: lane_keys.TENANT_QUEUE_BYTES] for lane in lanes}):
+            if not self._group_lanes.has_ready(share[: lane_keys.QUEUE_BYTES]):
+                self._group_cursors.forget_queue(share[: lane_keys.QUEUE_BYTES])
             elif share not in self._lanes.siblings:
-                self._crew_turns.forget(share)
+                self._group_cursors.forget(share)
 
     def remove(self, lane: bytes, execution: int) -> None:
         """Takes one execution out of the middle. Raises ImpossibleState when it is not there."""
@@ -220,7 +220,7 @@ class ReadyLanes:
         if not self._mixed.remove(lane, execution):
             self._split_range(lane, execution)
         self._count(lane[: lane_keys.QUEUE_BYTES], [lane], [-1])
-        self._forget_crew_turns([lane])
+        self._drop_idle_group_cursors([lane])
 
     def _holds(self, lane: bytes, execution: int) -> bool:
         cursor, prefix = self._writer.cursor(self._table), self._head + lane
@@ -231,11 +231,11 @@ class ReadyLanes:
     def take_without_namespace(self, limit: int) -> dict[int, int]:
         """Takes up to `limit` executions out of lanes that tell no namespace, each with the time it became ready."""
         amounts: dict[bytes, int] = {}
-        older = (lane for lane in self._crew_lanes.all_lanes() if not any(lane_keys.lane_limited(lane)[1:]))
+        older = (lane for lane in self._group_lanes.all_lanes() if not any(lane_keys.lane_limited(lane)[1:]))
         for lane in nsmallest(limit, older):
             if amount := min(self.count(lane), limit):
                 amounts[lane], limit = amount, limit - amount
-        selection = Selection(self._front_reader(), Deal(amounts, {}), {})
+        selection = Selection(self._front_reader(), Allocation(amounts, {}), {})
         ready_ms: dict[int, int] = {}
         for front in selection.fronts:
             for first, taken, _, _, _, stamp in front.portions:
@@ -276,24 +276,24 @@ class ReadyLanes:
                 del by_queue[name]
         self.by_queue = by_queue
 
-    def remove_turn(self, prefix: bytes) -> None:
-        self._writer.delete(self._meta, meta_keys.meta_turn(prefix))
+    def remove_cursor(self, prefix: bytes) -> None:
+        self._writer.delete(self._meta, meta_keys.meta_cursor(prefix))
         self._turns.pop(prefix, None)
 
     def limits_eased(self, slots: Sequence[int]) -> None:
         """The limits at these slots may let something through that they held back."""
-        for lanes in self._crew_lanes:
+        for lanes in self._group_lanes:
             lanes.unpark(slots)
 
-    def unpark_refilled(self, now_ms: int) -> None:
+    def unthrottle_refilled(self, now_ms: int) -> None:
         """Brings back, for every crew, the lanes that waited for a time that has come."""
-        for lanes in self._crew_lanes:
-            lanes.unpark_refilled(now_ms)
+        for lanes in self._group_lanes:
+            lanes.unthrottle_refilled(now_ms)
 
     def leasable(self, queue: str, handlers: HandlerSet) -> int:
         """Executions of a queue and these handlers that are ready and that no pause or limit is known to hold back."""
         number = self._unless_paused(queue)
-        return self._crew_lanes.seen_by(number, handlers).open_count(number) if number is not None else 0
+        return self._group_lanes.seen_by(number, handlers).open_count(number) if number is not None else 0
 
     def leasable_from_ms(self, queue: str, handlers: HandlerSet) -> int | None:
         """0 when something is leasable, else as `refill_ms`."""
@@ -307,7 +307,7 @@ class ReadyLanes:
         return map(self._lanes.counts.get, lanes, repeat(0))
 
     def lanes_by_handler(self, queue: str) -> Mapping[str, Collection[bytes]]:
-        return self._crew_lanes.by_handler(self._queues.get(queue, b""))
+        return self._group_lanes.by_handler(self._queues.get(queue, b""))
 
     def mixed_heads(self, queue: bytes, most: int) -> list[tuple[int, bytes]]:
         return self._mixed.heads(queue, most)
@@ -315,7 +315,7 @@ class ReadyLanes:
     def last_tenant(self, priority: bytes) -> bytes:
         """The tenant that was served last at a priority of a queue; empty if none was."""
         turn = self._turns[priority]
-        return limit_rows.TENANT_TURN.unpack(turn)[0] if turn else b""
+        return limit_rows.TENANT_CURSOR.unpack(turn)[0] if turn else b""
 
     @property
     def has_full_lane(self) -> bool:
@@ -330,14 +330,14 @@ class ReadyLanes:
     def refill_ms(self, queue: str, handlers: HandlerSet) -> int | None:
         """When a rate that holds executions of the queue back lets the next one through; None: none does."""
         number = self._unless_paused(queue)
-        return self._crew_lanes.seen_by(number, handlers).refill_ms(number) if number is not None else None
+        return self._group_lanes.seen_by(number, handlers).refill_ms(number) if number is not None else None
 
     def _unless_paused(self, queue: str) -> bytes | None:
         return None if queue in self._board.pauses else self._queues.get(queue)
 
     def _count(self, queue: bytes, lanes: Iterable[bytes], changes: Collection[int]) -> None:
         """Changes the counts of ready executions in these lanes of a queue."""
-        self._crew_lanes.change(queue, zip(lanes, changes, strict=True))
+        self._group_lanes.change(queue, zip(lanes, changes, strict=True))
         name = self._catalog.queue_name(lane_keys.lane_queue(queue))
         self.by_queue[name] = self.by_queue.get(name, 0) + sum(changes)
         self._queues[name] = queue

@@ -1,8 +1,8 @@
 """How a lease is dealt out: among the priorities of a queue, the tenants of a priority and the lanes of a tenant.
 
-* One in every PRIORITY_TURN executions leased from a queue goes to a lower priority than the highest that has
+* One in every LOWER_PRIORITY_EVERY executions leased from a queue goes to a lower priority than the highest that has
   something to lease; the lower ones take these in turn. All others go to the highest priorities there are. So with
-  n priorities that have something to lease, each gets at least one of any PRIORITY_TURN × (n - 1) executions.
+  n priorities that have something to lease, each gets at least one of any LOWER_PRIORITY_EVERY × (n - 1) executions.
 * Tenants of one priority take turns; a turn is as many executions as the tenant's weight.
 * The lanes of a tenant (handlers and concurrency keys) take turns of one execution; in a lane the oldest goes first.
 
@@ -21,16 +21,16 @@ from raftsched.state.scheduler.limits import Limits, handler_slot, key_slot, que
 from raftsched.store import keys
 from raftsched.store.queues import lane_keys, limit_rows
 
-PRIORITY_TURN = 10
-_AFTER_SHARE = slice(lane_keys.SHARE_BYTES, None)
+LOWER_PRIORITY_EVERY = 10
+_AFTER_TENANT_QUEUE = slice(lane_keys.TENANT_QUEUE_BYTES, None)
 
-# The row meta_keys.meta_turn of a prefix; empty if there is none.
-ReadTurn = Callable[[bytes], bytes]
+# The row meta_keys.meta_cursor of a prefix; empty if there is none.
+ReadCursor = Callable[[bytes], bytes]
 # A limit's slot, and how many more executions it lets through as this lease begins.
 Cap = tuple[int, int]
 
 
-class Deal(NamedTuple):
+class Allocation(NamedTuple):
     """The executions that a lease gets of each lane, in the order of turns, and each queue's turn rows after it."""
 
     amounts: dict[bytes, int]
@@ -97,7 +97,7 @@ class _Tenant:
         self.served: list[bytes] = []
 
 
-class Selector:
+class Allocator:
     """Puts one lease together. Changes nothing but the parking of lanes.
 
     A lease may serve another tenant with each execution, so a tenant is an object only if its stored turn tells too
@@ -110,7 +110,7 @@ class Selector:
         self._amounts: dict[bytes, int] = {}
         # The lanes and turns of the queue that is being dealt out.
         self._lanes: Lanes
-        self._read_turn: ReadTurn
+        self._read_turn: ReadCursor
         self._turns: dict[bytes, bytes] = {}
         # By priority, by share and by lane.
         self._rounds: dict[bytes, _Round] = {}
@@ -124,7 +124,7 @@ class Selector:
         # Slots of limits that hold back all lanes of theirs that were gathered.
         self._shut: set[int] = set()
 
-    def select(self, queues: Mapping[bytes, tuple[Lanes, ReadTurn]], limit: int) -> Deal:
+    def select(self, queues: Mapping[bytes, tuple[Lanes, ReadCursor]], limit: int) -> Allocation:
         """Deals a lease of `limit` executions from the queues, in their order."""
         turns: dict[bytes, dict[bytes, bytes]] = {}
         for queue, (lanes, read_turn) in queues.items():
@@ -136,7 +136,7 @@ class Selector:
         # The rounds refer to this object, and a cycle would wait for the collector.
         self._rounds.clear()
         self._tenants.clear()
-        return Deal(self._amounts, turns)
+        return Allocation(self._amounts, turns)
 
     def _of_queue(self, queue: bytes, limit: int) -> int:
         slot = queue_slot(keys.unpack_small_id(queue))
@@ -148,23 +148,23 @@ class Selector:
         priorities = list(filter(self._open_round, self._lanes.priorities(queue)))
         if len(priorities) <= 1:
             return self._of_priority(priorities[0], limit) if priorities else 0
-        since, last = limit_rows.QUEUE_TURN.unpack(self._read_turn(queue) or bytes(limit_rows.QUEUE_TURN.size))
+        since, last = limit_rows.QUEUE_CURSOR.unpack(self._read_turn(queue) or bytes(limit_rows.QUEUE_CURSOR.size))
         in_turn = sorted(priorities[1:], key=lambda priority: priority[lane_keys.LANE_PRIORITY] <= last)
         lower = _Round(iter(in_turn), self._of_priority, {})
-        taken = lifted = lower.deal((since + limit) // PRIORITY_TURN)
+        taken = lifted = lower.deal((since + limit) // LOWER_PRIORITY_EVERY)
         if lifted:
             # The row's place among the turns is part of the digest.
             last, self._turns[queue] = lower.last[lane_keys.LANE_PRIORITY], b""
         for priority in priorities:
             taken += self._of_priority(priority, limit - taken)
-        since = min(max(since + taken - PRIORITY_TURN * lifted, 0), PRIORITY_TURN - 1)
-        self._turns[queue] = limit_rows.QUEUE_TURN.pack(since, last)
+        since = min(max(since + taken - LOWER_PRIORITY_EVERY * lifted, 0), LOWER_PRIORITY_EVERY - 1)
+        self._turns[queue] = limit_rows.QUEUE_CURSOR.pack(since, last)
         return taken
 
     def _open_round(self, priority: bytes) -> bool:
         """Begins the round of a priority's tenants. False when limits hold all of them back."""
         turn = self._read_turn(priority)
-        tenant, used = limit_rows.TENANT_TURN.unpack(turn) if turn else (b"", 0)
+        tenant, used = limit_rows.TENANT_CURSOR.unpack(turn) if turn else (b"", 0)
         shares = self._lanes.around(priority, tenant, self._has_room, inclusive=used > 0)
         if len(self._limits) or self._lanes.keyed or self._lanes.has_parked:
             shares = filter(self._admits, shares)
@@ -178,7 +178,7 @@ class Selector:
     def _of_priority(self, priority: bytes, wanted: int) -> int:
         tenants = self._rounds[priority]
         if got := tenants.deal(wanted):
-            self._turns[priority] = limit_rows.TENANT_TURN.pack(tenants.last[lane_keys.LANE_TENANT], tenants.used)
+            self._turns[priority] = limit_rows.TENANT_CURSOR.pack(tenants.last[lane_keys.LANE_TENANT], tenants.used)
         return got
 
     def _of_tenant(self, share: bytes, wanted: int) -> int:
@@ -193,7 +193,7 @@ class Selector:
                 if got := min(wanted, lanes.counts[lane] - had) if had or wanted > 1 else 1:
                     amounts[lane] = had + got
                     if len(own) > 1 or lanes.siblings[share] > 1:
-                        self._turns[share] = lane[_AFTER_SHARE]
+                        self._turns[share] = lane[_AFTER_TENANT_QUEUE]
                 if got or len(own) == 1:
                     return got
             tenant = self._tenants[share] = _Tenant(lanes.around(share, last, self._has_room))
@@ -218,7 +218,7 @@ class Selector:
         if tenant.caps:
             self._spend(tenant.caps, wanted - left)
         if last and lanes.siblings[share] > 1:
-            self._turns[share] = last[_AFTER_SHARE]
+            self._turns[share] = last[_AFTER_TENANT_QUEUE]
         return wanted - left
 
     # --- limits ---
@@ -254,7 +254,7 @@ class Selector:
                 return False
             self._caps[lane], is_left = ((slot, room),), room > self._spent.get(slot, 0)
         if concurrency_key:
-            slot, room = key_slot(concurrency_key), limits.key_room(concurrency_key, concurrency_limit)
+            slot, room = key_slot(concurrency_key), limits.key_capacity(concurrency_key, concurrency_limit)
             if room <= 0:
                 self._held.append((lane, slot))
                 return False
@@ -267,7 +267,7 @@ class Selector:
         if not concurrency_key:
             return wanted
         spent = self._spent.get(slot := key_slot(concurrency_key), 0)
-        if (room := self._limits.key_room(concurrency_key, concurrency_limit) - spent) < wanted:
+        if (room := self._limits.key_capacity(concurrency_key, concurrency_limit) - spent) < wanted:
             wanted = max(0, room)
         self._spent[slot] = spent + wanted
         return wanted

@@ -12,7 +12,7 @@ from raftsched.model.errors import ImpossibleState
 from raftsched.model.handler_sets import HandlerSet
 from raftsched.model.sums import add_count
 from raftsched.state.scheduler.mixed_lanes import MixedLanes
-from raftsched.state.scheduler.round_robin import Deal
+from raftsched.state.scheduler.round_robin import Allocation
 from raftsched.store.queues import lane_keys
 from raftsched.store.queues.ready_rows import RANGE_COUNT, RANGE_READY_MS
 
@@ -93,9 +93,9 @@ class FrontReader:
 
 
 class Selection:
-    """Valid until the ready queue changes. `turns` holds the rows meta_keys.meta_turn as they are once it is taken."""
+    """Valid until the ready queue changes. `turns` holds the rows meta_keys.meta_cursor as they are once it is taken."""
 
-    def __init__(self, reader: FrontReader, deal: Deal, partial: dict[bytes, HandlerSet]) -> None:
+    def __init__(self, reader: FrontReader, deal: Allocation, partial: dict[bytes, HandlerSet]) -> None:
         self._reader = reader
         self.amounts, self.turns = deal
         self.fronts = reader.fronts(self.amounts)

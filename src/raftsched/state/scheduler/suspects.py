@@ -17,7 +17,7 @@ from raftsched.store.queues import lane_keys
 from raftsched.store.writer import Writer
 
 # The deciding attempt goes only to a worker that was heard so lately: a dead worker would prove nothing.
-HEARD_WITHIN_MS = 1_000
+RENEWED_WITHIN_MS = 1_000
 # The only worker of its kind is not emptied for a suspect while it holds an older lease, which may never end.
 LONG_RUN_MS = 60_000
 
@@ -36,7 +36,7 @@ class Suspects:
         self._writer = writer
         self._catalog = catalog
         self._queues = queues
-        self._crews = queues.crews
+        self._worker_groups = queues.worker_groups
         self._sessions = sessions
         # By suspicion.
         self._ready: dict[int, ReadyLanes] = {}
@@ -89,9 +89,9 @@ class Suspects:
         for ready in self._ready.values():
             ready.limits_eased(slots)
 
-    def unpark_refilled(self, now_ms: int) -> None:
+    def unthrottle_refilled(self, now_ms: int) -> None:
         for ready in self._ready.values():
-            ready.unpark_refilled(now_ms)
+            ready.unthrottle_refilled(now_ms)
 
     def hold(self, session: int, suspicion: int, count: int) -> None:
         """Changes the number of executions of that suspicion that a session holds."""
@@ -104,7 +104,7 @@ class Suspects:
         if not held:
             del self._held[session]
 
-    def any_held_by(self, session: int) -> bool:
+    def any_leased_by(self, session: int) -> bool:
         return session in self._held
 
     def runs_alone(self, session: int) -> bool:
@@ -116,7 +116,7 @@ class Suspects:
 
         An empty worker is rare, so a suspect that needs one goes first. The least suspect follow: most are innocent.
         """
-        is_heard = now_ms - self._sessions[session].renewed_ms <= HEARD_WITHIN_MS
+        is_heard = now_ms - self._sessions[session].renewed_ms <= RENEWED_WITHIN_MS
         if ALONE in self._ready and is_heard and self._oldest_lease_ms(session) is None:
             yield self._ready[ALONE], 1
         held = self._held.get(session, {})
@@ -125,7 +125,7 @@ class Suspects:
             if room > 0:
                 yield self._ready[suspicion], room
 
-    def is_being_emptied(self, session: int, now_ms: int) -> bool:
+    def is_reserved_for_suspect(self, session: int, now_ms: int) -> bool:
         """Whether an open session should get no other work, so that a suspect can run alone there.
 
         A crew's newest session is chosen, which is most likely the restarted worker. This is advice for proposers: it
@@ -134,12 +134,12 @@ class Suspects:
         alone = self._ready.get(ALONE)
         if alone is None:
             return False
-        handlers, queues = self._crews.handlers_of(session), self._sessions[session].queues
+        handlers, queues = self._worker_groups.handlers_of(session), self._sessions[session].queues
         for queue in queues:
             from_ms = alone.leasable_from_ms(queue, handlers)
-            if from_ms is not None and from_ms <= now_ms and session == self._crews.newest(queue, handlers):
+            if from_ms is not None and from_ms <= now_ms and session == self._worker_groups.newest(queue, handlers):
                 oldest_ms = self._oldest_lease_ms(session)
-                has_stand_in = all(len(self._crews.members(served, handlers)) > 1 for served in queues)
+                has_stand_in = all(len(self._worker_groups.members(served, handlers)) > 1 for served in queues)
                 return has_stand_in or oldest_ms is None or now_ms - oldest_ms < LONG_RUN_MS
         return False
 

@@ -1,7 +1,7 @@
 """The turns of crews that can run only a part of their queue.
 
 Each has turns of its own. With shared turns, one crew would keep moving the turn past tenants and lanes that only
-another crew can serve. The rows are as meta_keys.meta_turn's, and last only while executions wait for their turn.
+another crew can serve. The rows are as meta_keys.meta_cursor's, and last only while executions wait for their turn.
 """
 
 from collections.abc import Iterable
@@ -11,7 +11,7 @@ from raftsched.store.queues import lane_keys
 from raftsched.store.writer import Writer
 
 
-class CrewTurns:
+class WorkerGroupCursors:
     """The table crew_turns, all of it in memory too."""
 
     def __init__(self, writer: Writer) -> None:
@@ -30,13 +30,13 @@ class CrewTurns:
 
     def put(self, handlers: HandlerSet, prefix: bytes, turn: bytes, serving: Iterable[HandlerSet]) -> None:
         """Keeps a crew's turn. A new row replaces the rows of crews that are no longer `serving` the queue."""
-        by_crew = self._at(prefix)
-        if handlers.digest not in by_crew:
-            for digest in sorted(by_crew.keys() - {crew.digest for crew in serving}):
-                del by_crew[digest]
+        by_digest = self._at(prefix)
+        if handlers.digest not in by_digest:
+            for digest in sorted(by_digest.keys() - {worker_group.digest for worker_group in serving}):
+                del by_digest[digest]
                 self._writer.delete(self._table, prefix + digest)
-        if by_crew.get(handlers.digest) != turn:
-            by_crew[handlers.digest] = turn
+        if by_digest.get(handlers.digest) != turn:
+            by_digest[handlers.digest] = turn
             self._writer.put(self._table, prefix + handlers.digest, turn)
 
     def forget(self, prefix: bytes) -> None:

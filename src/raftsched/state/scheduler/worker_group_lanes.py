@@ -11,7 +11,7 @@ from itertools import compress
 from raftsched.model.handler_sets import HandlerSet
 from raftsched.state.memory.catalog import Catalog
 from raftsched.state.scheduler.lanes import Lanes
-from raftsched.state.scheduler.worker_groups import Crews
+from raftsched.state.scheduler.worker_groups import WorkerGroups
 from raftsched.store import keys
 from raftsched.store.queues import lane_keys
 
@@ -28,13 +28,13 @@ class _Queue:
         self.views: dict[HandlerSet, Lanes] = {}
 
 
-class CrewLanes:
+class WorkerGroupLanes:
     """Keeps `whole`, which has all lanes, and the crews' views in step."""
 
-    def __init__(self, whole: Lanes, catalog: Catalog, crews: Crews) -> None:
+    def __init__(self, whole: Lanes, catalog: Catalog, worker_groups: WorkerGroups) -> None:
         self._whole = whole
         self._catalog = catalog
-        self._crews = crews
+        self._worker_groups = worker_groups
         self._queues: dict[bytes, _Queue] = {}
         self._with_views: set[bytes] = set()
 
@@ -83,7 +83,7 @@ class CrewLanes:
         if queue is None or (not handlers.namespace and handlers.has_all(queue.lanes)):
             return self._whole
         if handlers not in queue.views:
-            serving = self._crews.serving(self._catalog.queue_name(lane_keys.lane_queue(prefix)))
+            serving = self._worker_groups.serving(self._catalog.queue_name(lane_keys.lane_queue(prefix)))
             queue.views = {others: queue.views[others] for others in serving if others in queue.views}
             view = queue.views[handlers] = Lanes()
             seen = sorted(lane for name, lanes in queue.lanes.items() if name in handlers for lane in lanes)

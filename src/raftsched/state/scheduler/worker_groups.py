@@ -12,7 +12,7 @@ from raftsched.store.writer import Writer
 _ANY = HandlersRow(ANY_HANDLER)
 
 
-class Crews:
+class WorkerGroups:
     """Used on the core thread; the methods that only read may be called from any."""
 
     def __init__(self, writer: Writer, sessions: Mapping[int, rows.SessionRow]) -> None:
@@ -67,7 +67,7 @@ class Crews:
     def handlers_of(self, session: int) -> HandlerSet:
         return self._confined.get(session) or self.row_of(session).handlers
 
-    def keep_to(self, session: int, namespace: str) -> None:
+    def restrict_to_namespace(self, session: int, namespace: str) -> None:
         """Keeps a session to a namespace, before it joins."""
         self._writer.put(self._writer.tables.meta, META_SESSION_NAMESPACE + keys.pack_id(session), namespace.encode())
         self._confine(session, namespace)
@@ -92,11 +92,11 @@ class Crews:
         self._newest.clear()
         handlers = self.handlers_of(session)
         for queue in set(self._sessions[session].queues):
-            crews = self._members[queue]
-            crews[handlers].remove(session)
-            if not crews[handlers]:
-                del crews[handlers]
-            if not crews:
+            worker_groups = self._members[queue]
+            worker_groups[handlers].remove(session)
+            if not worker_groups[handlers]:
+                del worker_groups[handlers]
+            if not worker_groups:
                 del self._members[queue]
         if self._rows.pop(session, None) is not None:
             self._writer.delete(self._table, keys.pack_id(session))

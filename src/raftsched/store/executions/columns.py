@@ -217,7 +217,7 @@ class Segment:
         state, extra = self.state[:_STATUS_AT] + status, keys.pack_id(0) + self.extra[_CHANGED_MS.stop :]
         return Segment(self.first, self.count, self.jobs, self.previous, self.heads, state, self.times, extra)
 
-    def given_back(self, status: bytes) -> "Segment":
+    def released(self, status: bytes) -> "Segment":
         """Like with_status, for executions that a worker has not begun: an unbegun first attempt leaves no trace."""
         if self.extra or any(self.state[_FAILURES_AND_LOST_LEASES]):
             return self.with_status(status, self.times)

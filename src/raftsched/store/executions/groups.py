@@ -170,18 +170,18 @@ def places_by(labels: Sequence[T]) -> Mapping[T, Sequence[int]]:
     return places
 
 
-def tally(groups: Sequence[Group]) -> Mapping[int, int]:
+def count_by_profile(groups: Sequence[Group]) -> Mapping[int, int]:
     """Counts executions by the id of their profile, in order of first appearance."""
     heads = b"".join([one.heads for one in groups])
     if len(heads) == HEAD_BYTES * len(groups):
         return sums(struct.unpack(f">{len(heads) // 4}I", heads)[_PROFILE_WORDS], [one.count for one in groups])
     if len(heads) < HEAD_BYTES * count(groups):
         heads = b"".join([one.head_column for one in groups])
-    return _tally_of(array("I", heads)[_PROFILE_WORDS].tobytes())
+    return _count_profile_column(array("I", heads)[_PROFILE_WORDS].tobytes())
 
 
 @lru_cache(maxsize=32)
-def _tally_of(profiles: bytes) -> Mapping[int, int]:
+def _count_profile_column(profiles: bytes) -> Mapping[int, int]:
     """Several rules ask for the tally of one block, at its lease and again at its end."""
     return Counter(struct.unpack(f">{len(profiles) // keys.SMALL_ID_BYTES}I", profiles))
 

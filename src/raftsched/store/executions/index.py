@@ -27,8 +27,8 @@ SECTION_BITS = 10
 # 100 million executions make 382 wide spans of 256 sections each.
 SPAN_BITS = (18, SECTION_BITS)
 # The kind of dead letters that were replayed or discarded.
-SETTLED = 9
-KINDS = (*map(int, ExecutionState), SETTLED)
+RESOLVED = 9
+KINDS = (*map(int, ExecutionState), RESOLVED)
 # meta: the newest execution (u64) of level 1 that may still be missing here.
 META_UNINDEXED = b"unindexed_executions"
 
@@ -57,7 +57,7 @@ def change_ms(execution_row: bytes) -> int:
     )
 
 
-def is_settled(execution_row: bytes) -> bool:
+def is_resolved(execution_row: bytes) -> bool:
     """Whether the execution is a dead letter that was replayed or discarded."""
     return any(execution_row[rows.EXECUTION_REPLAYED_AS])
 
@@ -171,7 +171,7 @@ def summary(one: Segment, ended_by_ms: int) -> tuple[int, tuple[int, int]]:
         return status, one.span_ms(ended_by_ms)
     (execution_row,) = one.rows()
     time_ms = change_ms(execution_row)
-    return SETTLED if is_settled(execution_row) else status, (time_ms, time_ms)
+    return RESOLVED if is_resolved(execution_row) else status, (time_ms, time_ms)
 
 
 def bits_of(ranges: Iterable[tuple[int, int]]) -> dict[int, int]:

@@ -110,9 +110,9 @@ class ExecutionReader:
         """Keys and rows in order of id, from `start` on; nothing may be written meanwhile."""
         rows = self._reads.cursor(self._rows)
         has_rows = rows.set_range(start) if start else rows.first()
-        return merge(rows.iternext() if has_rows else (), self._walk_columns(keys.unpack_id(start) if start else 0))
+        return merge(rows.iternext() if has_rows else (), self._scan_columns(keys.unpack_id(start) if start else 0))
 
-    def _walk_columns(self, start: int) -> Iterator[tuple[bytes, bytes]]:
+    def _scan_columns(self, start: int) -> Iterator[tuple[bytes, bytes]]:
         cursor = self._reads.cursor(self._columns)
         if not cursor.set_range(keys.pack_id(start >> CHUNK_BITS)):
             return

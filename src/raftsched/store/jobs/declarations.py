@@ -71,11 +71,11 @@ def guard(reader: View | Writer, declared: command_pb2.Declaration) -> bytes:
     tables = reader.tables
     parts = [reader.get(tables.declared, declared_keys.key_of(declared)) or b""]
     if declared.kind == apply_pb2.RESOURCE_KIND_JOB:
-        parts.append(job_names.holder(reader, declared.namespace, declared.name) or b"")
+        parts.append(job_names.current_job(reader, declared.namespace, declared.name) or b"")
     elif declared.kind == apply_pb2.RESOURCE_KIND_WORKFLOW:
         parts.append(reader.get(tables.declared, declared_keys.workflow_name(declared.id)) or b"")
     for job_key, job_row in reader.get_many(tables.jobs, id_columns.pack_id_range(declared.id, declared.count)):
-        state = rows.JOB_WAITING if job_row[rows.JOB_STATE] == rows.JOB_STARVED else job_row[rows.JOB_STATE]
+        state = rows.JOB_WAITING if job_row[rows.JOB_STATE] == rows.JOB_AWAITING_TICKS else job_row[rows.JOB_STATE]
         parts.append(job_key + bytes((state,)) + job_row[rows.JOB_PAYLOAD_TO_SCHEDULE])
     return keys.digest_key(parts)
 

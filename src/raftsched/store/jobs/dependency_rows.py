@@ -32,7 +32,7 @@ _KEPT = struct.Struct(">IQQQ")
 #   From level 2 on, a row may hold a batch: several of one kind, all about successes, and all or none
 #   of jobs that run once. From level 3 on, a single item may be followed by seen_ms u64.
 _WORK = struct.Struct(">BQQQBQQ")
-_WORK_UNDER_WAY = struct.Struct(_WORK.format + "Q")
+_WORK_IN_PROGRESS = struct.Struct(_WORK.format + "Q")
 
 
 class Ended(IntEnum):
@@ -43,7 +43,7 @@ class Ended(IntEnum):
     FAILED = 2
     SKIPPED = 3
     # Skipped without an execution or an instance, so a backfill may still bring one. From level 3 on.
-    LEFT_OUT = 4
+    EXCLUDED = 4
 
 
 class InstanceState(IntEnum):
@@ -72,9 +72,9 @@ class WorkKind(IntEnum):
     """The task of a row of the work list."""
 
     # Tell the downstream jobs of `job` how it ended.
-    TELL = 1
+    NOTIFY = 1
     # See whether an instance of `job` can start.
-    JUDGE = 2
+    EVALUATE = 2
     # The execution that an instance of `job` started has ended well: forget the instance once all has been counted.
     CLOSE = 3
     # The job is gone: remove its rows.
@@ -86,10 +86,10 @@ class WorkKind(IntEnum):
     # The occurrence of an instance of `job` has left the overlap queue: as `execution`, or as skipped.
     LEFT_QUEUE = 7
     # Go on with the walk over the jobs from `job` on, whose token is `execution`. From level 2 on.
-    WALK = 8
+    WORKFLOW_OPERATION = 8
     # Tell the downstream jobs of `job` that it may be left out of the ticks from `instance` to `opens_ms`. From level 3
     # on.
-    LEFT_OUT = 9
+    EXCLUDED = 9
     # Go on looking for workflows that were paused before level 3, below the id `told`.
     EARLIER_PAUSES = 10
     # Tell the downstream jobs of `job` that no replay may bring its `instance` any more. From level 3 on.
@@ -165,7 +165,7 @@ class Instance:
             self.succeeded += change
         elif outcome == Ended.FAILED:
             self.failed += change
-        elif outcome in (Ended.SKIPPED, Ended.LEFT_OUT):
+        elif outcome in (Ended.SKIPPED, Ended.EXCLUDED):
             self.skipped += change
 
     @classmethod
@@ -233,13 +233,13 @@ class Work:
 
     @classmethod
     def unpack_all(cls, value: bytes) -> list["Work"]:
-        if len(value) == _WORK_UNDER_WAY.size:
-            return [cls(*_WORK_UNDER_WAY.unpack(value))]
+        if len(value) == _WORK_IN_PROGRESS.size:
+            return [cls(*_WORK_IN_PROGRESS.unpack(value))]
         return list(starmap(cls, _WORK.iter_unpack(value)))
 
     def pack(self) -> bytes:
         return _WORK.pack(self.kind, self.job, self.instance, self.execution, self.ended, self.opens_ms, self.told)
 
-    def pack_under_way(self) -> bytes:
+    def pack_in_progress(self) -> bytes:
         """Like `pack`, for an item that has its own row and may have `seen_ms`."""
         return self.pack() + self.seen_ms.to_bytes(8) if self.seen_ms else self.pack()

@@ -1,6 +1,6 @@
 """The marks of jobs that a deployment replaces or prunes. They exist from level 3 on.
 
-A mark is the extra EXTRA_LEAVING: one of the bytes below. The key of a replaced job's successor follows it. The
+A mark is the extra EXTRA_RETIREMENT: one of the bytes below. The key of a replaced job's successor follows it. The
 successor's EXTRA_PREDECESSOR is the key of that job.
 """
 
@@ -36,4 +36,4 @@ def newest_at_hold(reader: Reader, job_key: bytes) -> bytes:
 
 
 def _row(reader: Reader, job_key: bytes) -> bytes:
-    return reader.get(reader.tables.extras, keys.extra(job_key, keys.EXTRA_LEAVING)) or b""
+    return reader.get(reader.tables.extras, keys.extra(job_key, keys.EXTRA_RETIREMENT)) or b""

@@ -18,7 +18,7 @@ Name = tuple[str, str]
 _TEXT_BYTES = 96
 
 
-def holder(reader: Reader, namespace: str, name: str) -> bytes | None:
+def current_job(reader: Reader, namespace: str, name: str) -> bytes | None:
     """The key of the newest job that took the name, whatever its state."""
     (key,) = _sorted_keys([(namespace, name)])
     tables = reader.tables
@@ -49,7 +49,7 @@ class NameWriter:
 
 def free(writer: Writer, namespace: str, name: str, job_key: bytes) -> None:
     """Removes the job's name, unless another job has taken it since."""
-    if holder(writer, namespace, name) == job_key:
+    if current_job(writer, namespace, name) == job_key:
         (key,) = _sorted_keys([(namespace, name)])
         if not writer.delete(writer.tables.sorted_names, key):
             writer.delete(writer.tables.names, keys.job_name(namespace, name))

@@ -54,7 +54,7 @@ def heirs_of(reader: View | Writer, predecessor: bytes) -> list[bytes]:
 
 def predecessors_of(reader: View | Writer, job_key: bytes) -> list[bytes]:
     """The keys of the earlier jobs whose runs this job's overlap policy counts, oldest first."""
-    return id_columns.split_ids(reader.get(reader.tables.meta, meta_keys.META_HEIR + job_key) or b"")
+    return id_columns.split_ids(reader.get(reader.tables.meta, meta_keys.META_SUCCESSOR + job_key) or b"")
 
 
 def of_workflow(reader: View | Writer, workflow: int) -> list[int]:

@@ -25,7 +25,7 @@ META_REFUSED = b"refused"
 # With a job's id: its unfinished executions stand in `unfinished` though its profile does not ask for it.
 META_TRACKED = b"tracked"
 # With a job's id: the ids of earlier holders of its name, whose runs count for its overlap policy.
-META_HEIR = b"heir"
+META_SUCCESSOR = b"heir"
 # With the id of a schedule and a job's: the job is paused or catches up, and may need ticks that are long over.
 META_KEEP_TICKS = b"keep_ticks"
 META_STAMPING = b"stamping"
@@ -77,12 +77,12 @@ def meta_stamping(schedule: int) -> bytes:
     return META_STAMPING + pack_small_id(schedule)
 
 
-def meta_turn(prefix: bytes) -> bytes:
+def meta_cursor(prefix: bytes) -> bytes:
     """The key of the last turn among the lanes that begin with this prefix; see limit_rows.py."""
     return b"turn" + prefix
 
 
-def meta_share(queue: int) -> bytes:
+def meta_sole_lane(queue: int) -> bytes:
     """The lane of all jobs that a queue ever had, without the queue; empty if there are several.
 
     Before level 3 it ends with the tenant.

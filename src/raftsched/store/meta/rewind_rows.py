@@ -34,8 +34,8 @@ class RewindRow:
     ran_until_ms: int = 0
     # The walk through one job's history, which may take several steps: the job, the next execution to look at, and the
     # earliest tick found (0: the history reaches back before `to_ms`).
-    walked_job: int = 0
-    walk_at: int = 0
+    scanned_job: int = 0
+    scan_at: int = 0
     earliest_ms: int = 0
     # The sweep's phase, counted from 1, and the key to go on at. 0: the sweep is over.
     phase: int = 0

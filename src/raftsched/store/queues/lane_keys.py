@@ -16,12 +16,12 @@ QUEUE_BYTES = 4
 PRIORITY_PREFIX_BYTES = 5
 LANE_PRIORITY = 4
 # Queue, priority and tenant.
-SHARE_BYTES = 9
+TENANT_QUEUE_BYTES = 9
 LANE_BYTES = 21
 LANE_TENANT, LANE_HANDLER, LANE_CONCURRENCY_KEY = slice(5, 9), slice(9, 13), slice(13, 17)
 NO_CONCURRENCY_KEY = bytes(4)
 RANGE_FIRST = slice(-ID_BYTES, None)
-# suspects: as ready, after the suspicion u8. crew_turns: (prefix of a lane, digest of handlers) -> as meta_turn.
+# suspects: as ready, after the suspicion u8. crew_turns: (prefix of a lane, digest of handlers) -> as meta_cursor.
 SUSPECT_SUSPICION = 0
 
 

@@ -7,12 +7,12 @@ from dataclasses import dataclass
 #   | content u64 (of the bucket at_ms, in millionths of an execution) | at_ms u64 | interned id of the name u32
 LIMIT = struct.Struct(">IQIIQQI")
 
-# meta: turns, see meta_keys.meta_turn
+# meta: turns, see meta_keys.meta_cursor
 #   of a queue: executions leased since one of a lower priority was u8, the last byte of the priority served then u8
 #   of a priority: tenant served last u32, executions of its turn that it has had u32 (0: its turn is over)
 #   of a tenant at a priority: the rest of the lane served last, 12 bytes; absent while it has one lane only
-QUEUE_TURN = struct.Struct(">BB")
-TENANT_TURN = struct.Struct(">4sI")
+QUEUE_CURSOR = struct.Struct(">BB")
+TENANT_CURSOR = struct.Struct(">4sI")
 
 
 def burst_of(rate: int, burst: int) -> int:

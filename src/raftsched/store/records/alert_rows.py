@@ -27,7 +27,7 @@ RESOLVED = b"x"
 # (channel, a zero byte, number u64) -> AlertDelivery
 DELIVERIES = b"d"
 # (the key of a pending delivery) -> WAITING
-OUTBOX = b"p"
+DELIVERY_QUEUE = b"p"
 
 # The start of a rule's window, the alerts raised in it, and the last time that a window filled up.
 WINDOW = struct.Struct(">QIQ")
@@ -78,14 +78,14 @@ def number_of(key: bytes) -> int:
     return keys.unpack_id(key[-keys.ID_BYTES :])
 
 
-def walk(reads: Reads, prefix: bytes, after: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
+def scan(reads: Reads, prefix: bytes, after: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
     """The rows with a prefix in order of key, from after `prefix + after`."""
     cursor = reads.cursor(reads.tables.alerts)
     if cursor.set_range((prefix + after + b"\0")[: keys.MAX_KEY_BYTES]):
         yield from takewhile(lambda row: row[0].startswith(prefix), cursor.iternext())
 
 
-def walk_back(reads: Reads, prefix: bytes, before: int = keys.MAX_ID) -> Iterator[tuple[bytes, bytes]]:
+def scan_back(reads: Reads, prefix: bytes, before: int = keys.MAX_ID) -> Iterator[tuple[bytes, bytes]]:
     """The numbered rows with a prefix, from the last one below `before` down."""
     cursor = reads.cursor(reads.tables.alerts)
     if cursor.prev() if cursor.set_range(prefix + keys.pack_id(before)) else cursor.last():
@@ -93,4 +93,4 @@ def walk_back(reads: Reads, prefix: bytes, before: int = keys.MAX_ID) -> Iterato
 
 
 def next_number(reads: Reads, prefix: bytes) -> int:
-    return 1 + next((number_of(key) for key, _ in walk_back(reads, prefix)), 0)
+    return 1 + next((number_of(key) for key, _ in scan_back(reads, prefix)), 0)

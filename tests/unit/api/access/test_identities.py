@@ -14,11 +14,11 @@ from raftsched.api.calls.callers import CALLER_KEY, NAME_MAX_BYTES, PERSON_PROPE
 from raftsched.internal.v1.grants_pb2 import PutGrant
 from raftsched.model.grants import token_hash
 from raftsched.node.auth_settings import AuthSettings
-from raftsched.state.memory.access import AccessBook
+from raftsched.state.memory.access import AccessState
 from raftsched.v1 import access_pb2, audit_pb2
 
 TOKEN = "rst_" + "5e" * 32
-BOOK = AccessBook(
+BOOK = AccessState(
     access_pb2.ACCESS_MODE_ENFORCE,
     {
         "api": PutGrant(grant={"name": "api", "kind": "GRANT_KIND_TOKEN"}, token_sha256=token_hash(TOKEN)),

@@ -246,8 +246,8 @@ def test_histories_are_bounded_and_go_with_their_channel(
     monkeypatch.setattr(alerts, "DELIVERIES_KEPT", 4)
 
     def kept() -> list[int]:
-        prefixes = (alert_rows.RESOLVED, alert_rows.DELIVERIES, alert_rows.OUTBOX)
-        return [len(list(alert_rows.walk(node.machine.view(), prefix))) for prefix in prefixes]
+        prefixes = (alert_rows.RESOLVED, alert_rows.DELIVERIES, alert_rows.DELIVERY_QUEUE)
+        return [len(list(alert_rows.scan(node.machine.view(), prefix))) for prefix in prefixes]
 
     rule = put_rule(ALERT_KIND_DEAD_LETTER, channels=["ops"])
     node.refused(ChannelNotFound, rule)

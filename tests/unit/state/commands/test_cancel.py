@@ -123,7 +123,7 @@ def test_a_starved_job_is_cancelled(node: Node) -> None:
     (job,) = node.create(ticks_ms=minutely(1))
     node.advance(MINUTE_MS)
     node.fire()
-    assert node.job(job).state == rows.JOB_STARVED
+    assert node.job(job).state == rows.JOB_AWAITING_TICKS
     assert node.do(cancel_command(job)) == JobCancelled(job)
     assert node.table("starved") == []
 

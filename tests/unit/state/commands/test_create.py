@@ -134,7 +134,7 @@ def test_a_cron_job_without_a_coming_tick_waits_for_more_ticks(node: Node) -> No
     node.create(ticks_ms=minutely(2))
     node.advance(3 * MINUTE_MS)
     (job,) = node.create(ticks_ms=minutely(2, first=4))
-    assert node.job(job).state == rows.JOB_STARVED
+    assert node.job(job).state == rows.JOB_AWAITING_TICKS
 
 
 def test_ids_go_on_after_a_refused_batch(node: Node) -> None:

@@ -77,7 +77,7 @@ def test_a_table_becomes_final_with_or_without_more_ticks(node: Node) -> None:
     (job,) = node.create(ticks_ms=minutely(2), overlap=ALLOW)
     fire_at(node, 1, 2)
     node.tick()
-    assert node.job(job).state == rows.JOB_STARVED
+    assert node.job(job).state == rows.JOB_AWAITING_TICKS
     node.do(command_pb2.ExtendTicks(schedule=1, after_ms=minute(2), final=True))
     assert node.job(job).state == rows.JOB_COMPLETED
     (other,) = node.create(ticks_ms=minutely(2, first=3), expression="*/2 * * * *", overlap=ALLOW)
@@ -175,7 +175,7 @@ def test_a_paused_job_is_completed_once_it_is_resumed(node: Node) -> None:
     node.do(command_pb2.ResumeJob(job=job))
     node.tick()
     assert node.job(job).state == rows.JOB_COMPLETED
-    assert not [key for key, _ in node.table("starved") if keys.unpack_id(key[keys.STARVED_JOB]) == job]
+    assert not [key for key, _ in node.table("starved") if keys.unpack_id(key[keys.AWAITING_TICKS_JOB]) == job]
 
 
 def between(first: int, end: int) -> command_pb2.CreateJobs:

@@ -14,7 +14,7 @@ from tests.unit.state.support.machines import Node, create_command
 
 
 def holder(node: Node, name: str) -> int | None:
-    job_key = job_names.holder(node.machine.view(), "default", name)
+    job_key = job_names.current_job(node.machine.view(), "default", name)
     return keys.unpack_id(job_key) if job_key else None
 
 

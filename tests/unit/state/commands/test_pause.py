@@ -199,11 +199,11 @@ def test_a_job_that_waits_for_more_ticks_is_given_them_while_paused(node: Node) 
     (job,) = node.create(ticks_ms=minutely(1))
     node.advance(MINUTE_MS)
     node.fire()
-    assert node.job(job).state == rows.JOB_STARVED
+    assert node.job(job).state == rows.JOB_AWAITING_TICKS
     node.do(pause(job))
     node.check()
     node.do(resume(job))
-    assert node.job(job).state == rows.JOB_STARVED
+    assert node.job(job).state == rows.JOB_AWAITING_TICKS
     node.do(pause(job))
     node.do(command_pb2.ExtendTicks(schedule=1, after_ms=START_MS + MINUTE_MS, ticks_ms=minutely(5, first=2)))
     assert node.job(job).state == rows.JOB_PAUSED

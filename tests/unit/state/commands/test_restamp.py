@@ -222,7 +222,7 @@ def test_a_final_table_may_get_ticks_again(node: Node) -> None:
     node.do(replace(5, [10, 20]))
     run_until(node, 30)
     assert ran(node, job) == [10, 20]
-    assert node.job(job).state == rows.JOB_STARVED
+    assert node.job(job).state == rows.JOB_AWAITING_TICKS
 
 
 def test_a_paused_job_waits_for_the_new_tick_too(node: Node) -> None:

@@ -59,7 +59,7 @@ def test_a_job_whose_table_has_run_out_waits_and_is_never_lost(node: Node) -> No
         node.now_ms = minute(number)
         node.fire()
     row = node.job(job)
-    assert (row.state, row.scheduled_for_ms) == (rows.JOB_STARVED, minute(2))
+    assert (row.state, row.scheduled_for_ms) == (rows.JOB_AWAITING_TICKS, minute(2))
     assert node.table("due") == []
     node.now_ms = minute(4)
     node.do(extend(2, 3, 4, 5, 6))
@@ -76,7 +76,7 @@ def test_a_job_that_was_skipped_at_the_last_tick_waits_for_more_too(node: Node) 
     for number in (1, 2):
         node.now_ms = minute(number)
         node.fire()
-    assert node.job(job).state == rows.JOB_STARVED
+    assert node.job(job).state == rows.JOB_AWAITING_TICKS
     assert len(node.skipped(job)) == 1
     node.do(extend(2, 3))
     assert node.job(job).scheduled_for_ms == minute(3)
@@ -96,9 +96,9 @@ def test_ticks_that_are_not_new_enough_leave_a_job_starved(node: Node) -> None:
     node.create(ticks_ms=minutely(1))
     node.now_ms = minute(5)
     (job,) = node.create(ticks_ms=minutely(1, first=6))
-    assert node.job(job).state == rows.JOB_STARVED
+    assert node.job(job).state == rows.JOB_AWAITING_TICKS
     node.do(extend(1, 2, 3))
-    assert node.job(job).state == rows.JOB_STARVED
+    assert node.job(job).state == rows.JOB_AWAITING_TICKS
     assert node.machine.next_deadline_ms() is None
     node.do(extend(3, 6))
     assert node.job(job).scheduled_for_ms == minute(6)
@@ -215,7 +215,7 @@ def test_ticks_that_starved_jobs_still_need_are_kept(node: Node) -> None:
     node.fire(limit=5_000)
     (key,) = [key for key, _ in node.table("starved")]
     node.do(extend(301, 302))
-    last = keys.unpack_id(key[keys.STARVED_JOB])
+    last = keys.unpack_id(key[keys.AWAITING_TICKS_JOB])
     assert node.job(last).scheduled_for_ms == minute(2)
     assert ticks(node)[0] <= 2
 

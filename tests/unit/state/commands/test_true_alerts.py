@@ -49,7 +49,7 @@ def discard(node: Node, *executions: int) -> None:
 
 
 def last_words(node: Node) -> str:
-    _, value = next(alert_rows.walk_back(node.machine.view(), alert_rows.RESOLVED))
+    _, value = next(alert_rows.scan_back(node.machine.view(), alert_rows.RESOLVED))
     return add_words(Alert.FromString(value)).message
 
 

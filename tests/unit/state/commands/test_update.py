@@ -220,12 +220,12 @@ def test_a_job_without_known_ticks_waits_for_those_of_its_new_schedule(node: Nod
     (job,) = node.create(ticks_ms=minutely(1))
     node.now_ms = START_MS + MINUTE_MS
     node.fire()
-    assert node.job(job).state == rows.JOB_STARVED
+    assert node.job(job).state == rows.JOB_AWAITING_TICKS
     node.do(update(node, job, reschedule=True, ticks_ms=hourly(3), expression="30 * * * *"))
     assert (node.job(job).state, node.table("starved")) == (rows.JOB_WAITING, [])
     node.check()
     node.do(update(node, job, reschedule=True, ticks_ms=minutely(1), expression="1 * * * *"))
-    assert node.job(job).state == rows.JOB_STARVED
+    assert node.job(job).state == rows.JOB_AWAITING_TICKS
     node.check()
 
 

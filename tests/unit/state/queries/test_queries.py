@@ -89,7 +89,7 @@ def test_a_fired_one_off_is_what_became_of_its_execution(state: Rows, status: Ex
     ("stored", "expected"),
     [
         (rows.JOB_WAITING, job_pb2.JOB_STATE_SCHEDULED),
-        (rows.JOB_STARVED, job_pb2.JOB_STATE_SCHEDULED),
+        (rows.JOB_AWAITING_TICKS, job_pb2.JOB_STATE_SCHEDULED),
         (rows.JOB_CANCELLED, job_pb2.JOB_STATE_CANCELLED),
     ],
 )

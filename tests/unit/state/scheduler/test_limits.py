@@ -420,8 +420,8 @@ def test_many_blocked_keys_are_looked_at_once(node: Node, monkeypatch: pytest.Mo
     assert len(node.lease(session, 1_000).executions) == 50
     limits = node.machine._context.limits
     asked: list[int] = []
-    key_room = limits.key_room
-    monkeypatch.setattr(limits, "key_room", lambda key, limit: asked.append(key) or key_room(key, limit))
+    key_capacity = limits.key_capacity
+    monkeypatch.setattr(limits, "key_capacity", lambda key, limit: asked.append(key) or key_capacity(key, limit))
     for _ in range(10):
         assert node.lease(session, 1_000).executions == ()
     assert len(asked) == 50

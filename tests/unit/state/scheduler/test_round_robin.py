@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import InvalidField
 from raftsched.state.results import Leased, LimitStored
-from raftsched.state.scheduler.round_robin import PRIORITY_TURN
+from raftsched.state.scheduler.round_robin import LOWER_PRIORITY_EVERY
 from raftsched.v1 import limit_pb2
 from tests.unit.state.support.machines import Node
 
@@ -123,7 +123,7 @@ def test_no_priority_waits_for_more_than_the_stated_number_of_others(ready: dict
                 else:
                     waited[priority] += sum(leased.values())
                     lower[priority] = max(lower[priority], others)
-                    assert waited[priority] < PRIORITY_TURN * lower[priority]
+                    assert waited[priority] < LOWER_PRIORITY_EVERY * lower[priority]
         node.machine.close()
 
 

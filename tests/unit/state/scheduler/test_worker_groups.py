@@ -11,7 +11,7 @@ from raftsched.model.errors import InvalidField
 from raftsched.model.handler_sets import HANDLER_MISSING_CLASS
 from raftsched.state.results import Done, Leased
 from raftsched.state.rules.executions.missing_handlers import REMEMBERED_MS
-from raftsched.state.scheduler.round_robin import Selector
+from raftsched.state.scheduler.round_robin import Allocator
 from raftsched.store import keys
 from raftsched.v1 import limit_pb2
 from tests.unit.state.support.machines import DEAD_LETTER, PENDING, QUEUE, Node
@@ -41,10 +41,10 @@ def test_an_execution_waits_for_a_worker_with_its_handler(node: Node) -> None:
 def test_handlers_add_up_and_go_with_their_session(node: Node) -> None:
     session = open_with(node, "a")
     node.want(Done, command_pb2.NameHandlers(session=session, handlers=["b"]))
-    assert [crew.names for crew in node.machine.crews_of(QUEUE)] == [{"a", "b"}]
+    assert [worker_group.names for worker_group in node.machine.worker_groups_of(QUEUE)] == [{"a", "b"}]
     node.do(command_pb2.CloseSession(session=session))
     node.want(Done, command_pb2.NameHandlers(session=session, handlers=["c"]))
-    assert (node.table("session_handlers"), node.machine.crews_of(QUEUE)) == ([], ())
+    assert (node.table("session_handlers"), node.machine.worker_groups_of(QUEUE)) == ([], ())
 
 
 @pytest.mark.parametrize("handlers", [[], [""], ["a\0b"], ["x" * 201], [f"h{number}" for number in range(10_001)]])
@@ -80,8 +80,8 @@ def test_a_lease_does_not_look_at_lanes_of_other_handlers(node: Node, monkeypatc
     node.create(1, handler="mine", tenant="last")
     node.fire()
     node.do(command_pb2.PutLimit(scope=limit_pb2.LIMIT_SCOPE_HANDLER, name="mine", concurrency=5))
-    looked_at, admits = [], Selector._admits_lane
-    monkeypatch.setattr(Selector, "_admits_lane", lambda self, lane: looked_at.append(lane) or admits(self, lane))
+    looked_at, admits = [], Allocator._admits_lane
+    monkeypatch.setattr(Allocator, "_admits_lane", lambda self, lane: looked_at.append(lane) or admits(self, lane))
     assert len(node.lease(open_with(node, "mine")).executions) == len(looked_at) == 1
 
 

@@ -329,7 +329,7 @@ class AnyCommand(AnyOrder):
                     was_too_late = reason == execution_pb2.SKIP_REASON_START_DEADLINE
                     passed += [tick_ms for tick_ms in skipped if not was_too_late or tick_ms not in passed]
             # A starved job, paused or not, names the last tick that is over, and not the one it waits for.
-            is_over = row_of_job.state == rows.JOB_STARVED or (
+            is_over = row_of_job.state == rows.JOB_AWAITING_TICKS or (
                 row_of_job.state == rows.JOB_PAUSED and row_of_job.scheduled_for_ms in passed
             )
             until_ms = row_of_job.scheduled_for_ms + is_over

@@ -362,7 +362,9 @@ class Node:
         starved = {struct.unpack(">IQ", key)[::-1] for key, _ in self.table("starved")}
         # A paused job may stand there too, until its schedule has more ticks.
         starved -= {(number, job.schedule) for number, job in jobs.items() if job.state == rows.JOB_PAUSED}
-        assert starved == {(number, job.schedule) for number, job in jobs.items() if job.state == rows.JOB_STARVED}
+        assert starved == {
+            (number, job.schedule) for number, job in jobs.items() if job.state == rows.JOB_AWAITING_TICKS
+        }
 
     def _check_ready(self, executions: dict[int, rows.ExecutionRow]) -> None:
         ready: list[int] = []

@@ -299,7 +299,7 @@ class MixedDay:
             crons = {keys.unpack_tick(key)[0] for key, _ in self.node.table("ticks")}
             for job_key, job_row in self.node.table("jobs"):
                 job = rows.JobRow.unpack(job_row)
-                if job.schedule in crons and job.state in (rows.JOB_WAITING, rows.JOB_STARVED, rows.JOB_PAUSED):
+                if job.schedule in crons and job.state in (rows.JOB_WAITING, rows.JOB_AWAITING_TICKS, rows.JOB_PAUSED):
                     is_near = job.scheduled_for_ms < self.node.now_ms + 2 * MINUTE_MS
                     assert is_near, f"job {keys.unpack_id(job_key)} still follows the wrong clock"
 

@@ -52,7 +52,7 @@ def check_index(view: View) -> None:
     for key, value in ExecutionReader(view).walk():
         execution, row = keys.unpack_id(key), rows.ExecutionRow.unpack(value)
         if row.status != execution_pb2.EXECUTION_STATE_SUCCEEDED or len(value) > rows.EXECUTION_BYTES:
-            entry = execution, execution_index.SETTLED if row.replayed_as else row.status
+            entry = execution, execution_index.RESOLVED if row.replayed_as else row.status
             assert entry in marked or execution <= unindexed, f"the index lacks {entry}"
             marked.discard(entry)
         for bits in execution_index.SPAN_BITS:

@@ -171,10 +171,10 @@ def test_a_view_is_held_across_commits_until_the_store_wants_it_back(tmp_path: P
     writer.put(writer.tables.jobs, b"2", b"")
     store.commit()
     assert held.view.entries(held.view.tables.jobs) == 1
-    assert not held.is_in_the_way
+    assert not held.is_blocking_store
     closing = threading.Thread(target=store.close)
     closing.start()
-    while not held.is_in_the_way:
+    while not held.is_blocking_store:
         assert closing.is_alive()
     held.close()
     held.close()

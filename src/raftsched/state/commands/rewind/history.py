@@ -23,9 +23,9 @@ def sort_out(context: ApplyContext, timetable: Timetable, job_key: bytes, job_ro
     The answer is 0 if that tick may lie before the rewind's target, and MAX_MS if the job has had none.
     """
     rewind, job = context.rewind, keys.unpack_id(job_key)
-    if rewind.walked_job != job:
-        rewind.walked_job, rewind.earliest_ms = job, keys.MAX_MS
-        rewind.walk_at = rows.number_at(job_row, rows.JOB_LAST_EXECUTION)
+    if rewind.scanned_job != job:
+        rewind.scanned_job, rewind.earliest_ms = job, keys.MAX_MS
+        rewind.scan_at = rows.number_at(job_row, rows.JOB_LAST_EXECUTION)
         for waiting in overlap_queue.of_job(context, job_key):
             if waiting.cause in _OF_SCHEDULE and _is_ahead(context, waiting.scheduled_for_ms):
                 ran_ahead.note(context, job_key, waiting.scheduled_for_ms, None)
@@ -58,17 +58,17 @@ def _is_ahead(context: ApplyContext, tick_ms: int) -> bool:
 def _mark_executions(context: ApplyContext, job_key: bytes) -> bool:
     rewind = context.rewind
     for _ in range(AT_ONCE):
-        if not rewind.walk_at:
+        if not rewind.scan_at:
             break
-        execution_key = keys.pack_id(rewind.walk_at)
+        execution_key = keys.pack_id(rewind.scan_at)
         execution_row = context.executions.get(execution_key)
         # Reading an execution is as much work as writing a row.
         context.writer.written_rows += 1
         if execution_row is None:
             rewind.earliest_ms = 0
-            rewind.walk_at = keys.unpack_id(beyond_gap(context.writer, job_key, execution_key))
+            rewind.scan_at = keys.unpack_id(beyond_gap(context.writer, job_key, execution_key))
             continue
-        rewind.walk_at = rows.number_at(execution_row, rows.EXECUTION_PREVIOUS)
+        rewind.scan_at = rows.number_at(execution_row, rows.EXECUTION_PREVIOUS)
         tick_ms = rows.number_at(execution_row, rows.EXECUTION_SCHEDULED_FOR)
         if rows.cause_of(execution_row) not in _OF_SCHEDULE:
             continue
@@ -76,8 +76,8 @@ def _mark_executions(context: ApplyContext, job_key: bytes) -> bool:
             ran_ahead.note(context, job_key, tick_ms, execution_key)
         elif not ran_ahead.has_run(context, job_key, tick_ms):
             # Ticks without a mark ascend, so all older ones are in the past too.
-            rewind.walk_at = 0
-    return not rewind.walk_at
+            rewind.scan_at = 0
+    return not rewind.scan_at
 
 
 def _retract_skips(context: ApplyContext, timetable: Timetable, job_key: bytes, after_ms: int) -> bool:

@@ -152,7 +152,7 @@ def _reopen(context: ApplyContext, schedule: Schedule, job_key: bytes, job_row: 
     context.ticks.note_early(schedule, profile.early_ms)
     if name := rows.JobRow.unpack(job_row).name:
         context.names.put(profile.message.namespace, name, job_key)
-    job_row = rows.changed_job(job_row, state=rows.JOB_STARVED)
+    job_row = rows.changed_job(job_row, state=rows.JOB_AWAITING_TICKS)
     context.writer.put(context.tables.jobs, job_key, job_row)
     context.writer.put(context.tables.starved, job_row[rows.JOB_SCHEDULE] + job_key, b"")
     schedules.look_at_starved(context, schedule)
@@ -178,7 +178,7 @@ def _wait_after(context: ApplyContext, schedule: Schedule, job_key: bytes, job_r
             return
         due_place.remove(context, job_key, job_row)
     if state != rows.JOB_PAUSED:
-        state = rows.JOB_STARVED if next_ms is None else rows.JOB_WAITING
+        state = rows.JOB_AWAITING_TICKS if next_ms is None else rows.JOB_WAITING
     job_row = rows.changed_job(job_row, state=state, scheduled_for_ms=next_ms or after_ms)
     context.writer.put(context.tables.jobs, job_key, job_row)
     starved = job_row[rows.JOB_SCHEDULE] + job_key

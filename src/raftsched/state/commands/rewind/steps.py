@@ -53,14 +53,14 @@ def begin_rewind(context: ApplyContext, to_ms: int) -> None:
         by_ms=by_ms,
         from_ms=max(context.now_ms, before.from_ms if before.phase else 0),
         last_execution=state.executions,
-        walked_job=0,
+        scanned_job=0,
         phase=1,
         place=b"",
     )
     # A lane stays parked beyond its time until a lease looks at it. That time must not return to the future, since a
     # replica that has restarted knows nothing of it.
-    context.ready.unpark_refilled(context.now_ms)
-    context.suspects.unpark_refilled(context.now_ms)
+    context.ready.unthrottle_refilled(context.now_ms)
+    context.suspects.unthrottle_refilled(context.now_ms)
     context.now_ms = to_ms
     state.session_floor_ms = max(0, state.session_floor_ms - by_ms)
     _store(context)

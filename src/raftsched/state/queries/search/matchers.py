@@ -135,7 +135,7 @@ class ExecutionMatcher(_Matcher):
             return None
         kinds = [kind for kind in execution_index.KINDS if kind in self._states]
         if ExecutionState.DEAD_LETTER in self._states and not self._wanted.unresolved:
-            kinds.append(execution_index.SETTLED)
+            kinds.append(execution_index.RESOLVED)
         return kinds
 
     def overlaps(self, earliest_ms: int, latest_ms: int) -> bool:
@@ -158,7 +158,7 @@ class ExecutionMatcher(_Matcher):
         return (
             execution_row[rows.EXECUTION_STATUS] in self._states
             and execution_row.startswith(self._job_keys)
-            and not (self._wanted.unresolved and execution_index.is_settled(execution_row))
+            and not (self._wanted.unresolved and execution_index.is_resolved(execution_row))
             and (not self.is_timed or self.since_ms <= execution_index.change_ms(execution_row) < self.until_ms)
             and (not self._names or self._profile_matches(execution_row[rows.EXECUTION_PROFILE]))
             and (not self._needs_tail or self._job_matches(execution_row[rows.EXECUTION_JOB]))

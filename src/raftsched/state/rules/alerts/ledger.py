@@ -100,7 +100,7 @@ def post(context: ApplyContext, delivery: AlertDelivery) -> None:
     if delivery.number > alerts.DELIVERIES_KEPT:
         oldest = alert_rows.delivery(delivery.channel, delivery.number - alerts.DELIVERIES_KEPT)
         writer.delete(table, oldest)
-        writer.delete(table, alert_rows.OUTBOX + oldest)
+        writer.delete(table, alert_rows.DELIVERY_QUEUE + oldest)
 
 
 def save_delivery(context: ApplyContext, delivery: AlertDelivery) -> None:
@@ -112,7 +112,7 @@ def save_delivery(context: ApplyContext, delivery: AlertDelivery) -> None:
         subject = alert_rows.subject_digest(delivery.alert)
         tried_ms = context.now_ms if delivery.attempt_count else 0
         waiting = alert_rows.WAITING.pack(subject, tried_ms, alerts.ms_of(delivery.retry_time))
-        writer.put(table, alert_rows.OUTBOX + key, waiting)
+        writer.put(table, alert_rows.DELIVERY_QUEUE + key, waiting)
     else:
-        writer.delete(table, alert_rows.OUTBOX + key)
+        writer.delete(table, alert_rows.DELIVERY_QUEUE + key)
     context.alerts.outbox_version += 1

@@ -137,7 +137,7 @@ class _Policy:
 
 def _write(context: ApplyContext, failed: Sequence[Group], classes: Sequence[str]) -> None:
     lease_blocks.remove(context, failed[0].state[columns.LEASE], groups.ids(failed), failed)
-    context.queues.count_block(Flow.FAILED, groups.tally(failed))
+    context.queues.count_block(Flow.FAILED, groups.count_by_profile(failed))
     attempts.record_failed(context, failed, failures.outcome_of(classes), classes[0] if classes else "")
     context.executions.put_groups(failed, ended_by_ms=context.now_ms)
     due.put_retries(context, [one for one in failed if one.status != ExecutionState.DEAD_LETTER])

@@ -10,7 +10,7 @@ from raftsched.model.errors import ImpossibleState
 from raftsched.state.context import ApplyContext
 from raftsched.state.scheduler.queue_meters import Flow
 from raftsched.store import id_columns, keys, rows
-from raftsched.store.executions.groups import Group, tally
+from raftsched.store.executions.groups import Group, count_by_profile
 
 
 def add(context: ApplyContext, session: int, executions: bytes, profiles: Mapping[int, int]) -> None:
@@ -62,7 +62,7 @@ def remove(context: ApplyContext, key: bytes, executions: bytes, found: Sequence
         raise ImpossibleState("an execution is leased but not in its lease block")
     context.state.leased -= removed // keys.ID_BYTES
     session, token = keys.unpack_pair(key)
-    if context.suspects.any_held_by(session):
+    if context.suspects.any_leased_by(session):
         (execution_row,) = context.executions.get_all([executions[: keys.ID_BYTES]])
         context.suspects.hold(session, execution_row[rows.EXECUTION_SUSPICION], -(removed // keys.ID_BYTES))
     gone = _gone(context, block, executions, found) if left or found else block.profiles
@@ -97,7 +97,7 @@ def _gone(context: ApplyContext, block: rows.LeaseRow, executions: bytes, found:
     if len(block.profiles) == 1:
         return dict.fromkeys(block.profiles, len(executions) // keys.ID_BYTES)
     found = found or context.executions.gather(id_columns.unpack_ids(executions))
-    return tally(found)
+    return count_by_profile(found)
 
 
 def _without(held: bytes, gone: bytes) -> bytes:

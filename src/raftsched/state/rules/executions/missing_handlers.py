@@ -13,17 +13,17 @@ REMEMBERED_MS = 300_000
 
 def remember(context: ApplyContext, session: int, names: Iterable[str]) -> bool:
     """Whether the session is leased these handlers no more. False if it has named its handlers, or lacks too many."""
-    before = context.crews.row_of(session)
+    before = context.worker_groups.row_of(session)
     handlers = HandlerSet(before.handlers.names.union(names), all_but=True)
     if not before.handlers.all_but or len(handlers.names) > SESSION_HANDLERS_MAX:
         return False
     if handlers != before.handlers:
-        context.crews.change(session, HandlersRow(handlers, before.until_ms or context.now_ms + REMEMBERED_MS))
+        context.worker_groups.change(session, HandlersRow(handlers, before.until_ms or context.now_ms + REMEMBERED_MS))
     return True
 
 
 def forget_if_old(context: ApplyContext, session: int) -> None:
-    until_ms = context.crews.row_of(session).until_ms
+    until_ms = context.worker_groups.row_of(session).until_ms
     # A time too far ahead dates from before a rewind of the clock.
     if until_ms and not 0 < until_ms - context.now_ms <= REMEMBERED_MS:
-        context.crews.change(session, None)
+        context.worker_groups.change(session, None)

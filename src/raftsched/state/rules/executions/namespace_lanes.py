@@ -10,7 +10,7 @@ from raftsched.store import keys, rows
 
 def begin(context: ApplyContext) -> None:
     if not context.catalog.by_namespace:
-        context.catalog.tell_namespaces_apart(moves_lanes=True)
+        context.catalog.split_lanes_by_namespace(moves_lanes=True)
 
 
 def move_some(context: ApplyContext, limit: int) -> None:
@@ -31,4 +31,4 @@ def move_some(context: ApplyContext, limit: int) -> None:
             ready.put_back(lane, moved, since_ms)
         limit -= len(executions)
     if limit:
-        context.catalog.tell_namespaces_apart(moves_lanes=False)
+        context.catalog.split_lanes_by_namespace(moves_lanes=False)

@@ -35,7 +35,7 @@ def retyped(context: ApplyContext, profile_key: bytes, content_type: str) -> byt
 
 def _interned(context: ApplyContext, serialized: bytes) -> bytes:
     # The new profile gets no user if the occurrence is skipped.
-    context.catalog.marks.user_left()
+    context.catalog.marks.note_reference_dropped()
     return keys.pack_small_id(context.catalog.intern_profile(serialized).id)
 
 

@@ -31,7 +31,7 @@ def profile_for(context: ApplyContext, job_row: bytes, execution_row: bytes, *, 
         + command_pb2.Profile(content_type=content_type if is_retyped else "").SerializeToString()
     )
     # The old profile may lose its last user, and the new one gets none if the caller refuses after all.
-    context.catalog.marks.user_left()
+    context.catalog.marks.note_reference_dropped()
     return context.catalog.intern_profile(serialized)
 
 
@@ -44,9 +44,9 @@ def move_stranded(context: ApplyContext, job_key: bytes, job_row: bytes) -> None
             execution_row[rows.EXECUTION_STATUS],
             context.catalog.profile(execution_row[rows.EXECUTION_PROFILE]),
         )
-        crews = context.crews.serving(own.message.queue)
+        worker_groups = context.worker_groups.serving(own.message.queue)
         if status not in _WAITING or any(
-            handlers.takes(own.message.handler, own.message.namespace) for handlers in crews
+            handlers.takes(own.message.handler, own.message.namespace) for handlers in worker_groups
         ):
             continue
         present = profile_for(context, job_row, execution_row)

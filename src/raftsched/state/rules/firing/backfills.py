@@ -26,7 +26,7 @@ def end(context: ApplyContext, number: int, row: BackfillRow, state: int) -> Non
         return
     left = chunks(context, number, keys.MAX_ID)
     if left:
-        context.writer.delete_neighbours(context.tables.backfills, [key for key, _ in left])
+        context.writer.delete_adjacent(context.tables.backfills, [key for key, _ in left])
     context.writer.delete(context.tables.deadlines, keys.deadline(keys.BACKFILL, row.next_ms, number))
     ended = replace(row, state=state, next_ms=0, search=0)
     context.writer.put(context.tables.backfills, backfill_key(number), ended.pack())
@@ -54,7 +54,7 @@ def forget_some(context: ApplyContext, job_key: bytes, limit: int) -> int:
         (value,) = writer.get_all(table, [backfill_key(number)])
         end(context, number, BackfillRow.unpack(value), _CANCELLED)
         writer.delete(table, backfill_key(number))
-        context.catalog.marks.user_left()
+        context.catalog.marks.note_reference_dropped()
         writer.delete(table, key)
     return len(found)
 

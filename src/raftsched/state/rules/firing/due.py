@@ -21,7 +21,7 @@ from raftsched.store import id_columns, keys, rows
 from raftsched.store.cursors import rows_beyond
 from raftsched.store.executions import columns
 from raftsched.store.executions.groups import Group, RowGroup
-from raftsched.store.id_ranges import neighbours_of
+from raftsched.store.id_ranges import consecutive_keys
 
 # Rows read at once: little when a shard has few in a bucket, more as it turns out to have many.
 FIRST_CHUNK = 8
@@ -64,7 +64,7 @@ class Taken:
                 taken.retries += range(first, first + count_of(value))
             else:
                 counts.append(count := value[rows.DUE_COUNT])
-                jobs += neighbours_of(key[keys.DUE_JOB], count)
+                jobs += consecutive_keys(key[keys.DUE_JOB], count)
                 places += [key[keys.DUE_PLACE]] * count
         return taken
 
@@ -180,7 +180,7 @@ def take(context: ApplyContext, shards: Sequence[int], limit: int) -> tuple[Take
             break
     due_keys = [key for key, _ in found]
     for _, neighbours in grouped([key[_SHARD_NUMBER] for key in due_keys], due_keys):
-        context.writer.delete_neighbours(context.tables.due, neighbours)
+        context.writer.delete_adjacent(context.tables.due, neighbours)
     if left < 0:
         found[-1] = cut(context, found[-1], -left)
     next_ms = next_due_ms(context, shards) if left <= 0 else None
@@ -241,7 +241,7 @@ def stands_for(row: DueRow) -> list[bytes]:
         return [key]
     if value.startswith(rows.DUE_RETRY):
         return [_key_at(key, place) for place in range(value[rows.DUE_COUNT])]
-    return neighbours_of(key, value[rows.DUE_COUNT])
+    return consecutive_keys(key, value[rows.DUE_COUNT])
 
 
 def _key_at(first_key: bytes, place: int) -> bytes:

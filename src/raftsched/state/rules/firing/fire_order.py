@@ -15,7 +15,7 @@ from raftsched.store.queues import lane_keys
 FEW_LANES = 8
 # A place is a number with three parts: the region, the round, and the lane's rank within a round.
 _REGION, _ROUND = 1 << 48, 1 << 14
-_share_of = itemgetter(slice(lane_keys.SHARE_BYTES))
+_share_of = itemgetter(slice(lane_keys.TENANT_QUEUE_BYTES))
 
 
 def is_foreseeable(lanes: Collection[bytes]) -> bool:

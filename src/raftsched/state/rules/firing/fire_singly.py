@@ -167,7 +167,7 @@ def _wait(
 
 
 def _starve(context: ApplyContext, job_key: bytes, job_row: bytes, last_ms: int) -> None:
-    job_row = rows.changed_job(job_row, state=rows.JOB_STARVED, scheduled_for_ms=last_ms)
+    job_row = rows.changed_job(job_row, state=rows.JOB_AWAITING_TICKS, scheduled_for_ms=last_ms)
     context.writer.put(context.tables.jobs, job_key, job_row)
     context.writer.put(context.tables.starved, job_row[rows.JOB_SCHEDULE] + job_key, b"")
 

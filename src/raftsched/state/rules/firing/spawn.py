@@ -12,7 +12,7 @@ from raftsched.v1 import execution_pb2
 
 _PENDING = status(ExecutionState.PENDING)
 _JOB_FIRED = bytes((rows.JOB_FIRED,))
-_BESIDE = bytes((keys.EXTRA_BESIDE,))
+_BESIDE = bytes((keys.EXTRA_OUT_OF_ORDER,))
 _DEPENDENCY = bytes((execution_pb2.EXECUTION_CAUSE_DEPENDENCY,))
 
 

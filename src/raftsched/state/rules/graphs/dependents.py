@@ -115,7 +115,7 @@ def write(context: ApplyContext, plan: Plan, first: int) -> None:
                 counts.count(outcome.ended, 1)
                 waits.append((job_key + keys.NO_INSTANCE + upstream, outcome.pack()))
             waits.append((job_key + keys.NO_INSTANCE, counts.pack()))
-            met.append(Work(WorkKind.JUDGE, first + number))
+            met.append(Work(WorkKind.EVALUATE, first + number))
     waits.sort()
     writer.put_many(tables.waits, [key for key, _ in waits], [value for _, value in waits])
     writer.put_same(tables.edges, sorted(edges), b"")
@@ -200,7 +200,7 @@ def _find(context: ApplyContext, outside: dict[int, list[bytes]], removed: Mappi
 
 def _is_paused_unmet(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
     """Whether a one-off was paused while it was UPSTREAM_FAILED. Its resume tells no follower of that again."""
-    if job_row[rows.JOB_STATE] != rows.JOB_HELD or context.level < levels.LEVEL_3:
+    if job_row[rows.JOB_STATE] != rows.JOB_BLOCKED_PAUSED or context.level < levels.LEVEL_3:
         return False
     value = context.writer.get(context.tables.waits, job_key + keys.NO_INSTANCE)
     return value is not None and Instance.unpack(value).state == InstanceState.UNMET

@@ -75,12 +75,12 @@ def _pass_unstarted(
         for upstream, before in known.items():
             value = context.writer.get(context.tables.waits, job_key + keys.pack_id(time_ms) + before)
             outcome = Outcome.unpack(value) if value else None
-            if upstream != before and outcome in (None, _SKIPPED, Outcome(Ended.LEFT_OUT, 0)):
+            if upstream != before and outcome in (None, _SKIPPED, Outcome(Ended.EXCLUDED, 0)):
                 # A replaced upstream counts as skipped, unless the tick is on its way to it or to its successor.
                 outcome = None if own_ticks(upstream).has(time_ms) else outcome or _SKIPPED
             if outcome:
                 job = keys.unpack_id(upstream)
-                work = Work(WorkKind.TELL, job, time_ms, outcome.execution, outcome.ended, instance.opened_ms)
+                work = Work(WorkKind.NOTIFY, job, time_ms, outcome.execution, outcome.ended, instance.opened_ms)
                 instances.tell(context, successor, work, revived=instance.revived)
 
 

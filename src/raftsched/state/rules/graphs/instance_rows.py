@@ -78,7 +78,7 @@ def kept_times_ms(
 def pass_on(context: ApplyContext, waiting: Waiting, instance_ms: int, ended: Ended, opens_ms: int) -> None:
     if context.writer.get(context.tables.edges, keys.edges_of(waiting.job_key)) is not None:
         job = keys.unpack_id(waiting.job_key)
-        context.graph.add(Work(WorkKind.TELL, job, instance_ms, ended=ended, opens_ms=opens_ms))
+        context.graph.add(Work(WorkKind.NOTIFY, job, instance_ms, ended=ended, opens_ms=opens_ms))
 
 
 def record_skipped(context: ApplyContext, waiting: Waiting, instance_ms: int, reason: int = UPSTREAM) -> bool:

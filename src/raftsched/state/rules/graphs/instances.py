@@ -120,7 +120,7 @@ def upstream_left_out(context: ApplyContext, downstream: bytes, work: Work) -> P
     if waiting is None:
         return 1, 0
     first_ms, last_ms = work.instance, work.opens_ms
-    context.graph.add_left_out(downstream, first_ms, last_ms)
+    context.graph.add_excluded(downstream, first_ms, last_ms)
     found, seen_ms = _next_times_ms(context, waiting, work.seen_ms or first_ms - 1, last_ms)
     return 1 + sum(max(1, _count_left_out(context, waiting, time_ms)) for time_ms in found), seen_ms
 
@@ -138,9 +138,9 @@ def _count_left_out(context: ApplyContext, waiting: Waiting, instance_ms: int) -
     search = LeftOut(context, instance_ms)
     outcomes = [waiting.job_key + instance + upstream for upstream in search.among(waiting.wait)]
     if new := [key for key in outcomes if writer.get(table, key) is None]:
-        writer.put_same(table, sorted(new), Outcome(Ended.LEFT_OUT, 0).pack())
+        writer.put_same(table, sorted(new), Outcome(Ended.EXCLUDED, 0).pack())
         counts = counts_of(context, waiting, instance)
-        counts.count(Ended.LEFT_OUT, len(new))
+        counts.count(Ended.EXCLUDED, len(new))
         save(context, waiting, instance_ms, counts)
         _judge(context, waiting, instance_ms)
     return search.looked_at
@@ -173,7 +173,7 @@ def upstream_gone(context: ApplyContext, downstream: bytes, work: Work) -> Progr
     _end_if_none_recurs(context, waiting)
     if context.level >= levels.LEVEL_3:
         # The job is now left out of the ticks that only this upstream could have brought.
-        context.graph.add_left_out(downstream, 1, keys.MAX_MS)
+        context.graph.add_excluded(downstream, 1, keys.MAX_MS)
     return steps, 0
 
 
@@ -258,7 +258,7 @@ def _decide(context: ApplyContext, waiting: Waiting, instance_ms: int, state: In
         kept_instances.close_if_complete(context, waiting, instance_ms, state)
         return
     # A paused job starts nothing and gives nothing up, but it takes back a failure.
-    is_held = waiting.job_row[rows.JOB_STATE] == rows.JOB_HELD and context.level >= levels.LEVEL_3
+    is_held = waiting.job_row[rows.JOB_STATE] == rows.JOB_BLOCKED_PAUSED and context.level >= levels.LEVEL_3
     if state.state == InstanceState.QUEUED or not (is_held or waiting.job_row[rows.JOB_STATE] in _WAITS):
         return
     verdict = judge_rule(
@@ -332,7 +332,7 @@ def _revive(context: ApplyContext, waiting: Waiting, instance_ms: int) -> None:
     """An upstream has succeeded after all: undoes _mark_unmet."""
     if waiting.wait.recurring:
         take_skip_back(context, waiting, instance_ms)
-    elif waiting.job_row[rows.JOB_STATE] != rows.JOB_HELD:
+    elif waiting.job_row[rows.JOB_STATE] != rows.JOB_BLOCKED_PAUSED:
         _set_job_state(context, waiting, rows.JOB_BLOCKED)
     pass_on(context, waiting, instance_ms, Ended.NONE, 0)
 

@@ -152,14 +152,14 @@ def _release_followers(context: ApplyContext, job_key: bytes, instance_ms: int) 
 
 def _skip_dropped(context: ApplyContext, waiting: Waiting, instance_ms: int, opens_ms: int) -> None:
     """An instance that is not kept does not run: says so, to the jobs that wait for this one too."""
-    is_paused = waiting.job_row[rows.JOB_STATE] == rows.JOB_HELD
+    is_paused = waiting.job_row[rows.JOB_STATE] == rows.JOB_BLOCKED_PAUSED
     if record_skipped(context, waiting, instance_ms, execution_pb2.SKIP_REASON_PAUSED if is_paused else UPSTREAM):
         pass_on(context, waiting, instance_ms, Ended.SKIPPED, opens_ms)
 
 
 def _has_started(context: ApplyContext, waiting: Waiting, instance_ms: int) -> bool:
     """Whether there is an execution of the job for that time."""
-    prefix = keys.extra_beside(waiting.job_key, instance_ms, b"")
+    prefix = keys.extra_out_of_order(waiting.job_key, instance_ms, b"")
     cursor = context.writer.cursor(context.tables.extras)
     return bool(cursor.set_range(prefix)) and cursor.key().startswith(prefix)
 
@@ -202,7 +202,7 @@ def _lacks_an_upstream(context: ApplyContext, waiting: Waiting, instance_ms: int
     """Whether an upstream was left out. Its backfill must find the instance, or the job would run twice."""
     prefix = waiting.job_key + keys.pack_id(instance_ms)
     outcomes = [prefix + upstream for upstream in id_columns.split_ids(waiting.wait.upstreams)]
-    return Outcome(Ended.LEFT_OUT, 0).pack() in context.writer.get_each(context.tables.waits, outcomes)
+    return Outcome(Ended.EXCLUDED, 0).pack() in context.writer.get_each(context.tables.waits, outcomes)
 
 
 def _has_ended_well(context: ApplyContext, execution_row: bytes) -> bool:

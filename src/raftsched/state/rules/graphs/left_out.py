@@ -132,7 +132,7 @@ class LeftOut:
         A missed deadline may have cancelled an execution, whose end begins instances. Followers hear of that end first.
         """
         context, time_ms = self._context, self._instance_ms
-        if skip.reason == execution_pb2.SKIP_REASON_START_DEADLINE and context.graph.is_skip_untold(job_key, time_ms):
+        if skip.reason == execution_pb2.SKIP_REASON_START_DEADLINE and context.graph.is_skip_pending(job_key, time_ms):
             return False
         if time_ms in (first_ms, skip.last_scheduled_for_ms):
             return True
@@ -143,7 +143,7 @@ class LeftOut:
         return timetable.may_tick_at(time_ms) if is_before_table else timetable.first_from(first_ms, time_ms) == time_ms
 
     def _is_backfilled(self, job_key: bytes) -> bool:
-        context, prefix = self._context, keys.extra_beside(job_key, self._instance_ms, b"")
+        context, prefix = self._context, keys.extra_out_of_order(job_key, self._instance_ms, b"")
         beside = [key[len(prefix) :] for key, _ in with_prefix(context.writer, context.tables.extras, prefix)]
         return any(
             rows.cause_of(execution_row) == execution_pb2.EXECUTION_CAUSE_BACKFILL

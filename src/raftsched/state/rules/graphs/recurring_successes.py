@@ -154,7 +154,7 @@ def _leaving(context: ApplyContext, successes: Sequence[_Success]) -> set[int]:
     """The jobs that a deployment has marked. A replaced job's success also counts for its successor."""
     if not context.writer.has_rows(context.tables.declared):
         return set()
-    marks = {keys.extra(keys.pack_id(work.job), keys.EXTRA_LEAVING): work.job for work, _ in successes}
+    marks = {keys.extra(keys.pack_id(work.job), keys.EXTRA_RETIREMENT): work.job for work, _ in successes}
     return {marks[key] for key, _ in context.writer.get_many(context.tables.extras, marks)}
 
 

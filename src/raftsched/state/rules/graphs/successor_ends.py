@@ -36,12 +36,12 @@ def past(context: ApplyContext, job_key: bytes, limit: int) -> list[Work]:
             break
         if ended := dependents.OUTCOMES.get(execution_row[rows.EXECUTION_STATUS]):
             time_ms = rows.number_at(execution_row, rows.EXECUTION_SCHEDULED_FOR)
-            ends.append(Work(WorkKind.TELL, job, time_ms, keys.unpack_id(execution_key), ended, context.now_ms))
+            ends.append(Work(WorkKind.NOTIFY, job, time_ms, keys.unpack_id(execution_key), ended, context.now_ms))
         execution_key = execution_row[rows.EXECUTION_PREVIOUS]
     # The skip of a job with a schedule begins no instance.
     skips = with_prefix(writer, tables.skipped, job_key) if writer.get(tables.waits, job_key) else ()
     for key, _ in islice(skips, limit):
-        ends.append(Work(WorkKind.TELL, job, keys.unpack_id(key[keys.ID_BYTES :]), 0, Ended.SKIPPED, context.now_ms))
+        ends.append(Work(WorkKind.NOTIFY, job, keys.unpack_id(key[keys.ID_BYTES :]), 0, Ended.SKIPPED, context.now_ms))
     for work in ends:
         if value := writer.get(tables.waits, job_key + keys.pack_id(work.instance)):
             instance = Instance.unpack(value)
@@ -72,7 +72,7 @@ def coming(context: ApplyContext, job_key: bytes) -> Coming:
         new = [one for one in (earlier, *_add_ticks(context, key, found)) if one and one not in seen]
         waiting += new
         seen.update(new)
-    found.times_ms.update(*map(context.graph.untold_ticks, seen))
+    found.times_ms.update(*map(context.graph.pending_end_ticks, seen))
     return found
 
 

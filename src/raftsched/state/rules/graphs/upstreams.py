@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Upstream
 from raftsched.store import id_columns, keys
-from raftsched.store.executions.groups import Group, jobs, scheduled_times_ms, tally
+from raftsched.store.executions.groups import Group, count_by_profile, jobs, scheduled_times_ms
 from raftsched.store.jobs.dependency_rows import WAIT_RECURRING, Ended, pack_outcome, unpack_outcome, upstreams_of
 from raftsched.v1 import worker_pb2
 
@@ -22,14 +22,14 @@ _STATES: dict[int, worker_pb2.UpstreamState] = {
     Ended.SUCCEEDED: worker_pb2.UPSTREAM_STATE_SUCCEEDED,
     Ended.FAILED: worker_pb2.UPSTREAM_STATE_FAILED,
     Ended.SKIPPED: worker_pb2.UPSTREAM_STATE_SKIPPED,
-    Ended.LEFT_OUT: worker_pb2.UPSTREAM_STATE_SKIPPED,
+    Ended.EXCLUDED: worker_pb2.UPSTREAM_STATE_SKIPPED,
 }
 _STATES_UNRUN = _STATES | {int(Ended.FAILED): worker_pb2.UPSTREAM_STATE_UPSTREAM_FAILED}
 
 
 def any_depends(context: ApplyContext, found: Sequence[Group]) -> bool:
     """Whether any of these executions may follow others."""
-    return context.graph.has_edges and any(traits.depends for traits in context.catalog.traits(tally(found)))
+    return context.graph.has_edges and any(traits.depends for traits in context.catalog.traits(count_by_profile(found)))
 
 
 def count_each(context: ApplyContext, found: Sequence[Group]) -> list[int]:

@@ -69,7 +69,7 @@ def follow(context: ApplyContext, ended: EndedExecutions, status: ExecutionState
 
 def _replaced_recurring(context: ApplyContext, job_keys: Sequence[bytes]) -> list[bytes]:
     """The jobs whose ends count for a successor's followers, even if they have none of their own."""
-    places = {keys.extra(job_key, keys.EXTRA_LEAVING): job_key for job_key in job_keys}
+    places = {keys.extra(job_key, keys.EXTRA_RETIREMENT): job_key for job_key in job_keys}
     marked = [places[key] for key, _ in context.writer.get_many(context.tables.extras, places)]
     replaced = [job_key for job_key in marked if leaving.successor_of(context.writer, job_key)]
     found = context.writer.get_many(context.tables.jobs, replaced)
@@ -94,7 +94,7 @@ def _to_tell(
     context: ApplyContext, ended: EndedExecutions, marks: Mapping[bytes, bytes], status: ExecutionState
 ) -> list[Work]:
     """The work for the executions whose jobs have downstream jobs."""
-    items, kind, outcome = [], int(WorkKind.TELL), int(dependents.OUTCOMES[status])
+    items, kind, outcome = [], int(WorkKind.NOTIFY), int(dependents.OUTCOMES[status])
     for one in ended.groups:
         times_ms, causes = groups.scheduled_times_ms(one.head_column), groups.causes([one])
         ids, fired_ms = one.ids, one.fired_times_ms()
@@ -147,7 +147,7 @@ def cancelled(context: ApplyContext, job_key: bytes, newest_execution: bytes) ->
         return
     if context.writer.get(context.tables.edges, keys.edges_of(job_key)) == EDGES_ONCE:
         execution = keys.unpack_id(newest_execution)
-        context.graph.add(Work(WorkKind.TELL, keys.unpack_id(job_key), 0, execution, Ended.SKIPPED))
+        context.graph.add(Work(WorkKind.NOTIFY, keys.unpack_id(job_key), 0, execution, Ended.SKIPPED))
     else:
         _will_not_run_again(context, job_key)
 
@@ -178,12 +178,12 @@ def advance(context: ApplyContext, commands: Mapping[int, Callable[[ApplyContext
         left -= 1
         if len(batch) > 1:
             tell = recurring_successes.tell if work.instance else one_off_successes.tell
-            rest, edges = (tell if work.kind == WorkKind.TELL else recurring_successes.close)(context, batch)
+            rest, edges = (tell if work.kind == WorkKind.NOTIFY else recurring_successes.close)(context, batch)
             context.graph.split(key, rest)
             left -= edges // _EDGES_PER_STEP
-        elif work.kind in (WorkKind.TELL, WorkKind.GONE, WorkKind.LEFT_OUT, WorkKind.RELEASE):
+        elif work.kind in (WorkKind.NOTIFY, WorkKind.GONE, WorkKind.EXCLUDED, WorkKind.RELEASE):
             left -= _tell(context, key, work, left)
-        elif work.kind == WorkKind.JUDGE:
+        elif work.kind == WorkKind.EVALUATE:
             left -= _judge(context, key, work, left)
         elif work.kind in commands:
             left -= commands[work.kind](context, key, work, left)
@@ -197,7 +197,7 @@ def advance(context: ApplyContext, commands: Mapping[int, Callable[[ApplyContext
             forget = _forget if work.kind == WorkKind.FORGET else _forget_workflow
             left -= forget(context, key, work, left)
             # At once, since another command may come before the rest is removed.
-            context.graph.look_again()
+            context.graph.refresh_has_edges()
 
 
 def _judge(context: ApplyContext, key: bytes, work: Work, limit: int) -> int:
@@ -214,8 +214,8 @@ def _tell(context: ApplyContext, key: bytes, work: Work, limit: int) -> int:
     upstream = keys.pack_id(work.job)
     downstreams = _edges_after(context, upstream, work.told, limit + 1)
     steps = 0
-    if work.kind == WorkKind.LEFT_OUT and not (work.told or work.seen_ms):
-        context.graph.begin_left_out(work)
+    if work.kind == WorkKind.EXCLUDED and not (work.told or work.seen_ms):
+        context.graph.begin_excluded(work)
     told = 0
     while told < len(downstreams):
         if steps >= limit:
@@ -223,11 +223,11 @@ def _tell(context: ApplyContext, key: bytes, work: Work, limit: int) -> int:
             context.graph.replace(key, dataclasses.replace(work, told=last))
             return steps
         downstream = downstreams[told]
-        if work.kind == WorkKind.TELL:
+        if work.kind == WorkKind.NOTIFY:
             taken, work.seen_ms = instances.tell(context, downstream, work)
         elif work.kind == WorkKind.GONE:
             taken, work.seen_ms = instances.upstream_gone(context, downstream, work)
-        elif work.kind == WorkKind.LEFT_OUT:
+        elif work.kind == WorkKind.EXCLUDED:
             taken, work.seen_ms = instances.upstream_left_out(context, downstream, work)
         else:
             taken = kept_instances.release(context, downstream, work.instance)
@@ -235,7 +235,7 @@ def _tell(context: ApplyContext, key: bytes, work: Work, limit: int) -> int:
         if not work.seen_ms:
             told += 1
     context.graph.done(key)
-    if work.kind == WorkKind.TELL and work.instance:
+    if work.kind == WorkKind.NOTIFY and work.instance:
         _tell_for_successor(context, work)
     return steps
 

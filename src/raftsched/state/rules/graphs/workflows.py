@@ -9,7 +9,7 @@ from raftsched.state.context import ApplyContext
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.jobs.declarations import workflow_size
 
-_CAN_START = (rows.JOB_WAITING, rows.JOB_STARVED, rows.JOB_BLOCKED)
+_CAN_START = (rows.JOB_WAITING, rows.JOB_AWAITING_TICKS, rows.JOB_BLOCKED)
 
 
 def check(command: command_pb2.CreateJobs) -> None:

@@ -141,7 +141,7 @@ def check_jobs(
 
     Raises InvalidField and NameTaken.
     """
-    context.catalog.check_room(command.profiles, [new.schedule for new in command.schedules])
+    context.catalog.check_capacity(command.profiles, [new.schedule for new in command.schedules])
     ends_ms = [keys.MAX_MS, *map(_interval_end_ms, command.schedules)]
     _check_each(jobs.profiles, lambda at: at < len(profiles), "is not one of the profiles", "profile")
     _check_each(jobs.schedules, lambda at: at < len(ends_ms), "is not one of the schedules", "schedule")
@@ -196,7 +196,7 @@ def _interval_end_ms(new: command_pb2.NewSchedule) -> int:
 
 def name_holder(context: ApplyContext, namespace: str, name: str) -> int | None:
     """The newest job of that name, unless it is cancelled, finished, replaced or pruned."""
-    holder = job_names.holder(context.writer, namespace, name)
+    holder = job_names.current_job(context.writer, namespace, name)
     if holder is None or leaving.is_retired(context.writer, holder):
         return None
     job = rows.JobRow.unpack(context.writer.get_all(context.tables.jobs, [holder])[0])

@@ -8,7 +8,7 @@ from raftsched.model import levels
 from raftsched.state.context import ApplyContext
 from raftsched.store import keys, rows
 from raftsched.store.jobs.backfill_rows import running_backfills
-from raftsched.store.writer import has_so_many
+from raftsched.store.writer import has_at_least
 
 
 def hold(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
@@ -45,9 +45,9 @@ def release_if_idle(context: ApplyContext, job_key: bytes) -> None:
 
 
 def _has_pending_work(context: ApplyContext, job_key: bytes) -> bool:
-    has_queue = has_so_many(context.writer, context.tables.extras, keys.extra(job_key, keys.EXTRA_WAITING), 1)
+    has_queue = has_at_least(context.writer, context.tables.extras, keys.extra(job_key, keys.EXTRA_WAITING), 1)
     return has_queue or bool(running_backfills(context.writer, job_key))
 
 
 def _key(job_key: bytes) -> bytes:
-    return keys.extra(job_key, keys.EXTRA_WORK_HELD)
+    return keys.extra(job_key, keys.EXTRA_COMPLETED_PAUSE)

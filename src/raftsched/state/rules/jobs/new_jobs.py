@@ -85,8 +85,8 @@ def write_jobs(
         scheduled_for_ms, state = due_ms, rows.JOB_WAITING
         if pending is not None and not pending.schedule.every_ms:
             if pending.first_tick_ms is None:
-                scheduled_for_ms, state = now_ms, rows.JOB_STARVED
-                starved.append(keys.starved(pending.schedule.id, number))
+                scheduled_for_ms, state = now_ms, rows.JOB_AWAITING_TICKS
+                starved.append(keys.awaiting_ticks(pending.schedule.id, number))
             else:
                 scheduled_for_ms = pending.first_tick_ms
         if profile.depends:

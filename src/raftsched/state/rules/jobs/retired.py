@@ -11,7 +11,7 @@ from raftsched.store.jobs.dependency_rows import Work, WorkKind
 
 def mark(context: ApplyContext, job_key: bytes, value: bytes, successor: bytes = b"") -> None:
     """See store/jobs/leaving.py."""
-    context.writer.put(context.tables.extras, keys.extra(job_key, keys.EXTRA_LEAVING), value + successor)
+    context.writer.put(context.tables.extras, keys.extra(job_key, keys.EXTRA_RETIREMENT), value + successor)
     if successor:
         context.writer.put(context.tables.extras, keys.extra(successor, keys.EXTRA_PREDECESSOR), job_key)
 
@@ -37,4 +37,4 @@ def wake_drain(context: ApplyContext, job_key: bytes) -> None:
     if (walk_key := context.writer.get(context.tables.declared, place)) is not None:
         context.writer.delete(context.tables.declared, place)
         first, token = declared_keys.unpack_walk(walk_key)
-        context.graph.add(Work(WorkKind.WALK, first, execution=token))
+        context.graph.add(Work(WorkKind.WORKFLOW_OPERATION, first, execution=token))

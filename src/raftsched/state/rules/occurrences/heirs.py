@@ -64,8 +64,8 @@ def has_queue(context: ApplyContext, job_key: bytes) -> bool:
 
 def _save(context: ApplyContext, job_key: bytes, predecessors: list[bytes]) -> None:
     if predecessors:
-        context.writer.put(context.tables.meta, meta_keys.META_HEIR + job_key, b"".join(predecessors))
+        context.writer.put(context.tables.meta, meta_keys.META_SUCCESSOR + job_key, b"".join(predecessors))
         context.heirs.add(job_key)
     else:
-        context.writer.delete(context.tables.meta, meta_keys.META_HEIR + job_key)
+        context.writer.delete(context.tables.meta, meta_keys.META_SUCCESSOR + job_key)
         context.heirs.discard(job_key)

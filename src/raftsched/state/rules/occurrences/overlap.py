@@ -106,7 +106,7 @@ def start_waiting(context: ApplyContext, job_key: bytes) -> None:
     if _is_busy(context, job_key):
         return
     job_row = context.writer.get(context.tables.jobs, job_key)
-    if job_row is None or job_row[rows.JOB_STATE] in (rows.JOB_PAUSED, rows.JOB_HELD, rows.JOB_CANCELLED):
+    if job_row is None or job_row[rows.JOB_STATE] in (rows.JOB_PAUSED, rows.JOB_BLOCKED_PAUSED, rows.JOB_CANCELLED):
         return
     settings = context.catalog.profile(job_row[rows.JOB_PROFILE])
     while (first := overlap_queue.of_job(context, job_key, 1)) and not completed_pause.is_paused(context, job_key):
@@ -257,7 +257,9 @@ def _spawn(
         unfinished.add(context, job_key, before)
         unfinished.add(context, job_key, execution_key)
     if cause not in _OF_SCHEDULE:
-        context.writer.put(context.tables.extras, keys.extra_beside(job_key, scheduled_for_ms, execution_key), b"")
+        context.writer.put(
+            context.tables.extras, keys.extra_out_of_order(job_key, scheduled_for_ms, execution_key), b""
+        )
     start_deadline.watch(context, settings, execution_key, scheduled_for_ms, cause)
     return execution_key, job_row
 

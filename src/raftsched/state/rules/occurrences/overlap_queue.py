@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.jobs import completed_pause, retired
 from raftsched.store import keys, rows
-from raftsched.store.writer import has_so_many
+from raftsched.store.writer import has_at_least
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,7 +43,7 @@ def of_job(context: ApplyContext, job_key: bytes, limit: int | None = None) -> l
 
 def holds(context: ApplyContext, job_key: bytes, count: int) -> bool:
     """Whether so many of a job wait, or more. Reads none of them: each may have a payload."""
-    return has_so_many(context.writer, context.tables.extras, keys.extra(job_key, keys.EXTRA_WAITING), count)
+    return has_at_least(context.writer, context.tables.extras, keys.extra(job_key, keys.EXTRA_WAITING), count)
 
 
 def find(context: ApplyContext, job_key: bytes, place: int) -> Waiting | None:
@@ -77,6 +77,6 @@ def add(
 
 def remove(context: ApplyContext, job_key: bytes, place: int) -> None:
     context.writer.delete(context.tables.extras, keys.extra_waiting(job_key, place))
-    context.catalog.marks.user_left()
+    context.catalog.marks.note_reference_dropped()
     completed_pause.release_if_idle(context, job_key)
     retired.wake_drain(context, job_key)

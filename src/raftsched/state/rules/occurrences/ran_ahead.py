@@ -22,7 +22,7 @@ def note(context: ApplyContext, job_key: bytes, tick_ms: int, execution_key: byt
     rewind.ran_until_ms = max(rewind.ran_until_ms, tick_ms)
     context.writer.put(context.tables.meta, rewind_rows.ran_ahead(tick_ms, job_key), b"")
     if execution_key is not None:
-        context.writer.put(context.tables.extras, keys.extra_beside(job_key, tick_ms, execution_key), b"")
+        context.writer.put(context.tables.extras, keys.extra_out_of_order(job_key, tick_ms, execution_key), b"")
 
 
 def has_run(context: ApplyContext, job_key: bytes, tick_ms: int) -> bool:
@@ -47,5 +47,5 @@ def forget_old(context: ApplyContext, limit: int) -> int:
     end = rewind_rows.ran_ahead(max(0, context.now_ms - KEPT_MS), b"")
     old = list(islice(takewhile(lambda key: key < end, cursor.iternext(values=False)), limit))
     if old:
-        context.writer.delete_neighbours(context.tables.meta, old)
+        context.writer.delete_adjacent(context.tables.meta, old)
     return len(old)

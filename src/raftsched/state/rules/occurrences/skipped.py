@@ -43,7 +43,7 @@ def record(
 
 def _tell_followers(context: ApplyContext, job_key: bytes, first_ms: int, last_ms: int) -> None:
     if context.graph.has_edges and context.level >= levels.LEVEL_3:
-        context.graph.add_left_out(job_key, first_ms, last_ms)
+        context.graph.add_excluded(job_key, first_ms, last_ms)
 
 
 def _scheduled_since_ms(context: ApplyContext, job_key: bytes) -> int:

@@ -13,7 +13,7 @@ from raftsched.state.rules.executions.revoke import end_as_revoked, leave_ready
 from raftsched.state.rules.occurrences import overlap_queue, skipped
 from raftsched.store import keys, rows
 from raftsched.store.executions.columns import Segment
-from raftsched.store.executions.groups import tally
+from raftsched.store.executions.groups import count_by_profile
 from raftsched.v1 import execution_pb2
 
 _CAUSES = (0, execution_pb2.EXECUTION_CAUSE_SCHEDULE, execution_pb2.EXECUTION_CAUSE_TRIGGER)
@@ -35,7 +35,7 @@ def watch(context: ApplyContext, settings: Profile, execution_key: bytes, schedu
 
 def watch_again(context: ApplyContext, given_back: Sequence[Segment]) -> None:
     """Watches executions that a worker gave back unbegun: a deadline may have passed while it held them."""
-    if any(traits.start_deadline_ms for traits in context.catalog.traits(tally(given_back))):
+    if any(traits.start_deadline_ms for traits in context.catalog.traits(count_by_profile(given_back))):
         for execution_key, execution_row in [item for one in given_back for item in one.items()]:
             settings = context.catalog.profile(execution_row[rows.EXECUTION_PROFILE])
             watch(

@@ -22,7 +22,8 @@ def settled_until_ms(context: ApplyContext, job_key: bytes, job_row: bytes) -> i
         return now_ms
     schedule = context.catalog.schedule(job_row[rows.JOB_SCHEDULE])
     is_starved = (
-        context.writer.get(context.tables.starved, keys.starved(schedule.id, keys.unpack_id(job_key))) is not None
+        context.writer.get(context.tables.starved, keys.awaiting_ticks(schedule.id, keys.unpack_id(job_key)))
+        is not None
     )
     if is_starved or job_row[rows.JOB_STATE] == rows.JOB_COMPLETED:
         return scheduled_for_ms

@@ -10,7 +10,7 @@ from raftsched.state.context import ApplyContext
 from raftsched.state.rules.executions.transitions import IS_TERMINAL
 from raftsched.store import keys, rows
 from raftsched.store.meta import meta_keys
-from raftsched.store.writer import has_so_many
+from raftsched.store.writer import has_at_least
 
 # Executions of one job that one command looks at. If a job has more, the others under way are
 # found when their turn comes.
@@ -85,7 +85,7 @@ def of_job(context: ApplyContext, job_key: bytes, limit: int | None = None) -> l
 
 def are_so_many(context: ApplyContext, job_key: bytes, count: int) -> bool:
     """Whether so many executions of a job that is kept track of, or more, are unfinished."""
-    return has_so_many(context.writer, context.tables.unfinished, job_key, count)
+    return has_at_least(context.writer, context.tables.unfinished, job_key, count)
 
 
 def add(context: ApplyContext, job_key: bytes, execution_key: bytes) -> None:

@@ -30,7 +30,7 @@ def leased(context: ApplyContext, taken: Sequence[Group]) -> None:
 def _due_times(context: ApplyContext, fresh: Sequence[Group]) -> Mapping[tuple[str, int], int]:
     """Counts executions by their queue and the time at which they were due."""
     catalog, heads = context.catalog, b"".join([one.heads for one in fresh])
-    found = catalog.traits(groups.tally(fresh))
+    found = catalog.traits(groups.count_by_profile(fresh))
     if not any(traits.jitter_ms or traits.depends for traits in found) and not any(groups.causes(fresh)):
         times_ms, counts = groups.scheduled_times_ms(heads), groups.head_counts(fresh)
         if len(queues := {traits.source.queue for traits in found}) == 1:
@@ -65,7 +65,7 @@ def attempts_ended(context: ApplyContext, ended: Sequence[Group], outcome: int) 
 def _runs_ended(context: ApplyContext, ended: Sequence[Group], outcome: str, default_start_ms: int) -> None:
     if not context.is_own:
         return
-    found = context.catalog.traits(groups.tally(ended))
+    found = context.catalog.traits(groups.count_by_profile(ended))
     lengths_ms: Counter[tuple[Traits, int]] = Counter()
     for one in ended:
         each = context.catalog.traits_of(groups.profile_ids(one.head_column)) if len(found) > 1 else [*found]
@@ -113,7 +113,7 @@ def stale(context: ApplyContext, execution_ids: Iterable[int]) -> None:
     """Counts results that came under an old token. An execution that is gone has no namespace."""
     if context.is_own and (wanted := sorted(set(execution_ids))):
         found = context.executions.find(columns.ranges(wanted))
-        for traits, count in context.catalog.traits(groups.tally(found)).items():
+        for traits, count in context.catalog.traits(groups.count_by_profile(found)).items():
             context.tally.stale_results.of((traits.source.namespace,), context.now_ms).add(count)
         if gone := len(wanted) - groups.count(found):
             context.tally.stale_results.of((OTHER,), context.now_ms).add(gone)

@@ -44,7 +44,7 @@ def has_open_replay(context: ApplyContext, job_key: bytes, instance_ms: int) -> 
     """Whether an instance may still run, after retention has removed the dead letter that it began with."""
     if context.level < levels.LEVEL_3:
         return False
-    beside = with_prefix(context.writer, context.tables.extras, keys.extra_beside(job_key, instance_ms, b""))
+    beside = with_prefix(context.writer, context.tables.extras, keys.extra_out_of_order(job_key, instance_ms, b""))
     found = context.executions.get_many([key[-keys.ID_BYTES :] for key, _ in beside])
     return not all(is_finished(execution_row) for _, execution_row in found)
 
@@ -151,7 +151,7 @@ class Readers:
 
     def _has_unfinished(self, job_key: bytes, instance: bytes, execution: int) -> bool:
         """Looks at this execution, and at those that dependencies, replays and triggers have started."""
-        prefix = keys.extra(job_key, keys.EXTRA_BESIDE) + (b"" if instance == keys.NO_INSTANCE else instance)
+        prefix = keys.extra(job_key, keys.EXTRA_OUT_OF_ORDER) + (b"" if instance == keys.NO_INSTANCE else instance)
         beside = list(islice(with_prefix(self._context.writer, self._context.tables.extras, prefix), _MOST_ROWS))
         self._rows_left -= max(0, len(beside) - 1)
         wanted = [key[-keys.ID_BYTES :] for key, _ in beside] + [keys.pack_id(execution)]

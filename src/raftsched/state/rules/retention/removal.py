@@ -18,8 +18,8 @@ from raftsched.v1 import event_pb2
 
 # Backfills that go with their job; each is some hundred rows at most, and hardly any job has had more.
 BACKFILLS_AT_ONCE = 20
-# Kinds of extras that a job has few of: an EXTRA_BESIDE goes with its execution, an EXTRA_GAP with the way back.
-_OF_EXECUTIONS = (keys.EXTRA_BESIDE, keys.EXTRA_GAP)
+# Kinds of extras that a job has few of: an EXTRA_OUT_OF_ORDER goes with its execution, an EXTRA_GAP with the way back.
+_OF_EXECUTIONS = (keys.EXTRA_OUT_OF_ORDER, keys.EXTRA_GAP)
 _EXTRAS = tuple(bytes((kind,)) for kind in range(1, keys.EXTRA_LAST + 1) if kind not in _OF_EXECUTIONS)
 
 
@@ -28,7 +28,7 @@ def remove_executions(context: ApplyContext, execution_keys: Sequence[bytes], ex
 
     An execution that comes after one of them names it as the one before: there a history ends, or has a gap (gaps.py).
     """
-    context.catalog.marks.user_left()
+    context.catalog.marks.note_reference_dropped()
     context.executions.delete(execution_keys)
     tables = context.tables
     for table in (tables.attempts, tables.results, tables.execution_payloads, tables.outputs, tables.progress):
@@ -44,7 +44,9 @@ def remove_executions(context: ApplyContext, execution_keys: Sequence[bytes], ex
                 execution_row[rows.EXECUTION_JOB],
                 keys.unpack_id(execution_row[rows.EXECUTION_SCHEDULED_FOR]),
             )
-            context.writer.delete(context.tables.extras, keys.extra_beside(job_key, scheduled_for_ms, execution_key))
+            context.writer.delete(
+                context.tables.extras, keys.extra_out_of_order(job_key, scheduled_for_ms, execution_key)
+            )
 
 
 def remove_closed_job(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
@@ -61,7 +63,7 @@ def remove_closed_jobs(context: ApplyContext, jobs: Mapping[bytes, bytes], last_
     job_keys = sorted(jobs)
     retired.leave_line(context, [key for key in job_keys if jobs[key][rows.JOB_NAME_BYTES] != rows.NO_NAME])
     declarations.jobs_leave(context, jobs, last_rows)
-    context.catalog.marks.user_left()
+    context.catalog.marks.note_reference_dropped()
     _delete_ranges(context, context.tables.jobs, job_keys)
     context.feed.jobs(event_pb2.EVENT_TYPE_JOB_DELETED, job_keys, map(jobs.__getitem__, job_keys))
     _remove_prefixed(context, context.tables.payloads, job_keys)
@@ -114,7 +116,7 @@ def _delete_ranges(context: ApplyContext, table: lmdb._Database, ascending: Sequ
             cursor.set_key(key)
         following = cursor.key() if cursor.next() else b""
     for neighbours in ranges:
-        context.writer.delete_neighbours(table, neighbours)
+        context.writer.delete_adjacent(table, neighbours)
 
 
 def _remove_prefixed(context: ApplyContext, table: lmdb._Database, prefixes: Sequence[bytes]) -> None:

@@ -63,19 +63,20 @@ def test_a_look_tells_the_lanes_of_one_shard_in_order(node: Node) -> None:
     second = node.create(2, due_ms=START_MS + 10, tenant="b")
     node.create(1, due_ms=START_MS + 20, tenant="b")
     shard = keys.shard_of(first[0])
-    look = node.machine.look_at_due(keys.due_from(shard, 0), START_MS + 10, 10)
+    look = node.machine.scan_due(keys.due_from(shard, 0), START_MS + 10, 10)
     assert look.keys == [keys.due(job, START_MS) for job in first] + [keys.due(job, START_MS + 10) for job in second]
     tenants = [
-        keys.unpack_small_id(lane[lane_keys.PRIORITY_PREFIX_BYTES : lane_keys.SHARE_BYTES]) for lane in look.lanes
+        keys.unpack_small_id(lane[lane_keys.PRIORITY_PREFIX_BYTES : lane_keys.TENANT_QUEUE_BYTES])
+        for lane in look.lanes
     ]
     assert tenants[:3] == [tenants[0]] * 3
     assert tenants[3:] == [tenants[3]] * 2
     assert tenants[0] != tenants[3]
     assert look.following is not None
     assert keys.due_ms_of(look.following) == START_MS + 20
-    cut = node.machine.look_at_due(keys.due_from(shard, 0), START_MS + 10, 4)
+    cut = node.machine.scan_due(keys.due_from(shard, 0), START_MS + 10, 4)
     assert (cut.keys, cut.following) == (look.keys[:4], look.keys[4])
-    rest = node.machine.look_at_due(look.following, START_MS + 60_000, 10)
+    rest = node.machine.scan_due(look.following, START_MS + 60_000, 10)
     assert (len(rest.keys), rest.following) == (1, None)
     node.fire()
 

@@ -136,6 +136,6 @@ def test_a_queue_whose_upstreams_are_gone_can_be_paused(world: Graph) -> None:
     assert world.state(below) == UPSTREAM_FAILED
     world.finish(below, fail=True)
     world.drain()
-    assert (world.state(below), world.times(below)) == (rows.JOB_HELD, minutes[:1])
+    assert (world.state(below), world.times(below)) == (rows.JOB_BLOCKED_PAUSED, minutes[:1])
     resume(world, below)
     assert (world.state(below), world.times(below)) == (UPSTREAM_FAILED, minutes[:2])

@@ -111,7 +111,7 @@ def test_what_its_upstreams_have_ended_runs_once_it_is_resumed(world: Graph) -> 
     world.finish(below)
     pause(world, below)
     pause(world, below)
-    assert world.state(below) == rows.JOB_HELD
+    assert world.state(below) == rows.JOB_BLOCKED_PAUSED
     minutes = [tick(world, ticks) for _ in range(2)]
     next_minute(world)
     world.finish(ticks, fail=True)
@@ -133,7 +133,7 @@ def test_one_that_runs_once_can_be_paused_too(world: Graph, fails: bool) -> None
     pause(world, below)
     world.finish(once, fail=fails)
     world.drain()
-    assert (world.state(below), world.fired(below)) == (rows.JOB_HELD, 0)
+    assert (world.state(below), world.fired(below)) == (rows.JOB_BLOCKED_PAUSED, 0)
     resume(world, below)
     assert (world.state(below), world.fired(below)) == ((UPSTREAM_FAILED, 0) if fails else (FIRED, 1))
 
@@ -146,7 +146,7 @@ def test_upstreams_that_went_in_a_pause_are_noticed_after_it(world: Graph) -> No
     minute = tick(world, ticks)
     world.node.do(command_pb2.CancelJob(job=ticks))
     world.drain()
-    assert (world.state(below), world.state(after)) == (rows.JOB_HELD, BLOCKED)
+    assert (world.state(below), world.state(after)) == (rows.JOB_BLOCKED_PAUSED, BLOCKED)
     resume(world, below)
     assert (world.state(below), world.state(after)) == (UPSTREAM_FAILED, UPSTREAM_FAILED)
     # What had been let run does.
@@ -173,7 +173,7 @@ def test_failures_in_a_row_pause_it(world: Graph) -> None:
         assert world.state(below) == BLOCKED
         tick(world, ticks)
         world.finish(below, fail=True)
-    assert world.state(below) == rows.JOB_HELD
+    assert world.state(below) == rows.JOB_BLOCKED_PAUSED
     tick(world, ticks)
     assert world.fired(below) == 2
     resume(world, below)

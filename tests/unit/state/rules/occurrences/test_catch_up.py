@@ -362,7 +362,7 @@ def test_ticks_that_the_table_leaves_out_after_an_outage_are_recorded_too(node: 
     minutes = 10_000
     node.now_ms = minute(minutes)
     node.fire()
-    assert node.job(job).state == rows.JOB_STARVED
+    assert node.job(job).state == rows.JOB_AWAITING_TICKS
     first = minutes - 60
     kept = minutely(124, first=first)
     node.do(command_pb2.ExtendTicks(schedule=1, after_ms=minute(64), ticks_ms=kept, omitted=first - 65))

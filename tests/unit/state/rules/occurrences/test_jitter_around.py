@@ -357,7 +357,7 @@ def test_a_job_that_becomes_early_has_its_table_reach_further(node: Node) -> Non
 def test_an_early_job_whose_ticks_come_late_runs_when_they_do(node: Node) -> None:
     job = early_job(node, ticks_ms=minutes([10]))
     run_until(node, minute(9))
-    assert node.job(job).state == rows.JOB_STARVED
+    assert node.job(job).state == rows.JOB_AWAITING_TICKS
     node.now_ms = minute(19)
     node.do(command_pb2.ExtendTicks(schedule=1, after_ms=minute(10), ticks_ms=minutes([20, 30])))
     node.fire()
