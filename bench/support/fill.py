@@ -22,7 +22,7 @@ from raftsched.node.identity import Identity
 from raftsched.state.context import ApplyContext
 from raftsched.state.machine import Machine
 from raftsched.state.results import Result
-from raftsched.state.rules.firing import due as due_index
+from raftsched.state.rules.due_index import due as due_index
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.environment import Store
 from raftsched.v1 import job_pb2, workflow_pb2

@@ -30,7 +30,7 @@ from raftsched.model.limits import DAY_MS
 from raftsched.node.alerts.settings import AlertSettings
 from raftsched.state.commands import bulk
 from raftsched.state.results import Reclaimed, Result, SessionOpened
-from raftsched.state.rules.graphs import instances, work_list
+from raftsched.state.rules.dependencies import instances, work_queue
 from raftsched.state.scheduler import lanes
 from raftsched.store import keys
 from tests.unit.api.support import LocalCore
@@ -52,7 +52,7 @@ SMALL_BACKLOGS = (
 SMALL_STEPS = (
     (bulk, "STEP_ITEMS", 1),
     (bulk_loop, "STEP_ITEMS", 1),
-    (work_list, "MAX_STEPS", 6),
+    (work_queue, "MAX_STEPS", 6),
     (instances, "INSTANCES_AT_ONCE", 1),
 )
 _MOST_ROUNDS = 5_000

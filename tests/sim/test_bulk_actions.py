@@ -3,7 +3,7 @@
 import pytest
 
 from raftsched.dispatch import bulk_loop
-from raftsched.state.rules.records import audit
+from raftsched.state.rules import audit
 from tests.sim.faults.plan import FaultPlan
 from tests.sim.simulation import Settings, simulate
 from tests.sim.world.timeline import Violation

@@ -11,8 +11,8 @@ from typing import Any
 import pytest
 
 from raftsched.dispatch.fire_ahead import FireAhead
-from raftsched.state.rules.firing import due
-from raftsched.state.rules.graphs import one_off_successes
+from raftsched.state.rules.dependencies import one_off_successes
+from raftsched.state.rules.due_index import due
 from raftsched.store import rows
 from raftsched.store.executions import shared_attempts
 from tests.released.releases import FIRST

@@ -8,7 +8,7 @@ from collections import deque
 from typing import NamedTuple
 
 from raftsched.state.results import Leased
-from raftsched.state.rules.graphs import upstreams
+from raftsched.state.rules.dependencies import upstreams
 
 SMALLEST_ALLOWANCE_BYTES = 32 * 1024
 # Below the smallest allowance, so that a stream without room always has a receipt coming.

@@ -6,7 +6,7 @@ from typing import Protocol
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.handler_sets import HandlerSet
 from raftsched.state.results import Result
-from raftsched.state.rules.firing.due_lanes import DueLanes
+from raftsched.state.rules.due_index.due_lanes import DueLanes
 
 OnResult = Callable[[Result], None]
 

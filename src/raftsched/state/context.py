@@ -72,9 +72,9 @@ class ApplyContext:
         self.refusals = Refusals(self.writer)
         # Keys of jobs that were cancelled while more executions than one command looks at might be unfinished.
         self.cancelling = self._load_jobs(meta_keys.META_CANCELLING)
-        # Keys of jobs whose unfinished executions are kept track of for a while, see unfinished.py.
+        # Keys of jobs whose unfinished executions are kept track of for a while, see state/rules/executions/unfinished.py.
         self.tracked = self._load_jobs(meta_keys.META_TRACKED)
-        # Keys of jobs that count the runs of earlier holders of their names, see heirs.py.
+        # Keys of jobs that count the runs of earlier holders of their names, see predecessor_runs.py.
         self.heirs = self._load_jobs(meta_keys.META_SUCCESSOR)
         owners = self.writer.get(self.tables.meta, meta_keys.META_SHARD_OWNERS)
         self.shard_owners: tuple[int, ...] = meta_rows.SHARD_OWNERS.unpack(owners) if owners else (0,) * keys.SHARDS
@@ -87,13 +87,13 @@ class ApplyContext:
         self.index = 0
         self.now_ms = self.state.now_ms
         self.effects = Effects()
-        # The trace context of the command that is being applied; see rules/records/traces.py.
+        # The trace context of the command that is being applied; see rules/traces.py.
         self.trace = ""
         # Whether this node asked for the command that is being applied.
         self.is_own = False
         # The caller of that command; empty for the commands of nodes and workers.
         self.caller = audit_pb2.Caller()
-        # Told of executions that have ended, see endings.py.
+        # Told of executions that have ended, see completions.py.
         self.end_followers: Sequence[Callable[[ApplyContext, EndedExecutions, ExecutionState], None]] = ()
 
     def rise_to(self, level: int) -> None:

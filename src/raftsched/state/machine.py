@@ -20,14 +20,7 @@ from raftsched.model import levels
 from raftsched.model.errors import ClockUnsure, ImpossibleState, InvalidField, OtherFormat, RaftschedError, StoreCorrupt
 from raftsched.model.handler_sets import ANY_HANDLER, HandlerSet
 from raftsched.model.retention import RetentionSettings
-from raftsched.state.commands import (
-    announce,
-    deadlines,
-    earlier_pauses,
-    retention,
-    sweep,
-    walks,
-)
+from raftsched.state.commands import announce, deadlines, earlier_pauses, retention, sweep, workflow_operations
 from raftsched.state.commands.leadership import apply_membership
 from raftsched.state.commands.lease import leasable_from_ms
 from raftsched.state.commands.rewind.steps import begin_rewind
@@ -39,11 +32,12 @@ from raftsched.state.memory.job_metrics import JobMetrics
 from raftsched.state.memory.refusals import is_refusal
 from raftsched.state.memory.ticks import ScheduleNeed
 from raftsched.state.results import Effects, Rejected, Result
+from raftsched.state.rules import audit
 from raftsched.state.rules.alerts.immediate import raise_and_resolve
+from raftsched.state.rules.dependencies import work_queue
+from raftsched.state.rules.due_index import due, due_lanes
 from raftsched.state.rules.executions import own_leases
-from raftsched.state.rules.firing import due, due_lanes
-from raftsched.state.rules.graphs import work_list
-from raftsched.state.rules.records import audit, census, queue_history
+from raftsched.state.rules.metrics import queue_history, stored_counts
 from raftsched.state.rules.requests import pinned_names, request_ids
 from raftsched.store import keys, rows
 from raftsched.store.environment import CORRUPTION_ERRORS, Store, View
@@ -57,7 +51,10 @@ _UNREADABLE = (struct.error, UnicodeDecodeError, DecodeError, LookupError)
 # A fencing token is the entry's index and, in its last bits, the command's position in the entry.
 TOKEN_POSITION_BITS = 16
 MAX_COMMANDS = 1 << TOKEN_POSITION_BITS
-_GRAPH_COMMANDS = {int(WorkKind.WORKFLOW_OPERATION): walks.go_on, int(WorkKind.EARLIER_PAUSES): earlier_pauses.go_on}
+_GRAPH_COMMANDS = {
+    int(WorkKind.WORKFLOW_OPERATION): workflow_operations.go_on,
+    int(WorkKind.EARLIER_PAUSES): earlier_pauses.go_on,
+}
 _POSITION = struct.Struct(">QQ")
 
 
@@ -151,7 +148,7 @@ class Machine:
         if context.queues.outcomes:
             queue_history.count_outcomes(context)
         if context.feed.changes:
-            census.follow_changes(context)
+            stored_counts.follow_changes(context)
             raise_and_resolve(context)
             context.feed.append(index, context.now_ms)
         writer = context.writer
@@ -230,7 +227,7 @@ class Machine:
 
     def _advance_graphs(self) -> None:
         try:
-            work_list.advance(self._context, _GRAPH_COMMANDS)
+            work_queue.advance(self._context, _GRAPH_COMMANDS)
         except CORRUPTION_ERRORS as error:
             raise StoreCorrupt(f"{self._store.path / 'data.mdb'} is damaged: {error} in a graph") from error
         except _UNREADABLE as error:

@@ -150,8 +150,8 @@ RETENTION = struct.Struct(">QB")
 #   EXTRA_GAP: the execution u64 to go on at, see state/rules/retention/gaps.py
 #   EXTRA_SCHEDULED_SINCE: up to when the job had the ticks of an earlier schedule, u64; absent: it has had no other
 #   EXTRA_UNSEARCHED: empty; any number of executions may be under way since before a change of policy
-#   EXTRA_READERS, then an execution: the follower u64 to go on at, see state/rules/retention/readers.py
-#   EXTRA_RETIREMENT, EXTRA_PREDECESSOR: see store/jobs/leaving.py
+#   EXTRA_READERS, then an execution: the follower u64 to go on at, see state/rules/dependencies/result_readers.py
+#   EXTRA_RETIREMENT, EXTRA_PREDECESSOR: see store/jobs/retirement_flags.py
 #   EXTRA_DELAYED: the time u64 that the delay of a one-off came to; a rewind of the clock moves it
 #   EXTRA_PASSED: an execution u64 that retention may remove if nothing before it is under way, and where the search for
 #     that goes on u64

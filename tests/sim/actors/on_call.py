@@ -15,7 +15,7 @@ from raftsched.state.machine import Machine
 from raftsched.state.queries.audit import retirement
 from raftsched.state.queries.executions import get_execution
 from raftsched.state.queries.jobs import get_job
-from raftsched.state.rules.firing import due
+from raftsched.state.rules.due_index import due
 from raftsched.store import keys
 from raftsched.v1 import explain_pb2, job_pb2, queue_pb2
 from tests.sim.world.calls import Answer

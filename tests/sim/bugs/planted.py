@@ -18,8 +18,8 @@ from raftsched.raft.log import RaftLog
 from raftsched.state.commands import cancel, dedup, retention, settle, table, update
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import CancelNeedsWorker, JobCancelled
-from raftsched.state.rules.firing import due
-from raftsched.state.rules.graphs import dependents
+from raftsched.state.rules.dependencies import new_edges
+from raftsched.state.rules.due_index import due
 from raftsched.state.rules.requests import idempotency_keys
 from raftsched.state.scheduler import limits
 from raftsched.store import keys
@@ -257,7 +257,7 @@ BUGS = (
     Bug(
         "takes failures for successes",
         "the rule of a dependency removed",
-        lambda: mock.patch.dict(dependents.OUTCOMES, {ExecutionState.DEAD_LETTER: Ended.SUCCEEDED}),
+        lambda: mock.patch.dict(new_edges.OUTCOMES, {ExecutionState.DEAD_LETTER: Ended.SUCCEEDED}),
         "was not met by",
         (),
         client_pause_s=(0.1, 0.6),

@@ -13,10 +13,10 @@ from raftsched.model.transitions import ExecutionState
 from raftsched.state.commands import fire, restamp, retention, update
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory import catalog, tick_versions
+from raftsched.state.rules.dependencies import instances
+from raftsched.state.rules.due_index import due
+from raftsched.state.rules.due_index.due import Taken
 from raftsched.state.rules.executions.transitions import IS_TERMINAL
-from raftsched.state.rules.firing import due
-from raftsched.state.rules.firing.due import Taken
-from raftsched.state.rules.graphs import instances
 from raftsched.state.rules.requests import request_ids
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.jobs.dependency_rows import Work

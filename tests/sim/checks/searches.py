@@ -10,7 +10,7 @@ from raftsched.api.jobs.messages import timestamp
 from raftsched.state.queries.failures import failure_of
 from raftsched.state.queries.jobs import get_profile
 from raftsched.state.queries.search import executions, jobs
-from raftsched.state.rules.firing import due
+from raftsched.state.rules.due_index import due
 from raftsched.store import keys, rows
 from raftsched.store.environment import View
 from raftsched.store.executions.table import ExecutionReader

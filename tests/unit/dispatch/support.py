@@ -9,7 +9,7 @@ from raftsched.model import levels
 from raftsched.model.handler_sets import ANY_HANDLER, HandlerSet
 from raftsched.model.retention import RetentionSettings
 from raftsched.state.results import Result
-from raftsched.state.rules.firing.due_lanes import DueLanes
+from raftsched.state.rules.due_index.due_lanes import DueLanes
 from raftsched.store.meta import meta_rows
 from raftsched.store.meta.rewind_rows import RewindRow
 

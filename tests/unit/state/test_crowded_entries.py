@@ -21,7 +21,7 @@ from raftsched.internal.v1 import command_pb2 as commands
 from raftsched.model import alerts
 from raftsched.node.alerts.job_watch import JobWatch
 from raftsched.state.queries import bulk_search
-from raftsched.state.rules.graphs import work_list
+from raftsched.state.rules.dependencies import work_queue
 from raftsched.state.rules.jobs import bulk_actions
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.records.stored_count_rows import WATCH_LABEL, WATCH_VALUE
@@ -100,7 +100,7 @@ def by_nodes(node: Node, chance: random.Random) -> Iterator[Any]:
 @pytest.mark.parametrize("seed", [*range(3), *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(3, 90))])
 def test_replicas_agree_and_stay_whole(node: Node, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
     chance, other = random.Random(seed), Node(tmp_path / "other", node_id=9)
-    monkeypatch.setattr(work_list, "MAX_STEPS", (1_000, 30, 10)[seed % 3])
+    monkeypatch.setattr(work_queue, "MAX_STEPS", (1_000, 30, 10)[seed % 3])
     node.do(put_channel())
     for _ in range(120):
         node.advance(chance.choice((1, 700, 3_000)))

@@ -8,7 +8,7 @@ import pytest
 from raftsched.internal.v1 import command_pb2
 from raftsched.state.results import Fired, Leased
 from raftsched.state.rules import row_budget
-from raftsched.state.rules.graphs import upstreams
+from raftsched.state.rules.dependencies import upstreams
 from raftsched.v1 import job_pb2, worker_pb2
 from tests.unit.state.support.graphs import graph_command
 from tests.unit.state.support.machines import (

@@ -13,7 +13,7 @@ from raftsched.model.errors import JobStateForbids, NameTaken
 from raftsched.state.queries.backfills import running_backfill
 from raftsched.state.queries.jobs import JobRecord, find_job_by_name, get_job
 from raftsched.store import id_columns, keys, rows
-from raftsched.store.jobs import leaving
+from raftsched.store.jobs import retirement_flags
 from raftsched.store.jobs.declarations import with_prefix
 from raftsched.v1 import apply_pb2, job_pb2
 
@@ -64,7 +64,7 @@ def plan_job(job: job_pb2.Job, ground: Ground) -> Plan:
 
 
 def _is_retired(stored: JobRecord, ground: Ground) -> bool:
-    return leaving.is_retired(ground.view, keys.pack_id(stored.id))
+    return retirement_flags.is_retired(ground.view, keys.pack_id(stored.id))
 
 
 def holds_name(stored: JobRecord, ground: Ground) -> bool:
@@ -95,7 +95,7 @@ def _compare(plan: Plan, stored: JobRecord, upstreams: Upstreams, ground: Ground
     plan.result.differences.extend(differences.between(old, new))
     plan.result.differences.extend(missed_ticks([stored], ground.now_ms) if compared.changes_schedule else ())
     # An interrupted apply may have left the job held. Any Ensure that keeps the job releases it.
-    plan.writes |= leaving.mark_of(ground.view, keys.pack_id(stored.id)) == leaving.HELD
+    plan.writes |= retirement_flags.mark_of(ground.view, keys.pack_id(stored.id)) == retirement_flags.HELD
     if old != new or _changes_kind(stored, job, ground) or compared.ends_schedule(ground):
         plan.create(_creation(compared.job, ground), apply_pb2.ENSURE_OUTCOME_REPLACED)
         if plan.result.paused:

@@ -12,10 +12,10 @@ from raftsched.model import levels
 from raftsched.model.errors import OwnedByOther, RaftschedError
 from raftsched.state.queries.jobs import get_job
 from raftsched.state.queries.search.executions import dead_letters_by_job
-from raftsched.state.rules.occurrences.unfinished import is_unbegun
+from raftsched.state.rules.executions.unfinished import is_unbegun
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.environment import View, level_of
-from raftsched.store.jobs import declared_keys, leaving
+from raftsched.store.jobs import declared_keys, retirement_flags
 from raftsched.store.jobs.declarations import get_declaration, guard
 from raftsched.v1 import apply_pb2
 
@@ -101,7 +101,7 @@ class Ground:
         if job is None or job.row.state not in (rows.JOB_BLOCKED, rows.JOB_BLOCKED_PAUSED):
             return False
         is_listed = job.profile.namespace == namespace and job.row.name in self.listed
-        return not is_listed and not leaving.is_retired(self.view, keys.pack_id(follower))
+        return not is_listed and not retirement_flags.is_retired(self.view, keys.pack_id(follower))
 
     def _is_cut_off(self, upstream: int, *, prunes: bool) -> bool:
         """A fired one-off keeps its run, unless a prune finds that no worker has begun it."""

@@ -80,7 +80,7 @@ class Rollout:
         ]
 
     async def _hold(self, steps: list[Step], followers: list[int]) -> None:
-        """Keeps the change of one job from starting another that is to end; see state/rules/graphs/holds.py."""
+        """Keeps the change of one job from starting another that is to end; see state/rules/dependencies/suppression.py."""
         if followers:
             await self._require_room(steps)
         for start in range(0, len(followers), HOLD_MAX_JOBS):

@@ -9,7 +9,7 @@ from raftsched.model import levels
 from raftsched.model.errors import InvalidField, JobNotFound
 from raftsched.state.queries.jobs import JobRecord, find_job_by_name
 from raftsched.store import id_columns, keys, rows
-from raftsched.store.jobs import declared_keys, leaving
+from raftsched.store.jobs import declared_keys, retirement_flags
 from raftsched.store.jobs.declarations import get_declaration
 from raftsched.v1 import apply_pb2, job_pb2
 
@@ -75,7 +75,7 @@ def _upstream(namespace: str, name: str, ground: Ground) -> Upstream | None:
     if name in ground.planned:
         return ground.planned[name]
     if (holder := find_job_by_name(ground.view, namespace, name)) is not None:
-        is_pruned = leaving.mark_of(ground.view, keys.pack_id(holder.id)) == leaving.PRUNED
+        is_pruned = retirement_flags.mark_of(ground.view, keys.pack_id(holder.id)) == retirement_flags.PRUNED
         if is_pruned and holder.row.state != rows.JOB_FIRED:
             return None
         return Upstream(holder.id, holder.schedule is not None or bool(holder.wait and holder.wait.recurring))

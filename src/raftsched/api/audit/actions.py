@@ -1,7 +1,7 @@
 """The table of audited commands: the action's name for each, and the function that describes it.
 
 The proposer writes the description, so its wording may change without a new level. The state machine adds the time, the
-jobs and their names (state/rules/records/audit.py).
+jobs and their names (state/rules/audit.py).
 """
 
 from collections.abc import Callable

@@ -8,7 +8,7 @@ from raftsched.state.queries.backfills import next_owed_ms, running_backfill
 from raftsched.state.queries.jobs import JobRecord, get_job
 from raftsched.state.queries.search.executions import chain
 from raftsched.store import keys, rows
-from raftsched.store.jobs import leaving, namesakes
+from raftsched.store.jobs import predecessors, retirement_flags
 from raftsched.v1 import job_pb2
 from raftsched.v1.explain_pb2 import Explanation
 
@@ -23,7 +23,9 @@ def explain_backfill(scene: Scene, job: JobRecord, start_ms: int = 0, end_ms: in
         return []
     summary = f"backfill {backfill.id} of {scene.job(job.id)} has yet to start the run of {scene.at(tick_ms)}"
     present = [
-        key for key in namesakes.heirs_of(scene.view, keys.pack_id(job.id)) if not leaving.is_retired(scene.view, key)
+        key
+        for key in predecessors.heirs_of(scene.view, keys.pack_id(job.id))
+        if not retirement_flags.is_retired(scene.view, key)
     ]
     heirs = _jobs(scene, present)
     if paused := next((heir.id for heir in heirs if heir.row.state in rows.PAUSED_STATES), 0):
@@ -47,7 +49,7 @@ def explain_backfill(scene: Scene, job: JobRecord, start_ms: int = 0, end_ms: in
 def _in_the_way(scene: Scene, holder: JobRecord) -> dict[int, int]:
     """The unfinished executions that leave no room under the holder's overlap policy, each with its job."""
     room = holder.profile.overlap_limit if holder.profile.overlap == job_pb2.OVERLAP_POLICY_ALLOW else 1
-    counted = [holder, *_jobs(scene, namesakes.predecessors_of(scene.view, keys.pack_id(holder.id)))] if room else []
+    counted = [holder, *_jobs(scene, predecessors.predecessors_of(scene.view, keys.pack_id(holder.id)))] if room else []
     found = {
         number: job.id
         for job in counted

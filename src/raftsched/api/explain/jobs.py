@@ -18,7 +18,7 @@ from raftsched.state.queries.occurrences import OccurrencePosition, list_occurre
 from raftsched.state.queries.search.executions import chain
 from raftsched.state.queries.workflow_runs import Graph
 from raftsched.store import keys, rows
-from raftsched.store.jobs import declared_keys, leaving, namesakes
+from raftsched.store.jobs import declared_keys, predecessors, retirement_flags
 from raftsched.v1 import job_pb2
 from raftsched.v1.explain_pb2 import Explanation
 
@@ -77,7 +77,7 @@ def explain_unfinished(scene: Scene, job: JobRecord) -> list[Explanation]:
 
 def _has_inherited_run(scene: Scene, job: JobRecord) -> bool:
     """Whether a replaced or pruned job of the same name has a run that the overlap policy counts."""
-    earlier = namesakes.of_job(scene.view, job.profile.namespace, job.row.name, job.id)
+    earlier = predecessors.of_job(scene.view, job.profile.namespace, job.row.name, job.id)
     return any(explain_unfinished(scene, old) for other in earlier if (old := get_job(scene.view, other)))
 
 
@@ -102,7 +102,7 @@ def explain_state(scene: Scene, job: JobRecord) -> list[Explanation]:
         case rows.JOB_AWAITING_TICKS:
             summary = f"{name} waits for the leader to compute its next tick"
             found = say("AWAITING_TICKS", summary, "if this lasts, check that its calendars leave any day open")
-        case rows.JOB_BLOCKED if leaving.mark_of(scene.view, keys.pack_id(job.id)) == leaving.HELD:
+        case rows.JOB_BLOCKED if retirement_flags.mark_of(scene.view, keys.pack_id(job.id)) == retirement_flags.HELD:
             summary = f"{name} is about to be replaced or pruned by an apply that has not finished"
             remedy = "repeat the apply; until then, only successes of its upstreams start it"
             found = say("UPSTREAM_UNFINISHED", summary, remedy, f"audit --job {job.id}")
@@ -125,14 +125,18 @@ def _is_paused_whole(scene: Scene, workflow: int) -> bool:
 def _retired(scene: Scene, job: JobRecord, name: str) -> Explanation | None:
     """Explains a job that a deployment has stopped. Its mark outlives the record, but exists only from level 3 on."""
     job_key, record = keys.pack_id(job.id), retirement(scene.view, job.id)
-    if record is None and (job.row.state == rows.JOB_CANCELLED or not leaving.is_retired(scene.view, job_key)):
+    if record is None and (job.row.state == rows.JOB_CANCELLED or not retirement_flags.is_retired(scene.view, job_key)):
         return None
     # A paused step of a replaced workflow still finishes the runs that have reached it, once it is resumed.
     if job.row.state == rows.JOB_BLOCKED_PAUSED and scene.view.get(
         scene.view.tables.declared, declared_keys.awaited(job_key)
     ):
         return None
-    is_pruned = record.action.endswith("prune") if record else leaving.mark_of(scene.view, job_key) == leaving.PRUNED
+    is_pruned = (
+        record.action.endswith("prune")
+        if record
+        else retirement_flags.mark_of(scene.view, job_key) == retirement_flags.PRUNED
+    )
     subject = f"its workflow {record.name if record else job.workflow}" if job.workflow else "it"
     summary = f"{name} starts no new run because {subject} was {'pruned' if is_pruned else 'replaced'}"
     if record is not None:

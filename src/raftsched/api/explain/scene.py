@@ -14,7 +14,7 @@ from raftsched.state.queries.executions import get_execution
 from raftsched.state.scheduler.queues import QueueStats
 from raftsched.store import keys, rows
 from raftsched.store.environment import View
-from raftsched.store.jobs import leaving
+from raftsched.store.jobs import retirement_flags
 from raftsched.store.jobs.step_names import step_name
 from raftsched.v1.explain_pb2 import ExplainReason, Explanation
 
@@ -66,7 +66,7 @@ class Scene:
 
     def for_new_runs(self, job: int, remedy: str) -> str:
         """Keeps a remedy that changes, triggers or backfills a job, unless the job is cancelled, replaced or pruned."""
-        is_over = self.job_state(job) == rows.JOB_CANCELLED or leaving.is_retired(self.view, keys.pack_id(job))
+        is_over = self.job_state(job) == rows.JOB_CANCELLED or retirement_flags.is_retired(self.view, keys.pack_id(job))
         return "" if is_over else remedy
 
     def ask_about(self, job: int, execution: int = 0, options: str = "") -> str:

@@ -40,7 +40,7 @@ from raftsched.state.queries.waiting import job_wait_reason
 from raftsched.state.results import CancelNeedsWorker, JobsCreated, KeyConflict, Rejected
 from raftsched.store import keys
 from raftsched.store.environment import View
-from raftsched.store.jobs import namesakes
+from raftsched.store.jobs import predecessors
 from raftsched.v1 import job_pb2, job_pb2_grpc
 
 _BULK_METHOD = "/raftsched.v1.JobService/BulkCreateJobs"
@@ -117,7 +117,7 @@ class JobService(JobLifecycle, job_pb2_grpc.JobServiceServicer):
             job.wait_reason = job_wait_reason(view, self._core.machine.worker_groups_of, record)
             job.awaits_replay = awaits_replay(view, record)
             if key == "name":
-                job.earlier_ids.extend(namesakes.of_job(view, job.namespace, job.name, job.id))
+                job.earlier_ids.extend(predecessors.of_job(view, job.namespace, job.name, job.id))
             return job_pb2.GetJobResponse(job=job, index=view.state().applied_index)
 
     async def ListJobs(self, request: job_pb2.ListJobsRequest, context: RpcContext) -> job_pb2.ListJobsResponse:

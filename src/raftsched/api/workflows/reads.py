@@ -18,7 +18,7 @@ from raftsched.store import keys, rows
 from raftsched.store.environment import View, level_of
 from raftsched.store.jobs import declared_keys
 from raftsched.store.jobs.declarations import get_declaration
-from raftsched.store.jobs.namesakes import kept_workflows
+from raftsched.store.jobs.predecessors import kept_workflows
 from raftsched.v1 import execution_pb2, job_pb2, workflow_pb2
 
 # A page ends once it has read the states of so many steps.

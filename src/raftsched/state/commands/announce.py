@@ -13,7 +13,7 @@ from raftsched.model import limits
 from raftsched.model.errors import TooManyRequests
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Done, Repeated
-from raftsched.state.rules.records import audit
+from raftsched.state.rules import audit
 from raftsched.state.rules.requests import request_ids
 from raftsched.store.records import audit_rows
 

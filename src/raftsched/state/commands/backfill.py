@@ -20,11 +20,11 @@ from raftsched.model.errors import (
 )
 from raftsched.state.context import ApplyContext, check_time_column
 from raftsched.state.results import BackfillChanged
+from raftsched.state.rules.creation import checks as job_checks
 from raftsched.state.rules.firing.backfills import end, pass_over
-from raftsched.state.rules.jobs import checks as job_checks
 from raftsched.state.rules.jobs import lookup as job_lookup
-from raftsched.state.rules.jobs import retired
 from raftsched.state.rules.occurrences import overlap_queue
+from raftsched.state.rules.replacement import retired
 from raftsched.state.rules.requests import idempotency_keys
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.environment import Reader

@@ -13,7 +13,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model import errors, levels, limits
 from raftsched.model.bulk_kinds import ENDS_JOBS, ON_EXECUTIONS, due_job_rank, length
 from raftsched.model.errors import InvalidField, TooManyBulkActions
-from raftsched.state.commands import walks
+from raftsched.state.commands import workflow_operations
 from raftsched.state.commands.cancel import apply_cancel_job
 from raftsched.state.commands.cancel_execution import apply_cancel_execution
 from raftsched.state.commands.dead_letters import apply_discard_dead_letters, apply_replay_dead_letters
@@ -21,10 +21,10 @@ from raftsched.state.commands.delete import apply_delete_job
 from raftsched.state.commands.pause import pause_job, resume_job
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import BulkActionCreated, CancelNeedsWorker, Done
+from raftsched.state.rules import audit
+from raftsched.state.rules.dependencies import suppression
 from raftsched.state.rules.firing import overdue_runs
-from raftsched.state.rules.graphs import holds
 from raftsched.state.rules.jobs import bulk_actions
-from raftsched.state.rules.records import audit
 from raftsched.state.rules.requests import idempotency_keys
 from raftsched.state.rules.row_budget import Budget
 from raftsched.store import keys, rows
@@ -99,7 +99,7 @@ def apply_bulk_step(context: ApplyContext, command: command_pb2.BulkStep) -> Don
         if stored.passed < (rank := bulk_actions.rank(action, item)) <= action.newest_id:
             stored.passed = rank
             if ends_jobs:
-                workflow = holds.workflow_of(context, keys.pack_id(item))
+                workflow = suppression.workflow_of(context, keys.pack_id(item))
             # A deleted job does not tell its namespace afterwards.
             reached = set() if action.kind in ON_EXECUTIONS else audit.namespaces_of(context, [item])
             if _change(context, action, status, item):
@@ -151,7 +151,9 @@ def _end_step(context: ApplyContext, stored: command_pb2.StoredBulkAction, actio
 def _hold(context: ApplyContext, stored: command_pb2.StoredBulkAction, workflow: int) -> None:
     """Holds this workflow, or none for 0, and releases the one before. See rules/graphs/holds.py."""
     if (before := stored.held_workflow) not in (0, workflow):
-        walks.begin(context, command_pb2.WALK_ACTION_RELEASE, before, workflow_size(context.writer, before) or 0)
+        workflow_operations.begin(
+            context, command_pb2.WALK_ACTION_RELEASE, before, workflow_size(context.writer, before) or 0
+        )
     stored.held_workflow = workflow
 
 

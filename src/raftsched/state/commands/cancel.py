@@ -8,15 +8,17 @@ from raftsched.model.errors import ImpossibleState, JobFinished, JobNotFound, Jo
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext, check_column
 from raftsched.state.results import CancelNeedsWorker, JobCancelled
-from raftsched.state.rules.executions import endings, lease_blocks
+from raftsched.state.rules.dependencies import work_queue
+from raftsched.state.rules.due_index import due, due_entry
+from raftsched.state.rules.executions import completions, lease_blocks, unfinished
 from raftsched.state.rules.executions.transitions import CANCEL
-from raftsched.state.rules.firing import backfills, due, due_place
-from raftsched.state.rules.graphs import work_list
-from raftsched.state.rules.jobs import declarations, retired
-from raftsched.state.rules.occurrences import catch_up, heirs, overlap, skipped, unfinished
+from raftsched.state.rules.firing import backfills
+from raftsched.state.rules.jobs import declarations
+from raftsched.state.rules.occurrences import catch_up, overlap, predecessor_runs, skipped
+from raftsched.state.rules.replacement import retired
 from raftsched.state.rules.retention import gaps
 from raftsched.store import id_columns, keys, rows
-from raftsched.store.jobs import leaving
+from raftsched.store.jobs import retirement_flags
 from raftsched.store.jobs.backfill_rows import running_backfills
 from raftsched.store.meta import meta_keys
 from raftsched.v1 import event_pb2, execution_pb2
@@ -63,7 +65,7 @@ def unended(context: ApplyContext, job_key: bytes, job_row: bytes) -> Unended | 
     if job_row[rows.JOB_STATE] == rows.JOB_CANCELLED:
         return None
     under_way, has_older = unfinished.under_way(context, job_key, job_row)
-    has_work = under_way or heirs.has_queue(context, job_key)
+    has_work = under_way or predecessor_runs.has_queue(context, job_key)
     is_over = job_row[rows.JOB_STATE] in (rows.JOB_FIRED, rows.JOB_COMPLETED) and not has_work
     if is_over and not (context.level >= levels.LEVEL_3 and running_backfills(context.writer, job_key)):
         return None
@@ -95,7 +97,7 @@ def mark_cancelled(context: ApplyContext, job_key: bytes, job_row: bytes) -> Non
         context.writer.put(context.tables.deadlines, keys.deadline(keys.CANCELLED, context.now_ms, number), b"")
     if context.level >= levels.LEVEL_3:
         backfills.cancel_running(context, job_key)
-    work_list.cancelled(context, job_key, job_row[rows.JOB_LAST_EXECUTION])
+    work_queue.cancelled(context, job_key, job_row[rows.JOB_LAST_EXECUTION])
     retired.wake_drain(context, job_key)
 
 
@@ -125,7 +127,7 @@ def end_as_cancelled(context: ApplyContext, execution_key: bytes, execution_row:
     """Writes an execution that waits nowhere any more as CANCELLED."""
     value = rows.changed_execution(execution_row, status=CANCEL[execution_row[rows.EXECUTION_STATUS]], changed_ms=0)
     context.executions.put(execution_key, value)
-    endings.one_ended(context, execution_key, value, ExecutionState.CANCELLED)
+    completions.one_ended(context, execution_key, value, ExecutionState.CANCELLED)
 
 
 def _stop_waiting(context: ApplyContext, number: int, job_row: bytes, job: rows.JobRow) -> None:
@@ -141,11 +143,11 @@ def _stop_waiting(context: ApplyContext, number: int, job_row: bytes, job: rows.
         tick_number = catch_up.number_beside_table(context, timetable, job_key, job.scheduled_for_ms)
         catch_up.caught_up(context, job_key, job_row)
     if job.state == rows.JOB_WAITING:
-        due_place.remove(context, job_key, job_row)
+        due_entry.remove(context, job_key, job_row)
     elif job.state != rows.JOB_PAUSED and not is_starved:
         return
     # A prune or a replacement pauses a one-off only to keep it from firing until this cancel.
-    is_paused = job.state == rows.JOB_PAUSED and not leaving.is_retired(context.writer, job_key)
+    is_paused = job.state == rows.JOB_PAUSED and not retirement_flags.is_retired(context.writer, job_key)
     reason = execution_pb2.SKIP_REASON_PAUSED if is_paused else execution_pb2.SKIP_REASON_CANCELLED
     jitter_ms = context.catalog.profile(job_row[rows.JOB_PROFILE]).jitter_of(number)
     if is_starved:

@@ -8,21 +8,21 @@ from raftsched.model.errors import InvalidField
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.catalog import Profile
 from raftsched.state.results import JobsCreated, KeyConflict
-from raftsched.state.rules.graphs import dependents, workflows
-from raftsched.state.rules.jobs.checks import (
+from raftsched.state.rules.creation.checks import (
     Profiles,
     check_jobs,
     check_profiles,
     check_schedule,
 )
-from raftsched.state.rules.jobs.columns import JobColumns, columns, packed_columns
-from raftsched.state.rules.jobs.new_jobs import (
+from raftsched.state.rules.creation.columns import JobColumns, columns, packed_columns
+from raftsched.state.rules.creation.new_jobs import (
     InternedSchedule,
     intern_profiles,
     intern_schedules,
     write_jobs,
 )
-from raftsched.state.rules.occurrences import heirs
+from raftsched.state.rules.dependencies import new_edges, workflows
+from raftsched.state.rules.occurrences import predecessor_runs
 from raftsched.state.rules.requests import idempotency_keys
 from raftsched.store import id_columns
 from raftsched.store.jobs import declared_keys
@@ -54,7 +54,7 @@ def apply_create_jobs(
     if not 1 <= count <= limits.BATCH_MAX_JOBS:
         raise InvalidField(f"holds {count} jobs", field="jobs")
     names = check_jobs(context, jobs, command, profiles, replaced)
-    plan = dependents.check(context, command, profiles, removed)
+    plan = new_edges.check(context, command, profiles, removed)
     workflows.check(command)
 
     interned = intern_profiles(context, jobs, command)
@@ -63,7 +63,7 @@ def apply_create_jobs(
         _note_early(context, jobs, interned, schedules)
     first = write_jobs(context, jobs, interned, schedules)
     if plan is not None:
-        dependents.write(context, plan, first)
+        new_edges.write(context, plan, first)
     if command.nodes:
         workflows.write(context, command.nodes, first)
     if names:
@@ -71,7 +71,7 @@ def apply_create_jobs(
         context.names.put_many([*names], [job_keys[number] for number in names.values()])
         if any(with_prefix(context.writer, context.tables.declared, declared_keys.DRAINING)):
             for name, number in names.items():
-                heirs.link_by_name(context, *name, job_keys[number])
+                predecessor_runs.link_by_name(context, *name, job_keys[number])
     if command.key:
         idempotency_keys.remember(context, command.key_namespace, command.key, command.fingerprint, first, count)
     return JobsCreated(range(first, first + count), existed=False)

@@ -5,10 +5,10 @@ from raftsched.model import limits
 from raftsched.model.errors import InvalidField
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import CreatedEach, JobsCreated, KeyConflict
-from raftsched.state.rules.graphs import dependents
-from raftsched.state.rules.jobs.checks import check_jobs, check_profiles
-from raftsched.state.rules.jobs.columns import columns
-from raftsched.state.rules.jobs.new_jobs import intern_profiles, write_jobs
+from raftsched.state.rules.creation.checks import check_jobs, check_profiles
+from raftsched.state.rules.creation.columns import columns
+from raftsched.state.rules.creation.new_jobs import intern_profiles, write_jobs
+from raftsched.state.rules.dependencies import new_edges
 from raftsched.state.rules.requests import idempotency_keys
 from raftsched.state.rules.requests.idempotency_keys import Known
 from raftsched.store import id_columns, keys
@@ -28,7 +28,7 @@ def apply_create_each(context: ApplyContext, command: command_pb2.CreateEach) ->
     if create.schedules or create.nodes or create.key or any(jobs.names):
         raise InvalidField("holds more than plain one-offs", field="create")
     check_jobs(context, jobs, create, profiles)
-    if dependents.check(context, create, profiles) is not None:
+    if new_edges.check(context, create, profiles) is not None:
         raise InvalidField("holds jobs that depend on others", field="create")
 
     own = id_columns.split(command.keys, keys.IDEMPOTENCY_BYTES)

@@ -9,10 +9,10 @@ from raftsched.model.limits import REPLAY_MAX_EXECUTIONS
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext, check_column
 from raftsched.state.results import Done, Replayed
-from raftsched.state.rules.executions import present_handler
-from raftsched.state.rules.graphs import kept_instances
+from raftsched.state.rules.dependencies import kept_instances
+from raftsched.state.rules.executions import current_handler
+from raftsched.state.rules.metrics import stored_counts
 from raftsched.state.rules.occurrences import overlap
-from raftsched.state.rules.records import census
 from raftsched.store import id_columns, keys, rows
 from raftsched.v1 import event_pb2, execution_pb2
 
@@ -100,7 +100,7 @@ def _start(
     writer, tables = context.writer, context.tables
     job_key = execution_row[rows.EXECUTION_JOB]
     has_own = _keeps_payload(context, execution_row)
-    present = present_handler.profile_for(context, job_rows[job_key], execution_row, takes_payload=not has_own)
+    present = current_handler.profile_for(context, job_rows[job_key], execution_row, takes_payload=not has_own)
     cause = execution_pb2.EXECUTION_CAUSE_REPLAY
     started = overlap.start(
         context,
@@ -141,4 +141,4 @@ def _settle(
     namespace = context.catalog.profile(execution_row[rows.EXECUTION_PROFILE]).namespace
     entry = keys.dead_letter(namespace, old.changed_ms, keys.unpack_id(execution_key))
     context.writer.delete(context.tables.dead_letters, entry)
-    census.count_dead_letter(context, entry, -1)
+    stored_counts.count_dead_letter(context, entry, -1)

@@ -7,10 +7,10 @@ from raftsched.state.commands import delete, restamp, schedules, sessions
 from raftsched.state.commands.rewind.steps import continue_rewind
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Done, LeaseEnded
-from raftsched.state.rules.executions import failures, lease_blocks, namespace_lanes
+from raftsched.state.rules.executions import failures, indexing, lease_blocks, namespace_lanes
 from raftsched.state.rules.firing import backfill_steps
+from raftsched.state.rules.metrics import stored_counts
 from raftsched.state.rules.occurrences import start_deadline
-from raftsched.state.rules.records import census, indexing
 from raftsched.state.rules.row_budget import Budget
 from raftsched.store import id_columns, keys, rows
 from raftsched.v1 import worker_pb2
@@ -40,7 +40,7 @@ def next_deadline_ms(context: ApplyContext) -> int | None:
     if (
         context.rewind.phase
         or schedules.has_stampable(context)
-        or census.is_under_way(context)
+        or stored_counts.is_under_way(context)
         or indexing.is_under_way(context)
         or restamp.is_under_way(context)
         or context.catalog.moves_lanes
@@ -80,7 +80,7 @@ def apply_tick(context: ApplyContext, command: command_pb2.Tick) -> Done:
                 break
     continue_rewind(context, min(command.limit, MAX_DEADLINES))
     schedules.stamp_some(context, min(command.limit, MAX_DEADLINES))
-    census.count_some(context, min(command.limit, ROWS_ASIDE))
+    stored_counts.count_some(context, min(command.limit, ROWS_ASIDE))
     indexing.index_some(context, min(command.limit, ROWS_ASIDE))
     namespace_lanes.move_some(context, min(command.limit, ROWS_ASIDE))
     restamp.restamp_some(context, min(command.limit, MAX_DEADLINES))

@@ -6,12 +6,12 @@ from raftsched.model.transitions import ExecutionState
 from raftsched.state.commands.cancel import apply_cancel_job, cancel_unended, cancel_when_leased, unended
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import JobChanged
+from raftsched.state.rules.executions import unfinished
 from raftsched.state.rules.executions.revoke import revoke
 from raftsched.state.rules.executions.transitions import IS_TERMINAL
 from raftsched.state.rules.firing import backfills
 from raftsched.state.rules.jobs import declarations
-from raftsched.state.rules.occurrences import unfinished
-from raftsched.state.rules.records import census
+from raftsched.state.rules.metrics import stored_counts
 from raftsched.state.rules.retention import removal
 from raftsched.store import keys, rows
 from raftsched.store.executions.table import beyond_gap
@@ -114,7 +114,7 @@ def _ended(context: ApplyContext, execution_key: bytes, execution_row: bytes) ->
         namespace = context.catalog.profile(execution_row[rows.EXECUTION_PROFILE]).namespace
         entry = keys.dead_letter(namespace, decoded.changed_ms, keys.unpack_id(execution_key))
         context.writer.delete(context.tables.dead_letters, entry)
-        census.count_dead_letter(context, entry, -1)
+        stored_counts.count_dead_letter(context, entry, -1)
     return execution_row
 
 

@@ -1,11 +1,11 @@
 """Pauses the paused workflows again at level 3, since level 2 left out their UPSTREAM_FAILED and COMPLETED steps."""
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.state.commands import walks
+from raftsched.state.commands import workflow_operations
 from raftsched.state.context import ApplyContext
-from raftsched.state.rules.graphs import workflows
+from raftsched.state.rules.dependencies import workflows
 from raftsched.store import keys
-from raftsched.store.jobs import leaving
+from raftsched.store.jobs import retirement_flags
 from raftsched.store.jobs.declarations import is_changing, workflow_size
 from raftsched.store.jobs.dependency_rows import Work, WorkKind
 
@@ -28,8 +28,12 @@ def go_on(context: ApplyContext, work_key: bytes, work: Work, limit: int) -> int
         size = workflow_size(writer, workflow) or 0
         steps += 1 + size
         # A deployment pauses the roots that it stops, and a walk under way has the last word.
-        is_settled = not leaving.is_retired(writer, keys.pack_id(workflow)) and not is_changing(writer, workflow)
+        is_settled = not retirement_flags.is_retired(writer, keys.pack_id(workflow)) and not is_changing(
+            writer, workflow
+        )
         if is_settled and workflows.has_only_paused_steps(context, workflow):
-            walks.start(context, command_pb2.Walk(action=command_pb2.WALK_ACTION_PAUSE, first=workflow, count=size))
+            workflow_operations.start(
+                context, command_pb2.Walk(action=command_pb2.WALK_ACTION_PAUSE, first=workflow, count=size)
+            )
     context.graph.add(Work(WorkKind.EARLIER_PAUSES, 0, told=workflow))
     return steps

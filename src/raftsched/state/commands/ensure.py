@@ -18,7 +18,7 @@ from raftsched.state.rules.jobs import completed_pause, declarations
 from raftsched.state.rules.jobs import lookup as job_lookup
 from raftsched.state.rules.occurrences import skipped
 from raftsched.store import id_columns, keys, rows
-from raftsched.store.jobs import declared_keys, leaving
+from raftsched.store.jobs import declared_keys, retirement_flags
 from raftsched.store.jobs.declarations import guard, is_changing, workflow_size
 from raftsched.store.jobs.dependency_rows import Work, WorkKind
 from raftsched.v1 import apply_pb2, execution_pb2
@@ -83,9 +83,9 @@ def _name_workflow(context: ApplyContext, declared: command_pb2.Declaration, *, 
 def _keep(context: ApplyContext, job: int) -> None:
     """Takes the mark from a job that stays after all: a held follower, or a pruned one-off that has fired."""
     job_key = keys.pack_id(job)
-    if mark := leaving.mark_of(context.writer, job_key):
+    if mark := retirement_flags.mark_of(context.writer, job_key):
         context.writer.delete(context.tables.extras, keys.extra(job_key, keys.EXTRA_RETIREMENT))
-    if mark == leaving.HELD:
+    if mark == retirement_flags.HELD:
         context.graph.add(Work(WorkKind.EVALUATE, job))
 
 

@@ -12,7 +12,7 @@ from raftsched.state.results import Settled
 from raftsched.state.rules.executions import failures, lease_blocks, missing_handlers, run_times
 from raftsched.state.rules.executions.failed_blocks import fail_block
 from raftsched.state.rules.executions.transitions import FAIL, RELEASE
-from raftsched.state.rules.records import tallies
+from raftsched.state.rules.metrics import event_counters
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.executions import similar_texts
 
@@ -82,7 +82,7 @@ def _fail_singly(context: ApplyContext, reported: Sequence[command_pb2.FailedExe
             )
             end = failures.snooze if failure.snooze else failures.fail
             end(context, execution_key, found[execution_key], ended)
-    tallies.stale(context, stale)
+    event_counters.stale(context, stale)
     return Settled(stale)
 
 

@@ -18,10 +18,11 @@ from raftsched.state.context import ApplyContext, grouped
 from raftsched.state.memory.catalog import Profile, Schedule
 from raftsched.state.memory.ticks import Timetable
 from raftsched.state.results import Fired
+from raftsched.state.rules.due_index import due
+from raftsched.state.rules.due_index.due import Taken
 from raftsched.state.rules.executions.retries import make_retries_ready
 from raftsched.state.rules.executions.transitions import IS_TERMINAL, status
-from raftsched.state.rules.firing import due, fire_singly, policies
-from raftsched.state.rules.firing.due import Taken
+from raftsched.state.rules.firing import fire_singly, policies
 from raftsched.state.rules.firing.fire_batch import Batch, DueJobs
 from raftsched.state.rules.occurrences import catch_up, ran_ahead, skipped
 from raftsched.state.rules.row_budget import Budget

@@ -12,11 +12,12 @@ from raftsched.model.transitions import ExecutionState
 from raftsched.state.commands.cancel import end_as_cancelled
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Leased
+from raftsched.state.rules import traces
+from raftsched.state.rules.dependencies import upstreams
 from raftsched.state.rules.executions import failures, lease_blocks, notes
 from raftsched.state.rules.executions.transitions import LEASE
-from raftsched.state.rules.graphs import upstreams
+from raftsched.state.rules.metrics import event_counters
 from raftsched.state.rules.occurrences import start_deadline
-from raftsched.state.rules.records import tallies, traces
 from raftsched.state.rules.row_budget import Budget
 from raftsched.state.scheduler.ready import ReadyLanes
 from raftsched.store import id_columns, rows
@@ -55,7 +56,7 @@ def apply_lease(context: ApplyContext, command: command_pb2.Lease) -> Leased:
     _write(context, command.session, taken)
     if not context.is_own:
         return nothing
-    tallies.leased(context, taken)
+    event_counters.leased(context, taken)
     return _told(context, command.session, taken)
 
 

@@ -9,14 +9,15 @@ from raftsched.state.commands import schedules
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.ended_executions import EndedExecutions
 from raftsched.state.results import JobChanged
+from raftsched.state.rules.dependencies import suppression
+from raftsched.state.rules.due_index import due_entry
 from raftsched.state.rules.executions.transitions import IS_TERMINAL
-from raftsched.state.rules.firing import due_place
-from raftsched.state.rules.graphs import holds
-from raftsched.state.rules.jobs import completed_pause, retired
+from raftsched.state.rules.jobs import completed_pause
 from raftsched.state.rules.jobs import lookup as job_lookup
-from raftsched.state.rules.occurrences import catch_up, heirs, overlap, overlap_queue
+from raftsched.state.rules.occurrences import catch_up, overlap, overlap_queue, predecessor_runs
+from raftsched.state.rules.replacement import retired
 from raftsched.store import keys, rows
-from raftsched.store.jobs import leaving, namesakes
+from raftsched.store.jobs import predecessors, retirement_flags
 from raftsched.store.jobs.dependency_rows import Work, WorkKind
 from raftsched.v1 import event_pb2
 
@@ -43,7 +44,7 @@ def apply_resume_job(context: ApplyContext, command: command_pb2.ResumeJob) -> J
 
 
 def _earlier_steps(context: ApplyContext, job: int) -> list[tuple[bytes, bytes]]:
-    return context.writer.get_many(context.tables.jobs, [*map(keys.pack_id, namesakes.of_step(context.writer, job))])
+    return context.writer.get_many(context.tables.jobs, [*map(keys.pack_id, predecessors.of_step(context.writer, job))])
 
 
 def pause_job(context: ApplyContext, command: command_pb2.PauseJob) -> JobChanged:
@@ -71,8 +72,8 @@ def pause_job(context: ApplyContext, command: command_pb2.PauseJob) -> JobChange
 
 def _replaced_by(context: ApplyContext, job_key: bytes) -> list[tuple[bytes, bytes]]:
     """The jobs whose overlap queues and backfills stand still during this job's pause."""
-    earlier = heirs.earlier_holders(context, job_key)
-    return earlier if earlier and not leaving.is_retired(context.writer, job_key) else []
+    earlier = predecessor_runs.earlier_holders(context, job_key)
+    return earlier if earlier and not retirement_flags.is_retired(context.writer, job_key) else []
 
 
 def _release_replaced(context: ApplyContext, job_key: bytes) -> None:
@@ -104,7 +105,7 @@ def resume_job(context: ApplyContext, command: command_pb2.ResumeJob) -> JobChan
         elif _is_over(context, job_row):
             raise JobStateForbids("the job will not run again, so it cannot go on", job=str(command.job))
         return JobChanged(command.job)
-    if job_row[rows.JOB_STATE] == rows.JOB_PAUSED or not holds.workflow_of(context, job_key):
+    if job_row[rows.JOB_STATE] == rows.JOB_PAUSED or not suppression.workflow_of(context, job_key):
         # The later steps of a replaced workflow may finish its runs.
         retired.refuse_new_work(context, job_key)
     context.feed.job(event_pb2.EVENT_TYPE_JOB_RESUMED, job_key, job_row)
@@ -120,7 +121,7 @@ def resume_job(context: ApplyContext, command: command_pb2.ResumeJob) -> JobChan
     else:
         job_row = rows.changed_job(job_row, state=rows.JOB_WAITING)
         context.writer.put(context.tables.jobs, job_key, job_row)
-        due_place.put(context, job_key, job_row)
+        due_entry.put(context, job_key, job_row)
     context.writer.delete(context.tables.extras, keys.extra(job_key, keys.EXTRA_FAILURES_IN_A_ROW))
     # The overlap queue stood still during the pause.
     overlap.start_waiting(context, job_key)
@@ -174,7 +175,7 @@ def _count(context: ApplyContext, job_key: bytes, status: ExecutionState) -> Non
         return
     if not is_pausable(context, job_row) and not _has_queue(context, job_key, job_row):
         return
-    if job_row[rows.JOB_STATE] != rows.JOB_WAITING or due_place.is_there(context, job_key, job_row):
+    if job_row[rows.JOB_STATE] != rows.JOB_WAITING or due_entry.is_there(context, job_key, job_row):
         _pause(context, job_key, job_row, f"{failures} executions in a row became dead letters")
 
 
@@ -182,7 +183,7 @@ def _pause(context: ApplyContext, job_key: bytes, job_row: bytes, note: str) -> 
     # A job in starved stays there, so that it is given its next tick; only then is its due time known.
     waits = job_row[rows.JOB_STATE] == rows.JOB_WAITING
     if waits:
-        due_place.remove(context, job_key, job_row)
+        due_entry.remove(context, job_key, job_row)
     remember_tick(context, job_key, job_row, waits=waits)
     paused = (
         rows.JOB_BLOCKED_PAUSED

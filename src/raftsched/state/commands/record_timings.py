@@ -4,7 +4,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import InvalidField
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Done
-from raftsched.state.rules.records import queue_history
+from raftsched.state.rules.metrics import queue_history
 from raftsched.store.queues import history_rows
 
 MAX_QUEUES = 500

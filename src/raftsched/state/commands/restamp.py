@@ -14,10 +14,10 @@ from raftsched.state.commands import schedules
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.ticks import Timetable
 from raftsched.state.results import Done
-from raftsched.state.rules.firing import due, due_place
-from raftsched.state.rules.jobs.checks import check_ticks
-from raftsched.state.rules.jobs.new_jobs import tick_table
-from raftsched.state.rules.occurrences.ticks_had import last_had_ms
+from raftsched.state.rules.creation.checks import check_ticks
+from raftsched.state.rules.creation.new_jobs import tick_table
+from raftsched.state.rules.due_index import due, due_entry
+from raftsched.state.rules.occurrences.processed_ticks import last_had_ms
 from raftsched.store import keys, rows
 from raftsched.store.meta import meta_keys
 
@@ -91,7 +91,7 @@ def restamp_some(context: ApplyContext, limit: int) -> None:
             if schedule not in timetables:
                 timetables[schedule] = context.ticks.timetable(context.catalog.schedule(schedule))
             _restamp(context, timetables[schedule], job_key, job_row, after_ms, moves)
-    due_place.remove_many(context, moves.waited)
+    due_entry.remove_many(context, moves.waited)
     due.put_jobs(context, moves.jobs, moves.due_ms, rows.DUE_TICK)
 
 

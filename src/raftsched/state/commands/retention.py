@@ -19,13 +19,13 @@ from raftsched.model.transitions import ExecutionState
 from raftsched.state.commands import dedup
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Reclaimed
+from raftsched.state.rules import audit
+from raftsched.state.rules.dependencies.result_readers import Readers, is_finished
 from raftsched.state.rules.executions.transitions import IS_TERMINAL
 from raftsched.state.rules.occurrences import ran_ahead
-from raftsched.state.rules.records import audit
 from raftsched.state.rules.requests import idempotency_keys
 from raftsched.state.rules.retention.gaps import Gaps
-from raftsched.state.rules.retention.kept_executions import OldestKept, oldest_kept
-from raftsched.state.rules.retention.readers import Readers, is_finished
+from raftsched.state.rules.retention.max_executions import OldestKept, oldest_kept
 from raftsched.state.rules.retention.removal import remove_closed_jobs, remove_executions
 from raftsched.store import keys, rows
 from raftsched.store.jobs.dependency_rows import EDGES_RECURRING

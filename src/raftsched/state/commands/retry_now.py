@@ -6,12 +6,11 @@ from raftsched.model.limits import REQUEST_ID_MAX_LENGTH
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Retried
-from raftsched.state.rules.executions import retries
+from raftsched.state.rules.executions import retries, unfinished
 from raftsched.state.rules.executions.transitions import RETRY
+from raftsched.state.rules.executions.unfinished import Execution
 from raftsched.state.rules.jobs import declarations
 from raftsched.state.rules.jobs import lookup as job_lookup
-from raftsched.state.rules.occurrences import unfinished
-from raftsched.state.rules.occurrences.unfinished import Execution
 from raftsched.state.rules.requests import idempotency_keys
 from raftsched.store import id_columns, keys, rows
 

@@ -12,11 +12,10 @@ from raftsched.model.errors import InvalidField
 from raftsched.state.context import ApplyContext, grouped
 from raftsched.state.memory.catalog import Schedule
 from raftsched.state.results import Done
-from raftsched.state.rules.firing import due
-from raftsched.state.rules.jobs import completion
-from raftsched.state.rules.jobs.checks import check_ticks
-from raftsched.state.rules.jobs.new_jobs import tick_table
-from raftsched.state.rules.occurrences import catch_up
+from raftsched.state.rules.creation.checks import check_ticks
+from raftsched.state.rules.creation.new_jobs import tick_table
+from raftsched.state.rules.due_index import due
+from raftsched.state.rules.occurrences import catch_up, completion
 from raftsched.store import keys, rows
 from raftsched.store.meta import meta_keys
 

@@ -5,9 +5,10 @@ from raftsched.model import levels
 from raftsched.model.errors import InvalidField
 from raftsched.state.commands import earlier_pauses, sweep, verify
 from raftsched.state.context import ApplyContext
-from raftsched.state.earlier import drains
+from raftsched.state.earlier import retirements
 from raftsched.state.results import Done
-from raftsched.state.rules.records import census, indexing
+from raftsched.state.rules.executions import indexing
+from raftsched.state.rules.metrics import stored_counts
 from raftsched.store import keys
 from raftsched.store.executions import dedup_rows
 from raftsched.store.formats import check_level, format_of_level
@@ -30,7 +31,7 @@ def apply_set_level(context: ApplyContext, command: command_pb2.SetLevel) -> Don
     if command.level == levels.LEVEL_2:
         _begin_level_2(context)
     elif command.level == levels.LEVEL_3:
-        drains.begin_level(context)
+        retirements.begin_level(context)
         earlier_pauses.begin_level(context)
     return Done()
 
@@ -39,7 +40,7 @@ def _begin_level_2(context: ApplyContext) -> None:
     """Starts the migrations of level 2. Each goes on in bounded steps of later commands."""
     context.feed.begin(kept_after=context.index if context.state.jobs else 0)
     sweep.begin_level(context)
-    census.begin_level(context)
+    stored_counts.begin_level(context)
     indexing.begin_level(context)
     dedup_rows.begin_level(context.writer)
     verify.begin_interval(context)

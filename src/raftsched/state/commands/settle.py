@@ -11,11 +11,11 @@ from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext, check_column, check_time, check_time_column
 from raftsched.state.memory.ended_executions import EndedExecutions
 from raftsched.state.results import Settled
-from raftsched.state.rules.executions import endings, lease_blocks, run_times
+from raftsched.state.rules.executions import completions, lease_blocks, run_times
 from raftsched.state.rules.executions.revoke import end_as_revoked
 from raftsched.state.rules.executions.transitions import RELEASE, START, SUCCEED
+from raftsched.state.rules.metrics import event_counters
 from raftsched.state.rules.occurrences import start_deadline
-from raftsched.state.rules.records import tallies
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.executions import columns, groups
 from raftsched.store.executions.columns import Segment
@@ -65,12 +65,12 @@ def apply_ack(context: ApplyContext, command: command_pb2.Ack) -> Settled:
             _end_lease(context, held)
             if results:
                 _keep_results(context, groups.numbers(held), places.pick(_ids(held), results[:]))
-            tallies.succeeded(context, ended)
-            endings.ended(context, EndedExecutions(ended), ExecutionState.SUCCEEDED)
+            event_counters.succeeded(context, ended)
+            completions.ended(context, EndedExecutions(ended), ExecutionState.SUCCEEDED)
             return True
 
         _settle(context, block.token, places, succeed, stale)
-    tallies.stale(context, stale)
+    event_counters.stale(context, stale)
     return Settled(stale)
 
 

@@ -1,7 +1,7 @@
 """The passing of a name from one job or workflow to the next, and HoldJobs. From level 3 on.
 
 A pruned job starts nothing more. A replaced job hands the work that it has not begun to its successor, and records the
-rest as skipped. Both finish their runs under way, and a drain then cancels them (walks.py).
+rest as skipped. Both finish their runs under way, and a drain then cancels them (workflow_operations.py).
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -9,18 +9,19 @@ from dataclasses import dataclass
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import InvalidField
-from raftsched.state.commands import cancel, pause, update, walks
+from raftsched.state.commands import cancel, pause, update, workflow_operations
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Done
+from raftsched.state.rules.due_index import due_entry
+from raftsched.state.rules.executions import unfinished
 from raftsched.state.rules.executions.revoke import revoke
-from raftsched.state.rules.firing import backfills, due_place
-from raftsched.state.rules.graphs import handover
-from raftsched.state.rules.jobs import retired
-from raftsched.state.rules.occurrences import catch_up, heirs, overlap, overlap_queue, start_deadline, unfinished
+from raftsched.state.rules.firing import backfills
+from raftsched.state.rules.occurrences import catch_up, overlap, overlap_queue, predecessor_runs, start_deadline
+from raftsched.state.rules.replacement import instance_transfer, retired
 from raftsched.store import id_columns, keys, rows
-from raftsched.store.jobs import declared_keys, leaving
+from raftsched.store.jobs import declared_keys, retirement_flags
 from raftsched.store.jobs.declarations import draining, workflow_size
-from raftsched.store.jobs.namesakes import steps_of
+from raftsched.store.jobs.predecessors import steps_of
 from raftsched.v1 import apply_pb2, execution_pb2, job_pb2, worker_pb2
 
 HOLD_MAX_JOBS = 1_000
@@ -47,8 +48,8 @@ def apply_hold_jobs(context: ApplyContext, command: command_pb2.HoldJobs) -> Don
     if len(command.jobs) > HOLD_MAX_JOBS:
         raise InvalidField(f"holds more than {HOLD_MAX_JOBS} jobs", field="jobs")
     for job_key, _ in context.writer.get_many(context.tables.jobs, [keys.pack_id(job) for job in command.jobs]):
-        if not leaving.mark_of(context.writer, job_key):
-            retired.mark(context, job_key, leaving.HELD + keys.pack_id(context.state.jobs))
+        if not retirement_flags.mark_of(context.writer, job_key):
+            retired.mark(context, job_key, retirement_flags.HELD + keys.pack_id(context.state.jobs))
     return Done()
 
 
@@ -57,7 +58,7 @@ def prune(context: ApplyContext, declared: command_pb2.Declaration) -> None:
     is_single, name = declared.kind == apply_pb2.RESOURCE_KIND_JOB, declared_keys.key_of(declared)
     earlier = [first for first in draining(context.writer, name) if first != declared.id]
     if jobs := _jobs(context, declared.id, declared.count):
-        walks.drain(context, declared, drops_unbegun=_stop(context, declared, jobs))
+        workflow_operations.drain(context, declared, drops_unbegun=_stop(context, declared, jobs))
         if not is_single:
             context.writer.put(context.tables.declared, declared_keys.pruned(name), keys.pack_id(declared.id))
     # The end of a holder's run would start an occurrence that waits in a later holder's overlap queue.
@@ -67,7 +68,7 @@ def prune(context: ApplyContext, declared: command_pb2.Declaration) -> None:
         jobs = _jobs(context, first, holder.count)
         # The drain of a one-off workflow would wait for the executions that no worker has begun.
         if _stop(context, holder, jobs) and not any(map(_is_series, jobs.values())):
-            walks.drain(context, holder, drops_unbegun=True)
+            workflow_operations.drain(context, holder, drops_unbegun=True)
 
 
 def _stop(context: ApplyContext, declared: command_pb2.Declaration, jobs: Mapping[bytes, bytes]) -> bool:
@@ -76,7 +77,7 @@ def _stop(context: ApplyContext, declared: command_pb2.Declaration, jobs: Mappin
     roots = {key: row for key, row in jobs.items() if not context.catalog.profile(row[rows.JOB_PROFILE]).depends}
     unbegun, has_others = ({}, True) if is_single else _unbegun_runs(context, roots)
     for job_key, job_row in jobs.items():
-        retired.mark(context, job_key, leaving.PRUNED, leaving.successor_of(context.writer, job_key))
+        retired.mark(context, job_key, retirement_flags.PRUNED, retirement_flags.successor_of(context.writer, job_key))
         retired.wake_drain(context, job_key)
         # The later steps of a workflow work for runs that are under way.
         if is_single or job_key in roots:
@@ -140,16 +141,16 @@ def replace(context: ApplyContext, declared: command_pb2.Declaration, created: S
     new_roots = [key for key in successors.values() if _is_series(_row(context, key))]
     ended: list[Ended] = []
     taken = set(namesakes.values())
-    newest_at_hold = leaving.newest_at_hold(context.writer, keys.pack_id(declared.id))
+    newest_at_hold = retirement_flags.newest_at_hold(context.writer, keys.pack_id(declared.id))
     keeps_pace = _may_keep_pace(context, jobs, namesakes)
     context.writer.delete(context.tables.declared, declared_keys.pruned(declared_keys.key_of(declared)))
     for job_key, job_row in jobs.items():
-        if leaving.is_retired(context.writer, job_key):
+        if retirement_flags.is_retired(context.writer, job_key):
             continue
         namesake = namesakes.get(job_key)
         # A list can follow a step only by the name of its job.
         is_followed_on = is_single or job_row[rows.JOB_NAME_BYTES] != rows.NO_NAME
-        retired.mark(context, job_key, leaving.REPLACED, namesake if namesake and is_followed_on else b"")
+        retired.mark(context, job_key, retirement_flags.REPLACED, namesake if namesake and is_followed_on else b"")
         if not _is_series(job_row):
             stop_one_off(context, declared, job_key, job_row)
             continue
@@ -159,16 +160,16 @@ def replace(context: ApplyContext, declared: command_pb2.Declaration, created: S
             _pass_queue(context, job_key, job_row, takers, namesake)
         ended.append(_end_series(context, job_key, job_row, takers, keeps_pace=keeps_pace))
     if jobs:
-        walks.drain(context, declared)
+        workflow_operations.drain(context, declared)
     earlier = [_nodes(context, declared, first) for first in draining(context.writer, declared_keys.key_of(declared))]
     for name, job_key in successors.items() if earlier else ():
-        heirs.link(context, job_key, [nodes[name] for nodes in earlier if name in nodes])
+        predecessor_runs.link(context, job_key, [nodes[name] for nodes in earlier if name in nodes])
         # A step may have passed its job's name to a step of another name.
         if job_name := rows.job_name(_row(context, job_key)):
-            heirs.link_by_name(context, declared.namespace, job_name, job_key)
+            predecessor_runs.link_by_name(context, declared.namespace, job_name, job_key)
     for job_key, job_row in jobs.items() if is_single else ():
         if job_row[rows.JOB_STATE] != rows.JOB_CANCELLED:
-            handover.pass_instances(context, job_key, keys.pack_id(created[0]), newest_at_hold)
+            instance_transfer.pass_instances(context, job_key, keys.pack_id(created[0]), newest_at_hold)
     return ended
 
 
@@ -286,7 +287,7 @@ def _pass_ticks(context: ApplyContext, job_key: bytes, job_row: bytes, taker: by
     writer, tables, taker_row = context.writer, context.tables, _row(context, taker)
     waits = taker_row[rows.JOB_STATE] == rows.JOB_WAITING
     if waits:
-        due_place.remove(context, taker, taker_row)
+        due_entry.remove(context, taker, taker_row)
     writer.delete(tables.starved, job_row[rows.JOB_SCHEDULE] + taker)
     taker_row = rows.changed_job(taker_row, scheduled_for_ms=keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR]))
     writer.put(tables.jobs, taker, taker_row)
@@ -294,7 +295,7 @@ def _pass_ticks(context: ApplyContext, job_key: bytes, job_row: bytes, taker: by
     if waits:
         if (paced := writer.get(tables.extras, keys.extra(job_key, keys.EXTRA_PACED))) is not None:
             writer.put(tables.extras, keys.extra(taker, keys.EXTRA_PACED), paced)
-        due_place.put(context, taker, taker_row)
+        due_entry.put(context, taker, taker_row)
     catch_up.keep_ticks(context, taker, taker_row)
     is_paused_alike = job_row[rows.JOB_STATE] == taker_row[rows.JOB_STATE]
     for kind in (keys.EXTRA_TICK_NUMBER, keys.EXTRA_PAUSE) if is_paused_alike else (keys.EXTRA_TICK_NUMBER,):

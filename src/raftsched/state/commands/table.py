@@ -18,7 +18,7 @@ from raftsched.state.commands import (
     retention,
     succession,
     sweep,
-    walks,
+    workflow_operations,
     workflows,
 )
 from raftsched.state.commands.backfill import apply_cancel_backfill, apply_create_backfill
@@ -54,9 +54,9 @@ from raftsched.state.earlier.ensure import apply_ensure_at_level_2
 from raftsched.state.earlier.firing import apply_fire_at_level_1, apply_fire_at_level_2
 from raftsched.state.memory.ended_executions import EndedExecutions
 from raftsched.state.results import Result
-from raftsched.state.rules.graphs import work_list
+from raftsched.state.rules.dependencies import work_queue
+from raftsched.state.rules.metrics import event_counters
 from raftsched.state.rules.occurrences import overlap
-from raftsched.state.rules.records import tallies
 
 _Apply = Callable[[ApplyContext, Any], Result]
 
@@ -141,10 +141,10 @@ _APPLY_FROM_LEVEL: dict[int, dict[str, _Apply]] = {
 # Told of executions that have ended, in this order.
 END_FOLLOWERS: tuple[Callable[[ApplyContext, EndedExecutions, ExecutionState], None], ...] = (
     follow_failures,
-    work_list.follow,
+    work_queue.follow,
     overlap.follow_ends,
-    tallies.follow_ends,
-    walks.follow_ends,
+    event_counters.follow_ends,
+    workflow_operations.follow_ends,
 )
 # Commands that hold times by their proposer's clock.
 DATED = frozenset(

@@ -6,11 +6,11 @@ from raftsched.model.errors import IdempotencyConflict, InvalidField, JobStateFo
 from raftsched.model.limits import CONTENT_TYPE_MAX_LENGTH, PAYLOAD_MAX_BYTES, REQUEST_ID_MAX_LENGTH
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Triggered
+from raftsched.state.rules import traces
 from raftsched.state.rules.executions import payload_types
 from raftsched.state.rules.jobs import lookup as job_lookup
-from raftsched.state.rules.jobs import retired
 from raftsched.state.rules.occurrences import overlap
-from raftsched.state.rules.records import traces
+from raftsched.state.rules.replacement import retired
 from raftsched.state.rules.requests import idempotency_keys
 from raftsched.store import keys, rows
 from raftsched.store.records import trace_rows

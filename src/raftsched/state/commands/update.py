@@ -8,15 +8,18 @@ from raftsched.state.commands import pause, schedules
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.catalog import Profile
 from raftsched.state.results import JobChanged
-from raftsched.state.rules.executions import present_handler
-from raftsched.state.rules.firing import backfills, due_place, fire_singly
-from raftsched.state.rules.graphs import holds, workflows
-from raftsched.state.rules.jobs import checks as job_checks
-from raftsched.state.rules.jobs import columns as job_columns
-from raftsched.state.rules.jobs import completed_pause, declarations, new_jobs, retired
+from raftsched.state.rules.creation import checks as job_checks
+from raftsched.state.rules.creation import columns as job_columns
+from raftsched.state.rules.creation import new_jobs
+from raftsched.state.rules.dependencies import suppression, workflows
+from raftsched.state.rules.due_index import due_entry
+from raftsched.state.rules.executions import current_handler, unfinished
+from raftsched.state.rules.firing import backfills, fire_singly
+from raftsched.state.rules.jobs import completed_pause, declarations
 from raftsched.state.rules.jobs import lookup as job_lookup
-from raftsched.state.rules.occurrences import catch_up, overlap, skipped, unfinished
-from raftsched.state.rules.occurrences.ticks_had import settled_until_ms
+from raftsched.state.rules.occurrences import catch_up, overlap, skipped
+from raftsched.state.rules.occurrences.processed_ticks import settled_until_ms
+from raftsched.state.rules.replacement import retired
 from raftsched.store import keys, rows
 from raftsched.store.jobs import names as job_names
 from raftsched.store.jobs.etag import etag_of
@@ -62,7 +65,7 @@ def apply_update_job(context: ApplyContext, command: command_pb2.UpdateJob) -> J
     job_row = _change_tail(context, command, job_key, job_row, profile)
     context.writer.put(context.tables.jobs, job_key, job_row)
     context.feed.job(event_pb2.EVENT_TYPE_JOB_UPDATED, job_key, job_row)
-    present_handler.move_stranded(context, job_key, job_row)
+    current_handler.move_stranded(context, job_key, job_row)
     if changes_schedule:
         _change_schedule(context, settings, job_key, job_row, profile, after_ms=settled_ms)
         since = keys.extra(job_key, keys.EXTRA_SCHEDULED_SINCE)
@@ -81,7 +84,7 @@ def _is_held_by_pause(context: ApplyContext, job_key: bytes) -> bool:
     """Whether a COMPLETED job, which has no state for a pause, is paused itself or with its workflow."""
     if context.level < levels.LEVEL_3:
         return False
-    workflow = holds.workflow_of(context, job_key)
+    workflow = suppression.workflow_of(context, job_key)
     return completed_pause.is_paused(context, job_key) or bool(
         workflow and workflows.has_only_paused_steps(context, workflow)
     )
@@ -157,12 +160,12 @@ def apply_reschedule_job(context: ApplyContext, command: command_pb2.RescheduleJ
         raise JobStateForbids("only a job that runs once, and has not yet, can be rescheduled", job=str(command.job))
     retired.refuse_new_work(context, job_key)
     if job_row[rows.JOB_STATE] == rows.JOB_WAITING:
-        due_place.remove(context, job_key, job_row)
+        due_entry.remove(context, job_key, job_row)
     context.feed.job(event_pb2.EVENT_TYPE_JOB_UPDATED, job_key, job_row)
     job_row = rows.changed_job(job_row, scheduled_for_ms=command.due_ms)
     context.writer.put(context.tables.jobs, job_key, job_row)
     if job_row[rows.JOB_STATE] == rows.JOB_WAITING:
-        due_place.put(context, job_key, job_row)
+        due_entry.put(context, job_key, job_row)
     return JobChanged(command.job)
 
 
@@ -247,7 +250,7 @@ def fire_due_ticks(context: ApplyContext, job_key: bytes, job_row: bytes) -> byt
     for _ in range(FIRE_AT_ONCE):
         if job_row[rows.JOB_STATE] != rows.JOB_WAITING or not _is_due(context, job_key, job_row):
             break
-        due_place.remove(context, job_key, job_row)
+        due_entry.remove(context, job_key, job_row)
         fire_singly.fire_job(context, job_key)
         job_row = context.writer.get_all(context.tables.jobs, [job_key])[0]
     return job_row
@@ -311,10 +314,10 @@ def _change_profile(
     is_misplaced = not paces if is_paced else _jitter(before) != _jitter(profile)
     moves = not is_rescheduled and job_row[rows.JOB_STATE] == rows.JOB_WAITING and is_misplaced
     if moves:
-        due_place.remove(context, job_key, job_row)
+        due_entry.remove(context, job_key, job_row)
     context.writer.put(context.tables.jobs, job_key, changed)
     if moves:
-        due_place.put(context, job_key, changed)
+        due_entry.put(context, job_key, changed)
     if (
         not is_rescheduled
         and job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE
@@ -392,7 +395,7 @@ def _change_schedule(
         context.writer.put(context.tables.starved, new_schedule + job_key, b"")
         schedules.look_at_starved(context, context.catalog.schedule(new_schedule))
     elif not is_paused:
-        due_place.put(context, job_key, changed)
+        due_entry.put(context, job_key, changed)
     if is_paused:
         pause.remember_tick(context, job_key, changed, waits=state == rows.JOB_WAITING)
 
@@ -400,7 +403,7 @@ def _change_schedule(
 def _leave_schedule(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
     """Takes the job from wherever it waits for the next tick of its old schedule."""
     if job_row[rows.JOB_STATE] == rows.JOB_WAITING:
-        due_place.remove(context, job_key, job_row)
+        due_entry.remove(context, job_key, job_row)
     if job_row[rows.JOB_SCHEDULE] == rows.NO_SCHEDULE:
         return
     schedule = context.catalog.schedule(job_row[rows.JOB_SCHEDULE])

@@ -3,14 +3,15 @@
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import IdempotencyConflict, InvalidField, JobStateForbids, OverlapRefused, WorkflowNotFound
 from raftsched.model.limits import PAUSE_NOTE_MAX_LENGTH
-from raftsched.state.commands import pause, trigger, update, walks
+from raftsched.state.commands import pause, trigger, update, workflow_operations
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import WorkflowChanged
-from raftsched.state.rules.jobs import declarations, retired
+from raftsched.state.rules.jobs import declarations
 from raftsched.state.rules.occurrences import overlap
+from raftsched.state.rules.replacement import retired
 from raftsched.state.rules.requests import idempotency_keys
 from raftsched.store import id_columns, keys, rows
-from raftsched.store.jobs import declared_keys, namesakes
+from raftsched.store.jobs import declared_keys, predecessors
 from raftsched.store.jobs.declarations import draining, find_workflow, is_changing, workflow_size
 from raftsched.v1 import execution_pb2
 from raftsched.v1.apply_pb2 import RESOURCE_KIND_WORKFLOW
@@ -37,7 +38,7 @@ def apply_change_workflow(context: ApplyContext, command: command_pb2.ChangeWork
     earlier = [first for first in draining(context.writer, name) if first != workflow]
     if not command.workflow.name and command.action in (command_pb2.WALK_ACTION_PAUSE, command_pb2.WALK_ACTION_RESUME):
         # Pauses carry over to the successor, so its id reaches them too.
-        earlier = namesakes.of_workflow(context.writer, workflow)
+        earlier = predecessors.of_workflow(context.writer, workflow)
     if command.action == command_pb2.WALK_ACTION_DELETE:
         # A name alone is left of a one-off workflow that retention has removed.
         if command.workflow.name:
@@ -52,8 +53,10 @@ def apply_change_workflow(context: ApplyContext, command: command_pb2.ChangeWork
         if is_over and not earlier and command.action != command_pb2.WALK_ACTION_CANCEL:
             raise JobStateForbids("no step of the workflow is left to run", workflow_id=str(workflow))
     for first in earlier:
-        walks.begin(context, command.action, first, workflow_size(context.writer, first) or 0, command.note)
-    walks.begin(context, command.action, workflow, size, command.note)
+        workflow_operations.begin(
+            context, command.action, first, workflow_size(context.writer, first) or 0, command.note
+        )
+    workflow_operations.begin(context, command.action, workflow, size, command.note)
     return WorkflowChanged(workflow)
 
 

@@ -10,8 +10,8 @@ from itertools import accumulate, chain, islice
 import lmdb
 
 from raftsched.state.context import ApplyContext
-from raftsched.state.rules.firing import due
-from raftsched.state.rules.firing.due import CHUNK_GROWTH, FIRST_CHUNK, DueRow, Taken
+from raftsched.state.rules.due_index import due
+from raftsched.state.rules.due_index.due import CHUNK_GROWTH, FIRST_CHUNK, DueRow, Taken
 from raftsched.store import keys
 
 

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.state.commands import ensure, succession, update, walks
+from raftsched.state.commands import ensure, succession, update, workflow_operations
 from raftsched.state.commands.create import apply_create_jobs
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Ensured
@@ -39,5 +39,5 @@ def _retire(context: ApplyContext, declared: command_pb2.Declaration) -> int:
         else:
             succession.stop_one_off(context, declared, job_key, job_row)
     if jobs:
-        walks.begin(context, command_pb2.WALK_ACTION_DRAIN, declared.id, declared.count)
+        workflow_operations.begin(context, command_pb2.WALK_ACTION_DRAIN, declared.id, declared.count)
     return settled_ms

@@ -9,8 +9,9 @@ from raftsched.state.commands import fire
 from raftsched.state.context import ApplyContext, grouped
 from raftsched.state.earlier import due_order
 from raftsched.state.results import Fired
-from raftsched.state.rules.firing import due, fire_order
-from raftsched.state.rules.firing.due import Taken
+from raftsched.state.rules.due_index import due
+from raftsched.state.rules.due_index.due import Taken
+from raftsched.state.rules.firing import fire_order
 from raftsched.state.rules.firing.fire_batch import Batch, DueJobs
 from raftsched.store import rows
 

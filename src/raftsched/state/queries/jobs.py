@@ -12,8 +12,8 @@ from raftsched.state.queries.audit import holders_of
 from raftsched.store import keys, rows
 from raftsched.store.environment import View, level_of
 from raftsched.store.executions.table import ExecutionReader
-from raftsched.store.jobs import leaving, namesakes
 from raftsched.store.jobs import names as job_names
+from raftsched.store.jobs import predecessors, retirement_flags
 from raftsched.store.jobs.dependency_rows import WAIT_RECURRING, Wait
 from raftsched.store.jobs.etag import etag_of
 from raftsched.store.jobs.step_names import StepName, step_name
@@ -84,10 +84,10 @@ def jobs_of_name(view: View, namespace: str, name: str) -> set[int]:
     """The newest job that took this name, and the replaced and pruned jobs of the name that are still kept."""
     namespace = namespace or DEFAULT_NAME
     newest = int.from_bytes(job_names.current_job(view, namespace, name) or b"")
-    retired = (job for job in holders_of(view, namespace, name) if leaving.is_retired(view, keys.pack_id(job)))
-    steps = namesakes.kept_steps(view, newest, name) if level_of(view) >= levels.LEVEL_3 else ()
-    moved = namesakes.retired_steps(view, namespace, name)
-    return {newest, *retired, *steps, *moved, *namesakes.of_job(view, namespace, name, newest)} - {0}
+    retired = (job for job in holders_of(view, namespace, name) if retirement_flags.is_retired(view, keys.pack_id(job)))
+    steps = predecessors.kept_steps(view, newest, name) if level_of(view) >= levels.LEVEL_3 else ()
+    moved = predecessors.retired_steps(view, namespace, name)
+    return {newest, *retired, *steps, *moved, *predecessors.of_job(view, namespace, name, newest)} - {0}
 
 
 def derived_state(view: View, job_row: bytes) -> int:

@@ -7,7 +7,7 @@ import pytest
 from raftsched.client import Client, Explanation, JobSpec, Node, OverlapPolicy, WorkflowSpec
 from raftsched.internal.v1 import command_pb2
 from raftsched.state.results import Leased
-from raftsched.state.rules.graphs import work_list
+from raftsched.state.rules.dependencies import work_queue
 from tests.unit.api.apply.ensure_support import MINUTE, START, lease, outcomes, received, run_all
 from tests.unit.api.support import Api
 
@@ -167,7 +167,7 @@ async def test_a_run_that_ends_during_a_resume_lets_the_queue_of_its_heir_go_on(
     await outcomes(sdk, [WorkflowSpec("w", [Node("a", replace(minutely("a"), overlap_limit=1))])])
     await sdk.trigger("a")
     with monkeypatch.context() as patch:
-        patch.setattr(work_list, "MAX_STEPS", 0)
+        patch.setattr(work_queue, "MAX_STEPS", 0)
         resume = command_pb2.ChangeWorkflow(workflow={"id": 3}, action=command_pb2.WALK_ACTION_RESUME)
         api.core.apply(command_pb2.Command(change_workflow=resume))
         api.core.succeed(running)

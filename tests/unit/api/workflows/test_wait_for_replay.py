@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from raftsched.client import Client, DependencyRule, JobFailed, JobSpec, Node, WaitTimeout
-from raftsched.state.rules.graphs import work_list
+from raftsched.state.rules.dependencies import work_queue
 from tests.unit.api.apply.ensure_support import lease, run_all
 from tests.unit.api.support import Api
 
@@ -62,7 +62,7 @@ async def test_a_wait_goes_on_until_the_job_has_heard_of_the_success(
     await sdk.create_workflow([step("a"), step("b", "a"), step("c", "b"), step("d", "c")])
     run_all(api, 1, failing=["a"])
     await sdk.replay([1])
-    monkeypatch.setattr(work_list, "MAX_STEPS", 2)
+    monkeypatch.setattr(work_queue, "MAX_STEPS", 2)
     api.core.succeed(lease(api))
     api.core.machine.commit()
     assert (await sdk.get(4)).state == "UPSTREAM_FAILED"

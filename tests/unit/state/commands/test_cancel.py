@@ -3,7 +3,7 @@ import pytest
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import JobFinished, JobNotFound, JobRunning
 from raftsched.state.results import CancelNeedsWorker, JobCancelled
-from raftsched.state.rules.occurrences import unfinished
+from raftsched.state.rules.executions import unfinished
 from raftsched.store import keys, rows
 from raftsched.v1 import execution_pb2, job_pb2
 from tests.unit.state.support.machines import (

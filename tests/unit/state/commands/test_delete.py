@@ -175,7 +175,7 @@ def test_a_hundred_jobs_that_have_run_a_little_are_gone_soon(node: Node) -> None
 
 
 def test_what_runs_behind_a_long_history_is_revoked(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("raftsched.state.rules.occurrences.unfinished.MAX_EXECUTIONS", 2)
+    monkeypatch.setattr("raftsched.state.rules.executions.unfinished.MAX_EXECUTIONS", 2)
     session = node.open_session(ttl_ms=60 * MINUTE_MS)
     (job,) = node.create(every_ms=MINUTE_MS, overlap=ALLOW)
     node.fire()
@@ -194,7 +194,7 @@ def test_what_runs_behind_a_long_history_is_revoked(node: Node, monkeypatch: pyt
 
 
 def test_what_waits_behind_a_long_history_never_begins(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("raftsched.state.rules.occurrences.unfinished.MAX_EXECUTIONS", 2)
+    monkeypatch.setattr("raftsched.state.rules.executions.unfinished.MAX_EXECUTIONS", 2)
     monkeypatch.setattr(deleting, "STEP", 2)
     monkeypatch.setattr(deleting, "AT_ONCE", 2)
     (job,) = node.create(every_ms=MINUTE_MS, overlap=ALLOW, payloads=[b"p"])
@@ -213,7 +213,7 @@ def test_what_waits_behind_a_long_history_never_begins(node: Node, monkeypatch: 
 
 
 def test_several_that_wait_behind_a_long_history_leave_nothing(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("raftsched.state.rules.occurrences.unfinished.MAX_EXECUTIONS", 1)
+    monkeypatch.setattr("raftsched.state.rules.executions.unfinished.MAX_EXECUTIONS", 1)
     monkeypatch.setattr(deleting, "STEP", 1)
     monkeypatch.setattr(deleting, "AT_ONCE", 1)
     (job,) = node.create(due_ms=START_MS + MINUTE_MS)
@@ -229,7 +229,7 @@ def test_several_that_wait_behind_a_long_history_leave_nothing(node: Node, monke
 def test_a_finished_job_goes_though_a_retry_waits_behind_a_long_history(
     node: Node, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("raftsched.state.rules.occurrences.unfinished.MAX_EXECUTIONS", 1)
+    monkeypatch.setattr("raftsched.state.rules.executions.unfinished.MAX_EXECUTIONS", 1)
     session = node.open_session()
     first = node.run(session)
     node.fail(first.token, first.executions)
@@ -242,7 +242,7 @@ def test_a_finished_job_goes_though_a_retry_waits_behind_a_long_history(
 
 
 def test_what_still_runs_may_end_in_any_way(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("raftsched.state.rules.occurrences.unfinished.MAX_EXECUTIONS", 1)
+    monkeypatch.setattr("raftsched.state.rules.executions.unfinished.MAX_EXECUTIONS", 1)
     monkeypatch.setattr(deleting, "STEP", 1)
     monkeypatch.setattr(deleting, "AT_ONCE", 1)
     session = node.open_session(ttl_ms=60 * MINUTE_MS)

@@ -6,7 +6,7 @@ import pytest
 
 from raftsched.client import Client, JobSpec, Node
 from raftsched.internal.v1 import command_pb2
-from raftsched.state.rules.graphs import work_list
+from raftsched.state.rules.dependencies import work_queue
 from raftsched.store.jobs.declarations import graph_work
 from tests.unit.api.apply.ensure_support import MINUTE, lease, run_all
 from tests.unit.api.support import running_api
@@ -22,7 +22,7 @@ async def test_a_replay_starts_no_step(tmp_path: Path, monkeypatch: pytest.Monke
         await sdk.pause_workflow(1)
         assert (await sdk.get(2)).state == "UPSTREAM_FAILED"
         with monkeypatch.context() as patch:
-            patch.setattr(work_list, "MAX_STEPS", most_steps)
+            patch.setattr(work_queue, "MAX_STEPS", most_steps)
             api.core.apply(command_pb2.Command(set_level=command_pb2.SetLevel(level=3)))
             while any(graph_work(api.core.machine.view())):
                 await api.core.apply_nothing()

@@ -10,7 +10,7 @@ from raftsched.model.errors import InvalidField
 from raftsched.model.limits import BURST_MAX, CONCURRENCY_MAX
 from raftsched.state.commands import put_limit
 from raftsched.state.results import Done, Leased, LimitStored
-from raftsched.state.rules.occurrences import unfinished
+from raftsched.state.rules.executions import unfinished
 from raftsched.store import keys
 from raftsched.store.queues import lane_keys, limit_rows
 from raftsched.v1 import job_pb2, limit_pb2

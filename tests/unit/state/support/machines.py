@@ -12,7 +12,7 @@ from raftsched.model.suspicion import is_suspect
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.machine import Machine
 from raftsched.state.results import Effects, JobsCreated, Leased, Reclaimed, Rejected, Result, SessionOpened, Settled
-from raftsched.state.rules.firing import due
+from raftsched.state.rules.due_index import due
 from raftsched.state.scheduler.limits import _is_of_tenant, slots_of
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.environment import TABLE_NAMES, Store

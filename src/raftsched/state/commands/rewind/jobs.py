@@ -8,10 +8,10 @@ from raftsched.state.commands.rewind import history
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.catalog import Schedule
 from raftsched.state.memory.tick_versions import calendar_keys
-from raftsched.state.rules.firing import due_place
-from raftsched.state.rules.jobs.checks import name_holder
+from raftsched.state.rules.creation.checks import name_holder
+from raftsched.state.rules.due_index import due_entry
 from raftsched.store import keys, rows
-from raftsched.store.jobs import leaving
+from raftsched.store.jobs import retirement_flags
 from raftsched.store.jobs.dependency_rows import Kept
 
 # A job that was to run "now" has the time of the node that took it. Nodes' clocks are closer than this.
@@ -62,8 +62,8 @@ def _repair_one_off(context: ApplyContext, job_key: bytes, job_row: bytes) -> No
     moved = rows.changed_job(job_row, scheduled_for_ms=run_at_ms, created_ms=max(0, created_ms - excess_ms))
     context.writer.put(context.tables.jobs, job_key, moved)
     if job_row[rows.JOB_STATE] == rows.JOB_WAITING:
-        due_place.remove(context, job_key, job_row)
-        due_place.put(context, job_key, moved)
+        due_entry.remove(context, job_key, job_row)
+        due_entry.put(context, job_key, moved)
 
 
 def _repair_dependent(context: ApplyContext, job_key: bytes) -> None:
@@ -126,8 +126,8 @@ def _repair_stamps(context: ApplyContext, job_key: bytes, job_row: bytes) -> byt
 def _repair_backlog(context: ApplyContext, schedule: Schedule, job_key: bytes, job_row: bytes) -> None:
     """The job is behind even by the corrected clock, and keeps its tick."""
     if job_row[rows.JOB_STATE] == rows.JOB_WAITING and _extra(context, job_key, keys.EXTRA_PACED):
-        due_place.remove(context, job_key, job_row)
-        due_place.put(context, job_key, job_row)
+        due_entry.remove(context, job_key, job_row)
+        due_entry.put(context, job_key, job_row)
     if not schedule.every_ms and context.ticks.timetable(schedule).before(context.rewind.to_ms + 1) is None:
         # The table has begun anew, with other numbers.
         context.writer.delete(context.tables.extras, keys.extra(job_key, keys.EXTRA_TICK_NUMBER))
@@ -138,7 +138,7 @@ def _may_go_on(context: ApplyContext, schedule: Schedule, job_key: bytes, job_ro
     job, settings = rows.JobRow.unpack(job_row), context.catalog.profile(job_row[rows.JOB_PROFILE]).message
     return (
         not 0 < settings.max_runs <= _extra(context, job_key, keys.EXTRA_RUNS)
-        and not leaving.is_retired(context.writer, job_key)
+        and not retirement_flags.is_retired(context.writer, job_key)
         and not (job.name and name_holder(context, settings.namespace, job.name))
         and all(context.writer.get(context.tables.calendars, key) for key in calendar_keys(schedule))
     )
@@ -176,7 +176,7 @@ def _wait_after(context: ApplyContext, schedule: Schedule, job_key: bytes, job_r
     if state == rows.JOB_WAITING:
         if next_ms == tick_ms and not _extra(context, job_key, keys.EXTRA_PACED):
             return
-        due_place.remove(context, job_key, job_row)
+        due_entry.remove(context, job_key, job_row)
     if state != rows.JOB_PAUSED:
         state = rows.JOB_AWAITING_TICKS if next_ms is None else rows.JOB_WAITING
     job_row = rows.changed_job(job_row, state=state, scheduled_for_ms=next_ms or after_ms)
@@ -187,7 +187,7 @@ def _wait_after(context: ApplyContext, schedule: Schedule, job_key: bytes, job_r
     else:
         context.writer.delete(context.tables.starved, starved)
     if state == rows.JOB_WAITING:
-        due_place.put(context, job_key, job_row)
+        due_entry.put(context, job_key, job_row)
     elif state == rows.JOB_PAUSED:
         pause.remember_tick(context, job_key, job_row, waits=next_ms is not None)
 

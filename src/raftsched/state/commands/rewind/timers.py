@@ -6,7 +6,8 @@ Every function takes one row, and leaves it alone unless the span began in what 
 from dataclasses import replace
 
 from raftsched.state.context import ApplyContext
-from raftsched.state.rules.firing import backfill_steps, due
+from raftsched.state.rules.due_index import due
+from raftsched.state.rules.firing import backfill_steps
 from raftsched.state.scheduler.limits import slot_of_row
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.executions import dedup_rows

@@ -6,7 +6,7 @@ A success is not written here: the execution's own row tells of its newest attem
 from collections.abc import Sequence
 
 from raftsched.state.context import ApplyContext
-from raftsched.state.rules.records import tallies
+from raftsched.state.rules.metrics import event_counters
 from raftsched.store import keys, rows
 from raftsched.store.environment import Table
 from raftsched.store.executions import attempt_rows, columns, shared_attempts
@@ -30,7 +30,7 @@ def record(
 
     `outcome` is a value of raftsched.v1.AttemptOutcome. It replaces an earlier record of the same lease.
     """
-    tallies.attempt_ended(context, execution_row, outcome, started_ms, ended_ms)
+    event_counters.attempt_ended(context, execution_row, outcome, started_ms, ended_ms)
     session, token = keys.unpack_pair(execution_row[rows.EXECUTION_LEASE])
     attempt = attempt_rows.AttemptRow(
         number=rows.number_at(execution_row, rows.EXECUTION_ATTEMPT),
@@ -49,7 +49,7 @@ def record(
 
 def record_failed(context: ApplyContext, failed: Sequence[Group], outcome: int, error_class: str) -> None:
     """Like `record`, for executions of one lease as their failures have left them."""
-    tallies.attempts_ended(context, failed, outcome)
+    event_counters.attempts_ended(context, failed, outcome)
     session, _ = keys.unpack_pair(failed[0].state[columns.LEASE])
     common = attempt_rows.AttemptRow(0, outcome, 0, 0, 0, _worker(context, session), error_class, "")
     shared, names = [], rows.pack_text(common.worker) + rows.pack_text(error_class)

@@ -13,9 +13,9 @@ from raftsched.model.handler_sets import HANDLER_MISSING_CLASS
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.ended_executions import EndedExecutions
-from raftsched.state.rules.executions import attempts, endings, failures, lease_blocks, run_times
+from raftsched.state.rules.due_index import due
+from raftsched.state.rules.executions import attempts, completions, failures, lease_blocks, run_times
 from raftsched.state.rules.executions.transitions import BURY, FAIL
-from raftsched.state.rules.firing import due
 from raftsched.state.scheduler.queue_meters import Flow
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.executions import columns, groups
@@ -145,4 +145,4 @@ def _write(context: ApplyContext, failed: Sequence[Group], classes: Sequence[str
     for one in dead:
         failures.list_dead_letter(context, context.catalog.profile(*one.profile_keys()).namespace, one.first)
     if dead:
-        endings.ended(context, EndedExecutions(dead), ExecutionState.DEAD_LETTER)
+        completions.ended(context, EndedExecutions(dead), ExecutionState.DEAD_LETTER)

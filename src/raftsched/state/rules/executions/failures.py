@@ -9,11 +9,11 @@ from raftsched.model.retry import RUN_TIMEOUT_CLASS, backoff_ms, is_retryable
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.catalog import Profile
-from raftsched.state.rules.executions import attempts, endings, run_times
+from raftsched.state.rules.due_index import due
+from raftsched.state.rules.executions import attempts, completions, run_times
 from raftsched.state.rules.executions.revoke import end_as_revoked
 from raftsched.state.rules.executions.transitions import BURY, FAIL, LOSE, SNOOZE
-from raftsched.state.rules.firing import due
-from raftsched.state.rules.records import census
+from raftsched.state.rules.metrics import stored_counts
 from raftsched.state.scheduler.queue_meters import Flow
 from raftsched.store import keys, rows
 from raftsched.v1 import execution_pb2
@@ -290,10 +290,10 @@ def _bury(
     )
     context.executions.put(execution_key, execution_row)
     list_dead_letter(context, namespace, keys.unpack_id(execution_key))
-    endings.one_ended(context, execution_key, execution_row, ExecutionState.DEAD_LETTER)
+    completions.one_ended(context, execution_key, execution_row, ExecutionState.DEAD_LETTER)
 
 
 def list_dead_letter(context: ApplyContext, namespace: int, execution: int) -> None:
     entry = keys.dead_letter(namespace, context.now_ms, execution)
     context.writer.put(context.tables.dead_letters, entry, b"")
-    census.count_dead_letter(context, entry, 1)
+    stored_counts.count_dead_letter(context, entry, 1)

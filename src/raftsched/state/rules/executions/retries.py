@@ -4,8 +4,8 @@ from collections.abc import Sequence
 
 from raftsched.model.errors import ImpossibleState
 from raftsched.state.context import ApplyContext
+from raftsched.state.rules.due_index import due
 from raftsched.state.rules.executions.transitions import RETRY
-from raftsched.state.rules.firing import due
 from raftsched.store import keys, rows
 from raftsched.store.executions import groups
 

@@ -4,7 +4,7 @@ from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.ended_executions import EndedExecutions
 from raftsched.state.results import LeaseEnded
-from raftsched.state.rules.executions import endings, lease_blocks, retries
+from raftsched.state.rules.executions import completions, lease_blocks, retries
 from raftsched.state.rules.executions.transitions import RETRY, REVOKE
 from raftsched.store import keys, rows
 
@@ -55,4 +55,6 @@ def end_as_revoked(
     status = REVOKE[execution_row[_STATUS]]
     value = rows.changed_execution(execution_row, status=status, ended_ms=ended_ms, changed_ms=0, error=error or None)
     context.executions.put(execution_key, value)
-    endings.ended(context, EndedExecutions.one(execution_key, value, is_skipped=is_skipped), ExecutionState.CANCELLED)
+    completions.ended(
+        context, EndedExecutions.one(execution_key, value, is_skipped=is_skipped), ExecutionState.CANCELLED
+    )

@@ -5,10 +5,10 @@ from dataclasses import replace
 from raftsched.model import levels
 from raftsched.model.limits import JITTER_MAX_MS
 from raftsched.state.context import ApplyContext
+from raftsched.state.rules.dependencies import suppression, workflows
 from raftsched.state.rules.firing.backfills import chunks, end, pass_over, pass_over_until
-from raftsched.state.rules.graphs import holds, workflows
 from raftsched.state.rules.jobs import completed_pause
-from raftsched.state.rules.occurrences import heirs, overlap
+from raftsched.state.rules.occurrences import overlap, predecessor_runs
 from raftsched.store import keys, rows
 from raftsched.store.jobs import declared_keys
 from raftsched.store.jobs.backfill_rows import BackfillRow, backfill_key, ticks_key
@@ -91,7 +91,7 @@ def _fire(context: ApplyContext, number: int, backfill: BackfillRow, job_key: by
 
 def _must_wait(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
     """While the job is paused, or its overlap policy or that of its successor would skip, queue or replace anything."""
-    holders = [(job_key, job_row), *heirs.present(context, job_key)]
+    holders = [(job_key, job_row), *predecessor_runs.present(context, job_key)]
     return _is_paused(context, job_key, job_row) or any(overlap.would_interfere(context, *one) for one in holders)
 
 
@@ -102,9 +102,9 @@ def _is_paused(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
         return job_row[rows.JOB_STATE] == rows.JOB_PAUSED
     if completed_pause.is_paused(context, job_key):
         return True
-    if any(row[rows.JOB_STATE] in rows.PAUSED_STATES for _, row in heirs.present(context, job_key)):
+    if any(row[rows.JOB_STATE] in rows.PAUSED_STATES for _, row in predecessor_runs.present(context, job_key)):
         return True
-    workflow = holds.workflow_of(context, job_key)
+    workflow = suppression.workflow_of(context, job_key)
     named = get_declaration(writer, declared_keys.workflow_name(workflow))
     declared = get_declaration(writer, declared_keys.key_of(named)) if named is not None else None
     return workflows.has_only_paused_steps(context, declared.id if declared is not None else workflow)

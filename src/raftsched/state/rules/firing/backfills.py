@@ -3,7 +3,8 @@
 from dataclasses import replace
 
 from raftsched.state.context import ApplyContext
-from raftsched.state.rules.jobs import completed_pause, retired
+from raftsched.state.rules.jobs import completed_pause
+from raftsched.state.rules.replacement import retired
 from raftsched.store import id_columns, keys
 from raftsched.store.jobs.backfill_rows import (
     BackfillRow,

@@ -5,11 +5,10 @@ from collections.abc import Iterable
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.catalog import Profile
 from raftsched.state.memory.ticks import Timetable
+from raftsched.state.rules.due_index import due_entry
 from raftsched.state.rules.executions.revoke import leave_ready
-from raftsched.state.rules.firing import due_place
-from raftsched.state.rules.firing.spawn import spawn
-from raftsched.state.rules.jobs import completion
-from raftsched.state.rules.occurrences import catch_up, overlap, ran_ahead, skipped, start_deadline
+from raftsched.state.rules.occurrences import catch_up, completion, overlap, ran_ahead, skipped, start_deadline
+from raftsched.state.rules.occurrences.spawn import spawn
 from raftsched.state.rules.row_budget import Budget
 from raftsched.store import keys, rows
 from raftsched.v1 import execution_pb2
@@ -159,7 +158,7 @@ def _wait(
         context.writer.put(context.tables.extras, paced, keys.pack_id(now_ms + interval_ms))
     job_row = rows.changed_job(job_row, state=rows.JOB_WAITING, scheduled_for_ms=next_ms)
     context.writer.put(context.tables.jobs, job_key, job_row)
-    due_place.put(context, job_key, job_row)
+    due_entry.put(context, job_key, job_row)
     if catch_up.is_missed(due_ms, now_ms):
         catch_up.keep_ticks(context, job_key, job_row)
     else:

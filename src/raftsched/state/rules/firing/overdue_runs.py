@@ -1,7 +1,8 @@
 """Turns a job's overdue occurrences into executions, so that a command can treat them like those that had fired."""
 
 from raftsched.state.context import ApplyContext
-from raftsched.state.rules.firing import due_place, fire_singly
+from raftsched.state.rules.due_index import due_entry
+from raftsched.state.rules.firing import fire_singly
 from raftsched.store import keys, rows
 from raftsched.v1 import execution_pb2
 
@@ -22,9 +23,9 @@ def fire(context: ApplyContext, job_key: bytes, due_ms: int, *, after_execution:
     for _ in range(AT_ONCE):
         if job_row[rows.JOB_STATE] != rows.JOB_WAITING:
             break
-        if keys.due_ms_of(due_place.key_of(context, job_key, job_row)) > min(due_ms, context.now_ms):
+        if keys.due_ms_of(due_entry.key_of(context, job_key, job_row)) > min(due_ms, context.now_ms):
             break
-        due_place.remove(context, job_key, job_row)
+        due_entry.remove(context, job_key, job_row)
         fire_singly.fire_job(context, job_key)
         (job_row,) = context.writer.get_all(context.tables.jobs, [job_key])
     found, execution = [], rows.number_at(job_row, rows.JOB_LAST_EXECUTION)

@@ -5,8 +5,9 @@ From level 3 on. fire_singly.py is the reference, and gets all other such jobs.
 
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.catalog import Profile
+from raftsched.state.rules.executions import unfinished
 from raftsched.state.rules.firing.fire_batch import Batch, DueJobs
-from raftsched.state.rules.occurrences import overlap_queue, start_deadline, unfinished
+from raftsched.state.rules.occurrences import overlap_queue, start_deadline
 from raftsched.store import keys, rows
 
 # The cause in the row of an occurrence of the schedule.

@@ -9,7 +9,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.state.context import ApplyContext
 from raftsched.store import id_columns, keys, rows
-from raftsched.store.jobs import declared_keys, namesakes
+from raftsched.store.jobs import declared_keys, predecessors
 from raftsched.store.jobs.declarations import get_declaration, with_prefix
 from raftsched.v1 import apply_pb2
 
@@ -109,7 +109,7 @@ def earlier_jobs(context: ApplyContext, job_key: bytes, job_row: bytes) -> dict[
     if job_row[rows.JOB_NAME_BYTES] == rows.NO_NAME:
         return {}
     namespace = context.catalog.profile(job_row[rows.JOB_PROFILE]).message.namespace
-    found = namesakes.of_job(context.writer, namespace, rows.job_name(job_row), keys.unpack_id(job_key))
+    found = predecessors.of_job(context.writer, namespace, rows.job_name(job_row), keys.unpack_id(job_key))
     return dict(sorted(context.writer.get_many(context.tables.jobs, [*map(keys.pack_id, found)]), reverse=True))
 
 

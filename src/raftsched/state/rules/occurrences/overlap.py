@@ -10,12 +10,12 @@ from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.catalog import Profile
 from raftsched.state.memory.ended_executions import EndedExecutions
-from raftsched.state.rules.executions import payload_types
+from raftsched.state.rules.executions import payload_types, unfinished
 from raftsched.state.rules.executions.revoke import revoke
 from raftsched.state.rules.executions.transitions import IS_TERMINAL
-from raftsched.state.rules.firing.spawn import spawn
 from raftsched.state.rules.jobs import completed_pause
-from raftsched.state.rules.occurrences import heirs, overlap_queue, skipped, start_deadline, unfinished
+from raftsched.state.rules.occurrences import overlap_queue, predecessor_runs, skipped, start_deadline
+from raftsched.state.rules.occurrences.spawn import spawn
 from raftsched.store import keys, rows
 from raftsched.store.jobs.dependency_rows import Work, WorkKind
 from raftsched.v1 import execution_pb2, job_pb2, worker_pb2
@@ -81,7 +81,7 @@ def start(
 def is_refused(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
     """Whether an occurrence that came now would be skipped, since others of the job are not finished or wait."""
     settings = context.catalog.profile(job_row[rows.JOB_PROFILE])
-    inherited = len(heirs.inherited(context, job_key))
+    inherited = len(predecessor_runs.inherited(context, job_key))
     if settings.overlap == _SKIP:
         return inherited > 0 or job_key in context.tracked or _is_unfinished(context, job_row[rows.JOB_LAST_EXECUTION])
     if settings.overlap == _ALLOW and settings.overlap_limit:
@@ -202,12 +202,12 @@ def follow_ends(context: ApplyContext, ended: EndedExecutions, _status: Executio
 
 def _must_wait(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
     """A job's pause holds the queues of its predecessors too, and these go on first."""
-    earlier = heirs.earlier_holders(context, job_key) if job_row[rows.JOB_STATE] == rows.JOB_PAUSED else []
+    earlier = predecessor_runs.earlier_holders(context, job_key) if job_row[rows.JOB_STATE] == rows.JOB_PAUSED else []
     return _is_busy(context, job_key) or any(overlap_queue.holds(context, key, 1) for key in (job_key, *dict(earlier)))
 
 
 def _is_busy(context: ApplyContext, job_key: bytes) -> bool:
-    return bool(unfinished.of_job(context, job_key, 1) or heirs.inherited(context, job_key))
+    return bool(unfinished.of_job(context, job_key, 1) or predecessor_runs.inherited(context, job_key))
 
 
 def _is_unfinished(context: ApplyContext, execution_key: bytes) -> bool:
@@ -220,10 +220,10 @@ def _is_unfinished(context: ApplyContext, execution_key: bytes) -> bool:
 def _replace(context: ApplyContext, job_key: bytes) -> bool:
     """Cancels the unfinished executions of the job and its predecessors; returns whether there were any."""
     # First of all, or the end of a predecessor's execution would start its next occurrence.
-    for earlier in heirs.earlier_holders(context, job_key):
+    for earlier in predecessor_runs.earlier_holders(context, job_key):
         drop_waiting(context, *earlier, execution_pb2.SKIP_REASON_OVERLAP)
     execution_keys = unfinished.of_job(context, job_key, REPLACE_AT_ONCE)
-    execution_keys += [execution_key for execution_key, _ in heirs.inherited(context, job_key)]
+    execution_keys += [execution_key for execution_key, _ in predecessor_runs.inherited(context, job_key)]
     for execution_key in execution_keys:
         execution_row = context.executions.get_all([execution_key])[0]
         revoke(context, execution_key, execution_row, worker_pb2.CANCEL_REASON_REPLACED)

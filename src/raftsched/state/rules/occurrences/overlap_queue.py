@@ -3,7 +3,8 @@
 from dataclasses import dataclass
 
 from raftsched.state.context import ApplyContext
-from raftsched.state.rules.jobs import completed_pause, retired
+from raftsched.state.rules.jobs import completed_pause
+from raftsched.state.rules.replacement import retired
 from raftsched.store import keys, rows
 from raftsched.store.writer import has_at_least
 

@@ -3,7 +3,7 @@
 from raftsched.model import levels
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.ticks import Timetable
-from raftsched.state.rules.records import tallies
+from raftsched.state.rules.metrics import event_counters
 from raftsched.store import keys, rows
 from raftsched.v1 import execution_pb2
 
@@ -11,7 +11,7 @@ from raftsched.v1 import execution_pb2
 def announce(context: ApplyContext, job_key: bytes, reason: int, count: int = 1) -> None:
     """Tells the change feed and the metrics of skipped occurrences."""
     context.feed.skipped(job_key, reason)
-    tallies.skipped(context, job_key, reason, count)
+    event_counters.skipped(context, job_key, reason, count)
 
 
 def record(

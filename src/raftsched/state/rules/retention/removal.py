@@ -5,10 +5,11 @@ from collections.abc import Mapping, Sequence
 import lmdb
 
 from raftsched.state.context import ApplyContext
+from raftsched.state.rules import traces
+from raftsched.state.rules.dependencies import work_queue
 from raftsched.state.rules.firing import backfills
-from raftsched.state.rules.graphs import work_list
-from raftsched.state.rules.jobs import declarations, retired
-from raftsched.state.rules.records import traces
+from raftsched.state.rules.jobs import declarations
+from raftsched.state.rules.replacement import retired
 from raftsched.store import keys, rows
 from raftsched.store.executions import shared_attempts
 from raftsched.store.jobs import names as job_names
@@ -88,7 +89,7 @@ def remove_closed_jobs(context: ApplyContext, jobs: Mapping[bytes, bytes], last_
     for job_key in sorted(context.cancelling.intersection(job_keys)):
         forget_cancelling(context, job_key)
     for job_key in job_keys:
-        work_list.removed(context, job_key)
+        work_queue.removed(context, job_key)
 
 
 def forget_cancelling(context: ApplyContext, job_key: bytes) -> None:

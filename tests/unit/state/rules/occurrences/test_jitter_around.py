@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import InvalidField
 from raftsched.state.memory.ticks import EXTEND_BEFORE_MS
-from raftsched.state.rules.occurrences import ticks_had
+from raftsched.state.rules.occurrences import processed_ticks
 from raftsched.store import keys, rows
 from raftsched.v1 import execution_pb2, job_pb2
 from tests.unit.state.support.firing_paths import on_both_paths, on_usual_path
@@ -201,7 +201,7 @@ def test_the_new_schedule_goes_on_after_what_has_run_early(
 def test_what_has_run_early_is_known_however_much_ran_beside_it_since(
     node: Node, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(ticks_had, "_MAX_EXECUTIONS", 1)
+    monkeypatch.setattr(processed_ticks, "_MAX_EXECUTIONS", 1)
     job = early_job(node)
     run_until(node, minute(8))
     node.do(command_pb2.TriggerJob(job=job))

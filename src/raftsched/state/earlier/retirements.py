@@ -1,0 +1,37 @@
+"""Gives their names to the drains that level 2 has begun, so that commands by name reach these jobs at level 3."""
+
+from raftsched.internal.v1 import command_pb2
+from raftsched.state.context import ApplyContext
+from raftsched.state.rules.replacement import retired
+from raftsched.store import id_columns, keys, rows
+from raftsched.store.jobs import declared_keys, retirement_flags
+from raftsched.store.jobs.declarations import get_declaration, with_prefix
+from raftsched.v1.apply_pb2 import RESOURCE_KIND_JOB
+
+
+def begin_level(context: ApplyContext) -> None:
+    """Call when the cluster reaches level 3. Only the deployments whose old runs are under way have a drain."""
+    writer, table = context.writer, context.tables.declared
+    for walk_key, value in list(with_prefix(writer, table, declared_keys.WALKS)):
+        walk = command_pb2.Walk.FromString(value)
+        if walk.action != command_pb2.WALK_ACTION_DRAIN:
+            continue
+        if (named := get_declaration(writer, declared_keys.workflow_name(walk.first))) is not None:
+            walk.declaration = declared_keys.key_of(named)
+            _retire_steps(context, walk)
+        elif (job_row := writer.get(context.tables.jobs, keys.pack_id(walk.first))) is not None:
+            namespace = context.catalog.profile(job_row[rows.JOB_PROFILE]).message.namespace
+            walk.declaration = declared_keys.declaration(RESOURCE_KIND_JOB, namespace, rows.JobRow.unpack(job_row).name)
+        else:
+            continue
+        writer.put(table, walk_key, walk.SerializeToString(deterministic=True))
+        writer.put(table, declared_keys.DRAINING + walk.declaration + keys.pack_id(walk.first), b"")
+
+
+def _retire_steps(context: ApplyContext, walk: command_pb2.Walk) -> None:
+    """The marks keep a resume by name from starting a root that the deployment has stopped."""
+    writer, is_pruned = context.writer, get_declaration(context.writer, walk.declaration) is None
+    if is_pruned:
+        writer.put(context.tables.declared, declared_keys.pruned(walk.declaration), keys.pack_id(walk.first))
+    for job_key, _ in writer.get_many(context.tables.jobs, id_columns.pack_id_range(walk.first, walk.count)):
+        retired.mark(context, job_key, retirement_flags.PRUNED if is_pruned else retirement_flags.REPLACED)

@@ -1,0 +1,220 @@
+"""Writes the audit trail, in the entry of each change, and removes its oldest records.
+
+The proposer describes a call in Command.audit. A described command is recorded if it writes any row, so refusals and
+repetitions leave no record. The creation of jobs costs one row, however many they are.
+"""
+
+from collections.abc import Callable, Iterable, Sequence, Set
+from typing import Any
+
+from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
+from raftsched.model.errors import WorkflowNotFound
+from raftsched.state.context import ApplyContext, check_column
+from raftsched.state.results import BulkActionCreated, Result
+from raftsched.state.rules.jobs import bulk_actions, declarations
+from raftsched.store import id_columns, keys, rows
+from raftsched.store.environment import Table
+from raftsched.store.jobs import declared_keys, predecessors
+from raftsched.store.jobs.backfill_rows import BackfillRow, backfill_key
+from raftsched.store.jobs.declarations import find_workflow, get_declaration, with_prefix, workflow_size
+from raftsched.store.records import audit_rows
+from raftsched.v1 import audit_pb2
+
+_SECTION_SUBJECTS = 200
+_PASSING_NAMES = ("job.create", "job.replace", "job.prune", "job.cancel", "job.delete")
+_ON_WORKFLOWS = (command_pb2.ChangeWorkflow, command_pb2.TriggerWorkflow)
+# These verbs reach the earlier holders of a name, even if the call gives the id of its present holder.
+_REACHING_BACK = (".pause", ".resume", ".prune")
+
+
+def apply_recorded(
+    command: command_pb2.Command, apply: Callable[[ApplyContext, Any], Result], context: ApplyContext, operation: Any
+) -> Result:
+    """Applies the command's operation, and records it under the command's token."""
+    record = command.audit
+    is_create = isinstance(operation, command_pb2.CreateJobs | command_pb2.CreateEach)
+    jobs = () if is_create else _jobs_of(context, operation)
+    namespaces = namespaces_of(context, jobs)
+    earlier = _earlier_holders(context, record.action, operation, jobs)
+    _name_subject(context, record, operation, jobs)
+    written, newest_job = context.writer.written_rows, context.state.jobs
+    result = apply(context, operation)
+    if context.writer.written_rows == written:
+        return result
+    if isinstance(result, BulkActionCreated):
+        record.name = str(result.action)
+    created = context.state.jobs - newest_job
+    if jobs or created:
+        record.job_id, record.job_count = jobs[0] if jobs else newest_job + 1, len(jobs) + created
+    if not (is_create and record.namespace):
+        namespaces |= namespaces_of(context, range(newest_job + 1, context.state.jobs + 1))
+    shared = _place(context, record, operation, namespaces)
+    if is_create and not command.create_jobs.schedules:
+        _put(context, context.tables.audit_creates, context.token, record, created)
+        _link(context, keys.pack_id(context.token), shared)
+        return result
+    subjects = [audit_rows.job_subject(job) for job in (*jobs, *earlier)]
+    if command.request and not created and not command.HasField("once"):
+        # Without a request_id, the second copy of a proposal may write the same rows again.
+        subjects.append(audit_rows.proposal_subject(command.request))
+        if _first_link(context, subjects[-1]) is not None:
+            return result
+    _put(context, context.tables.audit, context.token, record, created)
+    _link(context, keys.pack_id(context.token), subjects)
+    _link(context, keys.pack_id(context.token), shared)
+    if context.level >= levels.LEVEL_3 and record.name and record.action in _PASSING_NAMES:
+        _link(context, keys.pack_id(context.token), [audit_rows.name_subject(record.namespace, record.name)])
+    return result
+
+
+def add(context: ApplyContext, record_id: int, record: audit_pb2.AuditRecord) -> None:
+    """Records a change that Raft has made."""
+    _put(context, context.tables.audit, record_id, record, 0)
+
+
+def link_jobs(context: ApplyContext, record_id: int, jobs: Iterable[int], namespaces: Set[str]) -> None:
+    """Lists an earlier record for more jobs and their namespaces, unless retention has removed it."""
+    record_key, table = keys.pack_id(record_id), context.tables.audit_links
+    if (row := context.writer.get(context.tables.audit, record_key)) is None:
+        return
+    others = sorted(namespaces - {audit_rows.unpack(record_key, row).namespace})
+    for subjects in (map(audit_rows.job_subject, sorted(set(jobs))), map(audit_rows.namespace_subject, others)):
+        _link(context, record_key, [one for one in subjects if context.writer.get(table, one + record_key) is None])
+
+
+def namespaces_of(context: ApplyContext, jobs: Iterable[int]) -> set[str]:
+    """The namespaces of the jobs that exist. Records follow them from level 3 on, so the set is empty before."""
+    if context.level < levels.LEVEL_3:
+        return set()
+    found = context.writer.get_many(context.tables.jobs, [keys.pack_id(job) for job in jobs])
+    profiles = {job_row[rows.JOB_PROFILE] for _, job_row in found}
+    return {context.catalog.profile(profile).message.namespace for profile in profiles}
+
+
+def jobs_of_executions(context: ApplyContext, execution_keys: Sequence[bytes]) -> list[int]:
+    """The jobs of the executions that exist, ascending."""
+    found = context.executions.get_many(execution_keys)
+    return sorted({keys.unpack_id(execution_row[rows.EXECUTION_JOB]) for _, execution_row in found})
+
+
+def _jobs_of(context: ApplyContext, operation: Any) -> Sequence[int]:
+    """The existing jobs that an operation is about."""
+    match operation:
+        case command_pb2.CancelExecution() | command_pb2.RetryNow(job=0):
+            return jobs_of_executions(context, [keys.pack_id(operation.execution)])
+        case command_pb2.ReplayDeadLetters() | command_pb2.DiscardDeadLetters():
+            check_column(operation.executions, "execution_ids")
+            return jobs_of_executions(context, id_columns.split_ids(operation.executions))
+        case command_pb2.ChangeWorkflow() | command_pb2.TriggerWorkflow():
+            try:
+                first = find_workflow(context.writer, operation.workflow)
+            except WorkflowNotFound:
+                # The command itself tells a repetition from a mistake.
+                return []
+            return range(first, first + (workflow_size(context.writer, first) or 0))
+        case command_pb2.Ensure():
+            first, count = operation.declaration.id, operation.declaration.count
+            return [one.job for one in operation.updates] or range(first, min(first + count, context.state.jobs + 1))
+        case command_pb2.CancelBackfill():
+            value = context.writer.get(context.tables.backfills, backfill_key(operation.backfill))
+            return [BackfillRow.unpack(value).job] if value is not None else []
+    job = getattr(operation, "job", None)
+    return [job] if job and isinstance(job, int) else []
+
+
+def _earlier_holders(context: ApplyContext, action: str, operation: Any, jobs: Sequence[int]) -> list[int]:
+    """The replaced and pruned jobs that an operation reaches through the name of its own jobs."""
+    if not jobs or context.level < levels.LEVEL_3:
+        return []
+    writer, is_change = context.writer, isinstance(operation, command_pb2.ChangeWorkflow)
+    by_name = operation.workflow.name if is_change else getattr(operation, "by_name", False)
+    if not (by_name or action.endswith(_REACHING_BACK)):
+        return []
+    if is_change or action == "workflow.prune":
+        workflows = predecessors.of_workflow(writer, jobs[0])
+        return [job for first in workflows for job in range(first, first + (workflow_size(writer, first) or 0))]
+    job_key = keys.pack_id(jobs[0])
+    job_row = writer.get(context.tables.jobs, job_key)
+    named = declarations.earlier_jobs(context, job_key, job_row) if job_row is not None else {}
+    return sorted({*map(keys.unpack_id, named), *predecessors.of_step(writer, jobs[0])})
+
+
+def _name_subject(context: ApplyContext, record: audit_pb2.AuditRecord, operation: Any, jobs: Sequence[int]) -> None:
+    """Adds the name of a job or a workflow that the call gave by its id."""
+    if record.name or not jobs:
+        return
+    is_workflow = context.level >= levels.LEVEL_3 and isinstance(operation, _ON_WORKFLOWS)
+    if is_workflow and (named := get_declaration(context.writer, declared_keys.workflow_name(jobs[0]))):
+        record.name, record.namespace = named.name, named.namespace
+    elif len(jobs) == 1 and (job_row := context.writer.get(context.tables.jobs, keys.pack_id(jobs[0]))):
+        record.name = rows.JobRow.unpack(job_row).name
+        record.namespace = context.catalog.profile(job_row[rows.JOB_PROFILE]).message.namespace
+
+
+def _place(context: ApplyContext, record: audit_pb2.AuditRecord, operation: Any, namespaces: Set[str]) -> list[bytes]:
+    """Gives the record its namespace, if it has just one. Returns the subjects of its other namespaces."""
+    if context.level >= levels.LEVEL_3 and isinstance(operation, command_pb2.CancelBulkAction):
+        stored = bulk_actions.get_action(context.writer, operation.action)
+        action = bulk_actions.whole(stored)
+        record.namespace = action.jobs.namespace or action.executions.namespace
+        prefix = audit_rows.sections_of(keys.pack_id(stored.record)) + audit_rows.NAMESPACE_SUBJECTS
+        sections = b"".join(section for _, section in with_prefix(context.writer, context.tables.audit_links, prefix))
+        return list(id_columns.split(sections, audit_rows.SUBJECT_BYTES))
+    if len(namespaces) == 1 and not record.namespace:
+        (record.namespace,) = namespaces
+    return [audit_rows.namespace_subject(one) for one in sorted(namespaces - {record.namespace})]
+
+
+def _put(context: ApplyContext, table: Table, record_id: int, record: audit_pb2.AuditRecord, created: int) -> None:
+    head = audit_rows.Head(context.rewind.epoch, context.now_ms, context.state.jobs, created)
+    context.writer.put(table, keys.pack_id(record_id), audit_rows.pack(head, record))
+
+
+def _link(context: ApplyContext, record_key: bytes, subjects: Sequence[bytes]) -> None:
+    table = context.tables.audit_links
+    for start in range(0, len(subjects), _SECTION_SUBJECTS):
+        section = subjects[start : start + _SECTION_SUBJECTS]
+        context.writer.put_same(table, [subject + record_key for subject in section], b"")
+        context.writer.put(table, audit_rows.sections_of(record_key) + section[0], b"".join(section))
+
+
+def _first_link(context: ApplyContext, prefix: bytes) -> tuple[bytes, bytes] | None:
+    cursor = context.writer.cursor(context.tables.audit_links)
+    return cursor.item() if cursor.set_range(prefix) and cursor.key().startswith(prefix) else None
+
+
+# --- retention ---
+
+
+def has_old(context: ApplyContext, age_ms: int, most: int) -> bool:
+    """Whether `forget_old` would remove something."""
+    return any(_expired(context, table, age_ms, most) for table in (context.tables.audit, context.tables.audit_creates))
+
+
+def forget_old(context: ApplyContext, age_ms: int, most: int, limit: int) -> int:
+    """Removes about `limit` rows of records that are too old or too many; returns their number. A bound of 0 is off."""
+    removed = 0
+    for table in (context.tables.audit, context.tables.audit_creates):
+        while removed < limit and (record_key := _expired(context, table, age_ms, most)):
+            if section := _first_link(context, audit_rows.sections_of(record_key)):
+                section_key, subjects = section
+                links = [subject + record_key for subject in id_columns.split(subjects, audit_rows.SUBJECT_BYTES)]
+                context.writer.delete_many(context.tables.audit_links, [*links, section_key])
+                removed += len(links)
+            else:
+                context.writer.delete(table, record_key)
+                removed += 1
+    return removed
+
+
+def _expired(context: ApplyContext, table: Table, age_ms: int, most: int) -> bytes | None:
+    """The key of the table's oldest record, if that may go."""
+    cursor = context.writer.cursor(table)
+    if not cursor.first():
+        return None
+    head = audit_rows.head_of(cursor.value())
+    # A record from a clock that ran ahead is at least as old as the rewind.
+    time_ms = head.time_ms if head.epoch == context.rewind.epoch else min(head.time_ms, context.rewind.to_ms)
+    is_over = 0 < age_ms <= context.now_ms - time_ms or 0 < most < context.writer.entries(table)
+    return cursor.key() if is_over else None

@@ -1,0 +1,209 @@
+"""Checks of the jobs, profiles, schedules and ticks that a command carries. Nothing here writes."""
+
+import math
+from collections.abc import Callable, Container, Iterable, Sequence
+from functools import lru_cache
+from itertools import compress
+
+from google.protobuf.message import DecodeError
+
+from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels, limits
+from raftsched.model.errors import InvalidField, NameTaken
+from raftsched.state.context import ApplyContext
+from raftsched.state.rules.creation.columns import JobColumns
+from raftsched.state.rules.executions.transitions import IS_TERMINAL
+from raftsched.state.rules.occurrences import calendars
+from raftsched.store import keys, rows
+from raftsched.store.jobs import names as job_names
+from raftsched.store.jobs import retirement_flags
+from raftsched.v1 import job_pb2
+
+# Room above the latest time for jitter, so that no due time is out of range.
+MAX_DUE_MS = keys.MAX_MS - limits.YEAR_MS
+_POLICIES = {
+    "overlap": tuple(job_pb2.OverlapPolicy.values())[1:],
+    "catch_up": tuple(job_pb2.CatchUpPolicy.values())[1:],
+}
+
+Profiles = Sequence[command_pb2.Profile]
+_Names = dict[job_names.Name, int]
+
+
+def check_profiles(command: command_pb2.CreateJobs) -> Profiles:
+    """Each profile without its tenant and concurrency key, shared with others who ask for it. Raises InvalidField."""
+    valid: list[command_pb2.Profile] = []
+    try:
+        for data in command.profiles:
+            valid.append(_valid_profile(data))
+    except InvalidField as error:
+        error.field = f"profiles[{len(valid)}]{error.field}"
+        raise
+    return valid
+
+
+# A few distinct values keep coming, and checking one costs as much as creating a job.
+@lru_cache(maxsize=32_768)
+def _valid_profile(data: bytes) -> command_pb2.Profile:
+    """Raises InvalidField, its field empty or with a dot before it."""
+    try:
+        profile = command_pb2.Profile.FromString(data)
+    except DecodeError:
+        raise InvalidField("cannot be read", field="") from None
+    tenant, key = profile.tenant, profile.concurrency_key
+    profile.tenant = profile.concurrency_key = ""
+    common = _valid_common(profile.SerializeToString())
+    if len(tenant.encode()) > keys.MAX_INTERNED_BYTES:
+        raise InvalidField("is too long", field=".tenant")
+    # Interned with the namespace, and a byte between them.
+    if len(f"{profile.namespace}{key}".encode()) >= keys.MAX_INTERNED_BYTES:
+        raise InvalidField("is too long", field=".concurrency_key")
+    if bool(key) != bool(profile.concurrency_limit):
+        raise InvalidField("goes with concurrency_limit, and not without", field=".concurrency_key")
+    return common
+
+
+# Very many profiles differ only in tenant and concurrency key.
+@lru_cache(maxsize=2_048)
+def _valid_common(data: bytes) -> command_pb2.Profile:
+    profile = command_pb2.Profile.FromString(data)
+    for name in ("namespace", "queue", "handler"):
+        if len(getattr(profile, name).encode()) > keys.MAX_INTERNED_BYTES:
+            raise InvalidField("is too long", field=f".{name}")
+    if profile.jitter_around and not profile.jitter_ms:
+        raise InvalidField("goes with jitter_ms, and not without", field=".jitter_around")
+    for name, low, high in (
+        ("priority", 0, limits.PRIORITY_MAX),
+        ("max_attempts", 1, limits.MAX_ATTEMPTS_MAX),
+        ("initial_backoff_ms", 0, limits.BACKOFF_MAX_MS),
+        ("max_backoff_ms", 0, limits.BACKOFF_MAX_MS),
+        ("run_timeout_ms", 0, limits.RUN_TIMEOUT_MAX_MS),
+        ("jitter_ms", 0, limits.JITTER_MAX_MS),
+        ("overlap_limit", 0, limits.OVERLAP_LIMIT_MAX),
+        ("catch_up_window_ms", 0, limits.CATCH_UP_WINDOW_MAX_MS),
+        ("catch_up_limit", 0, limits.CATCH_UP_MAX),
+        ("catch_up_interval_ms", 0, limits.CATCH_UP_INTERVAL_MAX_MS),
+        ("concurrency_limit", 0, limits.CONCURRENCY_MAX),
+        ("start_deadline_ms", 0, limits.START_DEADLINE_MAX_MS),
+        ("max_elapsed_ms", 0, limits.MAX_ELAPSED_MAX_MS),
+        ("retention_age_ms", 0, limits.RETENTION_AGE_MAX_MS),
+        ("retention_executions", 0, limits.RETENTION_EXECUTIONS_MAX),
+        ("backoff", 0, job_pb2.BACKOFF_LINEAR),
+    ):
+        if not low <= getattr(profile, name) <= high:
+            raise InvalidField(f"is not from {low} to {high}", field=f".{name}")
+    for name in ("multiplier", "backoff_jitter"):
+        if not math.isfinite(getattr(profile, name)):
+            raise InvalidField("is not a number", field=f".{name}")
+    for name, allowed in _POLICIES.items():
+        if getattr(profile, name) not in allowed:
+            raise InvalidField("is not a policy that can be carried out", field=f".{name}")
+    return profile
+
+
+def check_schedule(context: ApplyContext, number: int, new: command_pb2.NewSchedule) -> None:
+    """Raises InvalidField."""
+    field = f"schedules[{number}]"
+    try:
+        schedule = command_pb2.Schedule.FromString(new.schedule)
+    except DecodeError:
+        raise InvalidField("cannot be read", field=field) from None
+    if bool(schedule.expression) == bool(schedule.every_ms):
+        raise InvalidField("is not either an expression or an interval", field=field)
+    if not 0 <= schedule.end_ms < MAX_DUE_MS:
+        raise InvalidField("is out of range", field=f"{field}.end_ms")
+    if schedule.expression:
+        if not new.ticks_ms and not (new.has_ended and new.final and context.level >= levels.LEVEL_3):
+            raise InvalidField("never fires", field=f"{field}.expression")
+        check_ticks(new.ticks_ms, f"{field}.ticks_ms", after_ms=-1)
+        calendars.check_calendars(context, schedule, field)
+    elif not limits.INTERVAL_MIN_MS <= schedule.every_ms <= limits.INTERVAL_MAX_MS:
+        raise InvalidField("is out of range", field=f"{field}.every_ms")
+
+
+def check_ticks(ticks_ms: Sequence[int], field: str, *, after_ms: int) -> None:
+    """Raises InvalidField unless the ticks ascend, are later than `after_ms`, and are times."""
+    previous_ms = after_ms
+    for tick_ms in ticks_ms:
+        if not previous_ms < tick_ms < MAX_DUE_MS:
+            raise InvalidField("does not ascend or is out of range", field=field)
+        previous_ms = tick_ms
+
+
+def check_jobs(
+    context: ApplyContext,
+    jobs: JobColumns,
+    command: command_pb2.CreateJobs,
+    profiles: Profiles,
+    replaced: Container[int] = (),
+) -> _Names:
+    """The names that are taken by this command, each with the number of its job in it.
+
+    Raises InvalidField and NameTaken.
+    """
+    context.catalog.check_capacity(command.profiles, [new.schedule for new in command.schedules])
+    ends_ms = [keys.MAX_MS, *map(_interval_end_ms, command.schedules)]
+    _check_each(jobs.profiles, lambda at: at < len(profiles), "is not one of the profiles", "profile")
+    _check_each(jobs.schedules, lambda at: at < len(ends_ms), "is not one of the schedules", "schedule")
+    _check_each(jobs.due_ms, lambda due_ms: 0 <= due_ms < MAX_DUE_MS, "is out of range", "due_ms")
+    if command.schedules:
+        for number, (due_ms, schedule) in enumerate(zip(jobs.due_ms, jobs.schedules, strict=True)):
+            if due_ms >= ends_ms[schedule]:
+                raise InvalidField("is not before the schedule's end", field=f"jobs[{number}].due_ms")
+    sizes = list(map(len, jobs.payloads))
+    too_large = f"is larger than {limits.PAYLOAD_MAX_BYTES} bytes"
+    _check_each(sizes, lambda size: size <= limits.PAYLOAD_MAX_BYTES, too_large, "payload")
+    if not any(jobs.names):
+        return {}
+    _check_each(list(map(len, jobs.names)), lambda size: size <= limits.NAME_MAX_LENGTH, "is too long", "name")
+    namespaces = [profile.namespace for profile in profiles]
+    numbers = [*compress(range(len(jobs.names)), jobs.names)]
+    wanted = [*compress(zip(map(namespaces.__getitem__, jobs.profiles), jobs.names, strict=True), jobs.names)]
+    names = dict(zip(wanted, numbers, strict=True))
+    if len(names) < len(wanted) or job_names.has_any(context.writer, wanted):
+        _refuse_taken(context, zip(wanted, numbers, strict=True), replaced)
+    return names
+
+
+def _refuse_taken(
+    context: ApplyContext, wanted: Iterable[tuple[job_names.Name, int]], replaced: Container[int]
+) -> None:
+    seen = set()
+    for (namespace, name), number in wanted:
+        if (namespace, name) in seen:
+            raise NameTaken(f"Another job of this request has the name {name!r}.", field=f"jobs[{number}].name")
+        if (holder := name_holder(context, namespace, name)) and holder not in replaced:
+            raise NameTaken(
+                f"Job {holder} of this namespace has the name {name!r}.",
+                field=f"jobs[{number}].name",
+                job_id=str(holder),
+            )
+        seen.add((namespace, name))
+
+
+def _check_each(column: Sequence[int], is_right: Callable[[int], bool], problem: str, field: str) -> None:
+    """Raises InvalidField. `is_right` holds for whatever lies between two values for which it holds."""
+    if not (is_right(min(column)) and is_right(max(column))):
+        number = next(number for number, value in enumerate(column) if not is_right(value))
+        raise InvalidField(problem, field=f"jobs[{number}].{field}")
+
+
+def _interval_end_ms(new: command_pb2.NewSchedule) -> int:
+    """The time from which an interval does not tick. A cron schedule's ticks show its end."""
+    schedule = command_pb2.Schedule.FromString(new.schedule)
+    return schedule.end_ms if schedule.every_ms and schedule.end_ms else keys.MAX_MS
+
+
+def name_holder(context: ApplyContext, namespace: str, name: str) -> int | None:
+    """The newest job of that name, unless it is cancelled, finished, replaced or pruned."""
+    holder = job_names.current_job(context.writer, namespace, name)
+    if holder is None or retirement_flags.is_retired(context.writer, holder):
+        return None
+    job = rows.JobRow.unpack(context.writer.get_all(context.tables.jobs, [holder])[0])
+    if job.state in (rows.JOB_CANCELLED, rows.JOB_COMPLETED):
+        return None
+    if job.state == rows.JOB_FIRED:
+        last = context.executions.get_all([keys.pack_id(job.last_execution)])[0]
+        if last[rows.EXECUTION_STATUS] in IS_TERMINAL:
+            return None
+    return keys.unpack_id(holder)

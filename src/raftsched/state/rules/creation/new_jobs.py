@@ -1,0 +1,123 @@
+"""Writes checked jobs: interns their profiles and schedules, and adds their rows in one pass."""
+
+from collections import Counter
+from dataclasses import dataclass
+
+from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
+from raftsched.state.context import ApplyContext
+from raftsched.state.memory.catalog import Profile, Schedule
+from raftsched.state.rules import traces
+from raftsched.state.rules.creation.columns import JobColumns
+from raftsched.state.rules.due_index import due
+from raftsched.state.rules.metrics import stored_counts
+from raftsched.store import id_columns, keys, rows
+from raftsched.store.meta import meta_rows
+from raftsched.store.records import trace_rows
+from raftsched.v1 import event_pb2
+
+
+@dataclass(slots=True)
+class InternedSchedule:
+    """A schedule of the request, interned, with the first tick of its jobs."""
+
+    schedule: Schedule
+    # The first tick of a cron schedule after now, if it is known already.
+    first_tick_ms: int | None
+    jobs: int
+
+
+def tick_table(rules: command_pb2.TickRules, *, is_final: bool = False) -> meta_rows.TickTableRow:
+    """The stored form of a table's versions."""
+    return meta_rows.TickTableRow(is_final, rules.calendars_version, rules.time_zone_database)
+
+
+def intern_profiles(context: ApplyContext, jobs: JobColumns, command: command_pb2.CreateJobs) -> dict[int, Profile]:
+    """Interns the profiles that jobs use, and returns them by their numbers in the command."""
+    used = sorted(set(jobs.profiles))
+    serialized = [*map(command.profiles[:].__getitem__, used)]
+    distinct = [*dict.fromkeys(serialized)]
+    interned = dict(zip(distinct, context.catalog.intern_profiles(distinct), strict=True))
+    return dict(zip(used, map(interned.__getitem__, serialized), strict=True))
+
+
+def intern_schedules(
+    context: ApplyContext, command: command_pb2.CreateJobs, jobs: JobColumns
+) -> list[InternedSchedule | None]:
+    """One for each schedule of the command; None where no job uses it."""
+    counts = Counter(jobs.schedules)
+    pending: list[InternedSchedule | None] = []
+    for number, new in enumerate(command.schedules, 1):
+        count = counts[number]
+        if not count:
+            pending.append(None)
+            continue
+        schedule, _ = context.catalog.intern_schedule(new.schedule)
+        users_before = context.ticks.use(schedule, count)
+        first_tick_ms = None
+        if not schedule.every_ms:
+            if not users_before:
+                context.ticks.replace(schedule, list(new.ticks_ms), tick_table(new.rules, is_final=new.final))
+            first_tick_ms = context.ticks.timetable(schedule).after(context.now_ms)
+        pending.append(InternedSchedule(schedule, first_tick_ms, count))
+    return pending
+
+
+def write_jobs(
+    context: ApplyContext,
+    jobs: JobColumns,
+    profiles: dict[int, Profile],
+    schedules: list[InternedSchedule | None],
+) -> int:
+    """Writes the rows of all jobs; the first one's id."""
+    first = context.state.jobs + 1
+    now_ms = context.now_ms
+    job_rows = []
+    # (jobs, times) of one-offs, and of those with a schedule.
+    due_first: tuple[list[int], list[int]] = [], []
+    due_tick: tuple[list[int], list[int]] = [], []
+    starved: list[bytes] = []
+    pack = rows.JOB.pack
+    names = map(str.encode, jobs.names)
+    fields = zip(jobs.profiles, jobs.schedules, jobs.due_ms, names, jobs.payloads, jobs.labels, strict=True)
+    for number, (at, schedule, due_ms, name, payload, labels) in enumerate(fields, first):
+        profile = profiles[at]
+        pending = schedules[schedule - 1] if schedule else None
+        scheduled_for_ms, state = due_ms, rows.JOB_WAITING
+        if pending is not None and not pending.schedule.every_ms:
+            if pending.first_tick_ms is None:
+                scheduled_for_ms, state = now_ms, rows.JOB_AWAITING_TICKS
+                starved.append(keys.awaiting_ticks(pending.schedule.id, number))
+            else:
+                scheduled_for_ms = pending.first_tick_ms
+        if profile.depends:
+            scheduled_for_ms, state = 0, rows.JOB_BLOCKED
+        if state == rows.JOB_WAITING:
+            numbers, times_ms = due_first if pending is None else due_tick
+            numbers.append(number)
+            times_ms.append(profile.due_ms(number, scheduled_for_ms) if profile.jitter_ms else scheduled_for_ms)
+        schedule_id = pending.schedule.id if pending is not None else 0
+        head = pack(state, 0, scheduled_for_ms, len(payload), profile.id, schedule_id, now_ms, 0, len(name))
+        job_rows.append(head + name + labels)
+    writer, tables = context.writer, context.tables
+    job_keys = id_columns.pack_id_range(first, len(job_rows))
+    writer.put_many(tables.jobs, job_keys, job_rows, append=True)
+    context.feed.jobs(event_pb2.EVENT_TYPE_JOB_CREATED, job_keys, job_rows)
+    due.put_jobs(context, *due_first, rows.DUE_FIRST)
+    due.put_jobs(context, *due_tick, rows.DUE_TICK)
+    if any(jobs.payloads):
+        payload_keys = [key for key, payload in zip(job_keys, jobs.payloads, strict=True) if payload]
+        writer.put_many(tables.payloads, payload_keys, [payload for payload in jobs.payloads if payload], append=True)
+    traces.keep(context, trace_rows.OF_JOB, job_keys)
+    if stored_counts.PACKED_LABEL in b"".join(jobs.labels):
+        for job_key, labels in zip(job_keys, jobs.labels, strict=True):
+            if stored_counts.PACKED_LABEL in labels:
+                stored_counts.review(context, job_key)
+    if starved:
+        writer.put_same(tables.starved, sorted(starved), b"")
+    if jobs.delayed and context.level >= levels.LEVEL_2:
+        delayed = sorted(jobs.delayed)
+        extra_keys = [keys.extra(job_keys[number], keys.EXTRA_DELAYED) for number in delayed]
+        writer.put_many(tables.extras, extra_keys, [keys.pack_id(jobs.due_ms[number]) for number in delayed])
+    context.state.jobs += len(job_rows)
+    return first

@@ -1,0 +1,346 @@
+"""One instance of a dependent job: counts each upstream once, and judges the counts by the job's rule."""
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+from raftsched.model import levels
+from raftsched.model.dag import Rule, Verdict
+from raftsched.model.dag import judge as judge_rule
+from raftsched.state.context import ApplyContext
+from raftsched.state.rules.dependencies import kept_instances, suppression
+from raftsched.state.rules.dependencies.excluded_upstreams import LeftOut, is_on_its_way
+from raftsched.state.rules.dependencies.instance_rows import (
+    Waiting,
+    counts_of,
+    is_finished,
+    kept_times_ms,
+    load,
+    pass_on,
+    record_skipped,
+    save,
+    take_skip_back,
+)
+from raftsched.state.rules.occurrences import overlap
+from raftsched.store import id_columns, keys, rows
+from raftsched.store.jobs.dependency_rows import Ended, Instance, InstanceState, Outcome, Place, Work, WorkKind
+from raftsched.v1 import event_pb2, execution_pb2
+
+# An instance that starts writes about so much more than one that is told something.
+_STEPS_TO_START = 5
+# From level 3 on, news for many of a job's instances reaches so many at a time.
+INSTANCES_AT_ONCE = 200
+# Jobs in any other state are not started by their upstreams.
+_WAITS = (rows.JOB_BLOCKED, rows.JOB_UPSTREAM_FAILED)
+
+# The steps taken, and the value of Work.seen_ms with which to go on in the same job; 0 at the end.
+Progress = tuple[int, int]
+
+
+def tell(context: ApplyContext, downstream: bytes, work: Work, *, revived: bool = False) -> Progress:
+    """Counts how the upstream `work.job` ended, unless that has been counted, and acts on the verdict.
+
+    An instance that begins here may begin as `revived`.
+    """
+    waiting = load(context, downstream)
+    if waiting is None:
+        return 1, 0
+    if work.seen_ms:
+        return _judge_next(context, waiting, work.seen_ms)
+    table, writer = context.tables.waits, context.writer
+    instance = keys.pack_id(work.instance)
+    known = writer.get(table, downstream + instance)
+    opened_ms = work.opens_ms if work.instance else 0
+    counts = Instance.unpack(known) if known is not None else Instance(opened_ms=opened_ms, revived=revived)
+    if counts.place == Place.ASIDE:
+        # This end may be the last that the instance has stayed for.
+        context.graph.add(Work(WorkKind.CLOSE, keys.unpack_id(downstream), work.instance))
+    outcome_key = downstream + instance + keys.pack_id(work.job)
+    value = writer.get(table, outcome_key)
+    if value is not None:
+        before = Outcome.unpack(value)
+        if not _outranks(context, work, before):
+            return 1, 0
+    elif work.ended == Ended.NONE:
+        return 1, 0
+    steps = 1
+    if known is None and work.instance:
+        place = kept_instances.begin(context, waiting, work.instance, work.opens_ms) if work.opens_ms else None
+        if place is None:
+            return 1, 0
+        counts.place = place
+        steps += 1
+        for gone in id_columns.split_ids(waiting.wait.gone):
+            if gone != keys.pack_id(work.job):
+                steps += _count_as_skipped(context, waiting, instance, counts, gone)
+    if value is not None:
+        counts.count(before.ended, -1)
+    counts.count(work.ended, 1)
+    if work.ended == Ended.NONE:
+        writer.delete(table, outcome_key)
+    else:
+        writer.put(table, outcome_key, Outcome(work.ended, work.execution).pack())
+    save(context, waiting, work.instance, counts)
+    if not work.instance and waiting.wait.recurring:
+        judged, seen_ms = _judge_next(context, waiting, 0)
+        return steps + judged, seen_ms
+    steps += _judge(context, waiting, work.instance)
+    if known is None and work.instance and counts.ended + waiting.wait.once < waiting.wait.total:
+        steps += _count_left_out(context, waiting, work.instance)
+    return steps, 0
+
+
+def _next_times_ms(
+    context: ApplyContext, waiting: Waiting, after_ms: int, until_ms: int = keys.MAX_MS
+) -> tuple[list[int], int]:
+    """The instances to see to next, and the time after which to go on; 0 if these are the last."""
+    limit = INSTANCES_AT_ONCE if context.level >= levels.LEVEL_3 else None
+    found = kept_times_ms(context, waiting.job_key, limit, after_ms, until_ms)
+    return found, found[-1] if len(found) == limit else 0
+
+
+def _judge_next(context: ApplyContext, waiting: Waiting, after_ms: int) -> Progress:
+    """Acts on the end of a one-off upstream, which counts in every instance."""
+    found, seen_ms = _next_times_ms(context, waiting, after_ms)
+    for time_ms in found:
+        _judge(context, waiting, time_ms)
+    return len(found), seen_ms
+
+
+def _outranks(context: ApplyContext, work: Work, before: Outcome) -> bool:
+    """The newest execution of an upstream counts, but a cancelled replay does not take a dead letter's failure back."""
+    if not before.execution:
+        return True
+    is_given_up = (before.ended, work.ended) == (Ended.FAILED, Ended.SKIPPED) and context.level >= levels.LEVEL_3
+    return work.execution > before.execution and not is_given_up
+
+
+def upstream_left_out(context: ApplyContext, downstream: bytes, work: Work) -> Progress:
+    """Counts the upstreams that are left out of the job's instances between the times of the work."""
+    waiting = load(context, downstream)
+    if waiting is None:
+        return 1, 0
+    first_ms, last_ms = work.instance, work.opens_ms
+    context.graph.add_excluded(downstream, first_ms, last_ms)
+    found, seen_ms = _next_times_ms(context, waiting, work.seen_ms or first_ms - 1, last_ms)
+    return 1 + sum(max(1, _count_left_out(context, waiting, time_ms)) for time_ms in found), seen_ms
+
+
+def opened(context: ApplyContext, job_key: bytes, instance_ms: int) -> int:
+    """Counts the upstreams that were left out before an instance began. Returns the steps taken."""
+    waiting = load(context, job_key)
+    return _count_left_out(context, waiting, instance_ms) if waiting is not None else 1
+
+
+def _count_left_out(context: ApplyContext, waiting: Waiting, instance_ms: int) -> int:
+    if context.level < levels.LEVEL_3:
+        return 0
+    writer, table, instance = context.writer, context.tables.waits, keys.pack_id(instance_ms)
+    search = LeftOut(context, instance_ms)
+    outcomes = [waiting.job_key + instance + upstream for upstream in search.among(waiting.wait)]
+    if new := [key for key in outcomes if writer.get(table, key) is None]:
+        writer.put_same(table, sorted(new), Outcome(Ended.EXCLUDED, 0).pack())
+        counts = counts_of(context, waiting, instance)
+        counts.count(Ended.EXCLUDED, len(new))
+        save(context, waiting, instance_ms, counts)
+        _judge(context, waiting, instance_ms)
+    return search.looked_at
+
+
+def upstream_gone(context: ApplyContext, downstream: bytes, work: Work) -> Progress:
+    """Counts a recurring upstream that will not run again as skipped in each instance that it has not ended in.
+
+    Without any other that recurs no instance begins any more, so the job will not run either.
+    """
+    waiting = load(context, downstream)
+    if waiting is None:
+        return 1, 0
+    wait, upstream = waiting.wait, keys.pack_id(work.job)
+    if upstream not in id_columns.split_ids(wait.gone):
+        wait = waiting.wait = replace(wait, gone=wait.gone + upstream)
+        context.writer.put(context.tables.waits, downstream, wait.pack())
+    found, seen_ms = _next_times_ms(context, waiting, work.seen_ms)
+    steps = 1 + len(found)
+    for time_ms in found:
+        instance = keys.pack_id(time_ms)
+        counts = counts_of(context, waiting, instance)
+        if _count_as_skipped(context, waiting, instance, counts, upstream):
+            save(context, waiting, time_ms, counts)
+            _judge(context, waiting, time_ms)
+        if counts.place == Place.ASIDE:
+            steps += kept_instances.release(context, downstream, time_ms)
+    if seen_ms:
+        return steps, seen_ms
+    _end_if_none_recurs(context, waiting)
+    if context.level >= levels.LEVEL_3:
+        # The job is now left out of the ticks that only this upstream could have brought.
+        context.graph.add_excluded(downstream, 1, keys.MAX_MS)
+    return steps, 0
+
+
+def _end_if_none_recurs(context: ApplyContext, waiting: Waiting) -> None:
+    wait = waiting.wait
+    is_last = wait.recurring and len(wait.gone) // keys.ID_BYTES == wait.total - wait.once
+    if is_last and waiting.job_row[rows.JOB_STATE] == rows.JOB_BLOCKED:
+        _set_job_state(context, waiting, rows.JOB_UPSTREAM_FAILED)
+        if context.writer.get(context.tables.edges, keys.edges_of(waiting.job_key)) is not None:
+            context.graph.add(Work(WorkKind.GONE, keys.unpack_id(waiting.job_key)))
+
+
+def _count_as_skipped(
+    context: ApplyContext, waiting: Waiting, instance: bytes, counts: Instance, upstream: bytes
+) -> int:
+    """How many upstreams were added to the counts of the instance: none where this one has ended, or may yet."""
+    writer, table = context.writer, context.tables.waits
+    outcome = waiting.job_key + instance + upstream
+    if writer.get(table, outcome) is not None or _is_to_end(context, upstream, instance):
+        return 0
+    writer.put(table, outcome, Outcome(Ended.SKIPPED, 0).pack())
+    counts.count(Ended.SKIPPED, 1)
+    return 1
+
+
+def _is_to_end(context: ApplyContext, upstream: bytes, instance: bytes) -> bool:
+    """Whether an instance of an upstream that waits for others itself is open, under way, or ended but untold."""
+    value = context.writer.get(context.tables.waits, upstream + instance)
+    if value is None or load(context, upstream) is None:
+        return context.level >= levels.LEVEL_3 and is_on_its_way(context, upstream, instance)
+    own = Instance.unpack(value)
+    if own.is_unstarted:
+        return True
+    if own.state == InstanceState.FIRED and not is_finished(context, own.execution):
+        return True
+    return context.level >= levels.LEVEL_3 and context.graph.is_untold(upstream, instance)
+
+
+def judge(context: ApplyContext, job_key: bytes, after_ms: int, limit: int) -> tuple[int, int | None]:
+    """Sees which instances can start, about as many as take `limit` steps; the steps taken, and where to go on, None at
+    the end. `after_ms`: where the call before ended."""
+    waiting = load(context, job_key)
+    if waiting is None:
+        return 1, None
+    if not waiting.wait.recurring:
+        return _judge(context, waiting, 0), None
+    found = kept_times_ms(context, waiting.job_key, max(1, limit // _STEPS_TO_START), after_ms)
+    for time_ms in found:
+        _judge(context, waiting, time_ms)
+    if found:
+        return _STEPS_TO_START * len(found), found[-1]
+    # The last recurring upstream may have gone during the pause.
+    _end_if_none_recurs(context, waiting)
+    return 1, None
+
+
+def left_queue(context: ApplyContext, job_key: bytes, instance_ms: int, execution: int) -> int:
+    """Notes that an instance's occurrence has left the overlap queue as `execution` (0: skipped); the steps taken."""
+    waiting = load(context, job_key)
+    value = context.writer.get(context.tables.waits, job_key + keys.pack_id(instance_ms))
+    if waiting is None or value is None:
+        return 1
+    state = Instance.unpack(value)
+    _note_start(context, waiting, instance_ms, state, execution)
+    return 1
+
+
+def _judge(context: ApplyContext, waiting: Waiting, instance_ms: int) -> int:
+    """Acts on the counts of one instance. Outcomes that count in all instances are added to each."""
+    common = counts_of(context, waiting, keys.NO_INSTANCE)
+    if waiting.wait.recurring:
+        counts = counts_of(context, waiting, keys.pack_id(instance_ms))
+        _decide(context, waiting, instance_ms, counts, common, counts)
+    else:
+        _decide(context, waiting, 0, common, common)
+    return 1
+
+
+def _decide(context: ApplyContext, waiting: Waiting, instance_ms: int, state: Instance, *counts: Instance) -> None:
+    """`state` is the instance's row; `counts` together are its upstreams that have ended."""
+    if state.state == InstanceState.FIRED:
+        kept_instances.close_if_complete(context, waiting, instance_ms, state)
+        return
+    # A paused job starts nothing and gives nothing up, but it takes back a failure.
+    is_held = waiting.job_row[rows.JOB_STATE] == rows.JOB_BLOCKED_PAUSED and context.level >= levels.LEVEL_3
+    if state.state == InstanceState.QUEUED or not (is_held or waiting.job_row[rows.JOB_STATE] in _WAITS):
+        return
+    verdict = judge_rule(
+        Rule(waiting.wait.rule),
+        waiting.wait.total,
+        succeeded=sum(part.succeeded for part in counts),
+        failed=sum(part.failed for part in counts),
+        skipped=sum(part.skipped for part in counts),
+    )
+    if verdict is Verdict.NEVER:
+        is_resumed = not waiting.wait.recurring and waiting.job_row[rows.JOB_STATE] == rows.JOB_BLOCKED
+        is_news = state.state != InstanceState.UNMET or is_resumed
+        if is_news and not is_held and not _is_to_be_ended(context, waiting, counts):
+            state.state = InstanceState.UNMET
+            save(context, waiting, instance_ms, state)
+            _mark_unmet(context, waiting, instance_ms, state)
+        return
+    if state.state == InstanceState.UNMET:
+        state.state, state.revived = InstanceState.OPEN, True
+        save(context, waiting, instance_ms, state)
+        _revive(context, waiting, instance_ms)
+    if verdict is Verdict.MET and not is_held and not _is_to_be_ended(context, waiting, counts):
+        _start(context, waiting, instance_ms, state)
+
+
+def _is_to_be_ended(context: ApplyContext, waiting: Waiting, counts: Sequence[Instance]) -> bool:
+    return any(part.skipped or part.failed for part in counts) and suppression.is_held(context, waiting.job_key)
+
+
+def _start(context: ApplyContext, waiting: Waiting, instance_ms: int, state: Instance) -> None:
+    """Once for an instance, since it is FIRED, or QUEUED, from then on."""
+    job_row, scheduled_for_ms = waiting.job_row, instance_ms
+    if not waiting.wait.recurring:
+        scheduled_for_ms = context.now_ms
+        job_row = rows.changed_job(job_row, state=rows.JOB_FIRED, scheduled_for_ms=scheduled_for_ms)
+    cause = execution_pb2.EXECUTION_CAUSE_DEPENDENCY
+    started = overlap.start(context, waiting.job_key, job_row, scheduled_for_ms, cause)
+    waiting.job_row = started.job_row
+    if started.queued:
+        state.state = InstanceState.QUEUED
+        save(context, waiting, instance_ms, state)
+        return
+    execution = keys.unpack_id(started.execution_key) if started.execution_key is not None else 0
+    _note_start(context, waiting, instance_ms, state, execution)
+
+
+def _note_start(context: ApplyContext, waiting: Waiting, instance_ms: int, state: Instance, execution: int) -> None:
+    """`execution`: 0 if the overlap policy had it skipped."""
+    state.state, state.execution = InstanceState.FIRED, execution
+    save(context, waiting, instance_ms, state)
+    if execution:
+        return
+    pass_on(context, waiting, instance_ms, Ended.SKIPPED, state.opens_ms)
+    if context.level >= levels.LEVEL_3:
+        # Until followers have heard of the skip, the instance shows that the tick is on its way. See excluded_upstreams.py.
+        context.graph.add(Work(WorkKind.CLOSE, keys.unpack_id(waiting.job_key), instance_ms))
+    else:
+        kept_instances.close_if_complete(context, waiting, instance_ms, state)
+
+
+def _mark_unmet(context: ApplyContext, waiting: Waiting, instance_ms: int, state: Instance) -> None:
+    """The rule cannot be met: says so, to the jobs that wait for this one too."""
+    if waiting.wait.recurring:
+        record_skipped(context, waiting, instance_ms)
+    else:
+        _set_job_state(context, waiting, rows.JOB_UPSTREAM_FAILED)
+    pass_on(context, waiting, instance_ms, Ended.FAILED, state.opens_ms)
+
+
+def _revive(context: ApplyContext, waiting: Waiting, instance_ms: int) -> None:
+    """An upstream has succeeded after all: undoes _mark_unmet."""
+    if waiting.wait.recurring:
+        take_skip_back(context, waiting, instance_ms)
+    elif waiting.job_row[rows.JOB_STATE] != rows.JOB_BLOCKED_PAUSED:
+        _set_job_state(context, waiting, rows.JOB_BLOCKED)
+    pass_on(context, waiting, instance_ms, Ended.NONE, 0)
+
+
+def _set_job_state(context: ApplyContext, waiting: Waiting, state: int) -> None:
+    if state == rows.JOB_UPSTREAM_FAILED != waiting.job_row[rows.JOB_STATE]:
+        context.feed.job(event_pb2.EVENT_TYPE_JOB_UPSTREAM_FAILED, waiting.job_key, waiting.job_row)
+    elif state == rows.JOB_BLOCKED != waiting.job_row[rows.JOB_STATE] and context.level >= levels.LEVEL_3:
+        context.feed.job(event_pb2.EVENT_TYPE_JOB_BLOCKED, waiting.job_key, waiting.job_row)
+    waiting.job_row = rows.changed_job(waiting.job_row, state=state)
+    context.writer.put(context.tables.jobs, waiting.job_key, waiting.job_row)

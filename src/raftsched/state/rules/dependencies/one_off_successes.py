@@ -1,0 +1,89 @@
+"""Follows up the successes of many jobs that run once, with the rows that instances.py would write. From level 2 on.
+
+These jobs have one instance and no earlier run, so they need less care than those of recurring_successes.py. A
+success with an unusual downstream job is handed back. Its other downstream jobs are then told twice, and count it once.
+"""
+
+from collections.abc import Sequence
+from functools import cache
+
+from raftsched.state.context import ApplyContext
+from raftsched.state.rules.dependencies.recurring_successes import (
+    downstreams_of,
+    needed_successes,
+    put_waits,
+    starts_freely,
+)
+from raftsched.state.rules.occurrences.spawn import spawn_dependents
+from raftsched.store import id_columns, keys, rows
+from raftsched.store.jobs.dependency_rows import (
+    WAIT_HEAD,
+    Ended,
+    Instance,
+    InstanceState,
+    Work,
+    pack_instance,
+    pack_outcome,
+)
+
+_OPEN, _FIRED, _SUCCEEDED = int(InstanceState.OPEN), int(InstanceState.FIRED), int(Ended.SUCCEEDED)
+# The beginning of a job's row.
+_BLOCKED_AND_NEVER_RUN = bytes((rows.JOB_BLOCKED,)) + keys.NO_EXECUTION
+
+
+def tell(context: ApplyContext, batch: Sequence[Work]) -> tuple[list[Work], int]:
+    """Tells the downstream jobs, and starts those whose rules are met. Returns the work left and the edges read."""
+    upstreams = id_columns.split_ids(id_columns.pack_ids([work.job for work in batch]))
+    edges = downstreams_of(context, upstreams)
+    usual = _usual(context, sorted({job_key for downstreams in edges for job_key in downstreams}))
+    is_stored = context.writer.cursor(context.tables.waits).set_key
+    left: list[Work] = []
+    successes: dict[bytes, int] = {}
+    written: dict[bytes, bytes] = {}
+    for work, upstream, downstreams in zip(batch, upstreams, edges, strict=False):
+        outcome, is_told = pack_outcome(_SUCCEEDED, work.execution), bool(downstreams)
+        for job_key in downstreams:
+            key = job_key + keys.NO_INSTANCE + upstream
+            _, needed, counted = usual.get(job_key, (b"", 0, 0))
+            if not needed or key in written or (counted and is_stored(key)):
+                is_told = False
+            else:
+                written[key], successes[job_key] = outcome, successes.get(job_key, counted) + 1
+        if not is_told:
+            left.append(work)
+    put_waits(context, written | _start_met(context, successes, usual))
+    return [*left, *batch[len(edges) :]], sum(map(len, edges))
+
+
+def _usual(context: ApplyContext, job_keys: Sequence[bytes]) -> dict[bytes, tuple[bytes, int, int]]:
+    """The jobs that nothing but successes has reached: each one's row, and its successes needed and counted."""
+    cursor, usual = context.writer.cursor(context.tables.waits), {}
+    is_free = cache(lambda profile_key: starts_freely(context.catalog.profile(profile_key)))
+    for job_key, job_row in zip(job_keys, context.writer.get_each(context.tables.jobs, job_keys), strict=True):
+        if not (job_row and job_row.startswith(_BLOCKED_AND_NEVER_RUN) and is_free(job_row[rows.JOB_PROFILE])):
+            continue
+        if job_key in context.tracked or job_key in context.heirs or not (wait := cursor.get(job_key)):
+            continue
+        counted = 0
+        if cursor.next() and cursor.key() == job_key + keys.NO_INSTANCE:
+            counts = Instance.unpack(cursor.value())
+            if counts != Instance(succeeded=(counted := counts.succeeded)):
+                continue
+        usual[job_key] = job_row, needed_successes(wait[WAIT_HEAD], len(wait), False), counted
+    return usual
+
+
+def _start_met(
+    context: ApplyContext, successes: dict[bytes, int], usual: dict[bytes, tuple[bytes, int, int]]
+) -> dict[bytes, bytes]:
+    """Starts the jobs that have enough successes, and returns the rows of all these instances."""
+    met, instances = [], {}
+    for job_key, count in successes.items():
+        job_row, needed, _ = usual[job_key]
+        if count >= needed:
+            met.append((job_key, job_row, 0))
+        else:
+            instances[job_key + keys.NO_INSTANCE] = pack_instance(_OPEN, count, 0, 0, False, 0, 0)
+    for job_key, execution in spawn_dependents(context, met):
+        instances[job_key + keys.NO_INSTANCE] = pack_instance(_FIRED, successes[job_key], 0, 0, False, execution, 0)
+    return instances

@@ -1,0 +1,248 @@
+"""Follows up many successes of recurring jobs, with the rows that instances.py would write. From level 2 on.
+
+Only the usual case is done here: no upstream has failed, and no pause or overlap policy has a say. The other work is
+handed back. That changes no more than the order of successes that were reported together.
+"""
+
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+from functools import lru_cache
+
+from raftsched.model import levels
+from raftsched.model.dag import Rule, Verdict, judge
+from raftsched.state.context import ApplyContext
+from raftsched.state.memory.catalog import Profile
+from raftsched.state.rules.dependencies import instances, kept_instances
+from raftsched.state.rules.executions.transitions import IS_TERMINAL
+from raftsched.state.rules.occurrences.spawn import spawn_dependents
+from raftsched.store import id_columns, keys, rows
+from raftsched.store.jobs.dependency_rows import (
+    WAIT_HEAD,
+    Ended,
+    Instance,
+    InstanceState,
+    Kept,
+    Wait,
+    Work,
+    pack_outcome,
+)
+
+# Bounds on the edges that are followed here: those of one job, and those of all.
+MAX_FAN_OUT = 32
+MAX_EDGES = 2_000
+
+_OPEN, _FIRED, _SUCCEEDED = int(InstanceState.OPEN), int(InstanceState.FIRED), int(Ended.SUCCEEDED)
+_FIRST_JOB = keys.pack_id(1)
+_UPSTREAM, _DOWNSTREAM = slice(keys.ID_BYTES), slice(keys.ID_BYTES, None)
+
+# A success, and the keys of the jobs that wait for it.
+_Success = tuple[Work, list[bytes]]
+
+
+@dataclass(slots=True)
+class _Told:
+    """The instance of a downstream job. `counts` is None until it has a row."""
+
+    key: bytes
+    instance_ms: int
+    job_row: bytes
+    # The number of successes that meets its rule.
+    needed: int
+    upstreams: int
+    counts: Instance | None = None
+
+
+def tell(context: ApplyContext, batch: Sequence[Work]) -> tuple[list[Work], int]:
+    """Tells the downstream jobs, and starts those whose rules are met. Returns the work left and the edges read."""
+    successes = list(zip(batch, downstreams_of(context, [keys.pack_id(work.job) for work in batch]), strict=False))
+    told, kept = _usual_instances(context, successes)
+    left: list[Work] = []
+    changed: dict[bytes, Instance] = {}
+    written: dict[bytes, bytes] = {}
+    for work, downstreams in successes:
+        if not downstreams or not all(map(told.__contains__, downstreams)):
+            left.append(work)
+            continue
+        upstream, outcome = keys.pack_id(work.job), pack_outcome(_SUCCEEDED, work.execution)
+        for job_key in downstreams:
+            one = told[job_key]
+            if one.counts is None:
+                one.counts = Instance(opened_ms=work.opens_ms)
+                kept[job_key].count += 1
+                written[job_key + keys.LAST_ID] = kept[job_key].pack()
+            one.counts.succeeded += 1
+            changed[job_key] = one.counts
+            written[one.key + upstream] = outcome
+    met = [
+        (job_key, one.job_row, one.instance_ms)
+        for job_key, counts in changed.items()
+        if counts.succeeded >= (one := told[job_key]).needed
+    ]
+    for job_key, execution in spawn_dependents(context, met):
+        changed[job_key].state, changed[job_key].execution = _FIRED, execution
+    written.update({told[job_key].key: counts.pack() for job_key, counts in changed.items()})
+    put_waits(context, written)
+    edges = sum([len(downstreams) for _, downstreams in successes])
+    for job_key in kept if context.level >= levels.LEVEL_3 else ():
+        if job_key in changed and changed[job_key].succeeded < told[job_key].upstreams:
+            edges += instances.opened(context, job_key, told[job_key].instance_ms)
+    return left + list(batch[len(successes) :]), edges
+
+
+def downstreams_of(context: ApplyContext, upstreams: Iterable[bytes]) -> list[list[bytes]]:
+    """The downstream jobs of the first upstreams, up to MAX_EDGES. A job with too many is given none."""
+    cursor = context.writer.cursor(context.tables.edges)
+    found, edges = [], 0
+    for upstream in upstreams:
+        downstreams: list[bytes] = []
+        if cursor.set_range(upstream + _FIRST_JOB):
+            for edge in cursor.iternext(True, False):
+                if edge[_UPSTREAM] != upstream or len(downstreams) > MAX_FAN_OUT:
+                    break
+                downstreams.append(edge[_DOWNSTREAM])
+        found.append(downstreams if len(downstreams) <= MAX_FAN_OUT else [])
+        edges += len(downstreams)
+        if edges >= MAX_EDGES:
+            break
+    return found
+
+
+def starts_freely(profile: Profile) -> bool:
+    """Whether a job without unfinished executions starts with no look at its overlap policy or deadline."""
+    return not (profile.tracks_unfinished or profile.start_deadline_ms)
+
+
+def _usual_instances(
+    context: ApplyContext, successes: Sequence[_Success]
+) -> tuple[dict[bytes, _Told], dict[bytes, Kept]]:
+    """The instances that can be told here, and the Kept of the new ones; both by the job's key."""
+    instances_ms: dict[bytes, int] = {}
+    unusual: set[bytes] = set()
+    leaving = _leaving(context, successes)
+    seen: set[int] = set()
+    for work, downstreams in successes:
+        if work.job in seen or not work.opens_ms or work.job in leaving:
+            unusual.update(downstreams)
+        seen.add(work.job)
+        for job_key in downstreams:
+            if instances_ms.setdefault(job_key, work.instance) != work.instance:
+                unusual.add(job_key)
+    job_rows = _free_to_start(context, [job_key for job_key in instances_ms if job_key not in unusual])
+    told = {
+        job_key: _Told(
+            job_key + keys.pack_id(instances_ms[job_key]),
+            instances_ms[job_key],
+            job_rows[job_key],
+            needed,
+            (len(wait) - WAIT_HEAD.stop) // keys.ID_BYTES,
+        )
+        for job_key, wait in context.writer.get_many(context.tables.waits, job_rows)
+        if (needed := needed_successes(wait[WAIT_HEAD], len(wait), True))
+    }
+    _load_counts(context, told, successes)
+    kept = _kept(context, [job_key for job_key, one in told.items() if one.counts is None])
+    for job_key, its in kept.items():
+        if its.count >= kept_instances.KEPT_INSTANCES_MAX or instances_ms[job_key] <= its.dropped_until_ms:
+            del told[job_key]
+        elif instances_ms[job_key] <= its.passed_ms and context.level >= levels.LEVEL_3:
+            # The instance would be LATE.
+            del told[job_key]
+    return told, kept
+
+
+def _leaving(context: ApplyContext, successes: Sequence[_Success]) -> set[int]:
+    """The jobs that a deployment has marked. A replaced job's success also counts for its successor."""
+    if not context.writer.has_rows(context.tables.declared):
+        return set()
+    marks = {keys.extra(keys.pack_id(work.job), keys.EXTRA_RETIREMENT): work.job for work, _ in successes}
+    return {marks[key] for key, _ in context.writer.get_many(context.tables.extras, marks)}
+
+
+def _free_to_start(context: ApplyContext, job_keys: Sequence[bytes]) -> dict[bytes, bytes]:
+    """The rows of the jobs that wait, and that can start without a look at their overlap policy or deadline."""
+    found = context.writer.get_many(context.tables.jobs, job_keys)
+    profiles = {key: context.catalog.profile(key) for key in {job_row[rows.JOB_PROFILE] for _, job_row in found}}
+    plain = {key for key, profile in profiles.items() if starts_freely(profile)}
+    newest = {job_row[rows.JOB_LAST_EXECUTION] for _, job_row in found} - {keys.NO_EXECUTION}
+    busy = {
+        execution_row[rows.EXECUTION_JOB]
+        for _, execution_row in context.executions.get_many(newest)
+        if execution_row[rows.EXECUTION_STATUS] not in IS_TERMINAL
+    }
+    return {
+        job_key: job_row
+        for job_key, job_row in found
+        if job_row[rows.JOB_STATE] == rows.JOB_BLOCKED
+        and job_row[rows.JOB_PROFILE] in plain
+        and job_key not in busy
+        and job_key not in context.tracked
+        and job_key not in context.heirs
+    }
+
+
+@lru_cache(maxsize=1_024)
+def needed_successes(head: bytes, wait_bytes: int, by_tick: bool) -> int:
+    """The successes that meet the rule of a Wait with this head and size. 0 if its upstreams are not all alike."""
+    wait = Wait.unpack(head.ljust(wait_bytes))
+    if wait.recurring != by_tick or wait.gone or (by_tick and wait.once):
+        return 0
+    return 1 if judge(Rule(wait.rule), wait.total, succeeded=1, failed=0, skipped=0) is Verdict.MET else wait.total
+
+
+def _load_counts(context: ApplyContext, told: dict[bytes, _Told], successes: Sequence[_Success]) -> None:
+    """Reads the instances' rows. Leaves out old ones, and any that has counted more than other upstreams' successes."""
+    writer, table = context.writer, context.tables.waits
+    begun: dict[bytes, bytes] = {}
+    for key, value in writer.get_many(table, [one.key for one in told.values()]):
+        job_key, counts = key[: keys.ID_BYTES], Instance.unpack(value)
+        if counts.state != _OPEN or counts.failed or counts.skipped or counts.place:
+            del told[job_key]
+        else:
+            told[job_key].counts, begun[job_key] = counts, key
+    if begun:
+        outcomes = [
+            begun[job_key] + keys.pack_id(work.job)
+            for work, downstreams in successes
+            for job_key in downstreams
+            if job_key in begun
+        ]
+        for key, _ in writer.get_many(table, outcomes):
+            told.pop(key[: keys.ID_BYTES], None)
+
+
+def close(context: ApplyContext, batch: Sequence[Work]) -> tuple[list[Work], int]:
+    """Forgets the complete instances whose executions have succeeded. Returns the work left and the rows removed."""
+    writer, table = context.writer, context.tables.waits
+    job_keys = [keys.pack_id(work.job) for work in batch]
+    instance_keys = [job_key + keys.pack_id(work.instance) for job_key, work in zip(job_keys, batch, strict=True)]
+    found = dict(writer.get_many(table, job_keys + instance_keys))
+    states = {job_key: job_row[rows.JOB_STATE] for job_key, job_row in writer.get_many(context.tables.jobs, job_keys)}
+    left: list[Work] = []
+    gone: list[bytes] = []
+    closed: list[bytes] = []
+    for work, job_key, key in zip(batch, job_keys, instance_keys, strict=True):
+        if work.instance and key in found and states.get(job_key) == rows.JOB_BLOCKED and len(gone) < MAX_EDGES:
+            wait, counts = Wait.unpack(found[job_key]), Instance.unpack(found[key])
+            is_unusual = wait.once or counts.place or (counts.skipped and context.level >= levels.LEVEL_3)
+            if counts.execution == work.execution and counts.ended == wait.total and not is_unusual:
+                gone += [key, *[key + upstream for upstream in id_columns.split_ids(wait.upstreams)]]
+                closed.append(job_key)
+                continue
+        left.append(work)
+    writer.delete_many(table, gone)
+    kept = _kept(context, closed)
+    for job_key in closed:
+        kept[job_key].count -= 1
+    put_waits(context, {job_key + keys.LAST_ID: its.pack() for job_key, its in kept.items()})
+    return left, len(gone)
+
+
+def _kept(context: ApplyContext, job_keys: Sequence[bytes]) -> dict[bytes, Kept]:
+    found = context.writer.get_many(context.tables.waits, [job_key + keys.LAST_ID for job_key in job_keys])
+    known = {key[: keys.ID_BYTES]: Kept.unpack(value) for key, value in found}
+    return {job_key: known.get(job_key) or Kept() for job_key in job_keys}
+
+
+def put_waits(context: ApplyContext, values: dict[bytes, bytes]) -> None:
+    in_order = sorted(values)
+    context.writer.put_many(context.tables.waits, in_order, [values[key] for key in in_order])

@@ -1,0 +1,159 @@
+"""Finds the successes whose result a follower may still read: while it waits, runs or can be replayed.
+
+Retention keeps these from level 3 on.
+"""
+
+from collections.abc import Iterator
+from itertools import islice
+
+from raftsched.model import levels
+from raftsched.model.transitions import ExecutionState
+from raftsched.state.context import ApplyContext
+from raftsched.state.rules.executions.transitions import IS_TERMINAL
+from raftsched.store import keys, rows
+from raftsched.store.jobs import retirement_flags
+from raftsched.store.jobs.declarations import with_prefix
+from raftsched.store.jobs.dependency_rows import (
+    EDGES_RECURRING,
+    WAIT_RECURRING,
+    Ended,
+    Instance,
+    InstanceState,
+    Outcome,
+    upstreams_of,
+)
+
+# A bound on one step of retention: the rows of failed graphs and of histories. Beyond it, a result stays until a later
+# pass.
+_MOST_ROWS = 20_000
+_DEAD_LETTER, _SUCCEEDED = int(ExecutionState.DEAD_LETTER), int(ExecutionState.SUCCEEDED)
+
+# The keys of a job and of one of its instances, and the execution that is known of that instance; 0 if none is.
+_Run = tuple[bytes, bytes, int]
+
+
+def is_finished(execution_row: bytes) -> bool:
+    """Terminal, and no dead letter that waits to be replayed."""
+    status = execution_row[rows.EXECUTION_STATUS]
+    return status in IS_TERMINAL and (
+        status != _DEAD_LETTER or rows.number_at(execution_row, rows.EXECUTION_REPLAYED_AS) != 0
+    )
+
+
+def has_open_replay(context: ApplyContext, job_key: bytes, instance_ms: int) -> bool:
+    """Whether an instance may still run, after retention has removed the dead letter that it began with."""
+    if context.level < levels.LEVEL_3:
+        return False
+    beside = with_prefix(context.writer, context.tables.extras, keys.extra_out_of_order(job_key, instance_ms, b""))
+    found = context.executions.get_many([key[-keys.ID_BYTES :] for key, _ in beside])
+    return not all(is_finished(execution_row) for _, execution_row in found)
+
+
+class Readers:
+    """Serves one step of retention. A search through more than `limit` followers goes on in the next step."""
+
+    def __init__(self, context: ApplyContext, limit: int) -> None:
+        self._context = context
+        self._followers_left, self._rows_left = max(1, limit), _MOST_ROWS
+        self._applies = context.level >= levels.LEVEL_3 and context.graph.has_edges
+        self._needed: dict[bytes, bool] = {}
+        self._open: dict[_Run, bool] = {}
+        # A search was cut short, so its execution must be looked at again.
+        self.is_spent = False
+
+    def need(self, execution_key: bytes, execution_row: bytes) -> bool:
+        """Whether the execution must stay for a follower; also True if the search was cut short."""
+        if not self._applies or execution_row[rows.EXECUTION_STATUS] != _SUCCEEDED:
+            return False
+        if execution_key not in self._needed:
+            jobs = self._with_successors(execution_row[rows.EXECUTION_JOB])
+            self._needed[execution_key] = any(self._search(job, execution_key, execution_row) for job in jobs)
+        return self._needed[execution_key]
+
+    def _with_successors(self, job_key: bytes) -> Iterator[bytes]:
+        """The last runs of a replaced job count as its successor's, so these have readers too."""
+        while job_key:
+            yield job_key
+            job_key = retirement_flags.successor_of(self._context.writer, job_key)
+
+    def _search(self, job_key: bytes, execution_key: bytes, execution_row: bytes) -> bool:
+        writer, tables = self._context.writer, self._context.tables
+        place = keys.extra(job_key, keys.EXTRA_READERS) + execution_key
+        mark = writer.get(tables.edges, keys.edges_of(job_key))
+        if (first := writer.get(tables.extras, place)) is not None:
+            writer.delete(tables.extras, place)
+        if mark is None:
+            is_replaced = bool(retirement_flags.successor_of(writer, job_key))
+            return is_replaced and self._context.graph.is_untold(job_key, execution_row[rows.EXECUTION_SCHEDULED_FOR])
+        instance = execution_row[rows.EXECUTION_SCHEDULED_FOR] if mark == EDGES_RECURRING else keys.NO_INSTANCE
+        if self._context.graph.is_untold(job_key, instance):
+            return True
+        for follower in self._followers(job_key, first or keys.pack_id(1)):
+            if not self._followers_left:
+                writer.put(tables.extras, place, follower)
+                self.is_spent = True
+                return True
+            self._followers_left -= 1
+            outcome = writer.get(tables.waits, follower + instance + job_key)
+            is_counted = outcome is not None and Outcome.unpack(outcome).execution == keys.unpack_id(execution_key)
+            if is_counted and self._is_open((follower, instance, 0)):
+                return True
+        return False
+
+    def _followers(self, job_key: bytes, first: bytes) -> Iterator[bytes]:
+        cursor = self._context.writer.cursor(self._context.tables.edges)
+        for edge in cursor.iternext(values=False) if cursor.set_range(keys.edge(job_key, first)) else ():
+            if not edge.startswith(job_key):
+                return
+            yield edge[keys.ID_BYTES :]
+
+    def _is_open(self, run: _Run) -> bool:
+        """Whether an attempt may still come. An instance whose rule is unmet stays open with its failed upstreams."""
+        if run not in self._open:
+            seen, waiting, is_open = {run}, [run], False
+            while waiting and not is_open:
+                causes = self._causes(*waiting.pop()) if self._rows_left > 0 else None
+                is_open = causes is None
+                waiting += [cause for cause in causes or () if cause not in seen]
+                seen.update(causes or ())
+            self._open[run] = is_open
+        return self._open[run]
+
+    def _causes(self, job_key: bytes, instance: bytes, execution: int) -> list[_Run] | None:
+        """None for an open run. Otherwise the runs of its upstreams whose success could open it again."""
+        writer, tables = self._context.writer, self._context.tables
+        job_row = writer.get(tables.jobs, job_key)
+        if job_row is None or job_row[rows.JOB_STATE] == rows.JOB_CANCELLED:
+            return []
+        if self._context.graph.is_untold(job_key, instance):
+            return None
+        if (wait := writer.get(tables.waits, job_key)) is not None:
+            if wait[WAIT_RECURRING] and instance == keys.NO_INSTANCE:
+                # An upstream that runs once counts in all instances to come.
+                return None
+            known = writer.get(tables.waits, job_key + instance)
+            state = Instance.unpack(known).state if known is not None else InstanceState.FIRED
+            if state in (InstanceState.OPEN, InstanceState.QUEUED):
+                return None
+            if state == InstanceState.UNMET:
+                return list(self._unsuccessful(job_key, instance, wait))
+        return None if self._has_unfinished(job_key, instance, execution) else []
+
+    def _unsuccessful(self, job_key: bytes, instance: bytes, wait: bytes) -> Iterator[_Run]:
+        for upstream in upstreams_of(wait):
+            self._rows_left -= 1
+            for at in dict.fromkeys((instance, keys.NO_INSTANCE)):
+                value = self._context.writer.get(self._context.tables.waits, job_key + at + upstream)
+                outcome = Outcome.unpack(value) if value is not None else None
+                # A one-off's success is counted at once, but reaches the instances in steps.
+                if outcome and (outcome.ended != Ended.SUCCEEDED or self._context.graph.is_untold(upstream, at)):
+                    yield upstream, at, outcome.execution
+
+    def _has_unfinished(self, job_key: bytes, instance: bytes, execution: int) -> bool:
+        """Looks at this execution, and at those that dependencies, replays and triggers have started."""
+        prefix = keys.extra(job_key, keys.EXTRA_OUT_OF_ORDER) + (b"" if instance == keys.NO_INSTANCE else instance)
+        beside = list(islice(with_prefix(self._context.writer, self._context.tables.extras, prefix), _MOST_ROWS))
+        self._rows_left -= max(0, len(beside) - 1)
+        wanted = [key[-keys.ID_BYTES :] for key, _ in beside] + [keys.pack_id(execution)]
+        found = self._context.executions.get_many(wanted)
+        return len(beside) == _MOST_ROWS or not all(is_finished(execution_row) for _, execution_row in found)

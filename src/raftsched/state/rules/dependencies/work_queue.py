@@ -1,0 +1,315 @@
+"""Graphs: a job's dependents are told how it ended, in bounded steps from a work list in the store.
+
+Nothing is told within the command that ended the execution: it adds a row to the work list, and each entry carries out
+a bounded part of the list when its commands are done. While something is left, Tick has something to do.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Callable, Mapping, Sequence
+
+import lmdb
+
+from raftsched.model import levels
+from raftsched.model.transitions import ExecutionState
+from raftsched.state.context import ApplyContext, grouped
+from raftsched.state.memory.ended_executions import EndedExecutions
+from raftsched.state.rules.dependencies import (
+    instances,
+    kept_instances,
+    new_edges,
+    one_off_successes,
+    recurring_successes,
+    suppression,
+    workflows,
+)
+from raftsched.state.rules.jobs import declarations
+from raftsched.store import id_columns, keys, rows
+from raftsched.store.executions import groups
+from raftsched.store.jobs import retirement_flags
+from raftsched.store.jobs.declarations import is_any_draining, workflow_size
+from raftsched.store.jobs.dependency_rows import (
+    EDGES_ONCE,
+    EDGES_RECURRING,
+    WAIT_RECURRING,
+    Ended,
+    Instance,
+    Wait,
+    Work,
+    WorkKind,
+)
+from raftsched.v1 import execution_pb2
+
+# Downstream jobs told, and rows removed, by one entry: more would hold up everything else that waits for its turn.
+MAX_STEPS = 1_000
+# Successes in one row of the work list, and how many of their edges count as a step.
+BATCH = 250
+_EDGES_PER_STEP = 2
+
+_REPLAY = execution_pb2.EXECUTION_CAUSE_REPLAY
+
+
+def follow(context: ApplyContext, ended: EndedExecutions, status: ExecutionState) -> None:
+    """Notes the ends of these executions for their dependents. Returns at once where no job depends on another."""
+    if not context.graph.has_edges:
+        return
+    job_keys = id_columns.split_ids(groups.jobs(ended.groups))
+    found = context.writer.get_each(context.tables.edges, [job_key + keys.NO_JOB for job_key in job_keys])
+    marks = {job_key: mark for job_key, mark in zip(job_keys, found, strict=True) if mark}
+    if context.level >= levels.LEVEL_3 and is_any_draining(context.writer):
+        marks |= dict.fromkeys(_replaced_recurring(context, job_keys), EDGES_RECURRING)
+    in_batches = status is ExecutionState.SUCCEEDED and context.level >= levels.LEVEL_2
+    if marks:
+        _add(context, _to_tell(context, ended, marks, status), in_batches=in_batches)
+    if status is not ExecutionState.DEAD_LETTER:
+        may_recur = [job_key for job_key in job_keys if marks.get(job_key) != EDGES_ONCE]
+        _add(context, _to_close(context, ended, may_recur), in_batches=in_batches)
+
+
+def _replaced_recurring(context: ApplyContext, job_keys: Sequence[bytes]) -> list[bytes]:
+    """The jobs whose ends count for a successor's followers, even if they have none of their own."""
+    places = {keys.extra(job_key, keys.EXTRA_RETIREMENT): job_key for job_key in job_keys}
+    marked = [places[key] for key, _ in context.writer.get_many(context.tables.extras, places)]
+    replaced = [job_key for job_key in marked if retirement_flags.successor_of(context.writer, job_key)]
+    found = context.writer.get_many(context.tables.jobs, replaced)
+    return [job_key for job_key, job_row in found if new_edges.mark_of(context, job_key, job_row) == EDGES_RECURRING]
+
+
+def _add(context: ApplyContext, items: Sequence[Work], *, in_batches: bool) -> None:
+    if not in_batches:
+        for work in items:
+            context.graph.add(work)
+        return
+    kinds = list(grouped([not work.instance for work in items], items))
+    if context.level >= levels.LEVEL_3:
+        # One-offs go first: the replay of one takes back a failure for which a new tick would be skipped.
+        kinds.sort(key=lambda kind: not kind[0])
+    for _, alike in kinds:
+        for first in range(0, len(alike), BATCH):
+            context.graph.add_batch(alike[first : first + BATCH])
+
+
+def _to_tell(
+    context: ApplyContext, ended: EndedExecutions, marks: Mapping[bytes, bytes], status: ExecutionState
+) -> list[Work]:
+    """The work for the executions whose jobs have downstream jobs."""
+    items, kind, outcome = [], int(WorkKind.NOTIFY), int(new_edges.OUTCOMES[status])
+    for one in ended.groups:
+        times_ms, causes = groups.scheduled_times_ms(one.head_column), groups.causes([one])
+        ids, fired_ms = one.ids, one.fired_times_ms()
+        for at, job_key in enumerate(id_columns.split_ids(one.jobs)):
+            if job_key in marks:
+                instance_ms = times_ms[at] if marks[job_key] == EDGES_RECURRING else 0
+                opens_ms = 0 if causes[at] & rows.CAUSE_BITS == _REPLAY else fired_ms[at]
+                items.append(Work(kind, int.from_bytes(job_key), instance_ms, ids[at], outcome, opens_ms))
+    # An instance's execution may have begun long after the tick that began the instance.
+    own = [(id_columns.pack_ids((work.job, work.instance)), work) for work in items if work.instance and work.opens_ms]
+    known = dict(context.writer.get_many(context.tables.waits, [key for key, _ in own]))
+    for key, work in own:
+        if key in known:
+            work.opens_ms = Instance.unpack(known[key]).opens_ms
+    for work in items if status is ExecutionState.CANCELLED else ():
+        if work.instance and _is_dropped_by_prune(context, work):
+            work.opens_ms = 0
+    return items
+
+
+def _is_dropped_by_prune(context: ApplyContext, work: Work) -> bool:
+    """Whether a cancelled execution is a pruned root's, and never had a worker. It then begins no run."""
+    if retirement_flags.mark_of(context.writer, keys.pack_id(work.job)) != retirement_flags.PRUNED:
+        return False
+    execution_row = context.executions.get_all([keys.pack_id(work.execution)])[0]
+    is_root = not context.catalog.profile(execution_row[rows.EXECUTION_PROFILE]).depends
+    return is_root and not rows.ExecutionRow.unpack(execution_row).attempt
+
+
+def _to_close(context: ApplyContext, ended: EndedExecutions, job_keys: Sequence[bytes]) -> list[Work]:
+    """The work that forgets the instances which started these executions, for the recurring ones of these jobs."""
+    depending = {key for key in ended.profiles if context.catalog.profile(key).depends}
+    waits = context.writer.get_many(context.tables.waits, job_keys) if depending else ()
+    recurring = {job_key for job_key, wait in waits if wait[WAIT_RECURRING]}
+    return [
+        Work(
+            WorkKind.CLOSE,
+            int.from_bytes(execution_row[rows.EXECUTION_JOB]),
+            int.from_bytes(execution_row[rows.EXECUTION_SCHEDULED_FOR]),
+            int.from_bytes(execution_key) if context.level >= levels.LEVEL_2 else 0,
+        )
+        for execution_key, execution_row in (ended.items if recurring else ())
+        if execution_row[rows.EXECUTION_PROFILE] in depending and execution_row[rows.EXECUTION_JOB] in recurring
+    ]
+
+
+def cancelled(context: ApplyContext, job_key: bytes, newest_execution: bytes) -> None:
+    """The job has become CANCELLED: to those that wait for a run of it that is to come it counts as skipped."""
+    if not context.graph.has_edges:
+        return
+    if context.writer.get(context.tables.edges, keys.edges_of(job_key)) == EDGES_ONCE:
+        execution = keys.unpack_id(newest_execution)
+        context.graph.add(Work(WorkKind.NOTIFY, keys.unpack_id(job_key), 0, execution, Ended.SKIPPED))
+    else:
+        _will_not_run_again(context, job_key)
+
+
+def removed(context: ApplyContext, job_key: bytes) -> None:
+    """Removes a deleted job's rows of the graph, in steps."""
+    if not context.graph.has_edges:
+        return
+    # A completed job was never cancelled, so its dependents have not been told yet.
+    _will_not_run_again(context, job_key)
+    context.graph.add(Work(WorkKind.FORGET, keys.unpack_id(job_key)))
+
+
+def _will_not_run_again(context: ApplyContext, job_key: bytes) -> None:
+    if context.writer.get(context.tables.edges, keys.edges_of(job_key)) == EDGES_RECURRING:
+        context.graph.add(Work(WorkKind.GONE, keys.unpack_id(job_key)))
+
+
+def advance(context: ApplyContext, commands: Mapping[int, Callable[[ApplyContext, bytes, Work, int], int]]) -> None:
+    """Carries out a bounded part of the work list, oldest first. Call at the end of each entry.
+
+    `commands` has a function for each kind of work that changes jobs as a command does.
+    """
+    left = MAX_STEPS
+    while left > 0 and not context.graph.is_empty:
+        key, batch = context.graph.first()
+        work = batch[0]
+        left -= 1
+        if len(batch) > 1:
+            tell = recurring_successes.tell if work.instance else one_off_successes.tell
+            rest, edges = (tell if work.kind == WorkKind.NOTIFY else recurring_successes.close)(context, batch)
+            context.graph.split(key, rest)
+            left -= edges // _EDGES_PER_STEP
+        elif work.kind in (WorkKind.NOTIFY, WorkKind.GONE, WorkKind.EXCLUDED, WorkKind.RELEASE):
+            left -= _tell(context, key, work, left)
+        elif work.kind == WorkKind.EVALUATE:
+            left -= _judge(context, key, work, left)
+        elif work.kind in commands:
+            left -= commands[work.kind](context, key, work, left)
+        elif work.kind == WorkKind.CLOSE:
+            left -= kept_instances.close(context, keys.pack_id(work.job), work.instance)
+            context.graph.done(key)
+        elif work.kind == WorkKind.LEFT_QUEUE:
+            left -= instances.left_queue(context, keys.pack_id(work.job), work.instance, work.execution)
+            context.graph.done(key)
+        else:
+            forget = _forget if work.kind == WorkKind.FORGET else _forget_workflow
+            left -= forget(context, key, work, left)
+            # At once, since another command may come before the rest is removed.
+            context.graph.refresh_has_edges()
+
+
+def _judge(context: ApplyContext, key: bytes, work: Work, limit: int) -> int:
+    steps, seen_ms = instances.judge(context, keys.pack_id(work.job), work.told, limit)
+    if seen_ms is None:
+        context.graph.done(key)
+    else:
+        context.graph.replace(key, dataclasses.replace(work, told=seen_ms))
+    return steps
+
+
+def _tell(context: ApplyContext, key: bytes, work: Work, limit: int) -> int:
+    """Tells further downstream jobs, about `limit` at most; how much that was."""
+    upstream = keys.pack_id(work.job)
+    downstreams = _edges_after(context, upstream, work.told, limit + 1)
+    steps = 0
+    if work.kind == WorkKind.EXCLUDED and not (work.told or work.seen_ms):
+        context.graph.begin_excluded(work)
+    told = 0
+    while told < len(downstreams):
+        if steps >= limit:
+            last = keys.unpack_id(downstreams[told - 1]) if told else work.told
+            context.graph.replace(key, dataclasses.replace(work, told=last))
+            return steps
+        downstream = downstreams[told]
+        if work.kind == WorkKind.NOTIFY:
+            taken, work.seen_ms = instances.tell(context, downstream, work)
+        elif work.kind == WorkKind.GONE:
+            taken, work.seen_ms = instances.upstream_gone(context, downstream, work)
+        elif work.kind == WorkKind.EXCLUDED:
+            taken, work.seen_ms = instances.upstream_left_out(context, downstream, work)
+        else:
+            taken = kept_instances.release(context, downstream, work.instance)
+        steps += taken
+        if not work.seen_ms:
+            told += 1
+    context.graph.done(key)
+    if work.kind == WorkKind.NOTIFY and work.instance:
+        _tell_for_successor(context, work)
+    return steps
+
+
+def _tell_for_successor(context: ApplyContext, work: Work) -> None:
+    """The last runs of a replaced job count as its successor's, whose followers have replaced its own.
+
+    A replaced workflow finishes its runs itself, so the new workflow's steps are passed over.
+    """
+    successor = retirement_flags.successor_of(context.writer, keys.pack_id(work.job))
+    if successor and context.writer.get(context.tables.edges, keys.edges_of(successor)) != EDGES_ONCE:
+        workflow = suppression.workflow_of(context, successor)
+        last_step = workflow + (workflow_size(context.writer, workflow) or 1) - 1 if workflow else 0
+        context.graph.add(dataclasses.replace(work, job=keys.unpack_id(successor), told=last_step))
+
+
+def _edges_after(context: ApplyContext, upstream: bytes, told: int, limit: int) -> list[bytes]:
+    """Keys of up to `limit` downstream jobs after `told`."""
+    found: list[bytes] = []
+    cursor = context.writer.cursor(context.tables.edges)
+    if cursor.set_range(keys.edge(upstream, keys.pack_id(told + 1))):
+        for edge in cursor.iternext(values=False):
+            if len(found) == limit or not edge.startswith(upstream):
+                break
+            found.append(edge[keys.ID_BYTES :])
+    return found
+
+
+def _forget(context: ApplyContext, key: bytes, work: Work, limit: int) -> int:
+    """Removes rows of a job that is gone; the last step removes the row of the work list."""
+    job_key = keys.pack_id(work.job)
+    writer, tables = context.writer, context.tables
+    value = writer.get(tables.waits, job_key)
+    gone = _with_prefix(context, tables.waits, job_key, limit + 2)
+    if value is not None and len(gone) > 1:
+        # The header comes last: it says which edges lead here.
+        gone = [wait_key for wait_key in gone if wait_key != job_key][: max(limit, 1)]
+        writer.delete_many(tables.waits, gone)
+        return len(gone)
+    if value is not None:
+        upstreams = id_columns.split_ids(Wait.unpack(value).upstreams)
+        for upstream in upstreams:
+            writer.delete(tables.edges, keys.edge(upstream, job_key))
+            if not _edges_after(context, upstream, 0, 1):
+                writer.delete(tables.edges, keys.edges_of(upstream))
+        writer.delete(tables.waits, job_key)
+        return len(upstreams)
+    gone = _with_prefix(context, tables.edges, job_key, max(limit, 1))
+    if gone:
+        writer.delete_many(tables.edges, gone)
+        return len(gone)
+    workflow = workflows.job_removed(context, work.job)
+    if workflow is not None:
+        declarations.workflow_left(context, workflow)
+        context.graph.add(Work(WorkKind.FORGET_WORKFLOW, workflow))
+    context.graph.done(key)
+    return 1
+
+
+def _forget_workflow(context: ApplyContext, key: bytes, work: Work, limit: int) -> int:
+    """Removes names of the steps of a workflow of which no job is left."""
+    gone = _with_prefix(context, context.tables.workflows, keys.pack_id(work.job), max(limit, 1))
+    context.writer.delete_many(context.tables.workflows, gone)
+    if len(gone) < max(limit, 1):
+        context.graph.done(key)
+    return len(gone)
+
+
+def _with_prefix(context: ApplyContext, table: lmdb._Database, prefix: bytes, limit: int) -> list[bytes]:
+    found: list[bytes] = []
+    cursor = context.writer.cursor(table)
+    if cursor.set_range(prefix):
+        for key in cursor.iternext(values=False):
+            if len(found) == limit or not key.startswith(prefix):
+                break
+            found.append(key)
+    return found

@@ -1,0 +1,46 @@
+"""The place in the due index where a job waits for its next occurrence."""
+
+from collections.abc import Sequence
+
+from raftsched.model.errors import ImpossibleState
+from raftsched.state.context import ApplyContext
+from raftsched.state.rules.due_index import due
+from raftsched.store import keys, rows
+
+_NAMED_IN_ERROR = 10
+
+
+def key_of(context: ApplyContext, job_key: bytes, job_row: bytes) -> bytes:
+    """The due key of a waiting job: at its scheduled time and jitter, unless catch-up has moved it."""
+    job = keys.unpack_id(job_key)
+    paced = context.writer.get(context.tables.extras, keys.extra(job_key, keys.EXTRA_PACED))
+    if paced is not None:
+        return keys.due(job, keys.unpack_id(paced))
+    profile = context.catalog.profile(job_row[rows.JOB_PROFILE])
+    return keys.due(job, profile.due_ms(job, keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR])))
+
+
+def put(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
+    """Enters a job for the time in its row."""
+    kind = rows.DUE_TICK if job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE else rows.DUE_FIRST
+    due.put(context, key_of(context, job_key, job_row), kind)
+
+
+def remove(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
+    """Removes a waiting job. Raises ImpossibleState when it is not in the index."""
+    remove_many(context, [(job_key, job_row)])
+
+
+def remove_many(context: ApplyContext, jobs: Sequence[tuple[bytes, bytes]]) -> None:
+    """Removes waiting jobs (keys and rows). Raises ImpossibleState when one is not in the index."""
+    removed = due.remove_named(context, [key_of(context, job_key, job_row) for job_key, job_row in jobs])
+    if len(removed) != len(jobs):
+        named = ", ".join(str(keys.unpack_id(job_key)) for job_key, _ in jobs[:_NAMED_IN_ERROR])
+        raise ImpossibleState(f"jobs wait but are not in the due index, of these: {named}")
+    for job_key, _ in jobs:
+        context.writer.delete(context.tables.extras, keys.extra(job_key, keys.EXTRA_PACED))
+
+
+def is_there(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
+    """Whether a waiting job is in the index. It is not while Fire works on it."""
+    return due.is_there(context, key_of(context, job_key, job_row))

@@ -1,0 +1,61 @@
+"""Gives executions their job's present handler and queue, so that renaming either strands nothing. From level 2 on."""
+
+from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
+from raftsched.model.transitions import ExecutionState
+from raftsched.state.context import ApplyContext
+from raftsched.state.memory.catalog import Profile
+from raftsched.state.rules.executions import unfinished
+from raftsched.store import keys, rows
+
+_WAITING = (ExecutionState.PENDING, ExecutionState.FAILED, ExecutionState.SNOOZED)
+
+
+def profile_for(context: ApplyContext, job_row: bytes, execution_row: bytes, *, takes_payload: bool = False) -> Profile:
+    """The execution's profile with the job's handler and queue; its other settings stay.
+
+    An execution that takes the job's present payload takes its content type too, from level 3 on.
+    """
+    profile_key = execution_row[rows.EXECUTION_PROFILE]
+    own, present = context.catalog.profile(profile_key), context.catalog.profile(job_row[rows.JOB_PROFILE])
+    content_type = present.message.content_type
+    is_retyped = takes_payload and context.level >= levels.LEVEL_3 and content_type != own.message.content_type
+    is_moved = context.level >= levels.LEVEL_2 and (own.handler, own.queue) != (present.handler, present.queue)
+    if not is_moved and not is_retyped:
+        return own
+    # Appended fields replace earlier ones. A single field has one encoding, whatever library a replica runs.
+    serialized = (
+        context.writer.get_all(context.tables.profiles, [profile_key])[0][rows.PROFILE.size :]
+        + command_pb2.Profile(handler=present.message.handler).SerializeToString()
+        + command_pb2.Profile(queue=present.message.queue).SerializeToString()
+        + command_pb2.Profile(content_type=content_type if is_retyped else "").SerializeToString()
+    )
+    # The old profile may lose its last user, and the new one gets none if the caller refuses after all.
+    context.catalog.marks.note_reference_dropped()
+    return context.catalog.intern_profile(serialized)
+
+
+def move_stranded(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
+    """Has the waiting executions of an updated job follow it, if no worker can run them as they are."""
+    if context.level < levels.LEVEL_2:
+        return
+    for execution_key, execution_row in unfinished.under_way(context, job_key, job_row)[0]:
+        status, own = (
+            execution_row[rows.EXECUTION_STATUS],
+            context.catalog.profile(execution_row[rows.EXECUTION_PROFILE]),
+        )
+        worker_groups = context.worker_groups.serving(own.message.queue)
+        if status not in _WAITING or any(
+            handlers.takes(own.message.handler, own.message.namespace) for handlers in worker_groups
+        ):
+            continue
+        present = profile_for(context, job_row, execution_row)
+        if present.id == own.id:
+            continue
+        context.executions.put(
+            execution_key, rows.changed_execution(execution_row, profile=present.id), same_state=True
+        )
+        if status == ExecutionState.PENDING:
+            ready, execution = context.ready_for(execution_row[rows.EXECUTION_SUSPICION]), keys.unpack_id(execution_key)
+            ready.remove(own.lane, execution)
+            ready.add({present.lane: [execution]})

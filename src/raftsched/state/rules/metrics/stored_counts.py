@@ -1,0 +1,148 @@
+"""Keeps the census: paused jobs and dead letters by namespace, and the jobs that have metrics of their own."""
+
+from collections import Counter
+from collections.abc import Sequence
+from itertools import islice
+
+import lmdb
+
+from raftsched.model import levels
+from raftsched.state.context import ApplyContext
+from raftsched.store import id_columns, keys, rows
+from raftsched.store.cursors import find_among, seek_back
+from raftsched.store.records.stored_count_rows import (
+    DEAD_COUNT,
+    JOBS_LEFT,
+    LETTERS_LEFT,
+    PAUSED,
+    PAUSED_COUNT,
+    WATCH_LABEL,
+    WATCH_VALUE,
+    WATCHED,
+)
+from raftsched.v1 import event_pb2
+
+PACKED_LABEL = rows.pack_job_tail("", [(WATCH_LABEL, WATCH_VALUE)])
+
+
+def follow_changes(context: ApplyContext) -> None:
+    """Call at the end of an entry, while the feed still holds its changes."""
+    for change in context.feed.changes:
+        match change.type:
+            case event_pb2.EVENT_TYPE_EXECUTION_SUCCEEDED if _watches_any(context):
+                for job_key in _find(context, WATCHED, id_columns.split_ids(change.jobs)):
+                    review(context, job_key, has_succeeded=True)
+            case event_pb2.EVENT_TYPE_JOB_DELETED:
+                for job_key in _find(context, PAUSED, change.job_keys) | _find(context, WATCHED, change.job_keys):
+                    review(context, job_key)
+            case event_pb2.EVENT_TYPE_JOB_CREATED | event_pb2.EVENT_TYPE_JOB_SKIPPED:
+                # state/rules/creation/new_jobs.py reviews the few new jobs that matter.
+                pass
+            case _:
+                for job_key in change.job_keys:
+                    review(context, job_key)
+
+
+def review(context: ApplyContext, job_key: bytes, *, has_succeeded: bool = False) -> None:
+    """Makes the census agree with the job's row, or with its absence."""
+    if context.level >= levels.LEVEL_2:
+        job_row = context.writer.get(context.tables.jobs, job_key)
+        _review_pause(context, job_key, job_row)
+        _review_watch(context, job_key, job_row, has_succeeded=has_succeeded)
+
+
+def _review_pause(context: ApplyContext, job_key: bytes, job_row: bytes | None) -> None:
+    counted_in = context.writer.get(context.tables.census, PAUSED + job_key)
+    if job_row is not None and job_row[rows.JOB_STATE] in rows.PAUSED_STATES:
+        if counted_in is None:
+            namespace = context.catalog.profile(job_row[rows.JOB_PROFILE]).message.namespace.encode()
+            context.writer.put(context.tables.census, PAUSED + job_key, namespace)
+            _add(context, PAUSED_COUNT + namespace, 1)
+    elif counted_in is not None:
+        context.writer.delete(context.tables.census, PAUSED + job_key)
+        _add(context, PAUSED_COUNT + counted_in, -1)
+
+
+def _review_watch(context: ApplyContext, job_key: bytes, job_row: bytes | None, *, has_succeeded: bool) -> None:
+    before = context.writer.get(context.tables.census, WATCHED + job_key)
+    if job_row is None or not _is_watched(job_row):
+        if before is not None:
+            context.writer.delete(context.tables.census, WATCHED + job_key)
+        return
+    success_ms, awaited_ms = keys.unpack_pair(before) if before is not None else (0, 0)
+    # Only a success makes up for a time that has passed.
+    if has_succeeded or not 0 < awaited_ms <= context.now_ms:
+        has_time = job_row[rows.JOB_STATE] in (rows.JOB_WAITING, rows.JOB_PAUSED)
+        awaited_ms = keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR]) if has_time else 0
+    times = id_columns.pack_ids((context.now_ms if has_succeeded else success_ms, awaited_ms))
+    context.writer.put(context.tables.census, WATCHED + job_key, times)
+
+
+def _is_watched(job_row: bytes) -> bool:
+    return (
+        PACKED_LABEL in job_row
+        and job_row[rows.JOB_STATE] != rows.JOB_CANCELLED
+        and rows.JobRow.unpack(job_row).labels.get(WATCH_LABEL) == WATCH_VALUE
+    )
+
+
+def count_dead_letter(context: ApplyContext, entry: bytes, change: int) -> None:
+    """Counts an entry that was added to `dead_letters` (1) or taken out (-1)."""
+    context.state.dead_letters += change
+    if context.level >= levels.LEVEL_2 and entry > (context.writer.get(context.tables.census, LETTERS_LEFT) or b""):
+        _add_dead(context, keys.unpack_dead_letter(entry)[0], change)
+
+
+def begin_level(context: ApplyContext) -> None:
+    for left, table in ((JOBS_LEFT, context.tables.jobs), (LETTERS_LEFT, context.tables.dead_letters)):
+        if (cursor := context.writer.cursor(table)).last():
+            context.writer.put(context.tables.census, left, cursor.key())
+
+
+def is_under_way(context: ApplyContext) -> bool:
+    """Whether rows of level 1 are still to be counted. The two marks are the table's last keys."""
+    return context.writer.cursor(context.tables.census).set_range(JOBS_LEFT)
+
+
+def count_some(context: ApplyContext, limit: int) -> None:
+    """Counts up to `limit` jobs of level 1, and as many dead letters."""
+    for job_key, job_row in _take(context, JOBS_LEFT, context.tables.jobs, limit):
+        if job_row[rows.JOB_STATE] in rows.PAUSED_STATES or PACKED_LABEL in job_row:
+            review(context, job_key)
+    letters = _take(context, LETTERS_LEFT, context.tables.dead_letters, limit)
+    for namespace, count in Counter(keys.unpack_dead_letter(entry)[0] for entry, _ in letters).items():
+        _add_dead(context, namespace, count)
+
+
+def _take(context: ApplyContext, left: bytes, table: lmdb._Database, limit: int) -> list[tuple[bytes, bytes]]:
+    """The next uncounted rows, highest first. Moves the mark `left` below them."""
+    if (highest := context.writer.get(context.tables.census, left)) is None:
+        return []
+    cursor = context.writer.cursor(table)
+    found = list(islice(cursor.iterprev(), limit + 1)) if seek_back(cursor, highest) else []
+    if len(found) > limit:
+        context.writer.put(context.tables.census, left, found.pop()[0])
+    else:
+        context.writer.delete(context.tables.census, left)
+    return found
+
+
+def _watches_any(context: ApplyContext) -> bool:
+    cursor = context.writer.cursor(context.tables.census)
+    return cursor.set_range(WATCHED) and cursor.key().startswith(WATCHED)
+
+
+def _find(context: ApplyContext, kind: bytes, job_keys: Sequence[bytes]) -> dict[bytes, bytes]:
+    return find_among(context.writer.cursor(context.tables.census), kind, job_keys)
+
+
+def _add_dead(context: ApplyContext, namespace: int, change: int) -> None:
+    (name,) = context.writer.get_all(context.tables.interned, [keys.interned_text(keys.NAMESPACE, namespace)])
+    _add(context, DEAD_COUNT + name, change)
+
+
+def _add(context: ApplyContext, key: bytes, change: int) -> None:
+    if count := int.from_bytes(context.writer.get(context.tables.census, key) or b"") + change:
+        context.writer.put(context.tables.census, key, keys.pack_id(count))
+    else:
+        context.writer.delete(context.tables.census, key)

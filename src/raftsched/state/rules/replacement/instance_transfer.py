@@ -1,0 +1,90 @@
+"""The instances that a dependent job has not started, when the job is replaced. From level 3 on."""
+
+from collections.abc import Mapping, Sequence
+from functools import cache
+
+from raftsched.state.context import ApplyContext
+from raftsched.state.rules.dependencies import instances
+from raftsched.state.rules.occurrences import overlap_queue, skipped
+from raftsched.state.rules.replacement import upstream_successors
+from raftsched.state.rules.replacement.upstream_successors import Coming, unstarted
+from raftsched.store import id_columns, keys
+from raftsched.store.jobs import retirement_flags
+from raftsched.store.jobs.declarations import with_prefix
+from raftsched.store.jobs.dependency_rows import EDGES_RECURRING, Ended, Outcome, Wait, Work, WorkKind
+from raftsched.v1 import execution_pb2
+
+# The ends of upstreams that one successor is told of at once.
+_TOLD_MAX = 2_000
+_SKIPPED = Outcome(Ended.SKIPPED, 0)
+
+
+def has_unstarted(context: ApplyContext, job_key: bytes) -> bool:
+    """Whether an upstream's end has begun an instance that has yet to start."""
+    if (wait := _wait(context, job_key)) is None:
+        return False
+    if wait.recurring:
+        return bool(unstarted(context, job_key))
+    return any(with_prefix(context.writer, context.tables.waits, job_key + keys.NO_INSTANCE))
+
+
+def pass_instances(context: ApplyContext, job_key: bytes, successor: bytes, newest_at_hold: bytes) -> None:
+    """Gives the successor each unstarted instance, and the ends of the upstreams that the same apply has created.
+
+    A new recurring upstream may have ended for that time already, and would never be heard of. The instances are then
+    recorded as skipped. `newest_at_hold` is empty unless an apply has held the job.
+    """
+    writer, tables = context.writer, context.tables
+    old, new = _wait(context, job_key), _wait(context, successor)
+    if old is None or not old.recurring:
+        return
+    counted = {retirement_flags.successor_of(writer, key): key for key in id_columns.split_ids(old.upstreams)}
+    counted |= {key: key for key in id_columns.split_ids(old.upstreams)}
+    upstreams = id_columns.split_ids(new.upstreams) if new else []
+    recurring = [key for key in upstreams if writer.get(tables.edges, keys.edges_of(key)) == EDGES_RECURRING]
+    known = {key: counted[key] for key in recurring} if all(key in counted for key in recurring) else {}
+    missed = [
+        work
+        for key, before in known.items()
+        if newest_at_hold and key > newest_at_hold and key != before
+        for work in upstream_successors.past(context, key, _TOLD_MAX // len(known))
+    ]
+    for one in overlap_queue.of_job(context, job_key):
+        overlap_queue.remove(context, job_key, one.place)
+    _pass_unstarted(context, job_key, successor, known, missed)
+    for work in missed:
+        instances.tell(context, successor, work)
+
+
+def _pass_unstarted(
+    context: ApplyContext, job_key: bytes, successor: bytes, known: Mapping[bytes, bytes], missed: Sequence[Work]
+) -> None:
+    """`known` maps the successor's recurring upstreams to those of the job."""
+
+    @cache
+    def own_ticks(upstream: bytes) -> Coming:
+        found = upstream_successors.coming(context, upstream)
+        found.times_ms.update(work.instance for work in missed if keys.pack_id(work.job) == upstream)
+        return found
+
+    job_row = context.writer.get_all(context.tables.jobs, [job_key])[0]
+    room = _TOLD_MAX // len(known) if known else 0
+    for number, (time_ms, instance) in enumerate(unstarted(context, job_key).items()):
+        if number >= room:
+            skipped.record_one(context, job_key, job_row, execution_pb2.SKIP_REASON_UPDATED, time_ms, is_tick=False)
+            continue
+        for upstream, before in known.items():
+            value = context.writer.get(context.tables.waits, job_key + keys.pack_id(time_ms) + before)
+            outcome = Outcome.unpack(value) if value else None
+            if upstream != before and outcome in (None, _SKIPPED, Outcome(Ended.EXCLUDED, 0)):
+                # A replaced upstream counts as skipped, unless the tick is on its way to it or to its successor.
+                outcome = None if own_ticks(upstream).has(time_ms) else outcome or _SKIPPED
+            if outcome:
+                job = keys.unpack_id(upstream)
+                work = Work(WorkKind.NOTIFY, job, time_ms, outcome.execution, outcome.ended, instance.opened_ms)
+                instances.tell(context, successor, work, revived=instance.revived)
+
+
+def _wait(context: ApplyContext, job_key: bytes) -> Wait | None:
+    value = context.writer.get(context.tables.waits, job_key)
+    return Wait.unpack(value) if value is not None else None

@@ -1,0 +1,96 @@
+"""The ends of an upstream's successor that a replaced follower has not heard of: past ones, and those to come.
+
+An apply replaces upstreams before their followers, and an old follower hears only of the old upstream. From level 3 on.
+"""
+
+from dataclasses import dataclass, field
+from itertools import islice
+
+from raftsched.state.context import ApplyContext
+from raftsched.state.rules.dependencies import new_edges, suppression
+from raftsched.state.rules.dependencies.kept_instances import live_times_ms
+from raftsched.state.rules.executions import unfinished
+from raftsched.state.rules.occurrences import overlap_queue
+from raftsched.store import keys, rows
+from raftsched.store.jobs import retirement_flags
+from raftsched.store.jobs.declarations import with_prefix
+from raftsched.store.jobs.dependency_rows import Ended, Instance, InstanceState, Work, WorkKind, upstreams_of
+
+# The jobs above an upstream that are searched for ticks.
+_MOST_SEARCHED = 1_000
+
+
+def unstarted(context: ApplyContext, job_key: bytes) -> dict[int, Instance]:
+    """A recurring follower's instances that have yet to start, by scheduled time, oldest first."""
+    times_ms = {job_key + keys.pack_id(time_ms): time_ms for time_ms in live_times_ms(context, job_key)}
+    found = context.writer.get_many(context.tables.waits, times_ms)
+    return {times_ms[key]: one for key, value in found if (one := Instance.unpack(value)).is_unstarted}
+
+
+def past(context: ApplyContext, job_key: bytes, limit: int) -> list[Work]:
+    """The ends of a new recurring job: up to `limit` executions and as many skips, oldest tick first."""
+    writer, tables, job = context.writer, context.tables, keys.unpack_id(job_key)
+    ends: list[Work] = []
+    execution_key = writer.get_all(tables.jobs, [job_key])[0][rows.JOB_LAST_EXECUTION]
+    for _ in range(limit):
+        if (execution_row := context.executions.get(execution_key)) is None:
+            break
+        if ended := new_edges.OUTCOMES.get(execution_row[rows.EXECUTION_STATUS]):
+            time_ms = rows.number_at(execution_row, rows.EXECUTION_SCHEDULED_FOR)
+            ends.append(Work(WorkKind.NOTIFY, job, time_ms, keys.unpack_id(execution_key), ended, context.now_ms))
+        execution_key = execution_row[rows.EXECUTION_PREVIOUS]
+    # The skip of a job with a schedule begins no instance.
+    skips = with_prefix(writer, tables.skipped, job_key) if writer.get(tables.waits, job_key) else ()
+    for key, _ in islice(skips, limit):
+        ends.append(Work(WorkKind.NOTIFY, job, keys.unpack_id(key[keys.ID_BYTES :]), 0, Ended.SKIPPED, context.now_ms))
+    for work in ends:
+        if value := writer.get(tables.waits, job_key + keys.pack_id(work.instance)):
+            instance = Instance.unpack(value)
+            work.opens_ms = instance.opens_ms
+            if instance.state == InstanceState.UNMET:
+                work.ended = Ended.FAILED
+    return sorted(ends, key=lambda work: (work.instance, work.execution))
+
+
+@dataclass(slots=True)
+class Coming:
+    """Some scheduled times, and all from `from_ms` on."""
+
+    times_ms: set[int] = field(default_factory=set)
+    from_ms: int = keys.MAX_MS
+
+    def has(self, time_ms: int) -> bool:
+        return time_ms in self.times_ms or time_ms >= self.from_ms
+
+
+def coming(context: ApplyContext, job_key: bytes) -> Coming:
+    """The ticks that are under way or owed in a job, in the jobs above it, and in the jobs that these have replaced."""
+    writer, tables, found = context.writer, context.tables, Coming()
+    waiting, seen = [job_key], {job_key}
+    while waiting and len(seen) <= _MOST_SEARCHED:
+        key = waiting.pop()
+        earlier = writer.get(tables.extras, keys.extra(key, keys.EXTRA_PREDECESSOR))
+        new = [one for one in (earlier, *_add_ticks(context, key, found)) if one and one not in seen]
+        waiting += new
+        seen.update(new)
+    found.times_ms.update(*map(context.graph.pending_end_ticks, seen))
+    return found
+
+
+def _add_ticks(context: ApplyContext, job_key: bytes, found: Coming) -> list[bytes]:
+    """Adds the job's own ticks. Returns the upstreams that may bring it further ones."""
+    job_row = context.writer.get(context.tables.jobs, job_key)
+    if job_row is None or job_row[rows.JOB_STATE] == rows.JOB_CANCELLED:
+        return []
+    under_way, _ = unfinished.under_way(context, job_key, job_row)
+    found.times_ms.update(rows.number_at(execution_row, rows.EXECUTION_SCHEDULED_FOR) for _, execution_row in under_way)
+    found.times_ms.update(one.scheduled_for_ms for one in overlap_queue.of_job(context, job_key))
+    # The steps of a replaced workflow finish its runs. Any other replaced job starts nothing more.
+    if retirement_flags.is_retired(context.writer, job_key) and not suppression.workflow_of(context, job_key):
+        return []
+    if (wait := context.writer.get(context.tables.waits, job_key)) is not None:
+        found.times_ms.update(unstarted(context, job_key))
+        return list(upstreams_of(wait))
+    if job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE and job_row[rows.JOB_STATE] in rows.TICKING_STATES:
+        found.from_ms = min(found.from_ms, rows.number_at(job_row, rows.JOB_SCHEDULED_FOR))
+    return []
