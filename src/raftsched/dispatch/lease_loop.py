@@ -357,7 +357,7 @@ class LeaseLoop:
                 if is_open:
                     stream.on_leased(result)
                 else:
-                    self.give_back(result)
+                    self.release_undelivered(result)
             elif is_open:
                 self._came_back_empty(stream)
 
@@ -380,7 +380,7 @@ class LeaseLoop:
             worker_group.refill_wait_s = min(2 * worker_group.refill_wait_s or REFILL_WAIT_S, REFILL_WAIT_MAX_S)
             worker_group.refill_not_before_s = now_s + worker_group.refill_wait_s
 
-    def give_back(self, leased: Leased) -> None:
+    def release_undelivered(self, leased: Leased) -> None:
         """Releases a block that reached nobody. If this is lost, the next heartbeat's list of leases does it."""
         block = command_pb2.LeasedBlock(token=leased.token, executions=pack_ids(leased.executions))
         release = command_pb2.Release(blocks=[block])

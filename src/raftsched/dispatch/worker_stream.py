@@ -102,12 +102,12 @@ class StreamCore(Protocol):
 
 
 class WorkerStream:
-    """`outbox` receives ServerMessages, None ends the stream. The caller awaits `handle` for each message it reads."""
+    """`send_queue` receives ServerMessages, None ends the stream. The caller awaits `handle` for each message it reads."""
 
     def __init__(self, core: StreamCore, hub: WorkerHub, settings: WorkerSettings, *, draining: bool = False) -> None:
         self.session = 0
         # The worker bounds this queue: leases by its credit, answers by its own messages.
-        self.outbox: asyncio.Queue[worker_pb2.ServerMessage | None] = asyncio.Queue()
+        self.send_queue: asyncio.Queue[worker_pb2.ServerMessage | None] = asyncio.Queue()
         self._id = next(_stream_ids)
         self._core = core
         self._hub = hub
@@ -138,11 +138,11 @@ class WorkerStream:
         return token in self._tokens
 
     def send(self, message: worker_pb2.ServerMessage) -> None:
-        self.outbox.put_nowait(message)
+        self.send_queue.put_nowait(message)
 
     def end(self) -> None:
         """Ends the stream after the queued messages."""
-        self.outbox.put_nowait(None)
+        self.send_queue.put_nowait(None)
 
     async def hello(self, message: worker_pb2.WorkerMessage, grant: Grant | None = None) -> bool:
         """Takes the first message: opens or joins a session. False: the session is over, and the stream ends."""
@@ -263,11 +263,11 @@ class WorkerStream:
     def written(self) -> None:
         """A message was taken off the outbox and written."""
         self._written_s = asyncio.get_running_loop().time()
-        if self._held_credit and self.outbox.qsize() <= MAX_UNREAD:
+        if self._held_credit and self.send_queue.qsize() <= MAX_UNREAD:
             self._credit(self._held_credit)
 
     def _refuse_if_unread(self) -> None:
-        unread = self.outbox.qsize()
+        unread = self.send_queue.qsize()
         if unread > MAX_UNREAD and asyncio.get_running_loop().time() - self._written_s > UNREAD_TIMEOUT_S:
             raise TooManyRequests(
                 f"{unread} messages to the worker are unread, none was taken for {UNREAD_TIMEOUT_S:g} s", field="stream"
@@ -307,7 +307,7 @@ class WorkerStream:
         self._core.submit_nowait(command, ops, self._counted(on_result), SUBMIT_TIMEOUT_S)
 
     def _credit(self, total: int) -> None:
-        if self.outbox.qsize() > MAX_UNREAD:
+        if self.send_queue.qsize() > MAX_UNREAD:
             # The stream waits until the worker has read some of its messages.
             self._held_credit = total
             return

@@ -399,7 +399,7 @@ class Core:
 
     def _follow_outbox(self) -> None:
         book = self.machine.alerts
-        version = book.outbox_version if self._leads and book.channels else None
+        version = book.delivery_queue_version if self._leads and book.channels else None
         if version not in (None, self._outbox_version) and self.on_outbox is not None:
             self.call_on_loop(self.on_outbox)
         self._outbox_version = version

@@ -301,7 +301,7 @@ class Engine:
     def _give_back_orphan(self, result: Result) -> None:
         """A command that had been proposed twice was applied twice: the second lease is given back."""
         if isinstance(result, Leased) and result.executions:
-            self.lease_loop.give_back(result)
+            self.lease_loop.release_undelivered(result)
         elif isinstance(result, SessionOpened):
             close = command_pb2.CloseSession(session=result.session)
             self.submit(command_pb2.Command(close_session=close), 1, lambda _result: None)

@@ -216,7 +216,7 @@ class Store:
         # LMDB refuses a compacting copy of a file with a leaked page, and only after reading all of it.
         self._has_leak = False
         # Damage that a reader has found; the store's owner must stop.
-        self.damage = ""
+        self.corruption = ""
         path.mkdir(parents=True, exist_ok=True)
         self._map_size = map_size or _map_bytes(path)
         check_structure(path / "data.mdb")
@@ -259,7 +259,7 @@ class Store:
     def read(self) -> Iterator[View]:
         """A view of the newest commit. Waits while `install` replaces the files.
 
-        Raises NodeDraining when the store is closed, and StoreCorrupt, noting it in `damage`, for damage that LMDB
+        Raises NodeDraining when the store is closed, and StoreCorrupt, noting it in `corruption`, for damage that LMDB
         finds inside the `with` statement.
         """
         with self._gate:
@@ -271,8 +271,8 @@ class Store:
             with self._env.begin() as txn:
                 yield View(txn, self.tables)
         except CORRUPTION_ERRORS as error:
-            self.damage = f"{self.path / 'data.mdb'} is damaged: {error}"
-            raise StoreCorrupt(self.damage) from error
+            self.corruption = f"{self.path / 'data.mdb'} is damaged: {error}"
+            raise StoreCorrupt(self.corruption) from error
         finally:
             with self._gate:
                 self._readers -= 1
@@ -300,7 +300,7 @@ class Store:
             self.path / "data.mdb", freed_before=oldest, wanted_bytes=wanted_bytes, within_s=within_s
         )
 
-    def hold(self) -> DetachedView:
+    def open_detached_view(self) -> DetachedView:
         """A view of the newest commit for another thread. Raises NodeDraining when the store is closed."""
         stack = ExitStack()
         view = stack.enter_context(self.read())

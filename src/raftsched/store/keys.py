@@ -10,7 +10,7 @@ from functools import lru_cache
 
 SHARDS = 32
 # Jobs whose ids have the same quotient by this are neighbours.
-NEIGHBOURS = 64
+ADJACENT_IDS = 64
 ID_BYTES = 8
 SMALL_ID_BYTES = 4
 # Keys of limits and of interned texts: one byte for the scope or kind, then the text.
@@ -60,7 +60,7 @@ NO_EXECUTION = bytes(ID_BYTES)
 
 def shard_of(job: int) -> int:
     """The shard of a job: neighbours share one, so that a shard's batch touches few pages."""
-    return job // NEIGHBOURS % SHARDS
+    return job // ADJACENT_IDS % SHARDS
 
 
 def due(job: int, due_ms: int, execution: int = 0) -> bytes:

@@ -64,8 +64,8 @@ class Setup:
 
     def sent(self) -> list[ServerMessage | None]:
         messages = []
-        while not self.stream.outbox.empty():
-            messages.append(self.stream.outbox.get_nowait())
+        while not self.stream.send_queue.empty():
+            messages.append(self.stream.send_queue.get_nowait())
         return messages
 
     def answer(self, result: Result) -> list[ServerMessage | None]:

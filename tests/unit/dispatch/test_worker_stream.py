@@ -285,7 +285,7 @@ async def test_a_worker_is_told_of_leases_that_were_ended_for_it(setup: Setup) -
 @pytest.mark.parametrize("begun", [True, False])
 async def test_a_worker_is_asked_whether_it_has_begun(setup: Setup, begun: bool) -> None:
     asked = asyncio.create_task(setup.hub.ask_to_drop(7, 5, 9, timeout_s=5))
-    message = await setup.stream.outbox.get()
+    message = await setup.stream.send_queue.get()
     assert message is not None
     answer = worker_pb2.CancelAnswer(question=message.cancel_execution.question, begun=begun)
     await setup.stream.handle(WorkerMessage(cancel_answer=answer))
@@ -386,7 +386,7 @@ async def test_credit_waits_while_much_is_unread_and_counts_once_it_is_read(
     await setup.stream.handle(WorkerMessage(credit=worker_pb2.Credit(total=2)))
     setup.core.lease_loop.step()
     assert setup.core.pump_submitted.commands == []
-    setup.stream.outbox.get_nowait()
+    setup.stream.send_queue.get_nowait()
     setup.stream.written()
     setup.core.lease_loop.step()
     assert setup.core.pump_submitted.commands[0].lease.limit == 2
@@ -394,7 +394,7 @@ async def test_credit_waits_while_much_is_unread_and_counts_once_it_is_read(
 
 async def test_only_the_session_that_was_asked_may_answer(setup: Setup) -> None:
     asked = asyncio.create_task(setup.hub.ask_to_drop(7, 5, 9, timeout_s=5))
-    message = await setup.stream.outbox.get()
+    message = await setup.stream.send_queue.get()
     assert message is not None
     setup.hub.answer(8, message.cancel_execution.question, begun=False)
     await asyncio.sleep(0)

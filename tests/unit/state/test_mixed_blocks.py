@@ -119,7 +119,7 @@ def test_a_tenant_s_first_limit_counts_the_leases_from_before(node: Node) -> Non
 def test_shards_that_are_due_together_fire_side_by_side(node: Node) -> None:
     node.create(5_000)
     node.fire(1_000)
-    assert max(node.lease(node.open_session()).jobs) < 2 * keys.SHARDS * keys.NEIGHBOURS
+    assert max(node.lease(node.open_session()).jobs) < 2 * keys.SHARDS * keys.ADJACENT_IDS
 
 
 @pytest.mark.parametrize(("jitter_ms", "is_light"), [(0, True), (MINUTE_MS, False)])

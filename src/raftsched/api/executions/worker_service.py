@@ -111,6 +111,6 @@ class WorkerService(worker_pb2_grpc.WorkerServiceServicer):
             await stream.handle(message)
 
     async def _write(self, stream: WorkerStream, context: RpcContext) -> None:
-        while (message := await stream.outbox.get()) is not None:
+        while (message := await stream.send_queue.get()) is not None:
             await context.write(message)
             stream.written()

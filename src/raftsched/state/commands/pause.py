@@ -149,7 +149,7 @@ def follow_failures(context: ApplyContext, ended: EndedExecutions, status: Execu
     """Pauses jobs that ask for it once so many of their executions in a row have become dead letters."""
     if status == ExecutionState.CANCELLED:
         return
-    if not any(traits.pause_after_failures for traits in context.catalog.traits(ended.tally)):
+    if not any(traits.pause_after_failures for traits in context.catalog.traits(ended.profile_counts)):
         return
     asking = {key for key in ended.profiles if context.catalog.profile(key).pause_after_failures}
     for _, execution_row in ended.items:

@@ -107,7 +107,7 @@ def apply_release(context: ApplyContext, command: command_pb2.Release) -> Settle
         wanted = groups.segments(held)
         if any(cause & rows.CANCEL_REQUESTED for cause in groups.causes(held)):
             wanted = _without_unwanted(context, held)
-        context.executions.put_groups([one.given_back(after) for one in wanted])
+        context.executions.put_groups([one.released(after) for one in wanted])
         make_ready(context, wanted)
         start_deadline.watch_again(context, wanted)
         return True

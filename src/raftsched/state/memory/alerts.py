@@ -97,7 +97,7 @@ class AlertIndex:
         # The open alerts of each job by id, under the job's key. The summaries are under NO_JOB.
         self.by_job: dict[bytes, dict[int, Alert]] = {}
         # These count changes since the state was loaded, for the node's own use.
-        self.timed_rules_version = self.outbox_version = 0
+        self.timed_rules_version = self.delivery_queue_version = 0
         for key, value in alert_rows.scan(writer, alert_rows.RULES):
             rule = self.add_rule(AlertRule.FromString(value))
             if window := writer.get(writer.tables.alerts, alert_rows.WINDOWS + key):

@@ -46,7 +46,7 @@ class DependencyQueue:
             writer.put(self._table, mark, b"")
             self.add(Work(WorkKind.EXCLUDED, keys.unpack_id(job_key), first_ms, opens_ms=last_ms))
 
-    def is_untold(self, job_key: bytes, instance: bytes) -> bool:
+    def is_end_pending(self, job_key: bytes, instance: bytes) -> bool:
         """Whether followers have yet to hear of an end of this instance."""
         ends, time_ms = self._ends_of(job_key), keys.unpack_id(instance)
         return (time_ms, True) in ends or (time_ms, False) in ends

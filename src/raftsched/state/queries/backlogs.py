@@ -96,7 +96,7 @@ class _Count:
         sizes = [value[rows.DUE_COUNT] if len(value) > 1 else 1 for _, value in found]
         # A few jobs of one queue hardly fill a row, so the full rows of another's backlog do not crowd them out.
         for is_full in (True, False):
-            places = [at for at, size in enumerate(sizes) if (size == keys.NEIGHBOURS) == is_full]
+            places = [at for at, size in enumerate(sizes) if (size == keys.ADJACENT_IDS) == is_full]
             total = sum(map(sizes.__getitem__, places))
             if sample := places[:: 1 + (total + _ROW_WORK * len(places)) // SAMPLE_WORK]:
                 weight = total / sum(map(sizes.__getitem__, sample)) * keys.SHARDS / shards

@@ -31,7 +31,7 @@ def due_now(view: View, action: bulk_pb2.BulkAction, now_ms: int) -> bulk_pb2.Du
     first, last = 1, view.state().jobs
     if shards == keys.SHARDS:
         ids = [keys.unpack_id(key[keys.DUE_JOB]) for key, value in found if not value.startswith(rows.DUE_RETRY)]
-        first, last = min(ids, default=last + 1), min(last, max(ids, default=0) + keys.NEIGHBOURS)
+        first, last = min(ids, default=last + 1), min(last, max(ids, default=0) + keys.ADJACENT_IDS)
     if matcher.jobs:
         # Only the newest job of a name has a schedule.
         first, last = max(first, *matcher.jobs), min(last, max(matcher.jobs))

@@ -127,7 +127,7 @@ class Limits:
         row = self.find(_TENANT | tenant)
         return row.weight if row is not None else 1
 
-    def room(self, slot: int, now_ms: int) -> int | None:
+    def capacity(self, slot: int, now_ms: int) -> int | None:
         """How many more may be leased now; None: any number."""
         row = self.find(slot)
         if row is None or not (row.concurrency or row.rate):
@@ -140,7 +140,7 @@ class Limits:
         return max(0, min(rooms))
 
     def key_capacity(self, concurrency_key: int, concurrency_limit: int) -> int:
-        """Like `room`, for jobs that name this key with this limit."""
+        """Like `capacity`, for jobs that name this key with this limit."""
         return max(0, concurrency_limit - self._leased.get(_KEY | concurrency_key, 0))
 
     def refill_ms(self, slot: int, now_ms: int) -> int | None:

@@ -140,11 +140,11 @@ class Allocator:
 
     def _of_queue(self, queue: bytes, limit: int) -> int:
         slot = queue_slot(keys.unpack_small_id(queue))
-        room = self._limits.room(slot, self._now_ms)
-        if room == 0:
+        capacity = self._limits.capacity(slot, self._now_ms)
+        if capacity == 0:
             self._held.append((queue, slot))
             return 0
-        limit = limit if room is None else min(limit, room)
+        limit = limit if capacity is None else min(limit, capacity)
         priorities = list(filter(self._open_round, self._lanes.priorities(queue)))
         if len(priorities) <= 1:
             return self._of_priority(priorities[0], limit) if priorities else 0
@@ -230,10 +230,10 @@ class Allocator:
         if limits.tenants and share[lane_keys.LANE_TENANT] in limits.tenants:
             tenant = keys.unpack_small_id(share[lane_keys.LANE_TENANT])
             self._weights[share], slot = limits.weight(tenant), tenant_slot(tenant)
-            if (room := limits.room(slot, self._now_ms)) == 0:
+            if (capacity := limits.capacity(slot, self._now_ms)) == 0:
                 self._held.append((share, slot))
                 return False
-            caps = () if room is None else ((slot, room),)
+            caps = () if capacity is None else ((slot, capacity),)
         has_limited_lanes = lanes.may_be_limited(share, limits.handlers)
         if not caps and not has_limited_lanes:
             return True
@@ -248,17 +248,17 @@ class Allocator:
         limits, (handler, concurrency_key, concurrency_limit) = self._limits, lane_keys.lane_limited(lane)
         # This lease may have used a limit up already. A limit's lanes may be very many, and are not all asked.
         is_left = True
-        if limits.handlers and (room := limits.room(slot := handler_slot(handler), self._now_ms)) is not None:
-            if room <= 0:
+        if limits.handlers and (capacity := limits.capacity(slot := handler_slot(handler), self._now_ms)) is not None:
+            if capacity <= 0:
                 self._held.append((lane, slot))
                 return False
-            self._caps[lane], is_left = ((slot, room),), room > self._spent.get(slot, 0)
+            self._caps[lane], is_left = ((slot, capacity),), capacity > self._spent.get(slot, 0)
         if concurrency_key:
-            slot, room = key_slot(concurrency_key), limits.key_capacity(concurrency_key, concurrency_limit)
-            if room <= 0:
+            slot, capacity = key_slot(concurrency_key), limits.key_capacity(concurrency_key, concurrency_limit)
+            if capacity <= 0:
                 self._held.append((lane, slot))
                 return False
-            return is_left and room > self._spent.get(slot, 0)
+            return is_left and capacity > self._spent.get(slot, 0)
         return is_left
 
     def _take_key(self, lane: bytes, wanted: int) -> int:
@@ -267,15 +267,15 @@ class Allocator:
         if not concurrency_key:
             return wanted
         spent = self._spent.get(slot := key_slot(concurrency_key), 0)
-        if (room := self._limits.key_capacity(concurrency_key, concurrency_limit) - spent) < wanted:
-            wanted = max(0, room)
+        if (capacity := self._limits.key_capacity(concurrency_key, concurrency_limit) - spent) < wanted:
+            wanted = max(0, capacity)
         self._spent[slot] = spent + wanted
         return wanted
 
     def _within(self, caps: Sequence[Cap], wanted: int) -> int:
         """The part of `wanted` that these limits let through."""
-        for slot, room in caps:
-            if (rest := room - self._spent.get(slot, 0)) < wanted:
+        for slot, capacity in caps:
+            if (rest := capacity - self._spent.get(slot, 0)) < wanted:
                 wanted = max(0, rest)
         return wanted
 
@@ -285,12 +285,12 @@ class Allocator:
 
     def _has_room(self, slot: int, concurrency_limit: int) -> bool:
         """Whether the limit at that slot lets this lease have one more; `concurrency_limit` if its jobs name it."""
-        room = self._limits.room(slot, self._now_ms)
+        capacity = self._limits.capacity(slot, self._now_ms)
         if concurrency_limit:
-            room = max(0, concurrency_limit - self._limits.leased(slot))
-        if room == 0:
+            capacity = max(0, concurrency_limit - self._limits.leased(slot))
+        if capacity == 0:
             self._shut.add(slot)
-        return room is None or room > self._spent.get(slot, 0)
+        return capacity is None or capacity > self._spent.get(slot, 0)
 
     def _park(self) -> None:
         # First, since parking may move lanes from one limit's to another's, and leave nothing behind.

@@ -47,7 +47,9 @@ class Suspects:
         for key, value in writer.cursor(writer.tables.leases):
             column = rows.LeaseRow.unpack(value).executions
             (first_row,) = executions.get_all([column[: keys.ID_BYTES]])
-            self.hold(keys.unpack_pair(key)[0], first_row[rows.EXECUTION_SUSPICION], len(column) // keys.ID_BYTES)
+            self.count_leased(
+                keys.unpack_pair(key)[0], first_row[rows.EXECUTION_SUSPICION], len(column) // keys.ID_BYTES
+            )
 
     def __bool__(self) -> bool:
         return bool(self._ready or self._held)
@@ -93,7 +95,7 @@ class Suspects:
         for ready in self._ready.values():
             ready.unthrottle_refilled(now_ms)
 
-    def hold(self, session: int, suspicion: int, count: int) -> None:
+    def count_leased(self, session: int, suspicion: int, count: int) -> None:
         """Changes the number of executions of that suspicion that a session holds."""
         if not is_suspect(suspicion):
             return
@@ -121,9 +123,9 @@ class Suspects:
             yield self._ready[ALONE], 1
         held = self._held.get(session, {})
         for suspicion in sorted(self._ready.keys() - {ALONE}):
-            room = min(map(group_size, (suspicion, *held))) - sum(held.values())
-            if room > 0:
-                yield self._ready[suspicion], room
+            capacity = min(map(group_size, (suspicion, *held))) - sum(held.values())
+            if capacity > 0:
+                yield self._ready[suspicion], capacity
 
     def is_reserved_for_suspect(self, session: int, now_ms: int) -> bool:
         """Whether an open session should get no other work, so that a suspect can run alone there.

@@ -106,7 +106,7 @@ class ExecutionReader:
             raise ImpossibleState(f"{len(numbers) - len(found)} executions are missing that others refer to")
         return [row for _, row in found]
 
-    def walk(self, start: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
+    def scan(self, start: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
         """Keys and rows in order of id, from `start` on; nothing may be written meanwhile."""
         rows = self._reads.cursor(self._rows)
         has_rows = rows.set_range(start) if start else rows.first()

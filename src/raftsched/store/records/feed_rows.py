@@ -166,7 +166,7 @@ def consecutive(column: bytes) -> Iterator[tuple[int, int]]:
     """Cuts a column of job ids into (first id, count). Neighbours fire together, so they are compared in one go."""
     at = 0
     while at < len(column):
-        first, expected = _bucket_from(column[at : at + keys.ID_BYTES])
+        first, expected = _adjacent_ids_from(column[at : at + keys.ID_BYTES])
         piece = column[at : at + len(expected)]
         if expected.startswith(piece):
             yield first, len(piece) // keys.ID_BYTES
@@ -176,10 +176,10 @@ def consecutive(column: bytes) -> Iterator[tuple[int, int]]:
 
 
 @lru_cache(maxsize=4_096)
-def _bucket_from(job_key: bytes) -> tuple[int, bytes]:
+def _adjacent_ids_from(job_key: bytes) -> tuple[int, bytes]:
     """A job's id, and the column from there to its last neighbour. Firing, leasing and ending ask for the same."""
     low = job_key[-1]
-    count = keys.NEIGHBOURS - low % keys.NEIGHBOURS
+    count = keys.ADJACENT_IDS - low % keys.ADJACENT_IDS
     column = bytearray(job_key * count)
     column[keys.ID_BYTES - 1 :: keys.ID_BYTES] = _ALL_BYTES[low : low + count]
     return int.from_bytes(job_key), bytes(column)

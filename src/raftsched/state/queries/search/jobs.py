@@ -63,7 +63,7 @@ def _due_in(view: View, shard: int, after: tuple[int, int]) -> Iterator[tuple[in
     after_ms, after_id = after
     cursor = view.cursor(view.tables.due)
     # Neighbours share a row, which has the key of the first.
-    first_key = keys.pack_id(after_id - after_id % keys.NEIGHBOURS)
+    first_key = keys.pack_id(after_id - after_id % keys.ADJACENT_IDS)
     has_row = cursor.set_range(keys.due_from(shard, after_ms)[: keys.DUE_JOB.start] + first_key)
     while has_row and cursor.key().startswith(keys.due_shard(shard)):
         due_ms = keys.due_ms_of(cursor.key())

@@ -66,4 +66,4 @@ def _load(context: ApplyContext, name: str) -> ChannelHealth:
 
 def _save(context: ApplyContext, name: str, health: ChannelHealth) -> None:
     context.writer.put(context.tables.alerts, alert_rows.health(name), health.SerializeToString())
-    context.alerts.outbox_version += 1
+    context.alerts.delivery_queue_version += 1

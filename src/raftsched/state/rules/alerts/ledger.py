@@ -115,4 +115,4 @@ def save_delivery(context: ApplyContext, delivery: AlertDelivery) -> None:
         writer.put(table, alert_rows.DELIVERY_QUEUE + key, waiting)
     else:
         writer.delete(table, alert_rows.DELIVERY_QUEUE + key)
-    context.alerts.outbox_version += 1
+    context.alerts.delivery_queue_version += 1

@@ -209,7 +209,7 @@ def _is_to_end(context: ApplyContext, upstream: bytes, instance: bytes) -> bool:
         return True
     if own.state == InstanceState.FIRED and not is_finished(context, own.execution):
         return True
-    return context.level >= levels.LEVEL_3 and context.graph.is_untold(upstream, instance)
+    return context.level >= levels.LEVEL_3 and context.graph.is_end_pending(upstream, instance)
 
 
 def judge(context: ApplyContext, job_key: bytes, after_ms: int, limit: int) -> tuple[int, int | None]:

@@ -40,7 +40,7 @@ def _may_succeed(context: ApplyContext, waiting: Waiting, instance_ms: int, upst
     return (
         (own is not None and Instance.unpack(own).state != InstanceState.FIRED)
         or _has_unfinished(context, upstream, instance_ms, outcome.execution)
-        or context.graph.is_untold(upstream, instance)
+        or context.graph.is_end_pending(upstream, instance)
     )
 
 

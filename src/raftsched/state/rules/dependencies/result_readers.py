@@ -84,9 +84,11 @@ class Readers:
             writer.delete(tables.extras, place)
         if mark is None:
             is_replaced = bool(retirement_flags.successor_of(writer, job_key))
-            return is_replaced and self._context.graph.is_untold(job_key, execution_row[rows.EXECUTION_SCHEDULED_FOR])
+            return is_replaced and self._context.graph.is_end_pending(
+                job_key, execution_row[rows.EXECUTION_SCHEDULED_FOR]
+            )
         instance = execution_row[rows.EXECUTION_SCHEDULED_FOR] if mark == EDGES_RECURRING else keys.NO_INSTANCE
-        if self._context.graph.is_untold(job_key, instance):
+        if self._context.graph.is_end_pending(job_key, instance):
             return True
         for follower in self._followers(job_key, first or keys.pack_id(1)):
             if not self._followers_left:
@@ -125,7 +127,7 @@ class Readers:
         job_row = writer.get(tables.jobs, job_key)
         if job_row is None or job_row[rows.JOB_STATE] == rows.JOB_CANCELLED:
             return []
-        if self._context.graph.is_untold(job_key, instance):
+        if self._context.graph.is_end_pending(job_key, instance):
             return None
         if (wait := writer.get(tables.waits, job_key)) is not None:
             if wait[WAIT_RECURRING] and instance == keys.NO_INSTANCE:
@@ -146,7 +148,7 @@ class Readers:
                 value = self._context.writer.get(self._context.tables.waits, job_key + at + upstream)
                 outcome = Outcome.unpack(value) if value is not None else None
                 # A one-off's success is counted at once, but reaches the instances in steps.
-                if outcome and (outcome.ended != Ended.SUCCEEDED or self._context.graph.is_untold(upstream, at)):
+                if outcome and (outcome.ended != Ended.SUCCEEDED or self._context.graph.is_end_pending(upstream, at)):
                     yield upstream, at, outcome.execution
 
     def _has_unfinished(self, job_key: bytes, instance: bytes, execution: int) -> bool:

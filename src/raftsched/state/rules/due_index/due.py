@@ -80,7 +80,7 @@ def put_jobs(context: ApplyContext, jobs: Iterable[int], times_ms: Iterable[int]
     shared = _values(kind)
     first = following = at_ms = 0
     for job, due_ms in chain(zip(jobs, times_ms, strict=True), [(0, 0)]):
-        if job == following and due_ms == at_ms and job % keys.NEIGHBOURS:
+        if job == following and due_ms == at_ms and job % keys.ADJACENT_IDS:
             following += 1
             continue
         if first:
@@ -116,7 +116,7 @@ def put_retries(context: ApplyContext, failed: Iterable[Group]) -> None:
         (keys.due(job, due_ms, job + distance), _values(rows.DUE_RETRY)[stop - job])
         for first, end, due_ms, distance in ranges
         for job, stop in pairwise(
-            (first, *range(first - first % keys.NEIGHBOURS + keys.NEIGHBOURS, end, keys.NEIGHBOURS), end)
+            (first, *range(first - first % keys.ADJACENT_IDS + keys.ADJACENT_IDS, end, keys.ADJACENT_IDS), end)
         )
     ]
     if found:
@@ -267,7 +267,7 @@ def _put_part(context: ApplyContext, row: DueRow, start: int, stop: int) -> None
 @cache
 def _values(kind: bytes) -> Sequence[bytes]:
     """The value of a row, by the number of its keys."""
-    return [kind if count == 1 else kind + bytes((count,)) for count in range(keys.NEIGHBOURS + 1)]
+    return [kind if count == 1 else kind + bytes((count,)) for count in range(keys.ADJACENT_IDS + 1)]
 
 
 def _row_of(cursor: lmdb.Cursor[bytes], key: bytes) -> DueRow | None:

@@ -9,7 +9,7 @@ from raftsched.state.scheduler.queue_meters import Flow
 def ended(context: ApplyContext, executions: EndedExecutions, status: ExecutionState) -> None:
     """These executions have just become `status`, a terminal one, and their rows are written."""
     if status == ExecutionState.SUCCEEDED:
-        context.queues.count_block(Flow.SUCCEEDED, executions.tally)
+        context.queues.count_block(Flow.SUCCEEDED, executions.profile_counts)
     for follow in context.end_followers:
         follow(context, executions, status)
 

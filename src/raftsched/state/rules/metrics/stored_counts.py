@@ -12,8 +12,8 @@ from raftsched.store import id_columns, keys, rows
 from raftsched.store.cursors import find_among, seek_back
 from raftsched.store.records.stored_count_rows import (
     DEAD_COUNT,
+    DEAD_LETTERS_LEFT,
     JOBS_LEFT,
-    LETTERS_LEFT,
     PAUSED,
     PAUSED_COUNT,
     WATCH_LABEL,
@@ -89,12 +89,14 @@ def _is_watched(job_row: bytes) -> bool:
 def count_dead_letter(context: ApplyContext, entry: bytes, change: int) -> None:
     """Counts an entry that was added to `dead_letters` (1) or taken out (-1)."""
     context.state.dead_letters += change
-    if context.level >= levels.LEVEL_2 and entry > (context.writer.get(context.tables.census, LETTERS_LEFT) or b""):
+    if context.level >= levels.LEVEL_2 and entry > (
+        context.writer.get(context.tables.census, DEAD_LETTERS_LEFT) or b""
+    ):
         _add_dead(context, keys.unpack_dead_letter(entry)[0], change)
 
 
 def begin_level(context: ApplyContext) -> None:
-    for left, table in ((JOBS_LEFT, context.tables.jobs), (LETTERS_LEFT, context.tables.dead_letters)):
+    for left, table in ((JOBS_LEFT, context.tables.jobs), (DEAD_LETTERS_LEFT, context.tables.dead_letters)):
         if (cursor := context.writer.cursor(table)).last():
             context.writer.put(context.tables.census, left, cursor.key())
 
@@ -109,7 +111,7 @@ def count_some(context: ApplyContext, limit: int) -> None:
     for job_key, job_row in _take(context, JOBS_LEFT, context.tables.jobs, limit):
         if job_row[rows.JOB_STATE] in rows.PAUSED_STATES or PACKED_LABEL in job_row:
             review(context, job_key)
-    letters = _take(context, LETTERS_LEFT, context.tables.dead_letters, limit)
+    letters = _take(context, DEAD_LETTERS_LEFT, context.tables.dead_letters, limit)
     for namespace, count in Counter(keys.unpack_dead_letter(entry)[0] for entry, _ in letters).items():
         _add_dead(context, namespace, count)
 

@@ -16,8 +16,8 @@ from raftsched.store import id_columns, keys, rows
 from raftsched.store.executions.columns import Segment, within_chunks
 from tests.unit.state.support.machines import ALL_SHARDS, START_MS, Node
 
-NEIGHBOURS = keys.NEIGHBOURS
-MOST_JOBS = 4 * NEIGHBOURS
+ADJACENT_IDS = keys.ADJACENT_IDS
+MOST_JOBS = 4 * ADJACENT_IDS
 SHARDS = range(7)
 
 
@@ -32,13 +32,13 @@ def stored(node: Node) -> dict[bytes, bytes]:
 
 
 def test_neighbours_that_wait_for_the_same_time_share_a_row(node: Node) -> None:
-    node.create(3 * NEIGHBOURS, due_ms=START_MS)
+    node.create(3 * ADJACENT_IDS, due_ms=START_MS)
     # From job 1 on, so the first chunk lacks one.
     assert stored(node) == {
-        keys.due(1, START_MS): rows.DUE_FIRST + bytes((NEIGHBOURS - 1,)),
-        keys.due(NEIGHBOURS, START_MS): rows.DUE_FIRST + bytes((NEIGHBOURS,)),
-        keys.due(2 * NEIGHBOURS, START_MS): rows.DUE_FIRST + bytes((NEIGHBOURS,)),
-        keys.due(3 * NEIGHBOURS, START_MS): rows.DUE_FIRST,
+        keys.due(1, START_MS): rows.DUE_FIRST + bytes((ADJACENT_IDS - 1,)),
+        keys.due(ADJACENT_IDS, START_MS): rows.DUE_FIRST + bytes((ADJACENT_IDS,)),
+        keys.due(2 * ADJACENT_IDS, START_MS): rows.DUE_FIRST + bytes((ADJACENT_IDS,)),
+        keys.due(3 * ADJACENT_IDS, START_MS): rows.DUE_FIRST,
     }
 
 
@@ -56,12 +56,12 @@ def test_one_that_is_cancelled_leaves_the_others_where_they_are(node: Node) -> N
 
 @pytest.mark.parametrize("job", [1, 30, 63], ids=["the first", "one between", "the last"])
 def test_to_take_one_out_costs_three_rows_at_most(node: Node, job: int) -> None:
-    node.create(NEIGHBOURS - 1, due_ms=START_MS + 1)
+    node.create(ADJACENT_IDS - 1, due_ms=START_MS + 1)
     context = node.machine._context
     before = context.writer.written_rows
     assert due.remove(context, keys.due(job, START_MS + 1))
     assert context.writer.written_rows - before <= 3
-    assert len(node.table("due")) == NEIGHBOURS - 2
+    assert len(node.table("due")) == ADJACENT_IDS - 2
 
 
 @pytest.mark.parametrize("limit", [1, 5, 63, 64, 65, 100])
