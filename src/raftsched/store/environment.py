@@ -69,7 +69,7 @@ class Tables:
     schedules: lmdb._Database
     schedule_ids: lmdb._Database
     ticks: lmdb._Database
-    starved: lmdb._Database
+    starved: lmdb._Database  # released name
     profiles: lmdb._Database
     profile_ids: lmdb._Database
     interned: lmdb._Database
@@ -91,11 +91,11 @@ class Tables:
     meta: lmdb._Database
     # Tables of later levels follow here, since digests count a table by its position. They are empty at level 1.
     session_handlers: lmdb._Database
-    crew_turns: lmdb._Database
+    crew_turns: lmdb._Database  # released name
     declared: lmdb._Database
     traces: lmdb._Database
     sorted_names: lmdb._Database
-    census: lmdb._Database
+    census: lmdb._Database  # released name
     suspects: lmdb._Database
     audit: lmdb._Database
     audit_creates: lmdb._Database
@@ -110,6 +110,21 @@ class Tables:
     queue_history: lmdb._Database
     outputs: lmdb._Database
     progress: lmdb._Database
+
+    @property
+    def awaiting_ticks(self) -> lmdb._Database:
+        """The cron jobs that wait for the leader to extend their tick table."""
+        return self.starved  # released name
+
+    @property
+    def worker_group_cursors(self) -> lmdb._Database:
+        """The round-robin cursors of worker groups that can run only a part of their queue."""
+        return self.crew_turns  # released name
+
+    @property
+    def stored_counts(self) -> lmdb._Database:
+        """The counts behind the metrics' gauges, such as paused jobs by namespace."""
+        return self.census  # released name
 
 
 TABLE_NAMES = tuple(field.name for field in fields(Tables))

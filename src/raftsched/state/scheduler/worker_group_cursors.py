@@ -16,7 +16,7 @@ class WorkerGroupCursors:
 
     def __init__(self, writer: Writer) -> None:
         self._writer = writer
-        self._table = writer.tables.crew_turns
+        self._table = writer.tables.worker_group_cursors
         # By queue, prefix and the digest of the crew's handlers.
         self._turns: dict[bytes, dict[bytes, dict[bytes, bytes]]] = {}
         for key, turn in writer.cursor(self._table):

@@ -227,7 +227,7 @@ class Work:
     # must not run twice.
     opens_ms: int = 0
     # TELL: the downstream job told last, 0 before the first. JUDGE: the instance seen to last.
-    told: int = 0
+    resume_after: int = 0
     # The instance seen to last in the downstream job after `told`, if the news concerns many of its instances.
     seen_ms: int = 0
 
@@ -238,7 +238,9 @@ class Work:
         return list(starmap(cls, _WORK.iter_unpack(value)))
 
     def pack(self) -> bytes:
-        return _WORK.pack(self.kind, self.job, self.instance, self.execution, self.ended, self.opens_ms, self.told)
+        return _WORK.pack(
+            self.kind, self.job, self.instance, self.execution, self.ended, self.opens_ms, self.resume_after
+        )
 
     def pack_in_progress(self) -> bytes:
         """Like `pack`, for an item that has its own row and may have `seen_ms`."""

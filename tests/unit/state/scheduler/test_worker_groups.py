@@ -64,7 +64,7 @@ def test_another_crew_does_not_move_the_turn(node: Node, by: str) -> None:
         node.lease(other, 1)
     assert got == ["a", "b"] * 3
     node.lease(node.open_session())
-    assert node.table("crew_turns") == []
+    assert node.table("worker_group_cursors") == []
 
 
 def test_priorities_count_among_the_executions_that_a_worker_can_run(node: Node) -> None:
