@@ -78,7 +78,7 @@ class BulkLoop:
     def _propose(self, number: int, now_s: float) -> bool:
         view = self._machine.view()
         stored = bulk_actions.get_action(view, number)
-        action = bulk_actions.whole(stored)
+        action = bulk_actions.with_progress(stored)
         is_replay = action.kind == bulk_pb2.BULK_KIND_REPLAY_DEAD_LETTERS
         if is_replay and self._refusal_of_work() is not None:
             return False

@@ -52,7 +52,7 @@ _UNREADABLE = (struct.error, UnicodeDecodeError, DecodeError, LookupError)
 TOKEN_POSITION_BITS = 16
 MAX_COMMANDS = 1 << TOKEN_POSITION_BITS
 _GRAPH_COMMANDS = {
-    int(WorkKind.WORKFLOW_OPERATION): workflow_operations.go_on,
+    int(WorkKind.WORKFLOW_OPERATION): workflow_operations.advance,
     int(WorkKind.EARLIER_PAUSES): earlier_pauses.go_on,
 }
 _POSITION = struct.Struct(">QQ")
@@ -148,7 +148,7 @@ class Machine:
         if context.queues.outcomes:
             queue_history.count_outcomes(context)
         if context.feed.changes:
-            stored_counts.follow_changes(context)
+            stored_counts.apply_changes(context)
             raise_and_resolve(context)
             context.feed.append(index, context.now_ms)
         writer = context.writer
@@ -285,7 +285,7 @@ class Machine:
 
         The clock does not matter. Costs about a microsecond a row.
         """
-        return due_lanes.look(self._context, start, until_ms, limit)
+        return due_lanes.scan(self._context, start, until_ms, limit)
 
     def mixed_heads(self, queue: bytes, most: int) -> list[tuple[int, bytes]]:
         """See MixedLanes.heads."""

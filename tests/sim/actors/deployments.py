@@ -106,9 +106,9 @@ def judge(ledger: Ledger, view: StateView, until_ms: int) -> str:
         raise Violation(f"a name has two jobs: {live}")
     # A replaced workflow waits while one of its runs stands at a paused step.
     awaiting = {
-        declared_keys.unpack_walk(walk_key)[0]
+        declared_keys.unpack_operation(walk_key)[0]
         for key, walk_key in view.table("declared")
-        if key == declared_keys.awaited(key[-keys.ID_BYTES :])
+        if key == declared_keys.awaited_job(key[-keys.ID_BYTES :])
         and jobs[keys.unpack_id(key[-keys.ID_BYTES :])].state == rows.JOB_BLOCKED_PAUSED
     }
     for number, row in jobs.items():

@@ -65,7 +65,7 @@ class OnCall:
         """Compares one node's backlog and explanations with its rows."""
         view, now_ms = machine.view(), machine.now_ms
         overdue = sum(
-            len(due.stands_for(row)) for row in view.cursor(view.tables.due) if keys.due_ms_of(row[0]) <= now_ms
+            len(due.keys_of_row(row)) for row in view.cursor(view.tables.due) if keys.due_ms_of(row[0]) <= now_ms
         )
         if count_load(view, now_ms, 1).overdue != overdue:
             raise Violation(f"the load does not show the {overdue} that are overdue")

@@ -22,7 +22,7 @@ from raftsched.store import id_columns, keys, rows
 from raftsched.store.jobs.dependency_rows import Work
 from tests.sim.bugs.planted import Bug
 
-_tell = instances.tell
+_tell = instances.notify
 _look = FireAhead.look
 
 
@@ -75,7 +75,7 @@ def _look_early(ahead: FireAhead, shards: Sequence[int], now_ms: int, *, fire_ru
 def _ahead_too_early() -> Iterator[None]:
     """By nodes whose clocks are ahead."""
     with (
-        mock.patch.object(FireAhead, "look", _look_early),
+        mock.patch.object(FireAhead, "scan", _look_early),
         mock.patch.object(fire, "_take_ahead", _take_ahead),
     ):
         yield
@@ -84,8 +84,8 @@ def _ahead_too_early() -> Iterator[None]:
 @contextmanager
 def _forgetting_requests() -> Iterator[None]:
     with (
-        mock.patch.object(request_ids, "was_carried_out", return_value=False),
-        mock.patch.object(calendar_service, "was_carried_out", return_value=False),
+        mock.patch.object(request_ids, "was_applied", return_value=False),
+        mock.patch.object(calendar_service, "was_applied", return_value=False),
     ):
         yield
 
@@ -98,7 +98,7 @@ SCHEDULE_BUGS = (
     Bug(
         "counts an upstream twice",
         "the look at what was counted removed",
-        _patched(instances, "tell", _tell_twice),
+        _patched(instances, "notify", _tell_twice),
         ("was not met by", "though each upstream counts once", "still waits, and all of"),
         (),
         client_pause_s=(0.05, 0.4),
@@ -108,7 +108,7 @@ SCHEDULE_BUGS = (
     Bug(
         "never revives",
         "a replay that is not told downstream",
-        _patched(instances, "tell", _tell_once),
+        _patched(instances, "notify", _tell_once),
         ("is or can be met by", "no completed run and no expected skip"),
         (),
         client_pause_s=(0.05, 0.4),

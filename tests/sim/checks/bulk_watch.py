@@ -76,7 +76,7 @@ class BulkWatch:
 
 
 def _action(context: ApplyContext, number: int) -> bulk_pb2.BulkAction:
-    return bulk_actions.whole(bulk_actions.get_action(context.writer, number))
+    return bulk_actions.with_progress(bulk_actions.get_action(context.writer, number))
 
 
 def _row(context: ApplyContext, action: bulk_pb2.BulkAction, item: int) -> bytes | None:

@@ -104,7 +104,7 @@ def _check_jobs(view: View, rng: random.Random) -> None:
         keys.unpack_id(key[keys.DUE_JOB]): keys.due_ms_of(key)
         for row in view.cursor(view.tables.due)
         if not row[1].startswith(rows.DUE_RETRY)
-        for key in due.stands_for(row)
+        for key in due.keys_of_row(row)
     }
     wanted = job_pb2.JobFilter(name_contains=rng.choice(("", "E-")))
     right = [

@@ -93,7 +93,9 @@ def by_nodes(node: Node, chance: random.Random) -> Iterator[Any]:
     yield report
     for number in bulk_actions.running(view):
         stored = bulk_actions.get_action(view, number)
-        items, passed = bulk_search.find_items(view, bulk_actions.whole(stored), stored.passed, limit=9, max_cost=4_000)
+        items, passed = bulk_search.find_items(
+            view, bulk_actions.with_progress(stored), stored.passed, limit=9, max_cost=4_000
+        )
         yield commands.BulkStep(action=number, passed_before=stored.passed, passed_after=passed, items=[*items])
 
 

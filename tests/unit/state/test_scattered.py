@@ -145,7 +145,7 @@ def test_a_lease_turns_a_bounded_number_of_segments_into_rows(
     tmp_path: Path, drained: Node, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(table, "MOST_LOOSENED", 1)
-    monkeypatch.setattr(fire_order, "is_foreseeable", lambda _lanes: True)
+    monkeypatch.setattr(fire_order, "is_predictable", lambda _lanes: True)
     wide, small = Node(tmp_path / "wide"), Node(tmp_path / "small")
     with closing(wide.machine), closing(small.machine):
         create_mixed(wide, 1_000, tenants=1_000)
@@ -227,7 +227,7 @@ def test_a_lease_that_measures_its_payloads_several_times_has_one_allowance(
     node: Node, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(table, "MOST_LOOSENED", 1)
-    monkeypatch.setattr(fire_order, "is_foreseeable", lambda _lanes: True)
+    monkeypatch.setattr(fire_order, "is_predictable", lambda _lanes: True)
     session = node.open_session()
     create_mixed(node, 1_000)
     node.fire(1_000)

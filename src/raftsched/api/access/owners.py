@@ -74,7 +74,7 @@ def _of_backfill(view: View, backfill: int) -> list[Profile]:
 
 def _of_bulk_action(view: View, number: int) -> list[Profile]:
     try:
-        return [Profile(namespace=bulk_namespace(bulk_actions.whole(bulk_actions.get_action(view, number))))]
+        return [Profile(namespace=bulk_namespace(bulk_actions.with_progress(bulk_actions.get_action(view, number))))]
     except errors.BulkActionNotFound:
         return []
 

@@ -95,7 +95,7 @@ def _compare(plan: Plan, stored: JobRecord, upstreams: Upstreams, ground: Ground
     plan.result.differences.extend(differences.between(old, new))
     plan.result.differences.extend(missed_ticks([stored], ground.now_ms) if compared.changes_schedule else ())
     # An interrupted apply may have left the job held. Any Ensure that keeps the job releases it.
-    plan.writes |= retirement_flags.mark_of(ground.view, keys.pack_id(stored.id)) == retirement_flags.HELD
+    plan.writes |= retirement_flags.flag_of(ground.view, keys.pack_id(stored.id)) == retirement_flags.SUPPRESSED
     if old != new or _changes_kind(stored, job, ground) or compared.ends_schedule(ground):
         plan.create(_creation(compared.job, ground), apply_pb2.ENSURE_OUTCOME_REPLACED)
         if plan.result.paused:

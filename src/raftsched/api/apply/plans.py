@@ -12,7 +12,7 @@ from raftsched.model import levels
 from raftsched.model.errors import OwnedByOther, RaftschedError
 from raftsched.state.queries.jobs import get_job
 from raftsched.state.queries.search.executions import dead_letters_by_job
-from raftsched.state.rules.executions.unfinished import is_unbegun
+from raftsched.state.rules.executions.unfinished import is_unstarted
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.environment import View, level_of
 from raftsched.store.jobs import declared_keys, retirement_flags
@@ -108,7 +108,7 @@ class Ground:
         job = get_job(self.view, upstream)
         if job is None or job.row.state != rows.JOB_FIRED:
             return job is not None and job.row.state != rows.JOB_CANCELLED
-        return prunes and job.last_execution_row is not None and is_unbegun(job.last_execution_row)
+        return prunes and job.last_execution_row is not None and is_unstarted(job.last_execution_row)
 
 
 class Plan:

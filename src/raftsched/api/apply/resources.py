@@ -21,7 +21,7 @@ from raftsched.model import limits
 from raftsched.model.errors import InvalidField, RaftschedError
 from raftsched.state.queries.calendars import count_users, get_calendar
 from raftsched.state.rules.requests.idempotency_keys import FINGERPRINT_BYTES
-from raftsched.state.rules.requests.request_ids import was_carried_out
+from raftsched.state.rules.requests.request_ids import was_applied
 from raftsched.store import keys, rows
 from raftsched.store.jobs import declared_keys
 from raftsched.store.jobs import names as job_names
@@ -62,12 +62,12 @@ class Resource:
                     raise InvalidField(f"makes a log entry of more than {_CHANGE_MAX_BYTES:,} bytes")
         except RaftschedError:
             # The upstreams, calendars and names that the first call had may be gone.
-            if not (ground.request_id and was_carried_out(ground.view, self._once(ground))):
+            if not (ground.request_id and was_applied(ground.view, self._once(ground))):
                 raise
             return self._left_alone(Plan(ground, *self.name), ground)
         if plan.writes and ground.request_id:
             plan.command.once.CopyFrom(self._once(ground))
-            if was_carried_out(ground.view, plan.command.once):
+            if was_applied(ground.view, plan.command.once):
                 return self._left_alone(plan, ground)
         if plan.writes:
             ground.replaced.update(plan.ending_jobs)

@@ -9,7 +9,7 @@ from raftsched.state.queries.jobs import find_job_by_name, get_job
 from raftsched.store import id_columns, keys
 from raftsched.store.environment import View
 from raftsched.store.jobs import declared_keys, predecessors
-from raftsched.store.jobs.declarations import draining, get_declaration, workflow_size
+from raftsched.store.jobs.declarations import get_declaration, retiring_ids, workflow_size
 from raftsched.v1 import apply_pb2, job_pb2
 
 # Jobs need their calendars.
@@ -84,9 +84,9 @@ def of_prunes(found: Sequence[command_pb2.Declaration], wanted: Set[int], view: 
 def _queueing_heirs(declared: command_pb2.Declaration, view: View) -> Iterator[bytes]:
     """The keys of the declarations whose jobs queue behind the replaced steps of a workflow."""
     is_workflow = declared.kind == apply_pb2.RESOURCE_KIND_WORKFLOW
-    for first in draining(view, declared_keys.key_of(declared)) if is_workflow else ():
+    for first in retiring_ids(view, declared_keys.key_of(declared)) if is_workflow else ():
         steps = id_columns.pack_id_range(first, workflow_size(view, first) or 0)
-        for heir in (heir for step in steps for heir in predecessors.heirs_of(view, step)):
+        for heir in (heir for step in steps for heir in predecessors.successors_of(view, step)):
             job = get_job(view, keys.unpack_id(heir))
             if job is None or job.profile.overlap != job_pb2.OVERLAP_POLICY_QUEUE:
                 continue

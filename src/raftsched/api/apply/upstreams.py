@@ -75,7 +75,7 @@ def _upstream(namespace: str, name: str, ground: Ground) -> Upstream | None:
     if name in ground.planned:
         return ground.planned[name]
     if (holder := find_job_by_name(ground.view, namespace, name)) is not None:
-        is_pruned = retirement_flags.mark_of(ground.view, keys.pack_id(holder.id)) == retirement_flags.PRUNED
+        is_pruned = retirement_flags.flag_of(ground.view, keys.pack_id(holder.id)) == retirement_flags.PRUNED
         if is_pruned and holder.row.state != rows.JOB_FIRED:
             return None
         return Upstream(holder.id, holder.schedule is not None or bool(holder.wait and holder.wait.recurring))

@@ -201,7 +201,7 @@ def _counted(view: View, action: bulk_pb2.BulkAction, position: int) -> Iterator
 
 
 def _message(view: View, number: int) -> bulk_pb2.BulkAction:
-    action = bulk_actions.whole(bulk_actions.get_action(view, number))
+    action = bulk_actions.with_progress(bulk_actions.get_action(view, number))
     for refusal in action.refusals:
         refusal.message = _REFUSED_BECAUSE.get(action.kind, "its state had changed meanwhile")
     return action

@@ -14,7 +14,7 @@ from raftsched.api.core_gate import CoreGate
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.state.results import Repeated
-from raftsched.state.rules.requests.request_ids import was_carried_out
+from raftsched.state.rules.requests.request_ids import was_applied
 from raftsched.v1 import audit_pb2, cluster_pb2, job_pb2
 
 
@@ -48,7 +48,7 @@ async def transfer(gate: CoreGate, request: cluster_pb2.TransferLeadershipReques
     if is_recorded:
         await gate.wait_known(job_pb2.ReadOptions(linearizable=True), context)
         with core.store.read() as view:
-            is_repeated = was_carried_out(view, named)
+            is_repeated = was_applied(view, named)
     if not is_repeated:
         await gate.change(partial(core.transfer_leadership, request.to or None), context)
     leader = (await core.status()).leader_id or 0

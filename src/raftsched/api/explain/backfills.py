@@ -24,7 +24,7 @@ def explain_backfill(scene: Scene, job: JobRecord, start_ms: int = 0, end_ms: in
     summary = f"backfill {backfill.id} of {scene.job(job.id)} has yet to start the run of {scene.at(tick_ms)}"
     present = [
         key
-        for key in predecessors.heirs_of(scene.view, keys.pack_id(job.id))
+        for key in predecessors.successors_of(scene.view, keys.pack_id(job.id))
         if not retirement_flags.is_retired(scene.view, key)
     ]
     heirs = _jobs(scene, present)

@@ -102,7 +102,9 @@ def explain_state(scene: Scene, job: JobRecord) -> list[Explanation]:
         case rows.JOB_AWAITING_TICKS:
             summary = f"{name} waits for the leader to compute its next tick"
             found = say("AWAITING_TICKS", summary, "if this lasts, check that its calendars leave any day open")
-        case rows.JOB_BLOCKED if retirement_flags.mark_of(scene.view, keys.pack_id(job.id)) == retirement_flags.HELD:
+        case rows.JOB_BLOCKED if (
+            retirement_flags.flag_of(scene.view, keys.pack_id(job.id)) == retirement_flags.SUPPRESSED
+        ):
             summary = f"{name} is about to be replaced or pruned by an apply that has not finished"
             remedy = "repeat the apply; until then, only successes of its upstreams start it"
             found = say("UPSTREAM_UNFINISHED", summary, remedy, f"audit --job {job.id}")
@@ -129,13 +131,13 @@ def _retired(scene: Scene, job: JobRecord, name: str) -> Explanation | None:
         return None
     # A paused step of a replaced workflow still finishes the runs that have reached it, once it is resumed.
     if job.row.state == rows.JOB_BLOCKED_PAUSED and scene.view.get(
-        scene.view.tables.declared, declared_keys.awaited(job_key)
+        scene.view.tables.declared, declared_keys.awaited_job(job_key)
     ):
         return None
     is_pruned = (
         record.action.endswith("prune")
         if record
-        else retirement_flags.mark_of(scene.view, job_key) == retirement_flags.PRUNED
+        else retirement_flags.flag_of(scene.view, job_key) == retirement_flags.PRUNED
     )
     subject = f"its workflow {record.name if record else job.workflow}" if job.workflow else "it"
     summary = f"{name} starts no new run because {subject} was {'pruned' if is_pruned else 'replaced'}"

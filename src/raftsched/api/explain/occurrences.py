@@ -7,7 +7,7 @@ from raftsched.model.plans import Plan
 from raftsched.model.schedule_marks import MarkKind
 from raftsched.state.queries.jobs import JobRecord
 from raftsched.state.queries.occurrences import OccurrenceRecord
-from raftsched.state.rules.occurrences.calendars import found_by
+from raftsched.state.rules.occurrences.calendars import calendar_finder
 from raftsched.store import keys, rows
 from raftsched.v1 import execution_pb2
 from raftsched.v1.explain_pb2 import Explanation
@@ -73,7 +73,7 @@ def for_backfills(scene: Scene, job: JobRecord, remedy: str = BACKFILL) -> str:
     """Keeps a remedy that backfills a job only if the job can have a backfill. Its calendars decide the ticks."""
     if job.schedule is None:
         return ""
-    find = found_by(scene.view)
+    find = calendar_finder(scene.view)
     if gone := [use.calendar for use in job.schedule.calendars if find(use.namespace, use.calendar) is None]:
         remedy = f"a backfill is refused until the calendar {gone[0]} exists again"
     return scene.for_new_runs(job.id, remedy)

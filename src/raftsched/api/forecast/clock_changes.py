@@ -8,7 +8,7 @@ from raftsched.model.schedule_marks import change_marks, change_words, clock_cha
 from raftsched.model.schedule_words import cron_words
 from raftsched.model.zones import Span
 from raftsched.state.memory.catalog import MOST_INTERNED
-from raftsched.state.rules.occurrences.calendars import cron_schedule, found_by
+from raftsched.state.rules.occurrences.calendars import calendar_finder, cron_schedule
 from raftsched.store import keys, rows
 from raftsched.store.environment import View
 from raftsched.v1 import forecast_pb2
@@ -35,7 +35,7 @@ def list_clock_changes(
         changes = list(clock_changes(stored.time_zone, from_ms, to_ms))
         limit -= bool(changes)
         for change in changes:
-            schedule, _ = cron_schedule(stored, found_by(view))
+            schedule, _ = cron_schedule(stored, calendar_finder(view))
             place = change.start_s, stored.time_zone
             if place not in found:
                 found[place] = _message(change, stored.time_zone)

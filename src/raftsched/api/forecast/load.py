@@ -17,7 +17,7 @@ from raftsched.model.limits import HOUR_MS
 from raftsched.state.queries.backlogs import SHARD_ORDER
 from raftsched.state.queries.cluster import oldest_due_ms
 from raftsched.state.queries.jobs import get_profile, jitter_of
-from raftsched.state.rules.occurrences.calendars import found_by
+from raftsched.state.rules.occurrences.calendars import calendar_finder
 from raftsched.store import keys, rows
 from raftsched.store.environment import View
 
@@ -156,7 +156,7 @@ class _Count:
         value = self._view.get(self._view.tables.schedules, series.schedule)
         assert value is not None, "a job names a missing schedule"
         plan = plan_of(
-            command_pb2.Schedule.FromString(value[rows.SCHEDULE.size :]), series.next_ms, found_by(self._view)
+            command_pb2.Schedule.FromString(value[rows.SCHEDULE.size :]), series.next_ms, calendar_finder(self._view)
         )
         ticks_ms = plan.ticks(self._now_ms - margin_ms, keys.MAX_MS, self._end_ms + margin_ms)
         if plan.cron is not None:

@@ -18,7 +18,7 @@ from raftsched.api.search.paging import Listing, Paging
 from raftsched.model.errors import InvalidField
 from raftsched.model.limits import DAY_MS
 from raftsched.model.plans import compared
-from raftsched.state.rules.occurrences.calendars import found_by
+from raftsched.state.rules.occurrences.calendars import calendar_finder
 from raftsched.store.environment import View
 from raftsched.v1 import forecast_pb2, forecast_pb2_grpc, job_pb2
 
@@ -108,9 +108,9 @@ class ForecastService(forecast_pb2_grpc.ForecastServiceServicer):
         with self._core.store.read() as view:
             if request.HasField("old_job"):
                 with _about("old_job"):
-                    old = preview_new(request.old_job, after_ms, count, found_by(view))
+                    old = preview_new(request.old_job, after_ms, count, calendar_finder(view))
                 with _about("new_job"):
-                    new = preview_new(request.new_job, after_ms, count, found_by(view))
+                    new = preview_new(request.new_job, after_ms, count, calendar_finder(view))
             else:
                 job = requested_job(view, request)
                 old = preview_registered(view, job, after_ms, count)

@@ -14,8 +14,8 @@ from raftsched.api.schedules.recurrence import calendars_for, leaves_out, no_cal
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels, limits
 from raftsched.model.errors import InvalidField
-from raftsched.state.rules.occurrences.calendars import FindCalendar, found_by, or_empty
-from raftsched.state.rules.requests.idempotency_keys import first_asked_ms
+from raftsched.state.rules.occurrences.calendars import FindCalendar, calendar_finder, or_empty
+from raftsched.state.rules.requests.idempotency_keys import first_used_ms
 from raftsched.store import keys
 from raftsched.v1 import job_pb2
 
@@ -77,7 +77,7 @@ async def creation_command(
 
     def made_as_of(then_ms: int) -> command_pb2.Command:
         with store.read() as view:
-            return convert(then_ms, or_empty(found_by(view)))
+            return convert(then_ms, or_empty(calendar_finder(view)))
 
     if has_calendars:
         await gate.wait_readable(job_pb2.ReadOptions(linearizable=True), context)
@@ -88,7 +88,7 @@ async def creation_command(
             raise
         await gate.wait_readable(job_pb2.ReadOptions(linearizable=True), context)
         with store.read() as view:
-            asked_ms = first_asked_ms(view, jobs[0].namespace or DEFAULT_NAMESPACE, request_id)
+            asked_ms = first_used_ms(view, jobs[0].namespace or DEFAULT_NAMESPACE, request_id)
         if asked_ms is None:
             raise
         then_ms = asked_ms - _LONGEST_WAY_MS

@@ -20,7 +20,7 @@ from raftsched.model import limits
 from raftsched.model.errors import EtagMismatch, InvalidField, JobNotFound, RaftschedError
 from raftsched.state.queries.jobs import JobRecord, get_job
 from raftsched.state.results import Triggered
-from raftsched.state.rules.requests.request_ids import was_carried_out
+from raftsched.state.rules.requests.request_ids import was_applied
 from raftsched.v1 import job_pb2
 
 # Updates without an etag are made of the job as it is; so often it may change meanwhile.
@@ -58,7 +58,7 @@ class JobLifecycle:
             with self._core.store.read() as view:
                 record = found(get_job(view, request.job.id), job_id=str(request.job.id))
                 stored = job_message(record)
-                is_repeated = carried_out_once is not None and was_carried_out(view, carried_out_once)
+                is_repeated = carried_out_once is not None and was_applied(view, carried_out_once)
             if is_repeated:
                 return job_pb2.UpdateJobResponse(job=stored, index=self._gate.answered_index)
             update = await self._update(stored, request, record.row.scheduled_for_ms)

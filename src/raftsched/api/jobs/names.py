@@ -14,7 +14,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.errors import InvalidField, JobNotFound
 from raftsched.state.queries.jobs import DEFAULT_NAME, JobRecord, get_job
-from raftsched.state.rules.requests.pinned_names import first_meant
+from raftsched.state.rules.requests.pinned_names import pinned_ids
 from raftsched.store import id_columns, keys
 from raftsched.store.environment import View
 from raftsched.store.jobs import names as job_names
@@ -102,7 +102,7 @@ async def _look_up(
         words = (request.DESCRIPTOR.name, request_id, *(part for name in fields for part in name))
         digest = keys.digest_key([word.encode() for word in words])
         with gate.core.store.read() as view:
-            known = first_meant(view, digest)
+            known = pinned_ids(view, digest)
             ids = (
                 id_columns.unpack_ids(known) if known else [id_of(view, *name, field) for name, field in fields.items()]
             )

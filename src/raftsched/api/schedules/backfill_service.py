@@ -22,7 +22,7 @@ from raftsched.state.commands.backfill import find_repeated
 from raftsched.state.queries.backfills import BackfillRecord, get_backfill, list_backfills, times_that_ran
 from raftsched.state.queries.jobs import JobRecord, get_job, jobs_of_name
 from raftsched.state.results import BackfillChanged, Result
-from raftsched.state.rules.occurrences.calendars import cron_schedule, found_by
+from raftsched.state.rules.occurrences.calendars import calendar_finder, cron_schedule
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.environment import View
 from raftsched.v1 import backfill_pb2, backfill_pb2_grpc, job_pb2
@@ -206,7 +206,7 @@ def _ticks(view: View, job: JobRecord, start_ms: int, end_ms: int, now_ms: int) 
         series = takewhile(lambda tick_ms: tick_ms <= until_ms, count(first_ms, every_ms))
         ticks_ms = [tick_ms for tick_ms, _ in zip(series, range(wanted), strict=False)]
     else:
-        value, _ = cron_schedule(job.schedule, found_by(view))
+        value, _ = cron_schedule(job.schedule, calendar_finder(view))
         ticks_ms = ticks_after(value, start_ms - 1, count=wanted, until_ms=until_ms)
     if len(ticks_ms) == wanted:
         raise InvalidField(

@@ -13,7 +13,7 @@ from raftsched.model import limits
 from raftsched.model.calendars import day_number
 from raftsched.model.errors import CalendarChanged, CalendarNotFound, InvalidField
 from raftsched.state.queries.calendars import get_calendar, list_calendars
-from raftsched.state.rules.requests.request_ids import was_carried_out
+from raftsched.state.rules.requests.request_ids import was_applied
 from raftsched.store.jobs.calendar_rows import CalendarRecord
 from raftsched.v1 import calendar_pb2, calendar_pb2_grpc, job_pb2
 
@@ -98,7 +98,7 @@ class CalendarService(calendar_pb2_grpc.CalendarServiceServicer):
         for left in reversed(range(ROUNDS)):
             await self._gate.wait_readable(_LINEARIZABLE, context)
             with self._core.store.read() as view:
-                if named is not None and was_carried_out(view, named):
+                if named is not None and was_applied(view, named):
                     return
                 stored = get_calendar(view, namespace, name)
             try:

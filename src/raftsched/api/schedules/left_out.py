@@ -13,7 +13,7 @@ from raftsched.model.left_out import left_out, may_leave_out
 from raftsched.model.limits import DAY_MS
 from raftsched.state.queries.jobs import JobRecord
 from raftsched.state.queries.occurrences import OccurrencePage, OccurrencePosition, OccurrenceRecord, range_over
-from raftsched.state.rules.occurrences.calendars import cron_schedule, found_by, or_empty
+from raftsched.state.rules.occurrences.calendars import calendar_finder, cron_schedule, or_empty
 from raftsched.store import keys, rows
 from raftsched.store.environment import View
 from raftsched.v1 import execution_pb2
@@ -36,7 +36,7 @@ def with_left_out(
     """
     assert job.schedule is not None
     # A job that has ended does not keep its calendars from being deleted.
-    schedule, _ = cron_schedule(job.schedule, or_empty(found_by(view)))
+    schedule, _ = cron_schedule(job.schedule, or_empty(calendar_finder(view)))
     since = view.get(view.tables.extras, keys.extra(keys.pack_id(job.id), keys.EXTRA_SCHEDULED_SINCE))
     since_ms = keys.unpack_id(since) if since is not None else job.row.created_ms
     until_ms = min(position.before_ms, view.state().now_ms + 1, _over_ms(job))

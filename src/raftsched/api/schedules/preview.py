@@ -11,7 +11,7 @@ from raftsched.model.errors import InvalidField
 from raftsched.model.plans import Plan
 from raftsched.model.schedule_marks import Mark
 from raftsched.state.queries.jobs import JobRecord
-from raftsched.state.rules.occurrences.calendars import FindCalendar, cron_schedule, found_by, or_empty
+from raftsched.state.rules.occurrences.calendars import FindCalendar, calendar_finder, cron_schedule, or_empty
 from raftsched.store import keys
 from raftsched.store.environment import View
 from raftsched.v1 import job_pb2
@@ -34,7 +34,7 @@ def preview_changed(
     """The ticks of a job after an update. Its runs so far count, and an interval of the same length keeps its phase."""
     whole = job_pb2.Job(namespace=job.profile.namespace, name=job.row.name or None, handler=job.profile.handler)
     whole.MergeFrom(changed)
-    plan = _new_plan(whole, after_ms, found_by(view))
+    plan = _new_plan(whole, after_ms, calendar_finder(view))
     count = min(count, runs_left(view, job.id, whole.max_runs))
     has_start = whole.interval.HasField("start") or whole.HasField("start_delay")
     if job.schedule is not None and 0 < job.schedule.every_ms == plan.every_ms and not has_start:
@@ -52,7 +52,7 @@ def preview_registered(view: View, job: JobRecord, after_ms: int, count: int) ->
 
 def registered_plan(view: View, job: JobRecord) -> Plan:
     """The plan of a job without upstreams. An interval begins with the tick that the job waits for."""
-    return plan_of(job.schedule, job.row.scheduled_for_ms, or_empty(found_by(view)))
+    return plan_of(job.schedule, job.row.scheduled_for_ms, or_empty(calendar_finder(view)))
 
 
 def plan_of(schedule: command_pb2.Schedule | None, first_ms: int, find: FindCalendar) -> Plan:

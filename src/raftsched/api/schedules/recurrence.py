@@ -15,7 +15,7 @@ from raftsched.model.cron_input import every_ms, is_hashed, resolved
 from raftsched.model.errors import InvalidField, RaftschedError
 from raftsched.model.recurrence import CronSchedule
 from raftsched.model.schedule import TickBatch, check_schedule, initial_ticks, recent_ticks
-from raftsched.state.rules.occurrences.calendars import FindCalendar, cron_schedule, found_by, tick_rules
+from raftsched.state.rules.occurrences.calendars import FindCalendar, calendar_finder, cron_schedule, tick_rules
 from raftsched.store.environment import Store
 from raftsched.v1 import job_pb2
 
@@ -153,7 +153,7 @@ def calendars_for(jobs: Iterable[job_pb2.Job], store: Store) -> Iterator[FindCal
         yield no_calendar
         return
     with store.read() as view:
-        yield found_by(view)
+        yield calendar_finder(view)
 
 
 def ticks_per_day(schedule: command_pb2.Schedule) -> int:

@@ -9,7 +9,7 @@ from raftsched.api.core_gate import CoreGate
 from raftsched.model.errors import InvalidField
 from raftsched.model.schedule import more_ticks
 from raftsched.state.queries.missing_ticks import awaits_stamp, find_schedule, short_schedules
-from raftsched.state.rules.occurrences.calendars import cron_schedule, found_by
+from raftsched.state.rules.occurrences.calendars import calendar_finder, cron_schedule
 from raftsched.store.environment import Store
 from raftsched.v1 import job_pb2
 
@@ -36,7 +36,7 @@ def _can_extend(store: Store, short: dict[int, int], now_ms: int) -> bool:
                 continue
             # A schedule that cannot be evaluated gets no more ticks, and must stay open to change.
             with suppress(InvalidField):
-                batch = more_ticks(cron_schedule(stored, found_by(view))[0], known_ms, now_ms, limit=1)
+                batch = more_ticks(cron_schedule(stored, calendar_finder(view))[0], known_ms, now_ms, limit=1)
                 if batch.ticks_ms or batch.is_final:
                     return True
     return False

@@ -16,7 +16,7 @@ from raftsched.model.errors import InvalidField
 from raftsched.state.queries.workflow_runs import Graph
 from raftsched.state.results import WorkflowChanged
 from raftsched.store.environment import View
-from raftsched.store.jobs.declarations import find_workflow, is_changing
+from raftsched.store.jobs.declarations import find_workflow, has_operation_in_progress
 from raftsched.v1 import job_pb2, workflow_pb2
 
 
@@ -124,7 +124,7 @@ async def wait_for_walks(gate: CoreGate, workflow: int, context: RpcContext) -> 
     while True:
         await gate.wait_readable(options, context)
         with gate.core.store.read() as view:
-            if not is_changing(view, workflow):
+            if not has_operation_in_progress(view, workflow):
                 return
             options.min_index = view.state().applied_index + 1
 

@@ -26,7 +26,7 @@ def apply_announce_member(context: ApplyContext, command: command_pb2.AnnounceMe
     """Raises InvalidField, IdempotencyConflict or TooManyRequests, having written nothing."""
     if command.HasField("once"):
         request_ids.check(command.once)
-        if request_ids.was_carried_out(context.writer, command.once):
+        if request_ids.was_applied(context.writer, command.once):
             return Repeated()
     if _is_fulfilled(command, _membership(context) or command.known):
         _remember(context, command)

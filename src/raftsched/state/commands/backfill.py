@@ -21,7 +21,7 @@ from raftsched.model.errors import (
 from raftsched.state.context import ApplyContext, check_time_column
 from raftsched.state.results import BackfillChanged
 from raftsched.state.rules.creation import checks as job_checks
-from raftsched.state.rules.firing.backfills import end, pass_over
+from raftsched.state.rules.firing.backfills import end, exclude_ticks
 from raftsched.state.rules.jobs import lookup as job_lookup
 from raftsched.state.rules.occurrences import overlap_queue
 from raftsched.state.rules.replacement import retired
@@ -70,7 +70,7 @@ def apply_create_backfill(context: ApplyContext, command: command_pb2.CreateBack
     context.writer.put(context.tables.backfills, of_job(job_key, number), b"")
     context.writer.put(context.tables.deadlines, keys.deadline(keys.BACKFILL, backfill.next_ms, number), b"")
     waiting = {occurrence.scheduled_for_ms for occurrence in overlap_queue.of_job(context, job_key, keys.MAX_ID)}
-    backfill = replace(backfill, passed_over=pass_over(context, number, waiting))
+    backfill = replace(backfill, passed_over=exclude_ticks(context, number, waiting))
     context.writer.put(context.tables.backfills, backfill_key(number), backfill.pack())
     if command.key:
         idempotency_keys.put(context, _named(command), _fingerprint(command, profile.priority) + keys.pack_id(number))

@@ -86,7 +86,7 @@ def apply_bulk_step(context: ApplyContext, command: command_pb2.BulkStep) -> Don
     status = stored.status
     if status.state != bulk_pb2.BULK_STATE_RUNNING or command.passed_before != stored.passed:
         return Done()
-    action = bulk_actions.whole(stored)
+    action = bulk_actions.with_progress(stored)
     budget = Budget(context.writer, STEP_ROWS)
     if stored.passed >= action.newest_id and action.HasField("due_jobs"):
         return _step_over_due_jobs(context, command, stored, action, budget)

@@ -25,7 +25,7 @@ from raftsched.v1 import event_pb2, execution_pb2
 
 
 class Unended(NamedTuple):
-    """A job that a cancel would change, with the results of unfinished.under_way."""
+    """A job that a cancel would change, with the results of unfinished.in_flight."""
 
     job_key: bytes
     job_row: bytes
@@ -43,7 +43,9 @@ def apply_cancel_job(context: ApplyContext, command: command_pb2.CancelJob) -> J
     job_row = context.writer.get(context.tables.jobs, job_key)
     if job_row is None:
         raise JobNotFound(job=str(command.job))
-    named = {job_key: job_row} | (declarations.earlier_jobs(context, job_key, job_row) if command.by_name else {})
+    named = {job_key: job_row} | (
+        declarations.retiring_predecessors(context, job_key, job_row) if command.by_name else {}
+    )
     jobs = [one for one in (unended(context, *item) for item in named.items()) if one is not None]
     if not jobs and job_row[rows.JOB_STATE] != rows.JOB_CANCELLED:
         raise JobFinished(job=str(command.job))
@@ -64,8 +66,8 @@ def unended(context: ApplyContext, job_key: bytes, job_row: bytes) -> Unended | 
     """None for a job that is cancelled, or has nothing left to run."""
     if job_row[rows.JOB_STATE] == rows.JOB_CANCELLED:
         return None
-    under_way, has_older = unfinished.under_way(context, job_key, job_row)
-    has_work = under_way or predecessor_runs.has_queue(context, job_key)
+    under_way, has_older = unfinished.in_flight(context, job_key, job_row)
+    has_work = under_way or predecessor_runs.has_stalled_queue(context, job_key)
     is_over = job_row[rows.JOB_STATE] in (rows.JOB_FIRED, rows.JOB_COMPLETED) and not has_work
     if is_over and not (context.level >= levels.LEVEL_3 and running_backfills(context.writer, job_key)):
         return None
@@ -75,7 +77,7 @@ def unended(context: ApplyContext, job_key: bytes, job_row: bytes) -> Unended | 
 def cancel_unended(context: ApplyContext, job: Unended) -> None:
     """Cancels a job none of whose executions has begun."""
     # First of all, or the end of the one before would start the next.
-    overlap.drop_waiting(context, job.job_key, job.job_row, execution_pb2.SKIP_REASON_CANCELLED)
+    overlap.skip_queued(context, job.job_key, job.job_row, execution_pb2.SKIP_REASON_CANCELLED)
     for execution_key, execution_row in job.under_way:
         _cancel_execution(context, execution_key, execution_row)
     if job.has_older:
@@ -98,7 +100,7 @@ def mark_cancelled(context: ApplyContext, job_key: bytes, job_row: bytes) -> Non
     if context.level >= levels.LEVEL_3:
         backfills.cancel_running(context, job_key)
     work_queue.cancelled(context, job_key, job_row[rows.JOB_LAST_EXECUTION])
-    retired.wake_drain(context, job_key)
+    retired.wake_retirement(context, job_key)
 
 
 def cancel_when_leased(context: ApplyContext, job_key: bytes) -> None:
@@ -140,7 +142,7 @@ def _stop_waiting(context: ApplyContext, number: int, job_row: bytes, job: rows.
         # A paused job may have such a row too.
         is_starved = context.writer.delete(context.tables.starved, keys.awaiting_ticks(job.schedule, number))
         timetable = context.ticks.timetable(schedule)
-        tick_number = catch_up.number_beside_table(context, timetable, job_key, job.scheduled_for_ms)
+        tick_number = catch_up.saved_tick_number(context, timetable, job_key, job.scheduled_for_ms)
         catch_up.caught_up(context, job_key, job_row)
     if job.state == rows.JOB_WAITING:
         due_entry.remove(context, job_key, job_row)

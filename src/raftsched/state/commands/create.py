@@ -69,7 +69,7 @@ def apply_create_jobs(
     if names:
         job_keys = id_columns.pack_id_range(first, count)
         context.names.put_many([*names], [job_keys[number] for number in names.values()])
-        if any(with_prefix(context.writer, context.tables.declared, declared_keys.DRAINING)):
+        if any(with_prefix(context.writer, context.tables.declared, declared_keys.RETIRING)):
             for name, number in names.items():
                 predecessor_runs.link_by_name(context, *name, job_keys[number])
     if command.key:

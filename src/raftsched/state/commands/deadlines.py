@@ -40,8 +40,8 @@ def next_deadline_ms(context: ApplyContext) -> int | None:
     if (
         context.rewind.phase
         or schedules.has_stampable(context)
-        or stored_counts.is_under_way(context)
-        or indexing.is_under_way(context)
+        or stored_counts.is_migrating(context)
+        or indexing.is_in_progress(context)
         or restamp.is_under_way(context)
         or context.catalog.moves_lanes
         or not context.graph.is_empty
@@ -71,7 +71,7 @@ def apply_tick(context: ApplyContext, command: command_pb2.Tick) -> Done:
     for key in _over(context, keys.START_DEADLINE, limit):
         if budget.is_spent:
             break
-        start_deadline.end_one(context, key)
+        start_deadline.on_deadline(context, key)
     for kind, go_on in ((keys.DELETION, delete.remove_more), (keys.BACKFILL, backfill_steps.step)):
         budget = Budget(context.writer, ROWS_ASIDE)
         for key in _over(context, kind, limit):

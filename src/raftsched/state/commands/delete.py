@@ -33,8 +33,8 @@ def apply_delete_job(context: ApplyContext, command: command_pb2.DeleteJob) -> J
         if not 0 < command.job <= context.state.jobs:
             raise JobNotFound(job=str(command.job))
         return JobChanged(command.job)
-    under_way, _ = unfinished.under_way(context, job_key, job_row)
-    named = declarations.earlier_jobs(context, job_key, job_row) if command.by_name else {}
+    under_way, _ = unfinished.in_flight(context, job_key, job_row)
+    named = declarations.retiring_predecessors(context, job_key, job_row) if command.by_name else {}
     earlier = [one for one in (unended(context, *item) for item in named.items()) if one is not None]
     for execution_key, execution_row in (*under_way, *(execution for one in earlier for execution in one.under_way)):
         if execution_row[_STATUS] in _HELD:

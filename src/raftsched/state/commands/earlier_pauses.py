@@ -6,7 +6,7 @@ from raftsched.state.context import ApplyContext
 from raftsched.state.rules.dependencies import workflows
 from raftsched.store import keys
 from raftsched.store.jobs import retirement_flags
-from raftsched.store.jobs.declarations import is_changing, workflow_size
+from raftsched.store.jobs.declarations import has_operation_in_progress, workflow_size
 from raftsched.store.jobs.dependency_rows import Work, WorkKind
 
 
@@ -28,7 +28,7 @@ def go_on(context: ApplyContext, work_key: bytes, work: Work, limit: int) -> int
         size = workflow_size(writer, workflow) or 0
         steps += 1 + size
         # A deployment pauses the roots that it stops, and a walk under way has the last word.
-        is_settled = not retirement_flags.is_retired(writer, keys.pack_id(workflow)) and not is_changing(
+        is_settled = not retirement_flags.is_retired(writer, keys.pack_id(workflow)) and not has_operation_in_progress(
             writer, workflow
         )
         if is_settled and workflows.has_only_paused_steps(context, workflow):

@@ -19,7 +19,7 @@ from raftsched.state.rules.jobs import lookup as job_lookup
 from raftsched.state.rules.occurrences import skipped
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.jobs import declared_keys, retirement_flags
-from raftsched.store.jobs.declarations import guard, is_changing, workflow_size
+from raftsched.store.jobs.declarations import guard, has_operation_in_progress, workflow_size
 from raftsched.store.jobs.dependency_rows import Work, WorkKind
 from raftsched.v1 import apply_pb2, execution_pb2
 
@@ -40,7 +40,7 @@ def ensure_with(
     """The last two arguments end the jobs that have had the name, which differs between levels."""
     _check(context, change)
     declared = change.declaration
-    if guard(context.writer, declared) != change.guard or is_changing(context.writer, declared.id):
+    if guard(context.writer, declared) != change.guard or has_operation_in_progress(context.writer, declared.id):
         raise EtagMismatch()
     for one in change.updates:
         update.check_update(context, one)
@@ -64,7 +64,7 @@ def ensure_with(
         declarations.forget(context, declared_keys.key_of(declared))
         return Ensured(declared.id)
     if declared.kind == apply_pb2.RESOURCE_KIND_JOB:
-        _keep(context, declared.id)
+        _clear_retirement_flag(context, declared.id)
     declared.version = context.token
     declarations.put(context, declared)
     if declared.kind == apply_pb2.RESOURCE_KIND_WORKFLOW and workflow_size(context.writer, declared.id):
@@ -80,12 +80,12 @@ def _name_workflow(context: ApplyContext, declared: command_pb2.Declaration, *, 
     writer.put(table, key, named.SerializeToString())
 
 
-def _keep(context: ApplyContext, job: int) -> None:
+def _clear_retirement_flag(context: ApplyContext, job: int) -> None:
     """Takes the mark from a job that stays after all: a held follower, or a pruned one-off that has fired."""
     job_key = keys.pack_id(job)
-    if mark := retirement_flags.mark_of(context.writer, job_key):
+    if mark := retirement_flags.flag_of(context.writer, job_key):
         context.writer.delete(context.tables.extras, keys.extra(job_key, keys.EXTRA_RETIREMENT))
-    if mark == retirement_flags.HELD:
+    if mark == retirement_flags.SUPPRESSED:
         context.graph.add(Work(WorkKind.EVALUATE, job))
 
 
@@ -140,7 +140,7 @@ def pause_new(context: ApplyContext, change: command_pb2.Ensure, created: Sequen
         if _state(context, created[paused.job]) != rows.JOB_COMPLETED:
             pause.pause_job(context, command_pb2.PauseJob(job=created[paused.job], note=paused.note))
         else:
-            completed_pause.mark(context, keys.pack_id(created[paused.job]))
+            completed_pause.set_paused(context, keys.pack_id(created[paused.job]))
 
 
 def _complete_ended(context: ApplyContext, change: command_pb2.Ensure, created: Sequence[int]) -> None:

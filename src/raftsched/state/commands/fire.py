@@ -148,7 +148,7 @@ def _fire_jobs(context: ApplyContext, taken: Taken, batch: Batch) -> None:
     found, profiles, any_has_run = read_jobs(context, taken)
     for _, alike in found.by([profile.firing for profile in profiles]):
         profile = context.catalog.profile(alike.rows[0][_PROFILE])
-        jobs = alike if profile.fires_in_batches else policies.unhindered(context, alike, batch)
+        jobs = alike if profile.fires_in_batches else policies.select_batchable(context, alike, batch)
         schedules = list(map(_schedule_of, jobs.rows if len(profiles) > 1 else jobs.rows[:1]))
         for is_one_off, same in jobs.by(list(map(rows.NO_SCHEDULE.__eq__, schedules))) if jobs else ():
             if not is_one_off:
@@ -343,7 +343,7 @@ def _write(context: ApplyContext, batch: Batch) -> None:
         context.ready.add_new(batch.executions[0].ids[0], batch.lanes)
     if batch.job_keys:
         writer.put_many(tables.jobs, batch.job_keys, batch.job_values)
-        policies.follow_starts(context, batch)
+        policies.track_new_executions(context, batch)
     due_jobs, due_ms = batch.due_jobs, batch.due_ms
     if context.level >= levels.LEVEL_2 and due_jobs != sorted(due_jobs):
         # Back in order of id, neighbours share their due rows again.

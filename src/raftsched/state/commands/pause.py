@@ -63,22 +63,22 @@ def pause_job(context: ApplyContext, command: command_pb2.PauseJob) -> JobChange
         return JobChanged(command.job)
     if is_pausable(context, job_row) or _has_queue(context, job_key, job_row):
         _pause(context, job_key, job_row, command.note)
-    elif not completed_pause.hold(context, job_key, job_row):
+    elif not completed_pause.pause_if_work_pending(context, job_key, job_row):
         raise JobStateForbids("no occurrence of the job is to come that could be paused", job=str(command.job))
     for earlier in _replaced_by(context, job_key):
-        completed_pause.hold(context, *earlier)
+        completed_pause.pause_if_work_pending(context, *earlier)
     return JobChanged(command.job)
 
 
 def _replaced_by(context: ApplyContext, job_key: bytes) -> list[tuple[bytes, bytes]]:
     """The jobs whose overlap queues and backfills stand still during this job's pause."""
-    earlier = predecessor_runs.earlier_holders(context, job_key)
+    earlier = predecessor_runs.linked_predecessors(context, job_key)
     return earlier if earlier and not retirement_flags.is_retired(context.writer, job_key) else []
 
 
 def _release_replaced(context: ApplyContext, job_key: bytes) -> None:
     for earlier, _ in _replaced_by(context, job_key):
-        overlap.release_waiting(context, earlier)
+        overlap.resume_completed(context, earlier)
 
 
 def is_pausable(context: ApplyContext, job_row: bytes) -> bool:
@@ -101,7 +101,7 @@ def resume_job(context: ApplyContext, command: command_pb2.ResumeJob) -> JobChan
     if job_row[rows.JOB_STATE] not in rows.PAUSED_STATES:
         if completed_pause.is_paused(context, job_key):
             _release_replaced(context, job_key)
-            overlap.release_waiting(context, job_key)
+            overlap.resume_completed(context, job_key)
         elif _is_over(context, job_row):
             raise JobStateForbids("the job will not run again, so it cannot go on", job=str(command.job))
         return JobChanged(command.job)
@@ -124,7 +124,7 @@ def resume_job(context: ApplyContext, command: command_pb2.ResumeJob) -> JobChan
         due_entry.put(context, job_key, job_row)
     context.writer.delete(context.tables.extras, keys.extra(job_key, keys.EXTRA_FAILURES_IN_A_ROW))
     # The overlap queue stood still during the pause.
-    overlap.start_waiting(context, job_key)
+    overlap.start_next_queued(context, job_key)
     return JobChanged(command.job)
 
 
@@ -133,9 +133,9 @@ def _let_go(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
     context.writer.put(context.tables.jobs, job_key, rows.changed_job(job_row, state=rows.JOB_BLOCKED))
     for kind in (keys.EXTRA_PAUSE, keys.EXTRA_FAILURES_IN_A_ROW):
         context.writer.delete(context.tables.extras, keys.extra(job_key, kind))
-    overlap.start_waiting(context, job_key)
+    overlap.start_next_queued(context, job_key)
     context.graph.add(Work(WorkKind.EVALUATE, keys.unpack_id(job_key)))
-    retired.wake_drain(context, job_key)
+    retired.wake_retirement(context, job_key)
 
 
 def _is_over(context: ApplyContext, job_row: bytes) -> bool:
@@ -175,7 +175,7 @@ def _count(context: ApplyContext, job_key: bytes, status: ExecutionState) -> Non
         return
     if not is_pausable(context, job_row) and not _has_queue(context, job_key, job_row):
         return
-    if job_row[rows.JOB_STATE] != rows.JOB_WAITING or due_entry.is_there(context, job_key, job_row):
+    if job_row[rows.JOB_STATE] != rows.JOB_WAITING or due_entry.is_indexed(context, job_key, job_row):
         _pause(context, job_key, job_row, f"{failures} executions in a row became dead letters")
 
 
@@ -194,7 +194,7 @@ def _pause(context: ApplyContext, job_key: bytes, job_row: bytes, note: str) -> 
     context.feed.job(event_pb2.EVENT_TYPE_JOB_PAUSED, job_key, job_row)
     pause = rows.PAUSE.pack(context.now_ms, 0) + note.encode()
     context.writer.put(context.tables.extras, keys.extra(job_key, keys.EXTRA_PAUSE), pause)
-    retired.wake_drain(context, job_key)
+    retired.wake_retirement(context, job_key)
 
 
 def _note_again(context: ApplyContext, job_key: bytes, note: str) -> None:

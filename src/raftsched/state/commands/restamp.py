@@ -17,7 +17,7 @@ from raftsched.state.results import Done
 from raftsched.state.rules.creation.checks import check_ticks
 from raftsched.state.rules.creation.new_jobs import tick_table
 from raftsched.state.rules.due_index import due, due_entry
-from raftsched.state.rules.occurrences.processed_ticks import last_had_ms
+from raftsched.state.rules.occurrences.processed_ticks import last_processed_ms
 from raftsched.store import keys, rows
 from raftsched.store.meta import meta_keys
 
@@ -129,7 +129,7 @@ def _restamp(
         # The job has had that tick, and gets its next one with the other starved jobs.
         return
     # The job's own tick is the bound: a skipped trigger may be later.
-    had_ms = max(after_ms, min(last_had_ms(context, job_key, job_row), waits_for_ms - 1))
+    had_ms = max(after_ms, min(last_processed_ms(context, job_key, job_row), waits_for_ms - 1))
     next_ms = timetable.after(had_ms)
     if next_ms == waits_for_ms:
         return

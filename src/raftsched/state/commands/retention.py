@@ -20,12 +20,12 @@ from raftsched.state.commands import dedup
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Reclaimed
 from raftsched.state.rules import audit
-from raftsched.state.rules.dependencies.result_readers import Readers, is_finished
+from raftsched.state.rules.dependencies.result_readers import ResultReaders, is_finished
 from raftsched.state.rules.executions.transitions import IS_TERMINAL
 from raftsched.state.rules.occurrences import ran_ahead
 from raftsched.state.rules.requests import idempotency_keys
 from raftsched.state.rules.retention.gaps import Gaps
-from raftsched.state.rules.retention.max_executions import OldestKept, oldest_kept
+from raftsched.state.rules.retention.max_executions import CutoffFinder, stored_cutoff
 from raftsched.state.rules.retention.removal import remove_closed_jobs, remove_executions
 from raftsched.store import keys, rows
 from raftsched.store.jobs.dependency_rows import EDGES_RECURRING
@@ -214,18 +214,18 @@ def _look_at_executions(context: ApplyContext, rules: _Rules, start: bytes, limi
             context.tables.jobs, {execution_row[rows.EXECUTION_JOB]: None for execution_row in execution_rows}
         )
     )
-    oldest_kept = OldestKept(context, 2 * limit)
+    stored_cutoff = CutoffFinder(context, 2 * limit)
     gone: dict[bytes, bytes] = {}
-    gaps, readers = Gaps(context), Readers(context, 2 * limit)
+    gaps, readers = Gaps(context), ResultReaders(context, 2 * limit)
     for execution_key, execution_row in zip(execution_keys, execution_rows, strict=True):
         job_row = jobs.get(execution_row[rows.EXECUTION_JOB])
         if job_row is None:
             # The job's deletion goes through its history, and removes this as well.
             continue
         if not is_finished(execution_row) or not _is_past(
-            context, rules, oldest_kept, execution_key, execution_row, job_row
+            context, rules, stored_cutoff, execution_key, execution_row, job_row
         ):
-            if oldest_kept.is_spent:
+            if stored_cutoff.is_spent:
                 # How many are kept of this job is found out with the next command.
                 following = execution_key
                 break
@@ -253,7 +253,7 @@ def _look_at_executions(context: ApplyContext, rules: _Rules, start: bytes, limi
 def _is_past(
     context: ApplyContext,
     rules: _Rules,
-    oldest_kept: OldestKept,
+    stored_cutoff: CutoffFinder,
     execution_key: bytes,
     execution_row: bytes,
     job_row: bytes,
@@ -268,7 +268,7 @@ def _is_past(
     if not keep:
         return False
     newest = keys.unpack_id(job_row[rows.JOB_LAST_EXECUTION])
-    return keys.unpack_id(execution_key) < oldest_kept.of(execution_row[rows.EXECUTION_JOB], newest, keep)
+    return keys.unpack_id(execution_key) < stored_cutoff.of(execution_row[rows.EXECUTION_JOB], newest, keep)
 
 
 def _corrected_ms(context: ApplyContext, execution_key: bytes, time_ms: int) -> int:
@@ -295,7 +295,12 @@ def _is_closed(job_row: bytes) -> bool:
 
 
 def _must_wait(
-    context: ApplyContext, execution_key: bytes, execution_row: bytes, job_row: bytes, gaps: Gaps, readers: Readers
+    context: ApplyContext,
+    execution_key: bytes,
+    execution_row: bytes,
+    job_row: bytes,
+    gaps: Gaps,
+    readers: ResultReaders,
 ) -> bool:
     """A job's oldest execution goes first, so that nothing is under way behind a gap.
 
@@ -373,7 +378,7 @@ def _skips_since_ms(context: ApplyContext, rules: _Rules, job_key: bytes) -> int
     age_ms = settings.retention_age_ms or rules.age_ms
     since_ms = context.now_ms - age_ms + 1 if age_ms else 0
     if settings.retention_executions or rules.executions:
-        oldest = context.executions.get(keys.pack_id(oldest_kept(context, job_key)))
+        oldest = context.executions.get(keys.pack_id(stored_cutoff(context, job_key)))
         if oldest is not None:
             since_ms = max(since_ms, keys.unpack_id(oldest[rows.EXECUTION_SCHEDULED_FOR]))
     is_followed = context.writer.get(context.tables.edges, keys.edges_of(job_key)) == EDGES_RECURRING

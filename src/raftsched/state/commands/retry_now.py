@@ -62,9 +62,9 @@ def _named(context: ApplyContext, execution: int) -> Execution:
 
 def _of_job(context: ApplyContext, job: int, *, by_name: bool) -> list[Execution]:
     named = job_lookup.find(context, job)
-    found, has_more = unfinished.under_way(context, *named)
-    for earlier in declarations.earlier_jobs(context, *named).items() if by_name else ():
-        found += unfinished.under_way(context, *earlier)[0]
+    found, has_more = unfinished.in_flight(context, *named)
+    for earlier in declarations.retiring_predecessors(context, *named).items() if by_name else ():
+        found += unfinished.in_flight(context, *earlier)[0]
     if waiting := [
         (key, execution_row) for key, execution_row in found if execution_row[rows.EXECUTION_STATUS] in RETRY
     ]:

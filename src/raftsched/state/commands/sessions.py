@@ -101,7 +101,7 @@ def end(context: ApplyContext, session: int, budget: Budget, *, crashed: bool = 
 
 def _crashed_with(context: ApplyContext, session: int) -> int:
     """See failures.lose. Level 1 knows no suspicion."""
-    return lease_blocks.count_held(context, session) if context.level >= levels.LEVEL_2 else 0
+    return lease_blocks.count_leased(context, session) if context.level >= levels.LEVEL_2 else 0
 
 
 def _was_frozen(context: ApplyContext, row: rows.SessionRow) -> bool:

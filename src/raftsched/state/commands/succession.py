@@ -20,7 +20,7 @@ from raftsched.state.rules.occurrences import catch_up, overlap, overlap_queue, 
 from raftsched.state.rules.replacement import instance_transfer, retired
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.jobs import declared_keys, retirement_flags
-from raftsched.store.jobs.declarations import draining, workflow_size
+from raftsched.store.jobs.declarations import retiring_ids, workflow_size
 from raftsched.store.jobs.predecessors import steps_of
 from raftsched.v1 import apply_pb2, execution_pb2, job_pb2, worker_pb2
 
@@ -33,7 +33,7 @@ _NOTE = "replaced or pruned"
 
 
 @dataclass(frozen=True, slots=True)
-class Ended:
+class EndedSchedule:
     """A recurring job that has left its schedule, with its row from before."""
 
     job_key: bytes
@@ -48,17 +48,17 @@ def apply_hold_jobs(context: ApplyContext, command: command_pb2.HoldJobs) -> Don
     if len(command.jobs) > HOLD_MAX_JOBS:
         raise InvalidField(f"holds more than {HOLD_MAX_JOBS} jobs", field="jobs")
     for job_key, _ in context.writer.get_many(context.tables.jobs, [keys.pack_id(job) for job in command.jobs]):
-        if not retirement_flags.mark_of(context.writer, job_key):
-            retired.mark(context, job_key, retirement_flags.HELD + keys.pack_id(context.state.jobs))
+        if not retirement_flags.flag_of(context.writer, job_key):
+            retired.set_flag(context, job_key, retirement_flags.SUPPRESSED + keys.pack_id(context.state.jobs))
     return Done()
 
 
 def prune(context: ApplyContext, declared: command_pb2.Declaration) -> None:
     """Lets no further run of the name begin, neither of the declared jobs nor of the jobs that they have replaced."""
     is_single, name = declared.kind == apply_pb2.RESOURCE_KIND_JOB, declared_keys.key_of(declared)
-    earlier = [first for first in draining(context.writer, name) if first != declared.id]
+    earlier = [first for first in retiring_ids(context.writer, name) if first != declared.id]
     if jobs := _jobs(context, declared.id, declared.count):
-        workflow_operations.drain(context, declared, drops_unbegun=_stop(context, declared, jobs))
+        workflow_operations.start_retirement(context, declared, drops_unbegun=_prune_jobs(context, declared, jobs))
         if not is_single:
             context.writer.put(context.tables.declared, declared_keys.pruned(name), keys.pack_id(declared.id))
     # The end of a holder's run would start an occurrence that waits in a later holder's overlap queue.
@@ -67,26 +67,28 @@ def prune(context: ApplyContext, declared: command_pb2.Declaration) -> None:
         holder.count = 1 if is_single else workflow_size(context.writer, first) or 0
         jobs = _jobs(context, first, holder.count)
         # The drain of a one-off workflow would wait for the executions that no worker has begun.
-        if _stop(context, holder, jobs) and not any(map(_is_series, jobs.values())):
-            workflow_operations.drain(context, holder, drops_unbegun=True)
+        if _prune_jobs(context, holder, jobs) and not any(map(_is_recurring, jobs.values())):
+            workflow_operations.start_retirement(context, holder, drops_unbegun=True)
 
 
-def _stop(context: ApplyContext, declared: command_pb2.Declaration, jobs: Mapping[bytes, bytes]) -> bool:
+def _prune_jobs(context: ApplyContext, declared: command_pb2.Declaration, jobs: Mapping[bytes, bytes]) -> bool:
     """Prunes one holder of the name. Returns whether it is a workflow whose unbegun root executions may all go."""
     is_single = declared.kind == apply_pb2.RESOURCE_KIND_JOB
     roots = {key: row for key, row in jobs.items() if not context.catalog.profile(row[rows.JOB_PROFILE]).depends}
-    unbegun, has_others = ({}, True) if is_single else _unbegun_runs(context, roots)
+    unbegun, has_others = ({}, True) if is_single else _unstarted_runs(context, roots)
     for job_key, job_row in jobs.items():
-        retired.mark(context, job_key, retirement_flags.PRUNED, retirement_flags.successor_of(context.writer, job_key))
-        retired.wake_drain(context, job_key)
+        retired.set_flag(
+            context, job_key, retirement_flags.PRUNED, retirement_flags.successor_of(context.writer, job_key)
+        )
+        retired.wake_retirement(context, job_key)
         # The later steps of a workflow work for runs that are under way.
         if is_single or job_key in roots:
             backfills.cancel_running(context, job_key)
-            overlap.drop_waiting(context, job_key, job_row, _CANCELLED)
-        if is_single and _cancel_unbegun(context, job_key, job_row):
+            overlap.skip_queued(context, job_key, job_row, _CANCELLED)
+        if is_single and _cancel_unstarted(context, job_key, job_row):
             continue
-        if _is_series(job_row):
-            _revoke_unbegun(context, unbegun.get(job_key, ()))
+        if _is_recurring(job_row):
+            _revoke_unstarted(context, unbegun.get(job_key, ()))
             update.end_schedule(context, job_key, job_row, _CANCELLED)
         else:
             stop_one_off(context, declared, job_key, job_row)
@@ -95,7 +97,7 @@ def _stop(context: ApplyContext, declared: command_pb2.Declaration, jobs: Mappin
     return not (has_others or has_later)
 
 
-def _unbegun_runs(
+def _unstarted_runs(
     context: ApplyContext, roots: Mapping[bytes, bytes]
 ) -> tuple[dict[bytes, list[unfinished.Execution]], bool]:
     """By root, the executions of runs that no worker has begun. Also whether a run that has begun needs other ones."""
@@ -105,7 +107,7 @@ def _unbegun_runs(
         return rows.number_at(execution_row, rows.EXECUTION_SCHEDULED_FOR) if recurs else 0
 
     waiting = {
-        job_key: [one for one in unfinished.under_way(context, job_key, job_row)[0] if unfinished.is_unbegun(one[1])]
+        job_key: [one for one in unfinished.in_flight(context, job_key, job_row)[0] if unfinished.is_unstarted(one[1])]
         for job_key, job_row in roots.items()
     }
     runs = {run_of(execution_row) for found in waiting.values() for _, execution_row in found}
@@ -113,7 +115,7 @@ def _unbegun_runs(
         run_of(execution_row)
         for job_row in (roots.values() if runs and (len(roots) > 1 or not recurs) else ())
         for execution_row in _history(context, job_row, min(runs))
-        if not unfinished.is_unbegun(execution_row) or (not recurs and rows.cause_of(execution_row) == _REPLAY)
+        if not unfinished.is_unstarted(execution_row) or (not recurs and rows.cause_of(execution_row) == _REPLAY)
     }
     dropped = {job_key: [one for one in found if run_of(one[1]) not in begun] for job_key, found in waiting.items()}
     return dropped, not runs.isdisjoint(begun)
@@ -132,16 +134,16 @@ def _history(context: ApplyContext, job_row: bytes, since_ms: int) -> Iterator[b
         execution_key = execution_row[rows.EXECUTION_PREVIOUS]
 
 
-def replace(context: ApplyContext, declared: command_pb2.Declaration, created: Sequence[int]) -> list[Ended]:
+def replace(context: ApplyContext, declared: command_pb2.Declaration, created: Sequence[int]) -> list[EndedSchedule]:
     """Retires the declared jobs in favour of the created ones, which have their pauses already."""
     jobs = _jobs(context, declared.id, declared.count)
     is_single = declared.kind == apply_pb2.RESOURCE_KIND_JOB
-    successors = _nodes(context, declared, created[0])
-    namesakes = {key: successors.get(name) for name, key in _nodes(context, declared, declared.id).items()}
-    new_roots = [key for key in successors.values() if _is_series(_row(context, key))]
-    ended: list[Ended] = []
+    successors = _jobs_by_step_name(context, declared, created[0])
+    namesakes = {key: successors.get(name) for name, key in _jobs_by_step_name(context, declared, declared.id).items()}
+    new_roots = [key for key in successors.values() if _is_recurring(_row(context, key))]
+    ended: list[EndedSchedule] = []
     taken = set(namesakes.values())
-    newest_at_hold = retirement_flags.newest_at_hold(context.writer, keys.pack_id(declared.id))
+    newest_at_hold = retirement_flags.newest_job_at_suppression(context.writer, keys.pack_id(declared.id))
     keeps_pace = _may_keep_pace(context, jobs, namesakes)
     context.writer.delete(context.tables.declared, declared_keys.pruned(declared_keys.key_of(declared)))
     for job_key, job_row in jobs.items():
@@ -150,18 +152,21 @@ def replace(context: ApplyContext, declared: command_pb2.Declaration, created: S
         namesake = namesakes.get(job_key)
         # A list can follow a step only by the name of its job.
         is_followed_on = is_single or job_row[rows.JOB_NAME_BYTES] != rows.NO_NAME
-        retired.mark(context, job_key, retirement_flags.REPLACED, namesake if namesake and is_followed_on else b"")
-        if not _is_series(job_row):
+        retired.set_flag(context, job_key, retirement_flags.REPLACED, namesake if namesake and is_followed_on else b"")
+        if not _is_recurring(job_row):
             stop_one_off(context, declared, job_key, job_row)
             continue
         # A root without a predecessor follows the first old root, so that the roots share their ticks.
         takers = [key for key in new_roots if key == namesake or not (ended or key in taken)]
         if job_row[rows.JOB_STATE] == rows.JOB_PAUSED:
-            _pass_queue(context, job_key, job_row, takers, namesake)
-        ended.append(_end_series(context, job_key, job_row, takers, keeps_pace=keeps_pace))
+            _transfer_queue(context, job_key, job_row, takers, namesake)
+        ended.append(_end_recurring(context, job_key, job_row, takers, keeps_pace=keeps_pace))
     if jobs:
-        workflow_operations.drain(context, declared)
-    earlier = [_nodes(context, declared, first) for first in draining(context.writer, declared_keys.key_of(declared))]
+        workflow_operations.start_retirement(context, declared)
+    earlier = [
+        _jobs_by_step_name(context, declared, first)
+        for first in retiring_ids(context.writer, declared_keys.key_of(declared))
+    ]
     for name, job_key in successors.items() if earlier else ():
         predecessor_runs.link(context, job_key, [nodes[name] for nodes in earlier if name in nodes])
         # A step may have passed its job's name to a step of another name.
@@ -169,7 +174,7 @@ def replace(context: ApplyContext, declared: command_pb2.Declaration, created: S
             predecessor_runs.link_by_name(context, declared.namespace, job_name, job_key)
     for job_key, job_row in jobs.items() if is_single else ():
         if job_row[rows.JOB_STATE] != rows.JOB_CANCELLED:
-            instance_transfer.pass_instances(context, job_key, keys.pack_id(created[0]), newest_at_hold)
+            instance_transfer.transfer_instances(context, job_key, keys.pack_id(created[0]), newest_at_hold)
     return ended
 
 
@@ -181,14 +186,14 @@ def _row(context: ApplyContext, job_key: bytes) -> bytes:
     return context.writer.get_all(context.tables.jobs, [job_key])[0]
 
 
-def _nodes(context: ApplyContext, declared: command_pb2.Declaration, first: int) -> Mapping[bytes, bytes]:
+def _jobs_by_step_name(context: ApplyContext, declared: command_pb2.Declaration, first: int) -> Mapping[bytes, bytes]:
     """The keys of one holder's jobs, by their names in its workflow. A single job has the empty name."""
     if declared.kind == apply_pb2.RESOURCE_KIND_JOB:
         return {b"": keys.pack_id(first)}
     return {name: keys.pack_id(job) for name, job in steps_of(context.writer, first).items()}
 
 
-def _is_series(job_row: bytes) -> bool:
+def _is_recurring(job_row: bytes) -> bool:
     return job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE and job_row[rows.JOB_STATE] != rows.JOB_CANCELLED
 
 
@@ -200,26 +205,26 @@ def stop_one_off(context: ApplyContext, declared: command_pb2.Declaration, job_k
         pause.pause_job(context, command_pb2.PauseJob(job=keys.unpack_id(job_key), note=_NOTE))
 
 
-def _cancel_unbegun(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
+def _cancel_unstarted(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
     """Cancels the executions that no worker has had, and the job if it has no others. Returns whether the job ended."""
-    under_way, has_older = unfinished.under_way(context, job_key, job_row)
-    is_unbegun = all(unfinished.is_unbegun(execution_row) for _, execution_row in under_way)
+    under_way, has_older = unfinished.in_flight(context, job_key, job_row)
+    is_unbegun = all(unfinished.is_unstarted(execution_row) for _, execution_row in under_way)
     if under_way and is_unbegun and not has_older and job_row[rows.JOB_STATE] != rows.JOB_CANCELLED:
         cancel.cancel_unended(context, cancel.Unended(job_key, job_row, under_way, has_older))
         return True
-    _revoke_unbegun(context, under_way)
+    _revoke_unstarted(context, under_way)
     return False
 
 
-def _revoke_unbegun(context: ApplyContext, under_way: Sequence[unfinished.Execution]) -> None:
+def _revoke_unstarted(context: ApplyContext, under_way: Sequence[unfinished.Execution]) -> None:
     for execution_key, execution_row in under_way:
-        if unfinished.is_unbegun(execution_row):
+        if unfinished.is_unstarted(execution_row):
             revoke(context, execution_key, execution_row, worker_pb2.CANCEL_REASON_REQUESTED)
 
 
 def _may_keep_pace(context: ApplyContext, jobs: Mapping[bytes, bytes], namesakes: Mapping[bytes, bytes | None]) -> bool:
     """Whether all roots are at the same tick of a paced catch-up, and each has a successor that can go on with it."""
-    roots = {job_key: job_row for job_key, job_row in jobs.items() if _is_series(job_row)}
+    roots = {job_key: job_row for job_key, job_row in jobs.items() if _is_recurring(job_row)}
     return len({job_row[rows.JOB_SCHEDULED_FOR] for job_row in roots.values()}) == 1 and all(
         context.writer.get(context.tables.extras, keys.extra(job_key, keys.EXTRA_PACED)) is not None
         and (namesake := namesakes.get(job_key)) is not None
@@ -228,23 +233,23 @@ def _may_keep_pace(context: ApplyContext, jobs: Mapping[bytes, bytes], namesakes
     )
 
 
-def _end_series(
+def _end_recurring(
     context: ApplyContext, job_key: bytes, job_row: bytes, takers: Sequence[bytes], *, keeps_pace: bool
-) -> Ended:
+) -> EndedSchedule:
     """Completes a recurring job after its due ticks. Takers with the same schedule get the ticks that are left."""
     before = job_row
     if not keeps_pace:
         job_row = update.fire_due_ticks(context, job_key, job_row)
     takers = [key for key in takers if _can_take_ticks(context, job_key, job_row, _row(context, key))]
     if not takers:
-        return Ended(job_key, before, update.end_schedule(context, job_key, job_row, _UPDATED))
+        return EndedSchedule(job_key, before, update.end_schedule(context, job_key, job_row, _UPDATED))
     for taker in takers:
-        _pass_ticks(context, job_key, job_row, taker)
+        _transfer_missed_ticks(context, job_key, job_row, taker)
     update.complete_now(context, job_key, job_row)
-    return Ended(job_key, before, 0, takers)
+    return EndedSchedule(job_key, before, 0, takers)
 
 
-def _pass_queue(
+def _transfer_queue(
     context: ApplyContext, job_key: bytes, job_row: bytes, takers: Sequence[bytes], namesake: bytes | None
 ) -> None:
     """Moves a paused job's waiting occurrences to paused successors, since the old job is never resumed."""
@@ -259,11 +264,11 @@ def _pass_queue(
             if profile is not None:
                 context.catalog.keep_profile(profile)
             place = overlap_queue.add(context, taker, one.scheduled_for_ms, one.cause, profile, one.payload)
-            start_deadline.watch_waiting(context, settings, taker, place, one.scheduled_for_ms, one.cause)
+            start_deadline.watch_queued(context, settings, taker, place, one.scheduled_for_ms, one.cause)
             passed.add(one.place)
     for place in sorted(passed):
         overlap_queue.remove(context, job_key, place)
-    overlap.drop_waiting(context, job_key, job_row, _UPDATED)
+    overlap.skip_queued(context, job_key, job_row, _UPDATED)
 
 
 def _can_take_ticks(context: ApplyContext, job_key: bytes, job_row: bytes, taker_row: bytes) -> bool:
@@ -282,7 +287,7 @@ def _can_take_ticks(context: ApplyContext, job_key: bytes, job_row: bytes, taker
     return not schedule.every_ms or (next_ms - tick_ms) % schedule.every_ms == 0
 
 
-def _pass_ticks(context: ApplyContext, job_key: bytes, job_row: bytes, taker: bytes) -> None:
+def _transfer_missed_ticks(context: ApplyContext, job_key: bytes, job_row: bytes, taker: bytes) -> None:
     """Has the new job wait for the old job's first missed tick. Its own catch-up policy then decides."""
     writer, tables, taker_row = context.writer, context.tables, _row(context, taker)
     waits = taker_row[rows.JOB_STATE] == rows.JOB_WAITING

@@ -141,10 +141,10 @@ _APPLY_FROM_LEVEL: dict[int, dict[str, _Apply]] = {
 # Told of executions that have ended, in this order.
 END_FOLLOWERS: tuple[Callable[[ApplyContext, EndedExecutions, ExecutionState], None], ...] = (
     follow_failures,
-    work_queue.follow,
-    overlap.follow_ends,
-    event_counters.follow_ends,
-    workflow_operations.follow_ends,
+    work_queue.on_executions_ended,
+    overlap.on_executions_ended,
+    event_counters.on_executions_ended,
+    workflow_operations.on_executions_ended,
 )
 # Commands that hold times by their proposer's clock.
 DATED = frozenset(

@@ -18,7 +18,7 @@ from raftsched.state.rules.firing import backfills, fire_singly
 from raftsched.state.rules.jobs import completed_pause, declarations
 from raftsched.state.rules.jobs import lookup as job_lookup
 from raftsched.state.rules.occurrences import catch_up, overlap, skipped
-from raftsched.state.rules.occurrences.processed_ticks import settled_until_ms
+from raftsched.state.rules.occurrences.processed_ticks import processed_until_ms
 from raftsched.state.rules.replacement import retired
 from raftsched.store import keys, rows
 from raftsched.store.jobs import names as job_names
@@ -51,21 +51,21 @@ def apply_update_job(context: ApplyContext, command: command_pb2.UpdateJob) -> J
     if changes_schedule and (settings.schedules or job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE):
         job_row = fire_due_ticks(context, job_key, job_row)
         _skip_what_is_due(context, job_key, job_row, execution_pb2.SKIP_REASON_UPDATED)
-    settled_ms = settled_until_ms(context, job_key, job_row) if changes_schedule else 0
+    settled_ms = processed_until_ms(context, job_key, job_row) if changes_schedule else 0
     if changes_schedule:
         _leave_schedule(context, job_key, job_row)
         if not settings.schedules and context.level >= levels.LEVEL_3:
             backfills.cancel_running(context, job_key)
     # The executions that have just fired came due before the change.
     for execution_key in _with_its_payload(context, job_key, job_row) if command.changes_payload else ():
-        overlap.give_payload(context, execution_key, _payload(context, job_key, job_row), is_old=True)
+        overlap.set_own_payload(context, execution_key, _payload(context, job_key, job_row), is_old=True)
     if command.changes_payload:
         job_row = _change_payload(context, job_key, job_row, new.payload)
     job_row = _change_profile(context, job_key, job_row, profile, is_rescheduled=changes_schedule)
     job_row = _change_tail(context, command, job_key, job_row, profile)
     context.writer.put(context.tables.jobs, job_key, job_row)
     context.feed.job(event_pb2.EVENT_TYPE_JOB_UPDATED, job_key, job_row)
-    current_handler.move_stranded(context, job_key, job_row)
+    current_handler.reroute_stranded(context, job_key, job_row)
     if changes_schedule:
         _change_schedule(context, settings, job_key, job_row, profile, after_ms=settled_ms)
         since = keys.extra(job_key, keys.EXTRA_SCHEDULED_SINCE)
@@ -75,7 +75,7 @@ def apply_update_job(context: ApplyContext, command: command_pb2.UpdateJob) -> J
         context.writer.delete(context.tables.extras, keys.extra(job_key, keys.EXTRA_RUNS))
         _take_name(context, job_key, job_row, profile.message.namespace)
         if stays_paused:
-            completed_pause.release(context, job_key)
+            completed_pause.resume(context, job_key)
             _pause_anew(context, job_key)
     return JobChanged(command.job)
 
@@ -96,7 +96,7 @@ def _pause_anew(context: ApplyContext, job_key: bytes) -> None:
     if pause.is_pausable(context, job_row):
         pause.pause_job(context, command_pb2.PauseJob(job=keys.unpack_id(job_key)))
     else:
-        completed_pause.hold(context, job_key, job_row)
+        completed_pause.pause_if_work_pending(context, job_key, job_row)
 
 
 def check_update(context: ApplyContext, command: command_pb2.UpdateJob) -> None:
@@ -122,7 +122,7 @@ def check_payloads_kept(job: int, count: int) -> None:
 def end_schedule(context: ApplyContext, job_key: bytes, job_row: bytes, reason: int) -> int:
     """Completes a recurring job, and skips its due ticks. Returns the time up to which it has had its ticks."""
     _skip_what_is_due(context, job_key, job_row, reason)
-    settled_ms = settled_until_ms(context, job_key, job_row)
+    settled_ms = processed_until_ms(context, job_key, job_row)
     complete_now(context, job_key, job_row)
     return settled_ms
 
@@ -214,7 +214,7 @@ def _is_same_cron(context: ApplyContext, settings: command_pb2.CreateJobs, job_r
 def _check_name_is_free(context: ApplyContext, job_row: bytes, namespace: str) -> None:
     """A job that was through, and is to run again, may have lost its name to another that has it still."""
     name = rows.JobRow.unpack(job_row).name
-    if name and job_checks.name_holder(context, namespace, name):
+    if name and job_checks.current_job_of_name(context, namespace, name):
         raise NameTaken(field="jobs[0].name")
 
 
@@ -237,7 +237,7 @@ def _every_ms(context: ApplyContext, job_row: bytes) -> int:
 
 def _with_its_payload(context: ApplyContext, job_key: bytes, job_row: bytes) -> list[bytes]:
     """The executions of a job that are not finished and have its payload."""
-    found, _ = unfinished.under_way(context, job_key, job_row)
+    found, _ = unfinished.in_flight(context, job_key, job_row)
     return [
         execution_key
         for execution_key, execution_row in found
@@ -287,7 +287,7 @@ def _record_passed(context: ApplyContext, job_key: bytes, job_row: bytes, reason
     if job_row[rows.JOB_SCHEDULE] == rows.NO_SCHEDULE:
         return
     timetable = context.ticks.timetable(context.catalog.schedule(job_row[rows.JOB_SCHEDULE]))
-    number = catch_up.number_beside_table(context, timetable, job_key, first_ms)
+    number = catch_up.saved_tick_number(context, timetable, job_key, first_ms)
     last_ms, _, missed = timetable.latest(first_ms, context.now_ms, number=number)
     skipped.record(context, timetable, job_key, reason, first_ms, last_ms, missed + 1)
 

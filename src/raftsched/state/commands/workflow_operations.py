@@ -20,14 +20,14 @@ from raftsched.state.rules.replacement import instance_transfer, retired
 from raftsched.store import keys, rows
 from raftsched.store.jobs import declared_keys, retirement_flags
 from raftsched.store.jobs.backfill_rows import running_backfills
-from raftsched.store.jobs.declarations import graph_work, walk_actions, with_prefix
+from raftsched.store.jobs.declarations import operation_actions, queued_dependency_work, with_prefix
 from raftsched.store.jobs.dependency_rows import Work, WorkKind
 from raftsched.v1 import execution_pb2, worker_pb2
 
 # A drain looks through so many rows of the work list. If there are more, it lets them go first.
-_WORK_LOOKED_AT = 1_000
+_MAX_WORK_SCANNED = 1_000
 # Reading so many rows counts as one step.
-_READS_A_STEP = 4
+_READS_PER_STEP = 4
 # A job whose upstreams have all been cancelled may still have instances to start.
 _WAITS = (rows.JOB_BLOCKED, rows.JOB_UPSTREAM_FAILED)
 _STOPPING = {command_pb2.WALK_ACTION_PAUSE, command_pb2.WALK_ACTION_CANCEL, command_pb2.WALK_ACTION_DELETE}
@@ -46,7 +46,7 @@ def start(context: ApplyContext, walk: command_pb2.Walk) -> None:
         _queue(context, walk)
 
 
-def drain(context: ApplyContext, declared: command_pb2.Declaration, *, drops_unbegun: bool = False) -> None:
+def start_retirement(context: ApplyContext, declared: command_pb2.Declaration, *, drops_unbegun: bool = False) -> None:
     """Starts the drain of the declared jobs, which their name reaches until it ends. From level 3 on."""
     walk = command_pb2.Walk(
         action=command_pb2.WALK_ACTION_DRAIN,
@@ -56,15 +56,15 @@ def drain(context: ApplyContext, declared: command_pb2.Declaration, *, drops_unb
         declaration=declared_keys.key_of(declared),
         drops_unbegun=drops_unbegun,
     )
-    context.writer.put(context.tables.declared, _draining(walk), b"")
-    declarations.list_steps(context, declared, _draining(walk))
+    context.writer.put(context.tables.declared, _retiring_key(walk), b"")
+    declarations.index_retired_steps(context, declared, _retiring_key(walk))
     _save(context, walk)
     _queue(context, walk)
 
 
-def go_on(context: ApplyContext, work_key: bytes, work: Work, limit: int) -> int:
+def advance(context: ApplyContext, work_key: bytes, work: Work, limit: int) -> int:
     """Takes about `limit` steps of the walk at the head of the work list, and returns their number."""
-    writer, walk, steps = context.writer, _load(context, declared_keys.walk(work.job, work.execution)), 0
+    writer, walk, steps = context.writer, _load(context, declared_keys.operation(work.job, work.execution)), 0
     while walk.position < walk.count:
         if steps >= limit:
             _save(context, walk)
@@ -74,44 +74,44 @@ def go_on(context: ApplyContext, work_key: bytes, work: Work, limit: int) -> int
         if job_row is not None:
             steps += _history_steps(context, walk, job_key)
             if walk.action != command_pb2.WALK_ACTION_DRAIN:
-                _act(context, walk, job_key, job_row)
-            elif _parks(context, walk, job_key, job_row):
+                _apply_action(context, walk, job_key, job_row)
+            elif _suspend_if_busy(context, walk, job_key, job_row):
                 context.graph.done(work_key)
                 return steps
         if walk.declaration:
-            _let_heirs_go(context, walk, job_key)
+            _unblock_successors(context, walk, job_key)
         walk.position += 1
         steps += 1 + writer.written_rows - written_rows
     if walk.action == command_pb2.WALK_ACTION_DRAIN:
         return steps + _end_pass(context, walk, work_key)
     writer.delete(context.tables.declared, _key(walk))
     if walk.declaration:
-        writer.delete(context.tables.declared, _draining(walk))
+        writer.delete(context.tables.declared, _retiring_key(walk))
     context.graph.done(work_key)
     return steps
 
 
-def follow_ends(context: ApplyContext, ended: EndedExecutions, _status: ExecutionState) -> None:
+def on_executions_ended(context: ApplyContext, ended: EndedExecutions, _status: ExecutionState) -> None:
     """Wakes the heirs and drains that wait for these executions. Other profiles cost a seek for each profile."""
     for _, execution_row in ended.items if context.heirs else ():
-        for heir in predecessor_runs.of_job(context, execution_row[rows.EXECUTION_JOB]):
+        for heir in predecessor_runs.linked_successors(context, execution_row[rows.EXECUTION_JOB]):
             # A walk that is about to pause or cancel the heir goes first.
-            if _STOPPING.isdisjoint(walk_actions(context.writer, suppression.workflow_of(context, heir))):
-                overlap.start_waiting(context, heir)
-    writer, table, prefix = context.writer, context.tables.declared, declared_keys.PARKED
+            if _STOPPING.isdisjoint(operation_actions(context.writer, suppression.workflow_of(context, heir))):
+                overlap.start_next_queued(context, heir)
+    writer, table, prefix = context.writer, context.tables.declared, declared_keys.AWAITED_EXECUTIONS
     if not any(with_prefix(writer, table, prefix)):
         return
     if not any(any(with_prefix(writer, table, prefix + profile)) for profile in ended.profiles):
         return
-    for place, key in writer.get_many(table, {_parking(execution_row): None for _, execution_row in ended.items}):
+    for place, key in writer.get_many(table, {_awaited_key(execution_row): None for _, execution_row in ended.items}):
         writer.delete(table, place)
         _queue(context, _load(context, key))
 
 
-def _act(context: ApplyContext, walk: command_pb2.Walk, job_key: bytes, job_row: bytes) -> None:
+def _apply_action(context: ApplyContext, walk: command_pb2.Walk, job_key: bytes, job_row: bytes) -> None:
     job, state = keys.unpack_id(job_key), job_row[rows.JOB_STATE]
     if walk.action == command_pb2.WALK_ACTION_PAUSE:
-        completed_pause.hold(context, job_key, job_row)
+        completed_pause.pause_if_work_pending(context, job_key, job_row)
         if pause.is_pausable(context, job_row) or state in rows.PAUSED_STATES:
             pause.pause_job(context, command_pb2.PauseJob(job=job, note=walk.note))
     elif walk.action == command_pb2.WALK_ACTION_RESUME:
@@ -119,11 +119,11 @@ def _act(context: ApplyContext, walk: command_pb2.Walk, job_key: bytes, job_row:
             state == rows.JOB_PAUSED and not retirement_flags.is_retired(context.writer, job_key)
         ):
             pause.resume_job(context, command_pb2.ResumeJob(job=job))
-        overlap.release_waiting(context, job_key)
+        overlap.resume_completed(context, job_key)
     elif walk.action == command_pb2.WALK_ACTION_RELEASE:
         if state in _WAITS:
             context.graph.add(Work(WorkKind.EVALUATE, job))
-        retired.wake_drain(context, job_key)
+        retired.wake_retirement(context, job_key)
     else:
         _cancel(context, job_key, job_row)
         if walk.action == command_pb2.WALK_ACTION_DELETE:
@@ -132,8 +132,8 @@ def _act(context: ApplyContext, walk: command_pb2.Walk, job_key: bytes, job_row:
 
 def _cancel(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
     """Cancels a job by force. A one-off that has fired keeps the state of its execution."""
-    overlap.drop_waiting(context, job_key, job_row, execution_pb2.SKIP_REASON_CANCELLED)
-    under_way, has_older = unfinished.under_way(context, job_key, job_row)
+    overlap.skip_queued(context, job_key, job_row, execution_pb2.SKIP_REASON_CANCELLED)
+    under_way, has_older = unfinished.in_flight(context, job_key, job_row)
     for execution_key, execution_row in under_way:
         revoke(context, execution_key, execution_row, worker_pb2.CANCEL_REASON_REQUESTED)
     if job_row[rows.JOB_STATE] not in (rows.JOB_FIRED, rows.JOB_CANCELLED):
@@ -150,15 +150,17 @@ def _history_steps(context: ApplyContext, walk: command_pb2.Walk, job_key: bytes
     return sum(1 for _ in islice(history, unfinished.MAX_EXECUTIONS))
 
 
-def _parks(context: ApplyContext, walk: command_pb2.Walk, job_key: bytes, job_row: bytes) -> bool:
+def _suspend_if_busy(context: ApplyContext, walk: command_pb2.Walk, job_key: bytes, job_row: bytes) -> bool:
     """Sets a drain aside if the job has an unfinished execution, or owes further ones."""
-    under_way, _ = unfinished.under_way(context, job_key, job_row)
+    under_way, _ = unfinished.in_flight(context, job_key, job_row)
     if walk.drops_unbegun and not context.catalog.profile(job_row[rows.JOB_PROFILE]).depends:
         # The prune has dealt with earlier replays, so somebody has asked for this replay since.
-        under_way = [one for one in under_way if not unfinished.is_unbegun(one[1]) or rows.cause_of(one[1]) == _REPLAY]
-    if not under_way and not _owes_runs(context, job_key, job_row):
+        under_way = [
+            one for one in under_way if not unfinished.is_unstarted(one[1]) or rows.cause_of(one[1]) == _REPLAY
+        ]
+    if not under_way and not _has_pending_runs(context, job_key, job_row):
         return False
-    place = _parking(under_way[0][1]) if under_way else declared_keys.awaited(job_key)
+    place = _awaited_key(under_way[0][1]) if under_way else declared_keys.awaited_job(job_key)
     if context.writer.get(context.tables.declared, place) is not None:
         # An earlier drain of the same jobs waits here, and will cancel them.
         context.writer.delete(context.tables.declared, _key(walk))
@@ -169,38 +171,38 @@ def _parks(context: ApplyContext, walk: command_pb2.Walk, job_key: bytes, job_ro
     return True
 
 
-def _owes_runs(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
+def _has_pending_runs(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
     """Whether a job awaits the end of a hold, or its turn behind an earlier holder's run.
 
     A replaced job also finishes its backfills and its paused runs.
     """
-    if job_row[rows.JOB_STATE] not in rows.PAUSED_STATES and predecessor_runs.has_queue(context, job_key):
+    if job_row[rows.JOB_STATE] not in rows.PAUSED_STATES and predecessor_runs.has_stalled_queue(context, job_key):
         return True
-    if job_row[rows.JOB_STATE] in _WAITS and suppression.is_held_in_bulk(context, job_key):
+    if job_row[rows.JOB_STATE] in _WAITS and suppression.is_suppressed_by_bulk_action(context, job_key):
         return True
-    if retirement_flags.mark_of(context.writer, job_key) != retirement_flags.REPLACED:
+    if retirement_flags.flag_of(context.writer, job_key) != retirement_flags.REPLACED:
         return False
     if job_row[rows.JOB_STATE] == rows.JOB_BLOCKED_PAUSED:
         return bool(suppression.workflow_of(context, job_key)) and instance_transfer.has_unstarted(context, job_key)
     return job_row[rows.JOB_STATE] != rows.JOB_CANCELLED and bool(running_backfills(context.writer, job_key))
 
 
-def _let_heirs_go(context: ApplyContext, walk: command_pb2.Walk, job_key: bytes) -> None:
+def _unblock_successors(context: ApplyContext, walk: command_pb2.Walk, job_key: bytes) -> None:
     """Starts the occurrences that have waited for a job without unfinished executions."""
-    for heir in predecessor_runs.of_job(context, job_key):
+    for heir in predecessor_runs.linked_successors(context, job_key):
         if walk.action != command_pb2.WALK_ACTION_DRAIN:
             predecessor_runs.unlink(context, job_key, heir)
-        overlap.start_waiting(context, heir)
+        overlap.start_next_queued(context, heir)
 
 
 def _end_pass(context: ApplyContext, walk: command_pb2.Walk, work_key: bytes) -> int:
     """Turns a drain into a cancel after a pass that found nothing under way. Otherwise it starts another pass."""
     is_quiet, looked_at, others = not walk.has_waited, 0, 0
-    for work in graph_work(context.writer) if is_quiet and walk.count > 1 else ():
+    for work in queued_dependency_work(context.writer) if is_quiet and walk.count > 1 else ():
         looked_at += 1
         if work.kind != WorkKind.WORKFLOW_OPERATION:
             others += 1
-            if others > _WORK_LOOKED_AT or walk.first <= work.job < walk.first + walk.count:
+            if others > _MAX_WORK_SCANNED or walk.first <= work.job < walk.first + walk.count:
                 is_quiet = False
                 break
     walk.position, walk.has_waited = 0, False
@@ -210,23 +212,23 @@ def _end_pass(context: ApplyContext, walk: command_pb2.Walk, work_key: bytes) ->
         context.graph.done(work_key)
         _queue(context, walk)
     _save(context, walk)
-    return looked_at // _READS_A_STEP
+    return looked_at // _READS_PER_STEP
 
 
-def _parking(execution_row: bytes) -> bytes:
-    return declared_keys.PARKED + execution_row[rows.EXECUTION_PROFILE] + execution_row[rows.EXECUTION_JOB]
+def _awaited_key(execution_row: bytes) -> bytes:
+    return declared_keys.AWAITED_EXECUTIONS + execution_row[rows.EXECUTION_PROFILE] + execution_row[rows.EXECUTION_JOB]
 
 
 def _queue(context: ApplyContext, walk: command_pb2.Walk) -> None:
     context.graph.add(Work(WorkKind.WORKFLOW_OPERATION, walk.first, execution=walk.token))
 
 
-def _draining(walk: command_pb2.Walk) -> bytes:
-    return declared_keys.DRAINING + walk.declaration + keys.pack_id(walk.first)
+def _retiring_key(walk: command_pb2.Walk) -> bytes:
+    return declared_keys.RETIRING + walk.declaration + keys.pack_id(walk.first)
 
 
 def _key(walk: command_pb2.Walk) -> bytes:
-    return declared_keys.walk(walk.first, walk.token)
+    return declared_keys.operation(walk.first, walk.token)
 
 
 def _load(context: ApplyContext, key: bytes) -> command_pb2.Walk:

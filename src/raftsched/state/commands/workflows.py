@@ -12,7 +12,7 @@ from raftsched.state.rules.replacement import retired
 from raftsched.state.rules.requests import idempotency_keys
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.jobs import declared_keys, predecessors
-from raftsched.store.jobs.declarations import draining, find_workflow, is_changing, workflow_size
+from raftsched.store.jobs.declarations import find_workflow, has_operation_in_progress, retiring_ids, workflow_size
 from raftsched.v1 import execution_pb2
 from raftsched.v1.apply_pb2 import RESOURCE_KIND_WORKFLOW
 
@@ -35,7 +35,7 @@ def apply_change_workflow(context: ApplyContext, command: command_pb2.ChangeWork
     size = workflow_size(context.writer, workflow) or 0
     name = declared_keys.declaration(RESOURCE_KIND_WORKFLOW, command.workflow.namespace, command.workflow.name)
     # A name also means the replaced workflows that still have runs under way.
-    earlier = [first for first in draining(context.writer, name) if first != workflow]
+    earlier = [first for first in retiring_ids(context.writer, name) if first != workflow]
     if not command.workflow.name and command.action in (command_pb2.WALK_ACTION_PAUSE, command_pb2.WALK_ACTION_RESUME):
         # Pauses carry over to the successor, so its id reaches them too.
         earlier = predecessors.of_workflow(context.writer, workflow)
@@ -78,7 +78,7 @@ def apply_trigger_workflow(context: ApplyContext, command: command_pb2.TriggerWo
     if not roots:
         raise JobStateForbids("the workflow is cancelled or has had its only run", workflow_id=str(workflow))
     retired.refuse_new_work(context, next(iter(roots)))
-    if is_changing(context.writer, workflow):
+    if has_operation_in_progress(context.writer, workflow):
         raise JobStateForbids("the workflow is being changed; try again", workflow_id=str(workflow))
     if any(job_row[rows.JOB_STATE] == rows.JOB_PAUSED for job_row in roots.values()):
         raise JobStateForbids("the workflow is paused; resume it first", workflow_id=str(workflow))

@@ -12,7 +12,7 @@ from raftsched.v1.apply_pb2 import RESOURCE_KIND_JOB
 def begin_level(context: ApplyContext) -> None:
     """Call when the cluster reaches level 3. Only the deployments whose old runs are under way have a drain."""
     writer, table = context.writer, context.tables.declared
-    for walk_key, value in list(with_prefix(writer, table, declared_keys.WALKS)):
+    for walk_key, value in list(with_prefix(writer, table, declared_keys.OPERATIONS)):
         walk = command_pb2.Walk.FromString(value)
         if walk.action != command_pb2.WALK_ACTION_DRAIN:
             continue
@@ -25,7 +25,7 @@ def begin_level(context: ApplyContext) -> None:
         else:
             continue
         writer.put(table, walk_key, walk.SerializeToString(deterministic=True))
-        writer.put(table, declared_keys.DRAINING + walk.declaration + keys.pack_id(walk.first), b"")
+        writer.put(table, declared_keys.RETIRING + walk.declaration + keys.pack_id(walk.first), b"")
 
 
 def _retire_steps(context: ApplyContext, walk: command_pb2.Walk) -> None:
@@ -34,4 +34,4 @@ def _retire_steps(context: ApplyContext, walk: command_pb2.Walk) -> None:
     if is_pruned:
         writer.put(context.tables.declared, declared_keys.pruned(walk.declaration), keys.pack_id(walk.first))
     for job_key, _ in writer.get_many(context.tables.jobs, id_columns.pack_id_range(walk.first, walk.count)):
-        retired.mark(context, job_key, retirement_flags.PRUNED if is_pruned else retirement_flags.REPLACED)
+        retired.set_flag(context, job_key, retirement_flags.PRUNED if is_pruned else retirement_flags.REPLACED)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator, Sequence
 
 from raftsched.store import keys
-from raftsched.store.jobs.declarations import graph_work
+from raftsched.store.jobs.declarations import queued_dependency_work
 from raftsched.store.jobs.dependency_rows import EDGES_RECURRING, Work, WorkKind
 from raftsched.store.writer import Writer
 
@@ -106,7 +106,7 @@ class DependencyQueue:
     def _ends_of(self, job_key: bytes) -> Collection[tuple[int, bool]]:
         if self._ends is None and not self.is_empty:
             self._ends = {}
-            self._count(graph_work(self._writer), 1)
+            self._count(queued_dependency_work(self._writer), 1)
         return self._ends.get(keys.unpack_id(job_key), ()) if self._ends else ()
 
     def _count(self, items: Iterable[Work], change: int) -> None:

@@ -20,7 +20,7 @@ from raftsched.state.queries.workflows import node_name
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.environment import View
 from raftsched.store.executions.table import ExecutionReader
-from raftsched.store.jobs.declarations import graph_work, workflow_size
+from raftsched.store.jobs.declarations import queued_dependency_work, workflow_size
 from raftsched.store.jobs.dependency_rows import Instance, InstanceState, Wait, WorkKind
 from raftsched.v1 import execution_pb2
 from raftsched.v1 import workflow_pb2 as states
@@ -254,7 +254,7 @@ class _Untold:
     """The ends and skips that stand in the work list, and so may still start a follower."""
 
     def __init__(self, view: View) -> None:
-        work = list(islice(graph_work(view), _WORK_LOOKED_AT))
+        work = list(islice(queued_dependency_work(view), _WORK_LOOKED_AT))
         self._is_cut_off = len(work) == _WORK_LOOKED_AT
         self._ends = {(one.job, one.instance) for one in work if one.kind in (WorkKind.NOTIFY, WorkKind.LEFT_QUEUE)}
         self._jobs = {one.job for one in work if one.kind in (WorkKind.GONE, WorkKind.EXCLUDED)}

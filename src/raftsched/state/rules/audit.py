@@ -22,10 +22,10 @@ from raftsched.store.records import audit_rows
 from raftsched.v1 import audit_pb2
 
 _SECTION_SUBJECTS = 200
-_PASSING_NAMES = ("job.create", "job.replace", "job.prune", "job.cancel", "job.delete")
+_ACTIONS_INDEXED_BY_NAME = ("job.create", "job.replace", "job.prune", "job.cancel", "job.delete")
 _ON_WORKFLOWS = (command_pb2.ChangeWorkflow, command_pb2.TriggerWorkflow)
 # These verbs reach the earlier holders of a name, even if the call gives the id of its present holder.
-_REACHING_BACK = (".pause", ".resume", ".prune")
+_VERBS_FOR_PREDECESSORS = (".pause", ".resume", ".prune")
 
 
 def apply_recorded(
@@ -36,7 +36,7 @@ def apply_recorded(
     is_create = isinstance(operation, command_pb2.CreateJobs | command_pb2.CreateEach)
     jobs = () if is_create else _jobs_of(context, operation)
     namespaces = namespaces_of(context, jobs)
-    earlier = _earlier_holders(context, record.action, operation, jobs)
+    earlier = _affected_predecessors(context, record.action, operation, jobs)
     _name_subject(context, record, operation, jobs)
     written, newest_job = context.writer.written_rows, context.state.jobs
     result = apply(context, operation)
@@ -49,7 +49,7 @@ def apply_recorded(
         record.job_id, record.job_count = jobs[0] if jobs else newest_job + 1, len(jobs) + created
     if not (is_create and record.namespace):
         namespaces |= namespaces_of(context, range(newest_job + 1, context.state.jobs + 1))
-    shared = _place(context, record, operation, namespaces)
+    shared = _assign_namespace(context, record, operation, namespaces)
     if is_create and not command.create_jobs.schedules:
         _put(context, context.tables.audit_creates, context.token, record, created)
         _link(context, keys.pack_id(context.token), shared)
@@ -63,7 +63,7 @@ def apply_recorded(
     _put(context, context.tables.audit, context.token, record, created)
     _link(context, keys.pack_id(context.token), subjects)
     _link(context, keys.pack_id(context.token), shared)
-    if context.level >= levels.LEVEL_3 and record.name and record.action in _PASSING_NAMES:
+    if context.level >= levels.LEVEL_3 and record.name and record.action in _ACTIONS_INDEXED_BY_NAME:
         _link(context, keys.pack_id(context.token), [audit_rows.name_subject(record.namespace, record.name)])
     return result
 
@@ -123,20 +123,20 @@ def _jobs_of(context: ApplyContext, operation: Any) -> Sequence[int]:
     return [job] if job and isinstance(job, int) else []
 
 
-def _earlier_holders(context: ApplyContext, action: str, operation: Any, jobs: Sequence[int]) -> list[int]:
+def _affected_predecessors(context: ApplyContext, action: str, operation: Any, jobs: Sequence[int]) -> list[int]:
     """The replaced and pruned jobs that an operation reaches through the name of its own jobs."""
     if not jobs or context.level < levels.LEVEL_3:
         return []
     writer, is_change = context.writer, isinstance(operation, command_pb2.ChangeWorkflow)
     by_name = operation.workflow.name if is_change else getattr(operation, "by_name", False)
-    if not (by_name or action.endswith(_REACHING_BACK)):
+    if not (by_name or action.endswith(_VERBS_FOR_PREDECESSORS)):
         return []
     if is_change or action == "workflow.prune":
         workflows = predecessors.of_workflow(writer, jobs[0])
         return [job for first in workflows for job in range(first, first + (workflow_size(writer, first) or 0))]
     job_key = keys.pack_id(jobs[0])
     job_row = writer.get(context.tables.jobs, job_key)
-    named = declarations.earlier_jobs(context, job_key, job_row) if job_row is not None else {}
+    named = declarations.retiring_predecessors(context, job_key, job_row) if job_row is not None else {}
     return sorted({*map(keys.unpack_id, named), *predecessors.of_step(writer, jobs[0])})
 
 
@@ -152,11 +152,13 @@ def _name_subject(context: ApplyContext, record: audit_pb2.AuditRecord, operatio
         record.namespace = context.catalog.profile(job_row[rows.JOB_PROFILE]).message.namespace
 
 
-def _place(context: ApplyContext, record: audit_pb2.AuditRecord, operation: Any, namespaces: Set[str]) -> list[bytes]:
+def _assign_namespace(
+    context: ApplyContext, record: audit_pb2.AuditRecord, operation: Any, namespaces: Set[str]
+) -> list[bytes]:
     """Gives the record its namespace, if it has just one. Returns the subjects of its other namespaces."""
     if context.level >= levels.LEVEL_3 and isinstance(operation, command_pb2.CancelBulkAction):
         stored = bulk_actions.get_action(context.writer, operation.action)
-        action = bulk_actions.whole(stored)
+        action = bulk_actions.with_progress(stored)
         record.namespace = action.jobs.namespace or action.executions.namespace
         prefix = audit_rows.sections_of(keys.pack_id(stored.record)) + audit_rows.NAMESPACE_SUBJECTS
         sections = b"".join(section for _, section in with_prefix(context.writer, context.tables.audit_links, prefix))

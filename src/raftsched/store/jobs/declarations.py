@@ -39,14 +39,14 @@ def find_workflow(reader: Reader, key: command_pb2.WorkflowKey) -> int:
     return keys.unpack_id(pruned)
 
 
-def draining(reader: View | Writer, key: bytes) -> list[int]:
+def retiring_ids(reader: View | Writer, key: bytes) -> list[int]:
     """The ids of the replaced and pruned holders of a declaration's name that still have work, oldest first."""
-    prefix = declared_keys.DRAINING + key
+    prefix = declared_keys.RETIRING + key
     return [keys.unpack_id(row.removeprefix(prefix)) for row, _ in with_prefix(reader, reader.tables.declared, prefix)]
 
 
-def is_any_draining(reader: View | Writer) -> bool:
-    return any(with_prefix(reader, reader.tables.declared, declared_keys.DRAINING))
+def is_any_retiring(reader: View | Writer) -> bool:
+    return any(with_prefix(reader, reader.tables.declared, declared_keys.RETIRING))
 
 
 def workflow_size(view: Reader, workflow: int) -> int | None:
@@ -80,18 +80,18 @@ def guard(reader: View | Writer, declared: command_pb2.Declaration) -> bytes:
     return keys.digest_key(parts)
 
 
-def is_changing(reader: View | Writer, workflow: int) -> bool:
+def has_operation_in_progress(reader: View | Writer, workflow: int) -> bool:
     """Whether a pause, resume, cancel or delete has yet to reach some steps of the workflow."""
-    return any(action != command_pb2.WALK_ACTION_DRAIN for action in walk_actions(reader, workflow))
+    return any(action != command_pb2.WALK_ACTION_DRAIN for action in operation_actions(reader, workflow))
 
 
-def walk_actions(reader: View | Writer, workflow: int) -> Iterator[int]:
+def operation_actions(reader: View | Writer, workflow: int) -> Iterator[int]:
     """The actions of the workflow's unfinished walks."""
-    found = with_prefix(reader, reader.tables.declared, declared_keys.walks_of(workflow))
+    found = with_prefix(reader, reader.tables.declared, declared_keys.operations_of(workflow))
     return (command_pb2.Walk.FromString(value).action for _, value in found)
 
 
-def graph_work(reader: View | Writer) -> Iterator[Work]:
+def queued_dependency_work(reader: View | Writer) -> Iterator[Work]:
     """The work list of graphs, oldest first."""
     return (work for _, row in with_prefix(reader, reader.tables.waits, keys.NO_JOB) for work in Work.unpack_all(row))
 

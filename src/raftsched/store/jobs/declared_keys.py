@@ -6,11 +6,11 @@ from raftsched.store import keys
 # (prefix, number u64) -> the key of a declaration whose jobs have run and are gone, oldest first.
 REMEMBERED = b"R"
 # (prefix, profile u32, job u64) -> the key of a walk that waits for an execution of that job and profile to end.
-PARKED = b"P"
+AWAITED_EXECUTIONS = b"P"
 # (prefix, the key of a declaration, first job u64) -> empty, while these jobs are drained. From level 3 on.
-DRAINING = b"L"
+RETIRING = b"L"
 # The prefix of all walks.
-WALKS = b"W"
+OPERATIONS = b"W"
 
 
 def declaration(kind: int, namespace: str, name: str) -> bytes:
@@ -37,27 +37,27 @@ def adopted(workflow: int) -> bytes:
     return b"G" + keys.pack_id(workflow)
 
 
-def walks_of(first: int) -> bytes:
+def operations_of(first: int) -> bytes:
     """The prefix of the walks over the jobs from this id on."""
-    return WALKS + keys.pack_id(first)
+    return OPERATIONS + keys.pack_id(first)
 
 
-def walk(first: int, token: int) -> bytes:
+def operation(first: int, token: int) -> bytes:
     """-> internal.v1.Walk."""
-    return walks_of(first) + keys.pack_id(token)
+    return operations_of(first) + keys.pack_id(token)
 
 
-def unpack_walk(key: bytes) -> tuple[int, int]:
+def unpack_operation(key: bytes) -> tuple[int, int]:
     """The first job and the token."""
-    return keys.unpack_pair(key.removeprefix(WALKS))
+    return keys.unpack_pair(key.removeprefix(OPERATIONS))
 
 
-def awaited(job_key: bytes) -> bytes:
+def awaited_job(job_key: bytes) -> bytes:
     """-> the key of a drain that waits for the end of this job's pause or backfill. From level 3 on."""
     return b"A" + job_key
 
 
-def heirs_of(job_key: bytes) -> bytes:
+def successors_of(job_key: bytes) -> bytes:
     """Followed by the key of a job that counts this job's runs -> empty. From level 3 on."""
     return b"H" + job_key
 

@@ -6,14 +6,14 @@ from raftsched.store import id_columns, keys, rows
 from raftsched.store.cursors import rows_beyond
 from raftsched.store.environment import View
 from raftsched.store.jobs import declared_keys
-from raftsched.store.jobs.declarations import draining, get_declaration, with_prefix, workflow_size
+from raftsched.store.jobs.declarations import get_declaration, retiring_ids, with_prefix, workflow_size
 from raftsched.store.meta import meta_keys
 from raftsched.store.writer import Writer
 from raftsched.v1 import apply_pb2
 
 # Bounds on the search for a workflow's history: the named workflows that are looked at, and the holders that count.
-_NAMES_SEARCHED = 10_000
-_MOST_HOLDERS = 50
+_MAX_NAMES_SEARCHED = 10_000
+_MAX_PREDECESSORS = 50
 
 
 def of_job(reader: View | Writer, namespace: str, name: str, job: int) -> list[int]:
@@ -23,7 +23,7 @@ def of_job(reader: View | Writer, namespace: str, name: str, job: int) -> list[i
 
 def of_name(reader: View | Writer, namespace: str, name: str) -> list[int]:
     """The single jobs and steps that had this job name, and are being drained."""
-    singles = draining(reader, declared_keys.declaration(apply_pb2.RESOURCE_KIND_JOB, namespace, name))
+    singles = retiring_ids(reader, declared_keys.declaration(apply_pb2.RESOURCE_KIND_JOB, namespace, name))
     steps = retired_steps(reader, namespace, name)
     return [*singles, *(step for step, drain in steps.items() if reader.get(reader.tables.declared, drain) is not None)]
 
@@ -46,9 +46,9 @@ def of_step(reader: View | Writer, job: int) -> list[int]:
     return [steps[name] for first in of_workflow(reader, workflow) if name in (steps := steps_of(reader, first))]
 
 
-def heirs_of(reader: View | Writer, predecessor: bytes) -> list[bytes]:
+def successors_of(reader: View | Writer, predecessor: bytes) -> list[bytes]:
     """The keys of the later jobs whose overlap policies count this job's runs."""
-    prefix = declared_keys.heirs_of(predecessor)
+    prefix = declared_keys.successors_of(predecessor)
     return [key.removeprefix(prefix) for key, _ in with_prefix(reader, reader.tables.declared, prefix)]
 
 
@@ -61,11 +61,13 @@ def of_workflow(reader: View | Writer, workflow: int) -> list[int]:
     """The workflows that had this one's name before it, and are being drained."""
     if (named := get_declaration(reader, declared_keys.workflow_name(workflow))) is None:
         return []
-    place = _place(reader, workflow)
-    return [first for first in draining(reader, declared_keys.key_of(named)) if _place(reader, first) < place]
+    place = _naming_order(reader, workflow)
+    return [
+        first for first in retiring_ids(reader, declared_keys.key_of(named)) if _naming_order(reader, first) < place
+    ]
 
 
-def _place(reader: View | Writer, workflow: int) -> bytes:
+def _naming_order(reader: View | Writer, workflow: int) -> bytes:
     """Sorts the holders of a name. An adopted workflow may be older than the holders before it."""
     return reader.get(reader.tables.declared, declared_keys.adopted(workflow)) or keys.pack_id(workflow)
 
@@ -76,9 +78,9 @@ def kept_workflows(view: View, workflow: int) -> list[int]:
     if (named := view.get(view.tables.declared, key)) is None:
         return []
     prefix, before = key[: -keys.ID_BYTES], rows_beyond(view.cursor(view.tables.declared), key, backwards=True)
-    older = takewhile(lambda item: item[0].startswith(prefix), islice(before, _NAMES_SEARCHED))
+    older = takewhile(lambda item: item[0].startswith(prefix), islice(before, _MAX_NAMES_SEARCHED))
     same = (other for other, row in older if row == named)
-    found = (keys.unpack_id(other.removeprefix(prefix)) for other in islice(same, _MOST_HOLDERS))
+    found = (keys.unpack_id(other.removeprefix(prefix)) for other in islice(same, _MAX_PREDECESSORS))
     return sorted({*found, *of_workflow(view, workflow)}, reverse=True)
 
 

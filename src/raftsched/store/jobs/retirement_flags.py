@@ -8,31 +8,31 @@ from raftsched.store import keys
 from raftsched.store.environment import Reader
 
 # An apply is about to replace or prune the job. The key of the newest job at that time follows.
-HELD = b"h"
+SUPPRESSED = b"h"
 REPLACED = b"r"
 PRUNED = b"p"
 
 
-def mark_of(reader: Reader, job_key: bytes) -> bytes:
+def flag_of(reader: Reader, job_key: bytes) -> bytes:
     """Empty for a job that stays."""
-    return _row(reader, job_key)[: len(HELD)]
+    return _row(reader, job_key)[: len(SUPPRESSED)]
 
 
 def is_retired(reader: Reader, job_key: bytes) -> bool:
     """Whether the job was replaced or pruned. Its name is then free, but finds it until another job takes the name."""
-    return mark_of(reader, job_key) in (REPLACED, PRUNED)
+    return flag_of(reader, job_key) in (REPLACED, PRUNED)
 
 
 def successor_of(reader: Reader, job_key: bytes) -> bytes:
     """Empty unless the job was replaced. A workflow's step has a successor only if its job has a name."""
     row = _row(reader, job_key)
-    return b"" if row.startswith(HELD) else row[len(REPLACED) :]
+    return b"" if row.startswith(SUPPRESSED) else row[len(REPLACED) :]
 
 
-def newest_at_hold(reader: Reader, job_key: bytes) -> bytes:
+def newest_job_at_suppression(reader: Reader, job_key: bytes) -> bytes:
     """Empty unless the job is held."""
     row = _row(reader, job_key)
-    return row[len(HELD) :] if row.startswith(HELD) else b""
+    return row[len(SUPPRESSED) :] if row.startswith(SUPPRESSED) else b""
 
 
 def _row(reader: Reader, job_key: bytes) -> bytes:

@@ -7,7 +7,7 @@ import pytest
 from raftsched.client import Client, JobSpec, Node
 from raftsched.internal.v1 import command_pb2
 from raftsched.state.rules.dependencies import work_queue
-from raftsched.store.jobs.declarations import graph_work
+from raftsched.store.jobs.declarations import queued_dependency_work
 from tests.unit.api.apply.ensure_support import MINUTE, lease, run_all
 from tests.unit.api.support import running_api
 
@@ -24,7 +24,7 @@ async def test_a_replay_starts_no_step(tmp_path: Path, monkeypatch: pytest.Monke
         with monkeypatch.context() as patch:
             patch.setattr(work_queue, "MAX_STEPS", most_steps)
             api.core.apply(command_pb2.Command(set_level=command_pb2.SetLevel(level=3)))
-            while any(graph_work(api.core.machine.view())):
+            while any(queued_dependency_work(api.core.machine.view())):
                 await api.core.apply_nothing()
         await sdk.replay([1, 2])
         assert [handler for handler, _ in run_all(api)] == ["a", "a", "open"]

@@ -273,7 +273,7 @@ class Node:
         if name == "executions":
             return list(Executions(Writer(self.store)).walk())
         if name == "due":
-            return [(key, row[1][:1]) for row in self._stored(name) for key in due.stands_for(row)]
+            return [(key, row[1][:1]) for row in self._stored(name) for key in due.keys_of_row(row)]
         return self._stored(name)
 
     def dump(self) -> dict[str, list[tuple[bytes, bytes]]]:

@@ -8,7 +8,7 @@ from raftsched.state.commands.rewind import history
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.catalog import Schedule
 from raftsched.state.memory.tick_versions import calendar_keys
-from raftsched.state.rules.creation.checks import name_holder
+from raftsched.state.rules.creation.checks import current_job_of_name
 from raftsched.state.rules.due_index import due_entry
 from raftsched.store import keys, rows
 from raftsched.store.jobs import retirement_flags
@@ -139,7 +139,7 @@ def _may_go_on(context: ApplyContext, schedule: Schedule, job_key: bytes, job_ro
     return (
         not 0 < settings.max_runs <= _extra(context, job_key, keys.EXTRA_RUNS)
         and not retirement_flags.is_retired(context.writer, job_key)
-        and not (job.name and name_holder(context, settings.namespace, job.name))
+        and not (job.name and current_job_of_name(context, settings.namespace, job.name))
         and all(context.writer.get(context.tables.calendars, key) for key in calendar_keys(schedule))
     )
 

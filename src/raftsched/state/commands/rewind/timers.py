@@ -59,7 +59,7 @@ def repair_lease(context: ApplyContext, key: bytes, value: bytes) -> None:
 def repair_retry(context: ApplyContext, key: bytes, value: bytes) -> None:
     """Moves the end of each backoff or snooze in a due row."""
     if value.startswith(rows.DUE_RETRY):
-        for its_key in due.stands_for((key, value)):
+        for its_key in due.keys_of_row((key, value)):
             _move_retry(context, its_key)
 
 

@@ -172,7 +172,7 @@ def _refuse_taken(
     for (namespace, name), number in wanted:
         if (namespace, name) in seen:
             raise NameTaken(f"Another job of this request has the name {name!r}.", field=f"jobs[{number}].name")
-        if (holder := name_holder(context, namespace, name)) and holder not in replaced:
+        if (holder := current_job_of_name(context, namespace, name)) and holder not in replaced:
             raise NameTaken(
                 f"Job {holder} of this namespace has the name {name!r}.",
                 field=f"jobs[{number}].name",
@@ -194,7 +194,7 @@ def _interval_end_ms(new: command_pb2.NewSchedule) -> int:
     return schedule.end_ms if schedule.every_ms and schedule.end_ms else keys.MAX_MS
 
 
-def name_holder(context: ApplyContext, namespace: str, name: str) -> int | None:
+def current_job_of_name(context: ApplyContext, namespace: str, name: str) -> int | None:
     """The newest job of that name, unless it is cancelled, finished, replaced or pruned."""
     holder = job_names.current_job(context.writer, namespace, name)
     if holder is None or retirement_flags.is_retired(context.writer, holder):

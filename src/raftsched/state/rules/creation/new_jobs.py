@@ -112,7 +112,7 @@ def write_jobs(
     if stored_counts.PACKED_LABEL in b"".join(jobs.labels):
         for job_key, labels in zip(job_keys, jobs.labels, strict=True):
             if stored_counts.PACKED_LABEL in labels:
-                stored_counts.review(context, job_key)
+                stored_counts.update_job(context, job_key)
     if starved:
         writer.put_same(tables.starved, sorted(starved), b"")
     if jobs.delayed and context.level >= levels.LEVEL_2:

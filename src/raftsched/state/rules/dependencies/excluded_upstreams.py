@@ -16,16 +16,16 @@ from raftsched.store.jobs.dependency_rows import EDGES_RECURRING, Wait
 from raftsched.v1 import execution_pb2
 
 # The skipped triggers that may stand within a range.
-_LOOKED_BACK = 10
+_MAX_SKIP_ROWS_READ = 10
 # The jobs above a job that are searched for an instance.
-_MOST_ABOVE = 1_000
+_MAX_ANCESTORS = 1_000
 
 
-def is_on_its_way(context: ApplyContext, job_key: bytes, instance: bytes) -> bool:
+def is_tick_propagating(context: ApplyContext, job_key: bytes, instance: bytes) -> bool:
     """Whether a job without this instance is yet to get it, since a follower above it has that instance."""
     writer, tables = context.writer, context.tables
     found, seen = [job_key], {job_key}
-    while found and len(seen) <= _MOST_ABOVE:
+    while found and len(seen) <= _MAX_ANCESTORS:
         key = found.pop()
         value = writer.get(tables.waits, key)
         if value is None or is_cancelled(context, key):
@@ -44,7 +44,7 @@ def is_cancelled(context: ApplyContext, job_key: bytes) -> bool:
     return job_row is None or job_row[rows.JOB_STATE] == rows.JOB_CANCELLED
 
 
-class LeftOut:
+class ExclusionSearch:
     """The answers for one scheduled time. Valid while nothing is skipped or started."""
 
     def __init__(self, context: ApplyContext, instance_ms: int) -> None:
@@ -115,7 +115,7 @@ class LeftOut:
         earlier = rows_beyond(
             context.writer.cursor(context.tables.skipped), job_key + keys.pack_id(time_ms + 1), backwards=True
         )
-        for key, value in islice(earlier, _LOOKED_BACK):
+        for key, value in islice(earlier, _MAX_SKIP_ROWS_READ):
             if not key.startswith(job_key):
                 break
             skip = rows.SkippedRow.unpack(value)

@@ -12,11 +12,11 @@ from raftsched.store.jobs.dependency_rows import Ended, Instance, Place, Wait, W
 from raftsched.v1 import execution_pb2
 
 UPSTREAM = execution_pb2.SKIP_REASON_UPSTREAM
-ENDED_WELL = (ExecutionState.SUCCEEDED, ExecutionState.CANCELLED)
+FINAL_STATES = (ExecutionState.SUCCEEDED, ExecutionState.CANCELLED)
 
 
 @dataclass(slots=True)
-class Waiting:
+class DependentJob:
     """A job that waits: its key, its row as it is now, its header."""
 
     job_key: bytes
@@ -24,21 +24,21 @@ class Waiting:
     wait: Wait
 
 
-def load(context: ApplyContext, job_key: bytes) -> Waiting | None:
+def load(context: ApplyContext, job_key: bytes) -> DependentJob | None:
     """None when the job is gone or cancelled."""
     value = context.writer.get(context.tables.waits, job_key)
     job_row = context.writer.get(context.tables.jobs, job_key)
     if value is None or job_row is None or job_row[rows.JOB_STATE] == rows.JOB_CANCELLED:
         return None
-    return Waiting(job_key, job_row, Wait.unpack(value))
+    return DependentJob(job_key, job_row, Wait.unpack(value))
 
 
-def counts_of(context: ApplyContext, waiting: Waiting, instance: bytes) -> Instance:
+def counts_of(context: ApplyContext, waiting: DependentJob, instance: bytes) -> Instance:
     value = context.writer.get(context.tables.waits, waiting.job_key + instance)
     return Instance.unpack(value) if value is not None else Instance()
 
 
-def save(context: ApplyContext, waiting: Waiting, instance_ms: int, state: Instance) -> None:
+def save(context: ApplyContext, waiting: DependentJob, instance_ms: int, state: Instance) -> None:
     context.writer.put(context.tables.waits, waiting.job_key + keys.pack_id(instance_ms), state.pack())
     if state.place:
         unlist(context, waiting, instance_ms)
@@ -47,7 +47,7 @@ def save(context: ApplyContext, waiting: Waiting, instance_ms: int, state: Insta
             context.writer.put(context.tables.waits, key, b"")
 
 
-def unlist(context: ApplyContext, waiting: Waiting, instance_ms: int) -> None:
+def unlist(context: ApplyContext, waiting: DependentJob, instance_ms: int) -> None:
     for place in (Place.ASIDE, Place.LATE):
         key = keys.instance_list(waiting.job_key, place) + keys.pack_id(instance_ms)
         context.writer.delete(context.tables.waits, key)
@@ -75,13 +75,13 @@ def kept_times_ms(
     return found
 
 
-def pass_on(context: ApplyContext, waiting: Waiting, instance_ms: int, ended: Ended, opens_ms: int) -> None:
+def propagate(context: ApplyContext, waiting: DependentJob, instance_ms: int, ended: Ended, opens_ms: int) -> None:
     if context.writer.get(context.tables.edges, keys.edges_of(waiting.job_key)) is not None:
         job = keys.unpack_id(waiting.job_key)
         context.graph.add(Work(WorkKind.NOTIFY, job, instance_ms, ended=ended, opens_ms=opens_ms))
 
 
-def record_skipped(context: ApplyContext, waiting: Waiting, instance_ms: int, reason: int = UPSTREAM) -> bool:
+def record_skipped(context: ApplyContext, waiting: DependentJob, instance_ms: int, reason: int = UPSTREAM) -> bool:
     """Whether that was not on record yet."""
     key = waiting.job_key + keys.pack_id(instance_ms)
     if context.writer.get(context.tables.skipped, key) is not None:
@@ -95,7 +95,7 @@ def record_skipped(context: ApplyContext, waiting: Waiting, instance_ms: int, re
     return True
 
 
-def take_skip_back(context: ApplyContext, waiting: Waiting, instance_ms: int) -> None:
+def remove_skip_record(context: ApplyContext, waiting: DependentJob, instance_ms: int) -> None:
     key = waiting.job_key + keys.pack_id(instance_ms)
     value = context.writer.get(context.tables.skipped, key)
     if value is not None and rows.SkippedRow.unpack(value).reason == UPSTREAM:
@@ -104,4 +104,4 @@ def take_skip_back(context: ApplyContext, waiting: Waiting, instance_ms: int) ->
 
 def is_finished(context: ApplyContext, execution: int) -> bool:
     execution_row = context.executions.get(keys.pack_id(execution))
-    return execution_row is None or execution_row[rows.EXECUTION_STATUS] in (*ENDED_WELL, ExecutionState.DEAD_LETTER)
+    return execution_row is None or execution_row[rows.EXECUTION_STATUS] in (*FINAL_STATES, ExecutionState.DEAD_LETTER)

@@ -5,20 +5,20 @@ from dataclasses import replace
 
 from raftsched.model import levels
 from raftsched.model.dag import Rule, Verdict
-from raftsched.model.dag import judge as judge_rule
+from raftsched.model.dag import evaluate as judge_rule
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.dependencies import kept_instances, suppression
-from raftsched.state.rules.dependencies.excluded_upstreams import LeftOut, is_on_its_way
+from raftsched.state.rules.dependencies.excluded_upstreams import ExclusionSearch, is_tick_propagating
 from raftsched.state.rules.dependencies.instance_rows import (
-    Waiting,
+    DependentJob,
     counts_of,
     is_finished,
     kept_times_ms,
     load,
-    pass_on,
+    propagate,
     record_skipped,
+    remove_skip_record,
     save,
-    take_skip_back,
 )
 from raftsched.state.rules.occurrences import overlap
 from raftsched.store import id_columns, keys, rows
@@ -36,7 +36,7 @@ _WAITS = (rows.JOB_BLOCKED, rows.JOB_UPSTREAM_FAILED)
 Progress = tuple[int, int]
 
 
-def tell(context: ApplyContext, downstream: bytes, work: Work, *, revived: bool = False) -> Progress:
+def notify(context: ApplyContext, downstream: bytes, work: Work, *, revived: bool = False) -> Progress:
     """Counts how the upstream `work.job` ended, unless that has been counted, and acts on the verdict.
 
     An instance that begins here may begin as `revived`.
@@ -45,7 +45,7 @@ def tell(context: ApplyContext, downstream: bytes, work: Work, *, revived: bool 
     if waiting is None:
         return 1, 0
     if work.seen_ms:
-        return _judge_next(context, waiting, work.seen_ms)
+        return _evaluate_next(context, waiting, work.seen_ms)
     table, writer = context.tables.waits, context.writer
     instance = keys.pack_id(work.instance)
     known = writer.get(table, downstream + instance)
@@ -58,7 +58,7 @@ def tell(context: ApplyContext, downstream: bytes, work: Work, *, revived: bool 
     value = writer.get(table, outcome_key)
     if value is not None:
         before = Outcome.unpack(value)
-        if not _outranks(context, work, before):
+        if not _supersedes(context, work, before):
             return 1, 0
     elif work.ended == Ended.NONE:
         return 1, 0
@@ -81,16 +81,16 @@ def tell(context: ApplyContext, downstream: bytes, work: Work, *, revived: bool 
         writer.put(table, outcome_key, Outcome(work.ended, work.execution).pack())
     save(context, waiting, work.instance, counts)
     if not work.instance and waiting.wait.recurring:
-        judged, seen_ms = _judge_next(context, waiting, 0)
+        judged, seen_ms = _evaluate_next(context, waiting, 0)
         return steps + judged, seen_ms
-    steps += _judge(context, waiting, work.instance)
+    steps += _evaluate_instance(context, waiting, work.instance)
     if known is None and work.instance and counts.ended + waiting.wait.once < waiting.wait.total:
-        steps += _count_left_out(context, waiting, work.instance)
+        steps += _count_excluded(context, waiting, work.instance)
     return steps, 0
 
 
 def _next_times_ms(
-    context: ApplyContext, waiting: Waiting, after_ms: int, until_ms: int = keys.MAX_MS
+    context: ApplyContext, waiting: DependentJob, after_ms: int, until_ms: int = keys.MAX_MS
 ) -> tuple[list[int], int]:
     """The instances to see to next, and the time after which to go on; 0 if these are the last."""
     limit = INSTANCES_AT_ONCE if context.level >= levels.LEVEL_3 else None
@@ -98,15 +98,15 @@ def _next_times_ms(
     return found, found[-1] if len(found) == limit else 0
 
 
-def _judge_next(context: ApplyContext, waiting: Waiting, after_ms: int) -> Progress:
+def _evaluate_next(context: ApplyContext, waiting: DependentJob, after_ms: int) -> Progress:
     """Acts on the end of a one-off upstream, which counts in every instance."""
     found, seen_ms = _next_times_ms(context, waiting, after_ms)
     for time_ms in found:
-        _judge(context, waiting, time_ms)
+        _evaluate_instance(context, waiting, time_ms)
     return len(found), seen_ms
 
 
-def _outranks(context: ApplyContext, work: Work, before: Outcome) -> bool:
+def _supersedes(context: ApplyContext, work: Work, before: Outcome) -> bool:
     """The newest execution of an upstream counts, but a cancelled replay does not take a dead letter's failure back."""
     if not before.execution:
         return True
@@ -114,7 +114,7 @@ def _outranks(context: ApplyContext, work: Work, before: Outcome) -> bool:
     return work.execution > before.execution and not is_given_up
 
 
-def upstream_left_out(context: ApplyContext, downstream: bytes, work: Work) -> Progress:
+def upstream_excluded(context: ApplyContext, downstream: bytes, work: Work) -> Progress:
     """Counts the upstreams that are left out of the job's instances between the times of the work."""
     waiting = load(context, downstream)
     if waiting is None:
@@ -122,27 +122,27 @@ def upstream_left_out(context: ApplyContext, downstream: bytes, work: Work) -> P
     first_ms, last_ms = work.instance, work.opens_ms
     context.graph.add_excluded(downstream, first_ms, last_ms)
     found, seen_ms = _next_times_ms(context, waiting, work.seen_ms or first_ms - 1, last_ms)
-    return 1 + sum(max(1, _count_left_out(context, waiting, time_ms)) for time_ms in found), seen_ms
+    return 1 + sum(max(1, _count_excluded(context, waiting, time_ms)) for time_ms in found), seen_ms
 
 
 def opened(context: ApplyContext, job_key: bytes, instance_ms: int) -> int:
     """Counts the upstreams that were left out before an instance began. Returns the steps taken."""
     waiting = load(context, job_key)
-    return _count_left_out(context, waiting, instance_ms) if waiting is not None else 1
+    return _count_excluded(context, waiting, instance_ms) if waiting is not None else 1
 
 
-def _count_left_out(context: ApplyContext, waiting: Waiting, instance_ms: int) -> int:
+def _count_excluded(context: ApplyContext, waiting: DependentJob, instance_ms: int) -> int:
     if context.level < levels.LEVEL_3:
         return 0
     writer, table, instance = context.writer, context.tables.waits, keys.pack_id(instance_ms)
-    search = LeftOut(context, instance_ms)
+    search = ExclusionSearch(context, instance_ms)
     outcomes = [waiting.job_key + instance + upstream for upstream in search.among(waiting.wait)]
     if new := [key for key in outcomes if writer.get(table, key) is None]:
         writer.put_same(table, sorted(new), Outcome(Ended.EXCLUDED, 0).pack())
         counts = counts_of(context, waiting, instance)
         counts.count(Ended.EXCLUDED, len(new))
         save(context, waiting, instance_ms, counts)
-        _judge(context, waiting, instance_ms)
+        _evaluate_instance(context, waiting, instance_ms)
     return search.looked_at
 
 
@@ -165,7 +165,7 @@ def upstream_gone(context: ApplyContext, downstream: bytes, work: Work) -> Progr
         counts = counts_of(context, waiting, instance)
         if _count_as_skipped(context, waiting, instance, counts, upstream):
             save(context, waiting, time_ms, counts)
-            _judge(context, waiting, time_ms)
+            _evaluate_instance(context, waiting, time_ms)
         if counts.place == Place.ASIDE:
             steps += kept_instances.release(context, downstream, time_ms)
     if seen_ms:
@@ -177,7 +177,7 @@ def upstream_gone(context: ApplyContext, downstream: bytes, work: Work) -> Progr
     return steps, 0
 
 
-def _end_if_none_recurs(context: ApplyContext, waiting: Waiting) -> None:
+def _end_if_none_recurs(context: ApplyContext, waiting: DependentJob) -> None:
     wait = waiting.wait
     is_last = wait.recurring and len(wait.gone) // keys.ID_BYTES == wait.total - wait.once
     if is_last and waiting.job_row[rows.JOB_STATE] == rows.JOB_BLOCKED:
@@ -187,23 +187,23 @@ def _end_if_none_recurs(context: ApplyContext, waiting: Waiting) -> None:
 
 
 def _count_as_skipped(
-    context: ApplyContext, waiting: Waiting, instance: bytes, counts: Instance, upstream: bytes
+    context: ApplyContext, waiting: DependentJob, instance: bytes, counts: Instance, upstream: bytes
 ) -> int:
     """How many upstreams were added to the counts of the instance: none where this one has ended, or may yet."""
     writer, table = context.writer, context.tables.waits
     outcome = waiting.job_key + instance + upstream
-    if writer.get(table, outcome) is not None or _is_to_end(context, upstream, instance):
+    if writer.get(table, outcome) is not None or _may_still_report(context, upstream, instance):
         return 0
     writer.put(table, outcome, Outcome(Ended.SKIPPED, 0).pack())
     counts.count(Ended.SKIPPED, 1)
     return 1
 
 
-def _is_to_end(context: ApplyContext, upstream: bytes, instance: bytes) -> bool:
+def _may_still_report(context: ApplyContext, upstream: bytes, instance: bytes) -> bool:
     """Whether an instance of an upstream that waits for others itself is open, under way, or ended but untold."""
     value = context.writer.get(context.tables.waits, upstream + instance)
     if value is None or load(context, upstream) is None:
-        return context.level >= levels.LEVEL_3 and is_on_its_way(context, upstream, instance)
+        return context.level >= levels.LEVEL_3 and is_tick_propagating(context, upstream, instance)
     own = Instance.unpack(value)
     if own.is_unstarted:
         return True
@@ -212,17 +212,17 @@ def _is_to_end(context: ApplyContext, upstream: bytes, instance: bytes) -> bool:
     return context.level >= levels.LEVEL_3 and context.graph.is_end_pending(upstream, instance)
 
 
-def judge(context: ApplyContext, job_key: bytes, after_ms: int, limit: int) -> tuple[int, int | None]:
+def evaluate(context: ApplyContext, job_key: bytes, after_ms: int, limit: int) -> tuple[int, int | None]:
     """Sees which instances can start, about as many as take `limit` steps; the steps taken, and where to go on, None at
     the end. `after_ms`: where the call before ended."""
     waiting = load(context, job_key)
     if waiting is None:
         return 1, None
     if not waiting.wait.recurring:
-        return _judge(context, waiting, 0), None
+        return _evaluate_instance(context, waiting, 0), None
     found = kept_times_ms(context, waiting.job_key, max(1, limit // _STEPS_TO_START), after_ms)
     for time_ms in found:
-        _judge(context, waiting, time_ms)
+        _evaluate_instance(context, waiting, time_ms)
     if found:
         return _STEPS_TO_START * len(found), found[-1]
     # The last recurring upstream may have gone during the pause.
@@ -241,7 +241,7 @@ def left_queue(context: ApplyContext, job_key: bytes, instance_ms: int, executio
     return 1
 
 
-def _judge(context: ApplyContext, waiting: Waiting, instance_ms: int) -> int:
+def _evaluate_instance(context: ApplyContext, waiting: DependentJob, instance_ms: int) -> int:
     """Acts on the counts of one instance. Outcomes that count in all instances are added to each."""
     common = counts_of(context, waiting, keys.NO_INSTANCE)
     if waiting.wait.recurring:
@@ -252,7 +252,7 @@ def _judge(context: ApplyContext, waiting: Waiting, instance_ms: int) -> int:
     return 1
 
 
-def _decide(context: ApplyContext, waiting: Waiting, instance_ms: int, state: Instance, *counts: Instance) -> None:
+def _decide(context: ApplyContext, waiting: DependentJob, instance_ms: int, state: Instance, *counts: Instance) -> None:
     """`state` is the instance's row; `counts` together are its upstreams that have ended."""
     if state.state == InstanceState.FIRED:
         kept_instances.close_if_complete(context, waiting, instance_ms, state)
@@ -271,24 +271,24 @@ def _decide(context: ApplyContext, waiting: Waiting, instance_ms: int, state: In
     if verdict is Verdict.NEVER:
         is_resumed = not waiting.wait.recurring and waiting.job_row[rows.JOB_STATE] == rows.JOB_BLOCKED
         is_news = state.state != InstanceState.UNMET or is_resumed
-        if is_news and not is_held and not _is_to_be_ended(context, waiting, counts):
+        if is_news and not is_held and not _is_suppressed(context, waiting, counts):
             state.state = InstanceState.UNMET
             save(context, waiting, instance_ms, state)
-            _mark_unmet(context, waiting, instance_ms, state)
+            _record_unmet(context, waiting, instance_ms, state)
         return
     if state.state == InstanceState.UNMET:
         state.state, state.revived = InstanceState.OPEN, True
         save(context, waiting, instance_ms, state)
         _revive(context, waiting, instance_ms)
-    if verdict is Verdict.MET and not is_held and not _is_to_be_ended(context, waiting, counts):
+    if verdict is Verdict.MET and not is_held and not _is_suppressed(context, waiting, counts):
         _start(context, waiting, instance_ms, state)
 
 
-def _is_to_be_ended(context: ApplyContext, waiting: Waiting, counts: Sequence[Instance]) -> bool:
-    return any(part.skipped or part.failed for part in counts) and suppression.is_held(context, waiting.job_key)
+def _is_suppressed(context: ApplyContext, waiting: DependentJob, counts: Sequence[Instance]) -> bool:
+    return any(part.skipped or part.failed for part in counts) and suppression.is_suppressed(context, waiting.job_key)
 
 
-def _start(context: ApplyContext, waiting: Waiting, instance_ms: int, state: Instance) -> None:
+def _start(context: ApplyContext, waiting: DependentJob, instance_ms: int, state: Instance) -> None:
     """Once for an instance, since it is FIRED, or QUEUED, from then on."""
     job_row, scheduled_for_ms = waiting.job_row, instance_ms
     if not waiting.wait.recurring:
@@ -305,13 +305,15 @@ def _start(context: ApplyContext, waiting: Waiting, instance_ms: int, state: Ins
     _note_start(context, waiting, instance_ms, state, execution)
 
 
-def _note_start(context: ApplyContext, waiting: Waiting, instance_ms: int, state: Instance, execution: int) -> None:
+def _note_start(
+    context: ApplyContext, waiting: DependentJob, instance_ms: int, state: Instance, execution: int
+) -> None:
     """`execution`: 0 if the overlap policy had it skipped."""
     state.state, state.execution = InstanceState.FIRED, execution
     save(context, waiting, instance_ms, state)
     if execution:
         return
-    pass_on(context, waiting, instance_ms, Ended.SKIPPED, state.opens_ms)
+    propagate(context, waiting, instance_ms, Ended.SKIPPED, state.opens_ms)
     if context.level >= levels.LEVEL_3:
         # Until followers have heard of the skip, the instance shows that the tick is on its way. See excluded_upstreams.py.
         context.graph.add(Work(WorkKind.CLOSE, keys.unpack_id(waiting.job_key), instance_ms))
@@ -319,25 +321,25 @@ def _note_start(context: ApplyContext, waiting: Waiting, instance_ms: int, state
         kept_instances.close_if_complete(context, waiting, instance_ms, state)
 
 
-def _mark_unmet(context: ApplyContext, waiting: Waiting, instance_ms: int, state: Instance) -> None:
+def _record_unmet(context: ApplyContext, waiting: DependentJob, instance_ms: int, state: Instance) -> None:
     """The rule cannot be met: says so, to the jobs that wait for this one too."""
     if waiting.wait.recurring:
         record_skipped(context, waiting, instance_ms)
     else:
         _set_job_state(context, waiting, rows.JOB_UPSTREAM_FAILED)
-    pass_on(context, waiting, instance_ms, Ended.FAILED, state.opens_ms)
+    propagate(context, waiting, instance_ms, Ended.FAILED, state.opens_ms)
 
 
-def _revive(context: ApplyContext, waiting: Waiting, instance_ms: int) -> None:
-    """An upstream has succeeded after all: undoes _mark_unmet."""
+def _revive(context: ApplyContext, waiting: DependentJob, instance_ms: int) -> None:
+    """An upstream has succeeded after all: undoes _record_unmet."""
     if waiting.wait.recurring:
-        take_skip_back(context, waiting, instance_ms)
+        remove_skip_record(context, waiting, instance_ms)
     elif waiting.job_row[rows.JOB_STATE] != rows.JOB_BLOCKED_PAUSED:
         _set_job_state(context, waiting, rows.JOB_BLOCKED)
-    pass_on(context, waiting, instance_ms, Ended.NONE, 0)
+    propagate(context, waiting, instance_ms, Ended.NONE, 0)
 
 
-def _set_job_state(context: ApplyContext, waiting: Waiting, state: int) -> None:
+def _set_job_state(context: ApplyContext, waiting: DependentJob, state: int) -> None:
     if state == rows.JOB_UPSTREAM_FAILED != waiting.job_row[rows.JOB_STATE]:
         context.feed.job(event_pb2.EVENT_TYPE_JOB_UPSTREAM_FAILED, waiting.job_key, waiting.job_row)
     elif state == rows.JOB_BLOCKED != waiting.job_row[rows.JOB_STATE] and context.level >= levels.LEVEL_3:

@@ -8,15 +8,15 @@ from raftsched.model import levels
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.dependencies import replayable, result_readers
 from raftsched.state.rules.dependencies.instance_rows import (
-    ENDED_WELL,
+    FINAL_STATES,
     UPSTREAM,
-    Waiting,
+    DependentJob,
     counts_of,
     is_finished,
     kept_times_ms,
     listed_times_ms,
     load,
-    pass_on,
+    propagate,
     record_skipped,
     save,
     unlist,
@@ -41,7 +41,7 @@ KEPT_INSTANCES_MAX = 1_000
 _DROP_CANDIDATES = 64
 
 
-def begin(context: ApplyContext, waiting: Waiting, instance_ms: int, opens_ms: int) -> Place | None:
+def begin(context: ApplyContext, waiting: DependentJob, instance_ms: int, opens_ms: int) -> Place | None:
     """Counts a new instance, and returns its place.
 
     None refuses an instance that may have been dropped already, whose execution might start twice. A tick that fired
@@ -79,7 +79,7 @@ def live_times_ms(context: ApplyContext, job_key: bytes) -> list[int]:
     return sorted(old) + kept_times_ms(context, job_key, after_ms=after_ms)
 
 
-def _drop_oldest(context: ApplyContext, waiting: Waiting, kept: Kept) -> None:
+def _drop_oldest(context: ApplyContext, waiting: DependentJob, kept: Kept) -> None:
     """Drops the oldest instances that need not stay until few enough are left, or many have been looked at."""
     found = listed_times_ms(context, waiting.job_key, Place.LATE, _DROP_CANDIDATES)
     found += kept_times_ms(context, waiting.job_key, _DROP_CANDIDATES - len(found), kept.passed_ms)
@@ -87,7 +87,7 @@ def _drop_oldest(context: ApplyContext, waiting: Waiting, kept: Kept) -> None:
         if kept.count <= KEPT_INSTANCES_MAX:
             return
         state = counts_of(context, waiting, keys.pack_id(time_ms))
-        if context.level < levels.LEVEL_3 and _is_under_way(context, state):
+        if context.level < levels.LEVEL_3 and _is_in_flight(context, state):
             kept.passed_ms = time_ms
             continue
         kept.count -= 1
@@ -100,18 +100,18 @@ def _drop_oldest(context: ApplyContext, waiting: Waiting, kept: Kept) -> None:
         kept.passed_ms = 0
 
 
-def _is_under_way(context: ApplyContext, state: Instance) -> bool:
+def _is_in_flight(context: ApplyContext, state: Instance) -> bool:
     is_running = state.state == InstanceState.FIRED and not is_finished(context, state.execution)
     return is_running or state.state == InstanceState.QUEUED
 
 
-def _drop(context: ApplyContext, waiting: Waiting, kept: Kept, instance_ms: int, state: Instance) -> None:
+def _drop(context: ApplyContext, waiting: DependentJob, kept: Kept, instance_ms: int, state: Instance) -> None:
     if state.state == InstanceState.OPEN:
         _skip_dropped(context, waiting, instance_ms, state.opens_ms)
     _remove(context, waiting, instance_ms, state)
     kept.dropped_until_ms, kept.dropped_ms = max(kept.dropped_until_ms, instance_ms), context.now_ms
     if state.state != InstanceState.FIRED and context.level >= levels.LEVEL_3:
-        _release_followers(context, waiting.job_key, instance_ms)
+        _release_downstreams(context, waiting.job_key, instance_ms)
 
 
 def release(context: ApplyContext, job_key: bytes, instance_ms: int) -> int:
@@ -141,22 +141,22 @@ def discarded(context: ApplyContext, job_key: bytes, instance_ms: int) -> None:
     value = context.writer.get(context.tables.waits, job_key + keys.pack_id(instance_ms))
     if value is not None and Instance.unpack(value).place == Place.ASIDE:
         context.graph.add(Work(WorkKind.CLOSE, keys.unpack_id(job_key), instance_ms))
-    _release_followers(context, job_key, instance_ms)
+    _release_downstreams(context, job_key, instance_ms)
 
 
-def _release_followers(context: ApplyContext, job_key: bytes, instance_ms: int) -> None:
+def _release_downstreams(context: ApplyContext, job_key: bytes, instance_ms: int) -> None:
     if context.writer.get(context.tables.edges, keys.edges_of(job_key)) == EDGES_RECURRING:
         context.graph.add(Work(WorkKind.RELEASE, keys.unpack_id(job_key), instance_ms))
 
 
-def _skip_dropped(context: ApplyContext, waiting: Waiting, instance_ms: int, opens_ms: int) -> None:
+def _skip_dropped(context: ApplyContext, waiting: DependentJob, instance_ms: int, opens_ms: int) -> None:
     """An instance that is not kept does not run: says so, to the jobs that wait for this one too."""
     is_paused = waiting.job_row[rows.JOB_STATE] == rows.JOB_BLOCKED_PAUSED
     if record_skipped(context, waiting, instance_ms, execution_pb2.SKIP_REASON_PAUSED if is_paused else UPSTREAM):
-        pass_on(context, waiting, instance_ms, Ended.SKIPPED, opens_ms)
+        propagate(context, waiting, instance_ms, Ended.SKIPPED, opens_ms)
 
 
-def _has_started(context: ApplyContext, waiting: Waiting, instance_ms: int) -> bool:
+def _has_started(context: ApplyContext, waiting: DependentJob, instance_ms: int) -> bool:
     """Whether there is an execution of the job for that time."""
     prefix = keys.extra_out_of_order(waiting.job_key, instance_ms, b"")
     cursor = context.writer.cursor(context.tables.extras)
@@ -176,7 +176,7 @@ def close(context: ApplyContext, job_key: bytes, instance_ms: int) -> int:
     return steps + release(context, job_key, instance_ms) if state.place == Place.ASIDE else steps
 
 
-def close_if_complete(context: ApplyContext, waiting: Waiting, instance_ms: int, state: Instance) -> int:
+def close_if_complete(context: ApplyContext, waiting: DependentJob, instance_ms: int, state: Instance) -> int:
     """Forgets an instance of which nothing more is to be counted and nothing can be replayed."""
     wait = waiting.wait
     if not instance_ms or state.state != InstanceState.FIRED:
@@ -186,7 +186,7 @@ def close_if_complete(context: ApplyContext, waiting: Waiting, instance_ms: int,
     if state.skipped and _lacks_an_upstream(context, waiting, instance_ms):
         return 1
     execution_row = context.executions.get(keys.pack_id(state.execution))
-    if execution_row is not None and not _has_ended_well(context, execution_row):
+    if execution_row is not None and not _has_ended_permanently(context, execution_row):
         return 1
     if (
         execution_row is None
@@ -201,14 +201,14 @@ def close_if_complete(context: ApplyContext, waiting: Waiting, instance_ms: int,
     return _remove(context, waiting, instance_ms, state)
 
 
-def _lacks_an_upstream(context: ApplyContext, waiting: Waiting, instance_ms: int) -> bool:
+def _lacks_an_upstream(context: ApplyContext, waiting: DependentJob, instance_ms: int) -> bool:
     """Whether an upstream was left out. Its backfill must find the instance, or the job would run twice."""
     prefix = waiting.job_key + keys.pack_id(instance_ms)
     outcomes = [prefix + upstream for upstream in id_columns.split_ids(waiting.wait.upstreams)]
     return Outcome(Ended.EXCLUDED, 0).pack() in context.writer.get_each(context.tables.waits, outcomes)
 
 
-def _has_ended_well(context: ApplyContext, execution_row: bytes) -> bool:
+def _has_ended_permanently(context: ApplyContext, execution_row: bytes) -> bool:
     """Judges by the execution itself, or by its last replay."""
     execution = rows.ExecutionRow.unpack(execution_row)
     while execution.replayed_as:
@@ -216,10 +216,10 @@ def _has_ended_well(context: ApplyContext, execution_row: bytes) -> bool:
         if found is None:
             return True
         execution = rows.ExecutionRow.unpack(found)
-    return execution.status in ENDED_WELL
+    return execution.status in FINAL_STATES
 
 
-def _remove(context: ApplyContext, waiting: Waiting, instance_ms: int, state: Instance) -> int:
+def _remove(context: ApplyContext, waiting: DependentJob, instance_ms: int, state: Instance) -> int:
     """Removes an instance's rows; how many."""
     if state.place:
         unlist(context, waiting, instance_ms)
@@ -240,5 +240,5 @@ def _kept(context: ApplyContext, job_key: bytes) -> Kept:
     return Kept.unpack(value) if value is not None else Kept()
 
 
-def _save_kept(context: ApplyContext, waiting: Waiting, kept: Kept) -> None:
+def _save_kept(context: ApplyContext, waiting: DependentJob, kept: Kept) -> None:
     context.writer.put(context.tables.waits, waiting.job_key + keys.LAST_ID, kept.pack())

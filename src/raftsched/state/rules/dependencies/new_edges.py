@@ -179,7 +179,7 @@ def _find(context: ApplyContext, outside: dict[int, list[bytes]], removed: Mappi
     marks = dict(writer.get_many(tables.edges, [keys.edges_of(job_key) for job_key in wanted]))
     fired: dict[bytes, bytes] = {}
     for job_key, job_row in found.items():
-        mark = marks.get(keys.edges_of(job_key)) or mark_of(context, job_key, job_row)
+        mark = marks.get(keys.edges_of(job_key)) or edge_kind_of(context, job_key, job_row)
         if mark == EDGES_RECURRING:
             upstreams.recurring.add(job_key)
             if job_row[rows.JOB_STATE] in (rows.JOB_CANCELLED, rows.JOB_UPSTREAM_FAILED):
@@ -206,7 +206,7 @@ def _is_paused_unmet(context: ApplyContext, job_key: bytes, job_row: bytes) -> b
     return value is not None and Instance.unpack(value).state == InstanceState.UNMET
 
 
-def mark_of(context: ApplyContext, job_key: bytes, job_row: bytes) -> bytes:
+def edge_kind_of(context: ApplyContext, job_key: bytes, job_row: bytes) -> bytes:
     """Whether a job that nobody depended on so far runs once or by ticks."""
     if job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE:
         return EDGES_RECURRING

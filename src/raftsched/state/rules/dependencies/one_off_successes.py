@@ -14,7 +14,7 @@ from raftsched.state.rules.dependencies.recurring_successes import (
     put_waits,
     starts_freely,
 )
-from raftsched.state.rules.occurrences.spawn import spawn_dependents
+from raftsched.state.rules.occurrences.spawn import spawn_downstreams
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.jobs.dependency_rows import (
     WAIT_HEAD,
@@ -31,11 +31,11 @@ _OPEN, _FIRED, _SUCCEEDED = int(InstanceState.OPEN), int(InstanceState.FIRED), i
 _BLOCKED_AND_NEVER_RUN = bytes((rows.JOB_BLOCKED,)) + keys.NO_EXECUTION
 
 
-def tell(context: ApplyContext, batch: Sequence[Work]) -> tuple[list[Work], int]:
+def notify(context: ApplyContext, batch: Sequence[Work]) -> tuple[list[Work], int]:
     """Tells the downstream jobs, and starts those whose rules are met. Returns the work left and the edges read."""
     upstreams = id_columns.split_ids(id_columns.pack_ids([work.job for work in batch]))
     edges = downstreams_of(context, upstreams)
-    usual = _usual(context, sorted({job_key for downstreams in edges for job_key in downstreams}))
+    usual = _eligible_downstreams(context, sorted({job_key for downstreams in edges for job_key in downstreams}))
     is_stored = context.writer.cursor(context.tables.waits).set_key
     left: list[Work] = []
     successes: dict[bytes, int] = {}
@@ -55,7 +55,7 @@ def tell(context: ApplyContext, batch: Sequence[Work]) -> tuple[list[Work], int]
     return [*left, *batch[len(edges) :]], sum(map(len, edges))
 
 
-def _usual(context: ApplyContext, job_keys: Sequence[bytes]) -> dict[bytes, tuple[bytes, int, int]]:
+def _eligible_downstreams(context: ApplyContext, job_keys: Sequence[bytes]) -> dict[bytes, tuple[bytes, int, int]]:
     """The jobs that nothing but successes has reached: each one's row, and its successes needed and counted."""
     cursor, usual = context.writer.cursor(context.tables.waits), {}
     is_free = cache(lambda profile_key: starts_freely(context.catalog.profile(profile_key)))
@@ -84,6 +84,6 @@ def _start_met(
             met.append((job_key, job_row, 0))
         else:
             instances[job_key + keys.NO_INSTANCE] = pack_instance(_OPEN, count, 0, 0, False, 0, 0)
-    for job_key, execution in spawn_dependents(context, met):
+    for job_key, execution in spawn_downstreams(context, met):
         instances[job_key + keys.NO_INSTANCE] = pack_instance(_FIRED, successes[job_key], 0, 0, False, execution, 0)
     return instances

@@ -14,7 +14,7 @@ from raftsched.state.context import ApplyContext
 from raftsched.state.memory.catalog import Profile
 from raftsched.state.rules.dependencies import instances, kept_instances
 from raftsched.state.rules.executions.transitions import IS_TERMINAL
-from raftsched.state.rules.occurrences.spawn import spawn_dependents
+from raftsched.state.rules.occurrences.spawn import spawn_downstreams
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.jobs.dependency_rows import (
     WAIT_HEAD,
@@ -40,7 +40,7 @@ _Success = tuple[Work, list[bytes]]
 
 
 @dataclass(slots=True)
-class _Told:
+class _Target:
     """The instance of a downstream job. `counts` is None until it has a row."""
 
     key: bytes
@@ -52,10 +52,10 @@ class _Told:
     counts: Instance | None = None
 
 
-def tell(context: ApplyContext, batch: Sequence[Work]) -> tuple[list[Work], int]:
+def notify(context: ApplyContext, batch: Sequence[Work]) -> tuple[list[Work], int]:
     """Tells the downstream jobs, and starts those whose rules are met. Returns the work left and the edges read."""
     successes = list(zip(batch, downstreams_of(context, [keys.pack_id(work.job) for work in batch]), strict=False))
-    told, kept = _usual_instances(context, successes)
+    told, kept = _eligible_instances(context, successes)
     left: list[Work] = []
     changed: dict[bytes, Instance] = {}
     written: dict[bytes, bytes] = {}
@@ -78,7 +78,7 @@ def tell(context: ApplyContext, batch: Sequence[Work]) -> tuple[list[Work], int]
         for job_key, counts in changed.items()
         if counts.succeeded >= (one := told[job_key]).needed
     ]
-    for job_key, execution in spawn_dependents(context, met):
+    for job_key, execution in spawn_downstreams(context, met):
         changed[job_key].state, changed[job_key].execution = _FIRED, execution
     written.update({told[job_key].key: counts.pack() for job_key, counts in changed.items()})
     put_waits(context, written)
@@ -112,13 +112,13 @@ def starts_freely(profile: Profile) -> bool:
     return not (profile.tracks_unfinished or profile.start_deadline_ms)
 
 
-def _usual_instances(
+def _eligible_instances(
     context: ApplyContext, successes: Sequence[_Success]
-) -> tuple[dict[bytes, _Told], dict[bytes, Kept]]:
+) -> tuple[dict[bytes, _Target], dict[bytes, Kept]]:
     """The instances that can be told here, and the Kept of the new ones; both by the job's key."""
     instances_ms: dict[bytes, int] = {}
     unusual: set[bytes] = set()
-    leaving = _leaving(context, successes)
+    leaving = _flagged_upstreams(context, successes)
     seen: set[int] = set()
     for work, downstreams in successes:
         if work.job in seen or not work.opens_ms or work.job in leaving:
@@ -129,7 +129,7 @@ def _usual_instances(
                 unusual.add(job_key)
     job_rows = _free_to_start(context, [job_key for job_key in instances_ms if job_key not in unusual])
     told = {
-        job_key: _Told(
+        job_key: _Target(
             job_key + keys.pack_id(instances_ms[job_key]),
             instances_ms[job_key],
             job_rows[job_key],
@@ -150,7 +150,7 @@ def _usual_instances(
     return told, kept
 
 
-def _leaving(context: ApplyContext, successes: Sequence[_Success]) -> set[int]:
+def _flagged_upstreams(context: ApplyContext, successes: Sequence[_Success]) -> set[int]:
     """The jobs that a deployment has marked. A replaced job's success also counts for its successor."""
     if not context.writer.has_rows(context.tables.declared):
         return set()
@@ -189,7 +189,7 @@ def needed_successes(head: bytes, wait_bytes: int, by_tick: bool) -> int:
     return 1 if judge(Rule(wait.rule), wait.total, succeeded=1, failed=0, skipped=0) is Verdict.MET else wait.total
 
 
-def _load_counts(context: ApplyContext, told: dict[bytes, _Told], successes: Sequence[_Success]) -> None:
+def _load_counts(context: ApplyContext, told: dict[bytes, _Target], successes: Sequence[_Success]) -> None:
     """Reads the instances' rows. Leaves out old ones, and any that has counted more than other upstreams' successes."""
     writer, table = context.writer, context.tables.waits
     begun: dict[bytes, bytes] = {}

@@ -10,12 +10,12 @@ Only the instance's direct upstreams are looked at. The end of each reason to st
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.dependencies import result_readers
 from raftsched.state.rules.dependencies.excluded_upstreams import is_cancelled
-from raftsched.state.rules.dependencies.instance_rows import Waiting
+from raftsched.state.rules.dependencies.instance_rows import DependentJob
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.jobs.dependency_rows import EDGES_RECURRING, Ended, Instance, InstanceState, Outcome
 
 
-def must_stay(context: ApplyContext, waiting: Waiting, instance_ms: int, state: Instance) -> bool:
+def must_stay(context: ApplyContext, waiting: DependentJob, instance_ms: int, state: Instance) -> bool:
     """Whether the instance is under way, has a dead letter, or lacks an upstream that a replay may still bring."""
     if state.state == InstanceState.QUEUED:
         return True
@@ -27,7 +27,7 @@ def must_stay(context: ApplyContext, waiting: Waiting, instance_ms: int, state: 
     return any(_may_succeed(context, waiting, instance_ms, upstream) for upstream in upstreams)
 
 
-def _may_succeed(context: ApplyContext, waiting: Waiting, instance_ms: int, upstream: bytes) -> bool:
+def _may_succeed(context: ApplyContext, waiting: DependentJob, instance_ms: int, upstream: bytes) -> bool:
     """A one-off upstream does not count: its single dead letter would keep an instance of every tick to come."""
     writer, tables, instance = context.writer, context.tables, keys.pack_id(instance_ms)
     value = writer.get(tables.waits, waiting.job_key + instance + upstream)

@@ -25,7 +25,7 @@ from raftsched.store.jobs.dependency_rows import (
 
 # A bound on one step of retention: the rows of failed graphs and of histories. Beyond it, a result stays until a later
 # pass.
-_MOST_ROWS = 20_000
+_MAX_ROWS = 20_000
 _DEAD_LETTER, _SUCCEEDED = int(ExecutionState.DEAD_LETTER), int(ExecutionState.SUCCEEDED)
 
 # The keys of a job and of one of its instances, and the execution that is known of that instance; 0 if none is.
@@ -49,12 +49,12 @@ def has_open_replay(context: ApplyContext, job_key: bytes, instance_ms: int) -> 
     return not all(is_finished(execution_row) for _, execution_row in found)
 
 
-class Readers:
+class ResultReaders:
     """Serves one step of retention. A search through more than `limit` followers goes on in the next step."""
 
     def __init__(self, context: ApplyContext, limit: int) -> None:
         self._context = context
-        self._followers_left, self._rows_left = max(1, limit), _MOST_ROWS
+        self._followers_left, self._rows_left = max(1, limit), _MAX_ROWS
         self._applies = context.level >= levels.LEVEL_3 and context.graph.has_edges
         self._needed: dict[bytes, bool] = {}
         self._open: dict[_Run, bool] = {}
@@ -154,8 +154,8 @@ class Readers:
     def _has_unfinished(self, job_key: bytes, instance: bytes, execution: int) -> bool:
         """Looks at this execution, and at those that dependencies, replays and triggers have started."""
         prefix = keys.extra(job_key, keys.EXTRA_OUT_OF_ORDER) + (b"" if instance == keys.NO_INSTANCE else instance)
-        beside = list(islice(with_prefix(self._context.writer, self._context.tables.extras, prefix), _MOST_ROWS))
+        beside = list(islice(with_prefix(self._context.writer, self._context.tables.extras, prefix), _MAX_ROWS))
         self._rows_left -= max(0, len(beside) - 1)
         wanted = [key[-keys.ID_BYTES :] for key, _ in beside] + [keys.pack_id(execution)]
         found = self._context.executions.get_many(wanted)
-        return len(beside) == _MOST_ROWS or not all(is_finished(execution_row) for _, execution_row in found)
+        return len(beside) == _MAX_ROWS or not all(is_finished(execution_row) for _, execution_row in found)

@@ -21,15 +21,15 @@ from raftsched.store import keys
 from raftsched.store.jobs import retirement_flags
 
 
-def is_held(context: ApplyContext, job_key: bytes) -> bool:
+def is_suppressed(context: ApplyContext, job_key: bytes) -> bool:
     if context.level < levels.LEVEL_3:
         return False
-    return retirement_flags.mark_of(context.writer, job_key) == retirement_flags.HELD or is_held_in_bulk(
-        context, job_key
-    )
+    return retirement_flags.flag_of(
+        context.writer, job_key
+    ) == retirement_flags.SUPPRESSED or is_suppressed_by_bulk_action(context, job_key)
 
 
-def is_held_in_bulk(context: ApplyContext, job_key: bytes) -> bool:
+def is_suppressed_by_bulk_action(context: ApplyContext, job_key: bytes) -> bool:
     running = bulk_actions.running(context.writer.view())
     workflow = workflow_of(context, job_key) if running else 0
     return bool(workflow) and any(

@@ -28,7 +28,7 @@ from raftsched.state.rules.jobs import declarations
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.executions import groups
 from raftsched.store.jobs import retirement_flags
-from raftsched.store.jobs.declarations import is_any_draining, workflow_size
+from raftsched.store.jobs.declarations import is_any_retiring, workflow_size
 from raftsched.store.jobs.dependency_rows import (
     EDGES_ONCE,
     EDGES_RECURRING,
@@ -50,21 +50,21 @@ _EDGES_PER_STEP = 2
 _REPLAY = execution_pb2.EXECUTION_CAUSE_REPLAY
 
 
-def follow(context: ApplyContext, ended: EndedExecutions, status: ExecutionState) -> None:
+def on_executions_ended(context: ApplyContext, ended: EndedExecutions, status: ExecutionState) -> None:
     """Notes the ends of these executions for their dependents. Returns at once where no job depends on another."""
     if not context.graph.has_edges:
         return
     job_keys = id_columns.split_ids(groups.jobs(ended.groups))
     found = context.writer.get_each(context.tables.edges, [job_key + keys.NO_JOB for job_key in job_keys])
     marks = {job_key: mark for job_key, mark in zip(job_keys, found, strict=True) if mark}
-    if context.level >= levels.LEVEL_3 and is_any_draining(context.writer):
+    if context.level >= levels.LEVEL_3 and is_any_retiring(context.writer):
         marks |= dict.fromkeys(_replaced_recurring(context, job_keys), EDGES_RECURRING)
     in_batches = status is ExecutionState.SUCCEEDED and context.level >= levels.LEVEL_2
     if marks:
-        _add(context, _to_tell(context, ended, marks, status), in_batches=in_batches)
+        _add(context, _notifications(context, ended, marks, status), in_batches=in_batches)
     if status is not ExecutionState.DEAD_LETTER:
         may_recur = [job_key for job_key in job_keys if marks.get(job_key) != EDGES_ONCE]
-        _add(context, _to_close(context, ended, may_recur), in_batches=in_batches)
+        _add(context, _closings(context, ended, may_recur), in_batches=in_batches)
 
 
 def _replaced_recurring(context: ApplyContext, job_keys: Sequence[bytes]) -> list[bytes]:
@@ -73,7 +73,9 @@ def _replaced_recurring(context: ApplyContext, job_keys: Sequence[bytes]) -> lis
     marked = [places[key] for key, _ in context.writer.get_many(context.tables.extras, places)]
     replaced = [job_key for job_key in marked if retirement_flags.successor_of(context.writer, job_key)]
     found = context.writer.get_many(context.tables.jobs, replaced)
-    return [job_key for job_key, job_row in found if new_edges.mark_of(context, job_key, job_row) == EDGES_RECURRING]
+    return [
+        job_key for job_key, job_row in found if new_edges.edge_kind_of(context, job_key, job_row) == EDGES_RECURRING
+    ]
 
 
 def _add(context: ApplyContext, items: Sequence[Work], *, in_batches: bool) -> None:
@@ -90,7 +92,7 @@ def _add(context: ApplyContext, items: Sequence[Work], *, in_batches: bool) -> N
             context.graph.add_batch(alike[first : first + BATCH])
 
 
-def _to_tell(
+def _notifications(
     context: ApplyContext, ended: EndedExecutions, marks: Mapping[bytes, bytes], status: ExecutionState
 ) -> list[Work]:
     """The work for the executions whose jobs have downstream jobs."""
@@ -117,14 +119,14 @@ def _to_tell(
 
 def _is_dropped_by_prune(context: ApplyContext, work: Work) -> bool:
     """Whether a cancelled execution is a pruned root's, and never had a worker. It then begins no run."""
-    if retirement_flags.mark_of(context.writer, keys.pack_id(work.job)) != retirement_flags.PRUNED:
+    if retirement_flags.flag_of(context.writer, keys.pack_id(work.job)) != retirement_flags.PRUNED:
         return False
     execution_row = context.executions.get_all([keys.pack_id(work.execution)])[0]
     is_root = not context.catalog.profile(execution_row[rows.EXECUTION_PROFILE]).depends
     return is_root and not rows.ExecutionRow.unpack(execution_row).attempt
 
 
-def _to_close(context: ApplyContext, ended: EndedExecutions, job_keys: Sequence[bytes]) -> list[Work]:
+def _closings(context: ApplyContext, ended: EndedExecutions, job_keys: Sequence[bytes]) -> list[Work]:
     """The work that forgets the instances which started these executions, for the recurring ones of these jobs."""
     depending = {key for key in ended.profiles if context.catalog.profile(key).depends}
     waits = context.writer.get_many(context.tables.waits, job_keys) if depending else ()
@@ -177,14 +179,14 @@ def advance(context: ApplyContext, commands: Mapping[int, Callable[[ApplyContext
         work = batch[0]
         left -= 1
         if len(batch) > 1:
-            tell = recurring_successes.tell if work.instance else one_off_successes.tell
+            tell = recurring_successes.notify if work.instance else one_off_successes.notify
             rest, edges = (tell if work.kind == WorkKind.NOTIFY else recurring_successes.close)(context, batch)
             context.graph.split(key, rest)
             left -= edges // _EDGES_PER_STEP
         elif work.kind in (WorkKind.NOTIFY, WorkKind.GONE, WorkKind.EXCLUDED, WorkKind.RELEASE):
-            left -= _tell(context, key, work, left)
+            left -= _notify_downstreams(context, key, work, left)
         elif work.kind == WorkKind.EVALUATE:
-            left -= _judge(context, key, work, left)
+            left -= _evaluate(context, key, work, left)
         elif work.kind in commands:
             left -= commands[work.kind](context, key, work, left)
         elif work.kind == WorkKind.CLOSE:
@@ -200,8 +202,8 @@ def advance(context: ApplyContext, commands: Mapping[int, Callable[[ApplyContext
             context.graph.refresh_has_edges()
 
 
-def _judge(context: ApplyContext, key: bytes, work: Work, limit: int) -> int:
-    steps, seen_ms = instances.judge(context, keys.pack_id(work.job), work.told, limit)
+def _evaluate(context: ApplyContext, key: bytes, work: Work, limit: int) -> int:
+    steps, seen_ms = instances.evaluate(context, keys.pack_id(work.job), work.told, limit)
     if seen_ms is None:
         context.graph.done(key)
     else:
@@ -209,7 +211,7 @@ def _judge(context: ApplyContext, key: bytes, work: Work, limit: int) -> int:
     return steps
 
 
-def _tell(context: ApplyContext, key: bytes, work: Work, limit: int) -> int:
+def _notify_downstreams(context: ApplyContext, key: bytes, work: Work, limit: int) -> int:
     """Tells further downstream jobs, about `limit` at most; how much that was."""
     upstream = keys.pack_id(work.job)
     downstreams = _edges_after(context, upstream, work.told, limit + 1)
@@ -224,11 +226,11 @@ def _tell(context: ApplyContext, key: bytes, work: Work, limit: int) -> int:
             return steps
         downstream = downstreams[told]
         if work.kind == WorkKind.NOTIFY:
-            taken, work.seen_ms = instances.tell(context, downstream, work)
+            taken, work.seen_ms = instances.notify(context, downstream, work)
         elif work.kind == WorkKind.GONE:
             taken, work.seen_ms = instances.upstream_gone(context, downstream, work)
         elif work.kind == WorkKind.EXCLUDED:
-            taken, work.seen_ms = instances.upstream_left_out(context, downstream, work)
+            taken, work.seen_ms = instances.upstream_excluded(context, downstream, work)
         else:
             taken = kept_instances.release(context, downstream, work.instance)
         steps += taken
@@ -236,11 +238,11 @@ def _tell(context: ApplyContext, key: bytes, work: Work, limit: int) -> int:
             told += 1
     context.graph.done(key)
     if work.kind == WorkKind.NOTIFY and work.instance:
-        _tell_for_successor(context, work)
+        _forward_to_successor(context, work)
     return steps
 
 
-def _tell_for_successor(context: ApplyContext, work: Work) -> None:
+def _forward_to_successor(context: ApplyContext, work: Work) -> None:
     """The last runs of a replaced job count as its successor's, whose followers have replaced its own.
 
     A replaced workflow finishes its runs itself, so the new workflow's steps are passed over.
@@ -289,7 +291,7 @@ def _forget(context: ApplyContext, key: bytes, work: Work, limit: int) -> int:
         return len(gone)
     workflow = workflows.job_removed(context, work.job)
     if workflow is not None:
-        declarations.workflow_left(context, workflow)
+        declarations.on_workflow_removed(context, workflow)
         context.graph.add(Work(WorkKind.FORGET_WORKFLOW, workflow))
     context.graph.done(key)
     return 1

@@ -153,7 +153,7 @@ def remove_named(context: ApplyContext, named: Iterable[bytes]) -> dict[bytes, b
     return found
 
 
-def is_there(context: ApplyContext, key: bytes) -> bool:
+def contains(context: ApplyContext, key: bytes) -> bool:
     """Whether that is in the index."""
     return _row_of(context.writer.cursor(context.tables.due), key) is not None
 
@@ -215,7 +215,7 @@ def _order(row: DueRow) -> bytes:
     return key[_AFTER_SHARD]
 
 
-def look(context: ApplyContext, start: bytes, until_ms: int, limit: int) -> tuple[list[bytes], bytes | None]:
+def scan(context: ApplyContext, start: bytes, until_ms: int, limit: int) -> tuple[list[bytes], bytes | None]:
     """Up to `limit` keys of the shard of `start`, from that key up to that time; and the shard's key after them."""
     shard = start[keys.DUE_SHARD]
     end = keys.due_until(int.from_bytes(shard, "big"), until_ms)
@@ -224,7 +224,7 @@ def look(context: ApplyContext, start: bytes, until_ms: int, limit: int) -> tupl
     found: list[bytes] = []
     if cursor.set_range(first[0] if first is not None else start):
         for row in cursor.iternext():
-            together = stands_for(row)
+            together = keys_of_row(row)
             # The first row may stand for keys before `start` too.
             found += together if together[0] >= start else together[bisect_left(together, start) :]
             if len(found) > limit or found[-1] >= end:
@@ -234,7 +234,7 @@ def look(context: ApplyContext, start: bytes, until_ms: int, limit: int) -> tupl
     return found[:within], following
 
 
-def stands_for(row: DueRow) -> list[bytes]:
+def keys_of_row(row: DueRow) -> list[bytes]:
     """The keys of all jobs that share this row."""
     key, value = row
     if len(value) == 1:

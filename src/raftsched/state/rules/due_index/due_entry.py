@@ -41,6 +41,6 @@ def remove_many(context: ApplyContext, jobs: Sequence[tuple[bytes, bytes]]) -> N
         context.writer.delete(context.tables.extras, keys.extra(job_key, keys.EXTRA_PACED))
 
 
-def is_there(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
+def is_indexed(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
     """Whether a waiting job is in the index. It is not while Fire works on it."""
-    return due.is_there(context, key_of(context, job_key, job_row))
+    return due.contains(context, key_of(context, job_key, job_row))

@@ -17,9 +17,9 @@ class DueLanes:
     following: bytes | None
 
 
-def look(context: ApplyContext, start: bytes, until_ms: int, limit: int) -> DueLanes:
+def scan(context: ApplyContext, start: bytes, until_ms: int, limit: int) -> DueLanes:
     """Up to `limit` keys of the shard of the key `start`, from there up to that time. Changes nothing."""
-    found, following = due.look(context, start, until_ms, limit)
+    found, following = due.scan(context, start, until_ms, limit)
     job_rows = context.writer.get_each(context.tables.jobs, [key[keys.DUE_JOB] for key in found])
     # A deleted job may have left a retry behind.
     found = list(compress(found, job_rows))

@@ -35,11 +35,11 @@ def profile_for(context: ApplyContext, job_row: bytes, execution_row: bytes, *, 
     return context.catalog.intern_profile(serialized)
 
 
-def move_stranded(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
+def reroute_stranded(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
     """Has the waiting executions of an updated job follow it, if no worker can run them as they are."""
     if context.level < levels.LEVEL_2:
         return
-    for execution_key, execution_row in unfinished.under_way(context, job_key, job_row)[0]:
+    for execution_key, execution_row in unfinished.in_flight(context, job_key, job_row)[0]:
         status, own = (
             execution_row[rows.EXECUTION_STATUS],
             context.catalog.profile(execution_row[rows.EXECUTION_PROFILE]),

@@ -56,7 +56,7 @@ def fail(context: ApplyContext, execution_key: bytes, execution_row: bytes, fail
     retried, was the last attempt allowed, or the next one would begin too late.
     """
     if execution_row[rows.EXECUTION_CAUSE] & rows.CANCEL_REQUESTED:
-        _end_as_asked(context, execution_key, execution_row, failure)
+        _end_as_cancelled(context, execution_key, execution_row, failure)
         return
     profile = context.catalog.profile(execution_row[rows.EXECUTION_PROFILE])
     context.queues.count(Flow.FAILED, profile.queue, 1)
@@ -70,10 +70,12 @@ def fail(context: ApplyContext, execution_key: bytes, execution_row: bytes, fail
     was_last = is_last(profile, failures, failure)
     is_late = not was_last and is_too_late(profile, first_began_ms, retry_ms)
     if was_last or is_late:
-        error = _too_late(profile, failure.error) if is_late else failure.error
-        _bury(context, execution_key, execution_row, profile.namespace, first_began_ms, error)
+        error = _too_late_error(profile, failure.error) if is_late else failure.error
+        _make_dead_letter(context, execution_key, execution_row, profile.namespace, first_began_ms, error)
         return
-    _wait(context, execution_key, execution_row, FAIL[execution_row[_STATUS]], retry_ms, first_began_ms, failure.error)
+    _schedule_retry(
+        context, execution_key, execution_row, FAIL[execution_row[_STATUS]], retry_ms, first_began_ms, failure.error
+    )
 
 
 def outcome_of(classes: Sequence[str]) -> int:
@@ -109,7 +111,7 @@ def snooze(context: ApplyContext, execution_key: bytes, execution_row: bytes, fa
     That is no failure and uses no attempt; but after a failure a time that is too late for an attempt stays so.
     """
     if execution_row[rows.EXECUTION_CAUSE] & rows.CANCEL_REQUESTED:
-        _end_as_asked(context, execution_key, execution_row, failure)
+        _end_as_cancelled(context, execution_key, execution_row, failure)
         return
     profile = context.catalog.profile(execution_row[rows.EXECUTION_PROFILE])
     _record(context, execution_key, execution_row, execution_pb2.ATTEMPT_OUTCOME_SNOOZED, failure)
@@ -118,16 +120,16 @@ def snooze(context: ApplyContext, execution_key: bytes, execution_row: bytes, fa
     retry_ms = context.now_ms + failure.retry_after_ms
     execution_row = rows.changed_execution(execution_row, started_ms=failure.started_ms, ended_ms=failure.ended_ms)
     if is_too_late(profile, first_began_ms, retry_ms):
-        _bury(
+        _make_dead_letter(
             context,
             execution_key,
             execution_row,
             profile.namespace,
             first_began_ms,
-            _too_late(profile, _error_of(execution_row)),
+            _too_late_error(profile, _error_of(execution_row)),
         )
         return
-    _wait(
+    _schedule_retry(
         context,
         execution_key,
         execution_row,
@@ -175,7 +177,7 @@ def lose(
         is_culprit = crashed_with > 0 and before == suspicion.ALONE
         if is_culprit or lost >= MAX_LOST_LEASES:
             error = f"lost its lease {lost} times: {_KILLS_WORKERS if is_culprit else _LOST_TOO_OFTEN}"
-            _bury(context, execution_key, counted, profile.namespace, _first_began_ms(execution_row), error)
+            _make_dead_letter(context, execution_key, counted, profile.namespace, _first_began_ms(execution_row), error)
             continue
         first_began_ms = _first_began_ms(execution_row) if profile.message.max_elapsed_ms else None
         after = suspicion.after_crash(before, crashed_with) if crashed_with else before
@@ -203,18 +205,18 @@ def without_late(
             kept_keys.append(execution_key)
             kept.append(execution_row)
             continue
-        _bury(
+        _make_dead_letter(
             context,
             execution_key,
             execution_row,
             profile.namespace,
             first_began_ms,
-            _too_late(profile, _error_of(execution_row)),
+            _too_late_error(profile, _error_of(execution_row)),
         )
     return kept_keys, kept
 
 
-def _end_as_asked(context: ApplyContext, execution_key: bytes, execution_row: bytes, failure: Failure) -> None:
+def _end_as_cancelled(context: ApplyContext, execution_key: bytes, execution_row: bytes, failure: Failure) -> None:
     """An execution that a caller wanted cancelled has ended without success: it is not tried again."""
     _record(context, execution_key, execution_row, execution_pb2.ATTEMPT_OUTCOME_FAILED, failure)
     execution_row = rows.changed_execution(execution_row, started_ms=failure.started_ms)
@@ -251,13 +253,13 @@ def is_too_late(profile: Profile, first_began_ms: int, begins_ms: int) -> bool:
     return limit_ms > 0 and first_began_ms > 0 and begins_ms > first_began_ms + limit_ms
 
 
-def _too_late(profile: Profile, error: str) -> str:
+def _too_late_error(profile: Profile, error: str) -> str:
     reason = f"not tried again: max_elapsed of {profile.message.max_elapsed_ms} ms is over"
     text = f"{reason}; the last error was: {error}" if error else reason
     return text.encode()[:ERROR_MAX_BYTES].decode(errors="ignore")
 
 
-def _wait(
+def _schedule_retry(
     context: ApplyContext,
     execution_key: bytes,
     execution_row: bytes,
@@ -280,7 +282,7 @@ def _wait(
     due.put(context, key, rows.DUE_RETRY)
 
 
-def _bury(
+def _make_dead_letter(
     context: ApplyContext, execution_key: bytes, execution_row: bytes, namespace: int, first_began_ms: int, error: str
 ) -> None:
     """Writes a row that says DEAD_LETTER, and its entry in the dead letters."""

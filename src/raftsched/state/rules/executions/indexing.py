@@ -10,16 +10,16 @@ _SECTION_COST = 32
 
 
 def begin_level(context: ApplyContext) -> None:
-    _go_on_at(context, context.executions.newest_until(keys.MAX_ID))
+    _save_position(context, context.executions.newest_until(keys.MAX_ID))
 
 
-def is_under_way(context: ApplyContext) -> bool:
+def is_in_progress(context: ApplyContext) -> bool:
     return context.writer.get(context.tables.meta, META_UNINDEXED) is not None
 
 
 def index_some(context: ApplyContext, limit: int) -> None:
     """Indexes whole sections, until about `limit` segments are done."""
-    if not is_under_way(context):
+    if not is_in_progress(context):
         return
     newest = execution_index.unindexed_until(context.writer)
     while newest and limit > 0:
@@ -28,10 +28,10 @@ def index_some(context: ApplyContext, limit: int) -> None:
         context.executions.index(segments)
         limit -= _SECTION_COST + len(segments)
         newest = context.executions.newest_until(first - 1)
-    _go_on_at(context, newest)
+    _save_position(context, newest)
 
 
-def _go_on_at(context: ApplyContext, newest: int) -> None:
+def _save_position(context: ApplyContext, newest: int) -> None:
     if newest:
         context.writer.put(context.tables.meta, META_UNINDEXED, keys.pack_id(newest))
     else:

@@ -45,7 +45,7 @@ def of_session(context: ApplyContext, session: int) -> list[bytes]:
     return found
 
 
-def count_held(context: ApplyContext, session: int) -> int:
+def count_leased(context: ApplyContext, session: int) -> int:
     """The executions in all blocks of a session."""
     return sum(len(_existing(context, key).executions) for key in of_session(context, session)) // keys.ID_BYTES
 
@@ -65,7 +65,7 @@ def remove(context: ApplyContext, key: bytes, executions: bytes, found: Sequence
     if context.suspects.any_leased_by(session):
         (execution_row,) = context.executions.get_all([executions[: keys.ID_BYTES]])
         context.suspects.hold(session, execution_row[rows.EXECUTION_SUSPICION], -(removed // keys.ID_BYTES))
-    gone = _gone(context, block, executions, found) if left or found else block.profiles
+    gone = _count_by_profile(context, block, executions, found) if left or found else block.profiles
     context.limits_eased(context.limits.ended(gone))
     if left:
         kept = dict(block.profiles)
@@ -92,7 +92,9 @@ def _existing(context: ApplyContext, key: bytes) -> rows.LeaseRow:
     return block
 
 
-def _gone(context: ApplyContext, block: rows.LeaseRow, executions: bytes, found: Sequence[Group]) -> Mapping[int, int]:
+def _count_by_profile(
+    context: ApplyContext, block: rows.LeaseRow, executions: bytes, found: Sequence[Group]
+) -> Mapping[int, int]:
     """How many of these executions of a block have which profile."""
     if len(block.profiles) == 1:
         return dict.fromkeys(block.profiles, len(executions) // keys.ID_BYTES)

@@ -20,7 +20,7 @@ MAX_EXECUTIONS = limits.HISTORY_SEARCH_MAX
 Execution = tuple[bytes, bytes]
 
 
-def under_way(context: ApplyContext, job_key: bytes, job_row: bytes) -> tuple[list[Execution], bool]:
+def in_flight(context: ApplyContext, job_key: bytes, job_row: bytes) -> tuple[list[Execution], bool]:
     """The executions of a job, whose row this is, that are not finished; whether there may be more.
 
     From level 3 on, the oldest comes first. A cancel ends them in this order, and the overlap policies of followers
@@ -44,14 +44,14 @@ def _newest_first(context: ApplyContext, job_key: bytes, job_row: bytes) -> tupl
     return _search(context, job_row[rows.JOB_LAST_EXECUTION], MAX_EXECUTIONS)
 
 
-def is_unbegun(execution_row: bytes) -> bool:
+def is_unstarted(execution_row: bytes) -> bool:
     """Whether an execution waits for its first worker."""
     is_pending = execution_row[rows.EXECUTION_STATUS] == ExecutionState.PENDING
     return is_pending and not rows.ExecutionRow.unpack(execution_row).attempt
 
 
-def leave_unsearched(context: ApplyContext, job_key: bytes) -> None:
-    """More executions than were looked at may be under way of a job whose policy changes: `under_way` searches."""
+def require_history_search(context: ApplyContext, job_key: bytes) -> None:
+    """More executions than were looked at may be under way of a job whose policy changes: `in_flight` searches."""
     context.writer.put(context.tables.extras, keys.extra(job_key, keys.EXTRA_UNSEARCHED), b"")
 
 

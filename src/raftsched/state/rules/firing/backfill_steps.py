@@ -6,7 +6,7 @@ from raftsched.model import levels
 from raftsched.model.limits import JITTER_MAX_MS
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.dependencies import suppression, workflows
-from raftsched.state.rules.firing.backfills import chunks, end, pass_over, pass_over_until
+from raftsched.state.rules.firing.backfills import chunks, end, exclude_ticks, exclude_ticks_until
 from raftsched.state.rules.jobs import completed_pause
 from raftsched.state.rules.occurrences import overlap, predecessor_runs
 from raftsched.store import keys, rows
@@ -47,7 +47,7 @@ def _search(context: ApplyContext, number: int, backfill: BackfillRow, job_key: 
         if execution_row is None or execution_row[rows.EXECUTION_JOB] != job_key:
             # Earlier executions are no longer kept, so every time that was due until then counts as run.
             early_ms = context.catalog.profile(keys.pack_small_id(backfill.profile)).early_by(backfill.job)
-            passed += pass_over_until(context, number, searched_ms + early_ms)
+            passed += exclude_ticks_until(context, number, searched_ms + early_ms)
             execution = 0
             break
         searched_ms = keys.unpack_id(execution_row[rows.EXECUTION_FIRED_MS])
@@ -61,7 +61,7 @@ def _search(context: ApplyContext, number: int, backfill: BackfillRow, job_key: 
             break
     # Reading these executions is as much work as writing.
     context.writer.written_rows += len(ran)
-    passed += pass_over(context, number, ran)
+    passed += exclude_ticks(context, number, ran)
     backfill = replace(backfill, search=execution, searched_ms=searched_ms, passed_over=backfill.passed_over + passed)
     _plan(context, number, backfill, context.now_ms)
 
@@ -91,7 +91,7 @@ def _fire(context: ApplyContext, number: int, backfill: BackfillRow, job_key: by
 
 def _must_wait(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
     """While the job is paused, or its overlap policy or that of its successor would skip, queue or replace anything."""
-    holders = [(job_key, job_row), *predecessor_runs.present(context, job_key)]
+    holders = [(job_key, job_row), *predecessor_runs.current_successors(context, job_key)]
     return _is_paused(context, job_key, job_row) or any(overlap.would_interfere(context, *one) for one in holders)
 
 
@@ -102,7 +102,9 @@ def _is_paused(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
         return job_row[rows.JOB_STATE] == rows.JOB_PAUSED
     if completed_pause.is_paused(context, job_key):
         return True
-    if any(row[rows.JOB_STATE] in rows.PAUSED_STATES for _, row in predecessor_runs.present(context, job_key)):
+    if any(
+        row[rows.JOB_STATE] in rows.PAUSED_STATES for _, row in predecessor_runs.current_successors(context, job_key)
+    ):
         return True
     workflow = suppression.workflow_of(context, job_key)
     named = get_declaration(writer, declared_keys.workflow_name(workflow))

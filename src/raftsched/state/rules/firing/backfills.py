@@ -31,8 +31,8 @@ def end(context: ApplyContext, number: int, row: BackfillRow, state: int) -> Non
     context.writer.delete(context.tables.deadlines, keys.deadline(keys.BACKFILL, row.next_ms, number))
     ended = replace(row, state=state, next_ms=0, search=0)
     context.writer.put(context.tables.backfills, backfill_key(number), ended.pack())
-    completed_pause.release_if_idle(context, keys.pack_id(row.job))
-    retired.wake_drain(context, keys.pack_id(row.job))
+    completed_pause.clear_if_idle(context, keys.pack_id(row.job))
+    retired.wake_retirement(context, keys.pack_id(row.job))
 
 
 def cancel_running(context: ApplyContext, job_key: bytes) -> None:
@@ -73,7 +73,7 @@ def chunks(context: ApplyContext, number: int, limit: int) -> list[tuple[bytes, 
     return found
 
 
-def pass_over(context: ApplyContext, number: int, ticks_ms: set[int]) -> int:
+def exclude_ticks(context: ApplyContext, number: int, ticks_ms: set[int]) -> int:
     """Takes these times out of a backfill's list, and returns how many were in it."""
     writer, table = context.writer, context.tables.backfills
     prefix = ticks_of(number)
@@ -98,7 +98,7 @@ def pass_over(context: ApplyContext, number: int, ticks_ms: set[int]) -> int:
     return gone
 
 
-def pass_over_until(context: ApplyContext, number: int, until_ms: int) -> int:
+def exclude_ticks_until(context: ApplyContext, number: int, until_ms: int) -> int:
     """Takes all times up to that one out of a backfill's list; how many there were."""
     writer, table = context.writer, context.tables.backfills
     gone = 0

@@ -112,7 +112,7 @@ class Batch:
         if not self._parts:
             return
         lanes = _joined([part.jobs.lanes for part in self._parts])
-        if fire_order.is_foreseeable(set(lanes)):
+        if fire_order.is_predictable(set(lanes)):
             self._number(lanes, fire_order.as_leased(context, lanes))
         else:
             self._number(lanes, fire_order.by_priority(lanes), RowGroup.new)

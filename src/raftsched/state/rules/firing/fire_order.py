@@ -15,12 +15,12 @@ from raftsched.store.queues import lane_keys
 FEW_LANES = 8
 # A place is a number with three parts: the region, the round, and the lane's rank within a round.
 _REGION, _ROUND = 1 << 48, 1 << 14
-_share_of = itemgetter(slice(lane_keys.TENANT_QUEUE_BYTES))
+_tenant_queue_of = itemgetter(slice(lane_keys.TENANT_QUEUE_BYTES))
 
 
-def is_foreseeable(lanes: Collection[bytes]) -> bool:
+def is_predictable(lanes: Collection[bytes]) -> bool:
     """Whether `as_leased` keeps the executions of these different lanes together."""
-    return len(lanes) <= FEW_LANES or len(set(map(_share_of, lanes))) == len(lanes)
+    return len(lanes) <= FEW_LANES or len(set(map(_tenant_queue_of, lanes))) == len(lanes)
 
 
 def by_priority(lanes: Sequence[bytes]) -> Sequence[int]:

@@ -49,7 +49,7 @@ def fire_jobs(context: ApplyContext, job_keys: Iterable[bytes], budget: Budget) 
 def _fire_one_off(context: ApplyContext, profile: Profile, job_key: bytes, job_row: bytes) -> None:
     scheduled_for_ms = keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR])
     job_row = rows.changed_job(job_row, state=rows.JOB_FIRED)
-    if not start_deadline.is_over(context, profile, scheduled_for_ms, _OF_SCHEDULE):
+    if not start_deadline.has_passed(context, profile, scheduled_for_ms, _OF_SCHEDULE):
         # Another execution, such as a trigger's, is no reason to skip a one-off's only time. A batch agrees.
         overlap.start(context, job_key, job_row, scheduled_for_ms, _OF_SCHEDULE, ignore_overlap=True)
         return
@@ -64,7 +64,7 @@ def _fire_tick(context: ApplyContext, profile: Profile, timetable: Timetable, jo
     tick_ms = keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR])
     jitter_ms = profile.jitter_of(keys.unpack_id(job_key))
     context.writer.delete(context.tables.extras, keys.extra(job_key, keys.EXTRA_PACED))
-    if _runs_are_through(context, profile, job_key):
+    if _has_reached_max_runs(context, profile, job_key):
         completion.complete(context, job_key, job_row)
         return
     until_ms = context.now_ms - jitter_ms
@@ -86,10 +86,10 @@ def _fire_tick(context: ApplyContext, profile: Profile, timetable: Timetable, jo
     last_ms = plan.latest_ms
     if plan.fire_ms is not None:
         job_row, last_ms = _start(context, profile, timetable, job_key, job_row, plan.fire_ms, plan.latest_ms)
-        if _runs_are_through(context, profile, job_key):
+        if _has_reached_max_runs(context, profile, job_key):
             completion.complete(context, job_key, rows.changed_job(job_row, scheduled_for_ms=plan.fire_ms))
             return
-    _wait(context, profile, timetable, job_key, job_row, last_ms, jitter_ms)
+    _schedule_next_tick(context, profile, timetable, job_key, job_row, last_ms, jitter_ms)
 
 
 def _start(
@@ -104,7 +104,7 @@ def _start(
     """Starts the occurrence of a tick, if it may; the job's row, and the last tick that this settles."""
     if ran_ahead.has_run(context, job_key, fire_ms):
         return job_row, fire_ms
-    if start_deadline.is_over(context, profile, fire_ms, _OF_SCHEDULE):
+    if start_deadline.has_passed(context, profile, fire_ms, _OF_SCHEDULE):
         start_deadline.record(context, job_key, job_row, fire_ms, _OF_SCHEDULE)
         return job_row, fire_ms
     started = overlap.start(context, job_key, job_row, fire_ms, _OF_SCHEDULE)
@@ -133,10 +133,10 @@ def _wait_for_ticks(
         after_ms = tick_ms
     else:
         after_ms = fire_ms - 1
-    _starve(context, job_key, job_row, after_ms)
+    _set_awaiting_ticks(context, job_key, job_row, after_ms)
 
 
-def _wait(
+def _schedule_next_tick(
     context: ApplyContext,
     profile: Profile,
     timetable: Timetable,
@@ -148,7 +148,7 @@ def _wait(
     """Puts the job where its next tick will find it: at its time, or later where catching up is paced."""
     next_ms = timetable.after(last_ms)
     if next_ms is None:
-        _starve(context, job_key, job_row, last_ms)
+        _set_awaiting_ticks(context, job_key, job_row, last_ms)
         return
     now_ms, due_ms = context.now_ms, next_ms + jitter_ms
     is_behind = due_ms <= now_ms
@@ -165,7 +165,7 @@ def _wait(
         catch_up.caught_up(context, job_key, job_row)
 
 
-def _starve(context: ApplyContext, job_key: bytes, job_row: bytes, last_ms: int) -> None:
+def _set_awaiting_ticks(context: ApplyContext, job_key: bytes, job_row: bytes, last_ms: int) -> None:
     job_row = rows.changed_job(job_row, state=rows.JOB_AWAITING_TICKS, scheduled_for_ms=last_ms)
     context.writer.put(context.tables.jobs, job_key, job_row)
     context.writer.put(context.tables.starved, job_row[rows.JOB_SCHEDULE] + job_key, b"")
@@ -176,6 +176,6 @@ def _runs(context: ApplyContext, job_key: bytes) -> int:
     return keys.unpack_id(value) if value is not None else 0
 
 
-def _runs_are_through(context: ApplyContext, profile: Profile, job_key: bytes) -> bool:
+def _has_reached_max_runs(context: ApplyContext, profile: Profile, job_key: bytes) -> bool:
     max_runs = profile.message.max_runs
     return bool(max_runs) and _runs(context, job_key) >= max_runs

@@ -14,13 +14,13 @@ from raftsched.store import keys, rows
 _OF_SCHEDULE = 0
 
 
-def unhindered(context: ApplyContext, jobs: DueJobs, batch: Batch) -> DueJobs:
+def select_batchable(context: ApplyContext, jobs: DueJobs, batch: Batch) -> DueJobs:
     """The jobs that the batch may fire. The others are left to fire singly."""
     free, hindered = [], []
     profiles = context.catalog.profiles([job_row[rows.JOB_PROFILE] for job_row in jobs.rows])
     for at, (job_key, job_row, profile) in enumerate(zip(jobs.keys, jobs.rows, profiles, strict=True)):
         tick_ms = keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR])
-        if is_hindered(context, profile, job_key, tick_ms):
+        if needs_decision(context, profile, job_key, tick_ms):
             hindered.append(at)
         else:
             free.append(at)
@@ -29,18 +29,18 @@ def unhindered(context: ApplyContext, jobs: DueJobs, batch: Batch) -> DueJobs:
     return jobs.some(free)
 
 
-def is_hindered(context: ApplyContext, profile: Profile, job_key: bytes, tick_ms: int) -> bool:
+def needs_decision(context: ApplyContext, profile: Profile, job_key: bytes, tick_ms: int) -> bool:
     if profile.message.max_runs or job_key in context.tracked or job_key in context.heirs:
         return True
     if profile.tracks_unfinished and (
         unfinished.are_so_many(context, job_key, 1) or overlap_queue.holds(context, job_key, 1)
     ):
         return True
-    return start_deadline.is_over(context, profile, tick_ms, _OF_SCHEDULE)
+    return start_deadline.has_passed(context, profile, tick_ms, _OF_SCHEDULE)
 
 
-def follow_starts(context: ApplyContext, batch: Batch) -> None:
-    """Tracks and watches the executions that the batch has given to `unhindered` jobs."""
+def track_new_executions(context: ApplyContext, batch: Batch) -> None:
+    """Tracks and watches the executions that the batch has given to `select_batchable` jobs."""
     for job_key, job_row in zip(batch.job_keys, batch.job_values, strict=True) if batch.followed else ():
         if job_key in batch.followed:
             (profile, tick_ms), execution_key = batch.followed[job_key], job_row[rows.JOB_LAST_EXECUTION]

@@ -19,7 +19,7 @@ def get_action(reader: Reader, number: int) -> command_pb2.StoredBulkAction:
     return command_pb2.StoredBulkAction.FromString(value)
 
 
-def whole(stored: command_pb2.StoredBulkAction) -> bulk_pb2.BulkAction:
+def with_progress(stored: command_pb2.StoredBulkAction) -> bulk_pb2.BulkAction:
     """The action with its filter and its progress."""
     action = bulk_pb2.BulkAction.FromString(stored.asked)
     action.MergeFrom(stored.status)

@@ -11,7 +11,7 @@ from raftsched.store.jobs.backfill_rows import running_backfills
 from raftsched.store.writer import has_at_least
 
 
-def hold(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
+def pause_if_work_pending(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
     """Returns whether the job is COMPLETED and has work to hold."""
     if (
         context.level < levels.LEVEL_3
@@ -19,11 +19,11 @@ def hold(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
         or not _has_pending_work(context, job_key)
     ):
         return False
-    mark(context, job_key)
+    set_paused(context, job_key)
     return True
 
 
-def mark(context: ApplyContext, job_key: bytes) -> None:
+def set_paused(context: ApplyContext, job_key: bytes) -> None:
     """Pauses a COMPLETED job, whether or not it has work."""
     if context.level >= levels.LEVEL_3 and not is_paused(context, job_key):
         context.writer.put(context.tables.extras, _key(job_key), keys.pack_id(context.now_ms))
@@ -33,15 +33,15 @@ def is_paused(context: ApplyContext, job_key: bytes) -> bool:
     return context.writer.get(context.tables.extras, _key(job_key)) is not None
 
 
-def release(context: ApplyContext, job_key: bytes) -> bool:
+def resume(context: ApplyContext, job_key: bytes) -> bool:
     """Returns whether the job was held."""
     return is_paused(context, job_key) and context.writer.delete(context.tables.extras, _key(job_key))
 
 
-def release_if_idle(context: ApplyContext, job_key: bytes) -> None:
+def clear_if_idle(context: ApplyContext, job_key: bytes) -> None:
     """Call when an occurrence has left the overlap queue, or a backfill has ended."""
     if is_paused(context, job_key) and not _has_pending_work(context, job_key):
-        release(context, job_key)
+        resume(context, job_key)
 
 
 def _has_pending_work(context: ApplyContext, job_key: bytes) -> bool:

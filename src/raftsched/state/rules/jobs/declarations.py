@@ -44,10 +44,10 @@ def forget_job(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
     """Call before a job is deleted or renamed."""
     if job_row[rows.JOB_NAME_BYTES] != rows.NO_NAME:
         forget(context, _key_of_job(context, job_row), keys.unpack_id(job_key))
-        _unlist_step(context, job_key, job_row)
+        _unindex_step(context, job_key, job_row)
 
 
-def list_steps(context: ApplyContext, declared: command_pb2.Declaration, draining_key: bytes) -> None:
+def index_retired_steps(context: ApplyContext, declared: command_pb2.Declaration, draining_key: bytes) -> None:
     """Lets a job's name find the step of a replaced or pruned workflow, wherever the name goes next."""
     count = declared.count if declared.kind == apply_pb2.RESOURCE_KIND_WORKFLOW else 0
     for job_key, job_row in context.writer.get_many(context.tables.jobs, id_columns.pack_id_range(declared.id, count)):
@@ -62,20 +62,20 @@ def of_workflow(context: ApplyContext, workflow: int) -> command_pb2.Declaration
     return declared if declared is not None and declared.id == workflow else None
 
 
-def jobs_leave(context: ApplyContext, jobs: Mapping[bytes, bytes], last_rows: Mapping[bytes, bytes]) -> None:
+def on_jobs_removed(context: ApplyContext, jobs: Mapping[bytes, bytes], last_rows: Mapping[bytes, bytes]) -> None:
     """Call before jobs, given by key and row, are removed. `last_rows` has the executions that go with them."""
     writer = context.writer
     if not writer.has_rows(context.tables.declared):
         return
     for job_key, job_row in jobs.items():
         if job_row[rows.JOB_NAME_BYTES] != rows.NO_NAME:
-            _unlist_step(context, job_key, job_row)
+            _unindex_step(context, job_key, job_row)
             declared = get_declaration(writer, _key_of_job(context, job_row))
             if declared is not None and declared.id == keys.unpack_id(job_key):
                 declared.has_run = job_row[rows.JOB_STATE] == rows.JOB_FIRED
                 if context.level >= levels.LEVEL_3 and (last_row := last_rows.get(job_row[rows.JOB_LAST_EXECUTION])):
                     declared.ended = last_row[rows.EXECUTION_STATUS]
-                _outlive(context, declared)
+                _keep_if_has_run(context, declared)
     if not context.graph.has_edges:
         return
     fired = [job_key for job_key, job_row in jobs.items() if job_row[rows.JOB_STATE] == rows.JOB_FIRED]
@@ -87,10 +87,10 @@ def jobs_leave(context: ApplyContext, jobs: Mapping[bytes, bytes], last_rows: Ma
             put(context, declared)
 
 
-def workflow_left(context: ApplyContext, workflow: int) -> None:
+def on_workflow_removed(context: ApplyContext, workflow: int) -> None:
     """Call when the last job of a workflow is gone."""
     if (declared := of_workflow(context, workflow)) is not None:
-        _outlive(context, declared)
+        _keep_if_has_run(context, declared)
     if (named := get_declaration(context.writer, declared_keys.workflow_name(workflow))) is not None:
         pruned = declared_keys.pruned(declared_keys.key_of(named))
         if context.writer.get(context.tables.declared, pruned) == keys.pack_id(workflow):
@@ -101,7 +101,7 @@ def workflow_left(context: ApplyContext, workflow: int) -> None:
             context.writer.delete(context.tables.declared, declared_keys.adopted(workflow))
 
 
-def earlier_jobs(context: ApplyContext, job_key: bytes, job_row: bytes) -> dict[bytes, bytes]:
+def retiring_predecessors(context: ApplyContext, job_key: bytes, job_row: bytes) -> dict[bytes, bytes]:
     """The keys and rows of the other jobs of this job's name that are being drained.
 
     The newest comes first, since the end of a job's run starts an occurrence that waits in its heir's overlap queue.
@@ -113,7 +113,7 @@ def earlier_jobs(context: ApplyContext, job_key: bytes, job_row: bytes) -> dict[
     return dict(sorted(context.writer.get_many(context.tables.jobs, [*map(keys.pack_id, found)]), reverse=True))
 
 
-def _outlive(context: ApplyContext, declared: command_pb2.Declaration) -> None:
+def _keep_if_has_run(context: ApplyContext, declared: command_pb2.Declaration) -> None:
     """Keeps the declaration of a removed resource only if the resource has run."""
     if not declared.has_run:
         forget(context, declared_keys.key_of(declared))
@@ -150,6 +150,6 @@ def _key_of_step(context: ApplyContext, job_key: bytes, job_row: bytes) -> bytes
     return declared_keys.retired_steps(_key_of_job(context, job_row)) + job_key
 
 
-def _unlist_step(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
+def _unindex_step(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
     if context.writer.get(context.tables.declared, key := _key_of_step(context, job_key, job_row)) is not None:
         context.writer.delete(context.tables.declared, key)

@@ -95,7 +95,7 @@ def attempt_ended(context: ApplyContext, execution_row: bytes, outcome: int, sta
     _finished(context, context.catalog.profile(profile_key).source, word, ended_ms - started_ms, 1)
 
 
-def follow_ends(context: ApplyContext, ended: EndedExecutions, status: ExecutionState) -> None:
+def on_executions_ended(context: ApplyContext, ended: EndedExecutions, status: ExecutionState) -> None:
     if context.is_own and not ended.are_skipped:
         outcome = status.name.lower()
         for traits, count in context.catalog.traits(ended.tally).items():

@@ -25,33 +25,33 @@ from raftsched.v1 import event_pb2
 PACKED_LABEL = rows.pack_job_tail("", [(WATCH_LABEL, WATCH_VALUE)])
 
 
-def follow_changes(context: ApplyContext) -> None:
+def apply_changes(context: ApplyContext) -> None:
     """Call at the end of an entry, while the feed still holds its changes."""
     for change in context.feed.changes:
         match change.type:
             case event_pb2.EVENT_TYPE_EXECUTION_SUCCEEDED if _watches_any(context):
                 for job_key in _find(context, WATCHED, id_columns.split_ids(change.jobs)):
-                    review(context, job_key, has_succeeded=True)
+                    update_job(context, job_key, has_succeeded=True)
             case event_pb2.EVENT_TYPE_JOB_DELETED:
                 for job_key in _find(context, PAUSED, change.job_keys) | _find(context, WATCHED, change.job_keys):
-                    review(context, job_key)
+                    update_job(context, job_key)
             case event_pb2.EVENT_TYPE_JOB_CREATED | event_pb2.EVENT_TYPE_JOB_SKIPPED:
                 # state/rules/creation/new_jobs.py reviews the few new jobs that matter.
                 pass
             case _:
                 for job_key in change.job_keys:
-                    review(context, job_key)
+                    update_job(context, job_key)
 
 
-def review(context: ApplyContext, job_key: bytes, *, has_succeeded: bool = False) -> None:
+def update_job(context: ApplyContext, job_key: bytes, *, has_succeeded: bool = False) -> None:
     """Makes the census agree with the job's row, or with its absence."""
     if context.level >= levels.LEVEL_2:
         job_row = context.writer.get(context.tables.jobs, job_key)
-        _review_pause(context, job_key, job_row)
-        _review_watch(context, job_key, job_row, has_succeeded=has_succeeded)
+        _update_pause_count(context, job_key, job_row)
+        _update_watch(context, job_key, job_row, has_succeeded=has_succeeded)
 
 
-def _review_pause(context: ApplyContext, job_key: bytes, job_row: bytes | None) -> None:
+def _update_pause_count(context: ApplyContext, job_key: bytes, job_row: bytes | None) -> None:
     counted_in = context.writer.get(context.tables.census, PAUSED + job_key)
     if job_row is not None and job_row[rows.JOB_STATE] in rows.PAUSED_STATES:
         if counted_in is None:
@@ -63,7 +63,7 @@ def _review_pause(context: ApplyContext, job_key: bytes, job_row: bytes | None) 
         _add(context, PAUSED_COUNT + counted_in, -1)
 
 
-def _review_watch(context: ApplyContext, job_key: bytes, job_row: bytes | None, *, has_succeeded: bool) -> None:
+def _update_watch(context: ApplyContext, job_key: bytes, job_row: bytes | None, *, has_succeeded: bool) -> None:
     before = context.writer.get(context.tables.census, WATCHED + job_key)
     if job_row is None or not _is_watched(job_row):
         if before is not None:
@@ -101,7 +101,7 @@ def begin_level(context: ApplyContext) -> None:
             context.writer.put(context.tables.census, left, cursor.key())
 
 
-def is_under_way(context: ApplyContext) -> bool:
+def is_migrating(context: ApplyContext) -> bool:
     """Whether rows of level 1 are still to be counted. The two marks are the table's last keys."""
     return context.writer.cursor(context.tables.census).set_range(JOBS_LEFT)
 
@@ -110,7 +110,7 @@ def count_some(context: ApplyContext, limit: int) -> None:
     """Counts up to `limit` jobs of level 1, and as many dead letters."""
     for job_key, job_row in _take(context, JOBS_LEFT, context.tables.jobs, limit):
         if job_row[rows.JOB_STATE] in rows.PAUSED_STATES or PACKED_LABEL in job_row:
-            review(context, job_key)
+            update_job(context, job_key)
     letters = _take(context, DEAD_LETTERS_LEFT, context.tables.dead_letters, limit)
     for namespace, count in Counter(keys.unpack_dead_letter(entry)[0] for entry, _ in letters).items():
         _add_dead(context, namespace, count)

@@ -65,7 +65,7 @@ def tick_rules(schedule: CronSchedule, calendars_version: int, zones: ZoneData =
     return command_pb2.TickRules(time_zone_database=database, calendars_version=calendars_version)
 
 
-def found_by(view: View) -> FindCalendar:
+def calendar_finder(view: View) -> FindCalendar:
     """The calendars of a view."""
     return lambda namespace, name: view.get(view.tables.calendars, keys.calendar(namespace, name))
 

@@ -37,10 +37,10 @@ def plan(
     context: ApplyContext, profile: Profile, timetable: Timetable, job_key: bytes, tick_ms: int, until_ms: int
 ) -> Plan:
     """`tick_ms` is the tick that the job waits for, `until_ms` the latest time of one that is due."""
-    number = number_beside_table(context, timetable, job_key, tick_ms)
+    number = saved_tick_number(context, timetable, job_key, tick_ms)
     latest_ms, before_ms, missed = timetable.latest(tick_ms, until_ms, number=number)
     is_cut_off = timetable.is_cut_off(latest_ms, until_ms)
-    kept = _kept(profile)
+    kept = _max_ticks_to_run(profile)
     fire_ms: int | None = tick_ms if missed < kept else timetable.back(latest_ms, kept - 1)
     forgotten = timetable.forgotten_after(tick_ms, number) if fire_ms == tick_ms and number is not None else 0
     if forgotten:
@@ -83,7 +83,7 @@ def is_missed(due_ms: int, now_ms: int) -> bool:
 
 def keep_ticks(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
     """From now on the schedule's table keeps the ticks that the job may have to catch up with, though they are over."""
-    if _kept(context.catalog.profile(job_row[rows.JOB_PROFILE])) == 1:
+    if _max_ticks_to_run(context.catalog.profile(job_row[rows.JOB_PROFILE])) == 1:
         return
     key = meta_keys.META_KEEP_TICKS + job_row[rows.JOB_SCHEDULE] + job_key
     if context.writer.get(context.tables.meta, key) is None:
@@ -103,7 +103,7 @@ def caught_up(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
     context.writer.delete(context.tables.extras, keys.extra(job_key, keys.EXTRA_TICK_NUMBER))
 
 
-def _kept(profile: Profile) -> int:
+def _max_ticks_to_run(profile: Profile) -> int:
     if profile.message.catch_up != job_pb2.CATCH_UP_POLICY_ALL:
         return 1
     return min(profile.message.catch_up_limit or CATCH_UP_MAX, CATCH_UP_MAX)
@@ -132,7 +132,7 @@ def _was_paused(context: ApplyContext, profile: Profile, job_key: bytes, tick_ms
     return paused_ms <= due_ms <= resumed_ms and not is_on_time
 
 
-def number_beside_table(context: ApplyContext, timetable: Timetable, job_key: bytes, tick_ms: int) -> int | None:
+def saved_tick_number(context: ApplyContext, timetable: Timetable, job_key: bytes, tick_ms: int) -> int | None:
     """The number of a tick that the table has forgotten since the job was paused."""
     if timetable.is_interval or timetable.number(tick_ms) is not None:
         return None

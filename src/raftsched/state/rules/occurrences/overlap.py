@@ -69,7 +69,7 @@ def start(
             return Start(None, queued=False, skipped=True, job_row=job_row)
         if settings.overlap == _QUEUE and _must_wait(context, job_key, job_row):
             place = overlap_queue.add(context, job_key, scheduled_for_ms, cause, profile, payload)
-            start_deadline.watch_waiting(context, settings, job_key, place, scheduled_for_ms, cause)
+            start_deadline.watch_queued(context, settings, job_key, place, scheduled_for_ms, cause)
             return Start(None, queued=True, skipped=False, job_row=job_row)
         if settings.overlap == _REPLACE and _replace(context, job_key):
             # The cancelling may have changed the job.
@@ -81,7 +81,7 @@ def start(
 def is_refused(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
     """Whether an occurrence that came now would be skipped, since others of the job are not finished or wait."""
     settings = context.catalog.profile(job_row[rows.JOB_PROFILE])
-    inherited = len(predecessor_runs.inherited(context, job_key))
+    inherited = len(predecessor_runs.inherited_executions(context, job_key))
     if settings.overlap == _SKIP:
         return inherited > 0 or job_key in context.tracked or _is_unfinished(context, job_row[rows.JOB_LAST_EXECUTION])
     if settings.overlap == _ALLOW and settings.overlap_limit:
@@ -98,7 +98,7 @@ def would_interfere(context: ApplyContext, job_key: bytes, job_row: bytes) -> bo
     return is_refused(context, job_key, job_row) or (policy in (_QUEUE, _REPLACE) and _is_busy(context, job_key))
 
 
-def start_waiting(context: ApplyContext, job_key: bytes) -> None:
+def start_next_queued(context: ApplyContext, job_key: bytes) -> None:
     """Starts the next occurrence of the job's overlap queue, if nothing of the job is unfinished and it is not paused.
 
     Occurrences past their start deadline are recorded as skipped on the way.
@@ -112,7 +112,7 @@ def start_waiting(context: ApplyContext, job_key: bytes) -> None:
     while (first := overlap_queue.of_job(context, job_key, 1)) and not completed_pause.is_paused(context, job_key):
         (occurrence,) = first
         overlap_queue.remove(context, job_key, occurrence.place)
-        if start_deadline.is_over(context, settings, occurrence.scheduled_for_ms, occurrence.cause):
+        if start_deadline.has_passed(context, settings, occurrence.scheduled_for_ms, occurrence.cause):
             start_deadline.record(context, job_key, job_row, occurrence.scheduled_for_ms, occurrence.cause)
             continue
         execution_key, _ = _spawn(
@@ -125,27 +125,29 @@ def start_waiting(context: ApplyContext, job_key: bytes) -> None:
             occurrence.profile,
             occurrence.payload,
         )
-        _tell_instance(context, job_key, occurrence, keys.unpack_id(execution_key))
+        _notify_instance(context, job_key, occurrence, keys.unpack_id(execution_key))
         return
 
 
-def release_waiting(context: ApplyContext, job_key: bytes) -> bool:
+def resume_completed(context: ApplyContext, job_key: bytes) -> bool:
     """Lets the held work of a COMPLETED job go on. Returns whether it was held."""
-    if was_held := completed_pause.release(context, job_key):
-        start_waiting(context, job_key)
+    if was_held := completed_pause.resume(context, job_key):
+        start_next_queued(context, job_key)
     return was_held
 
 
-def drop_waiting(context: ApplyContext, job_key: bytes, job_row: bytes, reason: int) -> None:
+def skip_queued(context: ApplyContext, job_key: bytes, job_row: bytes, reason: int) -> None:
     """Records the occurrences in the job's overlap queue as skipped for this reason."""
     for occurrence in overlap_queue.of_job(context, job_key):
         overlap_queue.remove(context, job_key, occurrence.place)
         is_tick = not occurrence.cause
         skipped.record_one(context, job_key, job_row, reason, occurrence.scheduled_for_ms, is_tick=is_tick)
-        _tell_instance(context, job_key, occurrence, 0)
+        _notify_instance(context, job_key, occurrence, 0)
 
 
-def _tell_instance(context: ApplyContext, job_key: bytes, occurrence: overlap_queue.Waiting, execution: int) -> None:
+def _notify_instance(
+    context: ApplyContext, job_key: bytes, occurrence: overlap_queue.QueuedOccurrence, execution: int
+) -> None:
     """Tells a dependent job which execution its queued occurrence became; 0 if it was skipped."""
     if occurrence.cause == execution_pb2.EXECUTION_CAUSE_DEPENDENCY:
         job = keys.unpack_id(job_key)
@@ -156,14 +158,14 @@ def policy_changed(context: ApplyContext, job_key: bytes, before: bytes, job_row
     """Call when a job's row, so far `before`, names another profile: the new policy counts unfinished executions."""
     settings = context.catalog.profile(job_row[rows.JOB_PROFILE])
     matters = settings.tracks_unfinished or settings.overlap == _SKIP
-    found, has_more = unfinished.under_way(context, job_key, before) if matters else ([], False)
+    found, has_more = unfinished.in_flight(context, job_key, before) if matters else ([], False)
     if has_more:
-        unfinished.leave_unsearched(context, job_key)
+        unfinished.require_history_search(context, job_key)
     for execution_key in unfinished.of_job(context, job_key):
         unfinished.remove(context, job_key, execution_key)
     unfinished.untrack(context, job_key)
     if settings.overlap != _QUEUE:
-        drop_waiting(context, job_key, job_row, execution_pb2.SKIP_REASON_UPDATED)
+        skip_queued(context, job_key, job_row, execution_pb2.SKIP_REASON_UPDATED)
     if not matters:
         return
     if settings.tracks_unfinished:
@@ -180,7 +182,7 @@ def policy_changed(context: ApplyContext, job_key: bytes, before: bytes, job_row
         unfinished.track(context, job_key)
 
 
-def follow_ends(context: ApplyContext, ended: EndedExecutions, _status: ExecutionState) -> None:
+def on_executions_ended(context: ApplyContext, ended: EndedExecutions, _status: ExecutionState) -> None:
     """Takes ended executions off the unfinished list, and starts the next occurrence of each overlap queue."""
     if not unfinished.any_tracked(context):
         return
@@ -197,17 +199,19 @@ def follow_ends(context: ApplyContext, ended: EndedExecutions, _status: Executio
     for job_key in jobs:
         if not unfinished.of_job(context, job_key, 1):
             unfinished.untrack(context, job_key)
-            start_waiting(context, job_key)
+            start_next_queued(context, job_key)
 
 
 def _must_wait(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
     """A job's pause holds the queues of its predecessors too, and these go on first."""
-    earlier = predecessor_runs.earlier_holders(context, job_key) if job_row[rows.JOB_STATE] == rows.JOB_PAUSED else []
+    earlier = (
+        predecessor_runs.linked_predecessors(context, job_key) if job_row[rows.JOB_STATE] == rows.JOB_PAUSED else []
+    )
     return _is_busy(context, job_key) or any(overlap_queue.holds(context, key, 1) for key in (job_key, *dict(earlier)))
 
 
 def _is_busy(context: ApplyContext, job_key: bytes) -> bool:
-    return bool(unfinished.of_job(context, job_key, 1) or predecessor_runs.inherited(context, job_key))
+    return bool(unfinished.of_job(context, job_key, 1) or predecessor_runs.inherited_executions(context, job_key))
 
 
 def _is_unfinished(context: ApplyContext, execution_key: bytes) -> bool:
@@ -220,10 +224,10 @@ def _is_unfinished(context: ApplyContext, execution_key: bytes) -> bool:
 def _replace(context: ApplyContext, job_key: bytes) -> bool:
     """Cancels the unfinished executions of the job and its predecessors; returns whether there were any."""
     # First of all, or the end of a predecessor's execution would start its next occurrence.
-    for earlier in predecessor_runs.earlier_holders(context, job_key):
-        drop_waiting(context, *earlier, execution_pb2.SKIP_REASON_OVERLAP)
+    for earlier in predecessor_runs.linked_predecessors(context, job_key):
+        skip_queued(context, *earlier, execution_pb2.SKIP_REASON_OVERLAP)
     execution_keys = unfinished.of_job(context, job_key, REPLACE_AT_ONCE)
-    execution_keys += [execution_key for execution_key, _ in predecessor_runs.inherited(context, job_key)]
+    execution_keys += [execution_key for execution_key, _ in predecessor_runs.inherited_executions(context, job_key)]
     for execution_key in execution_keys:
         execution_row = context.executions.get_all([execution_key])[0]
         revoke(context, execution_key, execution_row, worker_pb2.CANCEL_REASON_REPLACED)
@@ -246,7 +250,7 @@ def _spawn(
         profile = payload_types.at_start(context, job_row, cause, profile)
     execution_key, job_row = spawn(context, job_key, job_row, scheduled_for_ms, cause, profile=profile)
     if payload is not None:
-        give_payload(context, execution_key, payload)
+        set_own_payload(context, execution_key, payload)
     if settings.tracks_unfinished or job_key in context.tracked:
         unfinished.add(context, job_key, execution_key)
         if profile is not None and not context.catalog.profile(profile).tracks_unfinished:
@@ -264,7 +268,7 @@ def _spawn(
     return execution_key, job_row
 
 
-def give_payload(context: ApplyContext, execution_key: bytes, payload: bytes, *, is_old: bool = False) -> None:
+def set_own_payload(context: ApplyContext, execution_key: bytes, payload: bytes, *, is_old: bool = False) -> None:
     """Gives an execution a payload of its own. `is_old` marks the job's payload from before an update."""
     flags = rows.OWN_PAYLOAD | (rows.OLD_PAYLOAD if is_old and context.level >= levels.LEVEL_3 else 0)
     execution_row = context.executions.get_all([execution_key])[0]

@@ -10,7 +10,7 @@ from raftsched.store.writer import has_at_least
 
 
 @dataclass(frozen=True, slots=True)
-class Waiting:
+class QueuedOccurrence:
     """An occurrence in the queue, with its place. `profile` is the key of one, if it does not run under the job's."""
 
     place: int
@@ -21,7 +21,7 @@ class Waiting:
     payload: bytes | None
 
     @classmethod
-    def unpack(cls, key: bytes, value: bytes) -> "Waiting":
+    def unpack(cls, key: bytes, value: bytes) -> "QueuedOccurrence":
         scheduled_for_ms, cause, profile = rows.WAITING.unpack_from(value)
         payload = value[rows.WAITING.size :] if cause & rows.OWN_PAYLOAD else None
         own = keys.pack_small_id(profile) if profile else None
@@ -29,16 +29,16 @@ class Waiting:
         return cls(place, scheduled_for_ms, cause & ~rows.OWN_PAYLOAD, own, payload)
 
 
-def of_job(context: ApplyContext, job_key: bytes, limit: int | None = None) -> list[Waiting]:
+def of_job(context: ApplyContext, job_key: bytes, limit: int | None = None) -> list[QueuedOccurrence]:
     """A job's queued occurrences in their order, up to `limit`."""
     prefix = keys.extra(job_key, keys.EXTRA_WAITING)
-    found: list[Waiting] = []
+    found: list[QueuedOccurrence] = []
     cursor = context.writer.cursor(context.tables.extras)
     if cursor.set_range(prefix):
         for key, value in cursor.iternext():
             if not key.startswith(prefix) or len(found) == limit:
                 break
-            found.append(Waiting.unpack(key, value))
+            found.append(QueuedOccurrence.unpack(key, value))
     return found
 
 
@@ -47,10 +47,10 @@ def holds(context: ApplyContext, job_key: bytes, count: int) -> bool:
     return has_at_least(context.writer, context.tables.extras, keys.extra(job_key, keys.EXTRA_WAITING), count)
 
 
-def find(context: ApplyContext, job_key: bytes, place: int) -> Waiting | None:
+def find(context: ApplyContext, job_key: bytes, place: int) -> QueuedOccurrence | None:
     key = keys.extra_waiting(job_key, place)
     value = context.writer.get(context.tables.extras, key)
-    return Waiting.unpack(key, value) if value is not None else None
+    return QueuedOccurrence.unpack(key, value) if value is not None else None
 
 
 def add(
@@ -79,5 +79,5 @@ def add(
 def remove(context: ApplyContext, job_key: bytes, place: int) -> None:
     context.writer.delete(context.tables.extras, keys.extra_waiting(job_key, place))
     context.catalog.marks.note_reference_dropped()
-    completed_pause.release_if_idle(context, job_key)
-    retired.wake_drain(context, job_key)
+    completed_pause.clear_if_idle(context, job_key)
+    retired.wake_retirement(context, job_key)

@@ -18,7 +18,9 @@ from raftsched.store.meta import meta_keys
 def link(context: ApplyContext, job_key: bytes, predecessors: Iterable[bytes]) -> None:
     """Makes a new job the heir of jobs that are being drained, whatever its policy: an update may change that."""
     if found := sorted(predecessors):
-        context.writer.put_same(context.tables.declared, [declared_keys.heirs_of(key) + job_key for key in found], b"")
+        context.writer.put_same(
+            context.tables.declared, [declared_keys.successors_of(key) + job_key for key in found], b""
+        )
         _save(context, job_key, sorted({*namesakes.predecessors_of(context.writer, job_key), *found}))
 
 
@@ -28,37 +30,39 @@ def link_by_name(context: ApplyContext, namespace: str, name: str, job_key: byte
 
 
 def unlink(context: ApplyContext, predecessor: bytes, job_key: bytes) -> None:
-    context.writer.delete(context.tables.declared, declared_keys.heirs_of(predecessor) + job_key)
+    context.writer.delete(context.tables.declared, declared_keys.successors_of(predecessor) + job_key)
     _save(context, job_key, [key for key in namesakes.predecessors_of(context.writer, job_key) if key != predecessor])
 
 
-def of_job(context: ApplyContext, predecessor: bytes) -> list[bytes]:
+def linked_successors(context: ApplyContext, predecessor: bytes) -> list[bytes]:
     """The keys of a job's heirs."""
-    return namesakes.heirs_of(context.writer, predecessor) if context.heirs else []
+    return namesakes.successors_of(context.writer, predecessor) if context.heirs else []
 
 
-def present(context: ApplyContext, predecessor: bytes) -> list[tuple[bytes, bytes]]:
+def current_successors(context: ApplyContext, predecessor: bytes) -> list[tuple[bytes, bytes]]:
     """The keys and rows of a job's heirs that were not replaced or pruned in their turn."""
-    found = [key for key in of_job(context, predecessor) if not retirement_flags.is_retired(context.writer, key)]
+    found = [
+        key for key in linked_successors(context, predecessor) if not retirement_flags.is_retired(context.writer, key)
+    ]
     return context.writer.get_many(context.tables.jobs, found)
 
 
-def inherited(context: ApplyContext, job_key: bytes) -> list[unfinished.Execution]:
+def inherited_executions(context: ApplyContext, job_key: bytes) -> list[unfinished.Execution]:
     """The unfinished executions of the job's predecessors."""
     if job_key not in context.heirs:
         return []
-    found = earlier_holders(context, job_key)
-    return [execution for key, job_row in found for execution in unfinished.under_way(context, key, job_row)[0]]
+    found = linked_predecessors(context, job_key)
+    return [execution for key, job_row in found for execution in unfinished.in_flight(context, key, job_row)[0]]
 
 
-def earlier_holders(context: ApplyContext, job_key: bytes) -> list[tuple[bytes, bytes]]:
+def linked_predecessors(context: ApplyContext, job_key: bytes) -> list[tuple[bytes, bytes]]:
     """The keys and rows of the job's predecessors, oldest first."""
     if job_key not in context.heirs:
         return []
     return context.writer.get_many(context.tables.jobs, namesakes.predecessors_of(context.writer, job_key))
 
 
-def has_queue(context: ApplyContext, job_key: bytes) -> bool:
+def has_stalled_queue(context: ApplyContext, job_key: bytes) -> bool:
     """Whether occurrences may wait without an execution of the job before them: those of an heir, or held ones."""
     may_wait = job_key in context.heirs or completed_pause.is_paused(context, job_key)
     return may_wait and overlap_queue.holds(context, job_key, 1)

@@ -14,7 +14,7 @@ _NOT_OF_SCHEDULE = (
 )
 
 
-def settled_until_ms(context: ApplyContext, job_key: bytes, job_row: bytes) -> int:
+def processed_until_ms(context: ApplyContext, job_key: bytes, job_row: bytes) -> int:
     """Now, or a later tick that the job (its key and row) has had already. The job's due ticks have been fired."""
     now_ms = context.now_ms
     scheduled_for_ms = keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR])
@@ -27,19 +27,19 @@ def settled_until_ms(context: ApplyContext, job_key: bytes, job_row: bytes) -> i
     )
     if is_starved or job_row[rows.JOB_STATE] == rows.JOB_COMPLETED:
         return scheduled_for_ms
-    until_ms = max(now_ms, last_had_ms(context, job_key, job_row))
+    until_ms = max(now_ms, last_processed_ms(context, job_key, job_row))
     # An interval is exempt: its first tick may be of any time.
     before_ms = None if schedule.every_ms else context.ticks.timetable(schedule).before(scheduled_for_ms)
     return max(until_ms, before_ms or 0)
 
 
-def last_had_ms(context: ApplyContext, job_key: bytes, job_row: bytes) -> int:
+def last_processed_ms(context: ApplyContext, job_key: bytes, job_row: bytes) -> int:
     """The latest time up to which the job has had its ticks: created, given its schedule, queued, fired or skipped."""
     since = context.writer.get(context.tables.extras, keys.extra(job_key, keys.EXTRA_SCHEDULED_SINCE))
     queued = [
         one.scheduled_for_ms
         for one in overlap_queue.of_job(context, job_key)
-        if _counts(context, job_key, one.cause, one.scheduled_for_ms)
+        if _advances_schedule(context, job_key, one.cause, one.scheduled_for_ms)
     ]
     had_ms = max(
         keys.unpack_id(job_row[rows.JOB_CREATED_MS]), keys.unpack_id(since) if since is not None else 0, *queued
@@ -52,7 +52,7 @@ def last_had_ms(context: ApplyContext, job_key: bytes, job_row: bytes) -> int:
         if execution_row is None:
             break
         tick_ms = keys.unpack_id(execution_row[rows.EXECUTION_SCHEDULED_FOR])
-        if _counts(context, job_key, rows.cause_of(execution_row), tick_ms):
+        if _advances_schedule(context, job_key, rows.cause_of(execution_row), tick_ms):
             had_ms = max(had_ms, tick_ms)
             break
         execution_key = execution_row[rows.EXECUTION_PREVIOUS]
@@ -67,6 +67,6 @@ def last_had_ms(context: ApplyContext, job_key: bytes, job_row: bytes) -> int:
     return had_ms
 
 
-def _counts(context: ApplyContext, job_key: bytes, cause: int, time_ms: int) -> bool:
+def _advances_schedule(context: ApplyContext, job_key: bytes, cause: int, time_ms: int) -> bool:
     """Whether an occurrence shows that the job has had all ticks up to its time."""
     return cause not in _NOT_OF_SCHEDULE and not ran_ahead.has_run(context, job_key, time_ms)

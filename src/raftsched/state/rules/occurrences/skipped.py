@@ -22,7 +22,7 @@ def record(
     A range of the same reason that ends with the tick before `first_ms` is made longer.
     """
     announce(context, job_key, reason, count)
-    _tell_followers(context, job_key, first_ms, last_ms)
+    _notify_downstreams(context, job_key, first_ms, last_ms)
     table = context.tables.skipped
     key = job_key + keys.pack_id(first_ms)
     cursor = context.writer.cursor(table)
@@ -41,7 +41,7 @@ def record(
     context.writer.put(table, key, rows.SkippedRow(reason, count, last_ms).pack())
 
 
-def _tell_followers(context: ApplyContext, job_key: bytes, first_ms: int, last_ms: int) -> None:
+def _notify_downstreams(context: ApplyContext, job_key: bytes, first_ms: int, last_ms: int) -> None:
     if context.graph.has_edges and context.level >= levels.LEVEL_3:
         context.graph.add_excluded(job_key, first_ms, last_ms)
 
@@ -66,7 +66,7 @@ def record_one(
         context.writer.put(context.tables.skipped, key, rows.SkippedRow(reason, 1, scheduled_for_ms).pack())
     announce(context, job_key, reason)
     if job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE:
-        _tell_followers(context, job_key, scheduled_for_ms, scheduled_for_ms)
+        _notify_downstreams(context, job_key, scheduled_for_ms, scheduled_for_ms)
 
 
 def record_between(

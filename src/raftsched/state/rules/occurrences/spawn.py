@@ -54,7 +54,7 @@ def spawn(
     return execution_key, job_row
 
 
-def spawn_dependents(context: ApplyContext, met: Sequence[tuple[bytes, bytes, int]]) -> Iterable[tuple[bytes, int]]:
+def spawn_downstreams(context: ApplyContext, met: Sequence[tuple[bytes, bytes, int]]) -> Iterable[tuple[bytes, int]]:
     """Starts many jobs whose dependencies are met, and returns each job's key with its execution.
 
     `met` holds each job's key, its row and its tick, which is 0 for a job that runs once.

@@ -19,7 +19,7 @@ from raftsched.v1 import execution_pb2
 _CAUSES = (0, execution_pb2.EXECUTION_CAUSE_SCHEDULE, execution_pb2.EXECUTION_CAUSE_TRIGGER)
 
 
-def is_over(context: ApplyContext, settings: Profile, scheduled_for_ms: int, cause: int) -> bool:
+def has_passed(context: ApplyContext, settings: Profile, scheduled_for_ms: int, cause: int) -> bool:
     """Whether an occurrence that has not started must not start any more."""
     deadline_ms = settings.start_deadline_ms
     return bool(deadline_ms) and cause in _CAUSES and context.now_ms >= scheduled_for_ms + deadline_ms
@@ -47,7 +47,7 @@ def watch_again(context: ApplyContext, given_back: Sequence[Segment]) -> None:
             )
 
 
-def watch_waiting(
+def watch_queued(
     context: ApplyContext, settings: Profile, job_key: bytes, place: int, scheduled_for_ms: int, cause: int
 ) -> None:
     """Tick looks at this place of the job's overlap queue when the deadline is over."""
@@ -76,13 +76,13 @@ def without_expired(
     return [execution_key for execution_key, _ in kept], [execution_row for _, execution_row in kept]
 
 
-def end_one(context: ApplyContext, deadline: bytes) -> None:
+def on_deadline(context: ApplyContext, deadline: bytes) -> None:
     """The time of a deadlines row of the kind START_DEADLINE has come; the row is removed."""
     _, _, number, place = keys.unpack_deadline(deadline)
     context.writer.delete(context.tables.deadlines, deadline)
     key = keys.pack_id(number)
     if place:
-        _end_waiting(context, key, place)
+        _skip_queued(context, key, place)
         return
     execution_row = context.executions.get(key)
     if (
@@ -94,14 +94,14 @@ def end_one(context: ApplyContext, deadline: bytes) -> None:
         skip(context, key, execution_row)
 
 
-def _end_waiting(context: ApplyContext, job_key: bytes, place: int) -> None:
+def _skip_queued(context: ApplyContext, job_key: bytes, place: int) -> None:
     occurrence = overlap_queue.find(context, job_key, place)
     job_row = context.writer.get(context.tables.jobs, job_key)
     if occurrence is None or job_row is None:
         return
     settings = context.catalog.profile(job_row[rows.JOB_PROFILE])
     # The place may be another occurrence's by now.
-    if is_over(context, settings, occurrence.scheduled_for_ms, occurrence.cause):
+    if has_passed(context, settings, occurrence.scheduled_for_ms, occurrence.cause):
         overlap_queue.remove(context, job_key, place)
         record(context, job_key, job_row, occurrence.scheduled_for_ms, occurrence.cause)
 
@@ -110,7 +110,7 @@ def _has_expired(context: ApplyContext, execution_row: bytes) -> bool:
     settings = context.catalog.profile(execution_row[rows.EXECUTION_PROFILE])
     scheduled_for_ms = keys.unpack_id(execution_row[rows.EXECUTION_SCHEDULED_FOR])
     has_begun = any(execution_row[rows.EXECUTION_ATTEMPT])
-    return not has_begun and is_over(context, settings, scheduled_for_ms, rows.cause_of(execution_row))
+    return not has_begun and has_passed(context, settings, scheduled_for_ms, rows.cause_of(execution_row))
 
 
 def skip(context: ApplyContext, execution_key: bytes, execution_row: bytes) -> None:

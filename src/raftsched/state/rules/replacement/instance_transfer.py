@@ -7,7 +7,7 @@ from raftsched.state.context import ApplyContext
 from raftsched.state.rules.dependencies import instances
 from raftsched.state.rules.occurrences import overlap_queue, skipped
 from raftsched.state.rules.replacement import upstream_successors
-from raftsched.state.rules.replacement.upstream_successors import Coming, unstarted
+from raftsched.state.rules.replacement.upstream_successors import PendingTicks, unstarted
 from raftsched.store import id_columns, keys
 from raftsched.store.jobs import retirement_flags
 from raftsched.store.jobs.declarations import with_prefix
@@ -15,7 +15,7 @@ from raftsched.store.jobs.dependency_rows import EDGES_RECURRING, Ended, Outcome
 from raftsched.v1 import execution_pb2
 
 # The ends of upstreams that one successor is told of at once.
-_TOLD_MAX = 2_000
+_MAX_NOTIFICATIONS = 2_000
 _SKIPPED = Outcome(Ended.SKIPPED, 0)
 
 
@@ -28,11 +28,11 @@ def has_unstarted(context: ApplyContext, job_key: bytes) -> bool:
     return any(with_prefix(context.writer, context.tables.waits, job_key + keys.NO_INSTANCE))
 
 
-def pass_instances(context: ApplyContext, job_key: bytes, successor: bytes, newest_at_hold: bytes) -> None:
+def transfer_instances(context: ApplyContext, job_key: bytes, successor: bytes, newest_at_hold: bytes) -> None:
     """Gives the successor each unstarted instance, and the ends of the upstreams that the same apply has created.
 
     A new recurring upstream may have ended for that time already, and would never be heard of. The instances are then
-    recorded as skipped. `newest_at_hold` is empty unless an apply has held the job.
+    recorded as skipped. `newest_job_at_suppression` is empty unless an apply has held the job.
     """
     writer, tables = context.writer, context.tables
     old, new = _wait(context, job_key), _wait(context, successor)
@@ -47,28 +47,28 @@ def pass_instances(context: ApplyContext, job_key: bytes, successor: bytes, newe
         work
         for key, before in known.items()
         if newest_at_hold and key > newest_at_hold and key != before
-        for work in upstream_successors.past(context, key, _TOLD_MAX // len(known))
+        for work in upstream_successors.past_outcomes(context, key, _MAX_NOTIFICATIONS // len(known))
     ]
     for one in overlap_queue.of_job(context, job_key):
         overlap_queue.remove(context, job_key, one.place)
-    _pass_unstarted(context, job_key, successor, known, missed)
+    _transfer_unstarted(context, job_key, successor, known, missed)
     for work in missed:
-        instances.tell(context, successor, work)
+        instances.notify(context, successor, work)
 
 
-def _pass_unstarted(
+def _transfer_unstarted(
     context: ApplyContext, job_key: bytes, successor: bytes, known: Mapping[bytes, bytes], missed: Sequence[Work]
 ) -> None:
     """`known` maps the successor's recurring upstreams to those of the job."""
 
     @cache
-    def own_ticks(upstream: bytes) -> Coming:
-        found = upstream_successors.coming(context, upstream)
+    def own_ticks(upstream: bytes) -> PendingTicks:
+        found = upstream_successors.pending_ticks(context, upstream)
         found.times_ms.update(work.instance for work in missed if keys.pack_id(work.job) == upstream)
         return found
 
     job_row = context.writer.get_all(context.tables.jobs, [job_key])[0]
-    room = _TOLD_MAX // len(known) if known else 0
+    room = _MAX_NOTIFICATIONS // len(known) if known else 0
     for number, (time_ms, instance) in enumerate(unstarted(context, job_key).items()):
         if number >= room:
             skipped.record_one(context, job_key, job_row, execution_pb2.SKIP_REASON_UPDATED, time_ms, is_tick=False)
@@ -82,7 +82,7 @@ def _pass_unstarted(
             if outcome:
                 job = keys.unpack_id(upstream)
                 work = Work(WorkKind.NOTIFY, job, time_ms, outcome.execution, outcome.ended, instance.opened_ms)
-                instances.tell(context, successor, work, revived=instance.revived)
+                instances.notify(context, successor, work, revived=instance.revived)
 
 
 def _wait(context: ApplyContext, job_key: bytes) -> Wait | None:

@@ -9,23 +9,23 @@ from raftsched.store.jobs import declared_keys, retirement_flags
 from raftsched.store.jobs.dependency_rows import Work, WorkKind
 
 
-def mark(context: ApplyContext, job_key: bytes, value: bytes, successor: bytes = b"") -> None:
+def set_flag(context: ApplyContext, job_key: bytes, value: bytes, successor: bytes = b"") -> None:
     """See store/jobs/retirement_flags.py."""
     context.writer.put(context.tables.extras, keys.extra(job_key, keys.EXTRA_RETIREMENT), value + successor)
     if successor:
         context.writer.put(context.tables.extras, keys.extra(successor, keys.EXTRA_PREDECESSOR), job_key)
 
 
-def leave_line(context: ApplyContext, job_keys: Iterable[bytes]) -> None:
+def relink_around(context: ApplyContext, job_keys: Iterable[bytes]) -> None:
     """Call before jobs are removed. Links each job's predecessor to its successor, for which the last runs count."""
     writer = context.writer
     for job_key in job_keys:
         predecessor = writer.get(context.tables.extras, keys.extra(job_key, keys.EXTRA_PREDECESSOR))
         if predecessor is not None and retirement_flags.successor_of(writer, predecessor) == job_key:
-            mark(
+            set_flag(
                 context,
                 predecessor,
-                retirement_flags.mark_of(writer, predecessor),
+                retirement_flags.flag_of(writer, predecessor),
                 retirement_flags.successor_of(writer, job_key),
             )
 
@@ -36,10 +36,10 @@ def refuse_new_work(context: ApplyContext, job_key: bytes) -> None:
         raise JobStateForbids("the job was replaced or pruned; apply it again", job=str(keys.unpack_id(job_key)))
 
 
-def wake_drain(context: ApplyContext, job_key: bytes) -> None:
+def wake_retirement(context: ApplyContext, job_key: bytes) -> None:
     """Call when a job's pause begins or ends, its hold or backfill ends, or an occurrence leaves its overlap queue."""
-    place = declared_keys.awaited(job_key)
+    place = declared_keys.awaited_job(job_key)
     if (walk_key := context.writer.get(context.tables.declared, place)) is not None:
         context.writer.delete(context.tables.declared, place)
-        first, token = declared_keys.unpack_walk(walk_key)
+        first, token = declared_keys.unpack_operation(walk_key)
         context.graph.add(Work(WorkKind.WORKFLOW_OPERATION, first, execution=token))

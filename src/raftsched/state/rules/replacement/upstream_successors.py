@@ -17,7 +17,7 @@ from raftsched.store.jobs.declarations import with_prefix
 from raftsched.store.jobs.dependency_rows import Ended, Instance, InstanceState, Work, WorkKind, upstreams_of
 
 # The jobs above an upstream that are searched for ticks.
-_MOST_SEARCHED = 1_000
+_MAX_ANCESTORS = 1_000
 
 
 def unstarted(context: ApplyContext, job_key: bytes) -> dict[int, Instance]:
@@ -27,7 +27,7 @@ def unstarted(context: ApplyContext, job_key: bytes) -> dict[int, Instance]:
     return {times_ms[key]: one for key, value in found if (one := Instance.unpack(value)).is_unstarted}
 
 
-def past(context: ApplyContext, job_key: bytes, limit: int) -> list[Work]:
+def past_outcomes(context: ApplyContext, job_key: bytes, limit: int) -> list[Work]:
     """The ends of a new recurring job: up to `limit` executions and as many skips, oldest tick first."""
     writer, tables, job = context.writer, context.tables, keys.unpack_id(job_key)
     ends: list[Work] = []
@@ -53,7 +53,7 @@ def past(context: ApplyContext, job_key: bytes, limit: int) -> list[Work]:
 
 
 @dataclass(slots=True)
-class Coming:
+class PendingTicks:
     """Some scheduled times, and all from `from_ms` on."""
 
     times_ms: set[int] = field(default_factory=set)
@@ -63,11 +63,11 @@ class Coming:
         return time_ms in self.times_ms or time_ms >= self.from_ms
 
 
-def coming(context: ApplyContext, job_key: bytes) -> Coming:
+def pending_ticks(context: ApplyContext, job_key: bytes) -> PendingTicks:
     """The ticks that are under way or owed in a job, in the jobs above it, and in the jobs that these have replaced."""
-    writer, tables, found = context.writer, context.tables, Coming()
+    writer, tables, found = context.writer, context.tables, PendingTicks()
     waiting, seen = [job_key], {job_key}
-    while waiting and len(seen) <= _MOST_SEARCHED:
+    while waiting and len(seen) <= _MAX_ANCESTORS:
         key = waiting.pop()
         earlier = writer.get(tables.extras, keys.extra(key, keys.EXTRA_PREDECESSOR))
         new = [one for one in (earlier, *_add_ticks(context, key, found)) if one and one not in seen]
@@ -77,12 +77,12 @@ def coming(context: ApplyContext, job_key: bytes) -> Coming:
     return found
 
 
-def _add_ticks(context: ApplyContext, job_key: bytes, found: Coming) -> list[bytes]:
+def _add_ticks(context: ApplyContext, job_key: bytes, found: PendingTicks) -> list[bytes]:
     """Adds the job's own ticks. Returns the upstreams that may bring it further ones."""
     job_row = context.writer.get(context.tables.jobs, job_key)
     if job_row is None or job_row[rows.JOB_STATE] == rows.JOB_CANCELLED:
         return []
-    under_way, _ = unfinished.under_way(context, job_key, job_row)
+    under_way, _ = unfinished.in_flight(context, job_key, job_row)
     found.times_ms.update(rows.number_at(execution_row, rows.EXECUTION_SCHEDULED_FOR) for _, execution_row in under_way)
     found.times_ms.update(one.scheduled_for_ms for one in overlap_queue.of_job(context, job_key))
     # The steps of a replaced workflow finish its runs. Any other replaced job starts nothing more.

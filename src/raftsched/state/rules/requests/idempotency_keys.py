@@ -51,7 +51,7 @@ def remember_each(context: ApplyContext, own: Sequence[bytes], fingerprints: Seq
     context.writer.put_same(context.tables.idempotency, [keys.idempotency_time(now_ms, key) for key in own], b"")
 
 
-def first_asked_ms(view: View, namespace: str, key: str) -> int | None:
+def first_used_ms(view: View, namespace: str, key: str) -> int | None:
     """When jobs were created under this key, by the replicated clock."""
     value = view.get(view.tables.idempotency, keys.idempotency(namespace, key))
     return rows.IDEMPOTENCY.unpack(value)[3] if value is not None else None

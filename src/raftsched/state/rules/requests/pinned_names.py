@@ -16,7 +16,7 @@ from raftsched.store import keys
 from raftsched.store.environment import Reader
 
 
-def first_meant(reader: Reader, request: bytes) -> bytes | None:
+def pinned_ids(reader: Reader, request: bytes) -> bytes | None:
     """The packed ids with which the request was carried out, if it was."""
     return reader.get(reader.tables.idempotency, _key(request))
 
@@ -24,7 +24,7 @@ def first_meant(reader: Reader, request: bytes) -> bytes | None:
 def apply_named(
     naming: command_pb2.Naming, apply: Callable[[ApplyContext, Any], Result], context: ApplyContext, operation: Any
 ) -> Result:
-    known = first_meant(context.writer, naming.request)
+    known = pinned_ids(context.writer, naming.request)
     if known not in (None, naming.jobs):
         raise OutcomeUnknown("Another copy of this request was carried out meanwhile; repeat it to get that answer.")
     result = apply(context, operation)

@@ -24,7 +24,7 @@ def apply_once(
     once: command_pb2.Once, apply: Callable[[ApplyContext, Any], Result], context: ApplyContext, operation: Any
 ) -> Result:
     check(once)
-    if was_carried_out(context.writer, once):
+    if was_applied(context.writer, once):
         return Repeated()
     result = apply(context, operation)
     if not isinstance(result, CancelNeedsWorker):
@@ -32,7 +32,7 @@ def apply_once(
     return result
 
 
-def was_carried_out(reader: Reader, once: command_pb2.Once) -> bool:
+def was_applied(reader: Reader, once: command_pb2.Once) -> bool:
     """Raises IdempotencyConflict when the key named another request about the same thing."""
     known = reader.get(reader.tables.idempotency, _key(once))
     if known is not None and known != once.fingerprint:

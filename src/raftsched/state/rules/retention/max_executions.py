@@ -12,13 +12,13 @@ from raftsched.store import keys, rows
 _ROW = struct.Struct(">QQQII")
 
 
-def oldest_kept(context: ApplyContext, job_key: bytes) -> int:
+def stored_cutoff(context: ApplyContext, job_key: bytes) -> int:
     """The job's oldest kept execution at the last look; 0: all are kept, or nobody has looked yet."""
     value = context.writer.get(context.tables.extras, keys.extra(job_key, keys.EXTRA_RETENTION))
     return keys.unpack_id(value[: keys.ID_BYTES]) if value is not None else 0
 
 
-class OldestKept:
+class CutoffFinder:
     """Finds jobs' oldest kept executions for one command, which may look at `steps` executions."""
 
     def __init__(self, context: ApplyContext, steps: int) -> None:

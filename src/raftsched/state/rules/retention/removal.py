@@ -62,8 +62,8 @@ def remove_closed_jobs(context: ApplyContext, jobs: Mapping[bytes, bytes], last_
     executions that have just been removed, by key.
     """
     job_keys = sorted(jobs)
-    retired.leave_line(context, [key for key in job_keys if jobs[key][rows.JOB_NAME_BYTES] != rows.NO_NAME])
-    declarations.jobs_leave(context, jobs, last_rows)
+    retired.relink_around(context, [key for key in job_keys if jobs[key][rows.JOB_NAME_BYTES] != rows.NO_NAME])
+    declarations.on_jobs_removed(context, jobs, last_rows)
     context.catalog.marks.note_reference_dropped()
     _delete_ranges(context, context.tables.jobs, job_keys)
     context.feed.jobs(event_pb2.EVENT_TYPE_JOB_DELETED, job_keys, map(jobs.__getitem__, job_keys))

@@ -192,7 +192,7 @@ class DueIndex(RuleBasedStateMachine):
         later = sorted(key for key in self.kinds if key >= begin and key[keys.DUE_SHARD] == keys.due_shard(shard))
         wanted = [key for key in later if keys.due_ms_of(key) <= until_ms][:limit]
         following = later[len(wanted)] if len(wanted) < len(later) else None
-        assert due.look(self.context, begin, until_ms, limit) == (wanted, following)
+        assert due.scan(self.context, begin, until_ms, limit) == (wanted, following)
 
     @invariant()
     def is_the_same(self) -> None:
@@ -201,8 +201,8 @@ class DueIndex(RuleBasedStateMachine):
         assert dict(self.node.table("due")) == self.kinds
         assert due.next_due_ms(self.context, SHARDS) == min(map(keys.due_ms_of, self.kinds), default=None)
         for key in list(self.kinds)[:3]:
-            assert due.is_there(self.context, key)
-        assert not due.is_there(self.context, keys.due(1, START_MS + 7))
+            assert due.contains(self.context, key)
+        assert not due.contains(self.context, keys.due(1, START_MS + 7))
 
 
 DueIndex.TestCase.settings = settings(max_examples=60, stateful_step_count=25, deadline=None)
