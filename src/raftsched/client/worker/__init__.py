@@ -1,9 +1,16 @@
-"""The worker: leases executions over streams, runs their handlers and reports the results. Start at `app.py`.
+"""The worker runtime: leases executions over gRPC streams, runs their handlers and reports the results.
 
-* The work that it asks for: `credit`, `link`; `stalls` gives work back. The sending of results: `outbox`.
-* The call of a handler: `runners`, `signatures`, `threads`, `processes`. Heartbeats and lost leases: `session`.
-* The application's own code around handlers: `middleware`, `hooks`.
-* The lines that an attempt keeps: `output`. The news of a failure: `failures`, `logs`, `sentry`.
+Start reading at `app.py` (the public `Worker`), then `link.py`, which coordinates the rest. Worker state belongs to one
+asyncio event loop unless a class says otherwise. A *slot* is the capacity to run one handler; a *block* is the
+executions of one `LeaseBatch` message, which share a fencing token.
+
+* Connections, heartbeats and leases: `streams`, `session`, `leases`, `suspend`.
+* Flow control, that is, how much work to request: `credit`, `stalls`.
+* Calling handlers: `runners`, `handlers`, `signatures`, `threads`, `processes`.
+* Detecting run timeouts, stuck handlers and a blocked event loop: `watchdog`, `loop_watch`.
+* Sending results: `ack_buffer`, `send_window`.
+* Application code that runs around handlers: `middleware`, `hooks`.
+* Capturing a handler's output: `output`. Logging and reporting failures: `failures`, `logs`, `sentry`.
 """
 
 from raftsched.client.worker.app import Worker, WorkerStats

@@ -1,4 +1,8 @@
-"""The worker: a set of named handlers, and a process that runs their due executions."""
+"""The public `Worker` class: handler registration, settings, startup and graceful shutdown.
+
+Applications create a `Worker`, register handlers on it and call `run` or `serve`. While it serves, a `Link` (link.py)
+talks to the cluster and runs the handlers.
+"""
 
 import asyncio
 import contextlib
@@ -39,33 +43,34 @@ H = TypeVar("H", bound=Hook)
 M = TypeVar("M", bound=Middleware)
 
 _DEFAULT_QUEUES = ("default",)
-# How long the process waits at its end for work that coroutines have given to threads.
+# At exit, `run` waits this long for calls that coroutines started with `asyncio.to_thread` or `run_in_executor`.
 _THREADS_TIMEOUT_S = 2.0
-# The same wait, for coroutines that have not ended though they were cancelled.
+# At exit, `run` waits this long for cancelled asyncio tasks to finish.
 _TASKS_TIMEOUT_S = 1.0
-# A stopping worker names this many of its running handlers.
+# The shutdown log line lists at most this many running handlers.
 _MOST_NAMED = 5
 
 
 @dataclass(frozen=True, slots=True)
 class WorkerStats:
-    """Counts the executions that a worker has ended since it began to serve, and those that it holds now."""
+    """A worker's counters since it began to serve, and its current numbers of waiting and running executions."""
 
-    # Reported to the cluster.
+    # `succeeded` and `failed` count the attempts that the worker has reported to the cluster with that outcome.
     succeeded: int = 0
     failed: int = 0
-    # Reports that are on a quorum's disks, and reports refused because another lease, a timeout or a cancel was first.
+    # `confirmed` counts the reports that a quorum has stored. `stale` counts the reports that the cluster rejected
+    # because the lease had already ended, by expiry, a run timeout or a cancellation.
     confirmed: int = 0
     stale: int = 0
-    # Put off by their handlers; reported to the cluster too.
+    # Attempts that the worker has reported as snoozed by their handlers.
     snoozed: int = 0
-    # The executions that wait for a slot now.
+    # Leased executions that are waiting for a free handler slot.
     waiting: int = 0
     running: int = 0
 
 
 class Worker(TaskApp):
-    """An application's tasks and handlers. It sends the tasks' jobs, and runs jobs from the queues that it serves.
+    """An application's tasks and handlers. It sends the tasks' jobs, and runs the jobs of the queues that it serves.
 
         app = Worker(["host:7101"], queues=["default"])
 
@@ -75,29 +80,33 @@ class Worker(TaskApp):
         if __name__ == "__main__":
             app.run()
 
+    The attributes of the same names as the arguments may be changed until the worker starts serving. An invalid setting
+    raises InvalidField, from the constructor or from `serve`.
+
     Args:
-        addresses: The nodes, as "host:port". The worker connects to all, and works while one of them has a quorum. The
-            default is RAFTSCHED_NODES (separated by blanks or commas), or else the nodes of `raftsched dev`.
-        queues: The queues to take executions from. Default: "default", and the queues that tasks name. Tasks that name
-            none go to "default", or to the first queue if "default" is not served.
-        concurrency: The most handlers that run at once. An execution that finds no free slot or process goes back to
-            the cluster after two seconds.
-        processes: The most handlers that run in processes at once. Default: the number of CPUs.
-        name: The worker's name in the status and in attempts. Default: the host name and process id.
-        grace: The time that handlers get to finish when the worker is told to stop. Handlers that are cancelled after
-            that have two more seconds to clean up.
-        prefetch_limit: The most executions to ask for in advance. The worker asks only for as many as its handlers can
-            begin within half a second.
+        addresses: The nodes, as "host:port". The worker connects to all of them, and works as long as one of them can
+            reach a quorum. The default is RAFTSCHED_NODES (separated by spaces or commas), or else the nodes of
+            `raftsched dev`.
+        queues: The queues to take executions from. Default: "default", plus every queue that a task names. A task
+            without a queue is sent to "default", or to the first of `queues` if "default" is not among them.
+        concurrency: The maximum number of handlers that run at once. A leased execution that finds no free slot or
+            process within two seconds is released to the cluster.
+        processes: The maximum number of handlers that run in child processes at once. Default: the number of CPUs.
+        name: The worker's name in the cluster status and in the records of attempts. Default: the host name and process
+            id.
+        grace: How long running handlers may take to finish after a stop request. Handlers that are still running then
+            are cancelled, and get two more seconds to clean up.
+        prefetch_limit: The maximum number of executions to request in advance. Within this limit, the worker requests
+            only as many as its handlers can start within half a second.
         credentials: TLS credentials, such as TlsFiles. The default is the files in RAFTSCHED_TLS_AUTHORITY,
             RAFTSCHED_TLS_CERTIFICATE and RAFTSCHED_TLS_KEY. Without these, or with NO_TLS, nothing is encrypted.
-        token: The token that gives this worker its role. The default is RAFTSCHED_TOKEN, or else the content of the
-            file RAFTSCHED_TOKEN_FILE.
-        keep_output: Whether a failed attempt keeps the end of what its handler logged and printed. Everybody who may
+        token: The access token that gives this worker its role. The default is RAFTSCHED_TOKEN, or else the content of
+            the file RAFTSCHED_TOKEN_FILE.
+        keep_output: Whether a failed attempt stores the tail of what its handler logged and printed. Anyone who may
             read jobs may read that text.
         namespace: The namespace of the tasks' jobs and schedules.
-        application: The owner of the tasks' schedules. With a name, the schedule of a deleted task is removed.
-
-    The attributes may be changed until the worker serves. Raises InvalidField, as `serve` does.
+        application: The application name that owns the tasks' schedules. If it is set, the schedule of a task that was
+            deleted from the code is removed from the cluster.
     """
 
     def __init__(
@@ -124,7 +133,7 @@ class Worker(TaskApp):
         self.grace = _checked_grace(grace)
         self.prefetch_limit = prefetch_limit
         self._check_settings()
-        # The queues for as long as nobody has chosen them.
+        # The same object as `queues` until the application sets `queues` itself. Until then, tasks add their queues.
         self._unchosen_queues = self.queues if queues is _DEFAULT_QUEUES else None
         if self.queues and "default" not in self.queues:
             self._task_queue = self.queues[0]
@@ -132,17 +141,20 @@ class Worker(TaskApp):
         self.keep_output = keep_output
         self.token = token
         self._handlers = HandlerRegistry()
+        # The connection to the cluster. It is kept after `serve` returns, so that `stats` still works.
         self._link: Link | None = None
-        # The event loop, while the worker serves.
+        # The event loop that runs `serve`; None while the worker is not serving.
         self._loop: asyncio.AbstractEventLoop | None = None
+        # Set by `stop` on any thread, and cleared when `serve` returns.
         self._stopping = False
-        # Set by the first request to stop, and by the second, which does not wait for handlers.
+        # The first call of `stop` sets `_stop`, which starts the drain. The second sets `_stop_now`, which ends the
+        # grace period. `serve` replaces both when it returns, so a worker can serve again.
         self._stop = asyncio.Event()
         self._hurry = asyncio.Event()
 
     @property
     def handler_names(self) -> tuple[str, ...]:
-        """The names that this worker has handlers for."""
+        """The names of the registered handlers, sorted."""
         return self._handlers.names
 
     @property
@@ -152,12 +164,12 @@ class Worker(TaskApp):
 
     @property
     def stopping(self) -> bool:
-        """True from a request to stop until the worker has ended."""
+        """True from the first stop request until the worker has stopped."""
         return self._stopping
 
     @property
     def stats(self) -> WorkerStats:
-        """A snapshot; may be read while the worker serves."""
+        """A snapshot of the worker's counters. It may be read while the worker is serving."""
         link = self._link
         if link is None:
             return WorkerStats()
@@ -175,20 +187,24 @@ class Worker(TaskApp):
     def handler(self, name: str, *, process: bool = False, inline: bool = False) -> Callable[[F], F]:
         """Registers the decorated function as the handler `name`. It takes (context, payload) or (context).
 
-        * An `async def` runs on the event loop, and costs no more than a call if it never suspends. It must not block.
-          An attempt that blocks the loop until its lease is lost fails when it comes to this worker again.
+        * An `async def` runs on the event loop, and costs no more than a function call if it never suspends. It must
+          not block. If an attempt blocks the loop until its lease is lost, the attempt fails when it is leased to this
+          worker again.
         * A plain function runs in a thread.
-        * With `inline=True`, a plain function is called on the event loop. It must return at once, because heartbeats
-          and all other handlers wait for it.
-        * With `process=True`, a plain function at the top level of a module runs in its own process. Stopping the
-          execution kills that process and the commands that it runs. Many such executions hold up the rest of their
-          queue, so give them their own queue and workers.
+        * With `inline=True`, a plain function is called on the event loop. It must return immediately, because
+          heartbeats and all other handlers wait for it.
+        * With `process=True`, a plain function at the top level of a module runs in a child process. Stopping the
+          execution kills that process and its subprocesses. A backlog of such executions delays the rest of their
+          queue, so give them a dedicated queue and workers.
 
-        A handler succeeds by returning. An exception is a failure, which is retried by the job's RetryPolicy.
-        PermanentError is not retried, RetryAfter sets the delay, and Snooze runs the handler again without a failure.
-        An execution may run more than once; see Context. Raises InvalidField.
+        A handler succeeds by returning. An exception is a failure, which is retried according to the job's RetryPolicy.
+        PermanentError is not retried, RetryAfter sets the delay, and Snooze runs the handler again without counting a
+        failure. An execution may run more than once; see Context.
+
+        Raises InvalidField if the name is invalid or taken, or the function cannot run in the chosen mode.
         """
-        # Here too: without the parentheses the function would be taken for the name, and never be registered.
+        # The name is checked early to catch `@app.handler` without parentheses. The function would then be passed as
+        # `name`, and never be registered.
         self._handlers.check_name(name)
 
         def register(function: F) -> F:
@@ -198,9 +214,10 @@ class Worker(TaskApp):
         return register
 
     def fallback(self, function: F) -> F:
-        """Registers the decorated function for every name without a handler; `context.handler` tells the name.
+        """Registers the decorated function for every handler name that has no handler of its own.
 
-        The worker is then leased all executions of its queues. Raises InvalidField, and RuntimeError while it serves.
+        `context.handler` holds the name. A worker with a fallback leases all executions of its queues. Raises
+        InvalidField if there is a fallback already, and RuntimeError while the worker is serving.
         """
         if self._loop is not None:
             raise RuntimeError("register the fallback before the worker serves")
@@ -208,7 +225,7 @@ class Worker(TaskApp):
         return function
 
     def middleware(self, middleware: M) -> M:
-        """Runs the decorated function around each attempt of every task and handler. The first one is outermost.
+        """Runs the decorated function around each attempt of every task and handler.
 
             @app.middleware
             def timed(context):
@@ -218,59 +235,67 @@ class Worker(TaskApp):
                 finally:
                     print(context.handler, time.monotonic() - began)
 
-        Middleware runs in the handler's own thread, process or coroutine, and gets the handler's error at its `yield`.
-        An `async def` surrounds async handlers only. Any callable that returns a context manager will do as well.
-        Raises InvalidField.
+        The middleware that is registered first is the outermost. Middleware runs in the handler's own thread, process
+        or coroutine, and the handler's exception is raised at its `yield`. An `async def` wraps async handlers only.
+        Any callable that takes the context and returns a context manager works too. Raises InvalidField for anything
+        else.
         """
         self._handlers.add_middleware(middleware)
         return middleware
 
     def on_start(self, hook: H) -> H:
-        """Runs the decorated function before the worker takes any work. Its error ends the worker.
+        """Runs the decorated function before the worker takes any work. If the function raises, the worker exits.
 
-        A plain function runs in a thread, and an `async def` on the event loop of the handlers. Raises InvalidField.
+        A plain function runs in a thread, and an `async def` on the handlers' event loop. Raises InvalidField if the
+        function needs arguments or is a generator.
         """
         self._hooks.start.append(checked_hook(hook))
         return hook
 
     def on_stop(self, hook: H) -> H:
-        """Runs the decorated function after the last handler, like `on_start`. The hook added last runs first."""
+        """Runs the decorated function at shutdown, after the last handler has finished.
+
+        Stop hooks run in reverse order of registration. They take the same forms as `on_start` hooks.
+        """
         self._hooks.stop.append(checked_hook(hook))
         return hook
 
     def on_process_start(self, hook: H) -> H:
-        """Runs the decorated function in each new process of handlers, before the handler's module is imported.
+        """Runs the decorated function in each new handler process, before the handler's module is imported.
 
-        Its error fails the attempt. Raises InvalidField.
+        If the function raises, the attempt fails. Raises InvalidField unless it is a plain function without arguments.
         """
         self._handlers.add_process_hook(checked_hook(hook))
         return hook
 
     def run(self) -> None:
-        """Serves until SIGTERM or SIGINT, then lets handlers end; a second signal does not wait for them.
+        """Serves until SIGTERM or SIGINT, then lets running handlers finish. A second signal skips that wait.
 
-        SIGHUP reloads the TLS files, unless the program handles that signal itself.
-        Only the main thread gets signals: in another thread the worker serves until `stop` is called.
-        Standard output is flushed after each line. A program that has not set up logging logs to standard error.
-        Raises RuntimeError without any handler, and what `serve` does.
+        SIGHUP reloads the TLS files, unless the program handles that signal itself. Only the main thread receives
+        signals: in any other thread, the worker serves until `stop` is called.
+
+        Standard output is flushed after each line. If the program has not set up logging, logs go to standard error.
+        Raises RuntimeError if no handler is registered, and any error that `serve` raises.
         """
         if not self._handlers and not imports_parents_main():
-            # Above all where modules of handlers import the script: as __main__ it is another module, with a worker of
-            # its own.
+            # The usual cause is a handler module that imports the script. That import runs the script a second time
+            # under another module name, so the handlers are registered on a second Worker.
             raise RuntimeError(
-                "this worker has no handlers, so it could run nothing. If other modules register them, its Worker"
-                " belongs in a module that both they and the script import"
+                "this worker has no handlers. If other modules register them, move the Worker to a module that both"
+                " those modules and the script import"
             )
 
         async def serve() -> None:
-            # With its own executor the loop would wait for a thread however long a stopped handler left it at work.
+            # With asyncio's default executor, shutdown would wait indefinitely for a thread that a stopped handler has
+            # left running.
             asyncio.get_running_loop().set_default_executor(ThreadsLeftBehind(_THREADS_TIMEOUT_S))
             try:
                 await self.serve(signals=threading.current_thread() is threading.main_thread())
             finally:
                 await leave_tasks_behind(_TASKS_TIMEOUT_S)
 
-        # gRPC would start its threads anew in each fork that a handler makes, and they can crash that fork.
+        # With fork support, gRPC restarts its threads in every child that a handler forks, and they can crash the
+        # child.
         os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
         print_at_once()
         with surviving_sighup(), default_logging():
@@ -279,17 +304,17 @@ class Worker(TaskApp):
     async def serve(self, *, signals: bool = False) -> None:
         """Serves until `stop` is called or, with `signals`, until SIGTERM or SIGINT arrives.
 
-        Cancelling this coroutine ends the worker at once, and its executions run again elsewhere. The call returns at
-        once in a child process that imports the worker's main module, such as a handler's process. That protects
-        scripts without `if __name__ == "__main__"`.
+        Cancelling this coroutine stops the worker immediately, and its executions run again elsewhere. In a child
+        process that is importing the worker's main module, such as a handler process, the call returns immediately.
+        That protects scripts without `if __name__ == "__main__"`.
 
-        Raises RaftschedError if the cluster refuses the worker, for example for a queue's name. Raises HandlersStuck if
-        the worker can run nothing any more and needs a new process.
+        Raises RaftschedError if the cluster rejects the worker, for example because a queue name is invalid. Raises
+        HandlersStuck if stuck handlers occupy every slot, so that the process must be restarted.
         """
         if imports_parents_main():
             return
         if self._loop is not None:
-            raise RuntimeError("this worker serves already")
+            raise RuntimeError("this worker is already serving")
         self._check_for_serving()
         if self._tasks:
             self._handlers.add_process_hook(self._connection_hook())
@@ -306,7 +331,8 @@ class Worker(TaskApp):
         if self.keep_output:
             copy_prints()
             copy_logs()
-        # Handlers run in copies of the context in which the link is made.
+        # Handlers run in copies of the `contextvars` context in which the Link is created, so they inherit this
+        # setting.
         with keeping_output(self.keep_output):
             link = self._link = Link(
                 self.addresses,
@@ -337,7 +363,7 @@ class Worker(TaskApp):
             taken_signals.close()
 
     def stop(self) -> None:
-        """Asks the worker to finish its running handlers and end. A second call does not wait for them.
+        """Asks the worker to finish its running handlers and exit. A second call skips the wait for them.
 
         Any thread or signal handler may call this.
         """
@@ -353,12 +379,12 @@ class Worker(TaskApp):
         self._add_queue(queue)
 
     def _add_queue(self, queue: str) -> None:
-        """Serves a queue that a task names, unless the application has chosen its queues."""
+        """Adds a task's queue to the served queues, unless the application has set `queues` explicitly."""
         if self.queues is self._unchosen_queues and queue not in self.queues:
             self.queues = self._unchosen_queues = (*self.queues, queue)
 
     async def _register(self, link: Link) -> None:
-        """Registers the tasks' schedules while the worker serves. A schedule that is invalid ends the worker."""
+        """Registers the tasks' schedules in the background. An invalid schedule stops the worker."""
         if self._tasks or self.application:
             try:
                 await register_for_worker(self.aregister_schedules, is_needed=self._has_schedules)
@@ -368,18 +394,20 @@ class Worker(TaskApp):
 
     @property
     def _has_schedules(self) -> bool:
-        """Whether there are schedules to register, or perhaps to remove."""
+        """Whether a task has a schedule, or the worker has an application name and so may have schedules to prune."""
         return bool(self.application) or any(task.schedule for task in self._tasks.values())
 
     def _check_for_serving(self) -> None:
-        """Raises InvalidField."""
+        """Raises InvalidField for an invalid setting or task, or for middleware that handler processes
+        cannot import.
+        """
         self._check_settings()
         self._handlers.check_for_processes()
         for task in self._tasks.values():
             task.check()
 
     def _check_settings(self) -> None:
-        """Raises InvalidField."""
+        """Normalizes `queues` and `grace`, and raises InvalidField for an invalid setting."""
         self.queues = _checked_queues(self.queues)
         self.grace = _checked_grace(self.grace)
         require(self.namespace, str, "namespace")
@@ -406,7 +434,7 @@ class Worker(TaskApp):
         named = [f"{context.handler}, execution {context.execution_id}" for context in running[:_MOST_NAMED]]
         if len(running) > _MOST_NAMED:
             named.append(f"{len(running) - _MOST_NAMED} more")
-        # A warning, so that it shows at any usual level: people who see nothing press Ctrl-C again.
+        # This is a warning so that it shows at any usual log level. Users who see nothing press Ctrl-C again.
         logger.warning(
             "stopping: %s (%s), for %g s at most%s",
             "1 handler still runs" if len(running) == 1 else f"{len(running)} handlers still run",
@@ -416,6 +444,7 @@ class Worker(TaskApp):
         )
 
     async def _grace(self) -> None:
+        """Returns when the grace period is over, or at the second stop request."""
         try:
             async with asyncio.timeout(self.grace.total_seconds()):
                 await self._hurry.wait()
@@ -424,25 +453,28 @@ class Worker(TaskApp):
 
 
 def _reload(credentials: grpc.ChannelCredentials) -> None:
-    """Open streams go on, since a certificate counts only when a connection begins."""
+    """Reloads the TLS files. Open streams continue, because certificates are checked only during the handshake."""
     logger.info("SIGHUP: reading the TLS files again, if there are any")
     if isinstance(credentials, TlsFiles):
         credentials.reload()
 
 
 def _checked_queues(queues: Sequence[str]) -> tuple[str, ...]:
-    """Raises InvalidField for a single name: each of its letters would be a queue, and nothing ever came."""
+    """Returns the queues as a tuple. Raises InvalidField for a bare string, which would become one queue per letter."""
     if isinstance(queues, str):
         raise InvalidField(f"must be a sequence of names, such as [{queues!r}]", field="queues")
     return tuple(queues)
 
 
 def _checked_grace(grace: timedelta | float) -> timedelta:
-    """Raises InvalidField now for a value that would otherwise fail only when the worker stops."""
+    """Returns `grace` as a timedelta.
+
+    Raises InvalidField now for a value that would otherwise fail only at shutdown.
+    """
     return grace if isinstance(grace, timedelta) else as_span(grace, "grace")
 
 
 def _check_count(count: int, field: str) -> None:
-    """Raises InvalidField, also for 2.0: half of the processors, say."""
+    """Raises InvalidField unless `count` is a positive int. A float, such as `os.cpu_count() / 2`, is rejected."""
     if not isinstance(count, int) or count < 1:
-        raise InvalidField(f"{count!r} is not a whole number from 1 on", field=field)
+        raise InvalidField(f"{count!r} is not a positive integer", field=field)

@@ -1,4 +1,4 @@
-"""Tells the log and Sentry of the attempts that fail."""
+"""Reports failed attempts to the worker's log and to Sentry. The runner pool calls it after each failure or timeout."""
 
 import traceback
 from collections.abc import Iterable
@@ -18,20 +18,24 @@ def timeout_report(timeout_ms: int) -> Report:
 
 
 class Failures:
-    """Lives on the event loop."""
+    """Logs failed attempts, and passes dead letters to Sentry. Only the event loop uses it."""
 
     def __init__(self) -> None:
         self._log = FailureLog()
 
     def add(self, block: HeldBlock, context: Context, error: BaseException, report: Report) -> None:
-        """Takes a handler that did not return. A snooze or a cancelled execution uses no attempt."""
+        """Reports a handler that raised. A snooze or a cancelled execution uses no attempt, so it is never the last."""
         counts = not report.snooze and context.stop_reason is not StopReason.CANCELLED
         is_last = counts and (report.permanent or _has_no_attempt_left(context))
         _tell_sentry(block, context, error, is_last=is_last)
         self._log.add(context, error, report, is_last=is_last)
 
     def add_timeout(self, block: HeldBlock, context: Context, places: Iterable[tuple[FrameType, int]]) -> None:
-        """Takes a handler that has run out of time at these places, or before it began."""
+        """Reports an attempt that exceeded its run timeout.
+
+        `stack_frames` holds the handler's frames and line numbers at that moment. It is empty if the handler never
+        started, or ran in a process.
+        """
         timeout_ms = block.kind(context.location[1]).run_timeout_ms
         report, frames, is_last = timeout_report(timeout_ms), users_frames(places), _has_no_attempt_left(context)
         stack = traceback.format_list([(frame.file, frame.line, frame.function, None) for frame in frames])
@@ -46,7 +50,11 @@ class Failures:
 
 
 def _tell_sentry(block: HeldBlock, context: Context, error: BaseException, *, is_last: bool) -> None:
-    """A lease tells the number of attempts. Only the cluster knows `max_elapsed` and `non_retryable_errors`."""
+    """Sends the error to Sentry if the failure makes the execution a dead letter.
+
+    The worker knows from the lease when the attempts are used up (`is_last`). Only the cluster knows `max_elapsed` and
+    `non_retryable_errors`, so any other failure is sent only if the cluster confirms it as a dead letter.
+    """
     if not sentry.is_active():
         return
     if is_last:

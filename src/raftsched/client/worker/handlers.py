@@ -1,4 +1,4 @@
-"""The functions a worker can run, by name, and how each is called."""
+"""The handler registry: maps handler names to functions, with the mode in which each function runs."""
 
 import inspect
 import pickle
@@ -18,7 +18,7 @@ from raftsched.client.worker.signatures import with_two_arguments
 
 # The names that the cluster accepts for a job's handler; see job.proto.
 _NAME = re.compile(r"[A-Za-z0-9_.:/-]{1,200}")
-# An execution whose handler this worker lacks is offered to workers again after so long.
+# An execution whose handler this worker lacks is snoozed for this long, so that another worker can lease it.
 _MISSING_SNOOZE_MS = 1_000
 
 
@@ -35,24 +35,32 @@ class Mode(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Handler:
-    """A function (context, payload) and how to call it."""
+    """A function of (context, payload), and the mode in which it runs."""
 
     name: str
     function: Callable[..., Any]
     mode: Mode
-    # A new process runs these before it imports the function.
+    # A new handler process runs these hooks before it imports the function.
     process_hooks: tuple[Hook, ...] = ()
 
 
 class HandlerRegistry:
-    """Handlers by name. A missing handler snoozes its executions, which a cluster at level 1 leases to any worker."""
+    """A worker's handlers by name, with its fallback, middleware and process hooks.
+
+    The application adds to the registry, usually at import time, and the event loop reads it for each lease. Handlers
+    are never removed, so `Link` detects a new handler by the length alone.
+
+    A cluster at level 1 (the replicated behaviour of release 0.1.0) ignores which handlers a worker has. The worker
+    snoozes any execution whose handler it lacks.
+    """
 
     def __init__(self) -> None:
         self._handlers: dict[str, Handler] = {}
         self._fallback: Handler | None = None
         self._middleware: list[Middleware] = []
         self._process_hooks: tuple[Hook, ...] = ()
-        # The handlers inside their middleware, by name.
+        # A cache of the handlers wrapped in their middleware, by name. Invariant: each entry reflects the current
+        # middleware and process hooks, because adding either clears the cache.
         self._ready: dict[str, Handler] = {}
 
     def __len__(self) -> int:
@@ -64,42 +72,42 @@ class HandlerRegistry:
 
     @property
     def wanted(self) -> tuple[str, ...]:
-        """The names for Hello, where none stands for any handler."""
+        """The handler names to send in Hello. An empty tuple means any handler, and is sent if there is a fallback."""
         return () if self._fallback else self.names
 
     @property
     def all_in_processes(self) -> bool:
-        """Whether there are handlers, and each runs in a process."""
+        """Whether there is at least one handler and no fallback, and every handler runs in a process."""
         return bool(self.wanted) and all(handler.mode is Mode.PROCESS for handler in self._handlers.values())
 
     def check_name(self, name: str) -> None:
-        """Raises InvalidField for a name that is taken or none."""
+        """Raises InvalidField if the name is invalid or already registered."""
         if not isinstance(name, str) or not _NAME.fullmatch(name):
             advice = "use 1–200 characters of A–Z, a–z, 0–9, _ . : / and -"
-            raise InvalidField(f"{reprlib.repr(name)} is no name of a handler; {advice}", field="name")
+            raise InvalidField(f"{reprlib.repr(name)} is not a valid handler name; {advice}", field="name")
         if name in self._handlers:
             raise InvalidField(f"there is a handler {name!r} already", field="name")
 
     def add(self, name: str, function: Callable[..., Any], *, process: bool, inline: bool) -> None:
-        """Raises InvalidField for a name that is taken or none, or a function that cannot run that way."""
+        """Registers a handler. Raises InvalidField for a bad name, or a function that cannot run in the chosen mode."""
         self.check_name(name)
         mode = _mode(function, process=process, inline=inline)
         self._handlers[name] = Handler(name, with_two_arguments(function, is_async=mode is Mode.ASYNC), mode)
 
     def add_task(self, body: Body, *, process: bool, inline: bool) -> None:
-        """Raises InvalidField, like `add`."""
+        """Registers a task's body as a handler. Raises InvalidField, like `add`."""
         self.check_name(body.name)
         mode = _mode(body.function, process=process, inline=inline)
         self._handlers[body.name] = Handler(body.name, body.arun if mode is Mode.ASYNC else body.run, mode)
 
     def add_middleware(self, middleware: Middleware) -> None:
-        """Raises InvalidField."""
+        """Adds middleware inside the existing middleware. Raises InvalidField if it has the wrong form."""
         check_middleware(middleware)
         self._middleware.append(middleware)
         self._ready.clear()
 
     def add_process_hook(self, hook: Hook) -> None:
-        """Raises InvalidField."""
+        """Adds a hook that each new handler process runs. Raises InvalidField for an async function."""
         if inspect.iscoroutinefunction(hook):
             raise InvalidField("a hook of a handler's process is a plain function, not async", field="hook")
         self._process_hooks += (hook,)
@@ -124,7 +132,10 @@ class HandlerRegistry:
         self._fallback = Handler("*", with_two_arguments(function, is_async=mode is Mode.ASYNC), mode)
 
     def all_for(self, names: Iterable[str]) -> list[Handler]:
-        """The handlers of these names, in order."""
+        """Returns the handler for each name, wrapped in the middleware.
+
+        An unknown name gets the fallback, or a snooze.
+        """
         return [self._ready.get(name) or self._make_ready(name) for name in names]
 
     def _make_ready(self, name: str) -> Handler:
@@ -137,6 +148,7 @@ class HandlerRegistry:
         return self._ready[bare.name]
 
     def _missing(self, name: str) -> Handler:
+        """Returns a stand-in handler that snoozes the execution."""
         known = ", ".join(self.names) or "none"
 
         def snooze(_context: object, _payload: bytes) -> None:
@@ -150,13 +162,13 @@ def _mode(function: Callable[..., Any], *, process: bool, inline: bool) -> Mode:
     if process and inline:
         raise InvalidField("a handler is either inline or runs in a process", field="process")
     if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
-        raise InvalidField("a handler must not be a generator: nobody would run it", field="function")
+        raise InvalidField("a handler must not be a generator: its body would never run", field="function")
     if inspect.iscoroutinefunction(function) or inspect.iscoroutinefunction(getattr(function, "__call__", None)):  # noqa: B004
         if process:
             raise InvalidField("a handler that runs in a process is a plain function, not async", field="process")
         return Mode.ASYNC
     if process:
-        # <locals> and <lambda>: another process could not import it.
+        # A qualified name with <locals> or <lambda> cannot be imported by another process.
         if "<" in getattr(function, "__qualname__", "<"):
             raise InvalidField(
                 "a handler that runs in a process must be a function at the top level of its module", field="process"

@@ -1,4 +1,4 @@
-"""The application's functions that run when a worker starts and stops."""
+"""Lifecycle hooks: the application's functions that run when a worker starts and stops."""
 
 import asyncio
 import contextlib
@@ -15,7 +15,7 @@ Hook = Callable[[], object]
 
 
 class Hooks:
-    """A plain hook runs in a thread, and an `async def` on the worker's event loop."""
+    """A worker's start and stop hooks. A plain function runs in a thread, and an `async def` on the event loop."""
 
     def __init__(self) -> None:
         self.start: list[Hook] = []
@@ -23,7 +23,10 @@ class Hooks:
 
     @contextlib.asynccontextmanager
     async def running(self) -> AsyncIterator[None]:
-        """Raises the error of a start hook. Once all have returned, every stop hook runs, the last one first."""
+        """Runs the start hooks on entry, and the stop hooks in reverse order on exit.
+
+        An error in a start hook propagates, and no stop hook runs. An error in a stop hook is only logged.
+        """
         for hook in self.start:
             await _call(hook)
         try:
@@ -37,9 +40,9 @@ class Hooks:
 
 
 def checked_hook(hook: Hook) -> Hook:
-    """Raises InvalidField."""
+    """Returns the hook. Raises InvalidField if it is a generator or cannot be called without arguments."""
     if inspect.isgeneratorfunction(hook) or inspect.isasyncgenfunction(hook):
-        raise InvalidField("a hook must not be a generator: nobody would run it", field="hook")
+        raise InvalidField("a hook must not be a generator: its body would never run", field="hook")
     try:
         inspect.signature(hook, follow_wrapped=False).bind()
     except TypeError:

@@ -1,4 +1,9 @@
-"""A worker's leases: blocks of executions leased in one step, each under one fencing token."""
+"""Tracks the leases that a worker holds.
+
+The cluster leases executions in blocks: one `LeaseBatch` message under one fencing token. `Session` wraps each message
+in a `LeasedBlock`, and keeps it in a `LeaseTable` until all its executions are resolved. Heartbeats list the tokens in
+that table, and the cluster takes back any lease that they omit.
+"""
 
 import logging
 from collections.abc import Callable, Sequence
@@ -14,7 +19,7 @@ logger = logging.getLogger(__name__)
 
 
 class ResultSink(Protocol):
-    """Takes the results of a block's executions. The session's outbox does that."""
+    """Receives the results of a block's executions. `AckBuffer` implements it, and documents the methods."""
 
     def succeeded(
         self, block: "HeldBlock", execution_id: int, started_ms: int, ended_ms: int, result: bytes = b""
@@ -31,7 +36,17 @@ class ResultSink(Protocol):
 
 
 class HeldBlock(Block):
-    """A block this worker holds: its executions begin in order, and end in any."""
+    """A block of executions that this worker has leased. They start in order, and finish in any order.
+
+    Executions are addressed by their index in the block. Only the event loop changes a block: `RunnerPool` advances
+    `next`, the pool and `Session` add to `dropped`, `AckBuffer` fills and clears the `done_` columns, and `LeaseTable`
+    lowers `unresolved`.
+
+    Invariant: an execution starts at most once, and never after it was dropped.
+
+    Invariant: `done_ids`, `done_started_ms` and `done_ended_ms` have the same length. `done_results` has that length
+    too, or is empty.
+    """
 
     def __init__(
         self,
@@ -48,45 +63,51 @@ class HeldBlock(Block):
         self.handlers = handlers
         self.outbox = outbox
         self.calls = calls
-        # By the monotonic clock.
+        # When the block arrived, by the monotonic clock. The worker counts run timeouts from this time.
         self.received_s = received_s
-        # The first execution that has not begun.
+        # The index of the next execution for a runner to take. Each lower index has started, was dropped, or is waiting
+        # in the pool for a free process.
         self.next = 0
-        # Indexes of executions that will not begin.
+        # Indexes of the executions that will never start here: released, cancelled or duplicate ones.
         self.dropped: set[int] = set()
-        # Executions whose result the cluster has not confirmed, and that were not given back or lost.
+        # The number of executions that the worker is still responsible for. An execution is resolved when the cluster
+        # confirms its result, or when it is dropped or its lease is lost.
         self.unsettled = self.count
-        # Completed since the last Ack.
+        # The successes that are not in an Ack message yet, as parallel columns.
         self.done_ids: list[int] = []
         self.done_started_ms: list[int] = []
         self.done_ended_ms: list[int] = []
-        # Empty while no handler has returned anything.
+        # Stays empty until one of these successes has a result.
         self.done_results: list[bytes] = []
 
     def unbegun(self) -> list[int]:
-        """Indexes of the executions that wait for a handler slot."""
+        """Returns the indexes of the executions that no runner has taken and that were not dropped."""
         return [index for index in range(self.next, self.count) if index not in self.dropped]
 
     def send_note(self, index: int, note: worker_pb2.Note | None, *, precedes_failure: bool = False) -> None:
-        """Sends the note, if there is one, in the name of the execution at that index."""
+        """Sends a note (output or progress) for the execution at `index`. Does nothing if `note` is None."""
         if note is not None:
             note.token, note.execution_id = self.token, self.ids[index]
             self.outbox.noted(note, precedes_failure=precedes_failure)
 
 
 class LeaseBook:
-    """The blocks of one session that are not settled yet."""
+    """The blocks of one session that still have unresolved executions. Only the event loop uses it.
+
+    Invariant: a token is a key only while its list is not empty. Heartbeats therefore list a token for exactly as long
+    as the worker is responsible for an execution under it.
+    """
 
     def __init__(self) -> None:
-        # A lease may come in several messages.
+        # Blocks by fencing token. A token has several blocks if its lease arrived in several messages.
         self._blocks: dict[int, list[HeldBlock]] = {}
 
     def tokens(self) -> list[int]:
-        """The tokens that a heartbeat lists as held."""
+        """Returns the fencing tokens to list in a heartbeat."""
         return list(self._blocks)
 
     def ids_under(self, token: int) -> set[int]:
-        """Executions that are held under that token already."""
+        """Returns the ids of the executions that have already arrived under this token."""
         return {execution_id for block in self._blocks.get(token, ()) for execution_id in block.ids}
 
     def add(self, block: HeldBlock) -> None:
@@ -96,14 +117,14 @@ class LeaseBook:
         self._blocks.setdefault(block.token, []).append(block)
 
     def find(self, token: int, execution_id: int) -> tuple[HeldBlock, int] | None:
-        """The block that holds the execution under that token, and its index there."""
+        """Returns the block that contains the execution under this token and the execution's index, or None."""
         for block in self._blocks.get(token, ()):
             if execution_id in block.ids:
                 return block, block.ids.index(execution_id)
         return None
 
     def settle(self, block: HeldBlock, count: int) -> None:
-        """`count` executions of the block need no answer any more. A block without any is not held any more."""
+        """Counts `count` executions of the block as resolved, and removes the block when none is left."""
         block.unsettled -= count
         if block.unsettled <= 0:
             blocks = self._blocks.get(block.token, [])
@@ -113,14 +134,14 @@ class LeaseBook:
                 self._blocks.pop(block.token, None)
 
 
-# (block, indexes in it) of executions that are given back.
+# Executions that the worker gives up, as pairs of a block and indexes into it.
 Released = list[tuple[HeldBlock, list[int]]]
-# A node ends the stream of who names more than 10,000 in a message.
+# Executions per Release message. A node closes the stream if one message names more than 10,000.
 _RELEASED_AT_ONCE = 5_000
 
 
 def release_messages(released: Released) -> list[worker_pb2.WorkerMessage]:
-    """Give executions back unrun."""
+    """Builds the Release messages that return these executions to the cluster without running them."""
     messages: list[worker_pb2.WorkerMessage] = []
     room = 0
     for block, indexes in released:

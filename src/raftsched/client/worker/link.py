@@ -1,4 +1,8 @@
-"""A worker's side of the cluster: its streams to all nodes, its session over them, and the work it asks for."""
+"""Coordinates a serving worker: its streams to all nodes, its session, its heartbeats and its credit.
+
+`Worker.serve` creates one `Link`. The link receives the events of every `NodeStream` and of the `RunnerPool`, and
+passes them to the current `Session`. The protocol is described in docs/worker-protocol.md.
+"""
 
 import asyncio
 import contextlib
@@ -25,27 +29,37 @@ from raftsched.v1 import worker_pb2
 
 logger = logging.getLogger(__name__)
 
-# Results that may wait for confirmation before no more work is asked for: without a quorum, they only pile up.
+# The worker stops granting credit while more results than this are unconfirmed. Without a quorum they would only pile
+# up.
 _MOST_UNCONFIRMED = 65_536
-# A stream's credit is raised by at least a fourth of its share, or by whatever is free after so long.
+# An ordinary worker grants credit immediately once a stream can get a quarter of its part of the target. It grants any
+# smaller remainder after `_CREDIT_WAIT_S`.
 _CREDIT_STEPS = 4
 _CREDIT_WAIT_S = 0.02
-# Work that has waited here for a handler slot or a process for so long is given back for others: handlers have become
-# slower since it was asked for, or more of it than expected needs a process, and its run timeout counts.
+# Executions that have waited this long for a slot or a process are released to other workers, because their run timeout
+# is already counting. This happens when handlers slow down, or more of them than expected need a process.
 _LONGEST_WAIT_S = 2.0
-# Heartbeats in a row without any answer before all streams are opened anew. A count, unlike a time, does not blame
-# the nodes for a pause of this process.
+# After this many consecutive heartbeats without a response, all streams may be reopened. The limit is a count and not a
+# time, so that a pause of this process is not mistaken for unresponsive nodes.
 _MOST_UNANSWERED = 4
 _SHORTEST_SLEEP_S = 0.005
 _CLEANUP_TIMEOUT_S = 2.0
 _CONFIRM_TIMEOUT_S = 10.0
 _GOODBYE_TIMEOUT_S = 2.0
-# A cluster of which no node has been connected for so long, and whose session is over, may have been replaced.
+# After this long without a connection to its cluster, a worker whose session has lapsed may join another cluster.
 _CLUSTER_GONE_AFTER_S = 10.0
 
 
 class Link:
-    """Call `start` on the event loop, then `drain`. `failed` is set if the link cannot go on."""
+    """The worker's connection to the cluster. Create it on the event loop, then call `start`, `drain` and `close`.
+
+    Only the event loop changes a link. The `LoopWatch` thread reads `session`.
+
+    Invariant: there is at most one session at a time. A message from a stream that joined another session is ignored.
+
+    Invariant: no credit is granted without a session, while the session has lapsed, or during a drain. A grant never
+    raises the unfinished executions plus the outstanding credit above the target (see credit.py).
+    """
 
     def __init__(
         self,
@@ -60,38 +74,49 @@ class Link:
         credentials: grpc.ChannelCredentials | None,
         token: str | None = None,
     ) -> None:
+        # None before the first Welcome, and from the loss of a session until the next Welcome.
         self.session: Session | None = None
-        # The cluster of the first node that welcomed this worker.
+        # The id of the cluster that this worker has joined; empty before the first Welcome.
         self._cluster_id = ""
-        # When a stream to that cluster last ended.
+        # When a connected stream last ended. Like all `_s` times here, it is read from the monotonic clock.
         self._connected_s = 0.0
+        # A stream holds this lock for a handshake that opens a session, so that two streams never open two sessions.
         self.opening = asyncio.Lock()
+        # Totals over all sessions of this link.
         self.counts = OutboxCounts()
+        # Resolves to the first fatal error. `Worker.serve` then raises that error.
         self.failed: asyncio.Future[BaseException] = asyncio.get_running_loop().create_future()
         self.pool = RunnerPool(concurrency=concurrency, processes=processes, watcher=self)
         self._name = name
         self._queues = tuple(queues)
         self._handlers = handlers
-        # The number of handlers at the last look, and when it last changed.
+        # The number of registered handlers at the last check, and when that number last changed.
         self._handler_count = len(handlers)
         self._handlers_changed_s = 0.0
+        # The effective concurrency. If every handler needs a process, the process limit bounds it too.
         self._slots = min(concurrency, processes) if handlers.all_in_processes else concurrency
         self._policy = CreditPolicy(concurrency=self._slots, limit=prefetch_limit)
         self._stalls = StallWatch(
             self.pool, slots=self._slots, withdraw_credit=self._withdraw_credit, give_back=self._give_back_unbegun
         )
         self._calls = HandlerCalls(addresses, credentials, token)
+        # One stream per address, for the life of the link. Each stream reconnects by itself.
         self._streams = [NodeStream(address, self, credentials, token) for address in addresses]
+        # Round-robin cursors over the streams: one for results and releases, and one for heartbeats.
         self._turn = 0
         self._heartbeat_turn = 0
+        # Periodic heartbeats sent since the last message from any node. A Confirm with `retry` does not reset it.
         self._unanswered = 0
+        # Set by `drain` and `close`, and never cleared. Leases that arrive afterwards are released immediately.
         self._draining = False
-        # Goodbye has been said.
+        # Set when Goodbye is sent. Later messages from the nodes are ignored.
         self._left = False
         self._stream_tasks: dict[NodeStream, asyncio.Task[None]] = {}
         self._keeper: asyncio.Task[None] | None = None
         self._loop_watch: LoopWatch | None = None
+        # Invariant: this event is set exactly while `session` is not None.
         self._opened = asyncio.Event()
+        # The timer that grants the remainder of the free credit; None if none is pending.
         self._credit_timer: asyncio.TimerHandle | None = None
 
     def start(self) -> None:
@@ -105,18 +130,21 @@ class Link:
         return task
 
     def _task_ended(self, task: asyncio.Task[None]) -> None:
-        """No task may end by itself: without it the worker would be only half alive."""
+        """Fails the link if a background task raised.
+
+        These tasks run until cancelled, and the worker needs all of them.
+        """
         error = None if task.cancelled() else task.exception()
         if error is not None and not self.failed.done():
             self.failed.set_result(error)
 
     async def drain(self, grace: Coroutine[Any, Any, None]) -> None:
-        """Takes no more work, lets handlers run until `grace` returns, reports all results and says goodbye."""
+        """Stops taking work, lets handlers run until `grace` returns, reports all results and ends the session."""
         self._draining = True
         self._withdraw_credit()
         self._give_back_unbegun()
         if self.session is not None and self.pool.running:
-            # Operators see at once that this worker drains.
+            # An early heartbeat shows operators immediately that this worker is draining.
             self._send_heartbeat(self.session)
         idle = asyncio.create_task(self.pool.wait_idle())
         enough = asyncio.create_task(grace)
@@ -127,8 +155,9 @@ class Link:
             enough.cancel()
         left = self.pool.stop_all(StopReason.SHUTDOWN)
         if left:
-            logger.warning("%d handlers did not end in time: they run again elsewhere", len(left))
-            # Goodbye lets the next runs begin: not beside handlers that still clean up.
+            logger.warning("%d handlers did not finish within the grace period: they run again elsewhere", len(left))
+            # Goodbye lets other workers lease these executions. Wait first, so that the next runs do not overlap with
+            # handlers that are still cleaning up.
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(_CLEANUP_TIMEOUT_S):
                     await self.pool.wait_idle()
@@ -136,7 +165,7 @@ class Link:
             await self._say_goodbye(self.session)
 
     async def close(self) -> None:
-        """Ends everything at once."""
+        """Closes all streams and cancels all handlers immediately. Unconfirmed results are discarded."""
         self._draining = True
         if self._credit_timer is not None:
             self._credit_timer.cancel()
@@ -154,7 +183,7 @@ class Link:
         if self.session is not None:
             self.session.outbox.close()
 
-    # Calls from the streams.
+    # The StreamOwner interface, called by the streams.
 
     def hello(self) -> worker_pb2.Hello:
         return worker_pb2.Hello(
@@ -180,14 +209,16 @@ class Link:
             )
             self._opened.set()
         elif welcome.session != self.session.id:
-            raise SessionOver("the node welcomed another one")
+            raise SessionOver("the node's Welcome names a different session")
         stream.session = self.session
         self._unanswered = 0
-        # Later streams name this cluster. Otherwise a node of another cluster would end the session for all.
+        # Later Hellos name this cluster. Otherwise a node of another cluster would report the session as lost, which
+        # would end it on all streams.
         self._cluster_id = welcome.cluster_id
         fields = {"session": welcome.session, "node": welcome.node, "node_address": stream.address}
         logger.info("connected to node %d, session %d", welcome.node, welcome.session, extra=fields)
         if hello_s < self._handlers_changed_s:
+            # This stream's Hello listed an outdated set of handlers, so the stream must reconnect.
             stream.leave()
             return
         self.session.route_gained()
@@ -199,7 +230,7 @@ class Link:
         kind = message.WhichOneof("message")
         session = self.session
         if session is None or stream.session is not session or self._left:
-            # The message is for a session that this worker has given up.
+            # The message belongs to a session that this worker has lost or ended.
             return
         if kind == "session_lost":
             self._lose_session(session)
@@ -224,12 +255,16 @@ class Link:
         elif kind == "cancel_execution":
             session.cancel(stream, message.cancel_execution)
         elif kind == "drain":
-            logger.info("node %d is going away", stream.node, extra={"node": stream.node})
+            logger.info("node %d is shutting down", stream.node, extra={"node": stream.node})
             stream.leave()
             self._ask_for_work()
 
     def _heard(self, stream: NodeStream, session: Session) -> None:
-        """A heartbeat is answered. After a time without any, that says nothing against the other streams."""
+        """Records that a heartbeat was acknowledged on this stream.
+
+        If no heartbeat was acknowledged for two intervals before, the whole cluster was probably unavailable. The other
+        streams' missed heartbeats are then forgiven.
+        """
         stream.heard()
         if time.monotonic() - session.renewed_s > 2 * session.heartbeat_interval_s:
             for other in self._streams:
@@ -247,18 +282,22 @@ class Link:
             self.failed.set_result(error)
 
     def found_other_cluster(self, stream: NodeStream) -> None:
-        """Handles a node of another cluster: a wrong address, or a cluster that was restored from a backup."""
+        """Handles a node of another cluster, which means a wrong address or a cluster restored from a backup.
+
+        The worker switches to that cluster only if it has no live session and no usable stream, and has been
+        disconnected from its own cluster for `_CLUSTER_GONE_AFTER_S`.
+        """
         session = self.session
         is_held = session is not None and not session.lapsed
         is_gone = time.monotonic() - self._connected_s > _CLUSTER_GONE_AFTER_S
         if is_held or not is_gone or any(other.usable for other in self._streams):
             return
-        logger.warning("no node of cluster %s is left: going over to that of %s", self._cluster_id, stream.address)
+        logger.warning("cluster %s is unreachable: switching to the cluster of %s", self._cluster_id, stream.address)
         self._cluster_id = ""
         if session is not None:
             self._lose_session(session)
 
-    # Calls from the runners.
+    # The PoolListener interface, called by the runner pool.
 
     @property
     def started_after_s(self) -> float:
@@ -276,13 +315,16 @@ class Link:
         if not self.failed.done():
             self.failed.set_result(
                 HandlersStuck(
-                    f"every handler slot is held by a handler that was stopped and does not end ({handlers}): give what"
-                    " it waits for a timeout, or have it run in a process, which can be killed"
+                    f"every handler slot is occupied by a stuck handler that ignores being stopped ({handlers}): add"
+                    " timeouts to its blocking calls, or run it in a process, which can be killed"
                 )
             )
 
     def _choose_route(self, avoid: Route | None) -> NodeStream | None:
-        """The usable stream with the least to write, by turns; another than `avoid` if there is one."""
+        """Returns the usable stream with the shortest send queue, or None if no stream is usable.
+
+        Ties are broken round-robin. `avoid` is returned only if it is the only usable stream.
+        """
         streams = [stream for stream in self._streams if stream.usable]
         others = [stream for stream in streams if stream is not avoid]
         candidates = others or streams
@@ -297,7 +339,7 @@ class Link:
         self._opened.clear()
         logger.error("session %d is lost: stopping its handlers", session.id, extra={"session": session.id})
         session.end()
-        # All streams belong to that session; the first to connect again opens a new one.
+        # All streams belong to the lost session. The first one to reconnect opens a new session.
         for stream in self._streams:
             stream.abort()
 
@@ -306,7 +348,11 @@ class Link:
             session.lapse()
 
     def _ask_for_work(self) -> None:
-        """Grants credit for the worker's free room: much of it at once, the rest a little later."""
+        """Grants credit for the worker's free capacity.
+
+        A high-throughput worker sends only bulk grants. Any other worker sends large grants immediately, and the
+        remainder after a short delay.
+        """
         self._stalls.update()
         streams = sum(stream.usable for stream in self._streams)
         if streams and (least := lump(self._target(), slots=self._slots, streams=streams)):
@@ -324,7 +370,7 @@ class Link:
         return sum(stream.credit.outstanding for stream in self._streams if stream.usable)
 
     def _withdraw_credit(self) -> None:
-        """Takes all unused credit back from the nodes."""
+        """Withdraws all unused credit from the nodes."""
         for stream in self._streams:
             if stream.usable and stream.credit.outstanding:
                 stream.credit.granted = stream.credit.received
@@ -336,22 +382,26 @@ class Link:
             self.session.give_back_unbegun()
 
     def _name_new_handlers(self) -> None:
-        """Connects anew when handlers were registered meanwhile: nodes learn of them through Hello."""
+        """Reconnects all streams if handlers were registered since the last check.
+
+        Nodes learn of handlers from Hello.
+        """
         if self._handler_count != len(self._handlers):
             self._handler_count, self._handlers_changed_s = len(self._handlers), time.monotonic()
-            # A lease for a stream that is ending would reach nobody.
+            # Withdraw first, because a lease that is sent on a closing stream would never arrive.
             self._withdraw_credit()
             for stream in self._streams:
                 stream.leave()
 
     def _free_credit(self) -> int:
+        """Returns how much more credit the worker may grant now. Zero or less means none."""
         session = self.session
         if session is None or session.lapsed or self._draining:
             return 0
         if session.outbox.is_backed_up or session.outbox.unconfirmed > _MOST_UNCONFIRMED:
             return 0
         free = self._target() - self.pool.unfinished - self._outstanding()
-        # Each grant becomes a lease and a log entry, so a worker with work in stock saves its credit up.
+        # Each grant becomes a lease and a Raft entry, so a worker with a backlog accumulates its credit.
         return 0 if self.pool.has_stock(free) else free
 
     def _grant_rest(self) -> None:
@@ -371,7 +421,7 @@ class Link:
                 stream.send(message)
 
     async def _keep(self) -> None:
-        """Renews the session and watches over unconfirmed messages."""
+        """Runs the periodic duties: heartbeats, resending results, dropping dead streams and adjusting the credit."""
         while True:
             await self._opened.wait()
             session = self.session
@@ -389,21 +439,25 @@ class Link:
             self._give_back_what_waits(session)
             self._name_new_handlers()
             if self._outstanding() > 2 * self._target():
-                # The credit of a burst that is over.
+                # The credit was granted during a burst that is now over.
                 self._withdraw_credit()
             self._ask_for_work()
-            # Without any stream the heartbeat stays due.
+            # Without a usable stream the heartbeat stays overdue. The lower bound prevents a busy loop then.
             wait_s = max(session.heartbeat_due_s() - now_s, session.patience_s / 4)
             if not session.lapsed:
                 wait_s = min(wait_s, session.stop_at_s - now_s)
             await asyncio.sleep(max(min(wait_s, session.patience_s), _SHORTEST_SLEEP_S))
 
     def _send_heartbeat(self, session: Session) -> None:
-        """Uses each stream in turn, live ones first, so that each proves now and then that it is alive."""
+        """Sends a heartbeat on the next stream, round-robin, preferring streams that have no heartbeat outstanding.
+
+        Rotating the streams tests each of them regularly. If the session is at risk and no node responds, this aborts
+        the streams instead, so that they reconnect.
+        """
         streams = [stream for stream in self._streams if stream.usable]
         if self._unanswered >= _MOST_UNANSWERED and time.monotonic() >= session.in_danger_at_s:
-            # Pings do not show this: a load balancer answers them for a node that hangs.
-            logger.warning("no node answers heartbeats: connecting anew")
+            # HTTP/2 pings do not detect this case, because a load balancer responds to them on behalf of a hung node.
+            logger.warning("no node responds to heartbeats: reconnecting")
             self._unanswered = 0
             for stream in streams:
                 stream.abort()
@@ -413,7 +467,8 @@ class Link:
             self._heartbeat_turn += 1
             self._beat(session, answering[self._heartbeat_turn % len(answering)])
         elif time.monotonic() >= session.in_danger_at_s:
-            # A node may hang while it goes away. Behind a load balancer, the same address leads to other nodes.
+            # A node may hang while it shuts down. Behind a load balancer, reconnecting to the same address can reach
+            # another node.
             for stream in self._streams:
                 if stream.is_leaving:
                     stream.abort()
@@ -424,27 +479,31 @@ class Link:
         session.heartbeat(stream, draining=self._draining)
 
     def _probe_slow_streams(self, session: Session, now_s: float) -> None:
-        """A stream that is slow to confirm is asked for a sign of life before its turn."""
+        """Sends an extra heartbeat on each stream that is slow to confirm results, to test whether it is alive."""
         for stream in self._streams:
             slow = session.outbox.waits_on(stream, now_s - session.patience_s)
             if slow and stream.usable and stream.unanswered_since_s is None:
                 self._beat(session, stream)
 
     def _drop_silent_streams(self, session: Session, now_s: float) -> None:
-        """A stream whose heartbeat has no answer, while a later one on another stream had, leads nowhere."""
+        """Aborts each stream whose heartbeat is overdue although a later heartbeat on another stream was
+        acknowledged.
+        """
         for stream in self._streams:
             since_s = stream.unanswered_since_s
             if since_s is not None and session.renewed_s > since_s and now_s - since_s > session.heartbeat_interval_s:
-                logger.warning("node %d does not answer", stream.node, extra={"node": stream.node})
+                logger.warning("node %d is not responding", stream.node, extra={"node": stream.node})
                 stream.unanswered_since_s = None
                 stream.abort()
 
     def _give_back_what_waits(self, session: Session) -> None:
+        """Releases all unstarted executions if the oldest has waited for longer than `_MAX_WAIT_S`."""
         if self.pool.waiting_for_s() > _LONGEST_WAIT_S:
             count = session.give_back_unbegun()
-            logger.info("gave back %d executions: no handler slot or process came free in time", count)
+            logger.info("released %d executions: no handler slot or process became free in time", count)
 
     async def _say_goodbye(self, session: Session) -> None:
+        """Waits for outstanding confirmations, then ends the session with Goodbye on one stream."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(_CONFIRM_TIMEOUT_S):
                 await session.outbox.wait_confirmed()

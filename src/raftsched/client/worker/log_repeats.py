@@ -1,31 +1,42 @@
-"""Keeps a flood of similar events out of a log: the first few are logged, and one line sums up the rest."""
+"""Rate-limits similar log events: the first few in each period are logged, and one line summarizes the rest.
+
+The worker uses it for handler failures, which can arrive by the thousands per second.
+"""
 
 import asyncio
 from collections.abc import Callable
 
 PERIOD_S = 10.0
-# Events of one kind that are logged in each period.
+# The maximum number of events of one kind that are logged per period.
 IN_FULL = 20
-# All kinds together log so many events beyond their first. A traceback costs as much as fifty executions.
+# The first event of each kind is always logged. This limits the repeats per period over all kinds, because logging a
+# traceback costs as much as running fifty executions.
 REPEATS_IN_FULL = 60
-# Further kinds in a period count as OTHERS.
+# Kinds beyond this number in one period are counted together under OTHERS.
 MAX_KINDS = 100
 OTHERS = "other kinds"
 
 
 class Repeats:
-    """Lives on an event loop. `sum_up` gets a kind, the number of its events that were left out, and the last one."""
+    """A log rate limiter for one event loop. A period starts with its first event.
+
+    When the period ends, `summarize` is called for each kind with suppressed events. It receives the kind, the number
+    of suppressed events, and the first line of the last one.
+    """
 
     def __init__(self, sum_up: Callable[[str, int, str], None]) -> None:
         self._sum_up = sum_up
+        # The number of events in this period, by kind.
         self._counts: dict[str, int] = {}
+        # The number of events logged in this period that were not the first of their kind.
         self._repeats = 0
-        # By kind: the number of events that were left out, and the last of them.
+        # By kind: the number of suppressed events, and the text of the last one.
         self._left_out: dict[str, tuple[int, str]] = {}
+        # Ends the period. Invariant: it is None exactly while `_counts` is empty.
         self._timer: asyncio.TimerHandle | None = None
 
     def admits(self, kind: str, text: str) -> bool:
-        """Counts an event, and tells whether to log it."""
+        """Counts an event, and returns whether to log it."""
         if self._timer is None:
             self._timer = asyncio.get_running_loop().call_later(PERIOD_S, self.end_period)
         if kind not in self._counts and len(self._counts) >= MAX_KINDS:
@@ -38,7 +49,7 @@ class Repeats:
         return False
 
     def end_period(self) -> None:
-        """Sums up the events that were left out. Call it before closing."""
+        """Summarizes the suppressed events and resets the counts. Call it at shutdown too."""
         if self._timer is not None:
             self._timer.cancel()
         left_out = self._left_out

@@ -1,4 +1,4 @@
-"""A worker's output: log records name their execution, failures show the user's frames, `print` appears at once."""
+"""A worker's logging: tags records with their execution, logs handler failures, and makes `print` line-buffered."""
 
 import contextlib
 import io
@@ -14,7 +14,7 @@ from raftsched.client.context import current_execution as current_execution
 from raftsched.client.messages.failure_reports import PlainFailure, Report, users_traceback
 from raftsched.client.worker.log_repeats import Repeats
 
-# Failures are logged in the name of the module that runs handlers.
+# Failures are logged under the name of the module that runs handlers, which users filter by.
 logger = logging.getLogger("raftsched.client.worker.runners")
 dead_letter_logger = logger.getChild("dead_letters")
 
@@ -38,14 +38,14 @@ def all_loggers() -> list[logging.Logger]:
 
 
 def name_executions_in_logs() -> None:
-    """Gives every existing log handler the filter `add_execution_fields`."""
+    """Adds the filter `add_execution_fields` to every existing log handler."""
     for found in all_loggers():
         for handler in found.handlers:
             handler.addFilter(add_execution_fields)
 
 
 class FailureLog:
-    """Logs the handlers that did not return. Above DEBUG, repeats of a handler and error class are summed up."""
+    """Logs failures and snoozes. Above DEBUG level, repeats of one handler and error class are rate-limited."""
 
     def __init__(self) -> None:
         self._last_attempts = Repeats(partial(_sum_up, dead_letter_logger.error, "last attempts"))
@@ -53,7 +53,7 @@ class FailureLog:
         self._snoozes = Repeats(partial(_sum_up, logger.info, "snoozes"))
 
     def add(self, context: Context, error: BaseException, report: Report, *, is_last: bool) -> None:
-        """A last attempt is an ERROR, and any other failure a WARNING."""
+        """Logs a failed last attempt as ERROR, any other failure as WARNING, and a snooze as INFO."""
         repeats = self._last_attempts if is_last else self._snoozes if report.snooze else self._failures
         kind = f"{context.handler} with {report.classes[0]}" if report.classes else context.handler
         if logger.isEnabledFor(logging.DEBUG) or repeats.admits(kind, report.error):
@@ -71,7 +71,7 @@ def _sum_up(log: Callable[..., None], events: str, kind: str, count: int, last: 
 def _log_failure(log: Callable[..., None], context: Context, error: BaseException, report: Report) -> None:
     fields = log_fields(*context.location)
     if report.snooze:
-        logger.info("handler put its execution off: %s", report.error, extra=fields)
+        logger.info("handler snoozed its execution: %s", report.error, extra=fields)
     elif isinstance(error, PlainFailure) or not _is_printable(error):
         log("handler failed: %s", report.error, extra=fields)
     else:
@@ -80,7 +80,10 @@ def _log_failure(log: Callable[..., None], context: Context, error: BaseExceptio
 
 
 def _is_printable(error: BaseException) -> bool:
-    """Log files drop a record whose text is not UTF-8, such as an error that quotes a Latin-1 file name."""
+    """Whether the error's text can be encoded as UTF-8.
+
+    A log file drops a record that cannot, for example one that quotes a Latin-1 file name.
+    """
     try:
         "".join((str(error), *traceback.format_exception(error, limit=0))).encode()
     except Exception:  # noqa: BLE001 - the error's own __str__ may raise anything
@@ -123,9 +126,9 @@ def default_logging() -> Iterator[None]:
 
 
 def flush_output() -> None:
-    """Flushes standard output and error. A pipe whose reader has gone is replaced with /dev/null."""
+    """Flushes standard output and error. A broken pipe is replaced with /dev/null."""
     for stream in (sys.stdout, sys.stderr):
-        # A stream that is missing, closed or on a full disk leaves no place to report that.
+        # If the stream is missing, closed or on a full disk, there is nowhere to report the error.
         with contextlib.suppress(AttributeError, ValueError, OSError):
             try:
                 stream.flush()
@@ -135,6 +138,6 @@ def flush_output() -> None:
 
 
 def print_at_once() -> None:
-    """Flushes standard output after each line. Python holds back 8 KiB when it is a pipe or a file."""
+    """Makes standard output line-buffered. By default Python buffers 8 KiB when it is a pipe or a file."""
     if isinstance(sys.stdout, io.TextIOWrapper) and not sys.stdout.closed:
         sys.stdout.reconfigure(line_buffering=True)

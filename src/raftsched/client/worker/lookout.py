@@ -1,4 +1,8 @@
-"""Watches the handlers that run for long: reports them as started, and notices timeouts and stuck handlers."""
+"""The watchdog for running handlers, which `RunnerPool` starts whenever it has work.
+
+A timer on the event loop checks every running handler. It sends progress, reports long attempts as started, enforces
+run timeouts, and detects handlers that keep running after they were stopped.
+"""
 
 import asyncio
 import time
@@ -10,38 +14,51 @@ from raftsched.client.worker.leases import HeldBlock
 from raftsched.client.worker.logs import logger
 from raftsched.client.worker.watcher import Running, Watcher
 
-# How often running handlers are looked at for their run timeout and for being reported as started.
+# The interval between two checks.
 _LOOK_EVERY_S = 0.05
-# Executions reported as started at one look: each may take a message, and a node takes only so many a second.
+# The maximum number of executions reported as started per check. Each may need its own message, and nodes rate-limit
+# messages.
 _MOST_REPORTED = 100
-# A handler that goes on for so long after it was stopped is told of.
+# A handler that is still running this long after it was stopped is logged as stuck.
 _STUCK_AFTER_S = 60.0
-# If such handlers hold all slots for so long, the worker ends: a new process can work again.
+# If every slot holds a handler that was stopped this long ago, the worker exits, so that it can be restarted.
 _HOPELESS_AFTER_S = 600.0
 
 
 class Runner:
-    """A task of runners.py, with the execution that it runs."""
+    """The state of one runner: an asyncio task of `RunnerPool` that runs one handler after another.
+
+    The pool writes these fields on the event loop, except for `observed`, `observed_s` and `reported`, which belong to
+    the watchdog. While the event loop is blocked, the `LoopWatch` thread reads them and may set `stopped_s`.
+
+    Invariant: while `current` is not None, `block`, `index` and `mode` describe that execution.
+    """
 
     __slots__ = ("block", "current", "index", "mode", "noticed", "noticed_s", "reported", "stopped_s", "task")
 
     def __init__(self) -> None:
-        # The execution and its place; `current` is None between two handlers, and `block` unset before the first.
+        # The running execution, its block and its index there. `current` is None between two handlers, and `block` is
+        # unset before the first.
         self.current: Context | None = None
         self.block: HeldBlock
         self.index = 0
         self.mode = Mode.ASYNC
-        # The execution that was running at the last look, since when, and whether that was reported.
+        # The execution that was running at the watchdog's last check, when the watchdog first saw it, and whether it
+        # has been reported as started.
         self.noticed: Context | None = None
         self.noticed_s = 0.0
         self.reported = False
-        # The time at which an execution was last stopped here.
+        # When this runner's handler was last stopped, by the monotonic clock.
         self.stopped_s = 0.0
         self.task: asyncio.Task[None] | None = None
 
 
 class Lookout:
-    """Looks at `runners` from `begin` on, until there are none. `time_out` gets the run timeout in milliseconds."""
+    """Checks `runners` periodically, from a call of `start` until no runner is left. Only the event loop uses it.
+
+    `runners` is the pool's live set. `time_out` is called for each handler that exceeds its run timeout, with that
+    timeout in milliseconds.
+    """
 
     def __init__(
         self,
@@ -54,8 +71,9 @@ class Lookout:
         self._concurrency = concurrency
         self._watcher = watcher
         self._time_out = time_out
+        # The timer of the next check; None while the watchdog is idle.
         self._timer: asyncio.TimerHandle | None = None
-        # How many handlers were stuck at the last look.
+        # The number of stuck handlers at the last check. An error is logged only when the number grows.
         self._stuck = 0
 
     def begin(self) -> None:
@@ -103,7 +121,7 @@ class Lookout:
         names = ", ".join(sorted({runner.block.kind(runner.index).handler for runner in stuck}))
         if len(stuck) > self._stuck:
             logger.error(
-                "%d of %d handler slots are held by handlers that were stopped and do not end: %s",
+                "%d of %d handler slots are held by stuck handlers that ignore being stopped: %s",
                 len(stuck),
                 self._concurrency,
                 names,

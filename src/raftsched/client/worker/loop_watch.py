@@ -1,4 +1,8 @@
-"""Notices that something blocks the worker's event loop: it can then neither renew leases nor stop their handlers."""
+"""Detects a blocked event loop from a separate thread.
+
+A blocked loop can neither renew the session nor stop handlers whose leases expire. This module then stops the handlers
+that run in threads and processes, and logs where the loop is stuck.
+"""
 
 import asyncio
 import logging
@@ -14,17 +18,22 @@ from raftsched.client.worker.session import Session
 
 logger = logging.getLogger(__name__)
 
-# How often a worker without a session is looked at.
+# The polling interval while there is no live session, or while the loop stays blocked.
 _LOOK_EVERY_S = 1.0
-# The least time that the loop gets to show that it turns: the whole machine may have stood still.
+# The loop always gets at least this long to respond, because the whole machine may have been paused.
 _LEAST_PATIENCE_S = 0.5
-# The innermost frames are reported, since they say most.
+# Only the innermost frames are logged, because they are the most informative.
 _MAX_FRAMES = 8
 
 
 class LoopWatch:
-    """A thread that sleeps for as long as heartbeats are answered. `lapse` is called on the event loop, once it turns
-    again, with a session that was not renewed in time since it did not."""
+    """A daemon thread that probes the event loop when the session has not been renewed for two heartbeat intervals.
+
+    If the loop does not respond before the session's `stop_at_s`, the thread stops the handlers in threads and
+    processes. It also schedules `lapse(session)`, which runs once the loop is unblocked.
+
+    The thread only reads the session. It changes the pool only through `blame` and `stop_off_loop_handlers`.
+    """
 
     def __init__(
         self, pool: runners.RunnerPool, *, session: Callable[[], Session | None], lapse: Callable[[Session], None]
@@ -38,7 +47,7 @@ class LoopWatch:
         threading.Thread(target=self._watch, name="raftsched-loop-watch", daemon=True).start()
 
     def close(self) -> None:
-        """Lets the thread end."""
+        """Asks the thread to exit, without waiting for it."""
         self._closed.set()
 
     def _watch(self) -> None:
@@ -58,7 +67,10 @@ class LoopWatch:
                     return
 
     def _look(self, session: Session) -> None:
-        """Returns when the event loop has turned."""
+        """Probes the event loop, and steps in if it is blocked.
+
+        Returns once the loop responds or the watch is closed.
+        """
         blocker = self._pool.on_loop(self._loop)
         turned = threading.Event()
         self._loop.call_soon_threadsafe(turned.set)
@@ -69,10 +81,10 @@ class LoopWatch:
             self._pool.blame(blocker, where)
         self._pool.stop_elsewhere(StopReason.LEASE_LOST)
         self._loop.call_soon_threadsafe(self._lapse, session)
-        # Last: the loop may be stuck in a log of its own, and hold its lock.
+        # Log last, because the loop may be stuck inside a logging call and hold the logging lock.
         logger.error(
-            "the event loop is blocked, so that session %d cannot be renewed: what runs in threads and processes is"
-            " stopped. It is at:\n%s",
+            "the event loop is blocked, so session %d cannot be renewed: stopping the handlers in threads and"
+            " processes. The loop is blocked at:\n%s",
             session.id,
             where,
             extra={"session": session.id},
@@ -81,7 +93,7 @@ class LoopWatch:
             pass
 
     def _where(self) -> str:
-        """The innermost lines that the event loop is at, without those of the worker that led there."""
+        """Returns the innermost frames of the event loop's thread as text, without the runner's frames above them."""
         frame = sys._current_frames().get(self._loop_thread)
         frames = traceback.extract_stack(frame) if frame is not None else []
         own = [number for number, found in enumerate(frames) if found.filename == runners.__file__]

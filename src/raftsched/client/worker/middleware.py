@@ -16,7 +16,7 @@ Middleware = Callable[
 
 
 def check_middleware(middleware: Middleware) -> None:
-    """Raises InvalidField."""
+    """Raises InvalidField unless `middleware` is a callable of one argument, other than a coroutine function."""
     advice = "middleware takes the context, and yields once or returns a context manager"
     if not callable(middleware) or inspect.iscoroutinefunction(middleware):
         raise InvalidField(f"{advice}; {reprlib.repr(middleware)} does not", field="middleware")
@@ -27,7 +27,11 @@ def check_middleware(middleware: Middleware) -> None:
 
 
 def surrounded(function: Callable[..., Any], middleware: Sequence[Middleware], *, is_async: bool) -> Callable[..., Any]:
-    """Returns the handler inside the middleware, the first one outermost. Without any, the handler costs no more."""
+    """Returns the handler wrapped in the middleware, with the first middleware outermost.
+
+    Async generator middleware is skipped for a handler that is not async. Without middleware, the handler itself is
+    returned.
+    """
     for one in reversed(middleware):
         if is_async:
             function = _Layer(one, function).call_async
@@ -37,7 +41,10 @@ def surrounded(function: Callable[..., Any], middleware: Sequence[Middleware], *
 
 
 class _Layer:
-    """One middleware around a handler. An attempt whose error the middleware swallows succeeds without a result."""
+    """One middleware around a handler.
+
+    If the middleware swallows an exception, the attempt succeeds without a result.
+    """
 
     def __init__(self, middleware: Middleware, inner: Callable[..., Any]) -> None:
         self._middleware = middleware
@@ -49,7 +56,7 @@ class _Layer:
             self._manager = asynccontextmanager(middleware)
 
     def __reduce__(self) -> tuple[Any, ...]:
-        """For a handler's process, which imports the middleware by its name."""
+        """Pickles the layer for a handler process. `_manager` cannot be pickled, so it is rebuilt there."""
         return _Layer, (self._middleware, self._inner)
 
     def call(self, context: Context, payload: bytes) -> Any:

@@ -1,8 +1,8 @@
-"""Reaps orphans when the worker is a container's first process. They would stay zombies and use up process ids.
+"""Reaps orphaned processes when the worker is PID 1 of a container. They would stay zombies and use up process ids.
 
-Waiting for any child would steal exit codes from handlers, and `subprocess` reports a stolen code as 0. Linux gives
-orphans to the main thread, so only that thread's children are looked at, and a child with an owner is reaped through
-its owner.
+Waiting for any child would steal exit codes from handlers, and `subprocess` reports a stolen code as 0. Linux reparents
+orphans to the main thread, so only that thread's children are checked. A child that belongs to a `Popen` or
+`multiprocessing` object is reaped through that object.
 """
 
 import asyncio
@@ -15,12 +15,12 @@ import threading
 from typing import Any
 
 _LOOK_EVERY_S = 0.5
-# __WNOTHREAD in wait(2): leaves out the children of other threads.
+# __WNOTHREAD in wait(2), which excludes the children of other threads.
 _THIS_THREAD_ONLY = 0x20000000
 
 
 async def reap_orphans() -> None:
-    """Runs until it is cancelled. Returns at once unless this is the main thread of process 1."""
+    """Reaps orphans until it is cancelled. Returns immediately unless this is the main thread of PID 1."""
     if os.getpid() != 1 or threading.current_thread() is not threading.main_thread():
         return
     while True:
@@ -31,7 +31,7 @@ async def reap_orphans() -> None:
 
 
 def _reap_from(neglected: int) -> None:
-    """Reaps a zombie that nobody is waiting for, and the ownerless zombies after it."""
+    """Reaps a zombie that nobody has waited for, then further zombies up to the first that has an owner."""
     commands = _commands()
     if neglected in commands:
         commands[neglected].poll()

@@ -1,4 +1,8 @@
-"""Results on their way to the cluster: gathered into columns, sent in batches, and sent again until confirmed."""
+"""The ack buffer: batches a worker's results, sends them to the cluster, and resends them until they are confirmed.
+
+Successes travel in Ack messages, and failures and snoozes in Fail messages. A node responds with Confirm once a quorum
+has stored the message. The buffer is in memory only: if the session ends first, the executions run again.
+"""
 
 import asyncio
 import logging
@@ -16,21 +20,23 @@ from raftsched.client.worker.leases import HeldBlock
 from raftsched.client.worker.send_window import SendWindow
 from raftsched.v1 import worker_pb2
 
-logger = logging.getLogger(__name__)
+logger = logging.getLogger("raftsched.client.worker.outbox")
 
-# A message and its log entry cost the cluster as much as a hundred executions, so results gather for a moment.
+# Results are batched for this long, because one message and its Raft entry cost the cluster as much as a hundred
+# executions.
 _FLUSH_AFTER_S = 0.002
-# The flush is put off for up to so long while results stream in. The cluster ends a whole lease at the least cost.
+# While results keep streaming in, a flush is delayed by up to this long. Finishing a whole block in one message is
+# cheapest for the cluster.
 _LONGEST_LINGER_S = 0.05
 _FLUSH_AT = 2_000
-# Bytes of results and error texts. A heartbeat cannot overtake a message that is being sent, and a proxy may end a
-# stream after 1 MiB.
+# The flush threshold for the bytes of results and error texts. Messages stay small because a heartbeat cannot overtake
+# a message that is being sent, and because a proxy may close a stream after 1 MiB.
 _FLUSH_AT_BYTES = 32 * 1024
 _LARGEST_WINDOW_BYTES = 1 << 20
 _FLUSH_FAILURES_AT = 1_000
-# A line that has proved fast takes more error texts in a message: this share of the window.
+# On a fast connection a Fail may exceed `_FLUSH_AT_BYTES`, up to this fraction of the send window.
 _ERRORS_WINDOW_SHARE = 0.25
-# A node says `retry` when the quorum did not answer it for 5 s: only one that is gone is silent for longer.
+# A live node responds within 5 s, with `retry` if it has no quorum. A longer silence means that the node is gone.
 _CONFIRM_TIMEOUT_S = 6.0
 _LONGEST_CONFIRM_TIMEOUT_S = 30.0
 _RETRY_AFTER_S = 0.2
@@ -38,34 +44,37 @@ _LOGGED_IDS = 20
 
 
 class Route(Protocol):
-    """A stream that messages can be sent on."""
+    """A stream to a node, as seen by code that only sends on it."""
 
     def send(self, message: worker_pb2.WorkerMessage) -> None:
-        """Never waits, and does not keep the message."""
+        """Queues the message without blocking. The caller may change the message afterwards."""
 
 
-# The stream to use now, another than the given one if possible; None when no node is connected.
+# Picks the stream to send on, avoiding the given stream if possible. Returns None when no node is connected.
 ChooseRoute = Callable[[Route | None], Route | None]
 
 
 @dataclass(slots=True)
 class _Sent:
-    """An Ack or Fail that is not confirmed. `route` is the stream that it was last sent on."""
+    """An Ack or Fail message that has not been confirmed yet."""
 
     message: worker_pb2.WorkerMessage
+    # Each block that has results in the message, with the number of those results. `executions` is their sum.
     blocks: list[tuple[HeldBlock, int]]
     executions: int
-    # Counts results, error texts and notes only. The credit bounds the rest.
+    # Counts only results, error texts and notes. The rest of the message is bounded by the credit.
     size_bytes: int
+    # The stream and the monotonic time of the last send; None and 0 before the first.
     route: Route | None = None
     sent_s: float = 0.0
+    # The message is resent at this time, `timeout_s` after the last send. Each timeout doubles `timeout_s`.
     overdue_at_s: float = 0.0
     timeout_s: float = _CONFIRM_TIMEOUT_S
 
 
 @dataclass(slots=True)
 class OutboxCounts:
-    """Executions, since the outbox began."""
+    """Running totals of a worker's results. They outlive its sessions; `WorkerStats` explains the fields."""
 
     succeeded: int = 0
     failed: int = 0
@@ -75,11 +84,27 @@ class OutboxCounts:
 
 
 class Outbox:
-    """The results under one session.
+    """Buffers the results of one session until the cluster confirms them. Only the event loop uses it.
 
-    `settled(block, count)` is called for confirmed results, accepted or stale. `on_flush` is called when new work may
-    be asked for. Results gather for longer while `is_streaming(their number)` is true. A result leaves at once if all
-    earlier ones are confirmed and `is_idle()` says that no other will follow.
+    A result passes through three stages:
+
+    1. Buffered: in its block's `done_` columns or in `_failures`, until the next flush builds a message.
+    2. Waiting: in a message in `_waiting`, until there is a stream and free space in the send window.
+    3. In flight: in a message in `_sent`, until its Confirm arrives. A timeout, a lost stream or a `retry` response
+       moves the message back to the front of `_waiting`.
+
+    Invariant: `pending` counts the results in stage 1, and `unconfirmed` those in stages 2 and 3. A message is in
+    either `_waiting` or `_sent`, never in both.
+
+    Invariant: `_waiting_bytes` is the total size of `_waiting`. Until `close`, the window's in-flight bytes are the
+    total size of `_sent`.
+
+    Args:
+        on_resolved: Called with a block and a count for confirmed results, whether accepted or stale.
+        on_flush: Called whenever the worker may be able to request more work.
+        is_streaming: Called with the number of buffered results. While it returns True, the flush is delayed.
+        is_idle: Whether no further result is expected. If so, and no message is in flight, a result is sent without the
+            batching delay.
     """
 
     def __init__(
@@ -94,7 +119,6 @@ class Outbox:
         is_idle: Callable[[], bool] = lambda: False,
     ) -> None:
         self.counts = counts
-        # Results that were not sent yet, and those that were sent and not confirmed.
         self.pending = 0
         self.unconfirmed = 0
         self._choose_route = choose_route
@@ -102,32 +126,39 @@ class Outbox:
         self._on_flush = on_flush
         self._is_streaming = is_streaming
         self._is_idle = is_idle
+        # The blocks that have buffered successes, that is, whose `done_ids` is not empty.
         self._dirty: list[HeldBlock] = []
+        # The bytes buffered for the next Ack and for the next Fail, including notes.
         self._result_bytes = 0
         self._error_bytes = 0
-        # The block, execution id, start, end and report of each.
+        # The buffered failures and snoozes, as (block, execution id, started_ms, ended_ms, report).
         self._failures: list[tuple[HeldBlock, int, int, int, Report]] = []
-        # The calls to make for failures that turn out to be dead letters, by token and execution id.
+        # Callbacks for failures that may be confirmed as dead letters, by (fencing token, execution id).
         self._watched: dict[tuple[int, int], Callable[[], None]] = {}
+        # Notes (output and progress) for the next Ack and for the next Fail.
         self._ack_notes: list[worker_pb2.Note] = []
         self._fail_notes: list[worker_pb2.Note] = []
+        # The messages in flight, by the sequence number of their last send.
         self._sent: dict[int, _Sent] = {}
-        # Messages that wait for a stream, or for room in the window.
+        # The messages that wait for a stream, or for free space in the send window.
         self._waiting: deque[_Sent] = deque()
         self._waiting_bytes = 0
         self._window = SendWindow(largest_bytes=_LARGEST_WINDOW_BYTES, heartbeat_interval_s=heartbeat_interval_s)
+        # The last sequence number used. Ack and Fail share one sequence across all streams.
         self._sequence = 0
+        # The timer of the next flush; None if none is scheduled.
         self._timer: asyncio.TimerHandle | None = None
+        # The future that `wait_confirmed` awaits. It resolves when no message is waiting or in flight.
         self._confirmed: asyncio.Future[None] | None = None
         self._closed = False
 
     @property
     def is_backed_up(self) -> bool:
-        """Whether results come faster than the line takes them."""
+        """Whether results are produced faster than the connection can carry them."""
         return self._waiting_bytes > self._window.size_bytes
 
     async def wait_confirmed(self) -> None:
-        """Sends the gathered results, and returns when everything is confirmed."""
+        """Flushes the buffer, and returns when every message is confirmed."""
         self.flush()
         while self._sent or self._waiting:
             self._confirmed = asyncio.get_running_loop().create_future()
@@ -136,7 +167,7 @@ class Outbox:
     def succeeded(
         self, block: HeldBlock, execution_id: int, started_ms: int, ended_ms: int, result: bytes = b""
     ) -> None:
-        """Called once per execution, so it does little. `result` is at most 64 KiB."""
+        """Buffers a success. This is on the hot path of every execution. `result` is at most 64 KiB."""
         if not block.done_ids:
             self._dirty.append(block)
         block.done_ids.append(execution_id)
@@ -151,7 +182,7 @@ class Outbox:
             self._start_timer()
 
     def failed(self, block: HeldBlock, execution_id: int, started_ms: int, ended_ms: int, report: Report) -> None:
-        """The handler failed, or has put the execution off."""
+        """Buffers a failure or a snooze."""
         self._failures.append((block, execution_id, started_ms, ended_ms, report))
         self._error_bytes += len(report.error)
         self.pending += 1
@@ -163,7 +194,7 @@ class Outbox:
             self.flush()
 
     def watch(self, block: HeldBlock, execution_id: int, on_dead_letter: Callable[[], None]) -> None:
-        """Makes the call if the cluster confirms the execution's failure as a dead letter. Only for Sentry."""
+        """Calls `on_dead_letter` if the cluster confirms this execution's failure as a dead letter. Used for Sentry."""
         if not self._closed:
             self._watched[block.token, execution_id] = on_dead_letter
 
@@ -171,7 +202,11 @@ class Outbox:
         return (block.token, execution_id) in self._watched
 
     def noted(self, note: worker_pb2.Note, *, precedes_failure: bool) -> None:
-        """Takes output or progress. An attempt's last note must share a message with its outcome, which comes next."""
+        """Buffers a note, that is, an attempt's output or progress.
+
+        An attempt's last note must travel in the same message as its outcome, which the caller adds next. With
+        `precedes_failure` the note goes into the next Fail, and otherwise into the next Ack.
+        """
         if self._closed:
             return
         if max(self._result_bytes, self._error_bytes) >= _FLUSH_AT_BYTES:
@@ -186,7 +221,7 @@ class Outbox:
             self._start_timer()
 
     def flush(self) -> None:
-        """Sends the gathered results."""
+        """Builds messages from the buffered results, and sends them as far as the window allows."""
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
@@ -200,7 +235,10 @@ class Outbox:
         self._on_flush()
 
     def confirm(self, route: Route, confirm: worker_pb2.Confirm) -> None:
-        """Takes a node's answer. If the message was sent again meanwhile, only the answer to the repeat counts."""
+        """Handles a node's Confirm.
+
+        If the message has been resent since, only the Confirm of the latest send counts.
+        """
         sent = self._sent.get(confirm.sequence)
         if sent is None or sent.route is not route:
             return
@@ -214,7 +252,7 @@ class Outbox:
         self.counts.stale += stale
         if stale:
             logger.info(
-                "%d results came too late: another lease, a timeout or a cancel was first",
+                "%d results were rejected as stale: their leases had expired, timed out or been cancelled",
                 stale,
                 extra={"executions": list(confirm.stale_execution_ids[:_LOGGED_IDS])},
             )
@@ -230,19 +268,19 @@ class Outbox:
             self._confirmed.set_result(None)
 
     def route_lost(self, route: Route) -> None:
-        """Sends again, another way, the messages of a stream that ended."""
+        """Resends the messages that were in flight on a stream that has ended."""
         self._repeat([sequence for sequence, sent in self._sent.items() if sent.route is route])
 
     def route_gained(self) -> None:
-        """Sends the messages that had no stream to go by."""
+        """Sends the messages that were waiting for a stream."""
         self._send_waiting()
 
     def waits_on(self, route: Route, since_s: float) -> bool:
-        """Whether something that was sent on that stream before then is not confirmed."""
+        """Whether a message that was sent on this stream before `since_s` is still unconfirmed."""
         return any(sent.route is route and sent.sent_s < since_s for sent in self._sent.values())
 
     def repeat_overdue(self) -> None:
-        """Sends again, another way, the messages that were not confirmed in time."""
+        """Resends the messages that were not confirmed in time, on another stream if possible."""
         now_s = time.monotonic()
         for sequence, sent in list(self._sent.items()):
             if now_s >= sent.overdue_at_s:
@@ -250,7 +288,7 @@ class Outbox:
                 self._repeat([sequence])
 
     def close(self) -> int:
-        """Forgets everything: the session is over. Returns how many results were not confirmed."""
+        """Discards everything, because the session is over. Returns the number of unconfirmed results."""
         self._closed = True
         if self._timer is not None:
             self._timer.cancel()
@@ -275,7 +313,7 @@ class Outbox:
                 on_dead_letter()
 
     def _add_result(self, block: HeldBlock, result: bytes) -> None:
-        """A column only where some handler returned something: those before it returned nothing."""
+        """Appends to the block's result column. The first result creates the column, with empty earlier entries."""
         if not block.done_results:
             block.done_results = [b""] * (len(block.done_ids) - 1)
         block.done_results.append(result)
@@ -353,10 +391,13 @@ class Outbox:
         self._send_waiting()
 
     def _joins_waiting(self, new: _Sent) -> bool:
-        """Whether it became a part of a waiting message. An outage would leave thousands of small ones, and a node ends
-        the stream that brings them all at once."""
+        """Merges `new` into the last waiting message of the same kind if it fits, and returns whether it did.
+
+        Without merging, an outage would leave thousands of small messages. A node closes a stream that sends them all
+        at once.
+        """
         kind = new.message.WhichOneof("message")
-        # The last flush made an Ack and a Fail at most.
+        # A flush adds at most one Ack and one Fail, so only the last two messages are candidates.
         for waiting in islice(reversed(self._waiting), 2):
             if waiting.message.WhichOneof("message") == kind:
                 if waiting.executions >= _FLUSH_AT or waiting.size_bytes + new.size_bytes > _FLUSH_AT_BYTES:
@@ -373,7 +414,10 @@ class Outbox:
             self._waiting_bytes -= self._waiting.popleft().size_bytes
 
     def _send(self, sent: _Sent) -> bool:
-        """False without a stream. Every sending has a number of its own, so that numbers ascend on each stream."""
+        """Sends the message, and returns False if no stream is available.
+
+        Every send gets a new sequence number, even a resend, because the numbers must ascend on each stream.
+        """
         route = self._choose_route(sent.route)
         if route is None:
             return False
@@ -398,13 +442,13 @@ class Outbox:
         self._send_waiting()
 
     def _retry_later(self, sequence: int) -> None:
-        """The node has no quorum to ask: elsewhere there may be one, but not at once."""
+        """Resends after a pause. The node could not reach a quorum, and an immediate retry would likely fail too."""
         asyncio.get_running_loop().call_later(_RETRY_AFTER_S, self._repeat, [sequence])
 
 
 @lru_cache(maxsize=256)
 def _kind_fields(classes: tuple[str, ...], permanent: bool, retry_after_ms: int, snooze: bool) -> bytes:
-    """The fields that similar failures share, serialized: merging them is faster than setting them."""
+    """Returns the serialized fields that similar failures share. Merging them is faster than setting each field."""
     return worker_pb2.Failure(
         permanent=permanent,
         error_class=classes[0] if classes else "",

@@ -1,7 +1,7 @@
-"""Copies what a handler logs and prints into the notes of its attempt.
+"""Captures what a handler logs and prints, so that it can be stored as the output of its attempt.
 
-A context variable names the attempt, so concurrent handlers never get each other's lines. The hooks stay in place once
-they are installed, and do nothing outside a handler.
+A context variable identifies the attempt, so concurrent handlers never get each other's lines. Once installed, the
+hooks stay in place, and do nothing outside a handler.
 """
 
 import contextlib
@@ -13,17 +13,19 @@ from functools import cache, partial
 
 from raftsched.client.worker.logs import current_execution
 
-# asyncio reports a forgotten task in whichever handler happens to collect it.
+# Records of these loggers are not captured. asyncio logs an abandoned task during garbage collection, which may happen
+# in an unrelated handler.
 _NOT_KEPT = ("raftsched", "asyncio")
 _FORMATTER = logging.Formatter("%(levelname)s %(name)s: %(message)s")
 
-# False while a text is passed on: a log handler that writes to standard error must not add its line a second time.
+# Whether output is captured in the current context. It is False while a write or a record is being passed to its real
+# destination, so that a log handler that writes to standard error does not capture its line twice.
 _is_kept: ContextVar[bool] = ContextVar("raftsched_keeps_output", default=False)
 
 
 @contextlib.contextmanager
 def keeping_output(is_kept: bool) -> Iterator[None]:
-    """Switches the copying on or off, in this block and in the contexts that are copied from it."""
+    """Turns capturing on or off within the `with` block, and in `contextvars` contexts that are copied there."""
     token = _is_kept.set(is_kept)
     try:
         yield
@@ -32,15 +34,15 @@ def keeping_output(is_kept: bool) -> Iterator[None]:
 
 
 def keep_output(text: str) -> None:
-    """Adds text to the output of the handler that is running here, if there is one."""
+    """Appends text to the output of the current attempt, if there is one and capturing is on."""
     if _is_kept.get() and (context := current_execution.get()) is not None:
         context.open_notes().write(text)
 
 
 def copy_prints() -> None:
-    """Hooks into standard output and error. The streams stay the same objects, which others may hold already."""
+    """Patches `write` of standard output and error. The stream objects stay, since other code may refer to them."""
     for stream in (sys.stdout, sys.stderr):
-        # A stream may be missing, or take no attributes.
+        # A stream may be None, or may not allow setting attributes.
         with contextlib.suppress(AttributeError):
             if getattr(stream.write, "func", None) is not _write:
                 stream.write = partial(_write, stream.write)  # type: ignore[method-assign]
@@ -59,7 +61,10 @@ def _write(write: Callable[[str], int], text: str) -> int:
 
 @cache
 def copy_logs() -> None:
-    """Hooks into all loggers. A log handler would miss those that do not propagate, and disable `basicConfig`."""
+    """Patches all loggers to capture records.
+
+    A root handler would miss non-propagating loggers, and disable `basicConfig`.
+    """
     call_handlers = logging.Logger.callHandlers
 
     def call_and_keep(logger: logging.Logger, record: logging.LogRecord) -> None:
@@ -68,7 +73,7 @@ def copy_logs() -> None:
             return
         with keeping_output(False):
             call_handlers(logger, record)
-            # After the log handlers, whose filters may have masked secrets in the record.
+            # Format after the log handlers have run, because their filters may mask secrets in the record.
             line = _line(record)
         keep_output(line)
 

@@ -1,7 +1,7 @@
-"""The inside of a handler's process, and the messages on its pipe to the worker.
+"""The main loop of a handler process, and the messages on its pipe to the worker (see processes.py).
 
-The worker sends a Run. The process sends any number of Logged, Noted and Question messages, then one Outcome. A
-Prepare may come before the first Run, and gets an Outcome too.
+The worker sends a Run. The process sends any number of Logged, Noted and CallRequest messages, then one Outcome. A
+Prepare may precede the first Run, and gets an Outcome too.
 """
 
 import contextvars
@@ -35,27 +35,31 @@ T = TypeVar("T")
 
 @dataclass(frozen=True, slots=True)
 class Prepare:
-    """The hooks to run before any handler is imported."""
+    """Asks the process to run the `on_process_start` hooks, before any handler is imported."""
 
     hooks: Sequence[Callable[[], object]]
 
 
 @dataclass(frozen=True, slots=True)
 class Run:
-    """An execution to run. `loggers` comes with the first call of each handler, whose module is imported then."""
+    """Asks the process to run one execution. `batch` is a serialized LeaseBatch that holds only that execution.
+
+    `loggers` is sent with the first call of each handler, because importing the handler's module may reconfigure
+    logging.
+    """
 
     function: Callable[..., Any]
     batch: bytes
     received_ms: int
     started_ms: int
     loggers: Sequence[LoggerSetting]
-    # Makes the attempt's span the current one; None while traces are off.
+    # Makes the attempt's span the current span; None while tracing is off.
     join_trace: Callable[[], None] | None
 
 
 @dataclass(frozen=True, slots=True)
 class Noted:
-    """Printed text, or progress. The worker gathers both, because this process may be killed at any moment."""
+    """Printed text or a progress report. The worker buffers both, because this process may be killed at any time."""
 
     author: Author | None
     content: str | worker_pb2.ProgressReport
@@ -63,7 +67,7 @@ class Noted:
 
 @dataclass(frozen=True, slots=True)
 class Question:
-    """A call that the worker makes on the handler's behalf."""
+    """Asks the worker to make a client call on the handler's behalf."""
 
     number: int
     call: ClientCall[Any]
@@ -71,7 +75,7 @@ class Question:
 
 @dataclass(frozen=True, slots=True)
 class Answer:
-    """The result or error of the Question with that number."""
+    """The result or error of the CallRequest with the same number."""
 
     number: int
     value: Any = None
@@ -80,25 +84,34 @@ class Answer:
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
-    """The end of an attempt. A handler that returned has no report."""
+    """The outcome of an attempt. `report` describes the failure, and is None if the handler returned."""
 
     report: Report | None = None
     result: bytes = b""
-    # False if the handler could not be imported.
+    # False if the handler could not be imported, or a hook failed.
     began: bool = True
     chain: tuple[Raised, ...] = ()
 
 
 class _Pipe:
-    """Shares the pipe among a handler's threads. The worker reads it only during an attempt; forks must not write."""
+    """The process's end of the pipe, shared by all threads of a handler. It implements `Calls` for the handler's
+    context.
+
+    Invariant: `send` writes only while `_running`, that is, during an attempt, because the worker reads only then. A
+    process that the handler has forked never writes.
+
+    Invariant: at most one CallRequest is outstanding. Its thread holds `_call_lock`, which is always taken before
+    `_send_lock`.
+    """
 
     def __init__(self, connection: Connection) -> None:
         self._connection = connection
         self._pid = os.getpid()
         self._running = False
+        # The number of the last CallRequest.
         self._questions = 0
         self._asking = threading.Lock()
-        # Reentrant, because a signal handler or a finalizer may log.
+        # The lock is reentrant because a signal handler or a finalizer may log during a send.
         self._sending = threading.RLock()
 
     @property
@@ -114,7 +127,7 @@ class _Pipe:
             self._connection.send(outcome)
 
     def send(self, message: Logged | Noted | Question) -> bool:
-        """Returns False if the worker is not listening."""
+        """Sends the message during an attempt. Returns False, without sending, between attempts and in a fork."""
         if self.in_fork:
             return False
         with self._sending:
@@ -131,7 +144,7 @@ class _Pipe:
             if not self.send(Question(self._questions, call)):
                 raise RuntimeError("a context cannot reach the cluster after its handler has ended")
             answer: Answer = self._connection.recv()
-            # A signal handler that raises, such as an alarm's, leaves an answer unread.
+            # If a signal handler raised during an earlier call, as with an alarm, that call's response is still unread.
             while answer.number != self._questions:
                 answer = self._connection.recv()
         if answer.error is not None:
@@ -147,7 +160,7 @@ class _Pipe:
 
 
 class _PipedNotes(Notes):
-    """Passes an attempt's notes on to the worker."""
+    """Forwards an attempt's output and progress to the worker instead of buffering them."""
 
     def __init__(self, pipe: _Pipe, author: Author | None) -> None:
         self._pipe = pipe
@@ -161,17 +174,18 @@ class _PipedNotes(Notes):
 
 
 def serve(connection: Connection) -> None:
-    """Runs one execution after another until the worker is gone."""
-    # A process group lets the worker kill the handler together with the commands that it runs.
+    """Runs one execution after another until the worker closes the pipe."""
+    # A process group lets the worker kill the handler together with its subprocesses.
     os.setsid()
-    # A daemon process may not start processes, as pools do.
+    # multiprocessing forbids a daemon process to start children, and a handler may want a process pool.
     multiprocessing.current_process().daemon = False
     ignore_stop_signals()
     threading.Thread(target=_end_with_parent, daemon=True).start()
     print_at_once()
     pipe = _Pipe(connection)
     forwarder = Forwarder(pipe.send)
-    # Before the application is imported: its `logging.basicConfig` then opens no file a second time.
+    # Add the handler before the application is imported. The application's `logging.basicConfig` then does nothing,
+    # instead of opening the worker's log file a second time.
     logging.root.addHandler(forwarder)
     while True:
         try:
@@ -198,7 +212,7 @@ def _outcome(run: Run, pipe: _Pipe) -> Outcome:
     context.notes = _PipedNotes(pipe, author_of(context))
     copy_prints()
     with keeping_output(True):
-        # A copy, so that context variables do not leak into the next attempt.
+        # Each attempt runs in a copy, so that context variables do not leak into the next attempt.
         variables = contextvars.copy_context()
     variables.run(current_execution.set, context)
     try:
@@ -210,7 +224,7 @@ def _outcome(run: Run, pipe: _Pipe) -> Outcome:
             _end_fork(error)
         return Outcome(report_of(error), chain=chain_of(error))
     finally:
-        # This process ends by SIGKILL, which flushes nothing.
+        # Flush now, because this process is eventually ended by SIGKILL.
         flush_output()
     if pipe.in_fork:
         _end_fork(None)
@@ -218,7 +232,10 @@ def _outcome(run: Run, pipe: _Pipe) -> Outcome:
 
 
 def _end_fork(error: BaseException | None) -> NoReturn:
-    """Ends a fork that has left the handler, as the end of a script would. Its outcome is not the execution's."""
+    """Exits a child that the handler forked and that has returned from the handler.
+
+    The child exits as a script would, and reports no outcome.
+    """
     flush_output()
     code = error.code if isinstance(error, SystemExit) else error
     if code is None or isinstance(code, int):

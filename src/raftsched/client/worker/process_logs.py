@@ -1,4 +1,4 @@
-"""Carries log records from a handler's process to the worker, whose log handlers write them."""
+"""Forwards log records from a handler process to the worker, whose log handlers write them."""
 
 import json
 import logging
@@ -9,7 +9,7 @@ from typing import Any
 from raftsched.client.context import Context
 from raftsched.client.worker.logs import add_execution_fields, all_loggers, console_handler, current_execution
 
-# An execution's id and the token of its lease.
+# Identifies the attempt that produced a record or output: (execution id, fencing token).
 Author = tuple[int, int]
 
 
@@ -19,7 +19,7 @@ def author_of(context: Context | None) -> Author | None:
 
 @dataclass(frozen=True, slots=True)
 class LoggerSetting:
-    """A logger that is configured in the worker."""
+    """The configuration of one logger in the worker process."""
 
     name: str
     level: int
@@ -27,7 +27,7 @@ class LoggerSetting:
 
 
 def logger_settings() -> list[LoggerSetting]:
-    """Returns the settings that a handler's process takes over from this one."""
+    """Returns the settings of every configured logger, for a handler process to apply."""
     return [
         LoggerSetting(found.name, found.level, found.propagate and found is not logging.root)
         for found in all_loggers()
@@ -40,7 +40,7 @@ class Logged:
     """A log record's attributes as plain values: the worker may be unable to unpickle the handler's own objects."""
 
     attributes: dict[str, Any]
-    # The attempt in whose context it was logged. A thread may outlast the attempt that started it.
+    # The attempt that logged the record. It may be an earlier attempt, whose thread is still running.
     author: Author | None
 
     def write(self) -> None:
@@ -60,7 +60,9 @@ class Forwarder(logging.Handler):
         self.addFilter(add_execution_fields)
 
     def take_over(self, settings: Sequence[LoggerSetting]) -> None:
-        """Replaces the log handlers that importing the application has created here: the worker has the same ones."""
+        """Applies the worker's logger settings, and removes the log handlers that importing the application created
+        here. The worker has the same handlers, so records would be written twice.
+        """
         for setting in settings:
             found = logging.getLogger(setting.name)
             found.setLevel(setting.level)
@@ -69,11 +71,11 @@ class Forwarder(logging.Handler):
 
     def emit(self, record: logging.LogRecord) -> None:
         try:
-            # The message includes the traceback, which cannot be pickled.
+            # The traceback cannot be pickled, so it is formatted into the message.
             text = {"msg": self.format(record), "args": None, "exc_info": None, "exc_text": None, "stack_info": None}
             attributes = {name: _plain(value) for name, value in (vars(record) | text).items() if name != "message"}
             if isinstance(record.msg, dict):
-                # Structured loggers leave rendering to the formatter.
+                # Structured loggers pass a dict for the formatter to render, so the dict is kept.
                 event = {name: value for name, value in record.msg.items() if name != "exc_info"}
                 attributes["msg"] = _plain(event | ({"exception": record.exc_text} if record.exc_text else {}))
             if not self._send(Logged(attributes, author_of(current_execution.get()))):

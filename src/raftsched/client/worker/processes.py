@@ -1,4 +1,8 @@
-"""Handlers in processes of their own: for work that keeps a CPU busy, and that can be killed when its lease is lost."""
+"""The process pool for handlers with `process=True`.
+
+A process suits CPU-bound work, and can be killed when its lease is lost. This module is the worker's side of the pipe,
+and process_child.py is the child's side.
+"""
 
 import contextlib
 import multiprocessing
@@ -24,39 +28,45 @@ from raftsched.client.worker.signals import stop_signals_blocked
 from raftsched.client.worker.stacks import TracedFailure
 from raftsched.client.worker.threads import DaemonThreads
 
-# How often a process that runs a handler is looked at, for the case that nothing tells of its end.
+# How often a busy process is polled, in case neither its pipe nor its sentinel signals its exit.
 _LOOK_EVERY_S = 0.5
-# A fork would copy gRPC's threads' locks.
+# Forking is unsafe here, because the child would inherit locks held by gRPC's threads.
 _spawn = multiprocessing.get_context("spawn")
 
 
 def imports_parents_main() -> bool:
-    """Whether multiprocessing has started this process and now imports the main module of its parent here.
+    """Whether this is a multiprocessing child that is currently importing its parent's main module.
 
-    Code outside `if __name__ == "__main__"` runs once more then, and has to return for the process to begin.
+    Code outside `if __name__ == "__main__"` runs again during that import, and must return before the child can start.
     """
     return bool(getattr(multiprocessing.current_process(), "_inheriting", False))
 
 
 class HandlerProcessEnded(PlainFailure):
-    """The process that ran the handler ended."""
+    """The handler's process exited or was killed during the attempt."""
 
 
 class HandlerProcesses:
-    """Up to `limit` processes, started as needed and used again. A thread of `threads` waits for each that is busy.
+    """A pool of up to `limit` handler processes, started on demand and reused.
 
-    `run` must not be called unless one is `free`.
+    One thread of `threads` waits on each busy process. Only the event loop changes `_idle` and `_busy`; `kill` may also
+    be called from the `LoopWatch` thread.
+
+    Invariant: a process is either idle or busy, and at most `limit` are busy. The caller must check `has_capacity`
+    before it calls `run`.
     """
 
     def __init__(self, limit: int, threads: DaemonThreads) -> None:
         self._threads = threads
         self._limit = limit
+        # Processes without an attempt. Some may have died, and are discarded when they are next picked.
         self._idle: list[_Child] = []
+        # The process of each running attempt.
         self._busy: dict[Context, _Child] = {}
 
     @property
     def free(self) -> bool:
-        """Whether another handler may begin."""
+        """Whether another handler may start."""
         return len(self._busy) < self._limit
 
     async def run(self, function: Callable[..., Any], context: Context, hooks: tuple[Hook, ...] = ()) -> bytes:
@@ -85,27 +95,34 @@ class HandlerProcesses:
         return None
 
     def kill(self, context: Context) -> None:
-        """Ends the process that runs this execution, if one does."""
+        """Kills the process that runs this execution, if there is one."""
         child = self._busy.get(context)
         if child is not None:
             child.kill()
 
     def close(self) -> None:
-        """Ends all processes."""
+        """Kills all processes."""
         for child in (*self._idle, *self._busy.values()):
             child.kill()
         self._idle.clear()
 
 
 class _Child:
-    """One process, started by its first call. `call` runs in a thread, `kill` anywhere."""
+    """One handler process, started by the first `call`.
+
+    `call` blocks, and runs in one thread at a time. `kill` may run on any thread, and `_lock` orders it with the start.
+
+    Invariant: `_killed` is never cleared. A process that starts after `kill` is killed immediately.
+    """
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
         self._killed = False
         self._process: BaseProcess | None = None
         self._connection: Connection | None = None
+        # The handlers that this process has imported. It needs the logger settings again after each new import.
         self._handlers_run: set[str] = set()
+        # Whether the `on_process_start` hooks have run in this process.
         self._is_prepared = False
 
     def call(self, function: Callable[..., Any], context: Context, hooks: tuple[Hook, ...]) -> Outcome:
@@ -117,7 +134,7 @@ class _Child:
             if hooks and not self._is_prepared:
                 connection.send(Prepare(hooks))
                 if isinstance(prepared := self._receive(connection), Outcome) and prepared.report is not None:
-                    # The next process begins anew, so no hook runs twice in one.
+                    # The next attempt gets a fresh process, so that no hook runs twice in one process.
                     self.kill()
                     return prepared
                 self._is_prepared = True
@@ -134,10 +151,11 @@ class _Child:
         return message
 
     def _receive(self, connection: Connection) -> Logged | Noted | Question | Outcome:
-        """Raises EOFError when the process has ended."""
+        """Blocks until the next message arrives. Raises EOFError if the process has exited."""
         process = self._process
         if process is not None:
-            # A process that the handler has forked may hold the other ends of both open.
+            # Poll as well as wait, because a child that the handler has forked may keep both the pipe and the sentinel
+            # open.
             wait = multiprocessing.connection.wait
             while not wait([connection, process.sentinel], _LOOK_EVERY_S) and process.is_alive():
                 pass
@@ -148,11 +166,11 @@ class _Child:
 
     @property
     def alive(self) -> bool:
-        """Whether it can take another call: it may have been killed after it answered, or have ended by itself."""
+        """Whether the process can take another call. It may have been killed or have exited since its last call."""
         return not self._killed and self._process is not None and self._process.is_alive()
 
     def kill(self) -> None:
-        """Ends the process and its children."""
+        """Kills the process and its subprocesses."""
         with self._lock:
             self._killed = True
             if self._process is not None and self._process.is_alive():
@@ -162,15 +180,15 @@ class _Child:
         with self._lock:
             if self._connection is None:
                 ours, theirs = _spawn.Pipe()
-                # A daemon, so that a worker that ends without closing this does not wait for it.
+                # The process is a daemon, so that a worker that exits without closing the pool does not wait for it.
                 process = _spawn.Process(target=serve, args=(theirs,), name="raftsched-handler", daemon=True)
-                # multiprocessing flushes too, and starts no process if that fails.
+                # multiprocessing flushes the streams too, but fails to start the process if a pipe is broken.
                 flush_output()
-                # Starting the tracker unblocks the signals, so it comes first.
+                # Starting the resource tracker unblocks signals, so it must happen before they are blocked.
                 resource_tracker.ensure_running()
                 with stop_signals_blocked():
                     process.start()
-                # The end of the process must be the end of the pipe.
+                # Close the child's end here, so that the child's exit causes EOF on the pipe.
                 theirs.close()
                 self._process, self._connection = process, ours
                 if self._killed:
@@ -178,12 +196,13 @@ class _Child:
             return self._connection
 
     def _last_words(self) -> str:
+        """Waits for the process to exit, kills its subprocesses, and returns an error text with the cause."""
         process = self._process
         if process is None:
             return "the handler's process did not start"
         process.join(timeout=5)
         code = process.exitcode
-        # The next attempt must not run beside commands that a crashed process has left behind.
+        # The next attempt must not overlap with subprocesses that a crashed process has left behind.
         _kill_group(process)
         if code is not None and code < 0:
             # Real-time signals have no names.
@@ -194,15 +213,18 @@ class _Child:
 
 def _kill_group(process: BaseProcess) -> None:
     if process.pid is not None:
-        # A process that is still starting has no group yet, and no children. After its end, the group's remaining
-        # members may be another user's.
+        # A process that is still starting has no group yet, and no children. After it exits, the group's remaining
+        # members may belong to another user.
         with contextlib.suppress(ProcessLookupError, PermissionError):
             os.killpg(process.pid, signal.SIGKILL)
     process.kill()
 
 
 def _take(message: Logged | Noted, context: Context) -> None:
-    """Every record reaches the worker's log, but only the attempt's own messages reach its notes."""
+    """Handles a record, output or progress from the child.
+
+    Every record is logged, but only messages of the current attempt become its output or progress.
+    """
     is_own = message.author == author_of(context)
     if isinstance(message, Logged):
         with contextlib.nullcontext() if is_own else keeping_output(False):

@@ -1,9 +1,11 @@
-"""Runs a worker's executions, `concurrency` handlers at a time.
+"""The runner pool, which runs a worker's leased executions, up to `concurrency` handlers at a time.
 
-A *runner* is a task that runs one handler after another, so that a handler which never suspends costs no task of its
-own; while it is suspended in one, other runners, begun as needed, go on with the waiting executions. Each handler has a
-true current task and, unless one changes a context variable, the same clean context: a runner whose context was
-changed, or whose task was cancelled, ends and another takes its place.
+A *runner* is an asyncio task that runs one handler after another, so a handler that never suspends needs no task of its
+own. While a runner is suspended in a handler, the pool starts more runners for the waiting executions.
+
+Handlers still behave as if each had its own task: `asyncio.current_task()` works, and each starts with the same
+`contextvars` context. To keep that true, a runner exits and is replaced if a handler changed a context variable or its
+task was cancelled.
 """
 
 import asyncio
@@ -30,34 +32,49 @@ from raftsched.client.worker.watcher import Watcher
 
 logger = logging.getLogger(__name__)
 
-# A runner lets the event loop breathe after so long: heartbeats and other handlers wait for it.
+# A runner yields to the event loop after this long, so that heartbeats and other handlers can run.
 _SLICE_MS = 5
-# New runners per turn of the loop, doubled from turn to turn while work keeps waiting.
+# The maximum number of runners started per event loop iteration. The number starts at 1, and doubles in each iteration
+# while work is waiting.
 _MOST_AT_ONCE = 64
+# More waiting executions than this count as a backlog.
 _LEAST_STOCK = 128
 _MOST_BLOCKERS = 1_000
-# How long handlers that were told to end may take to do so when the worker closes.
+# When the worker closes, cancelled handlers get this long to finish.
 _CLOSE_TIMEOUT_S = 2.0
 
-# Globals are quicker, and these are looked up for every execution.
+# These are read for every execution, and module globals are faster than enum attributes.
 ASYNC, INLINE, THREAD, PROCESS = Mode.ASYNC, Mode.INLINE, Mode.THREAD, Mode.PROCESS
 
 
 class EventLoopBlocked(PlainFailure):
-    """The execution's last attempt has blocked the worker's event loop until its lease was lost."""
+    """An earlier run of this attempt blocked the worker's event loop until its lease was lost."""
 
 
-# (execution id, attempt) of the handler that the event loop is running.
+# Identifies an attempt as (execution id, attempt number). A lost lease does not change the attempt number.
 OnLoop = tuple[int, int]
 
 
 class RunnerPool:
-    """`concurrency` bounds the handlers that have begun and not ended, of all kinds."""
+    """Runs the executions of leased blocks in arrival order, and passes their results to the ack buffer.
+
+    An execution waits in `_waiting`, and then in `_awaiting_process` if it needs a process and none is free. It leaves
+    the pool either by being dropped before it starts, or when its handler returns or raises. A stopped handler keeps
+    its slot until it really ends.
+
+    The event loop owns all state. The exceptions are `attempt_on_loop`, `stop_off_loop_handlers` and `blame`, which the
+    `LoopWatch` thread calls while the loop is blocked.
+
+    Invariant: `len(_runners) <= concurrency`, and a runner runs at most one handler. So `concurrency` bounds the
+    running handlers of all modes together.
+
+    Invariant: `_accepted - finished` is the number of executions that are waiting or running.
+    """
 
     def __init__(self, *, concurrency: int, processes: int, watcher: Watcher) -> None:
-        # Executions that were given to the pool less those that were dropped.
+        # The total of executions added to the pool, minus those that were dropped before they started.
         self._taken = 0
-        # Executions whose handlers have ended, however they did.
+        # The total of executions whose handlers have ended, with any outcome.
         self.finished = 0
         self._concurrency = concurrency
         self._watcher = watcher
@@ -65,56 +82,68 @@ class RunnerPool:
         self._failures = Failures()
         self._threads = DaemonThreads(concurrency, "raftsched-handler")
         self._processes = HandlerProcesses(processes, self._threads)
+        # The blocks that still have executions for a runner to take (`next < count`), oldest first.
         self._waiting: deque[HeldBlock] = deque()
-        # Executions whose turn came while no process was free, the oldest first: they have not begun either.
+        # Unstarted executions that a runner skipped because no process was free, as (block, index), oldest first. They
+        # go before `_waiting` once a process is free.
         self._passed_over: deque[tuple[HeldBlock, int]] = deque()
         self._runners: set[Runner] = set()
-        # Attempts that blocked the event loop until their lease ended, and where: they would do so again.
+        # Attempts that blocked the event loop until their lease was lost, each with the stack at which it blocked. If
+        # such an attempt is leased again, it fails without running.
         self._blockers: dict[OnLoop, str] = {}
-        # Handlers that were stopped while the event loop was blocked, until it hears of them.
+        # Handlers that the `LoopWatch` thread has stopped. The next `stop_all` returns them and clears the list.
         self._stopped_elsewhere: Released = []
+        # The number of runners that have yielded between two handlers. They resume shortly, so no new runner is started
+        # meanwhile.
         self._breathing = 0
-        # The time of the latest check for a suspended machine.
+        # The wall-clock time of the last check for a system suspend. It limits the checks to one per millisecond.
         self._awake_ms = 0
+        # The number of runners that the next `_spawn` may start.
         self._burst = 1
+        # Whether a call of `_spawn` is already scheduled for the next event loop iteration.
         self._spawn_soon = False
         self._lookout = Lookout(self._runners, concurrency, watcher, self._time_out)
+        # The clean `contextvars` context. Each runner and each call in a thread starts from a copy of it.
         self._context = contextvars.copy_context()
         self._context.run(current_execution.set, None)
+        # Cleared when a runner starts, and set when the last runner exits and nothing is waiting.
         self._idle = asyncio.Event()
         self._idle.set()
 
     @property
     def unfinished(self) -> int:
-        """Executions that wait or run."""
+        """The number of executions that are waiting or running."""
         return self._taken - self.finished
 
     @property
     def running(self) -> int:
-        """Handlers that have begun and not ended."""
+        """The number of handlers that are running."""
         return sum(runner.current is not None for runner in self._runners)
 
     def has_stock(self, count: int) -> bool:
-        """Whether many executions wait for a slot, and more than `count`. Credit is not urgent then."""
+        """Whether the executions that wait for a slot exceed both `count` and `_MIN_BACKLOG`. Credit can wait then."""
         return self.unfinished - self._concurrency > max(count, _LEAST_STOCK)
 
     def is_streaming(self, results: int) -> bool:
-        """Whether so many results are part of a long stream that goes on. They are not urgent then."""
+        """Whether executions wait for a slot, and together with `results` buffered results exceed `_MIN_BACKLOG`.
+
+        More results will follow soon then, so the flush can wait.
+        """
         return self.unfinished - self._concurrency > max(0, _LEAST_STOCK - results)
 
     def running_contexts(self) -> list[Context]:
-        """Returns the executions whose handlers have begun and not ended."""
+        """Returns the contexts of the running handlers."""
         return [runner.current for runner in self._runners if runner.current is not None]
 
     def add(self, block: HeldBlock) -> None:
-        """Begins the block's executions as slots become free."""
+        """Queues the block's executions, which start as slots become free."""
         self._taken += block.count - len(block.dropped)
         self._waiting.append(block)
         if not self._spawn_soon:
             self._spawn()
 
     def drop(self, block: HeldBlock, index: int) -> bool:
-        """Whether the execution had not begun, and now will not."""
+        """Drops an execution so that it never starts. Returns False if it has started or was already dropped."""
         if (block, index) in self._passed_over:
             self._passed_over.remove((block, index))
         elif index < block.next or index in block.dropped:
@@ -124,11 +153,11 @@ class RunnerPool:
         return True
 
     def timed_out_unbegun(self, block: HeldBlock, index: int) -> None:
-        """Takes a dropped execution whose run timeout has passed while it waited here."""
+        """Reports a dropped execution whose run timeout expired while it was waiting, to the log and to Sentry."""
         self._failures.add_timeout(block, Context(block, index, _wall_ms()), ())
 
     def drop_unbegun(self) -> Released:
-        """Drops the executions that have not begun, and returns them."""
+        """Drops all executions that have not started, and returns them."""
         dropped: dict[HeldBlock, list[int]] = {}
         for block, index in self._passed_over:
             dropped.setdefault(block, []).append(index)
@@ -143,20 +172,20 @@ class RunnerPool:
         return list(dropped.items())
 
     def waiting_for_s(self) -> float:
-        """How long the work that comes next has waited here for a slot or a process."""
+        """Returns how long the oldest waiting execution has waited for a slot or a process; 0 if none is waiting."""
         if self._passed_over:
             return time.monotonic() - self._passed_over[0][0].received_s
         return time.monotonic() - self._waiting[0].received_s if self._waiting else 0.0
 
     def stop(self, block: HeldBlock, index: int, reason: StopReason) -> bool:
-        """Stops the handler of that execution; false when none is running that was not stopped before."""
+        """Stops the handler of this execution. Returns False if it is not running or was already stopped."""
         for runner in self._runners:
             if runner.current is not None and runner.block is block and runner.index == index:
                 return self._stop(runner, runner.current, reason)
         return False
 
     def stop_all(self, reason: StopReason) -> Released:
-        """Stops every running handler; returns those that had not been stopped before, but for `stop_elsewhere`."""
+        """Stops every running handler. Returns the executions stopped by this call or by `stop_off_loop_handlers`."""
         stopped, self._stopped_elsewhere = self._stopped_elsewhere, []
         for runner in self._runners:
             if runner.current is not None and self._stop(runner, runner.current, reason):
@@ -164,7 +193,7 @@ class RunnerPool:
         return stopped
 
     def on_loop(self, loop: asyncio.AbstractEventLoop) -> OnLoop | None:
-        """The handler that the event loop is in. Any thread may call this method and the next two."""
+        """Returns the attempt that the event loop is executing right now, or None. Any thread may call this."""
         task = asyncio.current_task(loop)
         for runner in tuple(self._runners):
             if runner.task is task and (context := runner.current) is not None:
@@ -172,7 +201,10 @@ class RunnerPool:
         return None
 
     def stop_elsewhere(self, reason: StopReason) -> None:
-        """Stops the handlers in threads and processes while the event loop cannot; `stop_all` has to follow there."""
+        """Stops the handlers that run in threads and processes, on behalf of a blocked event loop.
+
+        Any thread may call this. The event loop must call `stop_all` once it is unblocked.
+        """
         for runner in tuple(self._runners):
             context = runner.current
             if context is None or context.stop_reason is not None or runner.mode in (ASYNC, INLINE):
@@ -185,22 +217,22 @@ class RunnerPool:
                 self._stopped_elsewhere.append(held)
 
     def blame(self, blocker: OnLoop, where: str) -> None:
-        """Has that attempt fail, should it come again, instead of blocking the event loop once more."""
+        """Records that an attempt blocked the event loop, so that it fails if it is leased again. Thread-safe."""
         if len(self._blockers) >= _MOST_BLOCKERS:
             self._blockers.pop(next(iter(self._blockers)), None)
         self._blockers[blocker] = where
 
     def report_again(self) -> None:
-        """Reports the running executions as started once more: a report may have been lost."""
+        """Has the watchdog report the running executions as started again, because a report may have been lost."""
         for runner in self._runners:
             runner.reported = False
 
     async def wait_idle(self) -> None:
-        """Waits until no handler runs and no execution waits."""
+        """Waits until no handler is running and no execution is waiting."""
         await self._idle.wait()
 
     async def close(self) -> None:
-        """Ends the runners. Threads that do not look at `cancelled` are left behind."""
+        """Cancels the runners and kills the processes. Threads that ignore `Context.cancelled` are abandoned."""
         self._closing = True
         self._lookout.close()
         self._passed_over.clear()
@@ -208,7 +240,7 @@ class RunnerPool:
         self._processes.close()
         tasks = [runner.task for runner in self._runners if runner.task is not None]
         for task in tasks:
-            # A task is cancelled only once: a second cancel would end the cleanup that the first has begun.
+            # Do not cancel a task twice yet, because that would interrupt the cleanup that the first cancel started.
             if not task.cancelling():
                 task.cancel()
         if tasks:
@@ -219,18 +251,23 @@ class RunnerPool:
         self._failures.close()
 
     def _stop(self, runner: Runner, context: Context, reason: StopReason) -> bool:
+        """Stops a running handler, and returns False if it was already stopped.
+
+        A handler that was stopped as CANCELLED still holds its lease, so it can be stopped once more for another
+        reason.
+        """
         if context.stop_reason is not None and (
             context.stop_reason is not StopReason.CANCELLED or reason is StopReason.CANCELLED
         ):
             return False
         places = None
         if reason is StopReason.RUN_TIMEOUT and context.stop_reason is None and runner.task is not None:
-            # Before the handler hears of the stop, and leaves the place at which it has spent its time.
+            # Capture the stack before the handler sees the stop and unwinds, to show where it spent its time.
             places = [*awaiting_places(runner.task)] if runner.mode is ASYNC else self._threads.places_of(context)
             places = [] if runner.mode is PROCESS else places
         runner.stopped_s = time.monotonic()
         context.mark_stopped(reason)
-        # Now, because a thread may never end.
+        # Send output and progress now, because a handler in a thread may never return.
         _send_notes(runner, context)
         if runner.mode is Mode.ASYNC and runner.task is not None:
             runner.task.cancel()
@@ -243,7 +280,7 @@ class RunnerPool:
         return True
 
     def _spawn(self) -> None:
-        """Begins runners for waiting executions. Called again each turn of the loop while work waits."""
+        """Starts runners for the waiting executions, and reschedules itself while work waits and slots are free."""
         self._spawn_soon = False
         free = self._concurrency - len(self._runners)
         resumable = len(self._passed_over) if self._processes.free else 0
@@ -251,7 +288,7 @@ class RunnerPool:
             self._burst = 1
             return
         if free <= 0:
-            # The next runner to end, or to go on, takes the waiting executions.
+            # The next runner that finishes a handler or exits takes care of the waiting executions.
             return
         if not self._breathing:
             unbegun = resumable + sum(block.count - block.next for block in self._waiting)
@@ -264,7 +301,7 @@ class RunnerPool:
 
     def _begin_runner(self) -> None:
         runner = Runner()
-        # A copy for each: the task runs in it, and changes to it end with the runner.
+        # Each runner gets its own copy, so that a handler's changes to context variables end with that runner.
         context = self._context.copy()
         runner.task = asyncio.get_running_loop().create_task(self._run(runner), context=context)
         self._runners.add(runner)
@@ -282,7 +319,7 @@ class RunnerPool:
             logger.error("a runner failed", exc_info=error)
 
     async def _run(self, runner: Runner) -> None:
-        """Runs handlers until nothing waits. Per execution, this is the hot path of a worker."""
+        """Runs handlers until no execution is waiting. This loop is the worker's hot path."""
         waiting, passed_over, processes = self._waiting, self._passed_over, self._processes
         clean, blockers, set_current = self._context, self._blockers, current_execution.set
         task = asyncio.current_task()
@@ -337,7 +374,7 @@ class RunnerPool:
             except BaseException as raised:  # noqa: BLE001 - whatever a handler raises is its failure, SystemExit too
                 error = as_raised(raised)
             if mode is THREAD and runner.current is not None:
-                # The series may have gone on to other executions.
+                # `_continue_in_thread` may have moved this runner on to a later execution.
                 context, block, index = runner.current, runner.block, runner.index
                 started_ms = context.started_ms
             set_current(None)
@@ -354,16 +391,18 @@ class RunnerPool:
             else:
                 _send_notes(runner, context)
             if error is not None:
-                # The traceback refers to this frame: the cycle would keep the handler's variables alive.
+                # Drop the error, because its traceback refers to this frame. The cycle would keep the handler's
+                # variables alive.
                 closed, error = isinstance(error, GeneratorExit), None
                 if closed:
-                    # It may be this coroutine that is being closed: it must not wait for anything any more.
+                    # GeneratorExit may mean that this coroutine itself is being closed, and then it must not await
+                    # again.
                     return
             if cancelling() or copy_context() != clean:
                 return
             started_ms = ended_ms
             if self.finished > finished_before + 1:
-                # Other handlers have ended meanwhile, so the loop has had its turn.
+                # Other handlers have finished meanwhile, so the event loop has run and a new time slice begins.
                 slice_began_ms = ended_ms
                 if ended_ms != self._awake_ms:
                     self._awake_ms = ended_ms
@@ -375,7 +414,12 @@ class RunnerPool:
                 started_ms = slice_began_ms = time_ns() // 1_000_000
 
     def _go_on_in_thread(self, runner: Runner, returned: object) -> Call | None:
-        """Ends a plain success and begins the next execution, if that runs in a thread too. `_run` does all else."""
+        """The fast path for consecutive handlers in threads, which avoids resuming the runner's task between them.
+
+        It runs on the event loop with the value that a handler returned. If that was a plain success and the next
+        execution also runs in a thread, it buffers the success and returns the next call. Otherwise it returns None,
+        and `_run` handles the outcome.
+        """
         done, now_ms = runner.current, time.time_ns() // 1_000_000
         if now_ms != self._awake_ms:
             self._awake_ms = now_ms
@@ -407,11 +451,12 @@ class RunnerPool:
             self._breathing -= 1
 
     def _refuse_blocker(self, context: Context) -> None:
+        """Raises EventLoopBlocked if an earlier run of this attempt blocked the event loop."""
         where = self._blockers.pop((context.execution_id, context.attempt), None)
         if where is not None:
             raise EventLoopBlocked(
-                "the last run of this attempt blocked its worker's event loop until the lease was lost: what blocks"
-                f" belongs in a plain function, which runs in a thread. It was at:\n{where}"
+                "the last run of this attempt blocked its worker's event loop until the lease was lost: move blocking"
+                f" code to a plain function, which runs in a thread. It blocked at:\n{where}"
             )
 
     async def _call(self, handler: Handler, context: Context) -> object:
@@ -425,18 +470,19 @@ class RunnerPool:
     def _failed(self, runner: Runner, context: Context, error: BaseException, ended_ms: int) -> None:
         block, index = runner.block, runner.index
         if self._closing and isinstance(error, asyncio.CancelledError | GeneratorExit):
-            # The handler is not to blame: the event loop is being shut down. The session gives the execution back.
+            # The handler did not fail: the event loop is shutting down. The execution runs again once the session ends.
             context.mark_stopped(StopReason.SHUTDOWN)
             return
         report = report_of(error)
         _send_notes(runner, context, with_output=not report.snooze, precedes_failure=True)
-        # Before the log, which may raise: filters and the error's text are the user's.
+        # Buffer the failure before logging it. Logging runs user code (filters and the error's `__str__`), which may
+        # raise.
         block.outbox.failed(block, block.ids[index], context.started_ms, ended_ms, report)
         self._failures.add(block, context, error, report)
 
     def _time_out(self, runner: Runner, context: Context, timeout_ms: int) -> None:
         block, index = runner.block, runner.index
-        # The cluster does the same by its own clock; whichever is first counts.
+        # The cluster also enforces the timeout, by its own clock. Whichever side is first records the failure.
         _send_notes(runner, context, precedes_failure=True)
         block.outbox.failed(block, block.ids[index], context.started_ms, _wall_ms(), timeout_report(timeout_ms))
         self._stop(runner, context, StopReason.RUN_TIMEOUT)

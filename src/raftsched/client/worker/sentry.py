@@ -1,4 +1,4 @@
-"""Sends each dead letter to Sentry, if the application has called `sentry_sdk.init`. Nothing here imports the SDK."""
+"""Sends each dead letter to Sentry, if the application has called `sentry_sdk.init`. It never imports Sentry's SDK."""
 
 import linecache
 import logging
@@ -19,26 +19,26 @@ _MECHANISM = {"type": "raftsched", "handled": False}
 
 def is_active() -> bool:
     sdk = sys.modules.get("sentry_sdk")
-    # Releases before 2.0 have no get_client.
+    # sentry-sdk before 2.0 has no get_client.
     return sdk is not None and hasattr(sdk, "get_client") and bool(sdk.get_client().is_active())
 
 
 def capture(context: Context, error: BaseException) -> None:
-    """Makes the event for a dead letter. Never raises."""
+    """Sends the Sentry event for a dead letter. Errors in sending are logged, not raised."""
     sdk: Any = sys.modules["sentry_sdk"]
     try:
         _ignore_the_log()
         details = {"job": context.job_id, "execution": context.execution_id, "attempt": context.attempt}
         scope = {
             "tags": {"handler": context.handler, "queue": context.queue, "namespace": context.namespace},
-            # Sentry's pages would round the ids as numbers.
+            # The ids are sent as strings, because Sentry's UI rounds large numbers.
             "contexts": {"raftsched": {name: str(value) for name, value in details.items()}},
         }
         if isinstance(error, TracedFailure):
             values = [_exception(raised) for raised in reversed(error.chain)]
             event: dict[str, Any] = {"level": "error", "exception": {"values": values}}
             if not error.chain[0].frames:
-                # Sentry would put the timeouts of all handlers into one issue.
+                # Without a stack, Sentry would group the timeouts of all handlers into one issue.
                 event["fingerprint"] = ["{{ default }}", context.handler]
             sdk.capture_event(event, **scope)
         else:
@@ -48,7 +48,7 @@ def capture(context: Context, error: BaseException) -> None:
 
 
 def _ignore_the_log() -> None:
-    """Sentry may also make an event of each ERROR record, which would be a second one."""
+    """Stops Sentry's logging integration from sending a second event for the dead letter's ERROR record."""
     if (integration := sys.modules.get("sentry_sdk.integrations.logging")) is not None:
         getattr(integration, "ignore_logger_for_events", integration.ignore_logger)(dead_letter_logger.name)
 

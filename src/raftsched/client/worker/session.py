@@ -1,4 +1,8 @@
-"""A worker's side of one session: the leases held, the results due, and how long the session lasts."""
+"""The worker's side of one session: its leases, its unconfirmed results and its expiry.
+
+A session is the worker's registration with the cluster, and heartbeats renew it. All its leases expire with it, so the
+worker must stop its handlers before the cluster can consider the session expired.
+"""
 
 import asyncio
 import logging
@@ -18,19 +22,21 @@ from raftsched.v1 import worker_pb2
 
 logger = logging.getLogger(__name__)
 
-# Handlers are stopped this much before the session may end: long enough to kill a process or cancel a task.
+# Handlers are stopped before the session can expire, by this fraction of its TTL and at most `_MAX_MARGIN_S`. That is
+# long enough to kill a process or cancel a task.
 _MARGIN_SHARE = 0.1
 _LONGEST_MARGIN_S = 1.0
-# A heartbeat that is not answered within this share of the interval is repeated through another node.
+# A heartbeat without a response after this fraction of the heartbeat interval is repeated through another node.
 _PATIENCE_SHARE = 1 / 3
-# After this share of its time without a renewal, a session can just be saved over new connections.
+# After this fraction of the TTL without a renewal, there is just enough time left to reconnect and renew.
 _DANGER_SHARE = 0.6
-# Handlers that began within this share a message. Their results carry the exact times.
+# Handlers that started within the same interval of this length share one Started message. Their results carry the exact
+# start times.
 _STARTED_TOGETHER_MS = 50
-# Leases of which executions were cancelled before they arrived: they may still come, on another stream.
+# The maximum number of fencing tokens in `Session._cancelled_early`.
 _MOST_REFUSED = 1_000
 
-# How long a cancel may take after its worker has dropped the execution.
+# An execution that was dropped for a cancel query is released after this long, in case the cancellation failed.
 _RELEASE_DROPPED_AFTER_S = 5.0
 _STOP_REASONS = {
     worker_pb2.CANCEL_REASON_RUN_TIMEOUT: StopReason.RUN_TIMEOUT,
@@ -40,7 +46,20 @@ _STOP_REASONS = {
 
 
 class Session:
-    """Begins with the Hello that was sent at `opened_s`, by the monotonic clock."""
+    """One session, from the Hello that opened it until it is lost or ended by Goodbye.
+
+    The session is *live* until `stop_at_s`, which each acknowledged heartbeat extends. It then *lapses*: the worker
+    stops its handlers and takes no leases, but keeps sending heartbeats and finished results. A lapsed session becomes
+    live again if a heartbeat is acknowledged. `end` is final, and is called when the session is lost.
+
+    Only the event loop changes a session. The `LoopWatch` thread reads `lapsed` and the times. All points in time,
+    including `opened_s` (when the Hello was sent), come from the monotonic clock.
+
+    Invariant: `renewed_s` is when a renewal was sent, not when it was acknowledged. The cluster starts the TTL later
+    than that, so `stop_at_s` comes before the expiry on the cluster.
+
+    Invariant: no handler starts while `lapsed` is set.
+    """
 
     def __init__(
         self,
@@ -56,25 +75,29 @@ class Session:
     ) -> None:
         self.id = welcome.session
         self._calls = calls
+        # Handlers that run for longer than this are reported to the cluster as started.
         self.started_after_s = welcome.started_after_ms / 1000
         self.heartbeat_interval_s = welcome.heartbeat_interval_ms / 1000
         self.patience_s = self.heartbeat_interval_s * _PATIENCE_SHARE
         self._ttl_s = welcome.session_ttl_ms / 1000
-        # When the newest heartbeat that is known to have renewed the session was sent.
+        # When the newest acknowledged heartbeat was sent. A system suspend moves this time back by its duration.
         self.renewed_s = opened_s
-        # Whether handlers were stopped because the session may have ended.
+        # Whether the handlers were stopped because the session may have expired.
         self.lapsed = False
         self._handlers = handlers
         self._pool = pool
         self._choose_route = choose_route
+        # The sequence number of the newest heartbeat. It ascends across all streams.
         self._heartbeat_sequence = 0
-        # When the newest heartbeat was sent, and those that are not answered, by sequence.
+        # When the newest heartbeat was sent; and the send times of the unacknowledged heartbeats, by sequence number.
         self._heartbeat_s = opened_s
         self._heartbeats: dict[int, float] = {}
-        # By token.
+        # Executions that were cancelled before their lease arrived, by fencing token. The lease may still arrive on
+        # another stream, and these executions are then dropped.
         self._refused: dict[int, set[int]] = {}
-        # Releases that are not confirmed: the stream (None: not sent yet), the heartbeat before, the message. A later
-        # heartbeat that is answered there proves that it arrived.
+        # Release messages that may not have arrived, as (stream, sequence number of the preceding heartbeat, message).
+        # The stream is None if the message is unsent. Release has no response, but an acknowledgement of a later
+        # heartbeat on the same stream proves that it arrived.
         self._released: list[tuple[Route | None, int, worker_pb2.WorkerMessage]] = []
         self._sleep = SleepMeter()
         self._book = LeaseBook()
@@ -90,23 +113,23 @@ class Session:
 
     @property
     def stop_at_s(self) -> float:
-        """When handlers have to stop unless the session is renewed before."""
+        """The time at which handlers must stop, unless the session is renewed first."""
         return self.renewed_s + self._ttl_s - min(self._ttl_s * _MARGIN_SHARE, _LONGEST_MARGIN_S)
 
     @property
     def in_danger_at_s(self) -> float:
-        """When to give up on streams that answer nothing."""
+        """The time after which unresponsive streams are reconnected, in order to save the session."""
         return self.renewed_s + self._ttl_s * _DANGER_SHARE
 
     def heartbeat_due_s(self) -> float:
-        """When to send the next heartbeat."""
+        """Returns when the next heartbeat is due. That is sooner while a heartbeat is unacknowledged."""
         wait_s = self.patience_s if self._heartbeats else self.heartbeat_interval_s
         return self._heartbeat_s + wait_s
 
     def heartbeat(self, route: Route, *, draining: bool = False) -> None:
-        """Sends a heartbeat that lists all held leases."""
+        """Sends a heartbeat that lists the fencing tokens of all current leases."""
         now_s = time.monotonic()
-        # The answer to a heartbeat older than the session's lifetime would renew nothing.
+        # Forget heartbeats older than the TTL, because their acknowledgement could no longer renew the session.
         for number in [number for number, sent_s in self._heartbeats.items() if sent_s < now_s - self._ttl_s]:
             del self._heartbeats[number]
         self._heartbeat_sequence += 1
@@ -118,7 +141,7 @@ class Session:
         route.send(message)
 
     def renewed(self, route: Route, sequence: int) -> None:
-        """The cluster has taken that heartbeat."""
+        """Handles the acknowledgement of the heartbeat `sequence`, which arrived on `route`."""
         sent_s = self._heartbeats.get(sequence)
         if sent_s is None:
             return
@@ -131,7 +154,7 @@ class Session:
             logger.info("session %d is renewed again", self.id, extra={"session": self.id})
 
     def notice_sleep(self) -> None:
-        """Counts the time that this machine was suspended against the session, as the cluster has done."""
+        """Deducts any system suspend from the session's remaining time. The cluster's clock kept running meanwhile."""
         slept_s = self._sleep.slept_s()
         if not slept_s:
             return
@@ -143,9 +166,9 @@ class Session:
             self.lapse()
 
     def lapse(self) -> None:
-        """The session may end before it is renewed: stops all handlers. Results that are ready are still reported.
+        """Stops all handlers, because the session may expire before it is renewed. Finished results are still sent.
 
-        Executions that the next delivered heartbeat does not list are leased to others.
+        The next heartbeat omits the leases of the stopped executions, so the cluster leases them to other workers.
         """
         if self.lapsed:
             return
@@ -154,7 +177,7 @@ class Session:
         self._stop_everything()
 
     def end(self) -> None:
-        """The session is over: stops all handlers and forgets all results."""
+        """Stops all handlers and discards all unconfirmed results, because the session is lost."""
         self._stop_everything()
         self._released.clear()
         forgotten = self.outbox.close()
@@ -162,10 +185,13 @@ class Session:
             logger.warning("%d results were not confirmed: these executions run again", forgotten)
 
     def take(self, batch: worker_pb2.LeaseBatch) -> None:
-        """Begins the leased executions."""
+        """Accepts a lease, and queues its executions in the pool.
+
+        Duplicate and already cancelled executions are dropped.
+        """
         self.notice_sleep()
         if self.lapsed or not batch.execution_ids:
-            # The lease is not held, so the next heartbeat gives it back.
+            # The lease is not recorded. The next heartbeat omits its token, so the cluster takes it back.
             return
         block = HeldBlock(
             batch,
@@ -183,13 +209,13 @@ class Session:
         self._pool.add(block)
 
     def give_back(self, token: int, executions: Sequence[int]) -> None:
-        """Gives the leased executions back unbegun."""
+        """Releases leased executions to the cluster without running them."""
         message = worker_pb2.WorkerMessage()
         message.release.leases.add(token=token, execution_ids=executions)
         self._release(message)
 
     def give_back_unbegun(self) -> int:
-        """Gives back the executions that have not begun, and returns their number."""
+        """Releases all executions that have not started, and returns their number."""
         released = self._pool.drop_unbegun()
         for block, indexes in released:
             self._book.settle(block, len(indexes))
@@ -198,7 +224,11 @@ class Session:
         return sum(len(indexes) for _, indexes in released)
 
     def cancel(self, route: Route, cancel: worker_pb2.CancelExecution) -> None:
-        """Drops or stops an execution; answers if that is a question."""
+        """Handles a CancelExecution message. An execution that has not started is always dropped.
+
+        If `cancel.question` is set, the node only asks whether the handler has started. A running handler then
+        continues, and the worker responds on `route`. Otherwise a running handler is stopped.
+        """
         found = self._book.find(cancel.token, cancel.execution_id)
         if found is None:
             self._refuse(cancel.token, cancel.execution_id)
@@ -212,11 +242,11 @@ class Session:
                     self._pool.timed_out_unbegun(block, index)
                 self._let_go(block, index)
                 if not cancel.question and cancel.reason == worker_pb2.CANCEL_REASON_REQUESTED:
-                    # If the execution was cancelled, this changes nothing.
+                    # Release the lease in case the cancellation was not applied. If it was, the release has no effect.
                     self.give_back(cancel.token, [cancel.execution_id])
             elif begun and not cancel.question:
                 reason = _STOP_REASONS.get(cancel.reason, StopReason.CANCELLED)
-                # A handler that was asked to stop still holds the execution: how it ends is reported.
+                # After a requested cancellation the handler keeps its lease, and its outcome is still reported.
                 if self._pool.stop(block, index, reason) and reason is not StopReason.CANCELLED:
                     self._let_go(block, index)
         if cancel.question:
@@ -225,13 +255,13 @@ class Session:
             message.cancel_answer.begun = begun
             route.send(message)
             if not begun:
-                # If the cancel fails after all, the execution must not stay with a worker that will not run it.
+                # If the cancellation fails after all, the execution must not stay leased to a worker that dropped it.
                 asyncio.get_running_loop().call_later(
                     _RELEASE_DROPPED_AFTER_S, self.give_back, cancel.token, [cancel.execution_id]
                 )
 
     def report_started(self, running: Sequence[Running]) -> bool:
-        """Tells of handlers that run for long. False when there is no node to tell."""
+        """Sends Started messages for long-running handlers. Returns False if no node is connected."""
         route = self._choose_route(None)
         if route is None:
             return False
@@ -247,27 +277,31 @@ class Session:
         return True
 
     def route_lost(self, route: Route) -> None:
-        """A stream ended: messages that may not have arrived go another way."""
+        """Resends the results, releases and Started reports that may have been lost with a stream."""
         self.outbox.route_lost(route)
         self._release_again(route)
         self._pool.report_again()
 
     def route_gained(self) -> None:
-        """A stream is ready: the messages that waited for one are sent."""
+        """Sends the results and releases that were waiting for a stream."""
         self.outbox.route_gained()
         self._release_again(None)
 
     def _let_go(self, block: HeldBlock, index: int) -> None:
         """Forgets an execution that the cluster has taken back."""
         if self.outbox.is_watched(block, block.ids[index]):
-            # The cluster has recorded this timeout. The report changes nothing, but its answer names a dead letter.
+            # The cluster has already recorded this timeout. The failure is sent only because its Confirm says whether
+            # the execution became a dead letter, which Sentry needs to know.
             report = timeout_report(block.kind(index).run_timeout_ms)
             self.outbox.failed(block, block.ids[index], block.received_ms, int(time.time() * 1000), report)
         else:
             self._book.settle(block, 1)
 
     def _release(self, message: worker_pb2.WorkerMessage) -> None:
-        """Heartbeats alone would not do: they go on listing the token while anything else under it is held."""
+        """Sends a Release, and remembers it until it is known to have arrived.
+
+        Heartbeats cannot replace it: they keep listing a token as long as any execution under that token is leased.
+        """
         route = self._choose_route(None)
         if route is not None:
             route.send(message)

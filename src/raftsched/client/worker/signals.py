@@ -1,7 +1,7 @@
-"""Takes over SIGTERM, SIGINT and SIGHUP, and gives them back in every fork.
+"""Installs the worker's handlers for SIGTERM, SIGINT and SIGHUP, and restores the previous ones in every forked child.
 
-A fork would inherit the handlers and asyncio's wakeup socket. `Pool.terminate()` in a handler would then leave the
-pool's processes running, and stop the worker instead.
+A child would otherwise inherit the handlers and asyncio's wakeup socket. `Pool.terminate()` in a job's handler would
+then stop the worker, and leave the pool's processes running.
 """
 
 import asyncio
@@ -15,9 +15,9 @@ from typing import Any
 STOP_SIGNALS = (signal.SIGTERM, signal.SIGINT)
 _ALL_SIGNALS = (*STOP_SIGNALS, signal.SIGHUP)
 
-# The application's own handlers, while they are replaced.
+# The previous signal handlers by signal number, for as long as they are replaced.
 _replaced: dict[int, Any] = {}
-# `mask` is the forking thread's signal mask from before the fork.
+# Its attribute `mask` holds the forking thread's signal mask from before the fork.
 _forking = threading.local()
 
 
@@ -40,7 +40,7 @@ def on_signals(stop: Callable[[], None], reload: Callable[[], None]) -> Iterator
 
 @contextlib.contextmanager
 def surviving_sighup() -> Iterator[None]:
-    """Covers a worker's start and end, when it has nothing to reload."""
+    """Keeps SIGHUP from killing the process while the worker starts or stops, when `on_signals` is not active."""
     is_taken = (
         threading.current_thread() is threading.main_thread() and signal.getsignal(signal.SIGHUP) == signal.SIG_DFL
     )
@@ -55,7 +55,9 @@ def surviving_sighup() -> Iterator[None]:
 
 @contextlib.contextmanager
 def stop_signals_blocked() -> Iterator[None]:
-    """Protects a process that is started in this block until it calls `ignore_stop_signals`."""
+    """Blocks the signals, so that a process started in this block survives them until it calls
+    `ignore_stop_signals`.
+    """
     mask = signal.pthread_sigmask(signal.SIG_BLOCK, _ALL_SIGNALS)
     try:
         yield
@@ -66,7 +68,7 @@ def stop_signals_blocked() -> Iterator[None]:
 def ignore_stop_signals() -> None:
     """Lets a handler's process finish when a service manager signals every process of the service."""
     for number in _signals_to_take():
-        # Not SIG_IGN: commands that a handler runs would inherit it, and could not be terminated.
+        # SIG_IGN is not used because a handler's subprocesses would inherit it, and could not be terminated.
         _replaced[number] = signal.signal(number, _do_nothing)
     signal.pthread_sigmask(signal.SIG_UNBLOCK, _ALL_SIGNALS)
 
@@ -76,19 +78,19 @@ def _do_nothing(_number: int, _frame: object) -> None:
 
 
 def _signals_to_take() -> tuple[signal.Signals, ...]:
-    """SIGHUP is taken only where it would kill: the application's own handler stays, and so does nohup's choice."""
+    """Returns the signals to handle. SIGHUP is excluded if the application handles it, or nohup has it ignored."""
     return _ALL_SIGNALS if signal.getsignal(signal.SIGHUP) in (signal.SIG_DFL, _do_nothing) else STOP_SIGNALS
 
 
 def _give_back() -> None:
     while _replaced:
         number, handler = _replaced.popitem()
-        # None stands for a handler that was installed in C.
+        # `getsignal` returns None for a handler that was installed from C.
         signal.signal(number, signal.SIG_DFL if handler is None else handler)
 
 
 def _before_fork() -> None:
-    # A signal that reaches the fork at once must wait until its handler is back.
+    # Block the signals, so that one sent to the child right after the fork waits until its handler is restored.
     _forking.mask = signal.pthread_sigmask(signal.SIG_BLOCK, _ALL_SIGNALS) if _replaced else None
 
 

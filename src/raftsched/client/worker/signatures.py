@@ -1,4 +1,4 @@
-"""Decides whether a handler gets (context, payload) or only (context)."""
+"""Adapts handlers that take only (context) to the (context, payload) signature with which the worker calls them."""
 
 import functools
 import inspect
@@ -45,10 +45,11 @@ def _without_payload(function: Callable[..., Any], context: object, _payload: by
 
 
 class _Decorated:
-    """A handler behind a decorator, which may pass its arguments on, consume them or add others.
+    """A decorated handler. The decorator may forward its arguments, consume them or add others.
 
-    No signature tells these cases apart. The decorator therefore gets both arguments until Python refuses to pass so
-    many to the handler. The handler's body has not begun at that point, so the call is repeated with the context alone.
+    The signature does not distinguish these cases. So the first call passes both arguments. If Python then raises a
+    TypeError for too many arguments, the handler's body has not started, and the call is repeated with the context
+    alone. `_takes_payload` remembers that for later calls.
     """
 
     def __init__(self, function: Callable[..., Any]) -> None:
@@ -76,7 +77,7 @@ class _Decorated:
         return await self._function(context)
 
     def _is_one_too_many(self, error: TypeError) -> bool:
-        """False for an error from the handler's body, whatever its text."""
+        """Whether the error says that the handler got too many arguments. An error from its body never counts."""
         handler = inspect.unwrap(self._function)
         code = getattr(handler, "__code__", None)
         if code is None or any(frame.f_code is code for frame, _ in traceback.walk_tb(error.__traceback__)):

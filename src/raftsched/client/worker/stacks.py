@@ -1,4 +1,7 @@
-"""Errors and their frames as plain values, for a handler that failed in another process or ran out of time."""
+"""Represents exceptions and stack frames as plain, picklable values.
+
+They describe failures for which the worker has no exception object: those in a handler process, and run timeouts.
+"""
 
 import asyncio
 import traceback
@@ -8,7 +11,7 @@ from typing import NamedTuple
 
 from raftsched.client.messages.failure_reports import Report, ReportedFailure, causes_of, class_names, cut, is_own_file
 
-# The innermost frames of an error that are kept.
+# At most this many innermost frames are kept per exception.
 _MOST_FRAMES = 100
 
 
@@ -20,7 +23,7 @@ class Frame(NamedTuple):
 
 
 class Raised(NamedTuple):
-    """One error. `kind` is its class with its module, and `frames` begins with the outermost."""
+    """One exception. `kind` is its class name with the module, and `frames` starts with the outermost frame."""
 
     kind: str
     message: str
@@ -28,7 +31,7 @@ class Raised(NamedTuple):
 
 
 class TracedFailure(ReportedFailure):
-    """A failure whose exception is not at hand. `chain` has the error, and then its causes."""
+    """A failure whose original exception is unavailable. `chain` describes the exception, followed by its causes."""
 
     def __init__(self, report: Report, chain: tuple[Raised, ...]) -> None:
         super().__init__(report)
@@ -36,7 +39,7 @@ class TracedFailure(ReportedFailure):
 
 
 def chain_of(error: BaseException) -> tuple[Raised, ...]:
-    """The error, and then its causes."""
+    """Describes the exception, followed by its causes."""
     return tuple(
         Raised(class_names(one)[0], _message(one), users_frames(traceback.walk_tb(one.__traceback__)))
         for one in (error, *causes_of(error))
@@ -44,7 +47,7 @@ def chain_of(error: BaseException) -> tuple[Raised, ...]:
 
 
 def users_frames(places: Iterable[tuple[FrameType, int]]) -> tuple[Frame, ...]:
-    """Leaves out the worker's own frames."""
+    """Converts (frame, line number) pairs to Frames, omitting the SDK's own frames."""
     return tuple(
         Frame(str(frame.f_globals.get("__name__", "")), frame.f_code.co_filename, line or 0, frame.f_code.co_name)
         for frame, line in places
@@ -53,7 +56,10 @@ def users_frames(places: Iterable[tuple[FrameType, int]]) -> tuple[Frame, ...]:
 
 
 def awaiting_places(task: asyncio.Task[None]) -> Iterator[tuple[FrameType, int]]:
-    """The places at which a task's coroutines wait. `Task.get_stack` gives only the outermost."""
+    """Yields (frame, line number) for each coroutine in a task's await chain.
+
+    `Task.get_stack` has only the outermost.
+    """
     awaited: object = task.get_coro()
     while (frame := getattr(awaited, "cr_frame", None)) is not None:
         yield frame, frame.f_lineno

@@ -1,6 +1,7 @@
-"""Notices when a worker stalls: every handler slot is taken and no handler ends.
+"""Detects a stall: every handler slot is occupied and no handler finishes.
 
-Work that a stalled worker has asked for in advance would wait there while other workers are idle.
+Executions that a stalled worker has prefetched would wait there while other workers are idle. `Link` therefore
+withdraws its credit during a stall, and releases the prefetched executions.
 """
 
 import asyncio
@@ -9,19 +10,24 @@ from collections.abc import Callable
 
 from raftsched.client.worker.runners import RunnerPool
 
-# A stall is counted in looks, not in time: a process that was merely descheduled catches up between two looks.
+# A stall is `_STALL_CHECKS` consecutive checks without progress. It is counted in checks and not in time, because a
+# process that was merely descheduled catches up between two checks.
 _LOOK_EVERY_S = 0.012
 _LOOKS = 3
-# Handlers that stall their worker for longer than this gain nothing from prefetching.
+# After a stall longer than this, prefetching is turned off for as long as the stall is remembered.
 _SHORT_STALL_S = 0.25
-# A stall predicts the next one for so long after its end.
+# For this long after its end, a stall's length is used to predict the next stall.
 _REMEMBERED_S = 0.5
 
 
 class StallWatch:
-    """Calls `withdraw_credit` when a stall begins, and `give_back` once it lasts longer than expected.
+    """Calls `withdraw_credit` when a stall begins, and `release` when the stall lasts longer than expected.
 
-    Handlers that all take a tenth of a second stall their worker regularly; it keeps what it has prefetched.
+    A stall is expected if a short stall ended just before, and this one is at most twice as long. For example, handlers
+    that all take 0.1 s stall the worker regularly, and the worker keeps its prefetched executions.
+
+    Only the event loop uses this class. Invariant: the worker is stalled exactly while `_checks >= _STALL_CHECKS`. The
+    count returns to 0 only when a handler finishes.
     """
 
     def __init__(
@@ -31,23 +37,28 @@ class StallWatch:
         self._slots = slots
         self._withdraw_credit = withdraw_credit
         self._give_back = give_back
+        # The timer of the next check. It is started only while the pool has enough executions to fill every slot.
         self._timer: asyncio.TimerHandle | None = None
+        # The pool's total of finished handlers when it was last read.
         self._finished = 0
-        # Looks in a row that found all slots taken by the same handlers, and the time of the first.
+        # The number of checks that found every slot occupied since a handler last finished, and the time of the first.
         self._looks = 0
         self._began_s = 0.0
-        # The length of the last stall, and until when it is remembered.
+        # The duration of the last stall, and the monotonic time until which it is remembered.
         self._last_s = 0.0
         self._remembered_until_s = 0.0
 
     @property
     def may_prefetch(self) -> bool:
-        """Whether work beyond the free slots is likely to begin soon."""
+        """Whether executions beyond the free slots are likely to start soon, so that prefetching them makes sense."""
         is_slow = self._last_s > _SHORT_STALL_S and time.monotonic() < self._remembered_until_s
         return self._looks < _LOOKS and not is_slow
 
     def update(self) -> None:
-        """Call when work has arrived or handlers have ended."""
+        """Notes any progress, and schedules a check if the slots are full.
+
+        Call it when work arrives or handlers finish.
+        """
         self._note_progress()
         if self._timer is None and self._pool.unfinished >= self._slots:
             self._timer = asyncio.get_running_loop().call_later(_LOOK_EVERY_S, self._look)
@@ -57,7 +68,7 @@ class StallWatch:
             self._timer.cancel()
 
     def _note_progress(self) -> bool:
-        """Whether a handler has ended since the last call, which ends a stall."""
+        """Whether a handler has finished since the last call. If so, the current stall is recorded as over."""
         if self._finished == self._pool.finished:
             return False
         if self._looks >= _LOOKS:

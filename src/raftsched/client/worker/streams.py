@@ -1,4 +1,8 @@
-"""One worker stream to one node: connects, says hello, carries messages both ways, and connects again when it ends."""
+"""A worker's bidirectional gRPC stream to one node, with its handshake and automatic reconnection.
+
+`Link` runs one `NodeStream` per address. The worker opens each connection with Hello, and the node accepts it with
+Welcome.
+"""
 
 import asyncio
 import contextlib
@@ -27,77 +31,94 @@ logger = logging.getLogger(__name__)
 
 _METHOD = "/raftsched.v1.WorkerService/Connect"
 _WELCOME_TIMEOUT_S = 5.0
-# A node has 10 s for its last answers on a stream that the worker has left.
+# After the worker half-closes a stream, the node has 10 s to send its last responses. The stream is aborted after this
+# timeout.
 _LEAVE_TIMEOUT_S = 12.0
 _FIRST_BACKOFF_S = 0.1
 _LONGEST_BACKOFF_S = 2.0
-# A stream that lasted for less was of no use: a node that is going away welcomes and dismisses at once.
+# The reconnect backoff is reset by a stream that lasted this long. A Welcome alone is not enough, because a node that
+# is shutting down sends Welcome and then Drain immediately.
 _USEFUL_S = 2.0
-# The reason with which a node of another cluster refuses the session.
+# The error reason with which a node of another cluster rejects the Hello.
 _WRONG_CLUSTER = "WRONG_CLUSTER"
-# The messages that a heartbeat overtakes. Release is not among them: the heartbeat's answer proves its arrival.
+# A heartbeat overtakes these kinds of message in the send queue. It must not overtake a Release, because the
+# heartbeat's acknowledgement is taken to prove that the Release arrived.
 _OVERTAKEN = frozenset({"ack", "fail", "goodbye"})
 
 
 class StreamOwner(Protocol):
-    """The worker that the streams belong to."""
+    """The callbacks and state that a stream needs from its worker. `Link` implements it."""
 
     session: Session | None
-    # Held by the stream that opens a session, so that one worker opens one.
+    # A stream holds this lock while it opens a session, so that the worker opens only one.
     opening: asyncio.Lock
 
     def hello(self) -> worker_pb2.Hello:
-        """The first message: opens a session, or joins the present one."""
+        """Returns a stream's first message, which opens a session or joins the current one."""
 
     def welcomed(self, stream: "NodeStream", welcome: worker_pb2.Welcome, hello_s: float) -> None:
-        """The node has answered the Hello that was sent at `hello_s` (monotonic)."""
+        """Called when the node accepts the Hello that was sent at `hello_s`, by the monotonic clock."""
 
     def received(self, stream: "NodeStream", message: worker_pb2.ServerMessage) -> None: ...
 
     def ended(self, stream: "NodeStream") -> None:
-        """The stream had been welcomed and is over."""
+        """Called when a stream ends that had been accepted with a Welcome."""
 
     def refused(self, stream: "NodeStream", error: RaftschedError) -> None:
-        """The node will never take this worker's hello."""
+        """Called when the node rejects the worker with an error that a retry cannot fix."""
 
     def found_other_cluster(self, stream: "NodeStream") -> None:
-        """The node belongs to another cluster than those that welcomed this worker."""
+        """Called when the node belongs to a different cluster than the one that this worker has joined."""
 
 
 class SessionOver(Exception):
-    """The node does not know the session (any more)."""
+    """The node does not know the session, or did not complete the handshake."""
 
 
 class NodeStream:
-    """A Route for messages while `usable`."""
+    """The stream to one address. It reconnects for as long as `run` runs, and only the event loop uses it.
+
+    Each connection passes through these states:
+
+    1. Connecting: `_welcomed` is False until the node's Welcome arrives.
+    2. `usable`: the worker sends messages on it, and may receive leases.
+    3. `is_half_closed`: after `half_close`, the queued messages are written and the node sends its last responses.
+    4. Ended, from any state: `_close` resets the connection's state, and `run` reconnects after a backoff.
+
+    Invariant: the credit and the send queue belong to one connection, and are reset when it ends. The owner resends
+    whatever must not be lost.
+    """
 
     def __init__(
         self, address: str, owner: StreamOwner, credentials: grpc.ChannelCredentials | None, token: str | None = None
     ) -> None:
         self.address = address
+        # The node id from the latest Welcome; 0 if this stream has never been accepted.
         self.node = 0
-        # The session this stream has joined.
+        # The session that this connection has joined, or is trying to join.
         self.session: Session | None = None
         self.credit = CreditLine()
-        # Since when a heartbeat of this stream has had no answer.
+        # When the oldest heartbeat without a response was sent on this stream; None if there is none.
         self.unanswered_since_s: float | None = None
-        # Whether that was forgiven once since it last gave a sign of life.
+        # Whether a missed heartbeat has already been forgiven since the node last responded.
         self._excused = False
         self._owner = owner
         self._credentials = credentials
         self._token = TokenSource(token)
+        # The gRPC call; None until the connection is established.
         self._call: _Call | None = None
-        # Each message with its kind.
+        # The messages waiting to be written, as (kind, serialized message). `_wake` wakes the task that writes them.
         self._queue: deque[tuple[str, bytes]] = deque()
         self._wake = asyncio.Event()
         self._welcomed = False
         self._leaving = False
         self._leave_timer: asyncio.TimerHandle | None = None
         self._ended = asyncio.Event()
-        # Whether, and when, the newest attempt to connect was welcomed.
+        # Whether the latest connection attempt got a Welcome, and when. Unlike `_welcomed`, this outlasts the
+        # connection.
         self._was_welcomed = False
         self._welcomed_s = 0.0
-        # Whether the log says already that this node cannot be reached.
+        # Whether the current outage has been logged as a warning.
         self._told = False
         self._backoff_s = _FIRST_BACKOFF_S
 
@@ -106,21 +127,21 @@ class NodeStream:
 
     @property
     def usable(self) -> bool:
-        """Whether messages can be sent, and leases expected."""
+        """Whether messages can be sent and leases received."""
         return self._welcomed and not self._leaving
 
     @property
     def is_leaving(self) -> bool:
-        """Whether the stream only waits for the node's last answers."""
+        """Whether the stream is only waiting for the node's last responses."""
         return self._welcomed and self._leaving
 
     @property
     def queued(self) -> int:
-        """Messages that wait to be written: bounded by what the worker holds."""
+        """The number of messages waiting to be written. The worker's leases bound it."""
         return len(self._queue)
 
     def send(self, message: worker_pb2.WorkerMessage) -> None:
-        """Queues the message; it may be changed afterwards."""
+        """Queues a serialized copy of the message, so the caller may change the message afterwards."""
         kind = message.WhichOneof("message") or ""
         self._queue.append((kind, message.SerializeToString()))
         if kind == "heartbeat":
@@ -128,41 +149,48 @@ class NodeStream:
         self._wake.set()
 
     def heard(self) -> None:
-        """The node has given a sign of life."""
+        """Records that the node has responded, which clears any missed heartbeat."""
         self.unanswered_since_s = None
         self._excused = False
 
     def confirmed(self) -> None:
-        """Results got through. If a proxy cuts this stream short, the next one is opened without a long pause."""
+        """Resets the backoff because results got through.
+
+        If a proxy keeps cutting streams short, reconnects stay fast.
+        """
         if not self._leaving:
             self._backoff_s = _FIRST_BACKOFF_S
 
     def excuse(self) -> None:
-        """Forgets a heartbeat that has had no answer: once, so that a node that hangs is found out by the next."""
+        """Forgives a missed heartbeat. It does so only once, so that the next heartbeat still exposes a hung node."""
         if self.unanswered_since_s is not None and not self._excused:
             self.unanswered_since_s = None
             self._excused = True
 
     def leave(self) -> None:
-        """Sends the queued messages, then nothing more; the node ends the stream once it has answered."""
+        """Writes the queued messages, then closes the sending side.
+
+        The node ends the stream after its last response.
+        """
         if self.usable:
             self._leave_timer = asyncio.get_running_loop().call_later(_LEAVE_TIMEOUT_S, self.abort)
         self._leaving = True
         self._wake.set()
 
     def abort(self) -> None:
-        """Ends the stream at once; it connects anew."""
+        """Cancels the current connection immediately. `run` then reconnects."""
         if self._call is not None:
             self._call.cancel()
 
     async def wait_ended(self) -> None:
-        """Waits until the present connection is over."""
+        """Waits until the current connection has ended."""
         await self._ended.wait()
 
     async def run(self) -> None:
         """Keeps the stream connected until cancelled."""
         while True:
-            # Each stream gets a new connection: the last may be forgotten by a firewall, or lead to a node that hangs.
+            # Use a new channel each time. A firewall may have dropped the previous connection, or it may lead to a hung
+            # node.
             async with open_channel(self.address, self._credentials) as channel:
                 await self._serve_and_log(channel)
             await asyncio.sleep(self._backoff_s * random.uniform(0.5, 1.0))
@@ -176,13 +204,14 @@ class NodeStream:
         except SessionOver as over:
             logger.warning("%s says that the session is over: %s", self.address, over, extra=fields)
         except TimeoutError:
-            self._tell("%s took the connection, but did not answer in time", self.address, extra=fields)
+            self._tell("%s accepted the connection, but the handshake timed out", self.address, extra=fields)
         except grpc.aio.AioRpcError as failure:
             error = explained(from_rpc(failure))
             if was_never_sent(error):
                 error = no_node_answers([self.address], error)
             self._tell("stream to %s: %s", self.address, error, extra={**fields, "reason": error.reason})
-            # A worker that has worked goes on trying, since its token's file may be replaced.
+            # An authentication error is fatal only at startup. Later the worker keeps retrying, because its token file
+            # may be replaced.
             is_new = not self.node and self._owner.session is None
             is_denied = is_new and isinstance(error, Unauthenticated | PermissionDenied)
             if is_denied or (isinstance(error, InvalidField) and not self._was_welcomed):
@@ -190,14 +219,14 @@ class NodeStream:
             elif error.reason == _WRONG_CLUSTER:
                 self._owner.found_other_cluster(self)
         except asyncio.CancelledError:
-            # Cancelling the call looks the same as cancelling this task.
+            # `abort` and a cancellation of this task both raise CancelledError. Only the latter must propagate.
             task = asyncio.current_task()
             if task is None or task.cancelling():
                 raise
-            logger.info("gave up the stream to %s", self.address, extra=fields)
+            logger.info("aborted the stream to %s", self.address, extra=fields)
 
     def _tell(self, message: str, *arguments: object, extra: dict[str, object]) -> None:
-        """Warns when a node is lost, not each time it is tried again."""
+        """Logs the first failure of an outage as a warning, and the failed retries at DEBUG level."""
         logger.log(logging.DEBUG if self._told else logging.WARNING, message, *arguments, extra=extra)
         self._told = True
 
@@ -209,9 +238,9 @@ class NodeStream:
         call: _Call = connect(None, metadata=(*caller_metadata(None), *self._token.metadata()))
         writer: asyncio.Task[None] | None = None
         try:
-            # A stream that still connects must not keep the others from opening the session.
+            # Connect before taking the `opening` lock, so that an unreachable node does not block the other streams.
             await call.wait_for_connection()
-            # The call is published only now: cancelling it would not end the wait above.
+            # `abort` sees the call only from here on, because cancelling the call would not interrupt the wait above.
             self._call = call
             await self._shake_hands(call)
             writer = asyncio.create_task(self._write(call))
@@ -231,14 +260,14 @@ class NodeStream:
             await self._hello(call)
             return
         async with self._owner.opening:
-            # Another stream may have opened it while this one waited.
+            # If another stream has opened the session in the meantime, this Hello joins that session.
             await self._hello(call)
 
     async def _hello(self, call: "_Call") -> None:
         hello_s = time.monotonic()
         self.session = self._owner.session
         async with asyncio.timeout(_WELCOME_TIMEOUT_S):
-            # The call may have failed while it waited for its turn to say hello: the read says why.
+            # The call may have failed while this stream waited for the lock. The read below then raises the real error.
             with contextlib.suppress(asyncio.InvalidStateError):
                 await call.write(worker_pb2.WorkerMessage(hello=self._owner.hello()).SerializeToString())
             answer = await call.read()
@@ -247,7 +276,7 @@ class NodeStream:
         if answer.WhichOneof("message") == "session_lost":
             self._owner.received(self, answer)
         if answer.WhichOneof("message") != "welcome":
-            raise SessionOver("the node did not welcome the worker")
+            raise SessionOver("the node did not respond with Welcome")
         self._welcomed = self._was_welcomed = True
         self._leaving = False
         self._ended.clear()
@@ -259,7 +288,7 @@ class NodeStream:
         self._owner.welcomed(self, answer.welcome, hello_s)
 
     async def _write(self, call: "_Call") -> None:
-        # A failed write is told by the read as well, with the reason.
+        # Write errors are ignored, because the reader gets the same failure with its reason.
         with contextlib.suppress(grpc.aio.AioRpcError, asyncio.InvalidStateError):
             while True:
                 await self._wake.wait()

@@ -1,4 +1,4 @@
-"""Protects the event loop from handlers' tasks that call `sys.exit`, or that go on when they are cancelled."""
+"""Protects `Worker.run` from asyncio tasks of handlers that call `sys.exit` or ignore cancellation."""
 
 import asyncio
 import logging
@@ -13,9 +13,10 @@ logger = logging.getLogger(__name__)
 
 
 def run_despite_exits(main: Coroutine[Any, Any, None]) -> None:
-    """Runs `main` like asyncio.run, but SystemExit or KeyboardInterrupt in a handler's task fails only that task.
+    """Runs `main` like `asyncio.run`, but SystemExit or KeyboardInterrupt in a handler's task fails only that task.
 
-    asyncio stores these two in the task and also raises them from the loop. `gather` and `wait_for` make such tasks.
+    asyncio stores these two exceptions in the task, and also raises them out of the event loop. A handler creates such
+    tasks implicitly with `gather` or `wait_for`.
     """
     with asyncio.Runner() as runner:
         loop = runner.get_loop()
@@ -30,7 +31,7 @@ def run_despite_exits(main: Coroutine[Any, Any, None]) -> None:
 
 
 def _comes_from_handler(error: BaseException) -> bool:
-    """Looks at the context of the loop's callback that raised the error."""
+    """Whether the event loop callback that raised the error ran in a handler's `contextvars` context."""
     for frame, _line in traceback.walk_tb(error.__traceback__):
         if frame.f_code is asyncio.Handle._run.__code__:
             return frame.f_locals["self"]._context.get(current_execution) is not None
@@ -38,7 +39,9 @@ def _comes_from_handler(error: BaseException) -> bool:
 
 
 async def leave_tasks_behind(patience_s: float) -> None:
-    """Cancels all other tasks of the event loop, which may then be closed without those that go on after so long."""
+    """Cancels all other asyncio tasks, and abandons those that still run after `timeout_s`, so that the
+    loop can close.
+    """
     others = asyncio.all_tasks() - {asyncio.current_task()}
     if not others:
         return
@@ -53,12 +56,13 @@ async def leave_tasks_behind(patience_s: float) -> None:
         )
         for task in late:
             asyncio.tasks._unregister_task(task)
-        # These tasks are never finalized: a task that ignores its cancel may keep the interpreter from ending.
+        # A daemon thread keeps these tasks referenced forever. Finalizing a coroutine that ignores cancellation could
+        # hang the interpreter's exit.
         threading.Thread(target=_keep, args=(late,), name="raftsched-left-behind", daemon=True).start()
 
 
 def _place(task: "asyncio.Task[object]") -> str:
-    """Names the coroutines that the task waits in, the outermost first."""
+    """Returns the names of the coroutines in the task's await chain, outermost first."""
     names: list[str] = []
     awaited: Any = task.get_coro()
     while (code := getattr(awaited, "cr_code", None)) is not None:

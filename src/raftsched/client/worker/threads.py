@@ -1,7 +1,7 @@
-"""Plain functions in threads, for handlers that block.
+"""Thread pools for blocking handlers and for `asyncio.to_thread`.
 
-Not those of concurrent.futures: the interpreter joins them when it exits, so that one stuck handler would keep a
-worker from ending.
+Both pools use daemon threads. The interpreter joins the threads of `concurrent.futures` at exit, so one stuck handler
+there would keep the worker from exiting.
 """
 
 import asyncio
@@ -24,42 +24,55 @@ from raftsched.client.messages.failure_reports import REPLACED_STOP_ITERATION
 P = ParamSpec("P")
 T = TypeVar("T")
 Call = Callable[[], Any]
-# Takes a call's result on the event loop, and may return another call to make in its place.
+# Runs on the event loop with a call's result. It returns the next call of the series, or None to end the series.
 Follow = Callable[[Any], Call | None]
 
 
 class DaemonThreads:
-    """Up to `limit` threads of one event loop, started as needed. At most `limit` calls may be under way.
+    """A pool of up to `limit` daemon threads for one event loop. The caller keeps at most `limit` calls in flight.
 
-    Waking a thread or the loop costs more than a short handler, so one wake-up serves all calls that wait. Before a
-    thread begins a call, it makes sure that another thread is coming for the rest: no call waits for a slow one.
+    Waking a thread or the loop costs more than a short handler, so one wakeup serves all queued calls or results. The
+    event loop appends to `_calls` and pops from `_ended`, and the threads do the reverse. There is no lock, because
+    deque operations are atomic. Only the event loop changes `_threads` and `_busy`.
+
+    Invariant: whenever a thread starts a call while others are queued, a wakeup for another thread is pending. So no
+    call waits behind a slow call.
+
+    Invariant: no wakeup is lost, because each side clears its `_wakeup_pending` flag before it checks its queue.
     """
 
     def __init__(self, limit: int, name: str) -> None:
         self._limit = limit
         self._name = name
+        # The calls that wait for a thread, as (future, continuation, call).
         self._calls: deque[tuple[asyncio.Future[Any], Follow | None, Call]] = deque()
+        # The finished calls that wait for the event loop, as (future, continuation, result, error).
         self._ended: deque[tuple[asyncio.Future[Any], Follow | None, Any, BaseException | None]] = deque()
-        # True wakes a thread, and False ends one.
+        # Idle threads block on this queue. True wakes one thread, and False makes one exit.
         self._bell: queue.SimpleQueue[bool] = queue.SimpleQueue()
-        # The side that was woken clears its flag before it looks for work, so no wake-up is lost.
+        # Whether a thread, or the event loop, has been woken and has not yet checked its queue.
         self._is_thread_coming = False
         self._is_loop_coming = False
+        # The number of threads started, and the number of series in flight.
         self._threads = 0
         self._busy = 0
 
     async def run(self, function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
-        """The function's result, from a thread, in the caller's context. Cancelling this does not stop the thread."""
+        """Calls the function in a thread, in a copy of the caller's context.
+
+        Cancelling this does not stop the thread.
+        """
         return cast("T", await self.run_series(partial(contextvars.copy_context().run, function, *args, **kwargs)))
 
     async def run_series(self, call: Call, follow: Follow | None = None) -> object:
-        """The result of the last call that `follow` returns. An error ends the series, also an error of `follow`.
+        """Runs `call` in a thread, then each call that `continuation` returns, and returns the last call's result.
 
-        Resuming a task costs more than a short handler, and a series resumes its task only once.
+        An exception from a call or from `continuation` ends the series, and is raised here. Resuming an asyncio task
+        costs more than a short handler, and a series resumes its task only once.
         """
         future: asyncio.Future[tuple[object, BaseException | None]] = asyncio.get_running_loop().create_future()
         if self._busy >= self._threads and self._threads < self._limit:
-            # Raises when the system has no more threads.
+            # This raises if the system cannot start another thread, so it comes before any count is changed.
             threading.Thread(target=self._serve, name=f"{self._name}-{self._threads + 1}", daemon=True).start()
             self._threads += 1
         self._busy += 1
@@ -72,11 +85,12 @@ class DaemonThreads:
         try:
             raise error
         finally:
-            # The traceback refers to this frame: a cycle would keep the handler's variables until the next collection.
+            # The traceback refers to this frame. The cycle would keep the handler's variables alive until the next
+            # garbage collection.
             del error, future
 
     def places_of(self, argument: object) -> list[tuple[FrameType, int]]:
-        """The frames and lines of the running call with that argument, the outermost first."""
+        """Returns (frame, line number) pairs, outermost first, of the running call that was given `argument`."""
         for innermost in sys._current_frames().values():
             places: list[tuple[FrameType, int]] = []
             for frame, line in traceback.walk_stack(innermost):
@@ -88,7 +102,7 @@ class DaemonThreads:
         return []
 
     def close(self) -> None:
-        """Lets the threads end, each when it has nothing to do any more."""
+        """Asks each thread to exit once it is idle."""
         for _ in range(self._threads):
             self._bell.put(False)
 
@@ -106,7 +120,7 @@ class DaemonThreads:
         try:
             future, follow, call = self._calls.popleft()
         except IndexError:
-            # Another thread was quicker.
+            # Another thread took the call first.
             return
         if self._calls and not self._is_thread_coming:
             self._wake_thread()
@@ -115,7 +129,7 @@ class DaemonThreads:
             self._ended.append((future, follow, call(), None))
         except BaseException as error:  # noqa: BLE001 - it is the handler's, and is raised where that is awaited
             self._ended.append((future, None, None, error))
-        # The traceback refers to this frame, and the future will refer to the error.
+        # Avoid a reference cycle: the traceback refers to this frame, and the future will refer to the error.
         del future, follow, call
         if not self._is_loop_coming:
             self._is_loop_coming = True
@@ -125,7 +139,7 @@ class DaemonThreads:
 
     def _settle(self) -> None:
         self._is_loop_coming = False
-        # Calls that end meanwhile ask for another turn, so the loop is never held for long.
+        # Calls that finish meanwhile schedule another callback, so this one never blocks the event loop for long.
         for _ in range(len(self._ended)):
             future, follow, result, error = self._ended.popleft()
             try:
@@ -136,19 +150,24 @@ class DaemonThreads:
                 error = raised
             self._busy -= 1
             if not future.cancelled():
-                # Not set_exception: a future refuses StopIteration, and GeneratorExit would close awaiting coroutines.
+                # set_exception is not used: a future rejects StopIteration, and GeneratorExit would close the awaiting
+                # coroutines.
                 future.set_result((result, error))
-            # The traceback of an error of `follow` refers to this frame.
+            # Avoid a reference cycle: the traceback of an error from `continuation` refers to this frame.
             del future, error
         if self._calls and not self._is_thread_coming:
             self._wake_thread()
 
 
 class ThreadsLeftBehind(ThreadPoolExecutor):
-    """An event loop's executor, for asyncio.to_thread and the like: its end waits for a call `patience_s` at most."""
+    """The event loop's default executor, used by `asyncio.to_thread`. Its shutdown waits at most `shutdown_timeout_s`.
+
+    Threads that are still busy then are abandoned. `_lock` guards the growth of `_started` (the threads) and
+    `_unfinished` (the number of queued and running calls). None in `_calls` makes one thread exit.
+    """
 
     def __init__(self, patience_s: float) -> None:
-        # Only event loops look at the class; none of its own threads is ever started.
+        # asyncio requires a ThreadPoolExecutor as the default executor. The base class never starts a thread here.
         super().__init__()
         self._patience_s = patience_s
         self._calls: queue.SimpleQueue[Callable[[], None] | None] = queue.SimpleQueue()
@@ -164,7 +183,7 @@ class ThreadsLeftBehind(ThreadPoolExecutor):
                 try:
                     future.set_result(fn(*args, **kwargs))
                 except StopIteration as error:
-                    # Python 3.11 cannot pass it to an asyncio future, which would then never be done.
+                    # Python 3.11 cannot set StopIteration on an asyncio future, which would then never complete.
                     replaced = RuntimeError(REPLACED_STOP_ITERATION)
                     replaced.__cause__ = error
                     future.set_exception(replaced)

@@ -1,4 +1,4 @@
-"""The listener that a pool of runners tells about its handlers."""
+"""The interface through which the runner pool and its watchdog notify their owner, which is usually `Link`."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -9,7 +9,7 @@ from raftsched.client.worker.leases import HeldBlock
 
 @dataclass(frozen=True, slots=True)
 class Running:
-    """An execution whose handler has begun and not ended; `started_ms` by the wall clock."""
+    """An execution whose handler is running. `started_ms` is read from the wall clock."""
 
     block: HeldBlock
     index: int
@@ -17,15 +17,17 @@ class Running:
 
 
 class Watcher(Protocol):
-    """Hears about handlers that run for long."""
+    """Receives events about long-running and stuck handlers."""
 
     @property
-    def started_after_s(self) -> float: ...
+    def started_after_s(self) -> float:
+        """How long a handler must run before it is passed to `report_started`."""
+        ...
 
     def report_started(self, running: Sequence[Running]) -> None: ...
 
     def notice_sleep(self) -> None:
-        """Stops and drops everything if the leases have ended while the machine was suspended."""
+        """Checks for a system suspend, and stops all handlers if their leases may have expired during it."""
 
     def all_stuck(self, handlers: str) -> None:
-        """Whether nothing can begin: handlers of these names were stopped, do not end, and hold every slot."""
+        """Called when stuck handlers occupy every slot. `handlers` lists their names."""

@@ -414,7 +414,7 @@ async def test_handlers_are_checked_when_they_are_registered() -> None:
         with pytest.raises(InvalidField) as refused:
             worker.handler(name, process=process)(function)
         assert refused.value.field == field
-    with pytest.raises(InvalidField, match="is no name of a handler"):
+    with pytest.raises(InvalidField, match="is not a valid handler name"):
         # Without a name and parentheses.
         worker.handler(taken)  # type: ignore[arg-type]
     assert worker.handler_names == ("taken",)
