@@ -17,7 +17,7 @@ from raftsched.client.dedup import HandlerCalls
 from raftsched.client.messages.failure_reports import users_traceback
 from raftsched.client.worker.app import Worker
 from raftsched.client.worker.handlers import Handler, HandlerRegistry, Mode
-from raftsched.client.worker.outbox import OutboxCounts
+from raftsched.client.worker.outbox import ResultCounts
 from raftsched.client.worker.output import keeping_output
 from raftsched.client.worker.runners import RunnerPool
 from raftsched.client.worker.session import Session
@@ -56,7 +56,7 @@ class Shift:
         self._stream = node.open_stream()
         self._sending: asyncio.Queue[worker_pb2.WorkerMessage] = asyncio.Queue()
         with keeping_output(worker.keep_output):
-            self._pool = RunnerPool(concurrency=1, processes=1, watcher=self)
+            self._pool = RunnerPool(concurrency=1, processes=1, listener=self)
         self._leased = 0
         self._wants_lease = False
         self._call: HandlerCall | None = None
@@ -80,7 +80,7 @@ class Shift:
             pool=self._pool,
             choose_route=lambda _avoid: self,
             on_flush=lambda: None,
-            counts=OutboxCounts(),
+            counts=ResultCounts(),
             calls=self._calls,
         )
         self._carriers = asyncio.create_task(self._carry_up()), asyncio.create_task(self._carry_down())
@@ -181,7 +181,7 @@ class Shift:
             self._session.take(batch)
         else:
             # Another thread has sent a job just as the shift ends.
-            self._session.give_back(batch.token, batch.execution_ids)
+            self._session.release(batch.token, batch.execution_ids)
 
     # Calls from the session and the runners.
 
@@ -209,7 +209,7 @@ class Shift:
     def report_started(self, running: Sequence[Running]) -> None:
         self._session.report_started(running)
 
-    def notice_sleep(self) -> None:
+    def check_suspend(self) -> None:
         """The session cannot expire while the cluster's clock stands still."""
 
     def all_stuck(self, handlers: str) -> None:

@@ -4,14 +4,14 @@ import time
 
 import pytest
 
-from raftsched.client.worker import link, loop_watch, outbox, runners, session, stalls, streams
+from raftsched.client.worker import ack_buffer, link, loop_watch, runners, session, stalls, streams
 
 
 @pytest.fixture(autouse=True)
 def _patient(monkeypatch: pytest.MonkeyPatch) -> None:
     """Work that waits for a handler slot or a process is not given back, however slow this machine is."""
-    monkeypatch.setattr(link, "_LONGEST_WAIT_S", 60.0)
-    monkeypatch.setattr(stalls, "_LOOK_EVERY_S", 60.0)
+    monkeypatch.setattr(link, "_MAX_WAIT_S", 60.0)
+    monkeypatch.setattr(stalls, "_CHECK_INTERVAL_S", 60.0)
 
 
 class WorkerClock:
@@ -35,6 +35,6 @@ class WorkerClock:
 def clock(monkeypatch: pytest.MonkeyPatch) -> WorkerClock:
     """Of the workers that the test starts."""
     clock = WorkerClock()
-    for module in (link, loop_watch, outbox, runners, session, stalls, streams):
+    for module in (link, loop_watch, ack_buffer, runners, session, stalls, streams):
         monkeypatch.setattr(module, "time", clock)
     return clock

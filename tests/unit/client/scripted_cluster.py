@@ -50,13 +50,13 @@ class Connection:
         self.queues: tuple[str, ...] = ()
         self.credit = 0
         self.sent = 0
-        self.outbox: asyncio.Queue[worker_pb2.ServerMessage | None] = asyncio.Queue()
+        self.ack_buffer: asyncio.Queue[worker_pb2.ServerMessage | None] = asyncio.Queue()
 
     def send(self, **message: Any) -> None:
-        self.outbox.put_nowait(worker_pb2.ServerMessage(**message))
+        self.ack_buffer.put_nowait(worker_pb2.ServerMessage(**message))
 
     def end(self) -> None:
-        self.outbox.put_nowait(None)
+        self.ack_buffer.put_nowait(None)
 
 
 class ScriptedNode(worker_pb2_grpc.WorkerServiceServicer):
@@ -125,7 +125,7 @@ class ScriptedNode(worker_pb2_grpc.WorkerServiceServicer):
             await asyncio.gather(reader, writer, return_exceptions=True)
 
     async def _write(self, connection: Connection, context: Any) -> None:
-        while (message := await connection.outbox.get()) is not None:
+        while (message := await connection.ack_buffer.get()) is not None:
             await context.write(message)
 
     async def _read(self, connection: Connection, context: Any) -> None:
@@ -254,7 +254,7 @@ class ScriptedCluster:
                 self._take_back_what_is_not_held(connection.session, self.held_tokens)
                 renewed = worker_pb2.ServerMessage(renewed=worker_pb2.Renewed(sequence=message.sequence))
                 loop = asyncio.get_running_loop()
-                loop.call_later(connection.node.renews_after_s, connection.outbox.put_nowait, renewed)
+                loop.call_later(connection.node.renews_after_s, connection.ack_buffer.put_nowait, renewed)
         elif kind == "ack":
             pairs = [(lease.token, execution) for lease in message.leases for execution in lease.execution_ids]
             self._settle(connection, message.sequence, [(token, execution, "SUCCEEDED") for token, execution in pairs])

@@ -20,7 +20,7 @@ from raftsched.cli.worker.log_setup import add_worker_logging
 from raftsched.cli.worker.shell_handler import SHELL_HANDLER, run_shell
 from raftsched.cli.worker.shell_process import own_account
 from raftsched.client import Worker, enable_tracing
-from raftsched.client.worker.logs import print_at_once
+from raftsched.client.worker.logs import use_line_buffering
 from raftsched.client.worker.signals import surviving_sighup
 
 # Commands are processes: a machine runs fewer of them at once than coroutines.
@@ -138,7 +138,7 @@ def worker(
         if reload:
             _module_and_attribute(application or "")
             sys.exit(run_reloading(own_command_without("--reload")))
-        print_at_once()
+        use_line_buffering()
         # Before the import, so that the application can choose another level.
         logging.root.setLevel(log_level.upper())
         if url is not None:

@@ -27,14 +27,14 @@ from raftsched.client.transport.tls import TlsFiles, chosen_credentials
 from raftsched.client.worker.handlers import HandlerRegistry
 from raftsched.client.worker.hooks import Hook, Hooks, checked_hook
 from raftsched.client.worker.link import Link
-from raftsched.client.worker.logs import default_logging, name_executions_in_logs, print_at_once
+from raftsched.client.worker.logs import default_logging, install_execution_log_filter, use_line_buffering
 from raftsched.client.worker.middleware import Middleware
 from raftsched.client.worker.orphans import reap_orphans
 from raftsched.client.worker.output import copy_logs, copy_prints, keeping_output
 from raftsched.client.worker.processes import imports_parents_main
 from raftsched.client.worker.signals import on_signals, surviving_sighup
-from raftsched.client.worker.tasks import leave_tasks_behind, run_despite_exits
-from raftsched.client.worker.threads import ThreadsLeftBehind
+from raftsched.client.worker.tasks import cancel_remaining_tasks, run_despite_exits
+from raftsched.client.worker.threads import DaemonExecutor
 
 logger = logging.getLogger(__name__)
 
@@ -48,7 +48,7 @@ _THREADS_TIMEOUT_S = 2.0
 # At exit, `run` waits this long for cancelled asyncio tasks to finish.
 _TASKS_TIMEOUT_S = 1.0
 # The shutdown log line lists at most this many running handlers.
-_MOST_NAMED = 5
+_MAX_LOGGED_HANDLERS = 5
 
 
 @dataclass(frozen=True, slots=True)
@@ -134,7 +134,7 @@ class Worker(TaskApp):
         self.prefetch_limit = prefetch_limit
         self._check_settings()
         # The same object as `queues` until the application sets `queues` itself. Until then, tasks add their queues.
-        self._unchosen_queues = self.queues if queues is _DEFAULT_QUEUES else None
+        self._implicit_queues = self.queues if queues is _DEFAULT_QUEUES else None
         if self.queues and "default" not in self.queues:
             self._task_queue = self.queues[0]
         self._hooks = Hooks()
@@ -150,7 +150,7 @@ class Worker(TaskApp):
         # The first call of `stop` sets `_stop`, which starts the drain. The second sets `_stop_now`, which ends the
         # grace period. `serve` replaces both when it returns, so a worker can serve again.
         self._stop = asyncio.Event()
-        self._hurry = asyncio.Event()
+        self._stop_now = asyncio.Event()
 
     @property
     def handler_names(self) -> tuple[str, ...]:
@@ -288,16 +288,16 @@ class Worker(TaskApp):
         async def serve() -> None:
             # With asyncio's default executor, shutdown would wait indefinitely for a thread that a stopped handler has
             # left running.
-            asyncio.get_running_loop().set_default_executor(ThreadsLeftBehind(_THREADS_TIMEOUT_S))
+            asyncio.get_running_loop().set_default_executor(DaemonExecutor(_THREADS_TIMEOUT_S))
             try:
                 await self.serve(signals=threading.current_thread() is threading.main_thread())
             finally:
-                await leave_tasks_behind(_TASKS_TIMEOUT_S)
+                await cancel_remaining_tasks(_TASKS_TIMEOUT_S)
 
         # With fork support, gRPC restarts its threads in every child that a handler forks, and they can crash the
         # child.
         os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
-        print_at_once()
+        use_line_buffering()
         with surviving_sighup(), default_logging():
             run_despite_exits(serve())
 
@@ -323,7 +323,7 @@ class Worker(TaskApp):
             async with self._hooks.running():
                 await self._serve(signals)
         finally:
-            self._stop, self._hurry = asyncio.Event(), asyncio.Event()
+            self._stop, self._stop_now = asyncio.Event(), asyncio.Event()
             self._loop, self._stopping = None, False
 
     async def _serve(self, signals: bool) -> None:
@@ -345,9 +345,9 @@ class Worker(TaskApp):
                 credentials=credentials,
                 token=self.token,
             )
-        name_executions_in_logs()
+        install_execution_log_filter()
         reaper = asyncio.create_task(reap_orphans())
-        registering = asyncio.create_task(self._register(link))
+        registering = asyncio.create_task(self._register_schedules_in_background(link))
         taken_signals = contextlib.ExitStack()
         try:
             if signals:
@@ -355,7 +355,7 @@ class Worker(TaskApp):
             link.start()
             await self._until_stopped(link)
             self._log_stopping(link, signals)
-            await link.drain(self._grace())
+            await link.drain(self._wait_grace_period())
         finally:
             reaper.cancel()
             registering.cancel()
@@ -367,7 +367,7 @@ class Worker(TaskApp):
 
         Any thread or signal handler may call this.
         """
-        event = self._hurry if self._stopping else self._stop
+        event = self._stop_now if self._stopping else self._stop
         self._stopping = True
         if (loop := self._loop) is None:
             event.set()
@@ -380,10 +380,10 @@ class Worker(TaskApp):
 
     def _add_queue(self, queue: str) -> None:
         """Adds a task's queue to the served queues, unless the application has set `queues` explicitly."""
-        if self.queues is self._unchosen_queues and queue not in self.queues:
-            self.queues = self._unchosen_queues = (*self.queues, queue)
+        if self.queues is self._implicit_queues and queue not in self.queues:
+            self.queues = self._implicit_queues = (*self.queues, queue)
 
-    async def _register(self, link: Link) -> None:
+    async def _register_schedules_in_background(self, link: Link) -> None:
         """Registers the tasks' schedules in the background. An invalid schedule stops the worker."""
         if self._tasks or self.application:
             try:
@@ -431,9 +431,9 @@ class Worker(TaskApp):
         if not running:
             logger.info("stopping: no handler is running")
             return
-        named = [f"{context.handler}, execution {context.execution_id}" for context in running[:_MOST_NAMED]]
-        if len(running) > _MOST_NAMED:
-            named.append(f"{len(running) - _MOST_NAMED} more")
+        named = [f"{context.handler}, execution {context.execution_id}" for context in running[:_MAX_LOGGED_HANDLERS]]
+        if len(running) > _MAX_LOGGED_HANDLERS:
+            named.append(f"{len(running) - _MAX_LOGGED_HANDLERS} more")
         # This is a warning so that it shows at any usual log level. Users who see nothing press Ctrl-C again.
         logger.warning(
             "stopping: %s (%s), for %g s at most%s",
@@ -443,11 +443,11 @@ class Worker(TaskApp):
             "; Ctrl-C or SIGTERM again ends the wait" if signals else "",
         )
 
-    async def _grace(self) -> None:
+    async def _wait_grace_period(self) -> None:
         """Returns when the grace period is over, or at the second stop request."""
         try:
             async with asyncio.timeout(self.grace.total_seconds()):
-                await self._hurry.wait()
+                await self._stop_now.wait()
         except TimeoutError:
             return
 

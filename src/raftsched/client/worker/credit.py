@@ -12,13 +12,13 @@ from dataclasses import dataclass
 # The worker prefetches about as many executions as its handlers finish in this time.
 _WINDOW_S = 0.5
 # A worker counts as high-throughput when its target is at least this many executions per handler slot.
-_QUICK_PER_SLOT = 4
+_HIGH_THROUGHPUT_PER_SLOT = 4
 # Bounds on the bulk grant of a high-throughput worker. Smaller grants are not worth waiting for, and larger ones save
 # little more.
-_SMALLEST_LUMP = 128
-_LARGEST_LUMP = 2_000
+_MIN_BULK_GRANT = 128
+_MAX_BULK_GRANT = 2_000
 # The target is split into at least this many bulk grants, so that one runs while the others are in flight.
-_FEWEST_LUMPS = 3
+_MIN_GRANTS_IN_FLIGHT = 3
 
 
 class CreditPolicy:
@@ -46,13 +46,13 @@ class CreditPolicy:
             samples.append((now_s, completed))
         while len(samples) > 1 and samples[1][0] <= now_s - _WINDOW_S:
             samples.popleft()
-        lately = completed - samples[0][1]
+        recent = completed - samples[0][1]
         # Slow handlers get no prefetch. Each execution that finished within the window earns one prefetched execution.
-        return min(self._limit, max(self._concurrency + min(lately, self._concurrency), lately))
+        return min(self._limit, max(self._concurrency + min(recent, self._concurrency), recent))
 
 
 @dataclass(slots=True)
-class CreditLine:
+class StreamCredit:
     """The credit of one stream, as running totals since the stream connected. Only the event loop changes them.
 
     `granted` is the total that the worker has allowed the node to send, and `received` the total that has arrived.
@@ -75,46 +75,46 @@ class CreditLine:
         self.granted = max(self.granted, self.received)
 
 
-def lump(target: int, *, slots: int, streams: int) -> int:
+def bulk_grant_size(target: int, *, slots: int, streams: int) -> int:
     """Returns the smallest grant that a high-throughput worker sends on a stream, or 0 for any other worker.
 
     Each grant comes back as a lease, and finishing that lease frees the same amount of credit. Without a minimum, small
     grants would therefore stay small.
     """
-    lumps = max(streams, _FEWEST_LUMPS)
+    grants = max(streams, _MIN_GRANTS_IN_FLIGHT)
     # `distribute` rounds up, so the last stream gets slightly less than an even part. Subtracting `grants` allows for
     # that.
-    size = min((target - slots) // lumps - lumps, _LARGEST_LUMP)
-    return size if size >= _SMALLEST_LUMP and target >= _QUICK_PER_SLOT * slots else 0
+    size = min((target - slots) // grants - grants, _MAX_BULK_GRANT)
+    return size if size >= _MIN_BULK_GRANT and target >= _HIGH_THROUGHPUT_PER_SLOT * slots else 0
 
 
-def spread(free: int, lines: Sequence[CreditLine], *, least: int = 1) -> list[CreditLine]:
+def distribute(free: int, stream_credits: Sequence[StreamCredit], *, least: int = 1) -> list[StreamCredit]:
     """Grants up to `free` more executions, so that the outstanding credit of the streams evens out.
 
     Returns the credits that were raised. None is raised by less than `least`, because each grant costs a message.
     """
-    by_need = sorted(lines, key=lambda line: line.outstanding)[: max(1, free // least)]
-    height = _height(free, by_need)
-    raised: list[CreditLine] = []
-    for line in by_need:
-        grant = min(free, height - line.outstanding)
+    by_need = sorted(stream_credits, key=lambda credit: credit.outstanding)[: max(1, free // least)]
+    level = _fill_level(free, by_need)
+    raised: list[StreamCredit] = []
+    for credit in by_need:
+        grant = min(free, level - credit.outstanding)
         if grant < least:
             break
-        line.granted += grant
+        credit.granted += grant
         free -= grant
-        raised.append(line)
+        raised.append(credit)
     return raised
 
 
-def _height(free: int, by_need: Sequence[CreditLine]) -> int:
+def _fill_level(free: int, by_need: Sequence[StreamCredit]) -> int:
     """Returns the outstanding credit, rounded up, that the lowest streams reach when `free` is used to level them.
 
     For example, outstanding credits of 0, 2 and 10 with `free=4` give 3. `by_need` is sorted in ascending order.
     """
     total = free
-    for count, line in enumerate(by_need, start=1):
-        total += line.outstanding
-        height = -(-total // count)
-        if count == len(by_need) or height <= by_need[count].outstanding:
-            return height
+    for count, credit in enumerate(by_need, start=1):
+        total += credit.outstanding
+        level = -(-total // count)
+        if count == len(by_need) or level <= by_need[count].outstanding:
+            return level
     return 0

@@ -8,48 +8,48 @@ from types import FrameType
 from raftsched.client.context import Context, StopReason
 from raftsched.client.messages.failure_reports import RUN_TIMEOUT_CLASS, Report
 from raftsched.client.worker import sentry
-from raftsched.client.worker.leases import HeldBlock
+from raftsched.client.worker.leases import LeasedBlock
 from raftsched.client.worker.logs import FailureLog
-from raftsched.client.worker.stacks import Raised, TracedFailure, users_frames
+from raftsched.client.worker.stacks import Raised, TracedFailure, user_frames
 
 
 def timeout_report(timeout_ms: int) -> Report:
     return Report(f"run timeout of {timeout_ms} ms exceeded", classes=(RUN_TIMEOUT_CLASS,))
 
 
-class Failures:
+class FailureReporter:
     """Logs failed attempts, and passes dead letters to Sentry. Only the event loop uses it."""
 
     def __init__(self) -> None:
         self._log = FailureLog()
 
-    def add(self, block: HeldBlock, context: Context, error: BaseException, report: Report) -> None:
+    def add(self, block: LeasedBlock, context: Context, error: BaseException, report: Report) -> None:
         """Reports a handler that raised. A snooze or a cancelled execution uses no attempt, so it is never the last."""
         counts = not report.snooze and context.stop_reason is not StopReason.CANCELLED
         is_last = counts and (report.permanent or _has_no_attempt_left(context))
-        _tell_sentry(block, context, error, is_last=is_last)
+        _notify_sentry(block, context, error, is_last=is_last)
         self._log.add(context, error, report, is_last=is_last)
 
-    def add_timeout(self, block: HeldBlock, context: Context, places: Iterable[tuple[FrameType, int]]) -> None:
+    def add_timeout(self, block: LeasedBlock, context: Context, stack_frames: Iterable[tuple[FrameType, int]]) -> None:
         """Reports an attempt that exceeded its run timeout.
 
         `stack_frames` holds the handler's frames and line numbers at that moment. It is empty if the handler never
         started, or ran in a process.
         """
         timeout_ms = block.kind(context.location[1]).run_timeout_ms
-        report, frames, is_last = timeout_report(timeout_ms), users_frames(places), _has_no_attempt_left(context)
+        report, frames, is_last = timeout_report(timeout_ms), user_frames(stack_frames), _has_no_attempt_left(context)
         stack = traceback.format_list([(frame.file, frame.line, frame.function, None) for frame in frames])
-        told = report._replace(error="".join((f"{report.error}\n", *stack)).rstrip())
-        error = TracedFailure(told, (Raised(RUN_TIMEOUT_CLASS, report.error, frames),))
-        _tell_sentry(block, context, error, is_last=is_last)
+        detailed = report._replace(error="".join((f"{report.error}\n", *stack)).rstrip())
+        error = TracedFailure(detailed, (Raised(RUN_TIMEOUT_CLASS, report.error, frames),))
+        _notify_sentry(block, context, error, is_last=is_last)
         if is_last:
-            self._log.add(context, error, told, is_last=True)
+            self._log.add(context, error, detailed, is_last=True)
 
     def close(self) -> None:
         self._log.close()
 
 
-def _tell_sentry(block: HeldBlock, context: Context, error: BaseException, *, is_last: bool) -> None:
+def _notify_sentry(block: LeasedBlock, context: Context, error: BaseException, *, is_last: bool) -> None:
     """Sends the error to Sentry if the failure makes the execution a dead letter.
 
     The worker knows from the lease when the attempts are used up (`is_last`). Only the cluster knows `max_elapsed` and
@@ -60,7 +60,7 @@ def _tell_sentry(block: HeldBlock, context: Context, error: BaseException, *, is
     if is_last:
         sentry.capture(context, error)
     else:
-        block.outbox.watch(block, context.execution_id, partial(sentry.capture, context, error))
+        block.ack_buffer.watch(block, context.execution_id, partial(sentry.capture, context, error))
 
 
 def _has_no_attempt_left(context: Context) -> bool:

@@ -13,7 +13,7 @@ from raftsched.client.errors import InvalidField
 from raftsched.client.messages.failure_reports import Report, ReportedFailure, cut
 from raftsched.client.tasks.body import Body
 from raftsched.client.worker.hooks import Hook
-from raftsched.client.worker.middleware import Middleware, check_middleware, surrounded
+from raftsched.client.worker.middleware import Middleware, check_middleware, wrap_in_middleware
 from raftsched.client.worker.signatures import with_two_arguments
 
 # The names that the cluster accepts for a job's handler; see job.proto.
@@ -61,7 +61,7 @@ class HandlerRegistry:
         self._process_hooks: tuple[Hook, ...] = ()
         # A cache of the handlers wrapped in their middleware, by name. Invariant: each entry reflects the current
         # middleware and process hooks, because adding either clears the cache.
-        self._ready: dict[str, Handler] = {}
+        self._wrapped: dict[str, Handler] = {}
 
     def __len__(self) -> int:
         return len(self._handlers) + (self._fallback is not None)
@@ -71,14 +71,14 @@ class HandlerRegistry:
         return tuple(sorted(self._handlers))
 
     @property
-    def wanted(self) -> tuple[str, ...]:
+    def hello_names(self) -> tuple[str, ...]:
         """The handler names to send in Hello. An empty tuple means any handler, and is sent if there is a fallback."""
         return () if self._fallback else self.names
 
     @property
     def all_in_processes(self) -> bool:
         """Whether there is at least one handler and no fallback, and every handler runs in a process."""
-        return bool(self.wanted) and all(handler.mode is Mode.PROCESS for handler in self._handlers.values())
+        return bool(self.hello_names) and all(handler.mode is Mode.PROCESS for handler in self._handlers.values())
 
     def check_name(self, name: str) -> None:
         """Raises InvalidField if the name is invalid or already registered."""
@@ -104,20 +104,20 @@ class HandlerRegistry:
         """Adds middleware inside the existing middleware. Raises InvalidField if it has the wrong form."""
         check_middleware(middleware)
         self._middleware.append(middleware)
-        self._ready.clear()
+        self._wrapped.clear()
 
     def add_process_hook(self, hook: Hook) -> None:
         """Adds a hook that each new handler process runs. Raises InvalidField for an async function."""
         if inspect.iscoroutinefunction(hook):
             raise InvalidField("a hook of a handler's process is a plain function, not async", field="hook")
         self._process_hooks += (hook,)
-        self._ready.clear()
+        self._wrapped.clear()
 
     def check_for_processes(self) -> None:
         """Raises InvalidField for middleware or a hook that a handler's process could not import."""
         if any(handler.mode is Mode.PROCESS for handler in self._handlers.values()):
             try:
-                pickle.dumps((surrounded(print, self._middleware, is_async=False), self._process_hooks))
+                pickle.dumps((wrap_in_middleware(print, self._middleware, is_async=False), self._process_hooks))
             except (pickle.PicklingError, AttributeError, TypeError) as error:
                 raise InvalidField(
                     f"handlers in processes need middleware and hooks from the top level of a module: {error}",
@@ -136,16 +136,16 @@ class HandlerRegistry:
 
         An unknown name gets the fallback, or a snooze.
         """
-        return [self._ready.get(name) or self._make_ready(name) for name in names]
+        return [self._wrapped.get(name) or self._wrap(name) for name in names]
 
-    def _make_ready(self, name: str) -> Handler:
+    def _wrap(self, name: str) -> Handler:
         bare = self._handlers.get(name) or self._fallback
         if bare is None:
             return self._missing(name)
-        if bare.name not in self._ready:
-            function = surrounded(bare.function, self._middleware, is_async=bare.mode is Mode.ASYNC)
-            self._ready[bare.name] = replace(bare, function=function, process_hooks=self._process_hooks)
-        return self._ready[bare.name]
+        if bare.name not in self._wrapped:
+            function = wrap_in_middleware(bare.function, self._middleware, is_async=bare.mode is Mode.ASYNC)
+            self._wrapped[bare.name] = replace(bare, function=function, process_hooks=self._process_hooks)
+        return self._wrapped[bare.name]
 
     def _missing(self, name: str) -> Handler:
         """Returns a stand-in handler that snoozes the execution."""

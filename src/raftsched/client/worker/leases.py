@@ -22,20 +22,22 @@ class ResultSink(Protocol):
     """Receives the results of a block's executions. `AckBuffer` implements it, and documents the methods."""
 
     def succeeded(
-        self, block: "HeldBlock", execution_id: int, started_ms: int, ended_ms: int, result: bytes = b""
+        self, block: "LeasedBlock", execution_id: int, started_ms: int, ended_ms: int, result: bytes = b""
     ) -> None: ...
 
-    def failed(self, block: "HeldBlock", execution_id: int, started_ms: int, ended_ms: int, report: Report) -> None: ...
+    def failed(
+        self, block: "LeasedBlock", execution_id: int, started_ms: int, ended_ms: int, report: Report
+    ) -> None: ...
 
-    def watch(self, block: "HeldBlock", execution_id: int, on_dead_letter: Callable[[], None]) -> None: ...
+    def watch(self, block: "LeasedBlock", execution_id: int, on_dead_letter: Callable[[], None]) -> None: ...
 
-    def noted(self, note: worker_pb2.Note, *, precedes_failure: bool) -> None: ...
+    def add_note(self, note: worker_pb2.Note, *, precedes_failure: bool) -> None: ...
 
     @property
     def is_backed_up(self) -> bool: ...
 
 
-class HeldBlock(Block):
+class LeasedBlock(Block):
     """A block of executions that this worker has leased. They start in order, and finish in any order.
 
     Executions are addressed by their index in the block. Only the event loop changes a block: `RunnerPool` advances
@@ -53,7 +55,7 @@ class HeldBlock(Block):
         batch: worker_pb2.LeaseBatch,
         *,
         handlers: Sequence[Handler],
-        outbox: ResultSink,
+        ack_buffer: ResultSink,
         received_ms: int,
         received_s: float,
         calls: HandlerCalls | None = None,
@@ -61,7 +63,7 @@ class HeldBlock(Block):
         super().__init__(batch, received_ms=received_ms)
         # handlers[i] runs the executions of batch.kinds[i].
         self.handlers = handlers
-        self.outbox = outbox
+        self.ack_buffer = ack_buffer
         self.calls = calls
         # When the block arrived, by the monotonic clock. The worker counts run timeouts from this time.
         self.received_s = received_s
@@ -72,7 +74,7 @@ class HeldBlock(Block):
         self.dropped: set[int] = set()
         # The number of executions that the worker is still responsible for. An execution is resolved when the cluster
         # confirms its result, or when it is dropped or its lease is lost.
-        self.unsettled = self.count
+        self.unresolved = self.count
         # The successes that are not in an Ack message yet, as parallel columns.
         self.done_ids: list[int] = []
         self.done_started_ms: list[int] = []
@@ -80,7 +82,7 @@ class HeldBlock(Block):
         # Stays empty until one of these successes has a result.
         self.done_results: list[bytes] = []
 
-    def unbegun(self) -> list[int]:
+    def unstarted(self) -> list[int]:
         """Returns the indexes of the executions that no runner has taken and that were not dropped."""
         return [index for index in range(self.next, self.count) if index not in self.dropped]
 
@@ -88,10 +90,10 @@ class HeldBlock(Block):
         """Sends a note (output or progress) for the execution at `index`. Does nothing if `note` is None."""
         if note is not None:
             note.token, note.execution_id = self.token, self.ids[index]
-            self.outbox.noted(note, precedes_failure=precedes_failure)
+            self.ack_buffer.add_note(note, precedes_failure=precedes_failure)
 
 
-class LeaseBook:
+class LeaseTable:
     """The blocks of one session that still have unresolved executions. Only the event loop uses it.
 
     Invariant: a token is a key only while its list is not empty. Heartbeats therefore list a token for exactly as long
@@ -100,7 +102,7 @@ class LeaseBook:
 
     def __init__(self) -> None:
         # Blocks by fencing token. A token has several blocks if its lease arrived in several messages.
-        self._blocks: dict[int, list[HeldBlock]] = {}
+        self._blocks: dict[int, list[LeasedBlock]] = {}
 
     def tokens(self) -> list[int]:
         """Returns the fencing tokens to list in a heartbeat."""
@@ -110,23 +112,23 @@ class LeaseBook:
         """Returns the ids of the executions that have already arrived under this token."""
         return {execution_id for block in self._blocks.get(token, ()) for execution_id in block.ids}
 
-    def add(self, block: HeldBlock) -> None:
+    def add(self, block: LeasedBlock) -> None:
         if logger.isEnabledFor(logging.DEBUG):
             jobs = list(block.batch.job_ids)
             logger.debug("leased", extra={"token": block.token, "executions": list(block.ids), "jobs": jobs})
         self._blocks.setdefault(block.token, []).append(block)
 
-    def find(self, token: int, execution_id: int) -> tuple[HeldBlock, int] | None:
+    def find(self, token: int, execution_id: int) -> tuple[LeasedBlock, int] | None:
         """Returns the block that contains the execution under this token and the execution's index, or None."""
         for block in self._blocks.get(token, ()):
             if execution_id in block.ids:
                 return block, block.ids.index(execution_id)
         return None
 
-    def settle(self, block: HeldBlock, count: int) -> None:
+    def resolve(self, block: LeasedBlock, count: int) -> None:
         """Counts `count` executions of the block as resolved, and removes the block when none is left."""
-        block.unsettled -= count
-        if block.unsettled <= 0:
+        block.unresolved -= count
+        if block.unresolved <= 0:
             blocks = self._blocks.get(block.token, [])
             if block in blocks:
                 blocks.remove(block)
@@ -135,21 +137,21 @@ class LeaseBook:
 
 
 # Executions that the worker gives up, as pairs of a block and indexes into it.
-Released = list[tuple[HeldBlock, list[int]]]
+Released = list[tuple[LeasedBlock, list[int]]]
 # Executions per Release message. A node closes the stream if one message names more than 10,000.
-_RELEASED_AT_ONCE = 5_000
+_MAX_PER_RELEASE = 5_000
 
 
 def release_messages(released: Released) -> list[worker_pb2.WorkerMessage]:
     """Builds the Release messages that return these executions to the cluster without running them."""
     messages: list[worker_pb2.WorkerMessage] = []
-    room = 0
+    capacity = 0
     for block, indexes in released:
         ids = [block.ids[index] for index in indexes]
         while ids:
-            if not room:
+            if not capacity:
                 messages.append(worker_pb2.WorkerMessage())
-                room = _RELEASED_AT_ONCE
-            messages[-1].release.leases.add(token=block.token, execution_ids=ids[:room])
-            ids, room = ids[room:], max(0, room - len(ids))
+                capacity = _MAX_PER_RELEASE
+            messages[-1].release.leases.add(token=block.token, execution_ids=ids[:capacity])
+            ids, capacity = ids[capacity:], max(0, capacity - len(ids))
     return messages

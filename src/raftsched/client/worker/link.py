@@ -16,10 +16,10 @@ import grpc
 from raftsched.client.context import StopReason
 from raftsched.client.dedup import HandlerCalls
 from raftsched.client.errors import HandlersStuck, RaftschedError
-from raftsched.client.worker.credit import CreditPolicy, lump, spread
+from raftsched.client.worker.credit import CreditPolicy, bulk_grant_size, distribute
 from raftsched.client.worker.handlers import HandlerRegistry
 from raftsched.client.worker.loop_watch import LoopWatch
-from raftsched.client.worker.outbox import OutboxCounts, Route
+from raftsched.client.worker.outbox import ResultCounts, Route
 from raftsched.client.worker.runners import RunnerPool
 from raftsched.client.worker.session import Session
 from raftsched.client.worker.stalls import StallWatch
@@ -31,18 +31,18 @@ logger = logging.getLogger(__name__)
 
 # The worker stops granting credit while more results than this are unconfirmed. Without a quorum they would only pile
 # up.
-_MOST_UNCONFIRMED = 65_536
+_MAX_UNCONFIRMED = 65_536
 # An ordinary worker grants credit immediately once a stream can get a quarter of its part of the target. It grants any
 # smaller remainder after `_CREDIT_WAIT_S`.
 _CREDIT_STEPS = 4
 _CREDIT_WAIT_S = 0.02
 # Executions that have waited this long for a slot or a process are released to other workers, because their run timeout
 # is already counting. This happens when handlers slow down, or more of them than expected need a process.
-_LONGEST_WAIT_S = 2.0
+_MAX_WAIT_S = 2.0
 # After this many consecutive heartbeats without a response, all streams may be reopened. The limit is a count and not a
 # time, so that a pause of this process is not mistaken for unresponsive nodes.
-_MOST_UNANSWERED = 4
-_SHORTEST_SLEEP_S = 0.005
+_MAX_MISSED_HEARTBEATS = 4
+_MIN_SLEEP_S = 0.005
 _CLEANUP_TIMEOUT_S = 2.0
 _CONFIRM_TIMEOUT_S = 10.0
 _GOODBYE_TIMEOUT_S = 2.0
@@ -83,10 +83,10 @@ class Link:
         # A stream holds this lock for a handshake that opens a session, so that two streams never open two sessions.
         self.opening = asyncio.Lock()
         # Totals over all sessions of this link.
-        self.counts = OutboxCounts()
+        self.counts = ResultCounts()
         # Resolves to the first fatal error. `Worker.serve` then raises that error.
         self.failed: asyncio.Future[BaseException] = asyncio.get_running_loop().create_future()
-        self.pool = RunnerPool(concurrency=concurrency, processes=processes, watcher=self)
+        self.pool = RunnerPool(concurrency=concurrency, processes=processes, listener=self)
         self._name = name
         self._queues = tuple(queues)
         self._handlers = handlers
@@ -97,22 +97,22 @@ class Link:
         self._slots = min(concurrency, processes) if handlers.all_in_processes else concurrency
         self._policy = CreditPolicy(concurrency=self._slots, limit=prefetch_limit)
         self._stalls = StallWatch(
-            self.pool, slots=self._slots, withdraw_credit=self._withdraw_credit, give_back=self._give_back_unbegun
+            self.pool, slots=self._slots, withdraw_credit=self._withdraw_credit, release=self._release_unstarted
         )
         self._calls = HandlerCalls(addresses, credentials, token)
         # One stream per address, for the life of the link. Each stream reconnects by itself.
         self._streams = [NodeStream(address, self, credentials, token) for address in addresses]
         # Round-robin cursors over the streams: one for results and releases, and one for heartbeats.
-        self._turn = 0
-        self._heartbeat_turn = 0
+        self._route_cursor = 0
+        self._heartbeat_cursor = 0
         # Periodic heartbeats sent since the last message from any node. A Confirm with `retry` does not reset it.
-        self._unanswered = 0
+        self._missed_heartbeats = 0
         # Set by `drain` and `close`, and never cleared. Leases that arrive afterwards are released immediately.
         self._draining = False
         # Set when Goodbye is sent. Later messages from the nodes are ignored.
-        self._left = False
+        self._said_goodbye = False
         self._stream_tasks: dict[NodeStream, asyncio.Task[None]] = {}
-        self._keeper: asyncio.Task[None] | None = None
+        self._maintenance_task: asyncio.Task[None] | None = None
         self._loop_watch: LoopWatch | None = None
         # Invariant: this event is set exactly while `session` is not None.
         self._opened = asyncio.Event()
@@ -120,11 +120,11 @@ class Link:
         self._credit_timer: asyncio.TimerHandle | None = None
 
     def start(self) -> None:
-        self._stream_tasks = {stream: self._begin(stream.run()) for stream in self._streams}
-        self._keeper = self._begin(self._keep())
+        self._stream_tasks = {stream: self._start_task(stream.run()) for stream in self._streams}
+        self._maintenance_task = self._start_task(self._maintain())
         self._loop_watch = LoopWatch(self.pool, session=lambda: self.session, lapse=self._lapse)
 
-    def _begin(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+    def _start_task(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         task = asyncio.create_task(work)
         task.add_done_callback(self._task_ended)
         return task
@@ -142,20 +142,22 @@ class Link:
         """Stops taking work, lets handlers run until `grace` returns, reports all results and ends the session."""
         self._draining = True
         self._withdraw_credit()
-        self._give_back_unbegun()
+        self._release_unstarted()
         if self.session is not None and self.pool.running:
             # An early heartbeat shows operators immediately that this worker is draining.
             self._send_heartbeat(self.session)
         idle = asyncio.create_task(self.pool.wait_idle())
-        enough = asyncio.create_task(grace)
+        grace_over = asyncio.create_task(grace)
         try:
-            await asyncio.wait((idle, enough), return_when=asyncio.FIRST_COMPLETED)
+            await asyncio.wait((idle, grace_over), return_when=asyncio.FIRST_COMPLETED)
         finally:
             idle.cancel()
-            enough.cancel()
-        left = self.pool.stop_all(StopReason.SHUTDOWN)
-        if left:
-            logger.warning("%d handlers did not finish within the grace period: they run again elsewhere", len(left))
+            grace_over.cancel()
+        unfinished = self.pool.stop_all(StopReason.SHUTDOWN)
+        if unfinished:
+            logger.warning(
+                "%d handlers did not finish within the grace period: they run again elsewhere", len(unfinished)
+            )
             # Goodbye lets other workers lease these executions. Wait first, so that the next runs do not overlap with
             # handlers that are still cleaning up.
             with contextlib.suppress(TimeoutError):
@@ -170,8 +172,8 @@ class Link:
         if self._credit_timer is not None:
             self._credit_timer.cancel()
         tasks = [*self._stream_tasks.values()]
-        if self._keeper is not None:
-            tasks.append(self._keeper)
+        if self._maintenance_task is not None:
+            tasks.append(self._maintenance_task)
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
@@ -181,7 +183,7 @@ class Link:
             self._loop_watch.close()
         await self._calls.close()
         if self.session is not None:
-            self.session.outbox.close()
+            self.session.ack_buffer.close()
 
     # The StreamOwner interface, called by the streams.
 
@@ -190,7 +192,7 @@ class Link:
             worker=self._name,
             session=self.session.id if self.session else 0,
             queues=self._queues,
-            handlers=self._handlers.wanted,
+            handlers=self._handlers.hello_names,
             cluster_id=self._cluster_id,
             sends_receipts=True,
         )
@@ -203,7 +205,7 @@ class Link:
                 handlers=self._handlers,
                 pool=self.pool,
                 choose_route=self._choose_route,
-                on_flush=self._ask_for_work,
+                on_flush=self._request_work,
                 counts=self.counts,
                 calls=self._calls,
             )
@@ -211,7 +213,7 @@ class Link:
         elif welcome.session != self.session.id:
             raise SessionOver("the node's Welcome names a different session")
         stream.session = self.session
-        self._unanswered = 0
+        self._missed_heartbeats = 0
         # Later Hellos name this cluster. Otherwise a node of another cluster would report the session as lost, which
         # would end it on all streams.
         self._cluster_id = welcome.cluster_id
@@ -219,62 +221,62 @@ class Link:
         logger.info("connected to node %d, session %d", welcome.node, welcome.session, extra=fields)
         if hello_s < self._handlers_changed_s:
             # This stream's Hello listed an outdated set of handlers, so the stream must reconnect.
-            stream.leave()
+            stream.half_close()
             return
         self.session.route_gained()
         if self.session.heartbeat_due_s() <= time.monotonic():
-            self._beat(self.session, stream)
-        self._ask_for_work()
+            self._send_heartbeat_on(self.session, stream)
+        self._request_work()
 
     def received(self, stream: NodeStream, message: worker_pb2.ServerMessage) -> None:
         kind = message.WhichOneof("message")
         session = self.session
-        if session is None or stream.session is not session or self._left:
+        if session is None or stream.session is not session or self._said_goodbye:
             # The message belongs to a session that this worker has lost or ended.
             return
         if kind == "session_lost":
             self._lose_session(session)
             raise SessionOver(message.session_lost.reason)
         if not message.confirm.retry:
-            self._unanswered = 0
+            self._missed_heartbeats = 0
         if kind == "lease_batch":
-            stream.heard()
+            stream.note_response()
             stream.credit.receive(len(message.lease_batch.execution_ids))
             if self._draining:
-                session.give_back(message.lease_batch.token, message.lease_batch.execution_ids)
+                session.release(message.lease_batch.token, message.lease_batch.execution_ids)
             else:
                 session.take(message.lease_batch)
                 self._stalls.update()
         elif kind == "confirm":
             if not message.confirm.retry:
                 stream.confirmed()
-            session.outbox.confirm(stream, message.confirm)
+            session.ack_buffer.confirm(stream, message.confirm)
         elif kind == "renewed":
-            self._heard(stream, session)
+            self._on_renewed(stream, session)
             session.renewed(stream, message.renewed.sequence)
         elif kind == "cancel_execution":
             session.cancel(stream, message.cancel_execution)
         elif kind == "drain":
             logger.info("node %d is shutting down", stream.node, extra={"node": stream.node})
-            stream.leave()
-            self._ask_for_work()
+            stream.half_close()
+            self._request_work()
 
-    def _heard(self, stream: NodeStream, session: Session) -> None:
+    def _on_renewed(self, stream: NodeStream, session: Session) -> None:
         """Records that a heartbeat was acknowledged on this stream.
 
         If no heartbeat was acknowledged for two intervals before, the whole cluster was probably unavailable. The other
         streams' missed heartbeats are then forgiven.
         """
-        stream.heard()
+        stream.note_response()
         if time.monotonic() - session.renewed_s > 2 * session.heartbeat_interval_s:
             for other in self._streams:
-                other.excuse()
+                other.forgive_missed_heartbeat()
 
     def ended(self, stream: NodeStream) -> None:
         self._connected_s = time.monotonic()
         if self.session is not None:
             self.session.route_lost(stream)
-            self._ask_for_work()
+            self._request_work()
 
     def refused(self, stream: NodeStream, error: RaftschedError) -> None:
         logger.error("%s refuses this worker: %s", stream.address, error)
@@ -288,9 +290,9 @@ class Link:
         disconnected from its own cluster for `_CLUSTER_GONE_AFTER_S`.
         """
         session = self.session
-        is_held = session is not None and not session.lapsed
+        has_live_session = session is not None and not session.lapsed
         is_gone = time.monotonic() - self._connected_s > _CLUSTER_GONE_AFTER_S
-        if is_held or not is_gone or any(other.usable for other in self._streams):
+        if has_live_session or not is_gone or any(other.usable for other in self._streams):
             return
         logger.warning("cluster %s is unreachable: switching to the cluster of %s", self._cluster_id, stream.address)
         self._cluster_id = ""
@@ -307,9 +309,9 @@ class Link:
         if self.session is None or not self.session.report_started(running):
             self.pool.report_again()
 
-    def notice_sleep(self) -> None:
+    def check_suspend(self) -> None:
         if self.session is not None:
-            self.session.notice_sleep()
+            self.session.check_suspend()
 
     def all_stuck(self, handlers: str) -> None:
         if not self.failed.done():
@@ -330,8 +332,8 @@ class Link:
         candidates = others or streams
         if not candidates:
             return None
-        self._turn += 1
-        start = self._turn % len(candidates)
+        self._route_cursor += 1
+        start = self._route_cursor % len(candidates)
         return min(candidates[start:] + candidates[:start], key=lambda stream: stream.queued)
 
     def _lose_session(self, session: Session) -> None:
@@ -347,7 +349,7 @@ class Link:
         if session is self.session:
             session.lapse()
 
-    def _ask_for_work(self) -> None:
+    def _request_work(self) -> None:
         """Grants credit for the worker's free capacity.
 
         A high-throughput worker sends only bulk grants. Any other worker sends large grants immediately, and the
@@ -355,7 +357,7 @@ class Link:
         """
         self._stalls.update()
         streams = sum(stream.usable for stream in self._streams)
-        if streams and (least := lump(self._target(), slots=self._slots, streams=streams)):
+        if streams and (least := bulk_grant_size(self._target(), slots=self._slots, streams=streams)):
             self._grant(least)
         elif streams and self._credit_timer is None and self._free_credit() > 0:
             self._grant(max(1, self._target() // (_CREDIT_STEPS * streams)))
@@ -377,11 +379,11 @@ class Link:
                 credit = worker_pb2.Credit(total=stream.credit.granted, withdraw=True)
                 stream.send(worker_pb2.WorkerMessage(credit=credit))
 
-    def _give_back_unbegun(self) -> None:
+    def _release_unstarted(self) -> None:
         if self.session is not None:
-            self.session.give_back_unbegun()
+            self.session.release_unstarted()
 
-    def _name_new_handlers(self) -> None:
+    def _announce_new_handlers(self) -> None:
         """Reconnects all streams if handlers were registered since the last check.
 
         Nodes learn of handlers from Hello.
@@ -391,18 +393,18 @@ class Link:
             # Withdraw first, because a lease that is sent on a closing stream would never arrive.
             self._withdraw_credit()
             for stream in self._streams:
-                stream.leave()
+                stream.half_close()
 
     def _free_credit(self) -> int:
         """Returns how much more credit the worker may grant now. Zero or less means none."""
         session = self.session
         if session is None or session.lapsed or self._draining:
             return 0
-        if session.outbox.is_backed_up or session.outbox.unconfirmed > _MOST_UNCONFIRMED:
+        if session.ack_buffer.is_backed_up or session.ack_buffer.unconfirmed > _MAX_UNCONFIRMED:
             return 0
         free = self._target() - self.pool.unfinished - self._outstanding()
         # Each grant becomes a lease and a Raft entry, so a worker with a backlog accumulates its credit.
-        return 0 if self.pool.has_stock(free) else free
+        return 0 if self.pool.has_backlog(free) else free
 
     def _grant_rest(self) -> None:
         self._credit_timer = None
@@ -413,40 +415,40 @@ class Link:
         streams = [stream for stream in self._streams if stream.usable]
         if free <= 0 or not streams:
             return
-        raised = spread(free, [stream.credit for stream in streams], least=least)
+        raised = distribute(free, [stream.credit for stream in streams], least=least)
         for stream in streams:
-            if any(line is stream.credit for line in raised):
+            if any(credit is stream.credit for credit in raised):
                 message = worker_pb2.WorkerMessage()
                 message.credit.total = stream.credit.granted
                 stream.send(message)
 
-    async def _keep(self) -> None:
+    async def _maintain(self) -> None:
         """Runs the periodic duties: heartbeats, resending results, dropping dead streams and adjusting the credit."""
         while True:
             await self._opened.wait()
             session = self.session
             if session is None:
                 continue
-            session.notice_sleep()
+            session.check_suspend()
             now_s = time.monotonic()
             if now_s >= session.stop_at_s:
                 session.lapse()
             if now_s >= session.heartbeat_due_s():
                 self._send_heartbeat(session)
-            session.outbox.repeat_overdue()
+            session.ack_buffer.resend_overdue()
             self._probe_slow_streams(session, now_s)
             self._drop_silent_streams(session, now_s)
-            self._give_back_what_waits(session)
-            self._name_new_handlers()
+            self._release_long_waiting(session)
+            self._announce_new_handlers()
             if self._outstanding() > 2 * self._target():
                 # The credit was granted during a burst that is now over.
                 self._withdraw_credit()
-            self._ask_for_work()
+            self._request_work()
             # Without a usable stream the heartbeat stays overdue. The lower bound prevents a busy loop then.
-            wait_s = max(session.heartbeat_due_s() - now_s, session.patience_s / 4)
+            wait_s = max(session.heartbeat_due_s() - now_s, session.heartbeat_timeout_s / 4)
             if not session.lapsed:
                 wait_s = min(wait_s, session.stop_at_s - now_s)
-            await asyncio.sleep(max(min(wait_s, session.patience_s), _SHORTEST_SLEEP_S))
+            await asyncio.sleep(max(min(wait_s, session.heartbeat_timeout_s), _MIN_SLEEP_S))
 
     def _send_heartbeat(self, session: Session) -> None:
         """Sends a heartbeat on the next stream, round-robin, preferring streams that have no heartbeat outstanding.
@@ -455,62 +457,62 @@ class Link:
         the streams instead, so that they reconnect.
         """
         streams = [stream for stream in self._streams if stream.usable]
-        if self._unanswered >= _MOST_UNANSWERED and time.monotonic() >= session.in_danger_at_s:
+        if self._missed_heartbeats >= _MAX_MISSED_HEARTBEATS and time.monotonic() >= session.at_risk_from_s:
             # HTTP/2 pings do not detect this case, because a load balancer responds to them on behalf of a hung node.
             logger.warning("no node responds to heartbeats: reconnecting")
-            self._unanswered = 0
+            self._missed_heartbeats = 0
             for stream in streams:
                 stream.abort()
         elif streams:
-            self._unanswered += 1
-            answering = [stream for stream in streams if stream.unanswered_since_s is None] or streams
-            self._heartbeat_turn += 1
-            self._beat(session, answering[self._heartbeat_turn % len(answering)])
-        elif time.monotonic() >= session.in_danger_at_s:
+            self._missed_heartbeats += 1
+            responsive = [stream for stream in streams if stream.heartbeat_pending_since_s is None] or streams
+            self._heartbeat_cursor += 1
+            self._send_heartbeat_on(session, responsive[self._heartbeat_cursor % len(responsive)])
+        elif time.monotonic() >= session.at_risk_from_s:
             # A node may hang while it shuts down. Behind a load balancer, reconnecting to the same address can reach
             # another node.
             for stream in self._streams:
-                if stream.is_leaving:
+                if stream.is_half_closed:
                     stream.abort()
 
-    def _beat(self, session: Session, stream: NodeStream) -> None:
-        if stream.unanswered_since_s is None:
-            stream.unanswered_since_s = time.monotonic()
+    def _send_heartbeat_on(self, session: Session, stream: NodeStream) -> None:
+        if stream.heartbeat_pending_since_s is None:
+            stream.heartbeat_pending_since_s = time.monotonic()
         session.heartbeat(stream, draining=self._draining)
 
     def _probe_slow_streams(self, session: Session, now_s: float) -> None:
         """Sends an extra heartbeat on each stream that is slow to confirm results, to test whether it is alive."""
         for stream in self._streams:
-            slow = session.outbox.waits_on(stream, now_s - session.patience_s)
-            if slow and stream.usable and stream.unanswered_since_s is None:
-                self._beat(session, stream)
+            slow = session.ack_buffer.has_unconfirmed_on(stream, now_s - session.heartbeat_timeout_s)
+            if slow and stream.usable and stream.heartbeat_pending_since_s is None:
+                self._send_heartbeat_on(session, stream)
 
     def _drop_silent_streams(self, session: Session, now_s: float) -> None:
         """Aborts each stream whose heartbeat is overdue although a later heartbeat on another stream was
         acknowledged.
         """
         for stream in self._streams:
-            since_s = stream.unanswered_since_s
+            since_s = stream.heartbeat_pending_since_s
             if since_s is not None and session.renewed_s > since_s and now_s - since_s > session.heartbeat_interval_s:
                 logger.warning("node %d is not responding", stream.node, extra={"node": stream.node})
-                stream.unanswered_since_s = None
+                stream.heartbeat_pending_since_s = None
                 stream.abort()
 
-    def _give_back_what_waits(self, session: Session) -> None:
+    def _release_long_waiting(self, session: Session) -> None:
         """Releases all unstarted executions if the oldest has waited for longer than `_MAX_WAIT_S`."""
-        if self.pool.waiting_for_s() > _LONGEST_WAIT_S:
-            count = session.give_back_unbegun()
+        if self.pool.waiting_for_s() > _MAX_WAIT_S:
+            count = session.release_unstarted()
             logger.info("released %d executions: no handler slot or process became free in time", count)
 
     async def _say_goodbye(self, session: Session) -> None:
         """Waits for outstanding confirmations, then ends the session with Goodbye on one stream."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(_CONFIRM_TIMEOUT_S):
-                await session.outbox.wait_confirmed()
+                await session.ack_buffer.wait_confirmed()
         stream = self._choose_route(None)
         if stream is None or self.session is not session:
             return
-        self._left = True
+        self._said_goodbye = True
         for other in self._streams:
             if other is not stream:
                 self._stream_tasks[other].cancel()

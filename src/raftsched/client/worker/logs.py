@@ -12,7 +12,7 @@ from functools import partial
 from raftsched.client.context import Context, log_fields
 from raftsched.client.context import current_execution as current_execution
 from raftsched.client.messages.failure_reports import PlainFailure, Report, users_traceback
-from raftsched.client.worker.log_repeats import Repeats
+from raftsched.client.worker.log_repeats import LogRateLimiter
 
 # Failures are logged under the name of the module that runs handlers, which users filter by.
 logger = logging.getLogger("raftsched.client.worker.runners")
@@ -37,7 +37,7 @@ def all_loggers() -> list[logging.Logger]:
     return [logging.root, *(found for found in named if isinstance(found, logging.Logger))]
 
 
-def name_executions_in_logs() -> None:
+def install_execution_log_filter() -> None:
     """Adds the filter `add_execution_fields` to every existing log handler."""
     for found in all_loggers():
         for handler in found.handlers:
@@ -48,9 +48,9 @@ class FailureLog:
     """Logs failures and snoozes. Above DEBUG level, repeats of one handler and error class are rate-limited."""
 
     def __init__(self) -> None:
-        self._last_attempts = Repeats(partial(_sum_up, dead_letter_logger.error, "last attempts"))
-        self._failures = Repeats(partial(_sum_up, logger.warning, "failures"))
-        self._snoozes = Repeats(partial(_sum_up, logger.info, "snoozes"))
+        self._last_attempts = LogRateLimiter(partial(_summarize, dead_letter_logger.error, "last attempts"))
+        self._failures = LogRateLimiter(partial(_summarize, logger.warning, "failures"))
+        self._snoozes = LogRateLimiter(partial(_summarize, logger.info, "snoozes"))
 
     def add(self, context: Context, error: BaseException, report: Report, *, is_last: bool) -> None:
         """Logs a failed last attempt as ERROR, any other failure as WARNING, and a snooze as INFO."""
@@ -64,7 +64,7 @@ class FailureLog:
             repeats.end_period()
 
 
-def _sum_up(log: Callable[..., None], events: str, kind: str, count: int, last: str) -> None:
+def _summarize(log: Callable[..., None], events: str, kind: str, count: int, last: str) -> None:
     log("%d more %s of %s; the last: %s", count, events, kind, last, extra={"count": count})
 
 
@@ -137,7 +137,7 @@ def flush_output() -> None:
                     os.dup2(nowhere.fileno(), stream.fileno())
 
 
-def print_at_once() -> None:
+def use_line_buffering() -> None:
     """Makes standard output line-buffered. By default Python buffers 8 KiB when it is a pipe or a file."""
     if isinstance(sys.stdout, io.TextIOWrapper) and not sys.stdout.closed:
         sys.stdout.reconfigure(line_buffering=True)

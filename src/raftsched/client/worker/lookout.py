@@ -10,19 +10,19 @@ from collections.abc import Callable, Collection, Sequence
 
 from raftsched.client.context import Context, StopReason
 from raftsched.client.worker.handlers import Mode
-from raftsched.client.worker.leases import HeldBlock
+from raftsched.client.worker.leases import LeasedBlock
 from raftsched.client.worker.logs import logger
-from raftsched.client.worker.watcher import Running, Watcher
+from raftsched.client.worker.watcher import PoolListener, Running
 
 # The interval between two checks.
-_LOOK_EVERY_S = 0.05
+_CHECK_INTERVAL_S = 0.05
 # The maximum number of executions reported as started per check. Each may need its own message, and nodes rate-limit
 # messages.
-_MOST_REPORTED = 100
+_MAX_STARTED_PER_CHECK = 100
 # A handler that is still running this long after it was stopped is logged as stuck.
 _STUCK_AFTER_S = 60.0
 # If every slot holds a handler that was stopped this long ago, the worker exits, so that it can be restarted.
-_HOPELESS_AFTER_S = 600.0
+_EXIT_AFTER_S = 600.0
 
 
 class Runner:
@@ -34,26 +34,26 @@ class Runner:
     Invariant: while `current` is not None, `block`, `index` and `mode` describe that execution.
     """
 
-    __slots__ = ("block", "current", "index", "mode", "noticed", "noticed_s", "reported", "stopped_s", "task")
+    __slots__ = ("block", "current", "index", "mode", "observed", "observed_s", "reported", "stopped_s", "task")
 
     def __init__(self) -> None:
         # The running execution, its block and its index there. `current` is None between two handlers, and `block` is
         # unset before the first.
         self.current: Context | None = None
-        self.block: HeldBlock
+        self.block: LeasedBlock
         self.index = 0
         self.mode = Mode.ASYNC
         # The execution that was running at the watchdog's last check, when the watchdog first saw it, and whether it
         # has been reported as started.
-        self.noticed: Context | None = None
-        self.noticed_s = 0.0
+        self.observed: Context | None = None
+        self.observed_s = 0.0
         self.reported = False
         # When this runner's handler was last stopped, by the monotonic clock.
         self.stopped_s = 0.0
         self.task: asyncio.Task[None] | None = None
 
 
-class Lookout:
+class HandlerWatchdog:
     """Checks `runners` periodically, from a call of `start` until no runner is left. Only the event loop uses it.
 
     `runners` is the pool's live set. `time_out` is called for each handler that exceeds its run timeout, with that
@@ -64,31 +64,31 @@ class Lookout:
         self,
         runners: Collection[Runner],
         concurrency: int,
-        watcher: Watcher,
+        listener: PoolListener,
         time_out: Callable[[Runner, Context, int], None],
     ) -> None:
         self._runners = runners
         self._concurrency = concurrency
-        self._watcher = watcher
+        self._listener = listener
         self._time_out = time_out
         # The timer of the next check; None while the watchdog is idle.
         self._timer: asyncio.TimerHandle | None = None
         # The number of stuck handlers at the last check. An error is logged only when the number grows.
         self._stuck = 0
 
-    def begin(self) -> None:
+    def start(self) -> None:
         if self._timer is None:
-            self._timer = asyncio.get_running_loop().call_later(_LOOK_EVERY_S, self._look)
+            self._timer = asyncio.get_running_loop().call_later(_CHECK_INTERVAL_S, self._check)
 
     def close(self) -> None:
         if self._timer is not None:
             self._timer.cancel()
 
-    def _look(self) -> None:
+    def _check(self) -> None:
         self._timer = None
         if self._runners:
-            self.begin()
-        self._watcher.notice_sleep()
+            self.start()
+        self._listener.check_suspend()
         now_s = time.monotonic()
         started: list[Running] = []
         stuck: list[Runner] = []
@@ -100,24 +100,24 @@ class Lookout:
                 if now_s - runner.stopped_s >= _STUCK_AFTER_S:
                     stuck.append(runner)
                 continue
-            if context.notes is not None and not runner.block.outbox.is_backed_up:
+            if context.notes is not None and not runner.block.ack_buffer.is_backed_up:
                 runner.block.send_note(runner.index, context.notes.take_interim(now_s))
-            if runner.noticed is not context:
-                runner.noticed, runner.noticed_s, runner.reported = context, now_s, False
-            long = now_s - runner.noticed_s >= self._watcher.started_after_s
-            if long and not runner.reported and len(started) < _MOST_REPORTED:
+            if runner.observed is not context:
+                runner.observed, runner.observed_s, runner.reported = context, now_s, False
+            long = now_s - runner.observed_s >= self._listener.started_after_s
+            if long and not runner.reported and len(started) < _MAX_STARTED_PER_CHECK:
                 runner.reported = True
                 started.append(Running(runner.block, runner.index, context.started_ms))
             timeout_ms = runner.block.kind(runner.index).run_timeout_ms
             if timeout_ms and now_s >= runner.block.received_s + timeout_ms / 1000:
                 self._time_out(runner, context, timeout_ms)
         if started:
-            self._watcher.report_started(started)
+            self._listener.report_started(started)
         if stuck:
-            self._tell_stuck(stuck, now_s)
+            self._report_stuck(stuck, now_s)
         self._stuck = len(stuck)
 
-    def _tell_stuck(self, stuck: Sequence[Runner], now_s: float) -> None:
+    def _report_stuck(self, stuck: Sequence[Runner], now_s: float) -> None:
         names = ", ".join(sorted({runner.block.kind(runner.index).handler for runner in stuck}))
         if len(stuck) > self._stuck:
             logger.error(
@@ -126,5 +126,5 @@ class Lookout:
                 self._concurrency,
                 names,
             )
-        if len(stuck) >= self._concurrency and all(now_s - runner.stopped_s >= _HOPELESS_AFTER_S for runner in stuck):
-            self._watcher.all_stuck(names)
+        if len(stuck) >= self._concurrency and all(now_s - runner.stopped_s >= _EXIT_AFTER_S for runner in stuck):
+            self._listener.all_stuck(names)

@@ -19,9 +19,9 @@ from raftsched.client.worker.session import Session
 logger = logging.getLogger(__name__)
 
 # The polling interval while there is no live session, or while the loop stays blocked.
-_LOOK_EVERY_S = 1.0
+_CHECK_INTERVAL_S = 1.0
 # The loop always gets at least this long to respond, because the whole machine may have been paused.
-_LEAST_PATIENCE_S = 0.5
+_MIN_PROBE_TIMEOUT_S = 0.5
 # Only the innermost frames are logged, because they are the most informative.
 _MAX_FRAMES = 8
 
@@ -55,31 +55,31 @@ class LoopWatch:
         while not self._closed.wait(wait_s):
             session = self._session()
             if session is None or session.lapsed:
-                wait_s = _LOOK_EVERY_S
+                wait_s = _CHECK_INTERVAL_S
                 continue
             wait_s = session.renewed_s + 2 * session.heartbeat_interval_s - time.monotonic()
             if wait_s <= 0:
-                wait_s = session.patience_s
+                wait_s = session.heartbeat_timeout_s
                 try:
-                    self._look(session)
+                    self._check(session)
                 except RuntimeError:
                     # The loop is closed.
                     return
 
-    def _look(self, session: Session) -> None:
+    def _check(self, session: Session) -> None:
         """Probes the event loop, and steps in if it is blocked.
 
         Returns once the loop responds or the watch is closed.
         """
-        blocker = self._pool.on_loop(self._loop)
-        turned = threading.Event()
-        self._loop.call_soon_threadsafe(turned.set)
-        if turned.wait(max(session.stop_at_s - time.monotonic(), _LEAST_PATIENCE_S)):
+        blocker = self._pool.attempt_on_loop(self._loop)
+        responded = threading.Event()
+        self._loop.call_soon_threadsafe(responded.set)
+        if responded.wait(max(session.stop_at_s - time.monotonic(), _MIN_PROBE_TIMEOUT_S)):
             return
-        where = self._where()
-        if blocker is not None and self._pool.on_loop(self._loop) == blocker:
+        where = self._format_loop_stack()
+        if blocker is not None and self._pool.attempt_on_loop(self._loop) == blocker:
             self._pool.blame(blocker, where)
-        self._pool.stop_elsewhere(StopReason.LEASE_LOST)
+        self._pool.stop_off_loop_handlers(StopReason.LEASE_LOST)
         self._loop.call_soon_threadsafe(self._lapse, session)
         # Log last, because the loop may be stuck inside a logging call and hold the logging lock.
         logger.error(
@@ -89,10 +89,10 @@ class LoopWatch:
             where,
             extra={"session": session.id},
         )
-        while not turned.wait(_LOOK_EVERY_S) and not self._closed.is_set():
+        while not responded.wait(_CHECK_INTERVAL_S) and not self._closed.is_set():
             pass
 
-    def _where(self) -> str:
+    def _format_loop_stack(self) -> str:
         """Returns the innermost frames of the event loop's thread as text, without the runner's frames above them."""
         frame = sys._current_frames().get(self._loop_thread)
         frames = traceback.extract_stack(frame) if frame is not None else []

@@ -26,7 +26,9 @@ def check_middleware(middleware: Middleware) -> None:
         raise InvalidField(f"{advice}: {error}", field="middleware") from None
 
 
-def surrounded(function: Callable[..., Any], middleware: Sequence[Middleware], *, is_async: bool) -> Callable[..., Any]:
+def wrap_in_middleware(
+    function: Callable[..., Any], middleware: Sequence[Middleware], *, is_async: bool
+) -> Callable[..., Any]:
     """Returns the handler wrapped in the middleware, with the first middleware outermost.
 
     Async generator middleware is skipped for a handler that is not async. Without middleware, the handler itself is

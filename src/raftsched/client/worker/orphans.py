@@ -14,7 +14,7 @@ import subprocess
 import threading
 from typing import Any
 
-_LOOK_EVERY_S = 0.5
+_CHECK_INTERVAL_S = 0.5
 # __WNOTHREAD in wait(2), which excludes the children of other threads.
 _THIS_THREAD_ONLY = 0x20000000
 
@@ -25,16 +25,16 @@ async def reap_orphans() -> None:
         return
     while True:
         zombie = _first_zombie()
-        await asyncio.sleep(_LOOK_EVERY_S)
+        await asyncio.sleep(_CHECK_INTERVAL_S)
         if zombie is not None and zombie == _first_zombie():
             _reap_from(zombie)
 
 
-def _reap_from(neglected: int) -> None:
+def _reap_from(unreaped: int) -> None:
     """Reaps a zombie that nobody has waited for, then further zombies up to the first that has an owner."""
-    commands = _commands()
-    if neglected in commands:
-        commands[neglected].poll()
+    commands = _running_popens()
+    if unreaped in commands:
+        commands[unreaped].poll()
     # Listing the children of multiprocessing also collects the exit codes of those that have ended.
     owned = {*commands, *(child.pid for child in multiprocessing.active_children())}
     while (zombie := _first_zombie()) is not None and zombie not in owned:
@@ -50,7 +50,7 @@ def _first_zombie() -> int | None:
     return None if found is None else found.si_pid
 
 
-def _commands() -> dict[int, "subprocess.Popen[Any]"]:
+def _running_popens() -> dict[int, "subprocess.Popen[Any]"]:
     """Finds the Popen objects that still lack an exit code, by process id. `subprocess` keeps no list of them."""
     kinds: list[type] = [subprocess.Popen]
     for kind in kinds:

@@ -16,7 +16,7 @@ from typing import Protocol
 
 from raftsched.client.messages.failure_reports import Report
 from raftsched.client.worker import sentry
-from raftsched.client.worker.leases import HeldBlock
+from raftsched.client.worker.leases import LeasedBlock
 from raftsched.client.worker.send_window import SendWindow
 from raftsched.v1 import worker_pb2
 
@@ -27,18 +27,18 @@ logger = logging.getLogger("raftsched.client.worker.outbox")
 _FLUSH_AFTER_S = 0.002
 # While results keep streaming in, a flush is delayed by up to this long. Finishing a whole block in one message is
 # cheapest for the cluster.
-_LONGEST_LINGER_S = 0.05
+_MAX_LINGER_S = 0.05
 _FLUSH_AT = 2_000
 # The flush threshold for the bytes of results and error texts. Messages stay small because a heartbeat cannot overtake
 # a message that is being sent, and because a proxy may close a stream after 1 MiB.
 _FLUSH_AT_BYTES = 32 * 1024
-_LARGEST_WINDOW_BYTES = 1 << 20
+_MAX_WINDOW_BYTES = 1 << 20
 _FLUSH_FAILURES_AT = 1_000
 # On a fast connection a Fail may exceed `_FLUSH_AT_BYTES`, up to this fraction of the send window.
-_ERRORS_WINDOW_SHARE = 0.25
+_ERRORS_WINDOW_FRACTION = 0.25
 # A live node responds within 5 s, with `retry` if it has no quorum. A longer silence means that the node is gone.
 _CONFIRM_TIMEOUT_S = 6.0
-_LONGEST_CONFIRM_TIMEOUT_S = 30.0
+_MAX_CONFIRM_TIMEOUT_S = 30.0
 _RETRY_AFTER_S = 0.2
 _LOGGED_IDS = 20
 
@@ -55,12 +55,12 @@ ChooseRoute = Callable[[Route | None], Route | None]
 
 
 @dataclass(slots=True)
-class _Sent:
+class _ResultMessage:
     """An Ack or Fail message that has not been confirmed yet."""
 
     message: worker_pb2.WorkerMessage
     # Each block that has results in the message, with the number of those results. `executions` is their sum.
-    blocks: list[tuple[HeldBlock, int]]
+    blocks: list[tuple[LeasedBlock, int]]
     executions: int
     # Counts only results, error texts and notes. The rest of the message is bounded by the credit.
     size_bytes: int
@@ -73,7 +73,7 @@ class _Sent:
 
 
 @dataclass(slots=True)
-class OutboxCounts:
+class ResultCounts:
     """Running totals of a worker's results. They outlive its sessions; `WorkerStats` explains the fields."""
 
     succeeded: int = 0
@@ -83,7 +83,7 @@ class OutboxCounts:
     stale: int = 0
 
 
-class Outbox:
+class AckBuffer:
     """Buffers the results of one session until the cluster confirms them. Only the event loop uses it.
 
     A result passes through three stages:
@@ -111,9 +111,9 @@ class Outbox:
         self,
         *,
         choose_route: ChooseRoute,
-        settled: Callable[[HeldBlock, int], None],
+        on_resolved: Callable[[LeasedBlock, int], None],
         on_flush: Callable[[], None],
-        counts: OutboxCounts,
+        counts: ResultCounts,
         heartbeat_interval_s: float = 2.5,
         is_streaming: Callable[[int], bool] = lambda _count: False,
         is_idle: Callable[[], bool] = lambda: False,
@@ -122,28 +122,28 @@ class Outbox:
         self.pending = 0
         self.unconfirmed = 0
         self._choose_route = choose_route
-        self._settled = settled
+        self._on_resolved = on_resolved
         self._on_flush = on_flush
         self._is_streaming = is_streaming
         self._is_idle = is_idle
         # The blocks that have buffered successes, that is, whose `done_ids` is not empty.
-        self._dirty: list[HeldBlock] = []
+        self._dirty: list[LeasedBlock] = []
         # The bytes buffered for the next Ack and for the next Fail, including notes.
         self._result_bytes = 0
         self._error_bytes = 0
         # The buffered failures and snoozes, as (block, execution id, started_ms, ended_ms, report).
-        self._failures: list[tuple[HeldBlock, int, int, int, Report]] = []
+        self._failures: list[tuple[LeasedBlock, int, int, int, Report]] = []
         # Callbacks for failures that may be confirmed as dead letters, by (fencing token, execution id).
         self._watched: dict[tuple[int, int], Callable[[], None]] = {}
         # Notes (output and progress) for the next Ack and for the next Fail.
         self._ack_notes: list[worker_pb2.Note] = []
         self._fail_notes: list[worker_pb2.Note] = []
         # The messages in flight, by the sequence number of their last send.
-        self._sent: dict[int, _Sent] = {}
+        self._sent: dict[int, _ResultMessage] = {}
         # The messages that wait for a stream, or for free space in the send window.
-        self._waiting: deque[_Sent] = deque()
+        self._waiting: deque[_ResultMessage] = deque()
         self._waiting_bytes = 0
-        self._window = SendWindow(largest_bytes=_LARGEST_WINDOW_BYTES, heartbeat_interval_s=heartbeat_interval_s)
+        self._window = SendWindow(largest_bytes=_MAX_WINDOW_BYTES, heartbeat_interval_s=heartbeat_interval_s)
         # The last sequence number used. Ack and Fail share one sequence across all streams.
         self._sequence = 0
         # The timer of the next flush; None if none is scheduled.
@@ -165,7 +165,7 @@ class Outbox:
             await self._confirmed
 
     def succeeded(
-        self, block: HeldBlock, execution_id: int, started_ms: int, ended_ms: int, result: bytes = b""
+        self, block: LeasedBlock, execution_id: int, started_ms: int, ended_ms: int, result: bytes = b""
     ) -> None:
         """Buffers a success. This is on the hot path of every execution. `result` is at most 64 KiB."""
         if not block.done_ids:
@@ -181,7 +181,7 @@ class Outbox:
         elif self._timer is None:
             self._start_timer()
 
-    def failed(self, block: HeldBlock, execution_id: int, started_ms: int, ended_ms: int, report: Report) -> None:
+    def failed(self, block: LeasedBlock, execution_id: int, started_ms: int, ended_ms: int, report: Report) -> None:
         """Buffers a failure or a snooze."""
         self._failures.append((block, execution_id, started_ms, ended_ms, report))
         self._error_bytes += len(report.error)
@@ -189,19 +189,20 @@ class Outbox:
         if self._timer is None:
             self._start_timer()
         elif len(self._failures) >= _FLUSH_FAILURES_AT or (
-            self._error_bytes >= _FLUSH_AT_BYTES and self._error_bytes >= self._window.size_bytes * _ERRORS_WINDOW_SHARE
+            self._error_bytes >= _FLUSH_AT_BYTES
+            and self._error_bytes >= self._window.size_bytes * _ERRORS_WINDOW_FRACTION
         ):
             self.flush()
 
-    def watch(self, block: HeldBlock, execution_id: int, on_dead_letter: Callable[[], None]) -> None:
+    def watch(self, block: LeasedBlock, execution_id: int, on_dead_letter: Callable[[], None]) -> None:
         """Calls `on_dead_letter` if the cluster confirms this execution's failure as a dead letter. Used for Sentry."""
         if not self._closed:
             self._watched[block.token, execution_id] = on_dead_letter
 
-    def is_watched(self, block: HeldBlock, execution_id: int) -> bool:
+    def is_watched(self, block: LeasedBlock, execution_id: int) -> bool:
         return (block.token, execution_id) in self._watched
 
-    def noted(self, note: worker_pb2.Note, *, precedes_failure: bool) -> None:
+    def add_note(self, note: worker_pb2.Note, *, precedes_failure: bool) -> None:
         """Buffers a note, that is, an attempt's output or progress.
 
         An attempt's last note must travel in the same message as its outcome, which the caller adds next. With
@@ -259,8 +260,8 @@ class Outbox:
         if self._watched:
             self._end_watches(sent.message.fail, confirm)
         for block, count in sent.blocks:
-            self._settled(block, count)
-        self._window.answered(sent.size_bytes, time.monotonic() - sent.sent_s)
+            self._on_resolved(block, count)
+        self._window.confirmed(sent.size_bytes, time.monotonic() - sent.sent_s)
         if self._waiting:
             self._send_waiting()
             self._on_flush()
@@ -269,23 +270,23 @@ class Outbox:
 
     def route_lost(self, route: Route) -> None:
         """Resends the messages that were in flight on a stream that has ended."""
-        self._repeat([sequence for sequence, sent in self._sent.items() if sent.route is route])
+        self._resend([sequence for sequence, sent in self._sent.items() if sent.route is route])
 
     def route_gained(self) -> None:
         """Sends the messages that were waiting for a stream."""
         self._send_waiting()
 
-    def waits_on(self, route: Route, since_s: float) -> bool:
+    def has_unconfirmed_on(self, route: Route, since_s: float) -> bool:
         """Whether a message that was sent on this stream before `since_s` is still unconfirmed."""
         return any(sent.route is route and sent.sent_s < since_s for sent in self._sent.values())
 
-    def repeat_overdue(self) -> None:
+    def resend_overdue(self) -> None:
         """Resends the messages that were not confirmed in time, on another stream if possible."""
         now_s = time.monotonic()
         for sequence, sent in list(self._sent.items()):
             if now_s >= sent.overdue_at_s:
-                sent.timeout_s = min(sent.timeout_s * 2, _LONGEST_CONFIRM_TIMEOUT_S)
-                self._repeat([sequence])
+                sent.timeout_s = min(sent.timeout_s * 2, _MAX_CONFIRM_TIMEOUT_S)
+                self._resend([sequence])
 
     def close(self) -> int:
         """Discards everything, because the session is over. Returns the number of unconfirmed results."""
@@ -312,7 +313,7 @@ class Outbox:
             if (on_dead_letter := self._watched.pop(attempt, None)) is not None and attempt in dead:
                 on_dead_letter()
 
-    def _add_result(self, block: HeldBlock, result: bytes) -> None:
+    def _add_result(self, block: LeasedBlock, result: bytes) -> None:
         """Appends to the block's result column. The first result creates the column, with empty earlier entries."""
         if not block.done_results:
             block.done_results = [b""] * (len(block.done_ids) - 1)
@@ -322,7 +323,7 @@ class Outbox:
     def _start_timer(self) -> None:
         wait_s = 0.0 if not self._sent and self._is_idle() else _FLUSH_AFTER_S
         loop = asyncio.get_running_loop()
-        self._timer = loop.call_later(wait_s, self._flush_or_linger, loop.time() + _LONGEST_LINGER_S)
+        self._timer = loop.call_later(wait_s, self._flush_or_linger, loop.time() + _MAX_LINGER_S)
 
     def _flush_or_linger(self, until_s: float) -> None:
         loop = asyncio.get_running_loop()
@@ -332,9 +333,9 @@ class Outbox:
         else:
             self.flush()
 
-    def _take_completed(self) -> _Sent:
+    def _take_completed(self) -> _ResultMessage:
         message = worker_pb2.WorkerMessage()
-        blocks: list[tuple[HeldBlock, int]] = []
+        blocks: list[tuple[LeasedBlock, int]] = []
         executions = 0
         for block in self._dirty:
             count = len(block.done_ids)
@@ -355,9 +356,9 @@ class Outbox:
             message.ack.notes.extend(self._ack_notes)
             self._ack_notes.clear()
         self.counts.succeeded += executions
-        return _Sent(message, blocks, executions, self._result_bytes)
+        return _ResultMessage(message, blocks, executions, self._result_bytes)
 
-    def _take_failures(self) -> _Sent:
+    def _take_failures(self) -> _ResultMessage:
         message = worker_pb2.WorkerMessage()
         add, snoozed = message.fail.failures.add, 0
         for block, execution_id, started_ms, ended_ms, report in self._failures:
@@ -379,18 +380,18 @@ class Outbox:
         self._failures.clear()
         self.counts.snoozed += snoozed
         self.counts.failed += blocks.total() - snoozed
-        return _Sent(message, list(blocks.items()), blocks.total(), self._error_bytes)
+        return _ResultMessage(message, list(blocks.items()), blocks.total(), self._error_bytes)
 
-    def _send_new(self, sent: _Sent) -> None:
+    def _send_new(self, sent: _ResultMessage) -> None:
         self.unconfirmed += sent.executions
         if not sent.size_bytes and self._send(sent):
             return
         self._waiting_bytes += sent.size_bytes
-        if not self._joins_waiting(sent):
+        if not self._merge_into_waiting(sent):
             self._waiting.append(sent)
         self._send_waiting()
 
-    def _joins_waiting(self, new: _Sent) -> bool:
+    def _merge_into_waiting(self, new: _ResultMessage) -> bool:
         """Merges `new` into the last waiting message of the same kind if it fits, and returns whether it did.
 
         Without merging, an outage would leave thousands of small messages. A node closes a stream that sends them all
@@ -410,10 +411,10 @@ class Outbox:
         return False
 
     def _send_waiting(self) -> None:
-        while self._waiting and self._window.room_bytes and self._send(self._waiting[0]):
+        while self._waiting and self._window.free_bytes and self._send(self._waiting[0]):
             self._waiting_bytes -= self._waiting.popleft().size_bytes
 
-    def _send(self, sent: _Sent) -> bool:
+    def _send(self, sent: _ResultMessage) -> bool:
         """Sends the message, and returns False if no stream is available.
 
         Every send gets a new sequence number, even a resend, because the numbers must ascend on each stream.
@@ -432,7 +433,7 @@ class Outbox:
         route.send(sent.message)
         return True
 
-    def _repeat(self, sequences: list[int]) -> None:
+    def _resend(self, sequences: list[int]) -> None:
         for sequence in reversed(sequences):
             sent = self._sent.pop(sequence, None)
             if sent is not None:
@@ -443,7 +444,7 @@ class Outbox:
 
     def _retry_later(self, sequence: int) -> None:
         """Resends after a pause. The node could not reach a quorum, and an immediate retry would likely fail too."""
-        asyncio.get_running_loop().call_later(_RETRY_AFTER_S, self._repeat, [sequence])
+        asyncio.get_running_loop().call_later(_RETRY_AFTER_S, self._resend, [sequence])
 
 
 @lru_cache(maxsize=256)

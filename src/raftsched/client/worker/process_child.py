@@ -23,7 +23,7 @@ from raftsched.client.messages.failure_reports import Report, report_of
 from raftsched.client.messages.lease_block import Block
 from raftsched.client.messages.results import encode_result
 from raftsched.client.notes import MAX_OUTPUT_BYTES, Notes
-from raftsched.client.worker.logs import current_execution, flush_output, print_at_once
+from raftsched.client.worker.logs import current_execution, flush_output, use_line_buffering
 from raftsched.client.worker.output import copy_prints, keeping_output
 from raftsched.client.worker.process_logs import Author, Forwarder, Logged, LoggerSetting, author_of
 from raftsched.client.worker.signals import ignore_stop_signals
@@ -66,7 +66,7 @@ class Noted:
 
 
 @dataclass(frozen=True, slots=True)
-class Question:
+class CallRequest:
     """Asks the worker to make a client call on the handler's behalf."""
 
     number: int
@@ -74,7 +74,7 @@ class Question:
 
 
 @dataclass(frozen=True, slots=True)
-class Answer:
+class CallResponse:
     """The result or error of the CallRequest with the same number."""
 
     number: int
@@ -109,10 +109,10 @@ class _Pipe:
         self._pid = os.getpid()
         self._running = False
         # The number of the last CallRequest.
-        self._questions = 0
-        self._asking = threading.Lock()
+        self._last_call_number = 0
+        self._call_lock = threading.Lock()
         # The lock is reentrant because a signal handler or a finalizer may log during a send.
-        self._sending = threading.RLock()
+        self._send_lock = threading.RLock()
 
     @property
     def in_fork(self) -> bool:
@@ -122,15 +122,15 @@ class _Pipe:
         self._running = True
 
     def end(self, outcome: Outcome) -> None:
-        with self._asking, self._sending:
+        with self._call_lock, self._send_lock:
             self._running = False
             self._connection.send(outcome)
 
-    def send(self, message: Logged | Noted | Question) -> bool:
+    def send(self, message: Logged | Noted | CallRequest) -> bool:
         """Sends the message during an attempt. Returns False, without sending, between attempts and in a fork."""
         if self.in_fork:
             return False
-        with self._sending:
+        with self._send_lock:
             if self._running:
                 self._connection.send(message)
             return self._running
@@ -139,17 +139,17 @@ class _Pipe:
         """Blocks until the worker has made the call. It never suspends, so `wait` needs no event loop."""
         if self.in_fork:
             raise RuntimeError("a context cannot reach the cluster from a process that its handler has forked")
-        with self._asking:
-            self._questions += 1
-            if not self.send(Question(self._questions, call)):
+        with self._call_lock:
+            self._last_call_number += 1
+            if not self.send(CallRequest(self._last_call_number, call)):
                 raise RuntimeError("a context cannot reach the cluster after its handler has ended")
-            answer: Answer = self._connection.recv()
+            response: CallResponse = self._connection.recv()
             # If a signal handler raised during an earlier call, as with an alarm, that call's response is still unread.
-            while answer.number != self._questions:
-                answer = self._connection.recv()
-        if answer.error is not None:
-            raise answer.error
-        return cast(T, answer.value)
+            while response.number != self._last_call_number:
+                response = self._connection.recv()
+        if response.error is not None:
+            raise response.error
+        return cast(T, response.value)
 
     def wait(self, call: Coroutine[Any, Any, T]) -> T:
         try:
@@ -181,7 +181,7 @@ def serve(connection: Connection) -> None:
     multiprocessing.current_process().daemon = False
     ignore_stop_signals()
     threading.Thread(target=_end_with_parent, daemon=True).start()
-    print_at_once()
+    use_line_buffering()
     pipe = _Pipe(connection)
     forwarder = Forwarder(pipe.send)
     # Add the handler before the application is imported. The application's `logging.basicConfig` then does nothing,
@@ -200,7 +200,7 @@ def serve(connection: Connection) -> None:
             pipe.end(Outcome(report_of(error), began=False, chain=chain_of(error)))
             continue
         if isinstance(message, Run):
-            forwarder.take_over(message.loggers)
+            forwarder.apply_settings(message.loggers)
             pipe.begin()
             pipe.end(_outcome(message, pipe))
 

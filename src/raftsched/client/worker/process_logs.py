@@ -59,7 +59,7 @@ class Forwarder(logging.Handler):
         self._console = console_handler()
         self.addFilter(add_execution_fields)
 
-    def take_over(self, settings: Sequence[LoggerSetting]) -> None:
+    def apply_settings(self, settings: Sequence[LoggerSetting]) -> None:
         """Applies the worker's logger settings, and removes the log handlers that importing the application created
         here. The worker has the same handlers, so records would be written twice.
         """

@@ -22,14 +22,14 @@ from raftsched.client.messages.failure_reports import PlainFailure
 from raftsched.client.worker.hooks import Hook
 from raftsched.client.worker.logs import flush_output
 from raftsched.client.worker.output import keep_output, keeping_output
-from raftsched.client.worker.process_child import Answer, Noted, Outcome, Prepare, Question, Run, serve
+from raftsched.client.worker.process_child import CallRequest, CallResponse, Noted, Outcome, Prepare, Run, serve
 from raftsched.client.worker.process_logs import Logged, author_of, logger_settings
 from raftsched.client.worker.signals import stop_signals_blocked
 from raftsched.client.worker.stacks import TracedFailure
 from raftsched.client.worker.threads import DaemonThreads
 
 # How often a busy process is polled, in case neither its pipe nor its sentinel signals its exit.
-_LOOK_EVERY_S = 0.5
+_CHECK_INTERVAL_S = 0.5
 # Forking is unsafe here, because the child would inherit locks held by gRPC's threads.
 _spawn = multiprocessing.get_context("spawn")
 
@@ -65,7 +65,7 @@ class HandlerProcesses:
         self._busy: dict[Context, _Child] = {}
 
     @property
-    def free(self) -> bool:
+    def has_capacity(self) -> bool:
         """Whether another handler may start."""
         return len(self._busy) < self._limit
 
@@ -140,28 +140,28 @@ class _Child:
                 self._is_prepared = True
             connection.send(Run(function, batch, block.received_ms, context.started_ms, loggers, tracing.hand_over()))
             while not isinstance(message := self._receive(connection), Outcome):
-                if isinstance(message, Question):
-                    connection.send(_answer(message, context))
+                if isinstance(message, CallRequest):
+                    connection.send(_serve_call(message, context))
                 else:
-                    _take(message, context)
+                    _handle_message(message, context)
         except (EOFError, OSError):
-            raise HandlerProcessEnded(self._last_words()) from None
+            raise HandlerProcessEnded(self._describe_exit()) from None
         if message.began:
             self._handlers_run.add(context.handler)
         return message
 
-    def _receive(self, connection: Connection) -> Logged | Noted | Question | Outcome:
+    def _receive(self, connection: Connection) -> Logged | Noted | CallRequest | Outcome:
         """Blocks until the next message arrives. Raises EOFError if the process has exited."""
         process = self._process
         if process is not None:
             # Poll as well as wait, because a child that the handler has forked may keep both the pipe and the sentinel
             # open.
             wait = multiprocessing.connection.wait
-            while not wait([connection, process.sentinel], _LOOK_EVERY_S) and process.is_alive():
+            while not wait([connection, process.sentinel], _CHECK_INTERVAL_S) and process.is_alive():
                 pass
             if not connection.poll():
                 raise EOFError
-        message: Logged | Noted | Question | Outcome = connection.recv()
+        message: Logged | Noted | CallRequest | Outcome = connection.recv()
         return message
 
     @property
@@ -179,9 +179,9 @@ class _Child:
     def _start(self) -> Connection:
         with self._lock:
             if self._connection is None:
-                ours, theirs = _spawn.Pipe()
+                parent_end, child_end = _spawn.Pipe()
                 # The process is a daemon, so that a worker that exits without closing the pool does not wait for it.
-                process = _spawn.Process(target=serve, args=(theirs,), name="raftsched-handler", daemon=True)
+                process = _spawn.Process(target=serve, args=(child_end,), name="raftsched-handler", daemon=True)
                 # multiprocessing flushes the streams too, but fails to start the process if a pipe is broken.
                 flush_output()
                 # Starting the resource tracker unblocks signals, so it must happen before they are blocked.
@@ -189,13 +189,13 @@ class _Child:
                 with stop_signals_blocked():
                     process.start()
                 # Close the child's end here, so that the child's exit causes EOF on the pipe.
-                theirs.close()
-                self._process, self._connection = process, ours
+                child_end.close()
+                self._process, self._connection = process, parent_end
                 if self._killed:
                     _kill_group(process)
             return self._connection
 
-    def _last_words(self) -> str:
+    def _describe_exit(self) -> str:
         """Waits for the process to exit, kills its subprocesses, and returns an error text with the cause."""
         process = self._process
         if process is None:
@@ -220,7 +220,7 @@ def _kill_group(process: BaseProcess) -> None:
     process.kill()
 
 
-def _take(message: Logged | Noted, context: Context) -> None:
+def _handle_message(message: Logged | Noted, context: Context) -> None:
     """Handles a record, output or progress from the child.
 
     Every record is logged, but only messages of the current attempt become its output or progress.
@@ -235,9 +235,9 @@ def _take(message: Logged | Noted, context: Context) -> None:
         context.open_notes().set_progress(message.content)
 
 
-def _answer(question: Question, context: Context) -> Answer:
+def _serve_call(request: CallRequest, context: Context) -> CallResponse:
     calls = context.location[0].require_calls()
     try:
-        return Answer(question.number, calls.wait(calls.ask(question.call)))
+        return CallResponse(request.number, calls.wait(calls.ask(request.call)))
     except Exception as error:  # noqa: BLE001 - it is raised in the handler
-        return Answer(question.number, error=error)
+        return CallResponse(request.number, error=error)

@@ -20,15 +20,15 @@ from raftsched.client import tracing
 from raftsched.client.context import Context, StopReason, log_fields
 from raftsched.client.messages.failure_reports import PlainFailure, as_raised, report_of
 from raftsched.client.messages.results import encode_result
-from raftsched.client.worker.failures import Failures, timeout_report
+from raftsched.client.worker.failures import FailureReporter, timeout_report
 from raftsched.client.worker.handlers import Handler, Mode
-from raftsched.client.worker.leases import HeldBlock, Released
+from raftsched.client.worker.leases import LeasedBlock, Released
 from raftsched.client.worker.logs import current_execution
-from raftsched.client.worker.lookout import Lookout, Runner
+from raftsched.client.worker.lookout import HandlerWatchdog, Runner
 from raftsched.client.worker.processes import HandlerProcesses
-from raftsched.client.worker.stacks import awaiting_places
+from raftsched.client.worker.stacks import awaiting_frames
 from raftsched.client.worker.threads import Call, DaemonThreads
-from raftsched.client.worker.watcher import Watcher
+from raftsched.client.worker.watcher import PoolListener
 
 logger = logging.getLogger(__name__)
 
@@ -36,10 +36,10 @@ logger = logging.getLogger(__name__)
 _SLICE_MS = 5
 # The maximum number of runners started per event loop iteration. The number starts at 1, and doubles in each iteration
 # while work is waiting.
-_MOST_AT_ONCE = 64
+_MAX_BURST = 64
 # More waiting executions than this count as a backlog.
-_LEAST_STOCK = 128
-_MOST_BLOCKERS = 1_000
+_MIN_BACKLOG = 128
+_MAX_BLOCKERS = 1_000
 # When the worker closes, cancelled handlers get this long to finish.
 _CLOSE_TIMEOUT_S = 2.0
 
@@ -52,7 +52,7 @@ class EventLoopBlocked(PlainFailure):
 
 
 # Identifies an attempt as (execution id, attempt number). A lost lease does not change the attempt number.
-OnLoop = tuple[int, int]
+AttemptId = tuple[int, int]
 
 
 class RunnerPool:
@@ -71,38 +71,38 @@ class RunnerPool:
     Invariant: `_accepted - finished` is the number of executions that are waiting or running.
     """
 
-    def __init__(self, *, concurrency: int, processes: int, watcher: Watcher) -> None:
+    def __init__(self, *, concurrency: int, processes: int, listener: PoolListener) -> None:
         # The total of executions added to the pool, minus those that were dropped before they started.
-        self._taken = 0
+        self._accepted = 0
         # The total of executions whose handlers have ended, with any outcome.
         self.finished = 0
         self._concurrency = concurrency
-        self._watcher = watcher
+        self._listener = listener
         self._closing = False
-        self._failures = Failures()
+        self._failures = FailureReporter()
         self._threads = DaemonThreads(concurrency, "raftsched-handler")
         self._processes = HandlerProcesses(processes, self._threads)
         # The blocks that still have executions for a runner to take (`next < count`), oldest first.
-        self._waiting: deque[HeldBlock] = deque()
+        self._waiting: deque[LeasedBlock] = deque()
         # Unstarted executions that a runner skipped because no process was free, as (block, index), oldest first. They
         # go before `_waiting` once a process is free.
-        self._passed_over: deque[tuple[HeldBlock, int]] = deque()
+        self._awaiting_process: deque[tuple[LeasedBlock, int]] = deque()
         self._runners: set[Runner] = set()
         # Attempts that blocked the event loop until their lease was lost, each with the stack at which it blocked. If
         # such an attempt is leased again, it fails without running.
-        self._blockers: dict[OnLoop, str] = {}
+        self._blockers: dict[AttemptId, str] = {}
         # Handlers that the `LoopWatch` thread has stopped. The next `stop_all` returns them and clears the list.
-        self._stopped_elsewhere: Released = []
+        self._stopped_off_loop: Released = []
         # The number of runners that have yielded between two handlers. They resume shortly, so no new runner is started
         # meanwhile.
-        self._breathing = 0
+        self._yielding = 0
         # The wall-clock time of the last check for a system suspend. It limits the checks to one per millisecond.
-        self._awake_ms = 0
+        self._suspend_checked_ms = 0
         # The number of runners that the next `_spawn` may start.
         self._burst = 1
         # Whether a call of `_spawn` is already scheduled for the next event loop iteration.
         self._spawn_soon = False
-        self._lookout = Lookout(self._runners, concurrency, watcher, self._time_out)
+        self._watchdog = HandlerWatchdog(self._runners, concurrency, listener, self._time_out)
         # The clean `contextvars` context. Each runner and each call in a thread starts from a copy of it.
         self._context = contextvars.copy_context()
         self._context.run(current_execution.set, None)
@@ -113,71 +113,71 @@ class RunnerPool:
     @property
     def unfinished(self) -> int:
         """The number of executions that are waiting or running."""
-        return self._taken - self.finished
+        return self._accepted - self.finished
 
     @property
     def running(self) -> int:
         """The number of handlers that are running."""
         return sum(runner.current is not None for runner in self._runners)
 
-    def has_stock(self, count: int) -> bool:
+    def has_backlog(self, count: int) -> bool:
         """Whether the executions that wait for a slot exceed both `count` and `_MIN_BACKLOG`. Credit can wait then."""
-        return self.unfinished - self._concurrency > max(count, _LEAST_STOCK)
+        return self.unfinished - self._concurrency > max(count, _MIN_BACKLOG)
 
     def is_streaming(self, results: int) -> bool:
         """Whether executions wait for a slot, and together with `results` buffered results exceed `_MIN_BACKLOG`.
 
         More results will follow soon then, so the flush can wait.
         """
-        return self.unfinished - self._concurrency > max(0, _LEAST_STOCK - results)
+        return self.unfinished - self._concurrency > max(0, _MIN_BACKLOG - results)
 
     def running_contexts(self) -> list[Context]:
         """Returns the contexts of the running handlers."""
         return [runner.current for runner in self._runners if runner.current is not None]
 
-    def add(self, block: HeldBlock) -> None:
+    def add(self, block: LeasedBlock) -> None:
         """Queues the block's executions, which start as slots become free."""
-        self._taken += block.count - len(block.dropped)
+        self._accepted += block.count - len(block.dropped)
         self._waiting.append(block)
         if not self._spawn_soon:
             self._spawn()
 
-    def drop(self, block: HeldBlock, index: int) -> bool:
+    def drop(self, block: LeasedBlock, index: int) -> bool:
         """Drops an execution so that it never starts. Returns False if it has started or was already dropped."""
-        if (block, index) in self._passed_over:
-            self._passed_over.remove((block, index))
+        if (block, index) in self._awaiting_process:
+            self._awaiting_process.remove((block, index))
         elif index < block.next or index in block.dropped:
             return False
         block.dropped.add(index)
-        self._taken -= 1
+        self._accepted -= 1
         return True
 
-    def timed_out_unbegun(self, block: HeldBlock, index: int) -> None:
+    def report_unstarted_timeout(self, block: LeasedBlock, index: int) -> None:
         """Reports a dropped execution whose run timeout expired while it was waiting, to the log and to Sentry."""
         self._failures.add_timeout(block, Context(block, index, _wall_ms()), ())
 
-    def drop_unbegun(self) -> Released:
+    def drop_unstarted(self) -> Released:
         """Drops all executions that have not started, and returns them."""
-        dropped: dict[HeldBlock, list[int]] = {}
-        for block, index in self._passed_over:
+        dropped: dict[LeasedBlock, list[int]] = {}
+        for block, index in self._awaiting_process:
             dropped.setdefault(block, []).append(index)
         for block in self._waiting:
-            if unbegun := block.unbegun():
-                dropped.setdefault(block, []).extend(unbegun)
+            if unstarted := block.unstarted():
+                dropped.setdefault(block, []).extend(unstarted)
         for block, indexes in dropped.items():
             block.dropped.update(indexes)
-            self._taken -= len(indexes)
-        self._passed_over.clear()
+            self._accepted -= len(indexes)
+        self._awaiting_process.clear()
         self._waiting.clear()
         return list(dropped.items())
 
     def waiting_for_s(self) -> float:
         """Returns how long the oldest waiting execution has waited for a slot or a process; 0 if none is waiting."""
-        if self._passed_over:
-            return time.monotonic() - self._passed_over[0][0].received_s
+        if self._awaiting_process:
+            return time.monotonic() - self._awaiting_process[0][0].received_s
         return time.monotonic() - self._waiting[0].received_s if self._waiting else 0.0
 
-    def stop(self, block: HeldBlock, index: int, reason: StopReason) -> bool:
+    def stop(self, block: LeasedBlock, index: int, reason: StopReason) -> bool:
         """Stops the handler of this execution. Returns False if it is not running or was already stopped."""
         for runner in self._runners:
             if runner.current is not None and runner.block is block and runner.index == index:
@@ -186,13 +186,13 @@ class RunnerPool:
 
     def stop_all(self, reason: StopReason) -> Released:
         """Stops every running handler. Returns the executions stopped by this call or by `stop_off_loop_handlers`."""
-        stopped, self._stopped_elsewhere = self._stopped_elsewhere, []
+        stopped, self._stopped_off_loop = self._stopped_off_loop, []
         for runner in self._runners:
             if runner.current is not None and self._stop(runner, runner.current, reason):
                 stopped.append((runner.block, [runner.index]))
         return stopped
 
-    def on_loop(self, loop: asyncio.AbstractEventLoop) -> OnLoop | None:
+    def attempt_on_loop(self, loop: asyncio.AbstractEventLoop) -> AttemptId | None:
         """Returns the attempt that the event loop is executing right now, or None. Any thread may call this."""
         task = asyncio.current_task(loop)
         for runner in tuple(self._runners):
@@ -200,7 +200,7 @@ class RunnerPool:
                 return context.execution_id, context.attempt
         return None
 
-    def stop_elsewhere(self, reason: StopReason) -> None:
+    def stop_off_loop_handlers(self, reason: StopReason) -> None:
         """Stops the handlers that run in threads and processes, on behalf of a blocked event loop.
 
         Any thread may call this. The event loop must call `stop_all` once it is unblocked.
@@ -214,11 +214,11 @@ class RunnerPool:
                 runner.stopped_s = time.monotonic()
                 context.mark_stopped(reason)
                 self._processes.kill(context)
-                self._stopped_elsewhere.append(held)
+                self._stopped_off_loop.append(held)
 
-    def blame(self, blocker: OnLoop, where: str) -> None:
+    def blame(self, blocker: AttemptId, where: str) -> None:
         """Records that an attempt blocked the event loop, so that it fails if it is leased again. Thread-safe."""
-        if len(self._blockers) >= _MOST_BLOCKERS:
+        if len(self._blockers) >= _MAX_BLOCKERS:
             self._blockers.pop(next(iter(self._blockers)), None)
         self._blockers[blocker] = where
 
@@ -234,8 +234,8 @@ class RunnerPool:
     async def close(self) -> None:
         """Cancels the runners and kills the processes. Threads that ignore `Context.cancelled` are abandoned."""
         self._closing = True
-        self._lookout.close()
-        self._passed_over.clear()
+        self._watchdog.close()
+        self._awaiting_process.clear()
         self._waiting.clear()
         self._processes.close()
         tasks = [runner.task for runner in self._runners if runner.task is not None]
@@ -260,11 +260,11 @@ class RunnerPool:
             context.stop_reason is not StopReason.CANCELLED or reason is StopReason.CANCELLED
         ):
             return False
-        places = None
+        stack_frames = None
         if reason is StopReason.RUN_TIMEOUT and context.stop_reason is None and runner.task is not None:
             # Capture the stack before the handler sees the stop and unwinds, to show where it spent its time.
-            places = [*awaiting_places(runner.task)] if runner.mode is ASYNC else self._threads.places_of(context)
-            places = [] if runner.mode is PROCESS else places
+            stack_frames = [*awaiting_frames(runner.task)] if runner.mode is ASYNC else self._threads.frames_of(context)
+            stack_frames = [] if runner.mode is PROCESS else stack_frames
         runner.stopped_s = time.monotonic()
         context.mark_stopped(reason)
         # Send output and progress now, because a handler in a thread may never return.
@@ -275,29 +275,29 @@ class RunnerPool:
             self._processes.kill(context)
         extra = {**log_fields(runner.block, runner.index), "reason": str(reason)}
         logger.warning("stopping a handler: %s", reason, extra=extra)
-        if places is not None:
-            self._failures.add_timeout(runner.block, context, places)
+        if stack_frames is not None:
+            self._failures.add_timeout(runner.block, context, stack_frames)
         return True
 
     def _spawn(self) -> None:
         """Starts runners for the waiting executions, and reschedules itself while work waits and slots are free."""
         self._spawn_soon = False
         free = self._concurrency - len(self._runners)
-        resumable = len(self._passed_over) if self._processes.free else 0
+        resumable = len(self._awaiting_process) if self._processes.free else 0
         if not self._waiting and not resumable:
             self._burst = 1
             return
         if free <= 0:
             # The next runner that finishes a handler or exits takes care of the waiting executions.
             return
-        if not self._breathing:
-            unbegun = resumable + sum(block.count - block.next for block in self._waiting)
-            for _ in range(min(free, self._burst, unbegun)):
+        if not self._yielding:
+            unstarted = resumable + sum(block.count - block.next for block in self._waiting)
+            for _ in range(min(free, self._burst, unstarted)):
                 self._begin_runner()
-            self._burst = min(self._burst * 2, _MOST_AT_ONCE)
+            self._burst = min(self._burst * 2, _MAX_BURST)
         self._spawn_soon = True
         asyncio.get_running_loop().call_soon(self._spawn)
-        self._lookout.begin()
+        self._watchdog.start()
 
     def _begin_runner(self) -> None:
         runner = Runner()
@@ -312,7 +312,7 @@ class RunnerPool:
         self._runners.discard(runner)
         if not self._spawn_soon:
             self._spawn()
-        if not self._runners and not self._waiting and not self._passed_over:
+        if not self._runners and not self._waiting and not self._awaiting_process:
             self._idle.set()
         task = runner.task
         if task is not None and not task.cancelled() and (error := task.exception()) is not None:
@@ -320,7 +320,7 @@ class RunnerPool:
 
     async def _run(self, runner: Runner) -> None:
         """Runs handlers until no execution is waiting. This loop is the worker's hot path."""
-        waiting, passed_over, processes = self._waiting, self._passed_over, self._processes
+        waiting, awaiting_process, processes = self._waiting, self._awaiting_process, self._processes
         clean, blockers, set_current = self._context, self._blockers, current_execution.set
         task = asyncio.current_task()
         if task is None:
@@ -328,8 +328,8 @@ class RunnerPool:
         cancelling, copy_context, time_ns = task.cancelling, contextvars.copy_context, time.time_ns
         started_ms = slice_began_ms = time_ns() // 1_000_000
         while True:
-            if passed_over and processes.free:
-                block, index = passed_over.popleft()
+            if awaiting_process and processes.free:
+                block, index = awaiting_process.popleft()
             elif waiting:
                 block = waiting[0]
                 index = block.next
@@ -343,7 +343,7 @@ class RunnerPool:
             handler = block.handlers[block.kind_indexes[index] if block.kind_indexes else 0]
             mode = handler.mode
             if mode is PROCESS and not processes.free:
-                passed_over.append((block, index))
+                awaiting_process.append((block, index))
                 continue
             context = Context(block, index, started_ms)
             runner.block = block
@@ -366,7 +366,7 @@ class RunnerPool:
                     returned = handler.function(context, block.payloads[index] if block.payloads else b"")
                 elif mode is THREAD:
                     call = partial(clean.copy().run, _call_as_current, handler.function, context)
-                    returned = await self._threads.run_series(call, partial(self._go_on_in_thread, runner))
+                    returned = await self._threads.run_series(call, partial(self._continue_in_thread, runner))
                 else:
                     returned = await self._call(handler, context)
                 if returned is not None:
@@ -385,7 +385,7 @@ class RunnerPool:
                 if error is None:
                     if (notes := context.notes) is not None:
                         block.send_note(index, notes.take_final(with_output=notes.keeps_output_on_success))
-                    block.outbox.succeeded(block, block.ids[index], started_ms, ended_ms, result)
+                    block.ack_buffer.succeeded(block, block.ids[index], started_ms, ended_ms, result)
                 else:
                     self._failed(runner, context, error, ended_ms)
             else:
@@ -404,16 +404,16 @@ class RunnerPool:
             if self.finished > finished_before + 1:
                 # Other handlers have finished meanwhile, so the event loop has run and a new time slice begins.
                 slice_began_ms = ended_ms
-                if ended_ms != self._awake_ms:
-                    self._awake_ms = ended_ms
-                    self._watcher.notice_sleep()
+                if ended_ms != self._suspend_checked_ms:
+                    self._suspend_checked_ms = ended_ms
+                    self._listener.check_suspend()
             elif not 0 <= ended_ms - slice_began_ms < _SLICE_MS:
                 if waiting:
-                    self._watcher.notice_sleep()
-                    await self._breathe()
+                    self._listener.check_suspend()
+                    await self._yield_to_loop()
                 started_ms = slice_began_ms = time_ns() // 1_000_000
 
-    def _go_on_in_thread(self, runner: Runner, returned: object) -> Call | None:
+    def _continue_in_thread(self, runner: Runner, returned: object) -> Call | None:
         """The fast path for consecutive handlers in threads, which avoids resuming the runner's task between them.
 
         It runs on the event loop with the value that a handler returned. If that was a plain success and the next
@@ -421,12 +421,12 @@ class RunnerPool:
         and `_run` handles the outcome.
         """
         done, now_ms = runner.current, time.time_ns() // 1_000_000
-        if now_ms != self._awake_ms:
-            self._awake_ms = now_ms
-            self._watcher.notice_sleep()
+        if now_ms != self._suspend_checked_ms:
+            self._suspend_checked_ms = now_ms
+            self._listener.check_suspend()
         if done is None or done.stop_reason is not None or done.notes is not None:
             return None
-        if not self._waiting or self._passed_over or self._blockers or (block := self._waiting[0]).dropped:
+        if not self._waiting or self._awaiting_process or self._blockers or (block := self._waiting[0]).dropped:
             return None
         index = block.next
         handler = block.handlers[block.kind_indexes[index] if block.kind_indexes else 0]
@@ -440,15 +440,15 @@ class RunnerPool:
         runner.block, runner.index = block, index
         runner.current = context = Context(block, index, now_ms)
         self.finished += 1
-        done_block.outbox.succeeded(done_block, done_id, done.started_ms, now_ms, result)
+        done_block.ack_buffer.succeeded(done_block, done_id, done.started_ms, now_ms, result)
         return partial(self._context.copy().run, _call_as_current, handler.function, context)
 
-    async def _breathe(self) -> None:
-        self._breathing += 1
+    async def _yield_to_loop(self) -> None:
+        self._yielding += 1
         try:
             await asyncio.sleep(0)
         finally:
-            self._breathing -= 1
+            self._yielding -= 1
 
     def _refuse_blocker(self, context: Context) -> None:
         """Raises EventLoopBlocked if an earlier run of this attempt blocked the event loop."""
@@ -477,14 +477,14 @@ class RunnerPool:
         _send_notes(runner, context, with_output=not report.snooze, precedes_failure=True)
         # Buffer the failure before logging it. Logging runs user code (filters and the error's `__str__`), which may
         # raise.
-        block.outbox.failed(block, block.ids[index], context.started_ms, ended_ms, report)
+        block.ack_buffer.failed(block, block.ids[index], context.started_ms, ended_ms, report)
         self._failures.add(block, context, error, report)
 
     def _time_out(self, runner: Runner, context: Context, timeout_ms: int) -> None:
         block, index = runner.block, runner.index
         # The cluster also enforces the timeout, by its own clock. Whichever side is first records the failure.
         _send_notes(runner, context, precedes_failure=True)
-        block.outbox.failed(block, block.ids[index], context.started_ms, _wall_ms(), timeout_report(timeout_ms))
+        block.ack_buffer.failed(block, block.ids[index], context.started_ms, _wall_ms(), timeout_report(timeout_ms))
         self._stop(runner, context, StopReason.RUN_TIMEOUT)
 
 

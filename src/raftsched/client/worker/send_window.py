@@ -6,9 +6,9 @@ confirmations arrive about as fast as the fastest one so far.
 
 import math
 
-SMALLEST_BYTES = 32 * 1024
+MIN_BYTES = 32 * 1024
 # A confirmation is late if it takes this fraction of the heartbeat interval longer than the fastest one.
-_DELAY_SHARE = 0.2
+_DELAY_FRACTION = 0.2
 
 
 class SendWindow:
@@ -21,32 +21,32 @@ class SendWindow:
     """
 
     def __init__(self, *, largest_bytes: int, heartbeat_interval_s: float) -> None:
-        self.size_bytes = SMALLEST_BYTES
-        self._under_way_bytes = 0
+        self.size_bytes = MIN_BYTES
+        self._in_flight_bytes = 0
         self._largest_bytes = largest_bytes
-        self._delay_s = heartbeat_interval_s * _DELAY_SHARE
+        self._delay_s = heartbeat_interval_s * _DELAY_FRACTION
         # The shortest round trip so far.
         self._fastest_s = math.inf
 
     @property
-    def room_bytes(self) -> int:
+    def free_bytes(self) -> int:
         """The unused part of the window. While it is above 0, one more message of any size may be sent."""
-        return max(0, self.size_bytes - self._under_way_bytes)
+        return max(0, self.size_bytes - self._in_flight_bytes)
 
     def sent(self, size_bytes: int) -> None:
-        self._under_way_bytes += size_bytes
+        self._in_flight_bytes += size_bytes
 
-    def answered(self, size_bytes: int, after_s: float) -> None:
+    def confirmed(self, size_bytes: int, after_s: float) -> None:
         """Records a confirmation that arrived `after_s` after its message was sent, and adjusts the window."""
         self._fastest_s = min(self._fastest_s, after_s)
         if after_s > self._fastest_s + self._delay_s:
-            self.size_bytes = max(self.size_bytes - size_bytes // 2, SMALLEST_BYTES)
-        elif 2 * self._under_way_bytes >= self.size_bytes:
+            self.size_bytes = max(self.size_bytes - size_bytes // 2, MIN_BYTES)
+        elif 2 * self._in_flight_bytes >= self.size_bytes:
             # The window grows only if it was at least half full. Otherwise the round trip says nothing about bandwidth.
             self.size_bytes = min(self.size_bytes + min(size_bytes, self.size_bytes), self._largest_bytes)
-        self._under_way_bytes -= size_bytes
+        self._in_flight_bytes -= size_bytes
 
     def lost(self, size_bytes: int) -> None:
         """Records a message that will not be confirmed. The window resets, because congestion may be the cause."""
-        self._under_way_bytes -= size_bytes
-        self.size_bytes = SMALLEST_BYTES
+        self._in_flight_bytes -= size_bytes
+        self.size_bytes = MIN_BYTES

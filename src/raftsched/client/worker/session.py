@@ -13,10 +13,10 @@ from raftsched.client.context import StopReason
 from raftsched.client.dedup import HandlerCalls
 from raftsched.client.worker.failures import timeout_report
 from raftsched.client.worker.handlers import HandlerRegistry
-from raftsched.client.worker.leases import HeldBlock, LeaseBook, release_messages
-from raftsched.client.worker.outbox import ChooseRoute, Outbox, OutboxCounts, Route
+from raftsched.client.worker.leases import LeasedBlock, LeaseTable, release_messages
+from raftsched.client.worker.outbox import AckBuffer, ChooseRoute, ResultCounts, Route
 from raftsched.client.worker.runners import RunnerPool
-from raftsched.client.worker.sleep import SleepMeter
+from raftsched.client.worker.sleep import SuspendMeter
 from raftsched.client.worker.watcher import Running
 from raftsched.v1 import worker_pb2
 
@@ -24,17 +24,17 @@ logger = logging.getLogger(__name__)
 
 # Handlers are stopped before the session can expire, by this fraction of its TTL and at most `_MAX_MARGIN_S`. That is
 # long enough to kill a process or cancel a task.
-_MARGIN_SHARE = 0.1
-_LONGEST_MARGIN_S = 1.0
+_MARGIN_FRACTION = 0.1
+_MAX_MARGIN_S = 1.0
 # A heartbeat without a response after this fraction of the heartbeat interval is repeated through another node.
-_PATIENCE_SHARE = 1 / 3
+_HEARTBEAT_TIMEOUT_FRACTION = 1 / 3
 # After this fraction of the TTL without a renewal, there is just enough time left to reconnect and renew.
-_DANGER_SHARE = 0.6
+_AT_RISK_FRACTION = 0.6
 # Handlers that started within the same interval of this length share one Started message. Their results carry the exact
 # start times.
 _STARTED_TOGETHER_MS = 50
 # The maximum number of fencing tokens in `Session._cancelled_early`.
-_MOST_REFUSED = 1_000
+_MAX_EARLY_CANCELS = 1_000
 
 # An execution that was dropped for a cancel query is released after this long, in case the cancellation failed.
 _RELEASE_DROPPED_AFTER_S = 5.0
@@ -70,7 +70,7 @@ class Session:
         pool: RunnerPool,
         choose_route: ChooseRoute,
         on_flush: Callable[[], None],
-        counts: OutboxCounts,
+        counts: ResultCounts,
         calls: HandlerCalls,
     ) -> None:
         self.id = welcome.session
@@ -78,7 +78,7 @@ class Session:
         # Handlers that run for longer than this are reported to the cluster as started.
         self.started_after_s = welcome.started_after_ms / 1000
         self.heartbeat_interval_s = welcome.heartbeat_interval_ms / 1000
-        self.patience_s = self.heartbeat_interval_s * _PATIENCE_SHARE
+        self.heartbeat_timeout_s = self.heartbeat_interval_s * _HEARTBEAT_TIMEOUT_FRACTION
         self._ttl_s = welcome.session_ttl_ms / 1000
         # When the newest acknowledged heartbeat was sent. A system suspend moves this time back by its duration.
         self.renewed_s = opened_s
@@ -94,16 +94,16 @@ class Session:
         self._heartbeats: dict[int, float] = {}
         # Executions that were cancelled before their lease arrived, by fencing token. The lease may still arrive on
         # another stream, and these executions are then dropped.
-        self._refused: dict[int, set[int]] = {}
+        self._cancelled_early: dict[int, set[int]] = {}
         # Release messages that may not have arrived, as (stream, sequence number of the preceding heartbeat, message).
         # The stream is None if the message is unsent. Release has no response, but an acknowledgement of a later
         # heartbeat on the same stream proves that it arrived.
-        self._released: list[tuple[Route | None, int, worker_pb2.WorkerMessage]] = []
-        self._sleep = SleepMeter()
-        self._book = LeaseBook()
-        self.outbox = Outbox(
+        self._unconfirmed_releases: list[tuple[Route | None, int, worker_pb2.WorkerMessage]] = []
+        self._suspend_meter = SuspendMeter()
+        self._leases = LeaseTable()
+        self.ack_buffer = AckBuffer(
             choose_route=choose_route,
-            settled=self._book.settle,
+            on_resolved=self._leases.resolve,
             on_flush=on_flush,
             counts=counts,
             is_streaming=pool.is_streaming,
@@ -114,16 +114,16 @@ class Session:
     @property
     def stop_at_s(self) -> float:
         """The time at which handlers must stop, unless the session is renewed first."""
-        return self.renewed_s + self._ttl_s - min(self._ttl_s * _MARGIN_SHARE, _LONGEST_MARGIN_S)
+        return self.renewed_s + self._ttl_s - min(self._ttl_s * _MARGIN_FRACTION, _MAX_MARGIN_S)
 
     @property
-    def in_danger_at_s(self) -> float:
+    def at_risk_from_s(self) -> float:
         """The time after which unresponsive streams are reconnected, in order to save the session."""
-        return self.renewed_s + self._ttl_s * _DANGER_SHARE
+        return self.renewed_s + self._ttl_s * _AT_RISK_FRACTION
 
     def heartbeat_due_s(self) -> float:
         """Returns when the next heartbeat is due. That is sooner while a heartbeat is unacknowledged."""
-        wait_s = self.patience_s if self._heartbeats else self.heartbeat_interval_s
+        wait_s = self.heartbeat_timeout_s if self._heartbeats else self.heartbeat_interval_s
         return self._heartbeat_s + wait_s
 
     def heartbeat(self, route: Route, *, draining: bool = False) -> None:
@@ -137,7 +137,7 @@ class Session:
         message = worker_pb2.WorkerMessage()
         message.heartbeat.sequence = self._heartbeat_sequence
         message.heartbeat.draining = draining
-        message.heartbeat.held_tokens.extend(self._book.tokens())
+        message.heartbeat.held_tokens.extend(self._leases.tokens())
         route.send(message)
 
     def renewed(self, route: Route, sequence: int) -> None:
@@ -148,20 +148,22 @@ class Session:
         for older in [number for number in self._heartbeats if number <= sequence]:
             del self._heartbeats[older]
         self.renewed_s = max(self.renewed_s, sent_s)
-        self._released = [entry for entry in self._released if entry[0] is not route or entry[1] >= sequence]
+        self._unconfirmed_releases = [
+            entry for entry in self._unconfirmed_releases if entry[0] is not route or entry[1] >= sequence
+        ]
         if self.lapsed and time.monotonic() < self.stop_at_s:
             self.lapsed = False
             logger.info("session %d is renewed again", self.id, extra={"session": self.id})
 
-    def notice_sleep(self) -> None:
+    def check_suspend(self) -> None:
         """Deducts any system suspend from the session's remaining time. The cluster's clock kept running meanwhile."""
-        slept_s = self._sleep.slept_s()
-        if not slept_s:
+        suspended_s = self._suspend_meter.suspended_s()
+        if not suspended_s:
             return
-        self.renewed_s -= slept_s
-        self._heartbeat_s -= slept_s
-        self._heartbeats = {number: sent_s - slept_s for number, sent_s in self._heartbeats.items()}
-        logger.warning("this machine was suspended for %.1f s", slept_s, extra={"session": self.id})
+        self.renewed_s -= suspended_s
+        self._heartbeat_s -= suspended_s
+        self._heartbeats = {number: sent_s - suspended_s for number, sent_s in self._heartbeats.items()}
+        logger.warning("this machine was suspended for %.1f s", suspended_s, extra={"session": self.id})
         if time.monotonic() >= self.stop_at_s:
             self.lapse()
 
@@ -179,8 +181,8 @@ class Session:
     def end(self) -> None:
         """Stops all handlers and discards all unconfirmed results, because the session is lost."""
         self._stop_everything()
-        self._released.clear()
-        forgotten = self.outbox.close()
+        self._unconfirmed_releases.clear()
+        forgotten = self.ack_buffer.close()
         if forgotten:
             logger.warning("%d results were not confirmed: these executions run again", forgotten)
 
@@ -189,38 +191,38 @@ class Session:
 
         Duplicate and already cancelled executions are dropped.
         """
-        self.notice_sleep()
+        self.check_suspend()
         if self.lapsed or not batch.execution_ids:
             # The lease is not recorded. The next heartbeat omits its token, so the cluster takes it back.
             return
-        block = HeldBlock(
+        block = LeasedBlock(
             batch,
             handlers=self._handlers.all_for([kind.handler for kind in batch.kinds]),
-            outbox=self.outbox,
+            ack_buffer=self.ack_buffer,
             received_ms=int(time.time() * 1000),
             received_s=time.monotonic(),
             calls=self._calls,
         )
-        unwanted = self._book.ids_under(block.token) | self._refused.get(block.token, set())
-        self._book.add(block)
+        unwanted = self._leases.ids_under(block.token) | self._cancelled_early.get(block.token, set())
+        self._leases.add(block)
         if unwanted:
             block.dropped.update(index for index, execution_id in enumerate(block.ids) if execution_id in unwanted)
-            self._book.settle(block, len(block.dropped))
+            self._leases.resolve(block, len(block.dropped))
         self._pool.add(block)
 
-    def give_back(self, token: int, executions: Sequence[int]) -> None:
+    def release(self, token: int, executions: Sequence[int]) -> None:
         """Releases leased executions to the cluster without running them."""
         message = worker_pb2.WorkerMessage()
         message.release.leases.add(token=token, execution_ids=executions)
-        self._release(message)
+        self._send_release(message)
 
-    def give_back_unbegun(self) -> int:
+    def release_unstarted(self) -> int:
         """Releases all executions that have not started, and returns their number."""
-        released = self._pool.drop_unbegun()
+        released = self._pool.drop_unstarted()
         for block, indexes in released:
-            self._book.settle(block, len(indexes))
+            self._leases.resolve(block, len(indexes))
         for message in release_messages(released):
-            self._release(message)
+            self._send_release(message)
         return sum(len(indexes) for _, indexes in released)
 
     def cancel(self, route: Route, cancel: worker_pb2.CancelExecution) -> None:
@@ -229,9 +231,9 @@ class Session:
         If `cancel.question` is set, the node only asks whether the handler has started. A running handler then
         continues, and the worker responds on `route`. Otherwise a running handler is stopped.
         """
-        found = self._book.find(cancel.token, cancel.execution_id)
+        found = self._leases.find(cancel.token, cancel.execution_id)
         if found is None:
-            self._refuse(cancel.token, cancel.execution_id)
+            self._remember_early_cancel(cancel.token, cancel.execution_id)
             begun = False
         else:
             block, index = found
@@ -239,16 +241,16 @@ class Session:
             if begun and self._pool.drop(block, index):
                 begun = False
                 if cancel.reason == worker_pb2.CANCEL_REASON_RUN_TIMEOUT:
-                    self._pool.timed_out_unbegun(block, index)
-                self._let_go(block, index)
+                    self._pool.report_unstarted_timeout(block, index)
+                self._forget(block, index)
                 if not cancel.question and cancel.reason == worker_pb2.CANCEL_REASON_REQUESTED:
                     # Release the lease in case the cancellation was not applied. If it was, the release has no effect.
-                    self.give_back(cancel.token, [cancel.execution_id])
+                    self.release(cancel.token, [cancel.execution_id])
             elif begun and not cancel.question:
                 reason = _STOP_REASONS.get(cancel.reason, StopReason.CANCELLED)
                 # After a requested cancellation the handler keeps its lease, and its outcome is still reported.
                 if self._pool.stop(block, index, reason) and reason is not StopReason.CANCELLED:
-                    self._let_go(block, index)
+                    self._forget(block, index)
         if cancel.question:
             message = worker_pb2.WorkerMessage()
             message.cancel_answer.question = cancel.question
@@ -257,7 +259,7 @@ class Session:
             if not begun:
                 # If the cancellation fails after all, the execution must not stay leased to a worker that dropped it.
                 asyncio.get_running_loop().call_later(
-                    _RELEASE_DROPPED_AFTER_S, self.give_back, cancel.token, [cancel.execution_id]
+                    _RELEASE_DROPPED_AFTER_S, self.release, cancel.token, [cancel.execution_id]
                 )
 
     def report_started(self, running: Sequence[Running]) -> bool:
@@ -278,26 +280,26 @@ class Session:
 
     def route_lost(self, route: Route) -> None:
         """Resends the results, releases and Started reports that may have been lost with a stream."""
-        self.outbox.route_lost(route)
-        self._release_again(route)
+        self.ack_buffer.route_lost(route)
+        self._resend_releases(route)
         self._pool.report_again()
 
     def route_gained(self) -> None:
         """Sends the results and releases that were waiting for a stream."""
-        self.outbox.route_gained()
-        self._release_again(None)
+        self.ack_buffer.route_gained()
+        self._resend_releases(None)
 
-    def _let_go(self, block: HeldBlock, index: int) -> None:
+    def _forget(self, block: LeasedBlock, index: int) -> None:
         """Forgets an execution that the cluster has taken back."""
-        if self.outbox.is_watched(block, block.ids[index]):
+        if self.ack_buffer.is_watched(block, block.ids[index]):
             # The cluster has already recorded this timeout. The failure is sent only because its Confirm says whether
             # the execution became a dead letter, which Sentry needs to know.
             report = timeout_report(block.kind(index).run_timeout_ms)
-            self.outbox.failed(block, block.ids[index], block.received_ms, int(time.time() * 1000), report)
+            self.ack_buffer.failed(block, block.ids[index], block.received_ms, int(time.time() * 1000), report)
         else:
-            self._book.settle(block, 1)
+            self._leases.resolve(block, 1)
 
-    def _release(self, message: worker_pb2.WorkerMessage) -> None:
+    def _send_release(self, message: worker_pb2.WorkerMessage) -> None:
         """Sends a Release, and remembers it until it is known to have arrived.
 
         Heartbeats cannot replace it: they keep listing a token as long as any execution under that token is leased.
@@ -305,19 +307,19 @@ class Session:
         route = self._choose_route(None)
         if route is not None:
             route.send(message)
-        self._released.append((route, self._heartbeat_sequence, message))
+        self._unconfirmed_releases.append((route, self._heartbeat_sequence, message))
 
-    def _release_again(self, lost: Route | None) -> None:
-        again = [message for route, _, message in self._released if route is lost]
-        self._released = [entry for entry in self._released if entry[0] is not lost]
+    def _resend_releases(self, lost: Route | None) -> None:
+        again = [message for route, _, message in self._unconfirmed_releases if route is lost]
+        self._unconfirmed_releases = [entry for entry in self._unconfirmed_releases if entry[0] is not lost]
         for message in again:
-            self._release(message)
+            self._send_release(message)
 
-    def _refuse(self, token: int, execution_id: int) -> None:
-        self._refused.setdefault(token, set()).add(execution_id)
-        if len(self._refused) > _MOST_REFUSED:
-            del self._refused[next(iter(self._refused))]
+    def _remember_early_cancel(self, token: int, execution_id: int) -> None:
+        self._cancelled_early.setdefault(token, set()).add(execution_id)
+        if len(self._cancelled_early) > _MAX_EARLY_CANCELS:
+            del self._cancelled_early[next(iter(self._cancelled_early))]
 
     def _stop_everything(self) -> None:
-        for block, indexes in (*self._pool.drop_unbegun(), *self._pool.stop_all(StopReason.LEASE_LOST)):
-            self._book.settle(block, len(indexes))
+        for block, indexes in (*self._pool.drop_unstarted(), *self._pool.stop_all(StopReason.LEASE_LOST)):
+            self._leases.resolve(block, len(indexes))

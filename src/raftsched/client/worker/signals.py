@@ -35,7 +35,7 @@ def on_signals(stop: Callable[[], None], reload: Callable[[], None]) -> Iterator
     finally:
         for number in actions:
             loop.remove_signal_handler(number)
-        _give_back()
+        _restore_handlers()
 
 
 @contextlib.contextmanager
@@ -82,7 +82,7 @@ def _signals_to_take() -> tuple[signal.Signals, ...]:
     return _ALL_SIGNALS if signal.getsignal(signal.SIGHUP) in (signal.SIG_DFL, _do_nothing) else STOP_SIGNALS
 
 
-def _give_back() -> None:
+def _restore_handlers() -> None:
     while _replaced:
         number, handler = _replaced.popitem()
         # `getsignal` returns None for a handler that was installed from C.
@@ -102,7 +102,7 @@ def _restore_mask() -> None:
 def _in_fork() -> None:
     if _replaced:
         signal.set_wakeup_fd(-1)
-        _give_back()
+        _restore_handlers()
         if signal.getsignal(signal.SIGHUP) is _do_nothing:
             signal.signal(signal.SIGHUP, signal.SIG_DFL)
     _restore_mask()

@@ -61,7 +61,7 @@ class _Decorated:
             try:
                 return self._function(context, payload)
             except TypeError as error:
-                if not self._is_one_too_many(error):
+                if not self._is_too_many_arguments(error):
                     raise
                 self._takes_payload = False
         return self._function(context)
@@ -71,12 +71,12 @@ class _Decorated:
             try:
                 return await self._function(context, payload)
             except TypeError as error:
-                if not self._is_one_too_many(error):
+                if not self._is_too_many_arguments(error):
                     raise
                 self._takes_payload = False
         return await self._function(context)
 
-    def _is_one_too_many(self, error: TypeError) -> bool:
+    def _is_too_many_arguments(self, error: TypeError) -> bool:
         """Whether the error says that the handler got too many arguments. An error from its body never counts."""
         handler = inspect.unwrap(self._function)
         code = getattr(handler, "__code__", None)

@@ -8,28 +8,28 @@ import time
 
 # A clock that keeps running during a suspend; see clock_gettime(2). macOS has no CLOCK_BOOTTIME, but its
 # CLOCK_MONOTONIC includes suspends, unlike `time.monotonic` there.
-_CLOCK_WITH_SLEEP = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
+_CLOCK_WITH_SUSPEND = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
 # Smaller differences are noise from reading two clocks one after the other.
-_SHORTEST_SLEEP_S = 0.01
+_MIN_SUSPEND_S = 0.01
 
 
-def _asleep_s() -> float:
+def _total_suspended_s() -> float:
     # With the clocks read in this order, a delay between the two reads cannot be mistaken for a suspend.
-    return time.clock_gettime(_CLOCK_WITH_SLEEP) - time.monotonic()
+    return time.clock_gettime(_CLOCK_WITH_SUSPEND) - time.monotonic()
 
 
-class SleepMeter:
+class SuspendMeter:
     """Reports each suspend once."""
 
     def __init__(self) -> None:
         # The total suspended time that is already accounted for. Taking the larger of two reads filters out a delayed
         # read.
-        self._reported_s = max(_asleep_s(), _asleep_s())
+        self._reported_s = max(_total_suspended_s(), _total_suspended_s())
 
-    def slept_s(self) -> float:
+    def suspended_s(self) -> float:
         """Returns the seconds for which the machine was suspended since the last call."""
-        slept_s = _asleep_s() - self._reported_s
-        if slept_s < _SHORTEST_SLEEP_S:
+        suspended_s = _total_suspended_s() - self._reported_s
+        if suspended_s < _MIN_SUSPEND_S:
             return 0.0
-        self._reported_s += slept_s
-        return slept_s
+        self._reported_s += suspended_s
+        return suspended_s

@@ -12,7 +12,7 @@ from typing import NamedTuple
 from raftsched.client.messages.failure_reports import Report, ReportedFailure, causes_of, class_names, cut, is_own_file
 
 # At most this many innermost frames are kept per exception.
-_MOST_FRAMES = 100
+_MAX_FRAMES = 100
 
 
 class Frame(NamedTuple):
@@ -41,21 +41,21 @@ class TracedFailure(ReportedFailure):
 def chain_of(error: BaseException) -> tuple[Raised, ...]:
     """Describes the exception, followed by its causes."""
     return tuple(
-        Raised(class_names(one)[0], _message(one), users_frames(traceback.walk_tb(one.__traceback__)))
+        Raised(class_names(one)[0], _message(one), user_frames(traceback.walk_tb(one.__traceback__)))
         for one in (error, *causes_of(error))
     )
 
 
-def users_frames(places: Iterable[tuple[FrameType, int]]) -> tuple[Frame, ...]:
+def user_frames(stack_frames: Iterable[tuple[FrameType, int]]) -> tuple[Frame, ...]:
     """Converts (frame, line number) pairs to Frames, omitting the SDK's own frames."""
     return tuple(
         Frame(str(frame.f_globals.get("__name__", "")), frame.f_code.co_filename, line or 0, frame.f_code.co_name)
-        for frame, line in places
+        for frame, line in stack_frames
         if not is_own_file(frame.f_code.co_filename)
-    )[-_MOST_FRAMES:]
+    )[-_MAX_FRAMES:]
 
 
-def awaiting_places(task: asyncio.Task[None]) -> Iterator[tuple[FrameType, int]]:
+def awaiting_frames(task: asyncio.Task[None]) -> Iterator[tuple[FrameType, int]]:
     """Yields (frame, line number) for each coroutine in a task's await chain.
 
     `Task.get_stack` has only the outermost.

@@ -12,8 +12,8 @@ from raftsched.client.worker.runners import RunnerPool
 
 # A stall is `_STALL_CHECKS` consecutive checks without progress. It is counted in checks and not in time, because a
 # process that was merely descheduled catches up between two checks.
-_LOOK_EVERY_S = 0.012
-_LOOKS = 3
+_CHECK_INTERVAL_S = 0.012
+_STALL_CHECKS = 3
 # After a stall longer than this, prefetching is turned off for as long as the stall is remembered.
 _SHORT_STALL_S = 0.25
 # For this long after its end, a stall's length is used to predict the next stall.
@@ -31,18 +31,18 @@ class StallWatch:
     """
 
     def __init__(
-        self, pool: RunnerPool, *, slots: int, withdraw_credit: Callable[[], None], give_back: Callable[[], None]
+        self, pool: RunnerPool, *, slots: int, withdraw_credit: Callable[[], None], release: Callable[[], None]
     ) -> None:
         self._pool = pool
         self._slots = slots
         self._withdraw_credit = withdraw_credit
-        self._give_back = give_back
+        self._release = release
         # The timer of the next check. It is started only while the pool has enough executions to fill every slot.
         self._timer: asyncio.TimerHandle | None = None
         # The pool's total of finished handlers when it was last read.
         self._finished = 0
         # The number of checks that found every slot occupied since a handler last finished, and the time of the first.
-        self._looks = 0
+        self._checks = 0
         self._began_s = 0.0
         # The duration of the last stall, and the monotonic time until which it is remembered.
         self._last_s = 0.0
@@ -52,7 +52,7 @@ class StallWatch:
     def may_prefetch(self) -> bool:
         """Whether executions beyond the free slots are likely to start soon, so that prefetching them makes sense."""
         is_slow = self._last_s > _SHORT_STALL_S and time.monotonic() < self._remembered_until_s
-        return self._looks < _LOOKS and not is_slow
+        return self._checks < _STALL_CHECKS and not is_slow
 
     def update(self) -> None:
         """Notes any progress, and schedules a check if the slots are full.
@@ -61,7 +61,7 @@ class StallWatch:
         """
         self._note_progress()
         if self._timer is None and self._pool.unfinished >= self._slots:
-            self._timer = asyncio.get_running_loop().call_later(_LOOK_EVERY_S, self._look)
+            self._timer = asyncio.get_running_loop().call_later(_CHECK_INTERVAL_S, self._check)
 
     def close(self) -> None:
         if self._timer is not None:
@@ -71,22 +71,22 @@ class StallWatch:
         """Whether a handler has finished since the last call. If so, the current stall is recorded as over."""
         if self._finished == self._pool.finished:
             return False
-        if self._looks >= _LOOKS:
+        if self._checks >= _STALL_CHECKS:
             now_s = time.monotonic()
             self._last_s, self._remembered_until_s = now_s - self._began_s, now_s + _REMEMBERED_S
-        self._finished, self._looks = self._pool.finished, 0
+        self._finished, self._checks = self._pool.finished, 0
         return True
 
-    def _look(self) -> None:
+    def _check(self) -> None:
         self._timer = None
         if not self._note_progress() and self._pool.running >= self._slots:
-            if not self._looks:
+            if not self._checks:
                 self._began_s = time.monotonic()
-            self._looks += 1
-        if self._looks >= _LOOKS:
+            self._checks += 1
+        if self._checks >= _STALL_CHECKS:
             self._withdraw_credit()
             is_expected = self._began_s < self._remembered_until_s and self._last_s <= _SHORT_STALL_S
             if not is_expected or time.monotonic() - self._began_s > 2 * self._last_s:
-                self._give_back()
+                self._release()
                 return
         self.update()

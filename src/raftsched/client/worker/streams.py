@@ -20,7 +20,7 @@ from raftsched.client.transport.caller import caller_metadata
 from raftsched.client.transport.channels import open_channel
 from raftsched.client.transport.network import explained, no_node_answers, was_never_sent
 from raftsched.client.transport.token import TokenSource
-from raftsched.client.worker.credit import CreditLine
+from raftsched.client.worker.credit import StreamCredit
 from raftsched.client.worker.session import Session
 from raftsched.v1 import worker_pb2
 
@@ -33,12 +33,12 @@ _METHOD = "/raftsched.v1.WorkerService/Connect"
 _WELCOME_TIMEOUT_S = 5.0
 # After the worker half-closes a stream, the node has 10 s to send its last responses. The stream is aborted after this
 # timeout.
-_LEAVE_TIMEOUT_S = 12.0
+_HALF_CLOSE_TIMEOUT_S = 12.0
 _FIRST_BACKOFF_S = 0.1
-_LONGEST_BACKOFF_S = 2.0
+_MAX_BACKOFF_S = 2.0
 # The reconnect backoff is reset by a stream that lasted this long. A Welcome alone is not enough, because a node that
 # is shutting down sends Welcome and then Drain immediately.
-_USEFUL_S = 2.0
+_STABLE_AFTER_S = 2.0
 # The error reason with which a node of another cluster rejects the Hello.
 _WRONG_CLUSTER = "WRONG_CLUSTER"
 # A heartbeat overtakes these kinds of message in the send queue. It must not overtake a Release, because the
@@ -97,11 +97,11 @@ class NodeStream:
         self.node = 0
         # The session that this connection has joined, or is trying to join.
         self.session: Session | None = None
-        self.credit = CreditLine()
+        self.credit = StreamCredit()
         # When the oldest heartbeat without a response was sent on this stream; None if there is none.
-        self.unanswered_since_s: float | None = None
+        self.heartbeat_pending_since_s: float | None = None
         # Whether a missed heartbeat has already been forgiven since the node last responded.
-        self._excused = False
+        self._forgiven = False
         self._owner = owner
         self._credentials = credentials
         self._token = TokenSource(token)
@@ -111,15 +111,15 @@ class NodeStream:
         self._queue: deque[tuple[str, bytes]] = deque()
         self._wake = asyncio.Event()
         self._welcomed = False
-        self._leaving = False
-        self._leave_timer: asyncio.TimerHandle | None = None
+        self._half_closed = False
+        self._half_close_timer: asyncio.TimerHandle | None = None
         self._ended = asyncio.Event()
         # Whether the latest connection attempt got a Welcome, and when. Unlike `_welcomed`, this outlasts the
         # connection.
         self._was_welcomed = False
         self._welcomed_s = 0.0
         # Whether the current outage has been logged as a warning.
-        self._told = False
+        self._outage_logged = False
         self._backoff_s = _FIRST_BACKOFF_S
 
     def __repr__(self) -> str:
@@ -128,12 +128,12 @@ class NodeStream:
     @property
     def usable(self) -> bool:
         """Whether messages can be sent and leases received."""
-        return self._welcomed and not self._leaving
+        return self._welcomed and not self._half_closed
 
     @property
-    def is_leaving(self) -> bool:
+    def is_half_closed(self) -> bool:
         """Whether the stream is only waiting for the node's last responses."""
-        return self._welcomed and self._leaving
+        return self._welcomed and self._half_closed
 
     @property
     def queued(self) -> int:
@@ -148,33 +148,33 @@ class NodeStream:
             self._queue = deque(sorted(self._queue, key=lambda entry: entry[0] in _OVERTAKEN))
         self._wake.set()
 
-    def heard(self) -> None:
+    def note_response(self) -> None:
         """Records that the node has responded, which clears any missed heartbeat."""
-        self.unanswered_since_s = None
-        self._excused = False
+        self.heartbeat_pending_since_s = None
+        self._forgiven = False
 
     def confirmed(self) -> None:
         """Resets the backoff because results got through.
 
         If a proxy keeps cutting streams short, reconnects stay fast.
         """
-        if not self._leaving:
+        if not self._half_closed:
             self._backoff_s = _FIRST_BACKOFF_S
 
-    def excuse(self) -> None:
+    def forgive_missed_heartbeat(self) -> None:
         """Forgives a missed heartbeat. It does so only once, so that the next heartbeat still exposes a hung node."""
-        if self.unanswered_since_s is not None and not self._excused:
-            self.unanswered_since_s = None
-            self._excused = True
+        if self.heartbeat_pending_since_s is not None and not self._forgiven:
+            self.heartbeat_pending_since_s = None
+            self._forgiven = True
 
-    def leave(self) -> None:
+    def half_close(self) -> None:
         """Writes the queued messages, then closes the sending side.
 
         The node ends the stream after its last response.
         """
         if self.usable:
-            self._leave_timer = asyncio.get_running_loop().call_later(_LEAVE_TIMEOUT_S, self.abort)
-        self._leaving = True
+            self._half_close_timer = asyncio.get_running_loop().call_later(_HALF_CLOSE_TIMEOUT_S, self.abort)
+        self._half_closed = True
         self._wake.set()
 
     def abort(self) -> None:
@@ -194,7 +194,7 @@ class NodeStream:
             async with open_channel(self.address, self._credentials) as channel:
                 await self._serve_and_log(channel)
             await asyncio.sleep(self._backoff_s * random.uniform(0.5, 1.0))
-            self._backoff_s = min(self._backoff_s * 2, _LONGEST_BACKOFF_S)
+            self._backoff_s = min(self._backoff_s * 2, _MAX_BACKOFF_S)
 
     async def _serve_and_log(self, channel: grpc.aio.Channel) -> None:
         fields: dict[str, object] = {"node_address": self.address}
@@ -204,12 +204,12 @@ class NodeStream:
         except SessionOver as over:
             logger.warning("%s says that the session is over: %s", self.address, over, extra=fields)
         except TimeoutError:
-            self._tell("%s accepted the connection, but the handshake timed out", self.address, extra=fields)
+            self._log_outage("%s accepted the connection, but the handshake timed out", self.address, extra=fields)
         except grpc.aio.AioRpcError as failure:
             error = explained(from_rpc(failure))
             if was_never_sent(error):
                 error = no_node_answers([self.address], error)
-            self._tell("stream to %s: %s", self.address, error, extra={**fields, "reason": error.reason})
+            self._log_outage("stream to %s: %s", self.address, error, extra={**fields, "reason": error.reason})
             # An authentication error is fatal only at startup. Later the worker keeps retrying, because its token file
             # may be replaced.
             is_new = not self.node and self._owner.session is None
@@ -225,10 +225,10 @@ class NodeStream:
                 raise
             logger.info("aborted the stream to %s", self.address, extra=fields)
 
-    def _tell(self, message: str, *arguments: object, extra: dict[str, object]) -> None:
+    def _log_outage(self, message: str, *arguments: object, extra: dict[str, object]) -> None:
         """Logs the first failure of an outage as a warning, and the failed retries at DEBUG level."""
-        logger.log(logging.DEBUG if self._told else logging.WARNING, message, *arguments, extra=extra)
-        self._told = True
+        logger.log(logging.DEBUG if self._outage_logged else logging.WARNING, message, *arguments, extra=extra)
+        self._outage_logged = True
 
     async def _serve(self, channel: grpc.aio.Channel) -> None:
         self._was_welcomed = False
@@ -242,7 +242,7 @@ class NodeStream:
             await call.wait_for_connection()
             # `abort` sees the call only from here on, because cancelling the call would not interrupt the wait above.
             self._call = call
-            await self._shake_hands(call)
+            await self._handshake(call)
             writer = asyncio.create_task(self._write(call))
             while isinstance(message := await call.read(), worker_pb2.ServerMessage):
                 if message.lease_batch.wants_receipt:
@@ -255,7 +255,7 @@ class NodeStream:
                 await asyncio.wait((writer,))
             self._close()
 
-    async def _shake_hands(self, call: "_Call") -> None:
+    async def _handshake(self, call: "_Call") -> None:
         if self._owner.session is not None:
             await self._hello(call)
             return
@@ -270,22 +270,22 @@ class NodeStream:
             # The call may have failed while this stream waited for the lock. The read below then raises the real error.
             with contextlib.suppress(asyncio.InvalidStateError):
                 await call.write(worker_pb2.WorkerMessage(hello=self._owner.hello()).SerializeToString())
-            answer = await call.read()
-        if not isinstance(answer, worker_pb2.ServerMessage):
+            response = await call.read()
+        if not isinstance(response, worker_pb2.ServerMessage):
             raise SessionOver("the node ended the stream")
-        if answer.WhichOneof("message") == "session_lost":
-            self._owner.received(self, answer)
-        if answer.WhichOneof("message") != "welcome":
+        if response.WhichOneof("message") == "session_lost":
+            self._owner.received(self, response)
+        if response.WhichOneof("message") != "welcome":
             raise SessionOver("the node did not respond with Welcome")
         self._welcomed = self._was_welcomed = True
-        self._leaving = False
+        self._half_closed = False
         self._ended.clear()
         self._welcomed_s = time.monotonic()
-        self._told = False
-        self.node = answer.welcome.node
-        self.credit = CreditLine()
-        self.heard()
-        self._owner.welcomed(self, answer.welcome, hello_s)
+        self._outage_logged = False
+        self.node = response.welcome.node
+        self.credit = StreamCredit()
+        self.note_response()
+        self._owner.welcomed(self, response.welcome, hello_s)
 
     async def _write(self, call: "_Call") -> None:
         # Write errors are ignored, because the reader gets the same failure with its reason.
@@ -296,20 +296,20 @@ class NodeStream:
                 while self._queue:
                     _, data = self._queue.popleft()
                     await call.write(data)
-                if self._leaving:
+                if self._half_closed:
                     await call.done_writing()
                     return
 
     def _close(self) -> None:
         welcomed, self._welcomed = self._welcomed, False
-        if welcomed and time.monotonic() - self._welcomed_s >= _USEFUL_S:
+        if welcomed and time.monotonic() - self._welcomed_s >= _STABLE_AFTER_S:
             self._backoff_s = _FIRST_BACKOFF_S
-        if self._leave_timer is not None:
-            self._leave_timer.cancel()
+        if self._half_close_timer is not None:
+            self._half_close_timer.cancel()
         self._call = None
         self._queue.clear()
-        self.credit = CreditLine()
-        self.heard()
+        self.credit = StreamCredit()
+        self.note_response()
         self._ended.set()
         if welcomed:
             self._owner.ended(self)

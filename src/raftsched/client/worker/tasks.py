@@ -38,7 +38,7 @@ def _comes_from_handler(error: BaseException) -> bool:
     return False
 
 
-async def leave_tasks_behind(patience_s: float) -> None:
+async def cancel_remaining_tasks(timeout_s: float) -> None:
     """Cancels all other asyncio tasks, and abandons those that still run after `timeout_s`, so that the
     loop can close.
     """
@@ -47,21 +47,21 @@ async def leave_tasks_behind(patience_s: float) -> None:
         return
     for task in others:
         task.cancel()
-    _, late = await asyncio.wait(others, timeout=patience_s)
+    _, late = await asyncio.wait(others, timeout=timeout_s)
     if late:
         logger.warning(
             "the worker ends without %d coroutines that ignore being cancelled: %s",
             len(late),
-            ", ".join(map(_place, late)),
+            ", ".join(map(_describe_await_chain, late)),
         )
         for task in late:
             asyncio.tasks._unregister_task(task)
         # A daemon thread keeps these tasks referenced forever. Finalizing a coroutine that ignores cancellation could
         # hang the interpreter's exit.
-        threading.Thread(target=_keep, args=(late,), name="raftsched-left-behind", daemon=True).start()
+        threading.Thread(target=_hold_forever, args=(late,), name="raftsched-left-behind", daemon=True).start()
 
 
-def _place(task: "asyncio.Task[object]") -> str:
+def _describe_await_chain(task: "asyncio.Task[object]") -> str:
     """Returns the names of the coroutines in the task's await chain, outermost first."""
     names: list[str] = []
     awaited: Any = task.get_coro()
@@ -71,5 +71,5 @@ def _place(task: "asyncio.Task[object]") -> str:
     return " > ".join(names) or repr(task)
 
 
-def _keep(_tasks: set["asyncio.Task[object]"]) -> None:
+def _hold_forever(_tasks: set["asyncio.Task[object]"]) -> None:
     threading.Event().wait()

@@ -25,7 +25,7 @@ P = ParamSpec("P")
 T = TypeVar("T")
 Call = Callable[[], Any]
 # Runs on the event loop with a call's result. It returns the next call of the series, or None to end the series.
-Follow = Callable[[Any], Call | None]
+Continuation = Callable[[Any], Call | None]
 
 
 class DaemonThreads:
@@ -45,14 +45,14 @@ class DaemonThreads:
         self._limit = limit
         self._name = name
         # The calls that wait for a thread, as (future, continuation, call).
-        self._calls: deque[tuple[asyncio.Future[Any], Follow | None, Call]] = deque()
+        self._calls: deque[tuple[asyncio.Future[Any], Continuation | None, Call]] = deque()
         # The finished calls that wait for the event loop, as (future, continuation, result, error).
-        self._ended: deque[tuple[asyncio.Future[Any], Follow | None, Any, BaseException | None]] = deque()
+        self._ended: deque[tuple[asyncio.Future[Any], Continuation | None, Any, BaseException | None]] = deque()
         # Idle threads block on this queue. True wakes one thread, and False makes one exit.
-        self._bell: queue.SimpleQueue[bool] = queue.SimpleQueue()
+        self._wakeups: queue.SimpleQueue[bool] = queue.SimpleQueue()
         # Whether a thread, or the event loop, has been woken and has not yet checked its queue.
-        self._is_thread_coming = False
-        self._is_loop_coming = False
+        self._thread_wakeup_pending = False
+        self._loop_wakeup_pending = False
         # The number of threads started, and the number of series in flight.
         self._threads = 0
         self._busy = 0
@@ -64,7 +64,7 @@ class DaemonThreads:
         """
         return cast("T", await self.run_series(partial(contextvars.copy_context().run, function, *args, **kwargs)))
 
-    async def run_series(self, call: Call, follow: Follow | None = None) -> object:
+    async def run_series(self, call: Call, continuation: Continuation | None = None) -> object:
         """Runs `call` in a thread, then each call that `continuation` returns, and returns the last call's result.
 
         An exception from a call or from `continuation` ends the series, and is raised here. Resuming an asyncio task
@@ -76,8 +76,8 @@ class DaemonThreads:
             threading.Thread(target=self._serve, name=f"{self._name}-{self._threads + 1}", daemon=True).start()
             self._threads += 1
         self._busy += 1
-        self._calls.append((future, follow, call))
-        if not self._is_thread_coming:
+        self._calls.append((future, continuation, call))
+        if not self._thread_wakeup_pending:
             self._wake_thread()
         result, error = await future
         if error is None:
@@ -89,62 +89,62 @@ class DaemonThreads:
             # garbage collection.
             del error, future
 
-    def places_of(self, argument: object) -> list[tuple[FrameType, int]]:
+    def frames_of(self, argument: object) -> list[tuple[FrameType, int]]:
         """Returns (frame, line number) pairs, outermost first, of the running call that was given `argument`."""
         for innermost in sys._current_frames().values():
-            places: list[tuple[FrameType, int]] = []
+            stack_frames: list[tuple[FrameType, int]] = []
             for frame, line in traceback.walk_stack(innermost):
                 if frame.f_code is DaemonThreads._call_next.__code__:
                     if any(one is argument for one in getattr(frame.f_locals.get("call"), "args", ())):
-                        return places[::-1]
+                        return stack_frames[::-1]
                     break
-                places.append((frame, line))
+                stack_frames.append((frame, line))
         return []
 
     def close(self) -> None:
         """Asks each thread to exit once it is idle."""
         for _ in range(self._threads):
-            self._bell.put(False)
+            self._wakeups.put(False)
 
     def _wake_thread(self) -> None:
-        self._is_thread_coming = True
-        self._bell.put(True)
+        self._thread_wakeup_pending = True
+        self._wakeups.put(True)
 
     def _serve(self) -> None:
-        while self._bell.get():
-            self._is_thread_coming = False
+        while self._wakeups.get():
+            self._thread_wakeup_pending = False
             while self._calls:
                 self._call_next()
 
     def _call_next(self) -> None:
         try:
-            future, follow, call = self._calls.popleft()
+            future, continuation, call = self._calls.popleft()
         except IndexError:
             # Another thread took the call first.
             return
-        if self._calls and not self._is_thread_coming:
+        if self._calls and not self._thread_wakeup_pending:
             self._wake_thread()
         loop = future.get_loop()
         try:
-            self._ended.append((future, follow, call(), None))
+            self._ended.append((future, continuation, call(), None))
         except BaseException as error:  # noqa: BLE001 - it is the handler's, and is raised where that is awaited
             self._ended.append((future, None, None, error))
         # Avoid a reference cycle: the traceback refers to this frame, and the future will refer to the error.
-        del future, follow, call
-        if not self._is_loop_coming:
-            self._is_loop_coming = True
+        del future, continuation, call
+        if not self._loop_wakeup_pending:
+            self._loop_wakeup_pending = True
             # The loop may be closed if the worker did not wait for this handler; nobody needs the result then.
             with contextlib.suppress(RuntimeError):
-                loop.call_soon_threadsafe(self._settle)
+                loop.call_soon_threadsafe(self._deliver_results)
 
-    def _settle(self) -> None:
-        self._is_loop_coming = False
+    def _deliver_results(self) -> None:
+        self._loop_wakeup_pending = False
         # Calls that finish meanwhile schedule another callback, so this one never blocks the event loop for long.
         for _ in range(len(self._ended)):
-            future, follow, result, error = self._ended.popleft()
+            future, continuation, result, error = self._ended.popleft()
             try:
-                if follow is not None and not future.cancelled() and (call := follow(result)) is not None:
-                    self._calls.append((future, follow, call))
+                if continuation is not None and not future.cancelled() and (call := continuation(result)) is not None:
+                    self._calls.append((future, continuation, call))
                     continue
             except BaseException as raised:  # noqa: BLE001 - it is raised where the series is awaited
                 error = raised
@@ -155,23 +155,23 @@ class DaemonThreads:
                 future.set_result((result, error))
             # Avoid a reference cycle: the traceback of an error from `continuation` refers to this frame.
             del future, error
-        if self._calls and not self._is_thread_coming:
+        if self._calls and not self._thread_wakeup_pending:
             self._wake_thread()
 
 
-class ThreadsLeftBehind(ThreadPoolExecutor):
+class DaemonExecutor(ThreadPoolExecutor):
     """The event loop's default executor, used by `asyncio.to_thread`. Its shutdown waits at most `shutdown_timeout_s`.
 
     Threads that are still busy then are abandoned. `_lock` guards the growth of `_started` (the threads) and
     `_unfinished` (the number of queued and running calls). None in `_calls` makes one thread exit.
     """
 
-    def __init__(self, patience_s: float) -> None:
+    def __init__(self, shutdown_timeout_s: float) -> None:
         # asyncio requires a ThreadPoolExecutor as the default executor. The base class never starts a thread here.
         super().__init__()
-        self._patience_s = patience_s
+        self._shutdown_timeout_s = shutdown_timeout_s
         self._calls: queue.SimpleQueue[Callable[[], None] | None] = queue.SimpleQueue()
-        self._begun: list[threading.Thread] = []
+        self._started: list[threading.Thread] = []
         self._unfinished = 0
         self._lock = threading.Lock()
 
@@ -191,19 +191,19 @@ class ThreadsLeftBehind(ThreadPoolExecutor):
                     future.set_exception(error)
 
         with self._lock:
-            if len(self._begun) <= self._unfinished and len(self._begun) < self._max_workers:
+            if len(self._started) <= self._unfinished and len(self._started) < self._max_workers:
                 thread = threading.Thread(target=self._work, name="raftsched-to-thread", daemon=True)
                 thread.start()
-                self._begun.append(thread)
+                self._started.append(thread)
             self._unfinished += 1
         self._calls.put(call)
         return future
 
     def shutdown(self, wait: bool = True, *, cancel_futures: bool = False) -> None:  # noqa: ARG002 - as in its base
-        until_s = time.monotonic() + self._patience_s
-        for _ in self._begun:
+        until_s = time.monotonic() + self._shutdown_timeout_s
+        for _ in self._started:
             self._calls.put(None)
-        for thread in self._begun if wait else ():
+        for thread in self._started if wait else ():
             thread.join(max(0.0, until_s - time.monotonic()))
 
     def _work(self) -> None:

@@ -4,19 +4,19 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Protocol
 
-from raftsched.client.worker.leases import HeldBlock
+from raftsched.client.worker.leases import LeasedBlock
 
 
 @dataclass(frozen=True, slots=True)
 class Running:
     """An execution whose handler is running. `started_ms` is read from the wall clock."""
 
-    block: HeldBlock
+    block: LeasedBlock
     index: int
     started_ms: int
 
 
-class Watcher(Protocol):
+class PoolListener(Protocol):
     """Receives events about long-running and stuck handlers."""
 
     @property
@@ -26,7 +26,7 @@ class Watcher(Protocol):
 
     def report_started(self, running: Sequence[Running]) -> None: ...
 
-    def notice_sleep(self) -> None:
+    def check_suspend(self) -> None:
         """Checks for a system suspend, and stops all handlers if their leases may have expired during it."""
 
     def all_stuck(self, handlers: str) -> None:

@@ -3,7 +3,7 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from raftsched.client.worker.credit import CreditLine, CreditPolicy, lump, spread
+from raftsched.client.worker.credit import CreditPolicy, StreamCredit, bulk_grant_size, distribute
 
 
 class Clock:
@@ -45,8 +45,8 @@ def test_the_limit_never_starves_the_handlers() -> None:
 
 @given(st.integers(0, 10_000), st.lists(st.integers(0, 5_000), min_size=1, max_size=7))
 def test_all_that_is_free_is_granted_and_as_evenly_as_it_can_be(free: int, outstanding: list[int]) -> None:
-    lines = [CreditLine(granted=amount + 7, received=7) for amount in outstanding]
-    raised = spread(free, lines)
+    lines = [StreamCredit(granted=amount + 7, received=7) for amount in outstanding]
+    raised = distribute(free, lines)
     grants = [line.outstanding - before for line, before in zip(lines, outstanding, strict=True)]
     assert sum(grants) == free
     assert all(grant >= 0 for grant in grants)
@@ -57,17 +57,17 @@ def test_all_that_is_free_is_granted_and_as_evenly_as_it_can_be(free: int, outst
 
 
 def test_only_quick_workers_wait_for_a_lump_of_credit() -> None:
-    assert lump(4_096, slots=100, streams=3) == 1_329
-    assert lump(4_096, slots=2_000, streams=3) == lump(50, slots=1, streams=1) == 0
+    assert bulk_grant_size(4_096, slots=100, streams=3) == 1_329
+    assert bulk_grant_size(4_096, slots=2_000, streams=3) == bulk_grant_size(50, slots=1, streams=1) == 0
 
 
 def test_a_lump_goes_whole_to_one_stream_though_others_are_empty_too() -> None:
-    lines = [CreditLine(), CreditLine(), CreditLine(granted=1_300)]
-    assert spread(1_400, lines, least=1_332) == [CreditLine(granted=1_400)]
+    lines = [StreamCredit(), StreamCredit(), StreamCredit(granted=1_300)]
+    assert distribute(1_400, lines, least=1_332) == [StreamCredit(granted=1_400)]
 
 
 def test_every_empty_stream_gets_a_lump_even_while_all_slots_are_taken() -> None:
     for streams in range(1, 8):
         for target in range(400, 5_000, 7):
-            least = max(1, lump(target, slots=100, streams=streams))
-            assert len(spread(target - 100, [CreditLine() for _ in range(streams)], least=least)) == streams
+            least = max(1, bulk_grant_size(target, slots=100, streams=streams))
+            assert len(distribute(target - 100, [StreamCredit() for _ in range(streams)], least=least)) == streams

@@ -5,8 +5,8 @@ import asyncio
 import pytest
 
 from raftsched.client.messages.failure_reports import Report
-from raftsched.client.worker.leases import HeldBlock
-from raftsched.client.worker.outbox import Outbox, OutboxCounts, Route
+from raftsched.client.worker.leases import LeasedBlock
+from raftsched.client.worker.outbox import AckBuffer, ResultCounts, Route
 from raftsched.v1 import worker_pb2
 from tests.unit.client.worker.stream import Stream
 from tests.waiting import DEADLINE_S
@@ -14,32 +14,34 @@ from tests.waiting import DEADLINE_S
 
 async def test_results_of_an_outage_are_told_in_few_messages_when_it_is_over() -> None:
     route: Stream | None = None
-    settled: dict[int, int] = {}
+    on_resolved: dict[int, int] = {}
 
     def choose(_avoid: Route | None) -> Route | None:
         return route
 
-    def settle(block: HeldBlock, count: int) -> None:
-        settled[block.token] = settled.get(block.token, 0) + count
+    def settle(block: LeasedBlock, count: int) -> None:
+        on_resolved[block.token] = on_resolved.get(block.token, 0) + count
 
-    counts = OutboxCounts()
-    outbox = Outbox(choose_route=choose, settled=settle, on_flush=lambda: None, counts=counts)
+    counts = ResultCounts()
+    ack_buffer = AckBuffer(choose_route=choose, on_resolved=settle, on_flush=lambda: None, counts=counts)
     blocks = [
-        HeldBlock(worker_pb2.LeaseBatch(token=token), handlers=(), outbox=outbox, received_ms=0, received_s=0.0)
+        LeasedBlock(
+            worker_pb2.LeaseBatch(token=token), handlers=(), ack_buffer=ack_buffer, received_ms=0, received_s=0.0
+        )
         for token in (1, 2)
     ]
     for execution in range(1, 6_001):
         # As handlers do that end one after the other, for longer than results gather.
         block = blocks[execution % 2]
         if execution % 3:
-            outbox.succeeded(block, execution, 1_000, 2_000, b"%d" % execution)
+            ack_buffer.succeeded(block, execution, 1_000, 2_000, b"%d" % execution)
         else:
-            outbox.failed(block, execution, 1_000, 2_000, Report("no", classes=("E",)))
-        outbox.flush()
-    assert outbox.unconfirmed == 6_000
+            ack_buffer.failed(block, execution, 1_000, 2_000, Report("no", classes=("E",)))
+        ack_buffer.flush()
+    assert ack_buffer.unconfirmed == 6_000
 
     route = Stream()
-    outbox.route_gained()
+    ack_buffer.route_gained()
     assert len(route.messages) < 10
     told = {}
     for message in route.messages:
@@ -48,54 +50,58 @@ async def test_results_of_an_outage_are_told_in_few_messages_when_it_is_over() -
             told.update(dict.fromkeys(lease.execution_ids, lease.token))
         told.update({failure.execution_id: failure.token for failure in message.fail.failures})
         part = message.ack if message.HasField("ack") else message.fail
-        outbox.confirm(route, worker_pb2.Confirm(sequence=part.sequence))
+        ack_buffer.confirm(route, worker_pb2.Confirm(sequence=part.sequence))
     assert told == {execution: blocks[execution % 2].token for execution in range(1, 6_001)}
-    assert (counts.succeeded, counts.failed, counts.confirmed, outbox.unconfirmed) == (4_000, 2_000, 6_000, 0)
-    assert settled == {1: 3_000, 2: 3_000}
+    assert (counts.succeeded, counts.failed, counts.confirmed, ack_buffer.unconfirmed) == (4_000, 2_000, 6_000, 0)
+    assert on_resolved == {1: 3_000, 2: 3_000}
 
 
 @pytest.mark.parametrize(("longest_s", "together"), [(DEADLINE_S, 3), (0, 1)])
 async def test_results_gather_for_a_bounded_time_while_they_stream_in_and_work_is_asked_for_meanwhile(
     monkeypatch: pytest.MonkeyPatch, longest_s: float, together: int
 ) -> None:
-    monkeypatch.setattr("raftsched.client.worker.outbox._LONGEST_LINGER_S", longest_s)
+    monkeypatch.setattr("raftsched.client.worker.ack_buffer._MAX_LINGER_S", longest_s)
     route, flushed = Stream(), asyncio.Event()
 
     def ask_for_work() -> None:
         if route.messages:
             flushed.set()
         else:
-            outbox.succeeded(block, outbox.pending + 1, 1_000, 2_000)
+            ack_buffer.succeeded(block, ack_buffer.pending + 1, 1_000, 2_000)
 
-    outbox = Outbox(
+    ack_buffer = AckBuffer(
         choose_route=lambda _avoid: route,
-        settled=lambda _block, _count: None,
+        on_resolved=lambda _block, _count: None,
         on_flush=ask_for_work,
-        counts=OutboxCounts(),
+        counts=ResultCounts(),
         is_streaming=lambda count: count < 3,
     )
-    block = HeldBlock(worker_pb2.LeaseBatch(token=1), handlers=(), outbox=outbox, received_ms=0, received_s=0.0)
-    outbox.succeeded(block, 1, 1_000, 2_000)
+    block = LeasedBlock(
+        worker_pb2.LeaseBatch(token=1), handlers=(), ack_buffer=ack_buffer, received_ms=0, received_s=0.0
+    )
+    ack_buffer.succeeded(block, 1, 1_000, 2_000)
     await asyncio.wait_for(flushed.wait(), DEADLINE_S)
     assert [len(message.ack.leases[0].execution_ids) for message in route.messages] == [together]
 
 
 async def test_an_idle_worker_sends_a_result_at_once_unless_another_is_unconfirmed() -> None:
     route = Stream()
-    outbox = Outbox(
+    ack_buffer = AckBuffer(
         choose_route=lambda _avoid: route,
-        settled=lambda _block, _count: None,
+        on_resolved=lambda _block, _count: None,
         on_flush=lambda: None,
-        counts=OutboxCounts(),
+        counts=ResultCounts(),
         is_idle=lambda: True,
     )
-    block = HeldBlock(worker_pb2.LeaseBatch(token=1), handlers=(), outbox=outbox, received_ms=0, received_s=0.0)
+    block = LeasedBlock(
+        worker_pb2.LeaseBatch(token=1), handlers=(), ack_buffer=ack_buffer, received_ms=0, received_s=0.0
+    )
     loop = asyncio.get_running_loop()
     for execution in (1, 2):
         # The look comes after the timer of a result that leaves at once, and before that of one that gathers.
         seen: asyncio.Future[int] = loop.create_future()
         before_s = loop.time()
-        outbox.succeeded(block, execution, 1_000, 2_000)
+        ack_buffer.succeeded(block, execution, 1_000, 2_000)
         look_s = loop.time() if execution == 1 else before_s + 0.001
         loop.call_at(look_s, lambda seen=seen: seen.set_result(len(route.messages)))
         assert await seen == 1

@@ -9,11 +9,11 @@ import pytest
 from raftsched.client import Context, Worker
 from raftsched.client.messages.failure_reports import describe
 from raftsched.client.worker import log_repeats, runners
-from raftsched.client.worker.log_repeats import IN_FULL, MAX_KINDS, OTHERS, REPEATS_IN_FULL, Repeats
+from raftsched.client.worker.log_repeats import MAX_KINDS, MAX_PER_KIND, MAX_REPEATS, OTHERS, LogRateLimiter
 from tests.unit.client.scripted_cluster import ScriptedCluster, serving
 
 
-@pytest.mark.parametrize(("level", "in_full"), [(logging.INFO, IN_FULL), (logging.DEBUG, 50)])
+@pytest.mark.parametrize(("level", "in_full"), [(logging.INFO, MAX_PER_KIND), (logging.DEBUG, 50)])
 async def test_the_log_sums_up_repeats_and_still_shows_another_error(
     caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch, level: int, in_full: int
 ) -> None:
@@ -42,20 +42,20 @@ async def test_the_log_sums_up_repeats_and_still_shows_another_error(
 
 async def test_countless_kinds_are_summed_up_together_and_each_period_begins_anew() -> None:
     told: list[tuple[object, ...]] = []
-    repeats = Repeats(lambda *summary: told.append(summary))
+    repeats = LogRateLimiter(lambda *summary: told.append(summary))
     for _ in range(2):
-        assert sum(repeats.admits(str(kind), f"{kind}\nframes") for kind in range(500)) == MAX_KINDS + IN_FULL
+        assert sum(repeats.admits(str(kind), f"{kind}\nframes") for kind in range(500)) == MAX_KINDS + MAX_PER_KIND
         repeats.end_period()
-    assert told == [(OTHERS, 500 - MAX_KINDS - IN_FULL, "499")] * 2
+    assert told == [(OTHERS, 500 - MAX_KINDS - MAX_PER_KIND, "499")] * 2
 
 
 async def test_a_flood_of_many_kinds_shows_each_kind_and_counts_every_event() -> None:
     left_out: dict[str, int] = {}
-    repeats = Repeats(lambda kind, count, _last: left_out.update({kind: count}))
+    repeats = LogRateLimiter(lambda kind, count, _last: left_out.update({kind: count}))
     logged = [number % 20 for number in range(1_000) if repeats.admits(str(number % 20), "")]
     assert repeats.admits("new", "")
     repeats.end_period()
-    assert len(logged) == 20 + REPEATS_IN_FULL
+    assert len(logged) == 20 + MAX_REPEATS
     assert left_out == {str(kind): 50 - logged.count(kind) for kind in range(20)}
 
 

@@ -4,7 +4,7 @@ from collections import deque
 
 import pytest
 
-from raftsched.client.worker.send_window import SMALLEST_BYTES, SendWindow
+from raftsched.client.worker.send_window import MIN_BYTES, SendWindow
 
 MESSAGE_BYTES = 32 * 1024
 INTERVAL_S = 2.5
@@ -17,23 +17,23 @@ def test_a_line_is_used_fully_and_delays_no_heartbeat_by_an_interval(bytes_per_s
     under_way: deque[tuple[float, float]] = deque()
     now_s = free_at_s = carried = 0.0
     while now_s < 60:
-        while window.room_bytes:
+        while window.free_bytes:
             window.sent(MESSAGE_BYTES)
             free_at_s = max(free_at_s, now_s) + MESSAGE_BYTES / bytes_per_s
             under_way.append((now_s, free_at_s + round_trip_s))
         assert free_at_s - now_s < INTERVAL_S
         sent_s, now_s = under_way.popleft()
-        window.answered(MESSAGE_BYTES, now_s - sent_s)
+        window.confirmed(MESSAGE_BYTES, now_s - sent_s)
         carried += MESSAGE_BYTES
     assert carried > 0.8 * bytes_per_s * now_s
 
 
 def test_a_trickle_does_not_open_the_window_and_a_loss_narrows_it() -> None:
     window = SendWindow(largest_bytes=1 << 20, heartbeat_interval_s=INTERVAL_S)
-    for size in [1_000] * 1_000 + [SMALLEST_BYTES]:
+    for size in [1_000] * 1_000 + [MIN_BYTES]:
         window.sent(size)
-        window.answered(size, 0.01)
-    assert window.room_bytes == 2 * SMALLEST_BYTES
+        window.confirmed(size, 0.01)
+    assert window.free_bytes == 2 * MIN_BYTES
     window.sent(10)
     window.lost(10)
-    assert window.room_bytes == SMALLEST_BYTES
+    assert window.free_bytes == MIN_BYTES

@@ -9,7 +9,7 @@ import pytest
 from raftsched.client import Context
 from raftsched.client.worker import sentry
 from raftsched.client.worker.handlers import HandlerRegistry
-from raftsched.client.worker.outbox import OutboxCounts
+from raftsched.client.worker.outbox import ResultCounts
 from raftsched.client.worker.runners import RunnerPool
 from raftsched.client.worker.session import Session
 from raftsched.v1 import worker_pb2
@@ -39,7 +39,7 @@ async def test_timeouts_of_running_and_waiting_executions(
         pool=pool,
         choose_route=lambda _avoid: route,
         on_flush=lambda: None,
-        counts=OutboxCounts(),
+        counts=ResultCounts(),
         calls=link,
     )
     ids, kind = [1, 2, 3, 4], worker_pb2.JobKind(handler="hang", run_timeout_ms=60_000, max_attempts=max_attempts)
@@ -48,14 +48,14 @@ async def test_timeouts_of_running_and_waiting_executions(
     for execution in reversed(ids):
         reason = worker_pb2.CANCEL_REASON_RUN_TIMEOUT
         session.cancel(route, worker_pb2.CancelExecution(execution_id=execution, token=7, reason=reason))
-    session.outbox.flush()
+    session.ack_buffer.flush()
     await pool.close()
 
     assert [failure.execution_id for message in route.messages for failure in message.fail.failures] == asked
     for message in route.messages:
         assert message.fail.wants_dead_letters
         dead = worker_pb2.LeasedExecutions(token=7, execution_ids=[1, 3])
-        session.outbox.confirm(route, worker_pb2.Confirm(sequence=message.fail.sequence, dead_letters=[dead]))
+        session.ack_buffer.confirm(route, worker_pb2.Confirm(sequence=message.fail.sequence, dead_letters=[dead]))
     assert captured == expected
     session.heartbeat(route)
     assert not route.messages[-1].heartbeat.held_tokens

@@ -155,17 +155,17 @@ async def test_a_mix_of_all_kinds_of_work_ends_the_same_with_and_without_series(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     # A slow machine must not make the worker give executions back.
-    monkeypatch.setattr(link, "_LONGEST_WAIT_S", math.inf)
-    monkeypatch.setattr(stalls, "_LOOKS", math.inf)
-    go_on, went_on = RunnerPool._go_on_in_thread, []
+    monkeypatch.setattr(link, "_MAX_WAIT_S", math.inf)
+    monkeypatch.setattr(stalls, "_STALL_CHECKS", math.inf)
+    go_on, went_on = RunnerPool._continue_in_thread, []
 
     def noted(*arguments: Any) -> object:
         went_on.append(call := go_on(*arguments))
         return call
 
-    monkeypatch.setattr(RunnerPool, "_go_on_in_thread", noted)
+    monkeypatch.setattr(RunnerPool, "_continue_in_thread", noted)
     in_series = await facts_of_mix(seed=1)
-    monkeypatch.setattr(RunnerPool, "_go_on_in_thread", lambda *_: None)
+    monkeypatch.setattr(RunnerPool, "_continue_in_thread", lambda *_: None)
     assert in_series == await facts_of_mix(seed=1)
     assert any(went_on)
     kinds = {fact[0] for facts in in_series.values() for fact in facts}

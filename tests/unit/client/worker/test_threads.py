@@ -4,7 +4,7 @@ from unittest import mock
 
 import pytest
 
-from raftsched.client.worker.threads import DaemonThreads, ThreadsLeftBehind
+from raftsched.client.worker.threads import DaemonExecutor, DaemonThreads
 from tests.waiting import DEADLINE_S
 
 
@@ -23,7 +23,7 @@ async def test_a_thread_that_could_not_be_started_is_started_by_a_later_call(mon
 
 
 async def test_what_a_coroutine_gives_to_a_thread_is_done_raised_and_given_up() -> None:
-    executor = ThreadsLeftBehind(0.1)
+    executor = DaemonExecutor(0.1)
     asyncio.get_running_loop().set_default_executor(executor)
     assert await asyncio.gather(*(asyncio.to_thread(abs, -number) for number in range(100))) == list(range(100))
     with pytest.raises(ValueError, match="invalid literal"):

@@ -158,7 +158,7 @@ async def test_no_more_handlers_run_at_once_than_allowed(mode: str) -> None:
 
 
 async def test_work_that_waits_behind_slow_handlers_is_given_back(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(link, "_LONGEST_WAIT_S", 0.2)
+    monkeypatch.setattr(link, "_MAX_WAIT_S", 0.2)
     async with ScriptedCluster() as cluster:
         worker = Worker(cluster.addresses, concurrency=2)
         gate = asyncio.Event()
@@ -181,7 +181,7 @@ async def test_work_that_waits_behind_slow_handlers_is_given_back(monkeypatch: p
 
 async def test_what_was_asked_for_before_handlers_became_slow_is_given_back(monkeypatch: pytest.MonkeyPatch) -> None:
     """Slots come free all the time, but not soon enough for what waits at the end."""
-    monkeypatch.setattr(link, "_LONGEST_WAIT_S", 0.4)
+    monkeypatch.setattr(link, "_MAX_WAIT_S", 0.4)
     async with ScriptedCluster() as cluster:
         worker = Worker(cluster.addresses, concurrency=1)
 

@@ -62,7 +62,7 @@ async def test_a_worker_whose_slots_are_all_lost_to_handlers_that_do_not_end_say
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     monkeypatch.setattr(lookout, "_STUCK_AFTER_S", 0.1)
-    monkeypatch.setattr(lookout, "_HOPELESS_AFTER_S", 0.2)
+    monkeypatch.setattr(lookout, "_EXIT_AFTER_S", 0.2)
     may_end = threading.Event()
     async with ScriptedCluster() as cluster:
         worker = Worker(cluster.addresses, concurrency=2)

@@ -42,7 +42,7 @@ class Scene:
 
 @pytest.fixture
 async def scene(monkeypatch: pytest.MonkeyPatch, clock: WorkerClock) -> AsyncIterator[Scene]:  # noqa: ARG001
-    monkeypatch.setattr(stalls, "_LOOK_EVERY_S", 0.005)
+    monkeypatch.setattr(stalls, "_CHECK_INTERVAL_S", 0.005)
     async with ScriptedCluster() as cluster:
         scene = Scene(cluster)
         async with serving(scene.worker):

@@ -39,7 +39,7 @@ async def test_results_pass_a_proxy_that_ends_streams_early(handler: str, state:
 
 @pytest.mark.parametrize("fault", ["forgotten connection", "hanging node"])
 async def test_a_worker_replaces_its_only_stream_when_it_is_silent(monkeypatch: pytest.MonkeyPatch, fault: str) -> None:
-    monkeypatch.setattr(session, "_DANGER_SHARE", 0.01)
+    monkeypatch.setattr(session, "_AT_RISK_FRACTION", 0.01)
     async with (
         ScriptedCluster() as cluster,
         FaultyProxy(cluster.addresses[0]) as proxy,
@@ -59,20 +59,20 @@ async def test_a_worker_replaces_its_only_stream_when_it_is_silent(monkeypatch: 
 
 @pytest.mark.parametrize("limit", ["session", "time to leave"])
 async def test_a_node_that_hangs_while_it_goes_away_is_given_up(monkeypatch: pytest.MonkeyPatch, limit: str) -> None:
-    monkeypatch.setattr(session, "_DANGER_SHARE", 0.01 if limit == "session" else 100)
-    monkeypatch.setattr(streams, "_LEAVE_TIMEOUT_S", 3_600 if limit == "session" else 0.2)
+    monkeypatch.setattr(session, "_AT_RISK_FRACTION", 0.01 if limit == "session" else 100)
+    monkeypatch.setattr(streams, "_HALF_CLOSE_TIMEOUT_S", 3_600 if limit == "session" else 0.2)
     # A load balancer would answer the pings.
     options = dict(channels.CHANNEL_OPTIONS) | {"grpc.http2.ping_timeout_ms": 3_600_000}
     monkeypatch.setattr(channels, "CHANNEL_OPTIONS", tuple(options.items()))
-    leave = streams.NodeStream.leave
+    half_close = streams.NodeStream.half_close
 
     def hang_and_leave(stream: streams.NodeStream) -> None:
         proxy.forget()
         # The write of this message waits for the node's flow control.
         stream.send(WorkerMessage(ack={"leases": [{"results": [bytes(16 << 20)]}]}))
-        leave(stream)
+        half_close(stream)
 
-    monkeypatch.setattr(streams.NodeStream, "leave", hang_and_leave)
+    monkeypatch.setattr(streams.NodeStream, "half_close", hang_and_leave)
     async with (
         ScriptedCluster() as cluster,
         FaultyProxy(cluster.addresses[0]) as proxy,

@@ -161,7 +161,7 @@ async def test_what_waits_for_a_process_has_not_begun_and_is_given_back(
             cluster.lease_to(connection, [quick])
             await cluster.until(lambda: quick.state == "SUCCEEDED")
             assert (worker.stats.running, worker.stats.waiting) == (1, 2)
-            monkeypatch.setattr(link, "_LONGEST_WAIT_S", 0.0)
+            monkeypatch.setattr(link, "_MAX_WAIT_S", 0.0)
             await cluster.until(lambda: cluster.released)
             assert cluster.released == [entry.id for entry in entries[2:]]
             await cluster.until(lambda: entries[0].started)

@@ -73,7 +73,7 @@ async def test_what_is_given_back_while_no_node_is_connected_is_free_once_one_is
             ask(connection, entries[1], 1)
             await cluster.until(lambda: cluster.answers)
             await node.stop()
-            monkeypatch.setattr(link, "_LONGEST_WAIT_S", 0.0)
+            monkeypatch.setattr(link, "_MAX_WAIT_S", 0.0)
             await cluster.until(lambda: worker.stats.waiting == 0)
             await node.start()
             await cluster.until(lambda: set(cluster.released) == {entry.id for entry in entries[1:]})
