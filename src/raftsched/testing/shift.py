@@ -15,13 +15,13 @@ from raftsched.api.calls.validate import check_hello
 from raftsched.client.context import Context
 from raftsched.client.dedup import HandlerCalls
 from raftsched.client.messages.failure_reports import users_traceback
+from raftsched.client.worker.ack_buffer import ResultCounts
 from raftsched.client.worker.app import Worker
 from raftsched.client.worker.handlers import Handler, HandlerRegistry, Mode
-from raftsched.client.worker.outbox import ResultCounts
 from raftsched.client.worker.output import keeping_output
+from raftsched.client.worker.pool_listener import Running
 from raftsched.client.worker.runners import RunnerPool
 from raftsched.client.worker.session import Session
-from raftsched.client.worker.watcher import Running
 from raftsched.testing.attempts import HandlerCall, HandlerFailed, Ran
 from raftsched.testing.node import LocalNode
 from raftsched.v1 import worker_pb2

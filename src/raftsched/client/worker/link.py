@@ -16,15 +16,15 @@ import grpc
 from raftsched.client.context import StopReason
 from raftsched.client.dedup import HandlerCalls
 from raftsched.client.errors import HandlersStuck, RaftschedError
+from raftsched.client.worker.ack_buffer import ResultCounts, Route
 from raftsched.client.worker.credit import CreditPolicy, bulk_grant_size, distribute
 from raftsched.client.worker.handlers import HandlerRegistry
 from raftsched.client.worker.loop_watch import LoopWatch
-from raftsched.client.worker.outbox import ResultCounts, Route
+from raftsched.client.worker.pool_listener import Running
 from raftsched.client.worker.runners import RunnerPool
 from raftsched.client.worker.session import Session
 from raftsched.client.worker.stalls import StallWatch
 from raftsched.client.worker.streams import NodeStream, SessionOver
-from raftsched.client.worker.watcher import Running
 from raftsched.v1 import worker_pb2
 
 logger = logging.getLogger(__name__)

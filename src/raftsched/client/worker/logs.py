@@ -12,7 +12,7 @@ from functools import partial
 from raftsched.client.context import Context, log_fields
 from raftsched.client.context import current_execution as current_execution
 from raftsched.client.messages.failure_reports import PlainFailure, Report, users_traceback
-from raftsched.client.worker.log_repeats import LogRateLimiter
+from raftsched.client.worker.log_limiter import LogRateLimiter
 
 # Failures are logged under the name of the module that runs handlers, which users filter by.
 logger = logging.getLogger("raftsched.client.worker.runners")

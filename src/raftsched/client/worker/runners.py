@@ -24,11 +24,11 @@ from raftsched.client.worker.failures import FailureReporter, timeout_report
 from raftsched.client.worker.handlers import Handler, Mode
 from raftsched.client.worker.leases import LeasedBlock, Released
 from raftsched.client.worker.logs import current_execution
-from raftsched.client.worker.lookout import HandlerWatchdog, Runner
+from raftsched.client.worker.pool_listener import PoolListener
 from raftsched.client.worker.processes import HandlerProcesses
 from raftsched.client.worker.stacks import awaiting_frames
 from raftsched.client.worker.threads import Call, DaemonThreads
-from raftsched.client.worker.watcher import PoolListener
+from raftsched.client.worker.watchdog import HandlerWatchdog, Runner
 
 logger = logging.getLogger(__name__)
 

@@ -11,13 +11,13 @@ from collections.abc import Callable, Sequence
 
 from raftsched.client.context import StopReason
 from raftsched.client.dedup import HandlerCalls
+from raftsched.client.worker.ack_buffer import AckBuffer, ChooseRoute, ResultCounts, Route
 from raftsched.client.worker.failures import timeout_report
 from raftsched.client.worker.handlers import HandlerRegistry
 from raftsched.client.worker.leases import LeasedBlock, LeaseTable, release_messages
-from raftsched.client.worker.outbox import AckBuffer, ChooseRoute, ResultCounts, Route
+from raftsched.client.worker.pool_listener import Running
 from raftsched.client.worker.runners import RunnerPool
-from raftsched.client.worker.sleep import SuspendMeter
-from raftsched.client.worker.watcher import Running
+from raftsched.client.worker.suspend import SuspendMeter
 from raftsched.v1 import worker_pb2
 
 logger = logging.getLogger(__name__)

@@ -8,8 +8,8 @@ import pytest
 
 from raftsched.client import Context
 from raftsched.client.worker import sentry
+from raftsched.client.worker.ack_buffer import ResultCounts
 from raftsched.client.worker.handlers import HandlerRegistry
-from raftsched.client.worker.outbox import ResultCounts
 from raftsched.client.worker.runners import RunnerPool
 from raftsched.client.worker.session import Session
 from raftsched.v1 import worker_pb2

@@ -7,7 +7,7 @@ import threading
 import pytest
 
 from raftsched.client import Context, HandlersStuck, StopReason, Worker
-from raftsched.client.worker import lookout
+from raftsched.client.worker import watchdog
 from tests.unit.client.scripted_cluster import ScriptedCluster, serving
 from tests.waiting import DEADLINE_S
 
@@ -61,8 +61,8 @@ async def test_handlers_elsewhere_are_stopped_in_time_and_the_one_that_blocks_fa
 async def test_a_worker_whose_slots_are_all_lost_to_handlers_that_do_not_end_says_so_and_ends(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    monkeypatch.setattr(lookout, "_STUCK_AFTER_S", 0.1)
-    monkeypatch.setattr(lookout, "_EXIT_AFTER_S", 0.2)
+    monkeypatch.setattr(watchdog, "_STUCK_AFTER_S", 0.1)
+    monkeypatch.setattr(watchdog, "_EXIT_AFTER_S", 0.2)
     may_end = threading.Event()
     async with ScriptedCluster() as cluster:
         worker = Worker(cluster.addresses, concurrency=2)

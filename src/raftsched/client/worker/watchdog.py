@@ -12,7 +12,7 @@ from raftsched.client.context import Context, StopReason
 from raftsched.client.worker.handlers import Mode
 from raftsched.client.worker.leases import LeasedBlock
 from raftsched.client.worker.logs import logger
-from raftsched.client.worker.watcher import PoolListener, Running
+from raftsched.client.worker.pool_listener import PoolListener, Running
 
 # The interval between two checks.
 _CHECK_INTERVAL_S = 0.05

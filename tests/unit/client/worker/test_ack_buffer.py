@@ -5,8 +5,8 @@ import asyncio
 import pytest
 
 from raftsched.client.messages.failure_reports import Report
+from raftsched.client.worker.ack_buffer import AckBuffer, ResultCounts, Route
 from raftsched.client.worker.leases import LeasedBlock
-from raftsched.client.worker.outbox import AckBuffer, ResultCounts, Route
 from raftsched.v1 import worker_pb2
 from tests.unit.client.worker.stream import Stream
 from tests.waiting import DEADLINE_S
