@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from typing import TypeVar
 
-from raftsched.api.audit.actions import sign
+from raftsched.api.audit.actions import attach_audit
 from raftsched.api.calls.callers import caller_of
 from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.calls.shared_barrier import SharedBarrier
@@ -32,9 +32,9 @@ T = TypeVar("T")
 MAX_WAIT_S = 10.0
 # Kept from the caller's deadline, though never more than half of the time, so that our answer, which says more, comes
 # before gRPC's own.
-ANSWER_MARGIN_S = 0.1
+RESPONSE_MARGIN_S = 0.1
 # How long plain reads wait for a node that is being filled. That may take minutes: callers should go to another.
-MAX_WAIT_FILLED_S = 1.0
+MAX_CATCH_UP_WAIT_S = 1.0
 # A node with such a health refuses every call, so that callers go to another.
 SERVES_NOTHING: dict[int, type[RaftschedError]] = {
     cluster_pb2.NODE_HEALTH_DIVERGED: NodeDiverged,
@@ -54,9 +54,9 @@ class CoreGate:
         self._core = core
         self._barrier = SharedBarrier(core.read_barrier)
         # Goes on when a caller has no more time, so that the next one need not begin anew.
-        self._filled = SharedBarrier(self._fill)
+        self._catch_up_barrier = SharedBarrier(self._catch_up)
         # The state at this index holds everything this node has answered a mutation with.
-        self._answered_index = 0
+        self._response_index = 0
         # Whether the state has once, since the start, held all that was confirmed.
         self._was_current = False
 
@@ -94,41 +94,43 @@ class CoreGate:
         self, commands: Sequence[command_pb2.Command], read: Callable[[View, Result], T], context: RpcContext
     ) -> Sequence[tuple[Result, T | None]]:
         """Like `submit_and_read` for each command, without the check for room. A refusal gives Rejected and no read."""
-        self._refuse_if_unfit()
-        self._sign(commands, context)
-        answers = await self._core.submit_many(commands, remaining_s(context), read)
-        self._answered([result for result, _ in answers])
-        return answers
+        self._refuse_if_unhealthy()
+        self._attach_caller(commands, context)
+        results = await self._core.submit_many(commands, remaining_s(context), read)
+        self._advance_response_index([result for result, _ in results])
+        return results
 
     async def _submit(
-        self, command: command_pb2.Command, context: RpcContext, ops: int, at_least_s: float, look: Look | None
+        self, command: command_pb2.Command, context: RpcContext, ops: int, at_least_s: float, reader: Look | None
     ) -> Result:
-        self._refuse_if_unfit()
+        self._refuse_if_unhealthy()
         (refusal,) = await self.refusals([command], context)
         if refusal is not None:
             raise refusal
-        self._sign([command], context)
-        result = await self._core.submit(command, ops, max(remaining_s(context), at_least_s), look)
-        self._answered([result])
+        self._attach_caller([command], context)
+        result = await self._core.submit(command, ops, max(remaining_s(context), at_least_s), reader)
+        self._advance_response_index([result])
         if isinstance(result, Rejected):
             raise result.error
         return result
 
-    def _sign(self, commands: Sequence[command_pb2.Command], context: RpcContext) -> None:
+    def _attach_caller(self, commands: Sequence[command_pb2.Command], context: RpcContext) -> None:
         caller = caller_of(context)
         trace = trace_of(context)
         for command in commands:
             command.trace = trace
-            sign(command, caller, self._core.store)
+            attach_audit(command, caller, self._core.store)
 
     async def refusals(
         self, commands: Sequence[command_pb2.Command], context: RpcContext
     ) -> Sequence[RaftschedError | None]:
         """For each command, the reason why it cannot be carried out now; None if there is no such reason."""
-        level, of_disks = self._core.machine.level, await self._refusals_of_disks(commands, context)
-        return [refusal_of_level(command, level) or other for command, other in zip(commands, of_disks, strict=True)]
+        level, disk_refusals = self._core.machine.level, await self._disk_refusals(commands, context)
+        return [
+            refusal_of_level(command, level) or other for command, other in zip(commands, disk_refusals, strict=True)
+        ]
 
-    async def _refusals_of_disks(
+    async def _disk_refusals(
         self, commands: Sequence[command_pb2.Command], context: RpcContext
     ) -> Sequence[RaftschedError | None]:
         """A request that was accepted before is answered as ever, and asks nothing more of the disks."""
@@ -137,7 +139,7 @@ class CoreGate:
         if not any(adding):
             return [None] * len(commands)
         try:
-            await self.wait_known(job_pb2.ReadOptions(linearizable=True), context)
+            await self.wait_for_index(job_pb2.ReadOptions(linearizable=True), context)
         except RaftschedError as error:
             # Whether it is a repetition cannot be told.
             return [error if adds else None for adds in adding]
@@ -147,36 +149,36 @@ class CoreGate:
                 for adds, command in zip(adding, commands, strict=True)
             ]
 
-    def _answered(self, results: Sequence[Result]) -> None:
+    def _advance_response_index(self, results: Sequence[Result]) -> None:
         """A caller that is refused for another's change, such as a taken name, must see it at its next read."""
-        self._answered_index = max(self._answered_index, self._core.machine.applied_index)
+        self._response_index = max(self._response_index, self._core.machine.applied_index)
         for result in results:
             if isinstance(result, Rejected):
-                result.error.metadata["index"] = str(self._answered_index)
+                result.error.metadata["index"] = str(self._response_index)
 
-    async def change(self, ask: Callable[[float], Awaitable[None]], context: RpcContext) -> None:
-        """Has the cluster itself changed by `ask(timeout_s)`, whose errors pass through. Raises OutcomeUnknown."""
-        self._refuse_if_unfit()
+    async def change(self, request_change: Callable[[float], Awaitable[None]], context: RpcContext) -> None:
+        """Has the cluster itself changed by `request_change(timeout_s)`, whose errors pass through. Raises OutcomeUnknown."""
+        self._refuse_if_unhealthy()
         timeout_s = remaining_s(context)
         try:
             # The core ends the wait in time, unless it stops meanwhile.
-            async with asyncio.timeout(timeout_s + ANSWER_MARGIN_S / 2):
-                await ask(timeout_s)
+            async with asyncio.timeout(timeout_s + RESPONSE_MARGIN_S / 2):
+                await request_change(timeout_s)
         except TimeoutError:
             raise OutcomeUnknown() from None
-        self._answered_index = max(self._answered_index, self._core.machine.applied_index)
+        self._response_index = max(self._response_index, self._core.machine.applied_index)
 
     @property
-    def answered_index(self) -> int:
+    def response_index(self) -> int:
         """The index for a mutation's answer. A read at or after it sees all that this node has answered."""
-        return self._answered_index
+        return self._response_index
 
-    async def read(self, look: Callable[[View], T], options: job_pb2.ReadOptions, context: RpcContext) -> T:
-        """Waits like `wait_readable`, and calls `look` on a thread: a large read would hold up the event loop."""
+    async def read(self, reader: Callable[[View], T], options: job_pb2.ReadOptions, context: RpcContext) -> T:
+        """Waits like `wait_readable`, and calls `reader` on a thread: a large read would hold up the event loop."""
 
         def in_view() -> T:
             with self._core.store.read() as view:
-                return look(view)
+                return reader(view)
 
         await self.wait_readable(options, context)
         return await asyncio.to_thread(in_view)
@@ -187,25 +189,25 @@ class CoreGate:
         Raises ReadTimeout, NoQuorum (for plain reads only where nothing is known), NotAMember, and the errors of
         SERVES_NOTHING.
         """
-        self._refuse_if_unfit()
+        self._refuse_if_unhealthy()
         # A removed node's state grows ever more stale.
         if self._core.health == cluster_pb2.NODE_HEALTH_NOT_A_MEMBER:
             raise NotAMember()
         if not self._was_current and not options.linearizable:
-            await self._wait_filled(context)
-        await self.wait_known(options, context)
+            await self._wait_for_catch_up(context)
+        await self.wait_for_index(options, context)
 
-    async def _wait_filled(self, context: RpcContext) -> None:
+    async def _wait_for_catch_up(self, context: RpcContext) -> None:
         """A node whose disk was replaced would answer that there are no jobs, and one that was away that there are none
         of the time since, until it has everything from the leader."""
         try:
-            async with asyncio.timeout(min(MAX_WAIT_FILLED_S, remaining_s(context))):
-                await self._filled.index()
+            async with asyncio.timeout(min(MAX_CATCH_UP_WAIT_S, remaining_s(context))):
+                await self._catch_up_barrier.index()
         except TimeoutError:
             raise ReadTimeout(committed_index=str(self._core.machine.committed_index)) from None
 
-    async def _fill(self) -> int:
-        async with asyncio.timeout(MAX_WAIT_FILLED_S):
+    async def _catch_up(self) -> int:
+        async with asyncio.timeout(MAX_CATCH_UP_WAIT_S):
             known = await self._core.status()
             # If no leader comes, an old state is as good as a plain read asks for.
             index = known.commit_index if known.is_cut_off else await self._barrier.index()
@@ -215,10 +217,10 @@ class CoreGate:
             self._was_current = True
         return index
 
-    async def wait_known(self, options: job_pb2.ReadOptions, context: RpcContext) -> None:
+    async def wait_for_index(self, options: job_pb2.ReadOptions, context: RpcContext) -> None:
         """Like `wait_readable`, but a plain read gets this node's state even if it is empty."""
-        self._refuse_if_unfit()
-        index = max(options.min_index, self._answered_index)
+        self._refuse_if_unhealthy()
+        index = max(options.min_index, self._response_index)
         try:
             async with asyncio.timeout(remaining_s(context)):
                 if options.linearizable:
@@ -230,9 +232,9 @@ class CoreGate:
                 min_index=str(options.min_index), committed_index=str(self._core.machine.committed_index)
             ) from None
         # A mutation that another node has carried out before is answered by a read of the current state.
-        self._answered_index = max(self._answered_index, self._core.machine.committed_index)
+        self._response_index = max(self._response_index, self._core.machine.committed_index)
 
-    def _refuse_if_unfit(self) -> None:
+    def _refuse_if_unhealthy(self) -> None:
         if refusal := SERVES_NOTHING.get(self._core.health):
             raise refusal()
 
@@ -242,4 +244,4 @@ def remaining_s(context: RpcContext) -> float:
     deadline_s: float | None = context.time_remaining()
     if deadline_s is None:
         return MAX_WAIT_S
-    return min(MAX_WAIT_S, max(0.0, deadline_s - ANSWER_MARGIN_S, deadline_s / 2))
+    return min(MAX_WAIT_S, max(0.0, deadline_s - RESPONSE_MARGIN_S, deadline_s / 2))

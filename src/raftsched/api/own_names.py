@@ -11,20 +11,20 @@ logger = logging.getLogger(__name__)
 
 # Longer than name servers usually remember that a name is missing.
 WAIT_S = 60.0
-LOOK_EVERY_S = 0.5
+POLL_INTERVAL_S = 0.5
 
 
-async def wait_for_own_names(config: NodeConfig) -> None:
+async def wait_for_dns(config: NodeConfig) -> None:
     """Returns after WAIT_S at the latest. Opening the port then reports the name."""
     loop = asyncio.get_running_loop()
     end_s = loop.time() + WAIT_S
     for host in {split_address(address)[0] for address in (config.listen, config.http.listen)} - {"", "*"}:
-        is_told = False
+        has_logged = False
         while _is_missing(host) and loop.time() < end_s:
-            if not is_told:
-                is_told = True
+            if not has_logged:
+                has_logged = True
                 logger.warning("waiting for this node's name to resolve", extra={"host": host, "at_most_s": WAIT_S})
-            await asyncio.sleep(LOOK_EVERY_S)
+            await asyncio.sleep(POLL_INTERVAL_S)
 
 
 def _is_missing(host: str) -> bool:

@@ -15,16 +15,16 @@ from raftsched.raft.peer_proofs import Proof
 
 logger = logging.getLogger(__name__)
 
-LOOK_EVERY_S = 2.0
+POLL_INTERVAL_S = 2.0
 
 
-async def follow_files(credentials: Credentials, set_proofs: Callable[[Sequence[Proof]], None]) -> None:
+async def reload_credentials(credentials: Credentials, set_proofs: Callable[[Sequence[Proof]], None]) -> None:
     """Reads the files again at intervals and on SIGHUP, until cancelled."""
     asked = asyncio.Event()
     asyncio.get_running_loop().add_signal_handler(signal.SIGHUP, asked.set)
     while True:
         with suppress(TimeoutError):
-            await asyncio.wait_for(asked.wait(), LOOK_EVERY_S if credentials.has_files else None)
+            await asyncio.wait_for(asked.wait(), POLL_INTERVAL_S if credentials.has_files else None)
             logger.info("SIGHUP: reading certificates and secrets again")
         asked.clear()
         await asyncio.to_thread(credentials.refresh)

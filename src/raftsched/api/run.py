@@ -13,13 +13,13 @@ from dataclasses import replace
 
 import lmdb
 
-from raftsched.api.alerts.courier import Courier
+from raftsched.api.alerts.courier import DeliveryLoop
 from raftsched.api.alerts.sender import Sender
 from raftsched.api.executions.worker_service import WorkerService, worker_settings
 from raftsched.api.http.listener import open_listener
 from raftsched.api.http.server import HttpServer
-from raftsched.api.own_names import wait_for_own_names
-from raftsched.api.renewal import follow_files, grpc_credentials, https_context
+from raftsched.api.own_names import wait_for_dns
+from raftsched.api.renewal import grpc_credentials, https_context, reload_credentials
 from raftsched.api.server import ApiServer, Service
 from raftsched.dispatch.worker_hub import WorkerHub
 from raftsched.internal.v1 import command_pb2
@@ -37,12 +37,12 @@ logger = logging.getLogger(__name__)
 
 # The core thread and the loop share one interpreter lock: how long one may keep the other waiting.
 SWITCH_INTERVAL_S = 0.0005
-DRAIN_LOOK_EVERY_S = 0.05
-HEALTH_LOOK_EVERY_S = 1.0
+DRAIN_POLL_INTERVAL_S = 0.05
+HEALTH_POLL_INTERVAL_S = 1.0
 # Leadership goes to another node before this one stops; an election that takes longer is not waited for.
-HAND_OVER_S = 3.0
+LEADERSHIP_TRANSFER_S = 3.0
 # For answers that are on their way when all calls have ended.
-LAST_ANSWERS_S = 0.5
+LAST_RESPONSES_S = 0.5
 
 
 class Node:
@@ -59,7 +59,7 @@ class Node:
     async def run(self) -> None:
         """Returns after a clean stop. Otherwise raises the error that stopped the node."""
         credentials = Credentials(self._config)
-        await wait_for_own_names(self._config)
+        await wait_for_dns(self._config)
         listener = open_listener(self._config, https_context(credentials.https))
         config = replace(self._config, http=replace(self._config.http, url=listener.url if listener else ""))
         for warning in warnings_of(config) + credentials.status().warnings:
@@ -97,13 +97,13 @@ class Node:
         )
         http = HttpServer(self._core, server, config, listener) if listener else None
         deliveries = asyncio.create_task(self._deliver_alerts())
-        renewals = asyncio.create_task(follow_files(credentials, peers.set_proofs))
+        renewals = asyncio.create_task(reload_credentials(credentials, peers.set_proofs))
         try:
             await server.start()
             if http:
                 await http.start()
             peers.start()
-            health = asyncio.create_task(self._follow_health(server))
+            health = asyncio.create_task(self._publish_health(server))
             await self._wait_for_end()
             health.cancel()
             await self._drain(server, http, peers)
@@ -135,17 +135,19 @@ class Node:
     async def _deliver_alerts(self) -> None:
         config, core = self._config, self._core
         sender = Sender(config.alerts, config.cluster_id)
-        courier = Courier(core, sender, node_id=config.node_id, leads=lambda: core.is_leader, wall_ms=core.wall_ms)
-        core.on_outbox = courier.wake
-        await courier.run()
+        delivery_loop = DeliveryLoop(
+            core, sender, node_id=config.node_id, leads=lambda: core.is_leader, wall_ms=core.wall_ms
+        )
+        core.on_outbox = delivery_loop.wake
+        await delivery_loop.run()
 
-    async def _follow_health(self, server: ApiServer) -> None:
+    async def _publish_health(self, server: ApiServer) -> None:
         while True:
             self._health_changed.clear()
             await server.set_serving(self._core.health == cluster_pb2.NODE_HEALTH_SERVING)
             # A core thread that hangs tells nothing.
             with suppress(TimeoutError):
-                async with asyncio.timeout(HEALTH_LOOK_EVERY_S):
+                async with asyncio.timeout(HEALTH_POLL_INTERVAL_S):
                     await self._health_changed.wait()
 
     async def _drain(self, server: ApiServer, http: HttpServer | None, peers: TcpPeers) -> None:
@@ -157,15 +159,15 @@ class Node:
         self._core.drain()
         self._workers.drain()
         if not self._core.is_alone:
-            await self._until(lambda: not self._core.is_leader, HAND_OVER_S)
+            await self._until(lambda: not self._core.is_leader, LEADERSHIP_TRANSFER_S)
         await self._until(lambda: self._hub.stream_count == 0, self._config.drain_grace_s)
         if http:
             http.drain()
         refusing = asyncio.create_task(server.drain(self._config.drain_grace_s))
-        await self._until(lambda: server.calls_under_way == 0, self._config.drain_grace_s)
+        await self._until(lambda: server.calls_in_flight == 0, self._config.drain_grace_s)
         peers.stop()
         # Watchers of this node's health have been told, and never hang up.
-        await server.drain(LAST_ANSWERS_S)
+        await server.drain(LAST_RESPONSES_S)
         await refusing
         logger.info("drained")
 
@@ -174,7 +176,7 @@ class Node:
         loop = asyncio.get_running_loop()
         end_s = loop.time() + at_most_s
         while not condition() and loop.time() < end_s:  # noqa: ASYNC110 The condition changes in other threads and processes, which set no event.
-            await asyncio.sleep(DRAIN_LOOK_EVERY_S)
+            await asyncio.sleep(DRAIN_POLL_INTERVAL_S)
 
     # --- calls from the core thread, on the loop
 

@@ -92,7 +92,7 @@ class Service:
     add_to: Callable[[grpc.aio.Server], None]
 
 
-class _FoundByName:
+class _GenericHandlersOnly:
     """Stands in for the server while services are added, so that gRPC finds their methods by name.
 
     Generated code also registers each method. The server then keeps a task for every method and walks through all of
@@ -154,7 +154,7 @@ class ApiServer(Api):
         self._server = grpc.aio.server(
             interceptors=[self.interceptor], options=SERVER_OPTIONS, maximum_concurrent_rpcs=MAX_RPCS
         )
-        by_name = cast("grpc.aio.Server", _FoundByName(self._server))
+        by_name = cast("grpc.aio.Server", _GenericHandlersOnly(self._server))
         for service in self.services:
             service.add_to(by_name)
         self._health_names = ("", *(service.full_name for service in self.services))
@@ -192,7 +192,7 @@ class ApiServer(Api):
             await self._health.set(name, statuses.SERVING if serving else statuses.NOT_SERVING)
 
     @property
-    def calls_under_way(self) -> int:
+    def calls_in_flight(self) -> int:
         """Unary calls of the public services."""
         return self.interceptor.calls
 

@@ -320,7 +320,7 @@ class SimClient(ChangeCalls):
         except (IllegalTransition, ExecutionNotFound):
             # Its job was cancelled, or deleted, or another has replayed it.
             return
-        self._ledger.answered_index = max(self._ledger.answered_index, replayed.index)
+        self._ledger.response_index = max(self._ledger.response_index, replayed.index)
         for old, new in zip(chosen, replayed.new_execution_ids, strict=True):
             if self._ledger.replays.setdefault(old, new) != new:
                 raise Violation(f"dead letter {old} was replayed as {self._ledger.replays[old]} and as {new}")
@@ -329,7 +329,7 @@ class SimClient(ChangeCalls):
     async def _read(self) -> None:
         """A linearizable read sees all that was confirmed, to anybody, before it was asked for."""
         records = [record for record in self._ledger.jobs.values() if record.job_id]
-        known = self._ledger.answered_index
+        known = self._ledger.response_index
         request = job_pb2.GetJobRequest()
         request.read.linearizable = True
         record = self._rng.choice(records[-20:]) if records else None
@@ -417,7 +417,7 @@ class SimClient(ChangeCalls):
         confirmed_ms = self._cluster_ms()
         for record, job_id in zip(records, ids, strict=True):
             record.job_id, record.confirmed_ms = job_id, confirmed_ms
-        self._ledger.answered_index = max(self._ledger.answered_index, response.index)
+        self._ledger.response_index = max(self._ledger.response_index, response.index)
         self._ledger.count("creates")
 
     def _confirmed_request(self) -> list[JobRecord]:

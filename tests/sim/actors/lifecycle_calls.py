@@ -73,7 +73,7 @@ class LifecycleCalls:
     def _answered(self, index: int, what: str) -> None:
         """A change was confirmed at that index."""
         self._ledger.count(what)
-        self._ledger.answered_index = max(self._ledger.answered_index, index)
+        self._ledger.response_index = max(self._ledger.response_index, index)
 
     def _named(self, request: Any) -> Any:
         """The request, most often with an id, so that copies of it may come late."""

@@ -110,7 +110,7 @@ class Ledger:
     # Dead letters that were replayed, and as what.
     replays: dict[int, int] = field(default_factory=dict)
     # The highest index that any answer to a change was given at.
-    answered_index: int = 0
+    response_index: int = 0
     # Executions that kill their workers, and (execution, token) of leases that a worker had no handler for.
     poisoned: set[int] = field(default_factory=set)
     refused: set[tuple[int, int]] = field(default_factory=set)

@@ -76,7 +76,7 @@ async def test_an_emptied_node_does_not_answer_that_there_is_nothing(api: Api, m
     async def of_the_leader() -> int:
         return 2
 
-    monkeypatch.setattr(core_gate, "MAX_WAIT_FILLED_S", 0.1)
+    monkeypatch.setattr(core_gate, "MAX_CATCH_UP_WAIT_S", 0.1)
     monkeypatch.setattr(api.core, "read_barrier", of_the_leader)
     async with another_node(api.core) as emptied:
         async with refused() as told:

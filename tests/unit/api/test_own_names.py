@@ -21,7 +21,7 @@ async def test_the_wait_ends_with_the_name_or_the_time(
             raise socket.gaierror
 
     monkeypatch.setattr(socket, "getaddrinfo", look_up)
-    monkeypatch.setattr(own_names, "LOOK_EVERY_S", 0)
+    monkeypatch.setattr(own_names, "POLL_INTERVAL_S", 0)
     monkeypatch.setattr(own_names, "WAIT_S", wait_s)
-    await own_names.wait_for_own_names(NodeConfig(1, Path("data"), "node-1:7100", {1: "node-1:7100"}))
+    await own_names.wait_for_dns(NodeConfig(1, Path("data"), "node-1:7100", {1: "node-1:7100"}))
     assert asked == ["node-1"] * looks

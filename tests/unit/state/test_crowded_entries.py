@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from raftsched.api.apply.plans import Ground
+from raftsched.api.apply.plans import PlanContext
 from raftsched.api.apply.resources import plan_all
 from raftsched.api.workflows.reads import list_workflows
 from raftsched.dispatch.worker_messages import fail_commands
@@ -46,7 +46,9 @@ def by_people(node: Node, chance: random.Random) -> Iterator[Any]:
     view, key = node.machine.view(), str(node.next_request)
     if chance.random() < 0.15:
         request = application(chance)
-        yield from (plan.command for _, plan in plan_all(request, Ground.of(request, view, node.now_ms)) if plan.writes)
+        yield from (
+            plan.command for _, plan in plan_all(request, PlanContext.of(request, view, node.now_ms)) if plan.writes
+        )
     job = chance.choice([keys.unpack_id(job_key) for job_key, _ in node.table("jobs")] or [1])
     workflows = list_workflows(view, workflow_pb2.ListWorkflowsRequest()).workflows
     workflow = commands.WorkflowKey(id=chance.choice([one.id for one in workflows] or [1]))

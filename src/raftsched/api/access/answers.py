@@ -15,16 +15,16 @@ from raftsched.v1 import audit_pb2, bulk_pb2, cluster_pb2, explain_pb2
 from raftsched.v1.access_pb2 import Grant
 
 # The part of a node's status that holds nothing of any namespace.
-_STATUS_OF_NODES = {
+_NODE_STATUS_FIELDS = {
     *("node", "leader", "has_quorum", "term", "commit_index", "applied_index", "first_log_index", "state_digest"),
     *("replicated_clock", "version", "nodes", "shard_owners", "health", "cluster_id", "time_zone_database"),
     *("level", "highest_level", "level_held_back_by", "waits_for"),
 }
 # `why` advises these commands, which need a role in all namespaces.
-_OF_CLUSTER = ("queue", "limit", "schedule load")
+_CLUSTER_WIDE_COMMANDS = ("queue", "limit", "schedule load")
 
 
-async def confined(
+async def call_and_filter(
     gate: CoreGate,
     grant: Grant,
     behaviour: Callable[[Any, RpcContext], Awaitable[Any]],
@@ -33,38 +33,38 @@ async def confined(
 ) -> Any:
     """Makes the call, and removes from its answer all that belongs to other namespaces."""
     try:
-        answer = await behaviour(request, context)
+        response = await behaviour(request, context)
     except UnknownName:
         # The error would tell the names that other namespaces use from those that nobody uses.
         if not hasattr(request, "page_token"):
             raise
-        return _empty_answer(request)
-    if isinstance(answer, cluster_pb2.GetStatusResponse):
-        for field, _ in answer.ListFields():
-            if field.name not in _STATUS_OF_NODES:
-                answer.ClearField(field.name)
-    elif isinstance(answer, explain_pb2.ExplainResponse):
+        return _empty_response(request)
+    if isinstance(response, cluster_pb2.GetStatusResponse):
+        for field, _ in response.ListFields():
+            if field.name not in _NODE_STATUS_FIELDS:
+                response.ClearField(field.name)
+    elif isinstance(response, explain_pb2.ExplainResponse):
         with gate.core.store.read() as view:
-            for explanation in (answer.explanation, *answer.also):
-                _hide_others(view, explanation, grant.namespace)
-                if explanation.command.removeprefix("raftsched ").startswith(_OF_CLUSTER):
+            for explanation in (response.explanation, *response.also):
+                _hide_other_namespaces(view, explanation, grant.namespace)
+                if explanation.command.removeprefix("raftsched ").startswith(_CLUSTER_WIDE_COMMANDS):
                     explanation.command = ""
     else:
-        if isinstance(answer, audit_pb2.ListAuditRecordsResponse):
+        if isinstance(response, audit_pb2.ListAuditRecordsResponse):
             with gate.core.store.read() as view:
-                _cut_shared(view, answer, grant.namespace)
-        _drop_others(answer, grant.namespace)
-    return answer
+                _redact_shared_records(view, response, grant.namespace)
+        _drop_other_namespaces(response, grant.namespace)
+    return response
 
 
-def _empty_answer(request: Any) -> Any:
+def _empty_response(request: Any) -> Any:
     name = request.DESCRIPTOR.name.removesuffix("Request") + "Response"
     return message_factory.GetMessageClass(request.DESCRIPTOR.file.message_types_by_name[name])()
 
 
-def _drop_others(answer: Any, namespace: str) -> None:
+def _drop_other_namespaces(response: Any, namespace: str) -> None:
     """Goes through every list whose items have a namespace."""
-    for field, items in answer.ListFields():
+    for field, items in response.ListFields():
         if field.message_type is None or hasattr(items, "DESCRIPTOR"):
             continue
         is_bulk = field.message_type is bulk_pb2.BulkAction.DESCRIPTOR
@@ -74,15 +74,15 @@ def _drop_others(answer: Any, namespace: str) -> None:
                     del items[position]
 
 
-def _cut_shared(view: View, answer: audit_pb2.ListAuditRecordsResponse, namespace: str) -> None:
+def _redact_shared_records(view: View, response: audit_pb2.ListAuditRecordsResponse, namespace: str) -> None:
     """A call over several namespaces is shown without its subject and arguments, which may be another team's."""
-    for record in answer.records:
+    for record in response.records:
         if record.namespace != namespace and is_shared_with(view, record.id, namespace):
             kept = {field: getattr(record, field) for field in ("id", "time", "caller", "action")}
             record.CopyFrom(audit_pb2.AuditRecord(namespace=namespace, **kept))
 
 
-def _hide_others(view: View, explanation: explain_pb2.Explanation, namespace: str) -> None:
+def _hide_other_namespaces(view: View, explanation: explain_pb2.Explanation, namespace: str) -> None:
     """Namespaces share queues and limits, so the cause of a wait may be another team's job."""
     jobs = (explanation.job_id, *explanation.blocking_job_ids)
     executions = (explanation.execution_id, *explanation.blocking_execution_ids)

@@ -8,7 +8,7 @@ The boundary knows no service. It walks through any request, and goes by the nam
 | an id | must belong to the caller's namespace; otherwise it is "not found" |
 | a job, an id or a name, in a call that can get code run | its and its followers' queues must be the caller's |
 
-A field that looks like an id and is missing in `meaning_of` stops every request that could hold it.
+A field that looks like an id and is missing in `kind_of_id_field` stops every request that could hold it.
 """
 
 import asyncio
@@ -52,20 +52,20 @@ _KIND_OF_WORD = {
 }
 # Ids that select nothing: keys of requests, bounds of a filter, output that services refuse or ignore, members, and
 # the proof of a lease, which comes with its fencing token.
-_PLAIN = re.compile(
+_UNCHECKED_IDS = re.compile(
     r".*\.(request_id|cluster_id)|BulkAction\.(id|newest_id)|DueJobs\..*|BulkRefusal\.id|Backfill\.id|Run\..*"
     r"|Job\.(last_execution_id|workflow_id|earlier_ids)|(Add|Remove)NodeRequest\.id|ClaimRequest\.execution_id"
 )
 # These count even if unset: a missing filter matches all namespaces, and an update without a job resets its queue.
-_WITH_DEFAULTS = ("filter", "job")
+_CHECKED_IF_UNSET = ("filter", "job")
 # These requests may ask about a job that has been deleted.
-_OF_HISTORY = ("ListAuditRecordsRequest", "WatchEventsRequest", "ListAlertsRequest")
+_HISTORY_REQUESTS = ("ListAuditRecordsRequest", "WatchEventsRequest", "ListAlertsRequest")
 
 
-def meaning_of(field: Any) -> Kind | None:
+def kind_of_id_field(field: Any) -> Kind | None:
     """The kind of thing whose id the field holds; None for other fields. Raises LookupError for an unknown id."""
     owner = field.containing_type.name
-    if not _LOOKS_LIKE_ID.fullmatch(field.name) or _PLAIN.fullmatch(f"{owner}.{field.name}"):
+    if not _LOOKS_LIKE_ID.fullmatch(field.name) or _UNCHECKED_IDS.fullmatch(f"{owner}.{field.name}"):
         return None
     if field.name == "id":
         return [kind for word, kind in _KIND_OF_WORD.items() if word in owner][0]  # noqa: RUF015 It must raise LookupError.
@@ -75,38 +75,38 @@ def meaning_of(field: Any) -> Kind | None:
 @cache
 def layout_of(descriptor: Any) -> tuple[bool, dict[str, Kind], tuple[str, ...]]:
     """Whether a message has a namespace, its fields with ids, and its fields with messages that matter."""
-    ids = {field.name: kind for field in descriptor.fields if (kind := meaning_of(field))}
-    nested = [field.name for field in descriptor.fields if field.message_type and _matters(field.message_type)]
+    ids = {field.name: kind for field in descriptor.fields if (kind := kind_of_id_field(field))}
+    nested = [field.name for field in descriptor.fields if field.message_type and _needs_check(field.message_type)]
     return "namespace" in descriptor.fields_by_name, ids, tuple(nested)
 
 
-def _matters(descriptor: Any) -> bool:
+def _needs_check(descriptor: Any) -> bool:
     return any(layout_of(descriptor)) or "queues" in descriptor.fields_by_name
 
 
 async def confine(gate: CoreGate, grant: Grant, rule: Rule, request: Any, context: RpcContext) -> None:
     """Changes the request in place. Raises PermissionDenied, "not found", and the errors of a read."""
-    walk = _Walk(grant, rule, request)
-    if not (grant.namespace or walk.checks_queues or walk.prunes or hasattr(request, "action")):
+    checker = _RequestCheck(grant, rule, request)
+    if not (grant.namespace or checker.checks_queues or checker.prunes or hasattr(request, "action")):
         return
     is_large = request.ByteSize() >= _THREAD_FROM_BYTES
     if is_large:
-        await asyncio.to_thread(walk.visit, request)
+        await asyncio.to_thread(checker.visit, request)
     else:
-        walk.visit(request)
-    if not walk.subjects and not walk.prunes:
+        checker.visit(request)
+    if not checker.subjects and not checker.prunes:
         return
 
     async def check(*, is_current: bool) -> bool:
-        def look() -> bool:
+        def read() -> bool:
             with gate.core.store.read() as view:
-                return walk.check(view, is_current=is_current)
+                return checker.check(view, is_current=is_current)
 
-        is_quick = len(walk.subjects) <= 1 and not (is_large or walk.checks_queues)
-        return look() if is_quick else await asyncio.to_thread(look)
+        is_quick = len(checker.subjects) <= 1 and not (is_large or checker.checks_queues)
+        return read() if is_quick else await asyncio.to_thread(read)
 
     # A job keeps its namespace for good, so any state that knows it will do. Queues and names change.
-    if walk.checks_queues or walk.prunes or not await check(is_current=False):
+    if checker.checks_queues or checker.prunes or not await check(is_current=False):
         await gate.wait_readable(_CURRENT, context)
         await check(is_current=True)
 
@@ -116,7 +116,7 @@ def check_jobs(grant: Grant, view: View, jobs: Iterable[int]) -> None:
 
     A follower in another namespace does not count: somebody with a role in both has asked for it.
     """
-    for profile in owners.with_followers(view, jobs):
+    for profile in owners.with_downstreams(view, jobs):
         if grant.namespace in ("", profile.namespace):
             _check_queue(grant, profile.queue)
 
@@ -128,7 +128,7 @@ def _check_queue(grant: Grant, queue: str) -> None:
         )
 
 
-class _Walk:
+class _RequestCheck:
     """One request: the namespaces are settled on the way, and the things that it names are gathered."""
 
     def __init__(self, grant: Grant, rule: Rule, request: Any) -> None:
@@ -136,7 +136,7 @@ class _Walk:
         self._namespace = grant.namespace
         self._request = request
         self._name: str = request.DESCRIPTOR.name
-        self._takes_deleted = not rule.reads or self._name in _OF_HISTORY
+        self._allows_deleted = not rule.reads or self._name in _HISTORY_REQUESTS
         self.checks_queues = rule.runs and grants.ANY not in grant.queues
         self.prunes = self._name == "ApplyRequest" and request.prune and not grants.is_cluster_admin(grant)
         # Each with whether the call can get its jobs' code run.
@@ -149,10 +149,10 @@ class _Walk:
         has_namespace, ids, nested = layout_of(message.DESCRIPTOR)
         kind = message.DESCRIPTOR.name
         if has_namespace:
-            self._settle_namespace(message)
+            self._resolve_namespace(message)
             inherited = message.namespace or inherited
         if kind == "BulkAction":
-            self._narrow(message)
+            self._restrict_bulk_filter(message)
         if self.checks_queues:
             self._visit_queues(message, kind, inherited)
         # A new job waits for its upstreams, and does not run them.
@@ -169,10 +169,10 @@ class _Walk:
             if not hasattr(value, "DESCRIPTOR"):
                 for place, item in enumerate(value):
                     self.visit(item, inherited, f"{path}{name}[{place}].")
-            elif name in _WITH_DEFAULTS or message.HasField(name):
+            elif name in _CHECKED_IF_UNSET or message.HasField(name):
                 self.visit(value, inherited, f"{path}{name}.")
 
-    def _settle_namespace(self, message: Any) -> None:
+    def _resolve_namespace(self, message: Any) -> None:
         if not self._namespace or message.namespace == self._namespace:
             return
         if message.namespace:
@@ -181,7 +181,7 @@ class _Walk:
             )
         message.namespace = self._namespace
 
-    def _narrow(self, action: Any) -> None:
+    def _restrict_bulk_filter(self, action: Any) -> None:
         """Gives a bulk action its filter. An action that gets code run is kept to the caller's queue."""
         side = "executions" if action.kind in ON_EXECUTIONS else "jobs"
         if action.WhichOneof("filter") not in (None, side):
@@ -237,15 +237,15 @@ class _Walk:
     def _check_namespaces(self, view: View, kind: Kind, key: Any, namespaces: Sequence[str]) -> None:
         if not namespaces and kind.not_found is not None:
             # Ids are never used again, so a repeated delete may pass. A thing that is still to come might be anybody's.
-            if not (self._takes_deleted and key <= kind.newest(view)):
-                raise self._placed(kind.not_found(key), key)
+            if not (self._allows_deleted and key <= kind.newest(view)):
+                raise self._with_field(kind.not_found(key), key)
         elif self._namespace and set(namespaces) - {self._namespace}:
             reason = PermissionDenied(f"The request names something outside the namespace {self._namespace}.")
             if kind.not_found is None:
                 raise reason
-            raise self._placed(kind.not_found(key), key) from reason
+            raise self._with_field(kind.not_found(key), key) from reason
 
-    def _placed(self, error: RaftschedError, key: int) -> RaftschedError:
+    def _with_field(self, error: RaftschedError, key: int) -> RaftschedError:
         error.field = self._upstream_fields.get(key, "")
         return error
 

@@ -60,17 +60,17 @@ def call_of(context: RpcContext) -> Call | None:
 async def require_queues(context: RpcContext, find: FindJobs) -> None:
     """Judges the jobs that a service has found behind a name, a plan or a filter. Raises PermissionDenied."""
     if (call := call_of(context)) is not None:
-        await call.guard.judge_jobs(call, find)
+        await call.guard.authorize_jobs(call, find)
 
 
 class Guard:
-    """One per server, on its event loop. `of_node` has the tokens from the node's files."""
+    """One per server, on its event loop. `node_grants` has the tokens from the node's files."""
 
     def __init__(
-        self, gate: CoreGate, wall_ms: Callable[[], int], of_node: Mapping[bytes, Grant], *, enforces: bool
+        self, gate: CoreGate, wall_ms: Callable[[], int], node_grants: Mapping[bytes, Grant], *, enforces: bool
     ) -> None:
         self.refusals = RefusalLog()
-        self.of_node = of_node
+        self.node_grants = node_grants
         self.enforces = enforces
         self._gate = gate
         self._core = gate.core
@@ -92,7 +92,7 @@ class Guard:
 
     @property
     def knows_tokens(self) -> bool:
-        return bool(self.of_node or self._core.machine.access.by_name)
+        return bool(self.node_grants or self._core.machine.access.by_name)
 
     def now_ms(self) -> int:
         try:
@@ -102,8 +102,8 @@ class Guard:
 
     def identify(self, context: RpcContext) -> Identity:
         """The token files of the HTTP port count only there, so its contexts bring them along."""
-        of_node = {**getattr(context, "port_tokens", {}), **self.of_node}
-        return identify(context, self._core.machine.access, of_node, self.now_ms)
+        node_grants = {**getattr(context, "port_tokens", {}), **self.node_grants}
+        return identify(context, self._core.machine.access, node_grants, self.now_ms)
 
     def mode_for(self, context: RpcContext) -> int:
         """An HTTP port with token files demands a role in every mode, and says so in its contexts."""
@@ -119,34 +119,34 @@ class Guard:
         call = await self.admit(method, context, request)
         book, grant = self._core.machine.access, call.binding
         if grant is not None and grant.namespace:
-            answer = await answers.confined(self._gate, grant, behaviour, request, cast("RpcContext", call))
+            response = await answers.call_and_filter(self._gate, grant, behaviour, request, cast("RpcContext", call))
         else:
-            answer = await behaviour(request, cast("RpcContext", call))
+            response = await behaviour(request, cast("RpcContext", call))
         if book is not self._core.machine.access and table.rule_of(method).reads and self._has_changed(call):
             # The node has caught up during the read, so the answer is newer than the decision.
             return await self.unary(method, behaviour, request, context)
-        return answer
+        return response
 
     async def admit(self, method: str, context: RpcContext, request: Message | None = None) -> Call:
         """Confines the request in place. Raises the refusal, TooManyRequests, and the errors of a read."""
-        call = await self._identified(method, context)
-        await self.judge(call, request)
+        call = await self._identify_call(method, context)
+        await self.authorize(call, request)
         if (grant := call.binding) is not None:
             self._quotas.count_call(call.caller, grant, monotonic())
         return call
 
     async def preview(self, method: str, context: RpcContext) -> Call:
         """Refuses by the role alone, so that the HTTP port need not read a stranger's request."""
-        call = await self._identified(method, context, waits=False)
+        call = await self._identify_call(method, context, waits=False)
         if call.mode == ACCESS_MODE_ENFORCE:
-            await self.judge(call, None)
+            await self.authorize(call, None)
         return call
 
-    async def _identified(self, method: str, context: RpcContext, *, waits: bool = True) -> Call:
+    async def _identify_call(self, method: str, context: RpcContext, *, waits: bool = True) -> Call:
         is_serving = self._core.health == cluster_pb2.NODE_HEALTH_SERVING
         self._was_current |= is_serving
-        is_doubtful = not is_serving and (not self._was_current or self.mode_for(context) == ACCESS_MODE_ENFORCE)
-        if waits and is_doubtful and not table.rule_of(method).reads:
+        may_be_stale = not is_serving and (not self._was_current or self.mode_for(context) == ACCESS_MODE_ENFORCE)
+        if waits and may_be_stale and not table.rule_of(method).reads:
             # A change would wait here for the quorum, and then go through by the rules of an outdated state.
             await self._gate.wait_readable(_CURRENT, context)
         call = Call(self, method, context)
@@ -157,30 +157,30 @@ class Guard:
             call = Call(self, method, context)
         return call
 
-    async def judge(self, call: Call, request: Message | None) -> None:
+    async def authorize(self, call: Call, request: Message | None) -> None:
         """Applies the table and the boundary. Raises the refusal where roles are enforced."""
         call.request = request
         if call.mode == ACCESS_MODE_OPEN:
             return
-        with self._noting(call):
+        with self._recording_refusals(call):
             await self._check(call, request if call.mode == ACCESS_MODE_ENFORCE else copy.deepcopy(request))
 
-    async def judge_jobs(self, call: Call, find: FindJobs) -> None:
+    async def authorize_jobs(self, call: Call, find: FindJobs) -> None:
         """See require_queues. `find` runs on a thread, and only for a caller to whom some queue is closed."""
         grant = call.identity.grant
         if call.mode == ACCESS_MODE_OPEN or grant is None or grants.ANY in grant.queues:
             return
 
-        def look() -> None:
+        def read() -> None:
             with self._core.store.read() as view:
                 check_jobs(grant, view, find(view))
 
         if table.rule_of(call.method, call.request).runs:
-            with self._noting(call):
-                await asyncio.to_thread(look)
+            with self._recording_refusals(call):
+                await asyncio.to_thread(read)
 
     @contextmanager
-    def _noting(self, call: Call) -> Iterator[None]:
+    def _recording_refusals(self, call: Call) -> Iterator[None]:
         """Notes a refusal, and lets it out only where roles are enforced."""
         try:
             yield
@@ -222,7 +222,7 @@ class Guard:
             async with asyncio.timeout(None) as scope:
                 with self._quotas.stream(call.caller, call.binding.streams if call.binding else 0):
                     self._streams[call] = end
-                    expiry = asyncio.create_task(self._follow_expiry(call))
+                    expiry = asyncio.create_task(self._review_at_expiry(call))
                     try:
                         return await behaviour(request, cast("RpcContext", call))
                     finally:
@@ -233,7 +233,7 @@ class Guard:
                 raise
         raise reasons[0]
 
-    async def _follow_expiry(self, call: Call) -> None:
+    async def _review_at_expiry(self, call: Call) -> None:
         if self._has_changed(call):
             # The book has changed while the stream was being admitted.
             await self._review(call)
@@ -262,7 +262,7 @@ class Guard:
                 continue
             asked = copy.deepcopy(call.request)
             try:
-                await self.judge(now, asked)
+                await self.authorize(now, asked)
             except RaftschedError as error:
                 reason = error
             if reason is None and (asked != call.request or now.identity.grant not in (None, call.identity.grant)):

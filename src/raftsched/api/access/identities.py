@@ -20,7 +20,7 @@ NODE_TOKEN_ROLES = {
     HTTP_READ: access_pb2.ROLE_VIEWER,
 }
 
-_KIND_OF_PROOF: dict[int, int] = {
+_GRANT_KIND_BY_AUTH_METHOD: dict[int, int] = {
     audit_pb2.CALLER_PROOF_CERTIFICATE: access_pb2.GRANT_KIND_CERTIFICATE,
     audit_pb2.CALLER_PROOF_PROXY: access_pb2.GRANT_KIND_PERSON,
 }
@@ -55,20 +55,20 @@ def bearer_token(header: str) -> str:
 
 
 def identify(
-    context: RpcContext, book: AccessState, of_node: Mapping[bytes, Grant], now_ms: Callable[[], int]
+    context: RpcContext, book: AccessState, node_grants: Mapping[bytes, Grant], now_ms: Callable[[], int]
 ) -> Identity:
     """A token comes before a person, and a person before a certificate. Messages never quote a token."""
     caller = presented_caller(context)
     header = next((str(value) for key, value in context.invocation_metadata() or () if key == AUTHORIZATION_KEY), "")
     # The time of a lookup by hash tells nothing about any token.
     hashed = grants.token_hash(token) if (token := bearer_token(header)) else b""
-    if (grant := of_node.get(hashed) or book.by_hash.get(hashed)) is not None:
+    if (grant := node_grants.get(hashed) or book.by_hash.get(hashed)) is not None:
         stated = caller.name if caller.proof == audit_pb2.CALLER_PROOF_STATED else caller.stated_name
         caller.name, caller.proof, caller.stated_name = grant.name, audit_pb2.CALLER_PROOF_TOKEN, stated
     # A proxy may pass on a token of its own single sign-on.
     elif token and caller.proof != audit_pb2.CALLER_PROOF_PROXY:
         return Identity(caller, None, Unauthenticated("The token is unknown, or has been revoked."), is_unknown=True)
-    elif (kind := _KIND_OF_PROOF.get(caller.proof)) is None:
+    elif (kind := _GRANT_KIND_BY_AUTH_METHOD.get(caller.proof)) is None:
         return Identity(caller, None, Unauthenticated("Send a token in the header Authorization: Bearer TOKEN."))
     elif (grant := _grant_of_name(context, book, kind, caller.name)) is None:
         is_person = kind == access_pb2.GRANT_KIND_PERSON

@@ -32,22 +32,22 @@ class Kind:
     jobs: Callable[[View, Any], Iterable[int]] = lambda _view, _key: ()
 
 
-def _of_jobs(view: View, jobs: Iterable[int]) -> list[Profile]:
+def _job_profiles(view: View, jobs: Iterable[int]) -> list[Profile]:
     found = view.get_many(view.tables.jobs, [keys.pack_id(job) for job in jobs])
     return [get_profile(view, profile) for profile in {job_row[rows.JOB_PROFILE] for _, job_row in found}]
 
 
-def with_followers(view: View, jobs: Iterable[int]) -> list[Profile]:
+def with_downstreams(view: View, jobs: Iterable[int]) -> list[Profile]:
     """The profiles of these jobs, and of all that wait for them directly or through others."""
     found: set[int] = set()
     newest, table = set(jobs), view.tables.edges
     while newest:
         found |= newest
-        marks = view.get_many(table, [keys.edges_of(keys.pack_id(job)) for job in newest])
-        edges = (edge for mark, _ in marks for edge, _ in with_prefix(view, table, mark[: keys.ID_BYTES]))
+        flags = view.get_many(table, [keys.edges_of(keys.pack_id(job)) for job in newest])
+        edges = (edge for flag, _ in flags for edge, _ in with_prefix(view, table, flag[: keys.ID_BYTES]))
         # The mark itself reads like an edge to the job 0.
         newest = {keys.unpack_id(edge[keys.ID_BYTES :]) for edge in edges} - found - {0}
-    return _of_jobs(view, found)
+    return _job_profiles(view, found)
 
 
 def _job_of_execution(view: View, execution: int) -> list[int]:
@@ -55,24 +55,27 @@ def _job_of_execution(view: View, execution: int) -> list[int]:
     return [] if row is None else [rows.number_at(row, rows.EXECUTION_JOB)]
 
 
-def _of_execution(view: View, execution: int) -> list[Profile]:
+def _execution_profiles(view: View, execution: int) -> list[Profile]:
     """A replay runs with the job's present settings, and a retry with the execution's own."""
     row = ExecutionReader(view).get(keys.pack_id(execution))
     if row is None:
         return []
-    return [get_profile(view, row[rows.EXECUTION_PROFILE]), *_of_jobs(view, [rows.number_at(row, rows.EXECUTION_JOB)])]
+    return [
+        get_profile(view, row[rows.EXECUTION_PROFILE]),
+        *_job_profiles(view, [rows.number_at(row, rows.EXECUTION_JOB)]),
+    ]
 
 
 def _steps(view: View, workflow: int) -> range:
     return range(workflow, workflow + (workflow_size(view, workflow) or 0))
 
 
-def _of_backfill(view: View, backfill: int) -> list[Profile]:
+def _backfill_profiles(view: View, backfill: int) -> list[Profile]:
     record = get_backfill(view, backfill)
-    return _of_jobs(view, [record.row.job]) if record is not None else []
+    return _job_profiles(view, [record.row.job]) if record is not None else []
 
 
-def _of_bulk_action(view: View, number: int) -> list[Profile]:
+def _bulk_action_profiles(view: View, number: int) -> list[Profile]:
     try:
         return [Profile(namespace=bulk_namespace(bulk_actions.with_progress(bulk_actions.get_action(view, number))))]
     except errors.BulkActionNotFound:
@@ -83,9 +86,11 @@ def bulk_namespace(action: bulk_pb2.BulkAction) -> str:
     return action.jobs.namespace or action.executions.namespace
 
 
-def _of_job_name(view: View, name: tuple[str, str]) -> list[Profile]:
+def _job_name_profiles(view: View, name: tuple[str, str]) -> list[Profile]:
     declared = get_declaration(view, declared_keys.declaration(apply_pb2.RESOURCE_KIND_JOB, *name))
-    return _of_jobs(view, {int.from_bytes(job_names.current_job(view, *name) or b""), declared.id if declared else 0})
+    return _job_profiles(
+        view, {int.from_bytes(job_names.current_job(view, *name) or b""), declared.id if declared else 0}
+    )
 
 
 def _steps_by_name(view: View, name: tuple[str, str]) -> range:
@@ -96,26 +101,26 @@ def _steps_by_name(view: View, name: tuple[str, str]) -> range:
 
 
 JOB = Kind(
-    lambda view, job: _of_jobs(view, [job]),
+    lambda view, job: _job_profiles(view, [job]),
     lambda job: errors.JobNotFound(job_id=str(job)),
     lambda view: view.state().jobs,
     lambda _view, job: [job],
 )
 EXECUTION = Kind(
-    _of_execution,
+    _execution_profiles,
     lambda execution: errors.ExecutionNotFound(execution_id=str(execution)),
     lambda view: view.state().executions,
     _job_of_execution,
 )
 WORKFLOW = Kind(
-    lambda view, workflow: _of_jobs(view, _steps(view, workflow)),
+    lambda view, workflow: _job_profiles(view, _steps(view, workflow)),
     lambda workflow: errors.WorkflowNotFound(workflow_id=str(workflow)),
     lambda view: view.state().jobs,
     _steps,
 )
-BACKFILL = Kind(_of_backfill, lambda backfill: errors.BackfillNotFound(id=str(backfill)))
-BULK_ACTION = Kind(_of_bulk_action, lambda action: errors.BulkActionNotFound(id=str(action)))
-JOB_NAME = Kind(_of_job_name)
-WORKFLOW_NAME = Kind(lambda view, name: _of_jobs(view, _steps_by_name(view, name)), jobs=_steps_by_name)
+BACKFILL = Kind(_backfill_profiles, lambda backfill: errors.BackfillNotFound(id=str(backfill)))
+BULK_ACTION = Kind(_bulk_action_profiles, lambda action: errors.BulkActionNotFound(id=str(action)))
+JOB_NAME = Kind(_job_name_profiles)
+WORKFLOW_NAME = Kind(lambda view, name: _job_profiles(view, _steps_by_name(view, name)), jobs=_steps_by_name)
 # An apply may leave the workflow as it is, so its followers count only once there is a plan.
 DEFINED_WORKFLOW = Kind(WORKFLOW_NAME.profiles)

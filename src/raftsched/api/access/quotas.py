@@ -9,7 +9,7 @@ from raftsched.v1.access_pb2 import Grant
 from raftsched.v1.audit_pb2 import Caller
 
 # The number of callers from which the idle ones are forgotten.
-_MOST_KEPT = 20_000
+_MAX_BUCKETS = 20_000
 # A token may have the name of a person, so the proof counts too.
 _Key = tuple[int, str]
 
@@ -26,7 +26,7 @@ class Quotas:
         """Raises TooManyRequests."""
         if not (rate := grant.calls_per_s):
             return
-        if len(self._buckets) >= _MOST_KEPT:
+        if len(self._buckets) >= _MAX_BUCKETS:
             self._buckets = {other: bucket for other, bucket in self._buckets.items() if bucket[1] > now_s - 1}
         key = caller.proof, caller.name
         left, counted_s = self._buckets.get(key, (rate, now_s))
@@ -36,11 +36,11 @@ class Quotas:
         self._buckets[key] = left - 1, now_s
 
     @contextmanager
-    def stream(self, caller: Caller, most: int) -> Iterator[None]:
+    def stream(self, caller: Caller, limit: int) -> Iterator[None]:
         """Counts an open stream. Raises TooManyRequests."""
         key = caller.proof, caller.name
-        if 0 < most <= self._streams[key]:
-            raise TooManyRequests(f"{caller.name} may have {most:,} streams open at each node.", limit=str(most))
+        if 0 < limit <= self._streams[key]:
+            raise TooManyRequests(f"{caller.name} may have {limit:,} streams open at each node.", limit=str(limit))
         self._streams[key] += 1
         try:
             yield

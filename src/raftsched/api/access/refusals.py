@@ -4,7 +4,7 @@ from raftsched.api.calls.errors import MESSAGE_MAX_BYTES, clipped
 from raftsched.v1.access_pb2 import Refusal
 from raftsched.v1.audit_pb2 import Caller
 
-MOST_KEPT = 1_000
+MAX_ENTRIES = 1_000
 
 
 class RefusalLog:
@@ -19,7 +19,7 @@ class RefusalLog:
         entry.count += 1
         entry.message = clipped(message, MESSAGE_MAX_BYTES)
         entry.last_time.FromMilliseconds(now_ms)
-        if len(self._entries) > MOST_KEPT:
+        if len(self._entries) > MAX_ENTRIES:
             del self._entries[next(iter(self._entries))]
 
     def newest_first(self) -> list[Refusal]:

@@ -33,7 +33,7 @@ class AccessService(access_pb2_grpc.AccessServiceServicer):
     async def CreateGrant(
         self, request: access_pb2.CreateGrantRequest, context: RpcContext
     ) -> access_pb2.CreateGrantResponse:
-        put = grants_pb2.PutGrant(grant=_checked(request, self._guard.now_ms()))
+        put = grants_pb2.PutGrant(grant=_validated_grant(request, self._guard.now_ms()))
         if (call := call_of(context)) and call.binding and not grants.is_cluster_admin(call.binding):
             _keep_within(put.grant, call.binding)
         token = ""
@@ -47,7 +47,7 @@ class AccessService(access_pb2_grpc.AccessServiceServicer):
         if stored is None or stored.token_sha256 != put.token_sha256:
             # The request is a repeat.
             stored, token = put, ""
-        return access_pb2.CreateGrantResponse(grant=stored.grant, token=token, index=self._gate.answered_index)
+        return access_pb2.CreateGrantResponse(grant=stored.grant, token=token, index=self._gate.response_index)
 
     async def ListGrants(
         self, request: access_pb2.ListGrantsRequest, context: RpcContext
@@ -75,10 +75,10 @@ class AccessService(access_pb2_grpc.AccessServiceServicer):
             validate.check_namespace(request.namespace)
         revoke = grants_pb2.RevokeGrant(name=request.name, namespace=request.namespace)
         await self._submit(command_pb2.Command(revoke_grant=revoke), request, request.name, context)
-        return access_pb2.RevokeGrantResponse(index=self._gate.answered_index)
+        return access_pb2.RevokeGrantResponse(index=self._gate.response_index)
 
     async def WhoAmI(self, request: access_pb2.WhoAmIRequest, context: RpcContext) -> access_pb2.WhoAmIResponse:
-        await self._gate.wait_known(request.read, context)
+        await self._gate.wait_for_index(request.read, context)
         known = call_of(context)
         call = Call(self._guard, table.WHO_AM_I, known.context if known else context)
         rules = table.PUBLIC_RULES.items()
@@ -102,7 +102,7 @@ class AccessService(access_pb2_grpc.AccessServiceServicer):
             raise InvalidField("cannot be relaxed while the node's own settings say auth.enforce", field="mode")
         change = grants_pb2.SetAccessMode(mode=request.mode)
         await self._submit(command_pb2.Command(set_access_mode=change), request, "", context)
-        return access_pb2.SetAccessModeResponse(mode=request.mode, index=self._gate.answered_index)
+        return access_pb2.SetAccessModeResponse(mode=request.mode, index=self._gate.response_index)
 
     async def ListRefusals(
         self, _request: access_pb2.ListRefusalsRequest, _context: RpcContext
@@ -112,7 +112,10 @@ class AccessService(access_pb2_grpc.AccessServiceServicer):
 
     async def _require_admin(self, context: RpcContext) -> None:
         await self._gate.wait_readable(job_pb2.ReadOptions(linearizable=True), context)
-        known = (*self._guard.of_node.values(), *(one.grant for one in self._gate.core.machine.access.by_name.values()))
+        known = (
+            *self._guard.node_grants.values(),
+            *(one.grant for one in self._gate.core.machine.access.by_name.values()),
+        )
         if not any(grants.is_cluster_admin(one) and not grants.has_expired(one, self._guard.now_ms()) for one in known):
             advice = "create one first: raftsched token create --role admin NAME"
             raise InvalidField(f"ENFORCE would lock everybody out, since there is no admin; {advice}", field="mode")
@@ -133,7 +136,7 @@ class AccessService(access_pb2_grpc.AccessServiceServicer):
         await self._gate.submit(command, context)
 
 
-def _checked(request: access_pb2.CreateGrantRequest, now_ms: int) -> Grant:
+def _validated_grant(request: access_pb2.CreateGrantRequest, now_ms: int) -> Grant:
     """The grant with its defaults. Raises InvalidField."""
     grant = Grant()
     grant.CopyFrom(request.grant)

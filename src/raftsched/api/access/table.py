@@ -156,5 +156,7 @@ def check_role(grant: Grant, rule: Rule, method: str) -> None:
     if allows(grant, rule):
         return
     needed = " or ".join(map(grants.role_word, rule.roles)) + (" for all namespaces" if rule.cluster else "")
-    held = grants.role_word(grant.role) + (f" for the namespace {grant.namespace}" if grant.namespace else "")
-    raise PermissionDenied(f"This {call_name(method)} call needs the role {needed}; {grant.name} has the role {held}.")
+    actual = grants.role_word(grant.role) + (f" for the namespace {grant.namespace}" if grant.namespace else "")
+    raise PermissionDenied(
+        f"This {call_name(method)} call needs the role {needed}; {grant.name} has the role {actual}."
+    )

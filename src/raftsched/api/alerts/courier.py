@@ -30,19 +30,19 @@ logger = logging.getLogger(__name__)
 RETRY_DELAYS_S = (1, 5, 15, 30, 60, 120, 300, 600, 1_800, *[3_600] * 24)
 # The wait of the whole channel after each "not now" that names no time.
 BUSY_DELAYS_S = (1, 5, 15, 30, 60)
-MESSAGES_A_TURN = 50
+MESSAGES_PER_BATCH = 50
 # Webhooks and e-mail addresses each have this many, because a mail server may take minutes.
-CHANNELS_AT_ONCE = 100
+MAX_CONCURRENT_CHANNELS = 100
 # Each look asks for a commit, so looks keep this distance.
-PAUSE_S = 0.2
-AFTER_FAULT_S = 1.0
+SCAN_INTERVAL_S = 0.2
+ERROR_BACKOFF_S = 1.0
 _LONGEST_WAIT_S = 60.0
 
-Turn = tuple[AlertChannel, Due]
+Batch = tuple[AlertChannel, Due]
 Busy = tuple[AlertChannel, asyncio.Task[None]]
 
 
-class Courier:
+class DeliveryLoop:
     """Lives on the event loop. Each channel gets one message at a time, and no channel waits for another."""
 
     def __init__(
@@ -65,50 +65,52 @@ class Courier:
         async with asyncio.TaskGroup() as tasks:
             while True:
                 self._woken.clear()
-                wait_s = await self._start_turns(tasks) if self._leads() else None
-                await asyncio.sleep(PAUSE_S)
+                wait_s = await self._start_batches(tasks) if self._leads() else None
+                await asyncio.sleep(SCAN_INTERVAL_S)
                 with suppress(TimeoutError):
                     async with asyncio.timeout(wait_s):
                         await self._woken.wait()
 
-    async def _start_turns(self, tasks: asyncio.TaskGroup) -> float | None:
+    async def _start_batches(self, tasks: asyncio.TaskGroup) -> float | None:
         """Returns the seconds until the next retry."""
         busy = dict(self._busy)
         try:
             # The barrier shows every recorded attempt, and stops a leader that has been replaced.
             await self._core.committed(await self._core.read_barrier())
-            turns, outdated, wait_s = await asyncio.to_thread(self._look, busy, self._wall_ms())
+            batches, outdated, wait_s = await asyncio.to_thread(self._scan_queue, busy, self._wall_ms())
         except RaftschedError as error:
             logger.debug("the outbox of alerts cannot be read now: %s", error)
-            return AFTER_FAULT_S
+            return ERROR_BACKOFF_S
         for task in outdated:
             task.cancel()
         # Fresh messages go before those of channels that keep failing.
-        turns.sort(key=lambda turn: turn[1].deliveries[0].attempt_count)
-        under_way = Counter(bool(channel.email) for channel, _ in self._busy.values())
-        for channel, due in turns:
-            under_way[bool(channel.email)] += 1
-            if under_way[bool(channel.email)] <= CHANNELS_AT_ONCE:
-                task = tasks.create_task(self._take_turn(channel, due))
-                task.add_done_callback(partial(self._end_turn, channel.name))
+        batches.sort(key=lambda batch: batch[1].deliveries[0].attempt_count)
+        in_flight = Counter(bool(channel.email) for channel, _ in self._busy.values())
+        for channel, due in batches:
+            in_flight[bool(channel.email)] += 1
+            if in_flight[bool(channel.email)] <= MAX_CONCURRENT_CHANNELS:
+                task = tasks.create_task(self._send_batch(channel, due))
+                task.add_done_callback(partial(self._finish_batch, channel.name))
                 self._busy[channel.name] = channel, task
         return wait_s
 
-    def _look(self, busy: Mapping[str, Busy], now_ms: int) -> tuple[list[Turn], list[asyncio.Task[None]], float | None]:
+    def _scan_queue(
+        self, busy: Mapping[str, Busy], now_ms: int
+    ) -> tuple[list[Batch], list[asyncio.Task[None]], float | None]:
         """The turns to start, those whose channel has been changed or deleted, and the wait for the next retry."""
-        turns, waits_s = [], []
+        batches, waits_s = [], []
         with self._core.store.read() as view:
             outdated = [task for name, (channel, task) in busy.items() if get_channel(view, name) != channel]
             for name in channels_with_messages(view):
                 if name not in busy and (channel := get_channel(view, name)):
-                    due = due_deliveries(view, name, now_ms, MESSAGES_A_TURN)
+                    due = due_deliveries(view, name, now_ms, MESSAGES_PER_BATCH)
                     if due.deliveries:
-                        turns.append((channel, due))
+                        batches.append((channel, due))
                     if due.retry_ms is not None:
-                        waits_s.append(min((due.retry_ms - now_ms) / 1000 - PAUSE_S, _LONGEST_WAIT_S))
-        return turns, outdated, min(waits_s, default=None)
+                        waits_s.append(min((due.retry_ms - now_ms) / 1000 - SCAN_INTERVAL_S, _LONGEST_WAIT_S))
+        return batches, outdated, min(waits_s, default=None)
 
-    async def _take_turn(self, channel: AlertChannel, due: Due) -> None:
+    async def _send_batch(self, channel: AlertChannel, due: Due) -> None:
         failures = due.health.failures
         is_throttled = due.is_held and due.health.state == alert_pb2.CHANNEL_STATE_THROTTLED
         try:
@@ -124,7 +126,7 @@ class Courier:
             logger.exception("unexpected error in a delivery to the alert channel %s", channel.name)
             await asyncio.sleep(_LONGEST_WAIT_S)
 
-    def _end_turn(self, name: str, _task: asyncio.Task[None]) -> None:
+    def _finish_batch(self, name: str, _task: asyncio.Task[None]) -> None:
         del self._busy[name]
         self.wake()
 
@@ -151,7 +153,7 @@ class Courier:
         result = await self._core.submit(command_pb2.Command(record_delivery=record))
         if isinstance(result, Rejected):
             logger.warning("a message to the alert channel %s may be sent again: %s", channel.name, result.error)
-            await asyncio.sleep(AFTER_FAULT_S)
+            await asyncio.sleep(ERROR_BACKOFF_S)
             return False
         return True
 

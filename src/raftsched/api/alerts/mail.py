@@ -17,12 +17,12 @@ from raftsched.raft.peer_connection import split_address
 CONNECT_S = 15.0
 # RFC 5321, 4.5.3.2. A client that gives up on the answer to a whole letter causes a second copy.
 REPLY_S = 300.0
-REPLY_TO_LETTER_S = 600.0
+DATA_REPLY_S = 600.0
 # Bounds a server that never ends a reply.
-_DIALOGUE_S = 3_600.0
-_GOODBYE_S = 1.0
+_SESSION_S = 3_600.0
+_QUIT_S = 1.0
 # Servers use this code for a full mailbox or too many recipients, which may pass: RFC 5321, 4.5.3.1.10.
-_NO_ROOM = 552
+_STORAGE_EXCEEDED = 552
 
 
 class _Connection(smtplib.SMTP):
@@ -36,11 +36,11 @@ class _Connection(smtplib.SMTP):
         return super().getreply()
 
     def data(self, msg: Any) -> tuple[int, bytes]:
-        self.reply_s = REPLY_TO_LETTER_S
+        self.reply_s = DATA_REPLY_S
         try:
             return super().data(msg)
         finally:
-            self.reply_s = _GOODBYE_S
+            self.reply_s = _QUIT_S
 
     def rset(self) -> tuple[int, bytes]:
         """The connection is closed after a refusal, so a reset would only delay the outcome."""
@@ -51,7 +51,7 @@ class _TlsConnection(_Connection, smtplib.SMTP_SSL):
     pass
 
 
-class Dialogue:
+class SmtpSession:
     """One connection, on a thread of its own: a slow server holds up neither other channels nor the node's exit."""
 
     def __init__(self, smtp: SmtpSettings, tls: ssl.SSLContext | None) -> None:
@@ -60,12 +60,12 @@ class Dialogue:
         self._connection: _Connection | None = None
         self._is_abandoned = False
 
-    async def send(self, letter: EmailMessage) -> Outcome:
+    async def send(self, email: EmailMessage) -> Outcome:
         ended: Future[Outcome] = Future()
         ended.set_running_or_notify_cancel()
-        threading.Thread(target=self._run, args=(letter, ended), name="raftsched-mail", daemon=True).start()
+        threading.Thread(target=self._run, args=(email, ended), name="raftsched-mail", daemon=True).start()
         try:
-            return await asyncio.wait_for(asyncio.wrap_future(ended), _DIALOGUE_S)
+            return await asyncio.wait_for(asyncio.wrap_future(ended), _SESSION_S)
         except TimeoutError:
             return Outcome(Verdict.FAILED, "the mail server does not end its answer")
         finally:
@@ -73,14 +73,14 @@ class Dialogue:
 
     def _hang_up(self) -> None:
         self._is_abandoned = True
-        if self._connection is not None and (line := self._connection.sock) is not None:
+        if self._connection is not None and (sock := self._connection.sock) is not None:
             # The thread may have closed the socket meanwhile.
             with suppress(OSError):
-                socket.socket.shutdown(line, socket.SHUT_RDWR)
+                socket.socket.shutdown(sock, socket.SHUT_RDWR)
 
-    def _run(self, letter: EmailMessage, ended: Future[Outcome]) -> None:
+    def _run(self, email: EmailMessage, ended: Future[Outcome]) -> None:
         try:
-            self._talk(letter)
+            self._send_blocking(email)
         except (OSError, UnicodeError) as error:
             ended.set_result(_outcome_of(error))
         except Exception as error:  # noqa: BLE001 - the waiting task raises it
@@ -88,7 +88,7 @@ class Dialogue:
         else:
             ended.set_result(Outcome())
 
-    def _talk(self, letter: EmailMessage) -> None:
+    def _send_blocking(self, email: EmailMessage) -> None:
         """Raises OSError, which includes SMTPException."""
         smtp = self._smtp
         host, port = split_address(smtp.server)
@@ -105,7 +105,7 @@ class Dialogue:
                 connection.starttls(context=self._tls)
             if smtp.user:
                 connection.login(smtp.user, smtp.current_password())
-            connection.send_message(letter)
+            connection.send_message(email)
             # The server has accepted the message, so a failed goodbye must not send it again.
             with suppress(OSError):
                 connection.quit()
@@ -126,4 +126,4 @@ def _outcome_of(error: Exception) -> Outcome:
     text = " ".join(["SMTP", str(code), *reply.decode(errors="replace").split()])
     if code >= 500 and isinstance(error, smtplib.SMTPDataError):
         return Outcome(Verdict.MESSAGE_REFUSED, text)
-    return Outcome(Verdict.NOT_NOW if code < 500 or code == _NO_ROOM else Verdict.CHANNEL_REFUSED, text)
+    return Outcome(Verdict.NOT_NOW if code < 500 or code == _STORAGE_EXCEEDED else Verdict.CHANNEL_REFUSED, text)

@@ -15,7 +15,7 @@ from http import HTTPStatus
 
 import aiohttp
 
-from raftsched.api.alerts.mail import Dialogue
+from raftsched.api.alerts.mail import SmtpSession
 from raftsched.api.alerts.outcome import Outcome, Verdict
 from raftsched.api.alerts.signing_keys import signing_key
 from raftsched.api.http.mapping.writing import document_of
@@ -27,7 +27,7 @@ from raftsched.v1.alert_pb2 import AlertChannel, AlertDelivery
 from raftsched.version import VERSION
 
 TIMEOUT_S = 15.0
-_IN_WORDS = ("message", "next_step")
+_PROSE_FIELDS = ("message", "next_step")
 _LONGEST_RETRY_AFTER_MS = DAY_MS
 # Standard Webhooks also asks senders to slow down for a gateway's errors.
 _NOT_NOW = (*http_answers.NOT_NOW, HTTPStatus.BAD_GATEWAY, HTTPStatus.SERVICE_UNAVAILABLE, HTTPStatus.GATEWAY_TIMEOUT)
@@ -46,7 +46,7 @@ class Sender:
                 return await self._post(channel, delivery)
             smtp = self._settings.server_for(channel.email)
             tls = None if smtp.security == "none" else await asyncio.to_thread(lambda: self._tls)
-            return await Dialogue(smtp, tls).send(self._letter(smtp, channel.email, delivery))
+            return await SmtpSession(smtp, tls).send(self._build_email(smtp, channel.email, delivery))
         except TimeoutError:
             problem = f"no answer within {TIMEOUT_S:g} seconds"
         except aiohttp.ClientHttpProxyError as error:
@@ -106,25 +106,25 @@ class Sender:
                 max_field_size=http_answers.HEADER_MAX_BYTES,
                 max_headers=http_answers.HEADERS_MAX,
             ) as session,
-            session.post(url, data=body, headers=headers, allow_redirects=False, ssl=tls, proxy=proxy) as answer,
+            session.post(url, data=body, headers=headers, allow_redirects=False, ssl=tls, proxy=proxy) as response,
         ):
-            return _outcome_of(answer.status, answer.headers)
+            return _outcome_of(response.status, response.headers)
 
-    def _letter(self, smtp: SmtpSettings, address: str, delivery: AlertDelivery) -> EmailMessage:
-        letter = EmailMessage()
-        letter["From"], letter["To"] = smtp.sender, address
+    def _build_email(self, smtp: SmtpSettings, address: str, delivery: AlertDelivery) -> EmailMessage:
+        email = EmailMessage()
+        email["From"], email["To"] = smtp.sender, address
         # "=?" would begin an encoded word, through which a job's name could add lines to the header.
-        letter["Subject"] = " ".join(self._headline(delivery).split()).replace("=?", "= ?")
-        letter["Date"] = format_datetime(delivery.create_time.ToDatetime(UTC))
-        letter["Message-ID"] = f"<{delivery.message_id}@{smtp.sender.partition('@')[2]}>"
-        letter["Auto-Submitted"] = "auto-generated"
+        email["Subject"] = " ".join(self._headline(delivery).split()).replace("=?", "= ?")
+        email["Date"] = format_datetime(delivery.create_time.ToDatetime(UTC))
+        email["Message-ID"] = f"<{delivery.message_id}@{smtp.sender.partition('@')[2]}>"
+        email["Auto-Submitted"] = "auto-generated"
         paragraphs = [self._headline(delivery)]
         if delivery.type == alerts.RAISED:
             paragraphs.append(delivery.alert.next_step)
         facts = document_of(delivery.alert).items()
-        paragraphs.append("\n".join(f"{name}: {fact}" for name, fact in facts if fact and name not in _IN_WORDS))
-        letter.set_content("\n\n".join(paragraphs), cte="quoted-printable")
-        return letter
+        paragraphs.append("\n".join(f"{name}: {fact}" for name, fact in facts if fact and name not in _PROSE_FIELDS))
+        email.set_content("\n\n".join(paragraphs), cte="quoted-printable")
+        return email
 
 
 def _outcome_of(status: int, headers: Mapping[str, str]) -> Outcome:

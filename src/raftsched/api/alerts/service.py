@@ -147,7 +147,7 @@ class AlertService(alert_pb2_grpc.AlertServiceServicer):
         """Submits a command, and returns the index for its answer."""
         await require_level(levels.LEVEL_2, self._gate, context)
         await self._gate.submit(command, context)
-        return self._gate.answered_index
+        return self._gate.response_index
 
     async def _page(
         self, request: Any, context: RpcContext, walk: Callable[[View], Rows], decode: Callable[[View, bytes], T | None]
@@ -155,10 +155,10 @@ class AlertService(alert_pb2_grpc.AlertServiceServicer):
         """A page's items, the key of the last one if more follow, and the index."""
         limit = page_size(request.page_size)
 
-        def look(view: View) -> tuple[list[T], bytes, int]:
+        def read(view: View) -> tuple[list[T], bytes, int]:
             return *page_of(walk(view), partial(decode, view), limit), view.state().applied_index
 
-        return await self._gate.read(look, request.read, context)
+        return await self._gate.read(read, request.read, context)
 
     async def _page_by_name(
         self, request: Any, context: RpcContext, prefix: bytes, decode: Callable[[View, bytes], T]

@@ -10,7 +10,7 @@ from itertools import islice
 from typing import cast
 
 from raftsched.api.apply import differences
-from raftsched.api.apply.plans import Ground
+from raftsched.api.apply.plans import PlanContext
 from raftsched.api.calls import validate
 from raftsched.api.jobs import delays
 from raftsched.api.jobs.convert import CommandBuilder, refuse_output_fields
@@ -62,14 +62,14 @@ def asks_for_another_run(
 
 def missed_ticks(stored: Iterable[JobRecord], now_ms: int) -> list[apply_pb2.FieldDifference]:
     """The notice of the ticks that paused jobs would catch up with, and that another schedule drops."""
-    owed_ms = [
+    missed_ms = [
         job.row.scheduled_for_ms
         for job in stored
         if job.schedule and job.paused_ms and job.profile.catch_up != job_pb2.CATCH_UP_POLICY_NONE
     ]
-    if not owed_ms or min(owed_ms) > now_ms:
+    if not missed_ms or min(missed_ms) > now_ms:
         return []
-    return [differences.difference("missed_ticks", f"since {timestamp(min(owed_ms)).ToJsonString()}", "skipped")]
+    return [differences.difference("missed_ticks", f"since {timestamp(min(missed_ms)).ToJsonString()}", "skipped")]
 
 
 class Comparison:
@@ -137,15 +137,15 @@ class Comparison:
             return [differences.difference("payload", stored.payload.hex(), job.payload.hex())]
         return found
 
-    def ends_schedule(self, ground: Ground) -> bool:
+    def ends_schedule(self, ctx: PlanContext) -> bool:
         """Whether the job is to have another schedule, which has ended already. No update can give it that."""
-        if not (self.changes_schedule and self._schedule and self._schedule.end_ms and ground.takes_ended):
+        if not (self.changes_schedule and self._schedule and self._schedule.end_ms and ctx.allows_ended_schedules):
             return False
-        builder = CommandBuilder(self._now_ms, ground.find_calendar, may_have_ended=True)
+        builder = CommandBuilder(self._now_ms, ctx.find_calendar, may_have_ended=True)
         builder.add(self.job)
         return builder.finish("", "").create_jobs.schedules[0].has_ended
 
-    def update(self, ground: Ground) -> command_pb2.UpdateJob:
+    def update(self, ctx: PlanContext) -> command_pb2.UpdateJob:
         """Raises InvalidField, with fields relative to the job, and JobStateForbids."""
         request = job_pb2.UpdateJobRequest(job=self.job)
         request.update_mask.paths.extend(_MASK)
@@ -153,17 +153,17 @@ class Comparison:
             request.update_mask.paths.append(self.job.WhichOneof("schedule") or "")
         stored = job_message(self._stored)
         try:
-            update = update_command(stored, request, self._now_ms, ground.find_calendar)
+            update = update_command(stored, request, self._now_ms, ctx.find_calendar)
         except InvalidField as error:
             error.field = error.field.removeprefix("job.")
             raise
         if update and update.changes_payload and self._stored.profile.overlap == job_pb2.OVERLAP_POLICY_ALLOW:
             # The state machine's refusal would come when other resources have changed already.
-            check_payloads_kept(stored.id, self._count_payload_users(ground))
+            check_payloads_kept(stored.id, self._count_payload_users(ctx))
         return update or command_pb2.UpdateJob(job=stored.id, etag=stored.etag)
 
-    def _count_payload_users(self, ground: Ground) -> int:
-        links = islice(chain(ground.view, self._stored.id, self._stored.row.last_execution), limits.HISTORY_SEARCH_MAX)
+    def _count_payload_users(self, ctx: PlanContext) -> int:
+        links = islice(chain(ctx.view, self._stored.id, self._stored.row.last_execution), limits.HISTORY_SEARCH_MAX)
         return sum(
             row[rows.EXECUTION_STATUS] not in TERMINAL and not row[rows.EXECUTION_CAUSE] & rows.OWN_PAYLOAD
             for _, row, _ in links

@@ -36,8 +36,8 @@ def of_sets(field: str, before: Iterable[str], after: Iterable[str]) -> list[Fie
     """Names the members that leave and that join, and counts the others."""
     old, new = set(before), set(after)
     kept = [f"({len(old & new):,} unchanged)"] if old & new else []
-    leaving, joining = (", ".join(sorted(members) + kept) for members in (old - new, new - old))
-    return [difference(field, leaving, joining)] if old != new else []
+    removed, added = (", ".join(sorted(members) + kept) for members in (old - new, new - old))
+    return [difference(field, removed, added)] if old != new else []
 
 
 def difference(field: str, before: str, after: str) -> FieldDifference:

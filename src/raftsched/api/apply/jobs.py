@@ -4,7 +4,7 @@ from collections.abc import Mapping, Sequence
 
 from raftsched.api.apply import differences
 from raftsched.api.apply.comparison import Comparison, asked_times, asks_for_another_run, missed_ticks, recurs
-from raftsched.api.apply.plans import Ground, Plan, Upstream
+from raftsched.api.apply.plans import Plan, PlanContext, Upstream
 from raftsched.api.apply.upstreams import Upstreams, find_upstreams, require_existing
 from raftsched.api.jobs.convert import CommandBuilder
 from raftsched.internal.v1 import command_pb2
@@ -18,58 +18,58 @@ from raftsched.store.jobs.declarations import with_prefix
 from raftsched.v1 import apply_pb2, job_pb2
 
 
-def plan_job(job: job_pb2.Job, ground: Ground) -> Plan:
+def plan_job(job: job_pb2.Job, ctx: PlanContext) -> Plan:
     """Raises errors whose fields are relative to the job, which has a namespace and a name."""
-    plan, asked = Plan(ground, apply_pb2.RESOURCE_KIND_JOB, job.namespace, job.name), asked_times(job)
-    stored = find_job_by_name(ground.view, job.namespace, job.name)
+    plan, asked = Plan(ctx, apply_pb2.RESOURCE_KIND_JOB, job.namespace, job.name), asked_times(job)
+    stored = find_job_by_name(ctx.view, job.namespace, job.name)
     if stored is not None and stored.workflow:
-        if holds_name(stored, ground):
+        if reserves_name(stored, ctx):
             message = f"Job {stored.id}, a step of workflow {stored.workflow}, has the name {job.name!r}."
             raise NameTaken(message, field="name", job_id=str(stored.id))
         stored = None
-    elif stored is not None and stored.row.state != rows.JOB_FIRED and _is_retired(stored, ground):
+    elif stored is not None and stored.row.state != rows.JOB_FIRED and _is_retired(stored, ctx):
         stored = None
     if stored is not None:
         plan.adopt(stored.id, 1)
     elif not plan.declared.has_run:
         plan.adopt(0, 0)
-    upstreams = find_upstreams(job, stored, plan.declared.upstream_names, ground)
+    upstreams = find_upstreams(job, stored, plan.declared.upstream_names, ctx)
     job, names = upstreams.job, sorted(job.dependencies.job_names)
 
     if plan.declared.has_run or (stored is not None and stored.row.state == rows.JOB_FIRED):
-        command = _creation(job, ground)
-        if not upstreams.recurs and not asks_for_another_run(job, stored, plan.times_before(0), ground.now_ms):
+        command = _create_command(job, ctx)
+        if not upstreams.recurs and not asks_for_another_run(job, stored, plan.times_before(0), ctx.now_ms):
             plan.result.outcome, plan.result.id = apply_pb2.ENSURE_OUTCOME_ALREADY_RAN, plan.declared.id
             # Without a declaration the run would be forgotten with the job.
             plan.writes = not plan.declared.version
-            return plan.finish(ground)
+            return plan.finish(ctx)
         plan.create(command, apply_pb2.ENSURE_OUTCOME_REPLACED)
     elif stored is None or not job.WhichOneof("schedule"):
-        plan.create(_creation(job, ground), apply_pb2.ENSURE_OUTCOME_CREATED)
+        plan.create(_create_command(job, ctx), apply_pb2.ENSURE_OUTCOME_CREATED)
     elif stored.row.state == rows.JOB_CANCELLED:
-        plan.create(_creation(job, ground), apply_pb2.ENSURE_OUTCOME_REVIVED)
+        plan.create(_create_command(job, ctx), apply_pb2.ENSURE_OUTCOME_REVIVED)
     else:
-        _compare(plan, stored, upstreams, ground)
+        _compare(plan, stored, upstreams, ctx)
     if upstreams.error is not None:
         raise upstreams.error
     if plan.change.HasField("create"):
-        require_existing(upstreams, ground)
+        require_existing(upstreams, ctx)
         plan.change.removed_upstreams.update(upstreams.removed)
         plan.is_draft = bool(upstreams.coming)
-        ground.planned[job.name] = Upstream(0, recurs(job) or upstreams.recurs)
+        ctx.planned[job.name] = Upstream(0, recurs(job) or upstreams.recurs)
     plan.keep_times([asked])
-    if ground.level >= levels.LEVEL_3 and names != plan.declared.upstream_names:
+    if ctx.level >= levels.LEVEL_3 and names != plan.declared.upstream_names:
         plan.declared.upstream_names[:], plan.writes = names, True
-    return plan.finish(ground)
+    return plan.finish(ctx)
 
 
-def _is_retired(stored: JobRecord, ground: Ground) -> bool:
-    return retirement_flags.is_retired(ground.view, keys.pack_id(stored.id))
+def _is_retired(stored: JobRecord, ctx: PlanContext) -> bool:
+    return retirement_flags.is_retired(ctx.view, keys.pack_id(stored.id))
 
 
-def holds_name(stored: JobRecord, ground: Ground) -> bool:
+def reserves_name(stored: JobRecord, ctx: PlanContext) -> bool:
     """Whether the job keeps others from taking its name, even after the earlier stages of the request."""
-    if stored.id in ground.pruned or stored.id in ground.replaced or _is_retired(stored, ground):
+    if stored.id in ctx.pruned or stored.id in ctx.replaced or _is_retired(stored, ctx):
         return False
     is_over = stored.row.state in (rows.JOB_CANCELLED, rows.JOB_COMPLETED, rows.JOB_FIRED)
     return not is_over or stored.state == job_pb2.JOB_STATE_ACTIVE
@@ -80,9 +80,9 @@ def rule_text(rule: int) -> str:
     return names.get(rule or job_pb2.DEPENDENCY_RULE_ALL_SUCCESS, str(rule)).removeprefix("DEPENDENCY_RULE_").lower()
 
 
-def _compare(plan: Plan, stored: JobRecord, upstreams: Upstreams, ground: Ground) -> None:
+def _compare(plan: Plan, stored: JobRecord, upstreams: Upstreams, ctx: PlanContext) -> None:
     job = upstreams.job
-    compared = Comparison(stored, job, plan.times_before(0), ground.now_ms)
+    compared = Comparison(stored, job, plan.times_before(0), ctx.now_ms)
     plan.result.paused = stored.row.state in rows.PAUSED_STATES or bool(stored.held_ms)
     plan.writes = not recurs(job) and not plan.declared.version
     old = _edges(id_columns.unpack_ids(stored.wait.upstreams), stored.wait.rule, {}) if stored.wait else {}
@@ -93,33 +93,33 @@ def _compare(plan: Plan, stored: JobRecord, upstreams: Upstreams, ground: Ground
     )
     plan.result.differences.extend(one for one in compared.differences if one.field not in old)
     plan.result.differences.extend(differences.between(old, new))
-    plan.result.differences.extend(missed_ticks([stored], ground.now_ms) if compared.changes_schedule else ())
+    plan.result.differences.extend(missed_ticks([stored], ctx.now_ms) if compared.changes_schedule else ())
     # An interrupted apply may have left the job held. Any Ensure that keeps the job releases it.
-    plan.writes |= retirement_flags.flag_of(ground.view, keys.pack_id(stored.id)) == retirement_flags.SUPPRESSED
-    if old != new or _changes_kind(stored, job, ground) or compared.ends_schedule(ground):
-        plan.create(_creation(compared.job, ground), apply_pb2.ENSURE_OUTCOME_REPLACED)
+    plan.writes |= retirement_flags.flag_of(ctx.view, keys.pack_id(stored.id)) == retirement_flags.SUPPRESSED
+    if old != new or _changes_kind(stored, job, ctx) or compared.ends_schedule(ctx):
+        plan.create(_create_command(compared.job, ctx), apply_pb2.ENSURE_OUTCOME_REPLACED)
         if plan.result.paused:
             plan.change.pauses.add(note=stored.pause_note)
     elif compared.differences:
-        plan.change.updates.append(compared.update(ground))
-        if not recurs(job) and compared.changes_schedule and ground.level >= levels.LEVEL_3:
-            plan.result.differences.extend(_lost_backfill(stored, ground))
+        plan.change.updates.append(compared.update(ctx))
+        if not recurs(job) and compared.changes_schedule and ctx.level >= levels.LEVEL_3:
+            plan.result.differences.extend(_lost_backfill(stored, ctx))
 
 
-def _lost_backfill(stored: JobRecord, ground: Ground) -> list[apply_pb2.FieldDifference]:
+def _lost_backfill(stored: JobRecord, ctx: PlanContext) -> list[apply_pb2.FieldDifference]:
     """The notice of the backfill that ends when its job becomes a one-off."""
-    backfill = running_backfill(ground.view, stored.id)
+    backfill = running_backfill(ctx.view, stored.id)
     return [differences.difference("backfill", str(backfill.id), "cancelled")] if backfill else []
 
 
-def _changes_kind(stored: JobRecord, job: job_pb2.Job, ground: Ground) -> bool:
+def _changes_kind(stored: JobRecord, job: job_pb2.Job, ctx: PlanContext) -> bool:
     """Whether a job with followers changes between one-off and recurring. Raises JobStateForbids for foreign ones."""
     if recurs(job) == (stored.schedule is not None):
         return False
     job_key = keys.pack_id(stored.id)
-    edges = [key.removeprefix(job_key) for key, _ in with_prefix(ground.view, ground.view.tables.edges, job_key)]
-    for follower in (get_job(ground.view, keys.unpack_id(key)) for key in edges):
-        if follower is not None and holds_name(follower, ground) and follower.row.name not in ground.listed:
+    edges = [key.removeprefix(job_key) for key, _ in with_prefix(ctx.view, ctx.view.tables.edges, job_key)]
+    for downstream in (get_job(ctx.view, keys.unpack_id(key)) for key in edges):
+        if downstream is not None and reserves_name(downstream, ctx) and downstream.row.name not in ctx.listed:
             message = "other jobs depend on this job, so it cannot change between one-off and recurring"
             raise JobStateForbids(message, field="schedule", job=str(stored.id))
     return bool(edges)
@@ -130,7 +130,7 @@ def _edges(upstreams: Sequence[int], rule: int, coming: Mapping[int, str]) -> di
     return {"dependencies.job_ids": ", ".join(texts), "dependencies.rule": rule_text(rule)}
 
 
-def _creation(job: job_pb2.Job, ground: Ground) -> command_pb2.Command:
-    builder = CommandBuilder(ground.now_ms, ground.find_calendar, ground.schedules, may_have_ended=ground.takes_ended)
+def _create_command(job: job_pb2.Job, ctx: PlanContext) -> command_pb2.Command:
+    builder = CommandBuilder(ctx.now_ms, ctx.find_calendar, ctx.schedules, may_have_ended=ctx.allows_ended_schedules)
     builder.add(job)
     return builder.finish("", "")

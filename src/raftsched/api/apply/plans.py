@@ -35,7 +35,7 @@ class Upstream:
 
 
 @dataclass(slots=True)
-class Ground:
+class PlanContext:
     """One view, the clock, and the terms of the request. `owner` is "namespace/application", or empty."""
 
     view: View
@@ -62,12 +62,12 @@ class Ground:
         return level_of(self.view)
 
     @property
-    def takes_ended(self) -> bool:
+    def allows_ended_schedules(self) -> bool:
         """Whether a schedule without a tick before its end makes a complete job, instead of an error."""
         return self.level >= levels.LEVEL_3
 
     @classmethod
-    def of(cls, request: apply_pb2.ApplyRequest, view: View, now_ms: int) -> "Ground":
+    def of(cls, request: apply_pb2.ApplyRequest, view: View, now_ms: int) -> "PlanContext":
         owner = f"{request.namespace}/{request.application}" if request.application else ""
         return cls(view, now_ms, owner, request.take_over, "" if request.dry_run else request.request_id)
 
@@ -84,26 +84,26 @@ class Ground:
         found = self.view.get_many(self.view.tables.jobs, counts)
         return sum(counts[key] for key, row in found if row[rows.JOB_STATE] not in (rows.JOB_FIRED, rows.JOB_CANCELLED))
 
-    def followers_left(self, namespace: str, jobs: range, *, prunes: bool) -> list[int]:
+    def affected_downstreams(self, namespace: str, jobs: range, *, prunes: bool) -> list[int]:
         """The jobs outside the request that wait for one of these jobs, and will count it as skipped."""
-        cursor, followers = self.view.cursor(self.view.tables.edges), set()
+        cursor, downstreams = self.view.cursor(self.view.tables.edges), set()
         for key in cursor.iternext(values=False) if jobs and cursor.set_range(keys.pack_id(jobs.start)) else ():
-            upstream, follower = id_columns.unpack_ids(key)
+            upstream, downstream = id_columns.unpack_ids(key)
             if upstream not in jobs:
                 break
-            is_outside = follower and follower not in jobs and follower not in self.pruned
-            if is_outside and self._is_left_waiting(namespace, follower) and self._is_cut_off(upstream, prunes=prunes):
-                followers.add(follower)
-        return sorted(followers)
+            is_outside = downstream and downstream not in jobs and downstream not in self.pruned
+            if is_outside and self._is_left_waiting(namespace, downstream) and self._loses_run(upstream, prunes=prunes):
+                downstreams.add(downstream)
+        return sorted(downstreams)
 
-    def _is_left_waiting(self, namespace: str, follower: int) -> bool:
-        job = get_job(self.view, follower)
+    def _is_left_waiting(self, namespace: str, downstream: int) -> bool:
+        job = get_job(self.view, downstream)
         if job is None or job.row.state not in (rows.JOB_BLOCKED, rows.JOB_BLOCKED_PAUSED):
             return False
         is_listed = job.profile.namespace == namespace and job.row.name in self.listed
-        return not is_listed and not retirement_flags.is_retired(self.view, keys.pack_id(follower))
+        return not is_listed and not retirement_flags.is_retired(self.view, keys.pack_id(downstream))
 
-    def _is_cut_off(self, upstream: int, *, prunes: bool) -> bool:
+    def _loses_run(self, upstream: int, *, prunes: bool) -> bool:
         """A fired one-off keeps its run, unless a prune finds that no worker has begun it."""
         job = get_job(self.view, upstream)
         if job is None or job.row.state != rows.JOB_FIRED:
@@ -114,9 +114,9 @@ class Ground:
 class Plan:
     """The answer about one resource and, if `writes` is set, the change that makes the answer true."""
 
-    def __init__(self, ground: Ground, kind: apply_pb2.ResourceKind, namespace: str, name: str) -> None:
+    def __init__(self, ctx: PlanContext, kind: apply_pb2.ResourceKind, namespace: str, name: str) -> None:
         self.result = apply_pb2.Ensured(kind=kind, name=name, outcome=apply_pb2.ENSURE_OUTCOME_UNCHANGED)
-        stored = get_declaration(ground.view, declared_keys.declaration(kind, namespace, name))
+        stored = get_declaration(ctx.view, declared_keys.declaration(kind, namespace, name))
         declared = stored or command_pb2.Declaration(kind=kind, namespace=namespace, name=name)
         self.command = command_pb2.Command(ensure=command_pb2.Ensure(declaration=declared))
         self.change = self.command.ensure
@@ -151,37 +151,37 @@ class Plan:
         self.change.create.key = ""
         self.result.outcome, self.result.id = outcome, 0
 
-    def finish(self, ground: Ground) -> "Plan":
+    def finish(self, ctx: PlanContext) -> "Plan":
         """Settles the owner, and ties the change to the present state. Raises OwnedByOther."""
         declared, result = self.declared, self.result
-        if ground.owner and ground.owner != declared.owner:
+        if ctx.owner and ctx.owner != declared.owner:
             namespace, _, application = declared.owner.partition("/")
-            if declared.owner and not ground.take_over:
+            if declared.owner and not ctx.take_over:
                 message = f"{declared.name!r} belongs to the application {application!r} of namespace {namespace!r}"
                 raise OwnedByOther(message, field="name", application=application, namespace=namespace)
             if result.outcome != apply_pb2.ENSURE_OUTCOME_CREATED:
-                result.differences.append(difference("application", application, ground.owner.partition("/")[2]))
-            declared.owner, declared.remembered = ground.owner, 0
+                result.differences.append(difference("application", application, ctx.owner.partition("/")[2]))
+            declared.owner, declared.remembered = ctx.owner, 0
         if result.differences and result.outcome == apply_pb2.ENSURE_OUTCOME_UNCHANGED:
             result.outcome = apply_pb2.ENSURE_OUTCOME_UPDATED
-        if left := ground.followers_left(declared.namespace, self.ending_jobs, prunes=self.change.prunes):
+        if left := ctx.affected_downstreams(declared.namespace, self.retiring_jobs, prunes=self.change.prunes):
             result.differences.insert(0, difference("followers", ", ".join(map(str, left)), "lose this upstream"))
-        if lost := ground.dead_letters_lost(declared.namespace, self.ending_jobs):
+        if lost := ctx.dead_letters_lost(declared.namespace, self.retiring_jobs):
             result.differences.insert(0, difference("dead_letters", f"{lost} to replay", "only to discard"))
         del result.differences[_DIFFERENCES_MAX:]
         self.writes |= bool(result.differences or self.change.WhichOneof("op") or self.change.prunes)
         if self.writes:
-            self.change.guard = guard(ground.view, declared)
-            self.command.audit.CopyFrom(ensured_record(result, self.change, ground.view))
+            self.change.guard = guard(ctx.view, declared)
+            self.command.audit.CopyFrom(ensured_record(result, self.change, ctx.view))
         return self
 
     @property
-    def leaving_jobs(self) -> list[int]:
+    def unscheduled_jobs(self) -> list[int]:
         """The jobs that leave their schedules with this change."""
-        return [*self.ending_jobs, *(one.job for one in self.change.updates if one.changes_schedule)]
+        return [*self.retiring_jobs, *(one.job for one in self.change.updates if one.changes_schedule)]
 
     @property
-    def ending_jobs(self) -> range:
+    def retiring_jobs(self) -> range:
         """The jobs that this change replaces or prunes."""
         ends = self.change.prunes or self.change.HasField("create")
         return range(self.declared.id, self.declared.id + (self.declared.count if ends else 0))

@@ -8,7 +8,7 @@ from google.protobuf.message import Message
 
 from raftsched.api.apply import differences, stages
 from raftsched.api.apply.jobs import plan_job
-from raftsched.api.apply.plans import Ground, Plan, within
+from raftsched.api.apply.plans import Plan, PlanContext, within
 from raftsched.api.apply.workflows import plan_workflow
 from raftsched.api.calls import validate
 from raftsched.api.calls.canonical import canonical_bytes
@@ -44,7 +44,7 @@ class Resource:
     # The resource's field in the request, such as "jobs[3]". A pruned resource has none.
     path: str
     name: Name
-    planner: Callable[[Any, Ground], Plan]
+    planner: Callable[[Any, PlanContext], Plan]
     wanted: Message
     # See stages.py.
     stage: int
@@ -54,40 +54,40 @@ class Resource:
     def key(self) -> bytes:
         return declared_keys.declaration(*self.name)
 
-    def plan(self, ground: Ground) -> Plan:
+    def plan(self, ctx: PlanContext) -> Plan:
         try:
             with within(self.path):
-                plan = self.planner(self.wanted, ground)
+                plan = self.planner(self.wanted, ctx)
                 if plan.command.ByteSize() > _CHANGE_MAX_BYTES:
                     raise InvalidField(f"makes a log entry of more than {_CHANGE_MAX_BYTES:,} bytes")
         except RaftschedError:
             # The upstreams, calendars and names that the first call had may be gone.
-            if not (ground.request_id and was_applied(ground.view, self._once(ground))):
+            if not (ctx.request_id and was_applied(ctx.view, self._once(ctx))):
                 raise
-            return self._left_alone(Plan(ground, *self.name), ground)
-        if plan.writes and ground.request_id:
-            plan.command.once.CopyFrom(self._once(ground))
-            if was_applied(ground.view, plan.command.once):
-                return self._left_alone(plan, ground)
+            return self._skip_as_retry(Plan(ctx, *self.name), ctx)
+        if plan.writes and ctx.request_id:
+            plan.command.once.CopyFrom(self._once(ctx))
+            if was_applied(ctx.view, plan.command.once):
+                return self._skip_as_retry(plan, ctx)
         if plan.writes:
-            ground.replaced.update(plan.ending_jobs)
+            ctx.replaced.update(plan.retiring_jobs)
         return plan
 
-    def _once(self, ground: Ground) -> command_pb2.Once:
+    def _once(self, ctx: PlanContext) -> command_pb2.Once:
         asked = canonical_bytes(self.wanted) if self.path else b""
-        fingerprint = keys.digest_key((ground.owner.encode(), asked))[:FINGERPRINT_BYTES]
-        return command_pb2.Once(about=f"ensure/{self.key.hex()}", key=ground.request_id, fingerprint=fingerprint)
+        fingerprint = keys.digest_key((ctx.owner.encode(), asked))[:FINGERPRINT_BYTES]
+        return command_pb2.Once(about=f"ensure/{self.key.hex()}", key=ctx.request_id, fingerprint=fingerprint)
 
-    def _left_alone(self, plan: Plan, ground: Ground) -> Plan:
+    def _skip_as_retry(self, plan: Plan, ctx: PlanContext) -> Plan:
         """The answer to a copy of an earlier call. The names of jobs and steps stay with their present holders."""
         plan.drop()
         nodes = self.wanted.nodes if isinstance(self.wanted, apply_pb2.WorkflowDefinition) else ()
         for job in [self.wanted] if isinstance(self.wanted, job_pb2.Job) else [node.job for node in nodes]:
-            ground.planned.pop(job.name, None)
+            ctx.planned.pop(job.name, None)
         return plan
 
 
-def plan_all(request: apply_pb2.ApplyRequest, ground: Ground) -> list[tuple[Resource, Plan]]:
+def plan_all(request: apply_pb2.ApplyRequest, ctx: PlanContext) -> list[tuple[Resource, Plan]]:
     """Checks and plans a whole request, in the order of its results."""
     if len(request.jobs) + len(request.workflows) + len(request.calendars) + len(request.limits) > RESOURCES_MAX:
         raise InvalidField(
@@ -95,49 +95,49 @@ def plan_all(request: apply_pb2.ApplyRequest, ground: Ground) -> list[tuple[Reso
         )
     refuse_unknown_fields(request)
     named: dict[bytes, Resource] = {}
-    for resource in _resources(request, ground):
+    for resource in _resources(request, ctx):
         if (first := named.setdefault(resource.key, resource)) is not resource:
             raise InvalidField(f"{first.path} has the same name", field=f"{resource.path}.name")
-    leaving = [key for key in owned_keys(ground.view, ground.owner) if key not in named] if request.prune else []
-    found = [declared for key in leaving if (declared := get_declaration(ground.view, key))]
+    unlisted = [key for key in owned_keys(ctx.view, ctx.owner) if key not in named] if request.prune else []
+    found = [declared for key in unlisted if (declared := get_declaration(ctx.view, key))]
     found.sort(key=lambda declared: (declared.kind, declared.name))
-    ground.calendars.update({one.name: None for one in found if one.kind == apply_pb2.RESOURCE_KIND_CALENDAR})
-    _check_jobs_together(request, ground)
-    ground.listed.update(job.name for job in request.jobs)
-    ground.pruned.update(job for one in found for job in range(one.id, one.id + one.count))
-    resources = [*named.values(), *_prunes(request, found, ground)]
-    plans = {resource.key: resource.plan(ground) for resource in sorted(resources, key=lambda one: one.stage)}
+    ctx.calendars.update({one.name: None for one in found if one.kind == apply_pb2.RESOURCE_KIND_CALENDAR})
+    _check_jobs_together(request, ctx)
+    ctx.listed.update(job.name for job in request.jobs)
+    ctx.pruned.update(job for one in found for job in range(one.id, one.id + one.count))
+    resources = [*named.values(), *_prunes(request, found, ctx)]
+    plans = {resource.key: resource.plan(ctx) for resource in sorted(resources, key=lambda one: one.stage)}
     if request.dry_run:
-        _foresee_calendars_in_use(plans.values(), request.namespace, ground)
+        _predict_calendars_in_use(plans.values(), request.namespace, ctx)
     return [(resource, plans[resource.key]) for resource in resources]
 
 
-def _foresee_calendars_in_use(plans: Collection[Plan], namespace: str, ground: Ground) -> None:
+def _predict_calendars_in_use(plans: Collection[Plan], namespace: str, ctx: PlanContext) -> None:
     """A real run learns from the state machine's refusal that a calendar must stay."""
     if deleting := [plan for plan in plans if plan.change.HasField("delete_calendar")]:
-        users = count_users(ground.view, namespace, without=(job for plan in plans for job in plan.leaving_jobs))
+        users = count_users(ctx.view, namespace, without=(job for plan in plans for job in plan.unscheduled_jobs))
         for plan in deleting:
             if users[plan.result.name]:
                 plan.result.outcome = apply_pb2.ENSURE_OUTCOME_IN_USE
 
 
 def _prunes(
-    request: apply_pb2.ApplyRequest, found: list[command_pb2.Declaration], ground: Ground
+    request: apply_pb2.ApplyRequest, found: list[command_pb2.Declaration], ctx: PlanContext
 ) -> Iterator[Resource]:
-    names = ground.listed.union(node.job.name for workflow in request.workflows for node in workflow.nodes) - {""}
-    holders = (job_names.current_job(ground.view, request.namespace, name) for name in (names if ground.pruned else ()))
-    wanted = {keys.unpack_id(job_key) for job_key in holders if job_key is not None}
-    for declared, stage in zip(found, stages.of_prunes(found, wanted, ground.view), strict=True):
+    names = ctx.listed.union(node.job.name for workflow in request.workflows for node in workflow.nodes) - {""}
+    current_jobs = (job_names.current_job(ctx.view, request.namespace, name) for name in (names if ctx.pruned else ()))
+    wanted = {keys.unpack_id(job_key) for job_key in current_jobs if job_key is not None}
+    for declared, stage in zip(found, stages.prune_stages(found, wanted, ctx.view), strict=True):
         kind = cast("apply_pb2.ResourceKind", declared.kind)
         yield Resource("", (kind, declared.namespace, declared.name), _plan_prune, declared, stage)
 
 
-def _resources(request: apply_pb2.ApplyRequest, ground: Ground) -> Iterator[Resource]:
+def _resources(request: apply_pb2.ApplyRequest, ctx: PlanContext) -> Iterator[Resource]:
     """Also fills in the namespaces."""
     namespace = request.namespace
     for number, given in enumerate(request.calendars):
         with within(path := f"calendars[{number}]", instead_of="calendar"):
-            _settle_namespace(given, namespace)
+            _resolve_namespace(given, namespace)
             calendar = checked_calendar(given)
         yield Resource(
             path,
@@ -158,9 +158,9 @@ def _resources(request: apply_pb2.ApplyRequest, ground: Ground) -> Iterator[Reso
         )
     for number, job in enumerate(request.jobs):
         with within(f"jobs[{number}]"):
-            _settle_namespace(job, namespace)
+            _resolve_namespace(job, namespace)
             _check_name(job.name)
-    for number, (job, stage) in enumerate(zip(request.jobs, stages.of_jobs(request, ground.view), strict=True)):
+    for number, (job, stage) in enumerate(zip(request.jobs, stages.job_stages(request, ctx.view), strict=True)):
         yield Resource(
             f"jobs[{number}]",
             (apply_pb2.RESOURCE_KIND_JOB, namespace, job.name),
@@ -171,12 +171,12 @@ def _resources(request: apply_pb2.ApplyRequest, ground: Ground) -> Iterator[Reso
         )
     for number, workflow in enumerate(request.workflows):
         with within(f"workflows[{number}]"):
-            _settle_namespace(workflow, namespace)
+            _resolve_namespace(workflow, namespace)
             _check_name(workflow.name)
             for position, node in enumerate(workflow.nodes):
                 with within(f"nodes[{position}].job"):
-                    _settle_namespace(node.job, namespace)
-    places = stages.of_workflows(request, ground.view)
+                    _resolve_namespace(node.job, namespace)
+    places = stages.workflow_stages(request, ctx.view)
     for number, (workflow, stage) in enumerate(zip(request.workflows, places, strict=True)):
         uses_calendars = any(node.job.cron.calendars for node in workflow.nodes)
         yield Resource(
@@ -189,7 +189,7 @@ def _resources(request: apply_pb2.ApplyRequest, ground: Ground) -> Iterator[Reso
         )
 
 
-def _settle_namespace(
+def _resolve_namespace(
     resource: job_pb2.Job | calendar_pb2.Calendar | apply_pb2.WorkflowDefinition, namespace: str
 ) -> None:
     if resource.namespace not in ("", namespace):
@@ -203,7 +203,7 @@ def _check_name(name: str) -> None:
     validate.check_text(name, limits.NAME_MAX_LENGTH, "name")
 
 
-def _check_jobs_together(request: apply_pb2.ApplyRequest, ground: Ground) -> None:
+def _check_jobs_together(request: apply_pb2.ApplyRequest, ctx: PlanContext) -> None:
     """Raises InvalidField for a job or step that repeats a job's name, or uses a calendar that is to be pruned."""
     jobs = {f"jobs[{number}]": job for number, job in enumerate(request.jobs)}
     for number, workflow in enumerate(request.workflows):
@@ -213,13 +213,13 @@ def _check_jobs_together(request: apply_pb2.ApplyRequest, ground: Ground) -> Non
         if job.name and paths.setdefault(job.name, path) != path:
             raise InvalidField(f"{paths[job.name]} has the same name", field=f"{path}.name")
         for use in job.cron.calendars:
-            if use.calendar in ground.calendars:
+            if use.calendar in ctx.calendars:
                 raise InvalidField(f"the calendar `{use.calendar}` would be pruned", field=f"{path}.cron.calendars")
 
 
-def _plan_calendar(calendar: calendar_pb2.Calendar, ground: Ground) -> Plan:
-    plan = Plan(ground, apply_pb2.RESOURCE_KIND_CALENDAR, calendar.namespace, calendar.name)
-    stored = get_calendar(ground.view, calendar.namespace, calendar.name)
+def _plan_calendar(calendar: calendar_pb2.Calendar, ctx: PlanContext) -> Plan:
+    plan = Plan(ctx, apply_pb2.RESOURCE_KIND_CALENDAR, calendar.namespace, calendar.name)
+    stored = get_calendar(ctx.view, calendar.namespace, calendar.name)
     if stored is None:
         plan.result.outcome = apply_pb2.ENSURE_OUTCOME_CREATED
     else:
@@ -228,24 +228,24 @@ def _plan_calendar(calendar: calendar_pb2.Calendar, ground: Ground) -> Plan:
     if stored is None or plan.result.differences:
         put = plan.change.put_calendar
         put.calendar, put.replaced = calendar.SerializeToString(deterministic=True), stored.version if stored else 0
-        ground.calendars[calendar.name] = rows.CALENDAR.pack(0) + put.calendar
-    return plan.finish(ground)
+        ctx.calendars[calendar.name] = rows.CALENDAR.pack(0) + put.calendar
+    return plan.finish(ctx)
 
 
 def _windows(calendar: calendar_pb2.Calendar) -> list[str]:
     return [f"{window.start.ToJsonString()}/{window.end.ToJsonString()}" for window in calendar.windows]
 
 
-def _plan_limit(put: command_pb2.PutLimit, ground: Ground) -> Plan:
-    plan = Plan(ground, apply_pb2.RESOURCE_KIND_LIMIT, "", limit_name(put.scope, put.name))
-    stored = ground.view.get(ground.view.tables.limits, keys.limit(put.scope, put.name))
+def _plan_limit(put: command_pb2.PutLimit, ctx: PlanContext) -> Plan:
+    plan = Plan(ctx, apply_pb2.RESOURCE_KIND_LIMIT, "", limit_name(put.scope, put.name))
+    stored = ctx.view.get(ctx.view.tables.limits, keys.limit(put.scope, put.name))
     if stored is None:
         plan.result.outcome = apply_pb2.ENSURE_OUTCOME_CREATED
     else:
         plan.result.differences.extend(differences.between(_limit_texts(LimitRow.unpack(stored)), _limit_texts(put)))
     if stored is None or plan.result.differences:
         plan.change.put_limit.CopyFrom(put)
-    return plan.finish(ground)
+    return plan.finish(ctx)
 
 
 def _limit_texts(limit: LimitRow | command_pb2.PutLimit) -> dict[str, str]:
@@ -258,9 +258,9 @@ def _limit_texts(limit: LimitRow | command_pb2.PutLimit) -> dict[str, str]:
     return dict(differences.texts(message))
 
 
-def _plan_prune(listed: command_pb2.Declaration, ground: Ground) -> Plan:
-    plan = Plan(ground, cast("apply_pb2.ResourceKind", listed.kind), listed.namespace, listed.name)
-    if plan.declared.owner != ground.owner:
+def _plan_prune(listed: command_pb2.Declaration, ctx: PlanContext) -> Plan:
+    plan = Plan(ctx, cast("apply_pb2.ResourceKind", listed.kind), listed.namespace, listed.name)
+    if plan.declared.owner != ctx.owner:
         # Another caller has pruned the resource or taken it over meanwhile.
         return plan
     plan.result.outcome, plan.result.id, plan.change.prunes = apply_pb2.ENSURE_OUTCOME_PRUNED, plan.declared.id, True
@@ -268,8 +268,8 @@ def _plan_prune(listed: command_pb2.Declaration, ground: Ground) -> Plan:
         scope, _, plan.change.delete_limit.name = listed.name.partition("/")
         plan.change.delete_limit.scope = limit_pb2.LimitScope.Value(f"LIMIT_SCOPE_{scope.upper()}")
     elif listed.kind == apply_pb2.RESOURCE_KIND_CALENDAR and (
-        stored := get_calendar(ground.view, listed.namespace, listed.name)
+        stored := get_calendar(ctx.view, listed.namespace, listed.name)
     ):
         delete = plan.change.delete_calendar
         delete.namespace, delete.name, delete.replaced = listed.namespace, listed.name, stored.version
-    return plan.finish(ground)
+    return plan.finish(ctx)

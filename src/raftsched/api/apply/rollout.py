@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterator
 from typing import TypeVar
 
 from raftsched.api.access.guard import require_queues
-from raftsched.api.apply.plans import Ground, Plan, Upstream
+from raftsched.api.apply.plans import Plan, PlanContext, Upstream
 from raftsched.api.apply.resources import Resource, plan_all
 from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.core_gate import CoreGate
@@ -51,83 +51,81 @@ class Rollout:
     async def run(self) -> list[apply_pb2.Ensured]:
         """Returns the effect on each resource."""
         await self._gate.wait_readable(job_pb2.ReadOptions(linearizable=True), self._context)
-        steps, followers = await self._on_thread(self._plan_all)
+        steps, downstreams = await self._on_thread(self._plan_all)
         await self._require_queues(steps)
         if self._request.dry_run:
             return list(self._results.values())
-        await self._hold(steps, followers)
+        await self._suppress_downstreams(steps, downstreams)
         has_put_calendars = is_contended = False
         for batch in _batches(steps):
             # Ticks carry the version of their calendars, which is known only once these are stored.
             is_stale = is_contended or (has_put_calendars and any(one.uses_calendars for one, _ in batch))
             is_stale |= any(plan.is_draft for _, plan in batch)
             has_put_calendars |= any(plan.change.HasField("put_calendar") for _, plan in batch)
-            is_contended |= await self._carry_out(await self._plan_again(batch) if is_stale else batch)
+            is_contended |= await self._apply_batch(await self._plan_again(batch) if is_stale else batch)
         return list(self._results.values())
 
-    def _plan_all(self, ground: Ground) -> tuple[list[Step], list[int]]:
+    def _plan_all(self, ctx: PlanContext) -> tuple[list[Step], list[int]]:
         """Returns the steps that write, in their order, and the jobs to hold meanwhile."""
-        steps = sorted(self._noted(plan_all(self._request, ground)), key=lambda step: step[0].stage)
-        self._listed, self._pruned = ground.listed, ground.pruned
-        self._removed = {name: one for name, one in ground.planned.items() if one.id}
-        if len(steps) < 2 or ground.level < levels.LEVEL_3:
+        steps = sorted(self._record_results(plan_all(self._request, ctx)), key=lambda step: step[0].stage)
+        self._listed, self._pruned = ctx.listed, ctx.pruned
+        self._removed = {name: one for name, one in ctx.planned.items() if one.id}
+        if len(steps) < 2 or ctx.level < levels.LEVEL_3:
             return steps, []
         # The steps of a workflow follow only each other, and end together.
         singles = [plan for _, plan in steps if plan.result.kind == apply_pb2.RESOURCE_KIND_JOB]
-        job_keys = [keys.pack_id(job) for plan in singles for job in plan.ending_jobs]
-        return steps, [
-            keys.unpack_id(job_key) for job_key, _ in ground.view.get_many(ground.view.tables.waits, job_keys)
-        ]
+        job_keys = [keys.pack_id(job) for plan in singles for job in plan.retiring_jobs]
+        return steps, [keys.unpack_id(job_key) for job_key, _ in ctx.view.get_many(ctx.view.tables.waits, job_keys)]
 
-    async def _hold(self, steps: list[Step], followers: list[int]) -> None:
+    async def _suppress_downstreams(self, steps: list[Step], downstreams: list[int]) -> None:
         """Keeps the change of one job from starting another that is to end; see state/rules/dependencies/suppression.py."""
-        if followers:
-            await self._require_room(steps)
-        for start in range(0, len(followers), HOLD_MAX_JOBS):
-            hold = command_pb2.HoldJobs(jobs=followers[start : start + HOLD_MAX_JOBS])
+        if downstreams:
+            await self._raise_if_refused(steps)
+        for start in range(0, len(downstreams), HOLD_MAX_JOBS):
+            hold = command_pb2.HoldJobs(jobs=downstreams[start : start + HOLD_MAX_JOBS])
             await self._gate.submit(command_pb2.Command(hold_jobs=hold), self._context)
 
-    async def _require_room(self, steps: list[Step]) -> None:
+    async def _raise_if_refused(self, steps: list[Step]) -> None:
         for refusal in await self._gate.refusals([plan.command for _, plan in steps], self._context):
             if refusal is not None:
                 raise refusal
 
-    async def _carry_out(self, steps: list[Step]) -> bool:
+    async def _apply_batch(self, steps: list[Step]) -> bool:
         """Returns whether another caller came first with some change."""
         for round_number in range(_ROUNDS):
-            lost = await self._submit(steps)
-            if not lost:
+            conflicted = await self._submit(steps)
+            if not conflicted:
                 return round_number > 0
-            for _, plan in lost:
+            for _, plan in conflicted:
                 await wait_for_walks(self._gate, plan.declared.id, self._context)
-            steps = await self._plan_again(lost)
+            steps = await self._plan_again(conflicted)
         raise EtagMismatch("other callers keep changing the same resources; try again")
 
     async def _submit(self, steps: list[Step]) -> list[Step]:
         """Returns the steps whose plans were out of date."""
-        commands, lost = [plan.command for _, plan in steps], []
-        await self._require_room(steps)
-        leaving = [job for _, plan in steps for job in plan.leaving_jobs]
-        await wait_for_ticks(self._gate, leaving, self._wall_ms, self._context)
-        answers = await self._gate.submit_many(commands, lambda *_: None, self._context)
-        for (resource, plan), (result, _) in zip(steps, answers, strict=True):
+        commands, conflicted = [plan.command for _, plan in steps], []
+        await self._raise_if_refused(steps)
+        unscheduled = [job for _, plan in steps for job in plan.unscheduled_jobs]
+        await wait_for_ticks(self._gate, unscheduled, self._wall_ms, self._context)
+        results = await self._gate.submit_many(commands, lambda *_: None, self._context)
+        for (resource, plan), (result, _) in zip(steps, results, strict=True):
             if isinstance(result, Ensured):
                 plan.result.id = result.id
             elif not isinstance(result, Rejected) or isinstance(result.error, EtagMismatch | CalendarChanged):
-                lost.append((resource, plan))
+                conflicted.append((resource, plan))
             elif isinstance(result.error, CalendarInUse):
                 plan.result.outcome = apply_pb2.ENSURE_OUTCOME_IN_USE
             else:
                 result.error.field = resource.path
                 raise result.error
-        return lost
+        return conflicted
 
     async def _plan_again(self, steps: list[Step]) -> list[Step]:
         await self._gate.wait_readable(job_pb2.ReadOptions(), self._context)
 
-        def plan(ground: Ground) -> list[Step]:
-            ground.listed, ground.pruned, ground.planned = self._listed, self._pruned, dict(self._removed)
-            return self._noted([(one, one.plan(ground)) for one, _ in steps])
+        def plan(ctx: PlanContext) -> list[Step]:
+            ctx.listed, ctx.pruned, ctx.planned = self._listed, self._pruned, dict(self._removed)
+            return self._record_results([(one, one.plan(ctx)) for one, _ in steps])
 
         steps = await self._on_thread(plan)
         await self._require_queues(steps)
@@ -139,15 +137,15 @@ class Rollout:
             self._context, lambda _view: (job for one in changed for job in range(one.id, one.id + one.count))
         )
 
-    def _noted(self, steps: list[Step]) -> list[Step]:
+    def _record_results(self, steps: list[Step]) -> list[Step]:
         """Keeps the results, and returns the steps that write."""
         self._results.update({resource.key: plan.result for resource, plan in steps})
         return [(resource, plan) for resource, plan in steps if plan.writes]
 
-    async def _on_thread(self, work: Callable[[Ground], T]) -> T:
+    async def _on_thread(self, work: Callable[[PlanContext], T]) -> T:
         def run() -> T:
             with self._gate.core.store.read() as view:
-                return work(Ground.of(self._request, view, self._wall_ms()))
+                return work(PlanContext.of(self._request, view, self._wall_ms()))
 
         # Planners share the interpreter with the core thread, which twenty of them at once would starve.
         async with self._planners:

@@ -40,7 +40,7 @@ class ApplyService(apply_pb2_grpc.ApplyServiceServicer):
             validate.check_request_id(request.request_id)
         await require_level(levels.LEVEL_2, self._gate, context)
         results = await Rollout(self._gate, self._wall_ms, self._planners, request, context).run()
-        return apply_pb2.ApplyResponse(results=results, index=self._gate.answered_index)
+        return apply_pb2.ApplyResponse(results=results, index=self._gate.response_index)
 
     async def EnsureJob(self, request: apply_pb2.EnsureJobRequest, context: RpcContext) -> apply_pb2.EnsureJobResponse:
         result = await self._ensure(request, "job", request.job.namespace, context)
@@ -48,25 +48,25 @@ class ApplyService(apply_pb2_grpc.ApplyServiceServicer):
         with self._gate.core.store.read() as view:
             record = get_job(view, result.id)
         job = job_message(record) if record is not None else None
-        return apply_pb2.EnsureJobResponse(result=result, job=job, index=self._gate.answered_index)
+        return apply_pb2.EnsureJobResponse(result=result, job=job, index=self._gate.response_index)
 
     async def EnsureWorkflow(
         self, request: apply_pb2.EnsureWorkflowRequest, context: RpcContext
     ) -> apply_pb2.EnsureWorkflowResponse:
         result = await self._ensure(request, "workflow", request.workflow.namespace, context)
-        return apply_pb2.EnsureWorkflowResponse(result=result, index=self._gate.answered_index)
+        return apply_pb2.EnsureWorkflowResponse(result=result, index=self._gate.response_index)
 
     async def EnsureCalendar(
         self, request: apply_pb2.EnsureCalendarRequest, context: RpcContext
     ) -> apply_pb2.EnsureCalendarResponse:
         result = await self._ensure(request, "calendar", request.calendar.namespace, context)
-        return apply_pb2.EnsureCalendarResponse(result=result, index=self._gate.answered_index)
+        return apply_pb2.EnsureCalendarResponse(result=result, index=self._gate.response_index)
 
     async def EnsureLimit(
         self, request: apply_pb2.EnsureLimitRequest, context: RpcContext
     ) -> apply_pb2.EnsureLimitResponse:
         result = await self._ensure(request, "limit", "", context)
-        return apply_pb2.EnsureLimitResponse(result=result, index=self._gate.answered_index)
+        return apply_pb2.EnsureLimitResponse(result=result, index=self._gate.response_index)
 
     async def _ensure(self, request: Any, field: str, namespace: str, context: RpcContext) -> apply_pb2.Ensured:
         await asyncio.to_thread(refuse_unknown_fields, request)

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
-from raftsched.api.apply.plans import Ground, Upstream
+from raftsched.api.apply.plans import PlanContext, Upstream
 from raftsched.api.jobs.names import upstream_names
 from raftsched.model import levels
 from raftsched.model.errors import InvalidField, JobNotFound
@@ -29,59 +29,59 @@ class Upstreams:
 
 
 def find_upstreams(
-    job: job_pb2.Job, stored: JobRecord | None, names_before: Sequence[str], ground: Ground
+    job: job_pb2.Job, stored: JobRecord | None, names_before: Sequence[str], ctx: PlanContext
 ) -> Upstreams:
     """`names_before` are those of the last request, empty if they are unknown. Raises InvalidField for bad names."""
     found = Upstreams(job)
     for place, number in enumerate(job.dependencies.job_ids):
-        if number in ground.pruned:
+        if number in ctx.pruned:
             found.error = InvalidField(f"job {number} would be pruned", field=f"dependencies.job_ids[{place}]")
     if not job.dependencies.job_names:
         return found
     found.job = job_pb2.Job()
     found.job.CopyFrom(job)
     found.job.dependencies.ClearField("job_names")
-    named = {(name, path): _upstream(job.namespace, name, ground) for (_, name), path in upstream_names(job).items()}
+    named = {(name, path): _upstream(job.namespace, name, ctx) for (_, name), path in upstream_names(job).items()}
     known = {*job.dependencies.job_ids, *(one.id for one in named.values() if one is not None)}
     # A stored job keeps the ids of upstreams that are gone, and whose names mean nothing any more.
     had = id_columns.unpack_ids(stored.wait.upstreams) if stored is not None and stored.wait else ()
-    gone = [one for one in had if one not in known and not _exists(ground, one)]
+    gone = [one for one in had if one not in known and not _exists(ctx, one)]
     for place, ((name, path), upstream) in enumerate(named.items()):
         may_be_gone = gone and (not names_before or name in names_before)
         number = upstream.id if upstream is not None else gone.pop() if may_be_gone else 0
         if upstream is None and not number:
             message = f"There is no job named {name!r} in the namespace {job.namespace}."
             found.error = JobNotFound(message, field=path, namespace=job.namespace, name=name)
-        elif number in ground.pruned:
+        elif number in ctx.pruned:
             found.error = InvalidField(f"the job {name!r} would be pruned", field=path)
         if not number:
             number = keys.MAX_ID - place
             found.coming[number] = name
-        elif upstream is not None and upstream.ended is not None and ground.level >= levels.LEVEL_3:
+        elif upstream is not None and upstream.ended is not None and ctx.level >= levels.LEVEL_3:
             found.removed[number] = upstream.ended
         found.recurs |= upstream is not None and upstream.recurs
         found.job.dependencies.job_ids.append(number)
     return found
 
 
-def require_existing(upstreams: Upstreams, ground: Ground) -> None:
+def require_existing(upstreams: Upstreams, ctx: PlanContext) -> None:
     """Raises JobNotFound unless a new job can follow all its upstreams."""
     for place, upstream in enumerate(upstreams.job.dependencies.job_ids):
-        if upstream not in upstreams.coming and upstream not in upstreams.removed and not _exists(ground, upstream):
+        if upstream not in upstreams.coming and upstream not in upstreams.removed and not _exists(ctx, upstream):
             raise JobNotFound(field=f"dependencies.job_ids[{place}]", job_id=str(upstream))
 
 
-def _upstream(namespace: str, name: str, ground: Ground) -> Upstream | None:
-    if name in ground.planned:
-        return ground.planned[name]
-    if (holder := find_job_by_name(ground.view, namespace, name)) is not None:
-        is_pruned = retirement_flags.flag_of(ground.view, keys.pack_id(holder.id)) == retirement_flags.PRUNED
-        if is_pruned and holder.row.state != rows.JOB_FIRED:
+def _upstream(namespace: str, name: str, ctx: PlanContext) -> Upstream | None:
+    if name in ctx.planned:
+        return ctx.planned[name]
+    if (current := find_job_by_name(ctx.view, namespace, name)) is not None:
+        is_pruned = retirement_flags.flag_of(ctx.view, keys.pack_id(current.id)) == retirement_flags.PRUNED
+        if is_pruned and current.row.state != rows.JOB_FIRED:
             return None
-        return Upstream(holder.id, holder.schedule is not None or bool(holder.wait and holder.wait.recurring))
-    declared = get_declaration(ground.view, declared_keys.declaration(apply_pb2.RESOURCE_KIND_JOB, namespace, name))
+        return Upstream(current.id, current.schedule is not None or bool(current.wait and current.wait.recurring))
+    declared = get_declaration(ctx.view, declared_keys.declaration(apply_pb2.RESOURCE_KIND_JOB, namespace, name))
     return Upstream(declared.id, ended=declared.ended) if declared is not None and declared.has_run else None
 
 
-def _exists(ground: Ground, job: int) -> bool:
-    return ground.view.get(ground.view.tables.jobs, keys.pack_id(job)) is not None
+def _exists(ctx: PlanContext, job: int) -> bool:
+    return ctx.view.get(ctx.view.tables.jobs, keys.pack_id(job)) is not None

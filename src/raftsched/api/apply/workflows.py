@@ -5,8 +5,8 @@ from collections.abc import Mapping, Sequence
 
 from raftsched.api.apply import differences
 from raftsched.api.apply.comparison import Comparison, asked_times, asks_for_another_run, missed_ticks, recurs
-from raftsched.api.apply.jobs import holds_name, rule_text
-from raftsched.api.apply.plans import Ground, Plan, Upstream, within
+from raftsched.api.apply.jobs import reserves_name, rule_text
+from raftsched.api.apply.plans import Plan, PlanContext, Upstream, within
 from raftsched.api.workflows.convert import check_graph, create_workflow_command
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import InvalidField, NameTaken, WorkflowNotFound
@@ -24,15 +24,15 @@ UPDATES_MAX = 150
 Nodes = Sequence[workflow_pb2.WorkflowNode]
 
 
-def plan_workflow(wanted: apply_pb2.WorkflowDefinition, ground: Ground) -> Plan:
+def plan_workflow(wanted: apply_pb2.WorkflowDefinition, ctx: PlanContext) -> Plan:
     """Raises errors whose fields are relative to the definition, which has a namespace and a name."""
     check_graph(wanted.nodes)
-    plan = Plan(ground, apply_pb2.RESOURCE_KIND_WORKFLOW, wanted.namespace, wanted.name)
+    plan = Plan(ctx, apply_pb2.RESOURCE_KIND_WORKFLOW, wanted.namespace, wanted.name)
     if wanted.adopt_id and not plan.declared.id:
-        _adopt(plan, wanted, ground)
+        _adopt(plan, wanted, ctx)
     plan.result.id = first = plan.declared.id
-    size = workflow_size(ground.view, first) or 0
-    found = list_nodes(ground.view, first, size, first=0, limit=size, max_bytes=keys.MAX_ID).items
+    size = workflow_size(ctx.view, first) or 0
+    found = list_nodes(ctx.view, first, size, first=0, limit=size, max_bytes=keys.MAX_ID).items
     stored = {node.name: node for node in found}
     states = {node.job.row.state for node in found if node.job}
     times = {}
@@ -41,36 +41,36 @@ def plan_workflow(wanted: apply_pb2.WorkflowDefinition, ground: Ground) -> Plan:
             times[node.name] = asked_times(node.job)
 
     if plan.declared.has_run or rows.JOB_FIRED in states:
-        command = _creation(wanted.nodes, ground)
-        if not _asks_for_another_run(plan, wanted.nodes, stored, ground):
+        command = _create_command(wanted.nodes, ctx)
+        if not _asks_for_another_run(plan, wanted.nodes, stored, ctx):
             plan.result.outcome = apply_pb2.ENSURE_OUTCOME_ALREADY_RAN
-            _note_removed_nodes(plan, wanted, ground)
-            return plan.finish(ground)
+            _note_removed_nodes(plan, wanted, ctx)
+            return plan.finish(ctx)
         plan.create(command, apply_pb2.ENSURE_OUTCOME_REPLACED)
-        _keep_pauses(plan, wanted.nodes, stored, ground)
+        _keep_pauses(plan, wanted.nodes, stored, ctx)
     elif states <= {rows.JOB_CANCELLED}:
         outcome = apply_pb2.ENSURE_OUTCOME_REVIVED if states else apply_pb2.ENSURE_OUTCOME_CREATED
-        plan.create(_creation(wanted.nodes, ground), outcome)
+        plan.create(_create_command(wanted.nodes, ctx), outcome)
     else:
-        _compare(plan, wanted.nodes, stored, ground)
+        _compare(plan, wanted.nodes, stored, ctx)
     if plan.change.HasField("create"):
-        _check_job_names(wanted, first, ground)
+        _check_job_names(wanted, first, ctx)
         plan.keep_times(list(times.values()))
         new = Upstream(0, any(recurs(node.job) for node in wanted.nodes))
-        ground.planned.update({node.job.name: new for node in wanted.nodes if node.job.name})
+        ctx.planned.update({node.job.name: new for node in wanted.nodes if node.job.name})
     else:
         plan.keep_times([times[name] for name in stored])
-    return plan.finish(ground)
+    return plan.finish(ctx)
 
 
-def _adopt(plan: Plan, wanted: apply_pb2.WorkflowDefinition, ground: Ground) -> None:
-    size = workflow_size(ground.view, wanted.adopt_id)
-    jobs = ground.view.get_many(ground.view.tables.jobs, id_columns.pack_id_range(wanted.adopt_id, size or 0))
+def _adopt(plan: Plan, wanted: apply_pb2.WorkflowDefinition, ctx: PlanContext) -> None:
+    size = workflow_size(ctx.view, wanted.adopt_id)
+    jobs = ctx.view.get_many(ctx.view.tables.jobs, id_columns.pack_id_range(wanted.adopt_id, size or 0))
     profiles = {job_row[rows.JOB_PROFILE] for _, job_row in jobs}
-    if size is None or {get_profile(ground.view, profile).namespace for profile in profiles} != {wanted.namespace}:
+    if size is None or {get_profile(ctx.view, profile).namespace for profile in profiles} != {wanted.namespace}:
         message = f"There is no workflow {wanted.adopt_id} whose jobs are all in the namespace {wanted.namespace}."
         raise WorkflowNotFound(message, field="adopt_id", workflow_id=str(wanted.adopt_id))
-    if named := get_declaration(ground.view, declared_keys.workflow_name(wanted.adopt_id)):
+    if named := get_declaration(ctx.view, declared_keys.workflow_name(wanted.adopt_id)):
         if named.name == wanted.name:
             # An earlier call has adopted the workflow, and a prune has freed the name since.
             return
@@ -79,27 +79,25 @@ def _adopt(plan: Plan, wanted: apply_pb2.WorkflowDefinition, ground: Ground) -> 
     plan.result.differences.append(differences.difference("name", "", wanted.name))
 
 
-def _note_removed_nodes(plan: Plan, wanted: apply_pb2.WorkflowDefinition, ground: Ground) -> None:
+def _note_removed_nodes(plan: Plan, wanted: apply_pb2.WorkflowDefinition, ctx: PlanContext) -> None:
     """Lets jobs of the request follow named steps that have run, and that retention has removed."""
     for job, node in zip(range(plan.declared.id, plan.declared.id + plan.declared.count), wanted.nodes, strict=False):
         name = node.job.name
-        if name and not get_job(ground.view, job) and not find_job_by_name(ground.view, wanted.namespace, name):
-            ground.planned[name] = Upstream(job, ended=0)
+        if name and not get_job(ctx.view, job) and not find_job_by_name(ctx.view, wanted.namespace, name):
+            ctx.planned[name] = Upstream(job, ended=0)
 
 
-def _asks_for_another_run(plan: Plan, nodes: Nodes, stored: Mapping[str, NodeRecord], ground: Ground) -> bool:
+def _asks_for_another_run(plan: Plan, nodes: Nodes, stored: Mapping[str, NodeRecord], ctx: PlanContext) -> bool:
     """Every root must ask for it: a new time for one root is no reason to repeat the others."""
     known = {times.run: times for times in plan.declared.times}
     return all(
-        asks_for_another_run(
-            node.job, _live_job(stored, node.name), known.get(asked_times(node.job).run), ground.now_ms
-        )
+        asks_for_another_run(node.job, _live_job(stored, node.name), known.get(asked_times(node.job).run), ctx.now_ms)
         for node in nodes
         if not node.depends_on
     )
 
 
-def _compare(plan: Plan, nodes: Nodes, stored: Mapping[str, NodeRecord], ground: Ground) -> None:
+def _compare(plan: Plan, nodes: Nodes, stored: Mapping[str, NodeRecord], ctx: PlanContext) -> None:
     live = [name for name in stored if _live_job(stored, name)]
     reshaped = differences.of_sets("nodes", live, (node.name for node in nodes))
     settings, has_ended = [], False
@@ -109,54 +107,56 @@ def _compare(plan: Plan, nodes: Nodes, stored: Mapping[str, NodeRecord], ground:
             continue
         prefix = f"nodes.{node.name}."
         reshaped += differences.of_sets(f"{prefix}depends_on", stored[node.name].depends_on, node.depends_on)
-        old = _shape(job.profile.dependency_rule, job.profile.namespace, job.row.name, job.schedule is not None)
+        old = _immutable_fields(
+            job.profile.dependency_rule, job.profile.namespace, job.row.name, job.schedule is not None
+        )
         reshaped += differences.between(
-            old, _shape(node.rule, node.job.namespace, node.job.name, recurs(node.job)), prefix
+            old, _immutable_fields(node.rule, node.job.namespace, node.job.name, recurs(node.job)), prefix
         )
         with within(f"nodes[{number}].job"):
-            compared[number] = Comparison(job, node.job, plan.times_before(job.id - plan.declared.id), ground.now_ms)
-            has_ended |= compared[number].ends_schedule(ground)
+            compared[number] = Comparison(job, node.job, plan.times_before(job.id - plan.declared.id), ctx.now_ms)
+            has_ended |= compared[number].ends_schedule(ctx)
             settings += [
                 apply_pb2.FieldDifference(field=prefix + one.field, before=one.before, after=one.after)
                 for one in compared[number].differences
                 if not one.field.startswith(("dependencies.", "namespace"))
             ]
         plan.result.paused |= job.row.state in rows.PAUSED_STATES or bool(job.held_ms)
-    plan.result.differences.extend(_lost_ticks(plan, nodes, stored, ground) + reshaped + settings)
+    plan.result.differences.extend(_lost_ticks(plan, nodes, stored, ctx) + reshaped + settings)
     changed = {number: one for number, one in compared.items() if one.differences}
     # Roots share their ticks only if their schedules change together.
     rescheduled = {one.changes_schedule for one in compared.values() if recurs(one.job)}
     if reshaped or has_ended or len(live) < len(stored) or len(changed) > UPDATES_MAX or len(rescheduled) > 1:
-        kept = _with_kept_times(plan, nodes, stored, compared, ground)
+        kept = _with_kept_times(plan, nodes, stored, compared, ctx)
         takes_over = _recurring_root(stored) is not None
-        plan.create(_creation(kept, ground, takes_over=takes_over), apply_pb2.ENSURE_OUTCOME_REPLACED)
-        _keep_pauses(plan, nodes, stored, ground)
+        plan.create(_create_command(kept, ctx, takes_over=takes_over), apply_pb2.ENSURE_OUTCOME_REPLACED)
+        _keep_pauses(plan, nodes, stored, ctx)
         return
     for number, one in changed.items():
         with within(f"nodes[{number}].job"):
-            plan.change.updates.append(one.update(ground))
+            plan.change.updates.append(one.update(ctx))
 
 
 def _lost_ticks(
-    plan: Plan, nodes: Nodes, stored: Mapping[str, NodeRecord], ground: Ground
+    plan: Plan, nodes: Nodes, stored: Mapping[str, NodeRecord], ctx: PlanContext
 ) -> list[apply_pb2.FieldDifference]:
     """Compares the roots whatever their names, since all of them share one schedule."""
-    notice = missed_ticks(filter(None, (_live_job(stored, name) for name in stored)), ground.now_ms)
+    notice = missed_ticks(filter(None, (_live_job(stored, name) for name in stored)), ctx.now_ms)
     root, number = _recurring_root(stored), next((at for at, node in enumerate(nodes) if not node.depends_on), None)
     if not notice or root is None or number is None:
         return []
     with within(f"nodes[{number}].job"):
-        compared = Comparison(root, nodes[number].job, plan.times_before(root.id - plan.declared.id), ground.now_ms)
+        compared = Comparison(root, nodes[number].job, plan.times_before(root.id - plan.declared.id), ctx.now_ms)
     return notice if compared.changes_schedule else []
 
 
-def _shape(rule: int, namespace: str, name: str, has_schedule: bool) -> dict[str, str]:
+def _immutable_fields(rule: int, namespace: str, name: str, has_schedule: bool) -> dict[str, str]:
     """The properties of a step that no update can change."""
     return {"rule": rule_text(rule), "namespace": namespace, "name": name, "recurring": "yes" if has_schedule else "no"}
 
 
 def _with_kept_times(
-    plan: Plan, nodes: Nodes, stored: Mapping[str, NodeRecord], compared: Mapping[int, Comparison], ground: Ground
+    plan: Plan, nodes: Nodes, stored: Mapping[str, NodeRecord], compared: Mapping[int, Comparison], ctx: PlanContext
 ) -> Nodes:
     """The steps of a replacement, whose delays and intervals go on instead of starting anew."""
     kept = [copy.deepcopy(node) for node in nodes]
@@ -165,30 +165,30 @@ def _with_kept_times(
         if recurs(node.job) and root is not None:
             with within(f"nodes[{number}].job"):
                 node.job.CopyFrom(
-                    Comparison(root, node.job, plan.times_before(root.id - plan.declared.id), ground.now_ms).job
+                    Comparison(root, node.job, plan.times_before(root.id - plan.declared.id), ctx.now_ms).job
                 )
         elif not recurs(node.job) and number in compared:
             node.job.CopyFrom(compared[number].job)
     return kept
 
 
-def _keep_pauses(plan: Plan, nodes: Nodes, stored: Mapping[str, NodeRecord], ground: Ground) -> None:
+def _keep_pauses(plan: Plan, nodes: Nodes, stored: Mapping[str, NodeRecord], ctx: PlanContext) -> None:
     """Pauses the successor of each paused step. The new steps and all roots of a paused workflow are paused too."""
     jobs = {name: old.job for name, old in stored.items() if old.job}
     notes = {name: job.pause_note for name, job in jobs.items() if job.paused_ms or job.held_ms}
-    is_paused = bool(notes) and Graph(ground.view, plan.declared.id).is_paused
+    is_paused = bool(notes) and Graph(ctx.view, plan.declared.id).is_paused
     for position, node in enumerate(nodes):
         if node.name in notes or (is_paused and not (node.depends_on and _live_job(stored, node.name))):
             plan.change.pauses.add(job=position, note=notes.get(node.name, next(iter(notes.values()))))
     plan.result.paused = bool(plan.change.pauses)
 
 
-def _check_job_names(wanted: apply_pb2.WorkflowDefinition, replaced: int, ground: Ground) -> None:
+def _check_job_names(wanted: apply_pb2.WorkflowDefinition, replaced: int, ctx: PlanContext) -> None:
     for number, node in enumerate(wanted.nodes):
-        holder = find_job_by_name(ground.view, wanted.namespace, node.job.name) if node.job.name else None
-        if holder is not None and holds_name(holder, ground) and not (replaced and holder.workflow == replaced):
-            message = f"Job {holder.id} of this namespace has the name {node.job.name!r}."
-            raise NameTaken(message, field=f"nodes[{number}].job.name", job_id=str(holder.id))
+        current = find_job_by_name(ctx.view, wanted.namespace, node.job.name) if node.job.name else None
+        if current is not None and reserves_name(current, ctx) and not (replaced and current.workflow == replaced):
+            message = f"Job {current.id} of this namespace has the name {node.job.name!r}."
+            raise NameTaken(message, field=f"nodes[{number}].job.name", job_id=str(current.id))
 
 
 def _live_job(stored: Mapping[str, NodeRecord], name: str) -> JobRecord | None:
@@ -200,7 +200,7 @@ def _recurring_root(stored: Mapping[str, NodeRecord]) -> JobRecord | None:
     return next((job for name in stored if (job := _live_job(stored, name)) and job.schedule), None)
 
 
-def _creation(nodes: Nodes, ground: Ground, *, takes_over: bool = False) -> command_pb2.Command:
+def _create_command(nodes: Nodes, ctx: PlanContext, *, takes_over: bool = False) -> command_pb2.Command:
     return create_workflow_command(
-        nodes, "unused", ground.now_ms, ground.find_calendar, takes_over=takes_over, may_have_ended=ground.takes_ended
+        nodes, "unused", ctx.now_ms, ctx.find_calendar, takes_over=takes_over, may_have_ended=ctx.allows_ended_schedules
     )

@@ -29,7 +29,7 @@ from raftsched.v1.audit_pb2 import AuditChange, AuditRecord, Caller
 Describe = Callable[[Any, Store], AuditRecord]
 
 
-def sign(command: command_pb2.Command, caller: Caller, store: Store) -> None:
+def attach_audit(command: command_pb2.Command, caller: Caller, store: Store) -> None:
     """Adds the caller to a command, and a description if it is audited."""
     name = command.WhichOneof("op")
     if name is not None and name in ACTIONS:
@@ -40,7 +40,7 @@ def sign(command: command_pb2.Command, caller: Caller, store: Store) -> None:
     command.audit.caller.CopyFrom(caller)
 
 
-def _showing(*fields: str, name: str = "") -> Describe:
+def _record_fields(*fields: str, name: str = "") -> Describe:
     """Describes a command by some of its fields. `name` is the field that names the changed thing."""
     return lambda operation, _store: AuditRecord(
         namespace=getattr(operation, "namespace", ""),
@@ -178,34 +178,34 @@ ACTIONS: dict[str, tuple[str, Describe]] = {
     "create_each": ("job.create", lambda each, store: _create(each.create, store)),
     "update_job": ("job.update", _update),
     "reschedule_job": ("job.reschedule", _reschedule),
-    "pause_job": ("job.pause", _showing("note")),
-    "resume_job": ("job.resume", _showing()),
-    "trigger_job": ("job.trigger", _showing("payload", "ignore_overlap")),
-    "cancel_job": ("job.cancel", _showing()),
-    "delete_job": ("job.delete", _showing()),
+    "pause_job": ("job.pause", _record_fields("note")),
+    "resume_job": ("job.resume", _record_fields()),
+    "trigger_job": ("job.trigger", _record_fields("payload", "ignore_overlap")),
+    "cancel_job": ("job.cancel", _record_fields()),
+    "delete_job": ("job.delete", _record_fields()),
     "change_workflow": ("workflow.pause", _workflow),
     "trigger_workflow": ("workflow.trigger", _workflow),
-    "cancel_execution": ("execution.cancel", _showing("execution")),
+    "cancel_execution": ("execution.cancel", _record_fields("execution")),
     "retry_now": ("execution.retry", _retry),
     "replay_dead_letters": ("dead_letter.replay", _dead_letters),
     "discard_dead_letters": ("dead_letter.discard", _dead_letters),
     "create_backfill": ("backfill.create", _backfill),
-    "cancel_backfill": ("backfill.cancel", _showing("backfill")),
+    "cancel_backfill": ("backfill.cancel", _record_fields("backfill")),
     "create_bulk_action": ("bulk", _bulk),
-    "cancel_bulk_action": ("bulk.cancel", _showing(name="action")),
+    "cancel_bulk_action": ("bulk.cancel", _record_fields(name="action")),
     "put_calendar": ("calendar.put", _calendar),
-    "delete_calendar": ("calendar.delete", _showing(name="name")),
-    "pause_queue": ("queue.pause", _showing("note", name="queue")),
-    "resume_queue": ("queue.resume", _showing(name="queue")),
+    "delete_calendar": ("calendar.delete", _record_fields(name="name")),
+    "pause_queue": ("queue.pause", _record_fields("note", name="queue")),
+    "resume_queue": ("queue.resume", _record_fields(name="queue")),
     "put_alert_rule": ("alert_rule.put", _alert_rule),
-    "delete_alert_rule": ("alert_rule.delete", _showing(name="name")),
+    "delete_alert_rule": ("alert_rule.delete", _record_fields(name="name")),
     "put_alert_channel": ("alert_channel.put", _alert_channel),
-    "delete_alert_channel": ("alert_channel.delete", _showing(name="name")),
-    "test_alert_channel": ("alert_channel.test", _showing(name="name")),
+    "delete_alert_channel": ("alert_channel.delete", _record_fields(name="name")),
+    "test_alert_channel": ("alert_channel.test", _record_fields(name="name")),
     "put_limit": ("limit.put", _limit),
     "delete_limit": ("limit.delete", _limit),
     "put_grant": ("grant.create", _grant),
-    "revoke_grant": ("grant.revoke", _showing(name="name")),
+    "revoke_grant": ("grant.revoke", _record_fields(name="name")),
     "set_access_mode": ("access.set", _access_mode),
 }
 ACTION_NAMES = {

@@ -35,10 +35,10 @@ class AuditService(audit_pb2_grpc.AuditServiceServicer):
                 raise JobNotFound(field="filter.job_id", job_id=str(wanted.job))
             if wanted.name and not paging.pair and (named := find_job_by_name(view, wanted.namespace, wanted.name)):
                 job = named.id
-            holders = holders_of(view, wanted.namespace, wanted.name) if wanted.name else set()
-            job = job or max(holders, default=0)
+            job_ids = holders_of(view, wanted.namespace, wanted.name) if wanted.name else set()
+            job = job or max(job_ids, default=0)
             # A workflow's records do not carry the names of its steps.
-            holders |= jobs_of_name(view, wanted.namespace, wanted.name) if wanted.name else set()
+            job_ids |= jobs_of_name(view, wanted.namespace, wanted.name) if wanted.name else set()
             if wanted.name and not job:
                 # The job is gone. The newest record with its name leads to its id, and so to all its records.
                 page = list_records(view, Wanted(namespace=wanted.namespace, name=wanted.name), below=below, limit=1)
@@ -48,7 +48,7 @@ class AuditService(audit_pb2_grpc.AuditServiceServicer):
                     advice = "If it was deleted, ask by its id."
                     raise JobNotFound(f"{message} {advice}", namespace=wanted.namespace, name=wanted.name)
             if job or not wanted.name:
-                wanted = replace(wanted, job=job, other_jobs=holders, namespace="", name="") if job else wanted
+                wanted = replace(wanted, job=job, other_jobs=job_ids, namespace="", name="") if job else wanted
                 page = list_records(view, wanted, below=below, limit=paging.limit)
             return audit_pb2.ListAuditRecordsResponse(
                 records=map(without_payloads, page.records),

@@ -108,7 +108,7 @@ class BulkService(bulk_pb2_grpc.BulkServiceServicer):
         with self._core.store.read() as view:
             # The names in a repeated request may be gone by now.
             if known := bulk_actions.action_of_request(view, create.key, create.fingerprint):
-                return bulk_pb2.CreateBulkActionResponse(action=_message(view, known), index=self._gate.answered_index)
+                return bulk_pb2.CreateBulkActionResponse(action=_message(view, known), index=self._gate.response_index)
             _resolve(view, action)
             self._add_due_jobs(view, action, create.fingerprint)
         await require_queues(context, lambda view: _jobs_of(view, action))

@@ -12,7 +12,7 @@ PERSON_PROPERTY = "http_person"
 NAME_MAX_BYTES = 256
 
 # Properties of `auth_context()`, the best first. A certificate may have an empty subject.
-_PROOFS = (
+_NAME_PROPERTIES = (
     ("x509_subject", audit_pb2.CALLER_PROOF_CERTIFICATE),
     ("x509_subject_alternative_name", audit_pb2.CALLER_PROOF_CERTIFICATE),
     (PERSON_PROPERTY, audit_pb2.CALLER_PROOF_PROXY),
@@ -31,11 +31,11 @@ def presented_caller(context: RpcContext) -> audit_pb2.Caller:
     stated = _printable(unquote(stated))
     address = _host(context.peer())
     proven = context.auth_context()
-    for key, proof in _PROOFS:
+    for key, auth_method in _NAME_PROPERTIES:
         if name := next(iter(proven.get(key, ())), b""):
             text = _printable(name.decode(errors="replace"))
-            return audit_pb2.Caller(name=text, proof=proof, stated_name=stated, address=address)
-    return audit_pb2.Caller(name=stated, proof=audit_pb2.CALLER_PROOF_STATED if stated else None, address=address)
+            return audit_pb2.Caller(name=text, auth_method=auth_method, stated_name=stated, address=address)
+    return audit_pb2.Caller(name=stated, auth_method=audit_pb2.CALLER_PROOF_STATED if stated else None, address=address)
 
 
 def _printable(name: str) -> str:

@@ -11,7 +11,7 @@ from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.model.errors import Code, RaftschedError
 
 
-async def call_caught_up(call: Callable[[Any, RpcContext], Awaitable[Any]], request: Any, context: RpcContext) -> Any:
+async def retry_not_found(call: Callable[[Any, RpcContext], Awaitable[Any]], request: Any, context: RpcContext) -> Any:
     try:
         return await call(request, context)
     except RaftschedError as error:

@@ -40,8 +40,8 @@ def clipped(text: str, max_bytes: int) -> str:
     data = text.encode("utf-8", "replace")
     if len(data) <= max_bytes:
         return data.decode()
-    mark = "…"
-    return data[: max_bytes - len(mark.encode())].decode("utf-8", "ignore") + mark
+    ellipsis = "…"
+    return data[: max_bytes - len(ellipsis.encode())].decode("utf-8", "ignore") + ellipsis
 
 
 def _packed(message: error_details_pb2.ErrorInfo | error_details_pb2.BadRequest) -> any_pb2.Any:

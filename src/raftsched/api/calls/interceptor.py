@@ -16,7 +16,7 @@ from grpc_status import rpc_status
 
 from raftsched.api.access.guard import Behaviour, Guard
 from raftsched.api.access.table import UNCHECKED_PREFIX
-from raftsched.api.calls.catching_up import call_caught_up
+from raftsched.api.calls.catching_up import retry_not_found
 from raftsched.api.calls.errors import status_of
 from raftsched.api.calls.grpc_types import Handler, Interceptor, RpcContext
 from raftsched.api.calls.unknown_fields import check_on_arrival
@@ -82,7 +82,7 @@ class CallInterceptor(Interceptor):
         if inspect.isasyncgenfunction(behaviour):
             behaviour = partial(_write_all, behaviour)
         if counted:
-            behaviour = partial(call_caught_up, behaviour)
+            behaviour = partial(retry_not_found, behaviour)
         if checked:
             behaviour = partial(_check_and_call, behaviour)
         if self._access is not None and not method.startswith(UNCHECKED_PREFIX):
@@ -90,7 +90,7 @@ class CallInterceptor(Interceptor):
             behaviour = partial(self._access.stream if is_stream else self._access.unary, method, behaviour)
 
         async def wrapped(request: Any, context: RpcContext) -> Any:
-            async with self._guard(context, method):
+            async with self._map_errors(context, method):
                 if isinstance(request, DecodeError | RaftschedError):
                     raise request
                 if not counted:
@@ -100,7 +100,7 @@ class CallInterceptor(Interceptor):
 
         deserializer = handler.request_deserializer
         if not handler.request_streaming:
-            deserializer = _deferring(deserializer, MAX_REQUEST_BYTES.get(method, MAX_OTHER_REQUEST_BYTES))
+            deserializer = _returning_errors(deserializer, MAX_REQUEST_BYTES.get(method, MAX_OTHER_REQUEST_BYTES))
         return make(wrapped, request_deserializer=deserializer, response_serializer=handler.response_serializer)
 
     @property
@@ -117,7 +117,7 @@ class CallInterceptor(Interceptor):
         self._calls -= 1
 
     @asynccontextmanager
-    async def _guard(self, context: RpcContext, method: str) -> AsyncIterator[None]:
+    async def _map_errors(self, context: RpcContext, method: str) -> AsyncIterator[None]:
         began_s = monotonic()
         try:
             yield
@@ -188,7 +188,7 @@ def _parts(handler: Handler) -> tuple[Callable[..., Handler], Callable[..., Any]
     return grpc.stream_stream_rpc_method_handler, handler.stream_stream
 
 
-def _deferring(deserializer: Callable[[bytes], Any] | None, max_bytes: int) -> Callable[[bytes], Any] | None:
+def _returning_errors(deserializer: Callable[[bytes], Any] | None, max_bytes: int) -> Callable[[bytes], Any] | None:
     """Hands an error to the handler in place of the request: raised here, gRPC would answer for us, and badly.
 
     An oversized request is not even parsed: a large map costs more than its bytes, and holds up everybody.

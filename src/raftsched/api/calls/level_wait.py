@@ -7,8 +7,8 @@ from raftsched.api.core_gate import CoreGate, remaining_s
 from raftsched.model import levels
 from raftsched.v1 import job_pb2
 
-_PATIENCE_S = 2.0
-_LOOK_EVERY_S = 0.02
+_TIMEOUT_S = 2.0
+_POLL_INTERVAL_S = 0.02
 
 
 async def require_level(needed: int, gate: CoreGate, context: RpcContext, field: str = "") -> None:
@@ -16,8 +16,8 @@ async def require_level(needed: int, gate: CoreGate, context: RpcContext, field:
     if gate.core.machine.level >= needed:
         return
     await gate.wait_readable(job_pb2.ReadOptions(linearizable=True), context)
-    for _ in range(int(min(_PATIENCE_S, remaining_s(context) / 2) / _LOOK_EVERY_S)):
+    for _ in range(int(min(_TIMEOUT_S, remaining_s(context) / 2) / _POLL_INTERVAL_S)):
         if gate.core.machine.level >= needed:
             return
-        await asyncio.sleep(_LOOK_EVERY_S)
+        await asyncio.sleep(_POLL_INTERVAL_S)
     levels.require(needed, gate.core.machine.level, field=field)

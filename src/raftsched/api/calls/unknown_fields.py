@@ -59,18 +59,18 @@ def refuse_own_unknown_fields(message: Message, path: str = "") -> None:
 
 def _refuse_many_labels(request: Message) -> None:
     """Refuses too many labels before anything copies them: copying takes more than linear time."""
-    holders: list[tuple[str, Any]] = [
+    labelled: list[tuple[str, Any]] = [
         (field.name, value) for field, value in request.ListFields() if field.name in ("job", "filter")
     ]
-    holders += [(f"jobs[{number}]", job) for number, job in enumerate(getattr(request, "jobs", ()))]
+    labelled += [(f"jobs[{number}]", job) for number, job in enumerate(getattr(request, "jobs", ()))]
     if isinstance(request, workflow_pb2.CreateWorkflowRequest):
-        holders += [(f"nodes[{number}].job", node.job) for number, node in enumerate(request.nodes)]
+        labelled += [(f"nodes[{number}].job", node.job) for number, node in enumerate(request.nodes)]
     if isinstance(request, bulk_pb2.PreviewBulkActionRequest | bulk_pb2.CreateBulkActionRequest):
-        holders += [("action.jobs", request.action.jobs), ("action.executions", request.action.executions)]
-    for name, holder in holders:
-        if len(getattr(holder, "labels", ())) > limits.LABELS_MAX_COUNT:
+        labelled += [("action.jobs", request.action.jobs), ("action.executions", request.action.executions)]
+    for name, message in labelled:
+        if len(getattr(message, "labels", ())) > limits.LABELS_MAX_COUNT:
             raise InvalidField(
-                f"{len(holder.labels)} labels are too many; at most {limits.LABELS_MAX_COUNT} are allowed",
+                f"{len(message.labels)} labels are too many; at most {limits.LABELS_MAX_COUNT} are allowed",
                 field=f"{name}.labels",
             )
 

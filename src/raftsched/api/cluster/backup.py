@@ -33,7 +33,7 @@ class Backups:
         try:
             known = await self._core.status()
             try:
-                state = await _to_its_end(lambda: store.copy_to(copy))
+                state = await _run_to_completion(lambda: store.copy_to(copy))
             except OSError as error:
                 if error.errno == errno.ENOSPC:
                     raise DiskFull(f"node {known.node_id} has no room for a backup: {error.strerror}") from error
@@ -52,12 +52,12 @@ class Backups:
         finally:
             try:
                 # Deleting a large copy takes seconds. It runs on a thread, so that this node still hears its workers.
-                await _to_its_end(lambda: copy.unlink(missing_ok=True))
+                await _run_to_completion(lambda: copy.unlink(missing_ok=True))
             finally:
                 self._receiver = ""
 
 
-async def _to_its_end(call: Callable[[], T]) -> T:
+async def _run_to_completion(call: Callable[[], T]) -> T:
     """Runs the call on a thread, to its end even if the caller leaves.
 
     A copy that is being made cannot be stopped, and a finished copy must be removed.

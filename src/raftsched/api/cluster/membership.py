@@ -46,7 +46,7 @@ async def transfer(gate: CoreGate, request: cluster_pb2.TransferLeadershipReques
     is_recorded = core.machine.level >= levels.LEVEL_2
     is_repeated = False
     if is_recorded:
-        await gate.wait_known(job_pb2.ReadOptions(linearizable=True), context)
+        await gate.wait_for_index(job_pb2.ReadOptions(linearizable=True), context)
         with core.store.read() as view:
             is_repeated = was_applied(view, named)
     if not is_repeated:

@@ -26,9 +26,9 @@ from raftsched.state.results import VerificationStarted
 from raftsched.v1 import cluster_pb2, cluster_pb2_grpc, job_pb2
 
 # Queues in an answer: by mistake each job may have one of its own, and an answer has to be received.
-MOST_QUEUES = 1_000
+MAX_QUEUES = 1_000
 # Likewise the names of handlers, which each of ten thousand workers may have hundreds of.
-MOST_HANDLER_BYTES = 2 << 20
+MAX_HANDLER_BYTES = 2 << 20
 # How long the receiver of a backup may read nothing: a slow disk or line takes a piece of it in less.
 BACKUP_UNREAD_S = 60.0
 
@@ -45,24 +45,24 @@ class ClusterService(cluster_pb2_grpc.ClusterServiceServicer):
     async def GetStatus(
         self, request: cluster_pb2.GetStatusRequest, context: RpcContext
     ) -> cluster_pb2.GetStatusResponse:
-        known = await self._known(request, context)
+        known = await self._cluster_view(request, context)
         # Counting ten thousand workers' leases takes seconds. It runs on a thread, so that the node still hears them.
         return await asyncio.to_thread(self._status, known)
 
     async def GetHealth(
         self, request: cluster_pb2.GetHealthRequest, context: RpcContext
     ) -> cluster_pb2.GetHealthResponse:
-        known = await self._known(request, context)
+        known = await self._cluster_view(request, context)
         return await self._judge.verdict(
             known, self._alarms(known, self._core.machine.counters.dead_letters), request.read
         )
 
-    async def _known(
+    async def _cluster_view(
         self, request: cluster_pb2.GetStatusRequest | cluster_pb2.GetHealthRequest, context: RpcContext
     ) -> ClusterView:
         # A node that serves nothing has nothing newer to wait for, and operators look for just such nodes.
         if request.HasField("read") and self._core.health not in SERVES_NOTHING:
-            wait = self._gate.wait_readable if request.read.linearizable else self._gate.wait_known
+            wait = self._gate.wait_readable if request.read.linearizable else self._gate.wait_for_index
             await wait(request.read, context)
         return await self._core.status()
 
@@ -70,12 +70,12 @@ class ClusterService(cluster_pb2_grpc.ClusterServiceServicer):
         machine = self._core.machine
         with self._core.store.read() as view:
             now = counts(view)
-            beside = kept(view)
+            other_rows = kept(view)
             oldest = oldest_due_ms(view)
             workers = list_workers(view)
             figures = queue_figures(view, machine.queues, known.now_ms)
             ready = dict(machine.ready_by_queue) | {name: figures.stats(name).ready for name in figures.backlogs}
-            queues = _queues(queue_names(view, MOST_QUEUES), ready, workers)
+            queues = _queues(queue_names(view, MAX_QUEUES), ready, workers)
         return cluster_pb2.GetStatusResponse(
             node=known.node_id,
             leader=known.leader_id or 0,
@@ -108,11 +108,11 @@ class ClusterService(cluster_pb2_grpc.ClusterServiceServicer):
             time_zone_database=database_version(),
             alarms=self._alarms(known, now.dead_letters),
             kept=cluster_pb2.Kept(
-                skipped_ranges=beside.skipped_ranges,
-                attempts=beside.attempts,
-                request_ids=beside.request_ids,
-                dedup_keys=beside.dedup_keys,
-                sessions=beside.sessions,
+                skipped_ranges=other_rows.skipped_ranges,
+                attempts=other_rows.attempts,
+                request_ids=other_rows.request_ids,
+                dedup_keys=other_rows.dedup_keys,
+                sessions=other_rows.sessions,
             ),
         )
 
@@ -158,7 +158,7 @@ class ClusterService(cluster_pb2_grpc.ClusterServiceServicer):
     async def Backup(self, request: cluster_pb2.BackupRequest, context: RpcContext) -> None:  # type: ignore[override]
         if request.without_quorum:
             # Even a node that was never filled to the end may answer: no other may know more.
-            await self._gate.wait_known(job_pb2.ReadOptions(min_index=self._core.machine.applied_index), context)
+            await self._gate.wait_for_index(job_pb2.ReadOptions(min_index=self._core.machine.applied_index), context)
         else:
             # The backup holds every change that any node confirmed before this call.
             await self._gate.wait_readable(job_pb2.ReadOptions(linearizable=True), context)
@@ -234,17 +234,17 @@ def _nodes(known: ClusterView) -> list[cluster_pb2.Node]:
 
 
 def _queues(used: list[str], ready: dict[str, int], workers: list[WorkerRecord]) -> list[cluster_pb2.Queue]:
-    """Up to MOST_QUEUES that have something ready, that workers serve, or that a job ever used: the largest backlogs
+    """Up to MAX_QUEUES that have something ready, that workers serve, or that a job ever used: the largest backlogs
     first of all. In order of name."""
     served = Counter(queue for worker in workers for queue in set(worker.row.queues))
-    backlogs = nlargest(MOST_QUEUES, filter(ready.get, ready), key=ready.__getitem__)
-    shown = islice(dict.fromkeys(chain(backlogs, served, used)), MOST_QUEUES)
+    backlogs = nlargest(MAX_QUEUES, filter(ready.get, ready), key=ready.__getitem__)
+    shown = islice(dict.fromkeys(chain(backlogs, served, used)), MAX_QUEUES)
     return [cluster_pb2.Queue(name=name, ready=ready.get(name, 0), workers=served[name]) for name in sorted(shown)]
 
 
 def worker_messages(workers: Sequence[WorkerRecord], machine: Machine) -> Iterator[cluster_pb2.Worker]:
     """The workers, with their handlers until these fill the answer."""
-    room = MOST_HANDLER_BYTES
+    room = MAX_HANDLER_BYTES
     for worker in workers:
         message, handlers = _worker(worker), machine.handlers_of(worker.session)
         if room > 0 and not handlers.all_but:

@@ -77,14 +77,14 @@ class DedupService(dedup_pb2_grpc.DedupServiceServicer):
         if isinstance(result, Rejected):
             return dedup_pb2.KeyOutcome(error=outcome_error(result.error))
         if not isinstance(result, KeyClaimed):
-            return dedup_pb2.KeyOutcome(completion=dedup_pb2.CompleteResponse(index=self._gate.answered_index))
+            return dedup_pb2.KeyOutcome(completion=dedup_pb2.CompleteResponse(index=self._gate.response_index))
         claim = dedup_pb2.ClaimResponse(
             claimed=result.claimed,
             completed=result.completed,
             result=result.result,
             owner_token=result.token,
             expire_time=timestamp(result.expiry_ms),
-            index=self._gate.answered_index,
+            index=self._gate.response_index,
         )
         return dedup_pb2.KeyOutcome(claim=claim)
 

@@ -170,7 +170,7 @@ class ExecutionService(execution_pb2_grpc.ExecutionServiceServicer):
         if record is None:
             raise ExecutionNotFound(execution_id=str(request.id))
         return execution_pb2.CancelExecutionResponse(
-            execution=execution_message(record), index=self._gate.answered_index
+            execution=execution_message(record), index=self._gate.response_index
         )
 
     async def _cancel(self, command: command_pb2.Command, context: RpcContext) -> ExecutionRecord | None:
@@ -197,7 +197,7 @@ class ExecutionService(execution_pb2_grpc.ExecutionServiceServicer):
         if record is None:
             raise ExecutionNotFound(execution_id=str(request.id))
         return execution_pb2.RetryExecutionResponse(
-            execution=execution_message(record), index=self._gate.answered_index
+            execution=execution_message(record), index=self._gate.response_index
         )
 
     async def RetryJob(
@@ -209,7 +209,7 @@ class ExecutionService(execution_pb2_grpc.ExecutionServiceServicer):
         retry = command_pb2.RetryNow(job=request.job_id, key=key, by_name=by_name)
         retried = await self._gate.submit(command_pb2.Command(retry_now=retry, naming=naming), context)
         assert isinstance(retried, Retried)
-        return execution_pb2.RetryJobResponse(execution_ids=retried.executions, index=self._gate.answered_index)
+        return execution_pb2.RetryJobResponse(execution_ids=retried.executions, index=self._gate.response_index)
 
     async def ReplayDeadLetters(
         self, request: execution_pb2.ReplayDeadLettersRequest, context: RpcContext
@@ -221,7 +221,7 @@ class ExecutionService(execution_pb2_grpc.ExecutionServiceServicer):
         replayed = await self._gate.submit(command, context, ops=len(ids))
         assert isinstance(replayed, Replayed)
         return execution_pb2.ReplayDeadLettersResponse(
-            new_execution_ids=replayed.executions, index=self._gate.answered_index
+            new_execution_ids=replayed.executions, index=self._gate.response_index
         )
 
     async def DiscardDeadLetters(
@@ -230,7 +230,7 @@ class ExecutionService(execution_pb2_grpc.ExecutionServiceServicer):
         ids = _dead_letter_ids(request)
         discard = command_pb2.DiscardDeadLetters(executions=id_columns.pack_ids(ids))
         await self._gate.submit(command_pb2.Command(discard_dead_letters=discard), context, ops=len(ids))
-        return execution_pb2.DiscardDeadLettersResponse(index=self._gate.answered_index)
+        return execution_pb2.DiscardDeadLettersResponse(index=self._gate.response_index)
 
 
 def _checked_key(request: execution_pb2.RetryExecutionRequest | execution_pb2.RetryJobRequest) -> str:

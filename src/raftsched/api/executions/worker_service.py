@@ -103,7 +103,7 @@ class WorkerService(worker_pb2_grpc.WorkerServiceServicer):
         if first.WhichOneof("message") == "hello":
             check_hello(first.hello)
         if (call := call_of(context)) is not None:
-            await call.guard.judge(call, first)
+            await call.guard.authorize(call, first)
         if not await stream.hello(first, call.identity.grant if call else None):
             # The session is over: the writer ends the stream once the worker has been told.
             await asyncio.Event().wait()

@@ -72,7 +72,7 @@ class ExplainService(explain_pb2_grpc.ExplainServiceServicer):
         if read.linearizable or (await self._core.status()).has_quorum:
             await self._gate.wait_readable(read, context)
         else:
-            await self._gate.wait_known(job_pb2.ReadOptions(min_index=self._core.machine.applied_index), context)
+            await self._gate.wait_for_index(job_pb2.ReadOptions(min_index=self._core.machine.applied_index), context)
         return await self._core.status()
 
     def _explain(self, request: ExplainRequest, now_ms: int) -> list[Explanation]:

@@ -40,14 +40,14 @@ class JobLifecycle:
         pause = command_pb2.PauseJob(job=request.id, note=request.note)
         command = command_pb2.Command(pause_job=pause, once=once(request, "job", request.id), naming=naming)
         job = await self._change(command, request.id, context)
-        return job_pb2.PauseJobResponse(job=job, index=self._gate.answered_index)
+        return job_pb2.PauseJobResponse(job=job, index=self._gate.response_index)
 
     async def ResumeJob(self, request: job_pb2.ResumeJobRequest, context: RpcContext) -> job_pb2.ResumeJobResponse:
         naming = await resolve_job(self._gate, request, "id", context)
         resume = command_pb2.ResumeJob(job=request.id)
         command = command_pb2.Command(resume_job=resume, once=once(request, "job", request.id), naming=naming)
         job = await self._change(command, request.id, context)
-        return job_pb2.ResumeJobResponse(job=job, index=self._gate.answered_index)
+        return job_pb2.ResumeJobResponse(job=job, index=self._gate.response_index)
 
     async def UpdateJob(self, request: job_pb2.UpdateJobRequest, context: RpcContext) -> job_pb2.UpdateJobResponse:
         naming = await resolve_job(self._gate, request, "job.id", context)
@@ -60,11 +60,11 @@ class JobLifecycle:
                 stored = job_message(record)
                 is_repeated = carried_out_once is not None and was_applied(view, carried_out_once)
             if is_repeated:
-                return job_pb2.UpdateJobResponse(job=stored, index=self._gate.answered_index)
+                return job_pb2.UpdateJobResponse(job=stored, index=self._gate.response_index)
             update = await self._update(stored, request, record.row.scheduled_for_ms)
             if update is None and carried_out_once is None:
                 # A repeated request ends here too, if the job is already as it asks.
-                return job_pb2.UpdateJobResponse(job=stored, index=self._gate.answered_index)
+                return job_pb2.UpdateJobResponse(job=stored, index=self._gate.response_index)
             if update is None:
                 # The request is recorded, or a late copy of it would undo others' changes.
                 update = command_pb2.UpdateJob(job=stored.id, etag=stored.etag)
@@ -79,7 +79,7 @@ class JobLifecycle:
                 if request.etag:
                     raise
                 continue
-            return job_pb2.UpdateJobResponse(job=job, index=self._gate.answered_index)
+            return job_pb2.UpdateJobResponse(job=job, index=self._gate.response_index)
         raise EtagMismatch("other callers keep changing the job; try again", job_id=str(request.job.id))
 
     async def _update(
@@ -104,7 +104,7 @@ class JobLifecycle:
         reschedule = command_pb2.RescheduleJob(job=request.id, due_ms=run_at_ms)
         command = command_pb2.Command(reschedule_job=reschedule, once=once(request, "job", request.id), naming=naming)
         job = await self._change(command, request.id, context)
-        return job_pb2.RescheduleJobResponse(job=job, index=self._gate.answered_index)
+        return job_pb2.RescheduleJobResponse(job=job, index=self._gate.response_index)
 
     async def TriggerJob(self, request: job_pb2.TriggerJobRequest, context: RpcContext) -> job_pb2.TriggerJobResponse:
         naming = await resolve_job(self._gate, request, "id", context)
@@ -128,7 +128,7 @@ class JobLifecycle:
             execution_id=triggered.execution,
             scheduled_for=timestamp(triggered.scheduled_for_ms),
             skipped=triggered.skipped,
-            index=self._gate.answered_index,
+            index=self._gate.response_index,
         )
 
     async def DeleteJob(self, request: job_pb2.DeleteJobRequest, context: RpcContext) -> job_pb2.DeleteJobResponse:
@@ -138,7 +138,7 @@ class JobLifecycle:
         await self._gate.submit(
             command_pb2.Command(delete_job=delete, once=once(request, "job", request.id), naming=naming), context
         )
-        return job_pb2.DeleteJobResponse(index=self._gate.answered_index)
+        return job_pb2.DeleteJobResponse(index=self._gate.response_index)
 
     async def _change(self, command: command_pb2.Command, job_id: int, context: RpcContext) -> job_pb2.Job:
         """Has a command carried out, and returns the job as it left it."""

@@ -99,7 +99,7 @@ class JobService(JobLifecycle, job_pb2_grpc.JobServiceServicer):
             raise InvalidField(f"At most {BATCH_MAX_JOBS:,} jobs at once.", field="jobs", limit=str(BATCH_MAX_JOBS))
         created, _ = await self._create(request, request.jobs, context)
         return job_pb2.BatchCreateJobsResponse(
-            job_ids=created.job_ids, existed=created.existed, index=self._gate.answered_index
+            job_ids=created.job_ids, existed=created.existed, index=self._gate.response_index
         )
 
     async def GetJob(self, request: job_pb2.GetJobRequest, context: RpcContext) -> job_pb2.GetJobResponse:
@@ -152,7 +152,7 @@ class JobService(JobLifecycle, job_pb2_grpc.JobServiceServicer):
             naming=naming,
         )
         job = await self._cancelling.run(self._cancel(cancel, context))
-        return job_pb2.CancelJobResponse(job=job_message(job), index=self._gate.answered_index)
+        return job_pb2.CancelJobResponse(job=job_message(job), index=self._gate.response_index)
 
     async def _create(
         self,
@@ -189,7 +189,7 @@ class JobService(JobLifecycle, job_pb2_grpc.JobServiceServicer):
             raise JobNotFound(
                 "The job of this request was created, and has been removed since.", job_id=str(created.job_ids[0])
             )
-        return job_pb2.CreateJobResponse(job=job_message(job), existed=created.existed, index=self._gate.answered_index)
+        return job_pb2.CreateJobResponse(job=job_message(job), existed=created.existed, index=self._gate.response_index)
 
     async def _create_together(
         self, requests: Sequence[job_pb2.CreateJobRequest], context: RpcContext

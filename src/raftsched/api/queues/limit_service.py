@@ -38,7 +38,7 @@ class LimitService(limit_pb2_grpc.LimitServiceServicer):
         stored = await self._gate.submit(put, context)
         if isinstance(stored, LimitStored):
             record = LimitRecord(command.scope, command.name, stored.row, stored.leased)
-            return limit_pb2.PutLimitResponse(limit=_message(record), index=self._gate.answered_index)
+            return limit_pb2.PutLimitResponse(limit=_message(record), index=self._gate.response_index)
 
         def look(view: View) -> LimitRecord | None:
             return get_limit(view, self._gate.core.machine.leased_under, command.scope, command.name)
@@ -46,7 +46,7 @@ class LimitService(limit_pb2_grpc.LimitServiceServicer):
         now = await self._gate.read(look, job_pb2.ReadOptions(), context)
         # A limit that has been deleted since is answered with its scope and name alone.
         limit = _message(now) if now is not None else limit_pb2.Limit(scope=request.limit.scope, name=command.name)
-        return limit_pb2.PutLimitResponse(limit=limit, index=self._gate.answered_index)
+        return limit_pb2.PutLimitResponse(limit=limit, index=self._gate.response_index)
 
     async def ListLimits(
         self, request: limit_pb2.ListLimitsRequest, context: RpcContext
@@ -72,7 +72,7 @@ class LimitService(limit_pb2_grpc.LimitServiceServicer):
         command = command_pb2.DeleteLimit(scope=request.scope, name=request.name)
         delete = command_pb2.Command(delete_limit=command, once=once(request, "limit", request.scope, request.name))
         await self._gate.submit(delete, context)
-        return limit_pb2.DeleteLimitResponse(index=self._gate.answered_index)
+        return limit_pb2.DeleteLimitResponse(index=self._gate.response_index)
 
 
 def put_command(limit: limit_pb2.Limit) -> command_pb2.PutLimit:

@@ -116,7 +116,7 @@ class QueueService(queue_pb2_grpc.QueueServiceServicer):
         await self._gate.submit(
             command_pb2.Command(pause_queue=pause, once=once(request, "queue", request.name)), context
         )
-        return queue_pb2.PauseQueueResponse(queue=await self._status(request.name), index=self._gate.answered_index)
+        return queue_pb2.PauseQueueResponse(queue=await self._status(request.name), index=self._gate.response_index)
 
     async def ResumeQueue(
         self, request: queue_pb2.ResumeQueueRequest, context: RpcContext
@@ -127,7 +127,7 @@ class QueueService(queue_pb2_grpc.QueueServiceServicer):
         await self._gate.submit(
             command_pb2.Command(resume_queue=resume, once=once(request, "queue", request.name)), context
         )
-        return queue_pb2.ResumeQueueResponse(queue=await self._status(request.name), index=self._gate.answered_index)
+        return queue_pb2.ResumeQueueResponse(queue=await self._status(request.name), index=self._gate.response_index)
 
     async def ListWorkers(
         self, request: queue_pb2.ListWorkersRequest, context: RpcContext

@@ -104,7 +104,7 @@ class BackfillService(backfill_pb2_grpc.BackfillServiceServicer):
             # None: its job was deleted in the same moment.
             backfill = _found(record, created.backfill)
             break
-        return backfill_pb2.CreateBackfillResponse(backfill=_message(backfill), index=self._gate.answered_index)
+        return backfill_pb2.CreateBackfillResponse(backfill=_message(backfill), index=self._gate.response_index)
 
     async def GetBackfill(
         self, request: backfill_pb2.GetBackfillRequest, context: RpcContext
@@ -144,7 +144,7 @@ class BackfillService(backfill_pb2_grpc.BackfillServiceServicer):
         )
         _, backfill = await self._gate.submit_and_read(cancel, lambda view, _: get_backfill(view, request.id), context)
         return backfill_pb2.CancelBackfillResponse(
-            backfill=_message(_found(backfill, request.id)), index=self._gate.answered_index
+            backfill=_message(_found(backfill, request.id)), index=self._gate.response_index
         )
 
     def _range(

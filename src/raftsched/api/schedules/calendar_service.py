@@ -41,7 +41,7 @@ class CalendarService(calendar_pb2_grpc.CalendarServiceServicer):
             return command_pb2.Command(put_calendar=put, once=named)
 
         await self._change(calendar.namespace, calendar.name, command, named, context)
-        return calendar_pb2.PutCalendarResponse(calendar=calendar, index=self._gate.answered_index)
+        return calendar_pb2.PutCalendarResponse(calendar=calendar, index=self._gate.response_index)
 
     async def GetCalendar(
         self, request: calendar_pb2.GetCalendarRequest, context: RpcContext
@@ -84,7 +84,7 @@ class CalendarService(calendar_pb2_grpc.CalendarServiceServicer):
             return command_pb2.Command(delete_calendar=delete, once=named)
 
         await self._change(namespace, request.name, command, named, context)
-        return calendar_pb2.DeleteCalendarResponse(index=self._gate.answered_index)
+        return calendar_pb2.DeleteCalendarResponse(index=self._gate.response_index)
 
     async def _change(
         self,

@@ -52,27 +52,27 @@ class WorkflowLifecycle:
         validate.check_text(request.note, limits.PAUSE_NOTE_MAX_LENGTH, "note")
         await self._change(request, command_pb2.WALK_ACTION_PAUSE, context, request.note)
         workflow = await self._summary(request, context)
-        return workflow_pb2.PauseWorkflowResponse(workflow=workflow, index=self._gate.answered_index)
+        return workflow_pb2.PauseWorkflowResponse(workflow=workflow, index=self._gate.response_index)
 
     async def ResumeWorkflow(
         self, request: workflow_pb2.ResumeWorkflowRequest, context: RpcContext
     ) -> workflow_pb2.ResumeWorkflowResponse:
         await self._change(request, command_pb2.WALK_ACTION_RESUME, context)
         workflow = await self._summary(request, context)
-        return workflow_pb2.ResumeWorkflowResponse(workflow=workflow, index=self._gate.answered_index)
+        return workflow_pb2.ResumeWorkflowResponse(workflow=workflow, index=self._gate.response_index)
 
     async def CancelWorkflow(
         self, request: workflow_pb2.CancelWorkflowRequest, context: RpcContext
     ) -> workflow_pb2.CancelWorkflowResponse:
         await self._change(request, command_pb2.WALK_ACTION_CANCEL, context)
         workflow = await self._summary(request, context)
-        return workflow_pb2.CancelWorkflowResponse(workflow=workflow, index=self._gate.answered_index)
+        return workflow_pb2.CancelWorkflowResponse(workflow=workflow, index=self._gate.response_index)
 
     async def DeleteWorkflow(
         self, request: workflow_pb2.DeleteWorkflowRequest, context: RpcContext
     ) -> workflow_pb2.DeleteWorkflowResponse:
         await self._change(request, command_pb2.WALK_ACTION_DELETE, context)
-        return workflow_pb2.DeleteWorkflowResponse(index=self._gate.answered_index)
+        return workflow_pb2.DeleteWorkflowResponse(index=self._gate.response_index)
 
     async def TriggerWorkflow(
         self, request: workflow_pb2.TriggerWorkflowRequest, context: RpcContext
@@ -85,7 +85,7 @@ class WorkflowLifecycle:
         started = await self._gate.submit(command_pb2.Command(trigger_workflow=trigger), context)
         assert isinstance(started, WorkflowChanged)
         return workflow_pb2.TriggerWorkflowResponse(
-            id=started.workflow, scheduled_for=timestamp(started.scheduled_for_ms), index=self._gate.answered_index
+            id=started.workflow, scheduled_for=timestamp(started.scheduled_for_ms), index=self._gate.response_index
         )
 
     async def _change(self, request: Any, action: command_pb2.WalkAction, context: RpcContext, note: str = "") -> None:

@@ -75,7 +75,7 @@ class WorkflowService(WorkflowLifecycle, workflow_pb2_grpc.WorkflowServiceServic
             workflow_id=result.job_ids[0],
             job_ids=result.job_ids,
             existed=result.existed,
-            index=self._gate.answered_index,
+            index=self._gate.response_index,
         )
 
     def _repeated(self, request: workflow_pb2.CreateWorkflowRequest, conflict: KeyConflict) -> JobsCreated:

@@ -26,7 +26,7 @@ async def deliver(core: LocalCore, client: Client, attempts: int, *allowed: str)
     """Runs a new leader's courier until so many attempts are on record. Returns the deliveries, oldest first."""
     sender = Sender(AlertSettings(allowed), "test")
     task = asyncio.create_task(
-        courier.Courier(core, sender, node_id=1, leads=lambda: True, wall_ms=lambda: core.now_ms).run()
+        courier.DeliveryLoop(core, sender, node_id=1, leads=lambda: True, wall_ms=lambda: core.now_ms).run()
     )
     found: list[AlertDelivery] = []
 

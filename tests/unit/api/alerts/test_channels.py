@@ -207,8 +207,8 @@ def test_an_unfit_password_file_is_a_passing_failure(content: str) -> None:
 
 
 async def test_the_answer_to_a_letter_has_its_own_time(server: MailServer, monkeypatch: pytest.MonkeyPatch) -> None:
-    assert (mail.REPLY_S, mail.REPLY_TO_LETTER_S) >= (300, 600), "RFC 5321, 4.5.3.2"
-    monkeypatch.setattr(mail, "REPLY_TO_LETTER_S", 0.2)
+    assert (mail.REPLY_S, mail.DATA_REPLY_S) >= (300, 600), "RFC 5321, 4.5.3.2"
+    monkeypatch.setattr(mail, "DATA_REPLY_S", 0.2)
     outcome = await server.sender().send(alert_pb2.AlertChannel(email="slow@example.test"), MESSAGE)
     assert (outcome.verdict, "timed out" in outcome.error) == (Verdict.FAILED, True)
 
@@ -221,7 +221,7 @@ async def test_slow_mail_holds_up_neither_other_channels_nor_a_new_address(core:
 
     for number in range(6):
         put(f"slow{number}", "slow")
-    runner = courier.Courier(core, server.sender(), node_id=1, leads=lambda: True, wall_ms=lambda: core.now_ms)
+    runner = courier.DeliveryLoop(core, server.sender(), node_id=1, leads=lambda: True, wall_ms=lambda: core.now_ms)
     task = asyncio.create_task(runner.run())
     try:
         await eventually(lambda: len(server.recipients) == 6, "all slow letters are under way")

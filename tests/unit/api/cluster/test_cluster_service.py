@@ -102,7 +102,7 @@ def test_of_very_many_queues_those_with_the_largest_backlogs_are_told() -> None:
     # A producer that puts an id into `queue`, say.
     ready = {f"{number:06}": number % 3 for number in range(100_000)} | {"mail": 9}
     told = cluster_service._queues(sorted(ready)[:1_000], ready, [])
-    assert len(told) == cluster_service.MOST_QUEUES
+    assert len(told) == cluster_service.MAX_QUEUES
     assert [queue.name for queue in told] == sorted(queue.name for queue in told)
     assert (told[-1].name, told[-1].ready) == ("mail", 9)
     assert {queue.ready for queue in told} == {2, 9}

@@ -168,7 +168,7 @@ async def test_a_read_waits_for_min_index_and_outlasts_a_drain(http: Http, api: 
     index = http.core.machine.applied_index + 1
     read = asyncio.create_task(http.ok(f"GET /api/jobs?min_index={index}"))
     await http.core.until_waiting(1)
-    assert api.server.calls_under_way == 1
+    assert api.server.calls_in_flight == 1
     http.server.drain()
     assert (await http.send("GET /api/jobs")).refusal == (503, "NODE_DRAINING")
     await http.core.apply_nothing()

@@ -5,7 +5,7 @@ import random
 from hypothesis import strategies as st
 from hypothesis.stateful import invariant, precondition, rule
 
-from raftsched.api.apply.plans import Ground
+from raftsched.api.apply.plans import PlanContext
 from raftsched.api.apply.resources import plan_all
 from raftsched.internal.v1 import alerting_pb2, command_pb2, grants_pb2
 from raftsched.model.alerts import IMMEDIATE_KINDS
@@ -120,7 +120,7 @@ class AnyCommand(AnyOrder):
     @rule(seed=st.integers(0, 20))
     def deploy(self, seed: int) -> None:
         request = drawn_application(random.Random(seed), QUEUES[0])
-        for _, plan in plan_all(request, Ground.of(request, self.node.machine.view(), self.node.now_ms)):
+        for _, plan in plan_all(request, PlanContext.of(request, self.node.machine.view(), self.node.now_ms)):
             if plan.writes:
                 self.node.do(plan.change)
 
