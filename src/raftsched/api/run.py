@@ -13,13 +13,13 @@ from dataclasses import replace
 
 import lmdb
 
-from raftsched.api.alerts.courier import DeliveryLoop
+from raftsched.api.alerts.delivery_loop import DeliveryLoop
 from raftsched.api.alerts.sender import Sender
+from raftsched.api.credential_reload import grpc_credentials, https_context, reload_credentials
+from raftsched.api.dns_wait import wait_for_dns
 from raftsched.api.executions.worker_service import WorkerService, worker_settings
 from raftsched.api.http.listener import open_listener
 from raftsched.api.http.server import HttpServer
-from raftsched.api.own_names import wait_for_dns
-from raftsched.api.renewal import grpc_credentials, https_context, reload_credentials
 from raftsched.api.server import ApiServer, Service
 from raftsched.dispatch.worker_hub import WorkerHub
 from raftsched.internal.v1 import command_pb2

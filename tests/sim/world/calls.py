@@ -8,7 +8,7 @@ from google.protobuf.message import Message
 
 from raftsched.api.access.guard import Guard
 from raftsched.api.access.identities import AUTHORIZATION_KEY
-from raftsched.api.access.table import CONNECT
+from raftsched.api.access.required_roles import CONNECT
 from raftsched.api.calls.callers import CALLER_KEY
 from raftsched.model.errors import RaftschedError
 from tests.sim.checks.audit_watch import CALLER

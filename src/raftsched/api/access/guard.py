@@ -9,11 +9,11 @@ from typing import Any, cast
 
 from google.protobuf.message import Message
 
-from raftsched.api.access import answers, table
-from raftsched.api.access.boundary import check_jobs, confine
+from raftsched.api.access import required_roles, response_filter
 from raftsched.api.access.identities import Identity, identify
 from raftsched.api.access.quotas import Quotas
 from raftsched.api.access.refusals import RefusalLog
+from raftsched.api.access.request_scope import check_jobs, confine
 from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.core_gate import CoreGate
 from raftsched.model import grants
@@ -119,10 +119,12 @@ class Guard:
         call = await self.admit(method, context, request)
         book, grant = self._core.machine.access, call.binding
         if grant is not None and grant.namespace:
-            response = await answers.call_and_filter(self._gate, grant, behaviour, request, cast("RpcContext", call))
+            response = await response_filter.call_and_filter(
+                self._gate, grant, behaviour, request, cast("RpcContext", call)
+            )
         else:
             response = await behaviour(request, cast("RpcContext", call))
-        if book is not self._core.machine.access and table.rule_of(method).reads and self._has_changed(call):
+        if book is not self._core.machine.access and required_roles.rule_of(method).reads and self._has_changed(call):
             # The node has caught up during the read, so the answer is newer than the decision.
             return await self.unary(method, behaviour, request, context)
         return response
@@ -146,12 +148,12 @@ class Guard:
         is_serving = self._core.health == cluster_pb2.NODE_HEALTH_SERVING
         self._was_current |= is_serving
         may_be_stale = not is_serving and (not self._was_current or self.mode_for(context) == ACCESS_MODE_ENFORCE)
-        if waits and may_be_stale and not table.rule_of(method).reads:
+        if waits and may_be_stale and not required_roles.rule_of(method).reads:
             # A change would wait here for the quorum, and then go through by the rules of an outdated state.
             await self._gate.wait_readable(_CURRENT, context)
         call = Call(self, method, context)
         # A worker's session keeps to its token's namespace in every mode.
-        if call.identity.is_unknown and (call.mode == ACCESS_MODE_ENFORCE or method == table.CONNECT):
+        if call.identity.is_unknown and (call.mode == ACCESS_MODE_ENFORCE or method == required_roles.CONNECT):
             # Another node may have confirmed the grant just now.
             await self._gate.wait_readable(_CURRENT, context)
             call = Call(self, method, context)
@@ -175,7 +177,7 @@ class Guard:
             with self._core.store.read() as view:
                 check_jobs(grant, view, find(view))
 
-        if table.rule_of(call.method, call.request).runs:
+        if required_roles.rule_of(call.method, call.request).runs:
             with self._recording_refusals(call):
                 await asyncio.to_thread(read)
 
@@ -188,16 +190,16 @@ class Guard:
             # The boundary keeps the true reason in the cause, where the caller gets "not found".
             reason = error.__cause__ if isinstance(error.__cause__, RaftschedError) else error
             if reason.code in _REFUSALS:
-                self.refusals.note(call.caller, table.call_name(call.method), str(reason), self.now_ms())
+                self.refusals.note(call.caller, required_roles.call_name(call.method), str(reason), self.now_ms())
             if call.mode == ACCESS_MODE_ENFORCE:
                 raise
 
     async def _check(self, call: Call, request: Message | None) -> None:
-        grant, rule = call.identity.grant, table.rule_of(call.method, request)
+        grant, rule = call.identity.grant, required_roles.rule_of(call.method, request)
         if grant is None:
             assert call.identity.refusal is not None
             raise call.identity.refusal
-        table.check_role(grant, rule, call.method)
+        required_roles.check_role(grant, rule, call.method)
         if request is not None and not grants.is_cluster_admin(grant):
             await confine(self._gate, grant, rule, request, call.context)
 

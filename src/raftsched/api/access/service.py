@@ -4,7 +4,7 @@ import re
 import secrets
 from bisect import bisect_right
 
-from raftsched.api.access import table
+from raftsched.api.access import required_roles
 from raftsched.api.access.guard import Call, Guard, call_of
 from raftsched.api.access.identities import NODE_TOKEN_ROLES
 from raftsched.api.calls import validate
@@ -80,14 +80,16 @@ class AccessService(access_pb2_grpc.AccessServiceServicer):
     async def WhoAmI(self, request: access_pb2.WhoAmIRequest, context: RpcContext) -> access_pb2.WhoAmIResponse:
         await self._gate.wait_for_index(request.read, context)
         known = call_of(context)
-        call = Call(self._guard, table.WHO_AM_I, known.context if known else context)
-        rules = table.PUBLIC_RULES.items()
-        allowed = [method for method, rule in rules if call.binding is None or table.allows(call.binding, rule)]
+        call = Call(self._guard, required_roles.WHO_AM_I, known.context if known else context)
+        rules = required_roles.PUBLIC_RULES.items()
+        allowed = [
+            method for method, rule in rules if call.binding is None or required_roles.allows(call.binding, rule)
+        ]
         return access_pb2.WhoAmIResponse(
             caller=call.caller,
             grant=call.identity.grant,
             mode=access_pb2.AccessMode.Name(call.mode),
-            calls=sorted(map(table.call_name, allowed)),
+            calls=sorted(map(required_roles.call_name, allowed)),
             index=self._gate.core.machine.committed_index,
         )
 

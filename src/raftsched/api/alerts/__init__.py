@@ -1,1 +1,1 @@
-"""The alert service, and the delivery of alerts: `courier.py` decides the order and the retries."""
+"""The alert service, and the delivery of alerts: `delivery_loop.py` decides the order and the retries."""

@@ -15,10 +15,10 @@ from google.protobuf.message import DecodeError
 from grpc_status import rpc_status
 
 from raftsched.api.access.guard import Behaviour, Guard
-from raftsched.api.access.table import UNCHECKED_PREFIX
-from raftsched.api.calls.catching_up import retry_not_found
+from raftsched.api.access.required_roles import UNCHECKED_PREFIX
 from raftsched.api.calls.errors import status_of
 from raftsched.api.calls.grpc_types import Handler, Interceptor, RpcContext
+from raftsched.api.calls.not_found_retry import retry_not_found
 from raftsched.api.calls.unknown_fields import check_on_arrival
 from raftsched.api.metrics.calls import CallMeters
 from raftsched.model.errors import (

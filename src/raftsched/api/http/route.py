@@ -7,7 +7,7 @@ from functools import cached_property
 from importlib import import_module
 from typing import Any
 
-from raftsched.api.access.table import Rule, rule_of
+from raftsched.api.access.required_roles import Rule, rule_of
 from raftsched.api.http.mapping.query import parameters_of
 from raftsched.api.http.mapping.scalars import Field
 from raftsched.api.http.mapping.shapes import fields_along, keys_of

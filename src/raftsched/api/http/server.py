@@ -10,7 +10,7 @@ from functools import partial
 from aiohttp import web
 from aiohttp.typedefs import Handler
 
-from raftsched.api.access.table import METRICS, WHO_AM_I
+from raftsched.api.access.required_roles import METRICS, WHO_AM_I
 from raftsched.api.calls.interceptor import access_log
 from raftsched.api.core_gate import ENDS_STREAMS
 from raftsched.api.http import sites

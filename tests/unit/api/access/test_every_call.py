@@ -10,8 +10,8 @@ import grpc
 import pytest
 from google.protobuf import message_factory
 
-from raftsched.api.access import table
-from raftsched.api.access.boundary import layout_of
+from raftsched.api.access import required_roles
+from raftsched.api.access.request_scope import layout_of
 from raftsched.api.http.mapping.writing import document_of
 from raftsched.api.http.route import Route
 from raftsched.api.http.routes import ROUTES
@@ -171,15 +171,17 @@ async def frozen(teams: Teams, monkeypatch: pytest.MonkeyPatch) -> Teams:
 
 
 def test_the_table_has_every_call_and_no_other() -> None:
-    assert table.PUBLIC_RULES.keys() == METHODS.keys()
-    assert table.rule_of("/raftsched.v1.JobService/Unlisted") == table.rule_of("/raftsched.v1.ClusterService/AddNode")
+    assert required_roles.PUBLIC_RULES.keys() == METHODS.keys()
+    assert required_roles.rule_of("/raftsched.v1.JobService/Unlisted") == required_roles.rule_of(
+        "/raftsched.v1.ClusterService/AddNode"
+    )
 
 
 def test_the_boundary_knows_every_id_and_can_confine_every_call_that_a_namespace_may_make() -> None:
     unconfined = {
         method.name
         for path, method in METHODS.items()
-        if not any(layout_of(method.input_type)) and not table.rule_of(path).cluster
+        if not any(layout_of(method.input_type)) and not required_roles.rule_of(path).cluster
     }
     # These have their answers confined.
     assert unconfined == {"GetStatus", "ListBulkActions", "WhoAmI"}

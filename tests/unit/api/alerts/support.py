@@ -2,7 +2,7 @@
 
 import asyncio
 
-from raftsched.api.alerts import courier
+from raftsched.api.alerts import delivery_loop
 from raftsched.api.alerts.sender import Sender
 from raftsched.client import AlertDelivery, Client
 from raftsched.internal.v1 import command_pb2
@@ -26,7 +26,7 @@ async def deliver(core: LocalCore, client: Client, attempts: int, *allowed: str)
     """Runs a new leader's courier until so many attempts are on record. Returns the deliveries, oldest first."""
     sender = Sender(AlertSettings(allowed), "test")
     task = asyncio.create_task(
-        courier.DeliveryLoop(core, sender, node_id=1, leads=lambda: True, wall_ms=lambda: core.now_ms).run()
+        delivery_loop.DeliveryLoop(core, sender, node_id=1, leads=lambda: True, wall_ms=lambda: core.now_ms).run()
     )
     found: list[AlertDelivery] = []
 

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 from aiosmtpd.smtp import SMTP, AuthResult, Envelope, LoginPassword
 
-from raftsched.api.alerts import courier
+from raftsched.api.alerts import delivery_loop
 from raftsched.api.alerts.outcome import Outcome
 from raftsched.api.alerts.sender import Sender
 from raftsched.client import AlertKind, ChannelNotFound, Client, InvalidField
@@ -47,7 +47,7 @@ async def test_a_message_is_retried_under_one_id_and_holds_up_only_its_own_end(
 async def test_a_message_is_given_up_and_follows_no_redirect(
     core: LocalCore, client: Client, receiver: Receiver, monkeypatch: pytest.MonkeyPatch, status: int, attempts: int
 ) -> None:
-    monkeypatch.setattr(courier, "RETRY_DELAYS_S", (1,))
+    monkeypatch.setattr(delivery_loop, "RETRY_DELAYS_S", (1,))
     receiver.usual_answer = status
     bury(core, "a")
     for made in range(1, attempts + 1):

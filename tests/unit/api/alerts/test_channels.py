@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 from aiosmtpd.smtp import SMTP, AuthResult, Envelope
 
-from raftsched.api.alerts import courier, mail
+from raftsched.api.alerts import delivery_loop, mail
 from raftsched.api.alerts.outcome import Outcome, Verdict
 from raftsched.api.alerts.sender import Sender
 from raftsched.client import ChannelHealth, Client
@@ -221,7 +221,9 @@ async def test_slow_mail_holds_up_neither_other_channels_nor_a_new_address(core:
 
     for number in range(6):
         put(f"slow{number}", "slow")
-    runner = courier.DeliveryLoop(core, server.sender(), node_id=1, leads=lambda: True, wall_ms=lambda: core.now_ms)
+    runner = delivery_loop.DeliveryLoop(
+        core, server.sender(), node_id=1, leads=lambda: True, wall_ms=lambda: core.now_ms
+    )
     task = asyncio.create_task(runner.run())
     try:
         await eventually(lambda: len(server.recipients) == 6, "all slow letters are under way")

@@ -12,9 +12,9 @@ from typing import Any
 import aiohttp
 from yarl import URL
 
+from raftsched.api.credential_reload import https_context
 from raftsched.api.http.listener import open_listener
 from raftsched.api.http.server import HttpServer
-from raftsched.api.renewal import https_context
 from raftsched.node.auth_settings import AuthSettings
 from raftsched.node.config import NodeConfig, TlsFiles
 from raftsched.node.credentials.files import watch_https

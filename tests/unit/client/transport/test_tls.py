@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from raftsched.api.renewal import grpc_credentials
+from raftsched.api.credential_reload import grpc_credentials
 from raftsched.api.server import ApiServer
 from raftsched.client import NO_TLS, Client, InvalidField, TlsFiles
 from raftsched.client.transport import tls

@@ -17,9 +17,9 @@ from collections.abc import Iterable, Sequence
 from functools import cache
 from typing import Any
 
-from raftsched.api.access import owners
-from raftsched.api.access.owners import Kind
-from raftsched.api.access.table import Rule, bulk_rule
+from raftsched.api.access import resource_kinds
+from raftsched.api.access.required_roles import Rule, bulk_rule
+from raftsched.api.access.resource_kinds import Kind
 from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.core_gate import CoreGate
 from raftsched.model import grants
@@ -36,19 +36,19 @@ _CURRENT = job_pb2.ReadOptions(linearizable=True)
 _THREAD_FROM_BYTES = 16_384
 _LOOKS_LIKE_ID = re.compile(r"(.*_)?ids?")
 _KIND_OF_FIELD = {
-    "job_id": owners.JOB,
-    "job_ids": owners.JOB,
-    "execution_id": owners.EXECUTION,
-    "execution_ids": owners.EXECUTION,
-    "adopt_id": owners.WORKFLOW,
+    "job_id": resource_kinds.JOB,
+    "job_ids": resource_kinds.JOB,
+    "execution_id": resource_kinds.EXECUTION,
+    "execution_ids": resource_kinds.EXECUTION,
+    "adopt_id": resource_kinds.WORKFLOW,
 }
 # The kind of a field `id`, by a word in its message's name.
 _KIND_OF_WORD = {
-    "BulkAction": owners.BULK_ACTION,
-    "Backfill": owners.BACKFILL,
-    "Workflow": owners.WORKFLOW,
-    "Execution": owners.EXECUTION,
-    "Job": owners.JOB,
+    "BulkAction": resource_kinds.BULK_ACTION,
+    "Backfill": resource_kinds.BACKFILL,
+    "Workflow": resource_kinds.WORKFLOW,
+    "Execution": resource_kinds.EXECUTION,
+    "Job": resource_kinds.JOB,
 }
 # Ids that select nothing: keys of requests, bounds of a filter, output that services refuse or ignore, members, and
 # the proof of a lease, which comes with its fencing token.
@@ -116,7 +116,7 @@ def check_jobs(grant: Grant, view: View, jobs: Iterable[int]) -> None:
 
     A follower in another namespace does not count: somebody with a role in both has asked for it.
     """
-    for profile in owners.with_downstreams(view, jobs):
+    for profile in resource_kinds.with_downstreams(view, jobs):
         if grant.namespace in ("", profile.namespace):
             _check_queue(grant, profile.queue)
 
@@ -206,12 +206,14 @@ class _RequestCheck:
             if message.queue or not is_update or {"queue", "*"} & set(self._request.update_mask.paths):
                 _check_queue(self._grant, message.queue or DEFAULT_NAME)
             if message.name and self._name in ("EnsureJobRequest", "EnsureWorkflowRequest", "ApplyRequest"):
-                self.subjects[owners.JOB_NAME, (namespace, message.name)] = True
+                self.subjects[resource_kinds.JOB_NAME, (namespace, message.name)] = True
         elif kind == "WorkflowDefinition" and message.name:
-            self.subjects[owners.DEFINED_WORKFLOW, (namespace, message.name)] = True
+            self.subjects[resource_kinds.DEFINED_WORKFLOW, (namespace, message.name)] = True
         elif kind == "JobName" and message.name:
             is_workflow = "Workflow" in self._name
-            self.subjects[owners.WORKFLOW_NAME if is_workflow else owners.JOB_NAME, (namespace, message.name)] = True
+            self.subjects[
+                resource_kinds.WORKFLOW_NAME if is_workflow else resource_kinds.JOB_NAME, (namespace, message.name)
+            ] = True
         elif kind in ("PauseQueueRequest", "ResumeQueueRequest"):
             _check_queue(self._grant, message.name)
         elif kind == "Hello":

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from raftsched.api import own_names
+from raftsched.api import dns_wait
 from raftsched.node.config import NodeConfig
 
 
@@ -21,7 +21,7 @@ async def test_the_wait_ends_with_the_name_or_the_time(
             raise socket.gaierror
 
     monkeypatch.setattr(socket, "getaddrinfo", look_up)
-    monkeypatch.setattr(own_names, "POLL_INTERVAL_S", 0)
-    monkeypatch.setattr(own_names, "WAIT_S", wait_s)
-    await own_names.wait_for_dns(NodeConfig(1, Path("data"), "node-1:7100", {1: "node-1:7100"}))
+    monkeypatch.setattr(dns_wait, "POLL_INTERVAL_S", 0)
+    monkeypatch.setattr(dns_wait, "WAIT_S", wait_s)
+    await dns_wait.wait_for_dns(NodeConfig(1, Path("data"), "node-1:7100", {1: "node-1:7100"}))
     assert asked == ["node-1"] * looks

@@ -5,7 +5,7 @@ from typing import Any
 
 from google.protobuf import message_factory
 
-from raftsched.api.access import owners
+from raftsched.api.access import resource_kinds
 from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.core_gate import CoreGate
 from raftsched.model.errors import UnknownName
@@ -70,7 +70,9 @@ def _drop_other_namespaces(response: Any, namespace: str) -> None:
         is_bulk = field.message_type is bulk_pb2.BulkAction.DESCRIPTOR
         if is_bulk or "namespace" in field.message_type.fields_by_name:
             for position in reversed(range(len(items))):
-                if (owners.bulk_namespace(items[position]) if is_bulk else items[position].namespace) != namespace:
+                if (
+                    resource_kinds.bulk_namespace(items[position]) if is_bulk else items[position].namespace
+                ) != namespace:
                     del items[position]
 
 
@@ -87,8 +89,8 @@ def _hide_other_namespaces(view: View, explanation: explain_pb2.Explanation, nam
     jobs = (explanation.job_id, *explanation.blocking_job_ids)
     executions = (explanation.execution_id, *explanation.blocking_execution_ids)
     found = [
-        *(profile for job in jobs for profile in owners.JOB.profiles(view, job)),
-        *(profile for execution in executions for profile in owners.EXECUTION.profiles(view, execution)),
+        *(profile for job in jobs for profile in resource_kinds.JOB.profiles(view, job)),
+        *(profile for execution in executions for profile in resource_kinds.EXECUTION.profiles(view, execution)),
     ]
     if any(profile.namespace != namespace for profile in found):
         summary = "the cause lies with jobs of another namespace"
