@@ -88,7 +88,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "The state of {{ $labels.instance }} is damaged."
-          description: "Stop the node and run `raftsched repair`; see docs/operating/damage.md."
+          description: "Stop the node and run `raftsched repair`; see docs/operating/corruption.md."
 
       - alert: RaftschedClockOff
         expr: abs(last_over_time(raftsched_clock_offset_seconds[10m])) > 1

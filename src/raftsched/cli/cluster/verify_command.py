@@ -64,7 +64,7 @@ def verify(connection: Connection, wait_ms: int) -> None:
     """Check every node's state and log for damage.
 
     The cluster keeps working meanwhile. Every node hashes its state at the same log entry and checks the checksums of
-    its log. A node stops serving if it differs from the majority or cannot read its data: see docs/operating/damage.md.
+    its log. A node stops serving if it differs from the majority or cannot read its data: see docs/operating/corruption.md.
 
     The exit code is 1 if a node is damaged, did not answer or did not finish. Through a forwarded port, the
     answering node tells the others' results.
@@ -210,9 +210,9 @@ def _document(one: NodeVerdict) -> dict[str, Any]:
 
 
 _MEANINGS = {
-    "DAMAGED": "is damaged and has stopped serving: repair it from the others, see docs/operating/damage.md",
-    "DIFFERS": "holds another state than the others and has stopped serving: repair it, see docs/operating/damage.md",
-    _DIVERGED: "had stopped serving before: see its log, repair it from the others, see docs/operating/damage.md",
+    "DAMAGED": "is damaged and has stopped serving: repair it from the others, see docs/operating/corruption.md",
+    "DIFFERS": "holds another state than the others and has stopped serving: repair it, see docs/operating/corruption.md",
+    _DIVERGED: "had stopped serving before: see its log, repair it from the others, see docs/operating/corruption.md",
     "ALONE": "is intact, but no majority has the same state: verify again when all nodes run",
     "CANCELLED": "was interrupted: verify again",
     _RESTARTED: "was restarted meanwhile: verify again",

@@ -167,7 +167,7 @@ def node(config_file: Path | None, peers: tuple[tuple[int, str], ...], **options
             raise not_to_be_repaired(error) from error
         except (StoreCorrupt, ImpossibleState) as error:
             advice = f"have the other nodes rebuild this one: raftsched repair --data {config.data_dir}, then start it "
-            advice += "again (docs/operating/damage.md)"
+            advice += "again (docs/operating/corruption.md)"
             if isinstance(error, ImpossibleState):
                 # If all nodes meet the same fault, their disks are not to blame, and no node could rebuild them.
                 advice += (
