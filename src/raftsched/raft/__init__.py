@@ -1,8 +1,14 @@
-"""Consensus around pysyncobj. `replica.py` composes the parts, and docs/consensus.md gives the rules.
+"""Raft consensus, built around the pysyncobj library.
 
-* The leader and commits: `consensus`, `guards`, `elections`, `handover`. A node with a new disk: `recovery`.
-* Durability: `log`; `wire` holds messages back until the flush; `state_commits` times the commits of the state.
-* Linearizable reads: `reads`, `read_rounds`. Members and learners: `membership`, `membership_changes`, `roster`.
-* The peer port, and the nodes that may connect: `peer_connection`, `peer_proofs`, `tcp_peers`.
-* The choice between founding a cluster and joining one: `founding`.
+`replica.py` composes the parts and is the place to start. docs/consensus.md lists the rules, and the guards that
+correct the library. Unless a class says otherwise, it is used only on the core thread: the one thread of a node that
+runs Raft and writes the state.
+
+* Elections and commits: `consensus`, `guards`, `elections`, `leadership_transfer`, `replication`, `progress`.
+* Durability: `log`; `wire` defers messages until the log is flushed; `state_commits` schedules the state's commits.
+* Linearizable reads (ReadIndex): `reads`, `read_rounds`.
+* Members and learners: `membership`, `membership_changes`, `roster`.
+* A node with an empty disk: `bootstrap` (start a cluster, or join one) and `recovery` (rejoin safely).
+* Snapshots and log compaction: `snapshots`, `snapshot_sender`, `snapshot_receiver`.
+* Connections between nodes: `tcp_peers`, `peer_connection`, `peer_handshake`, `peer_auth`.
 """

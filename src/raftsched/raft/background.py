@@ -1,4 +1,8 @@
-"""Work beside the core thread: in a thread of its own, or in line for simulations and tests."""
+"""Runs blocking work, such as a log flush or a snapshot copy, on behalf of the core thread.
+
+Both classes implement `ports.Background`. A real node uses `ThreadBackground`. Tests and the simulator use
+`InlineBackground`, which is deterministic.
+"""
 
 import queue
 import threading
@@ -9,7 +13,7 @@ from typing import Any, TypeVar
 
 from raftsched.model.meters import Series
 
-# Work that took less is expected to do so again.
+# If the last piece of work took less than this, the next one is expected to be quick too.
 QUICK_S = 0.002
 
 T = TypeVar("T")
@@ -22,23 +26,26 @@ class InlineBackground:
     def submit(self, work: Callable[[], T], done: Callable[[T | None, Exception | None], None]) -> None:
         try:
             result = work()
-        except Exception as error:  # noqa: BLE001  handed over, as from a thread
+        except Exception as error:  # noqa: BLE001  passed to `done`, as ThreadBackground does
             done(None, error)
         else:
             done(result, None)
 
     def poll(self) -> None:
-        """Nothing ever waits here."""
+        """Does nothing: `submit` has already called `done`."""
 
     def close(self) -> None:
-        """Nothing ever waits here."""
+        """Does nothing: no work is ever queued."""
 
 
 class ThreadBackground:
-    """One thread. `wake` is called on it after each piece of work, so that the core thread comes to `poll`.
+    """Runs work in order on one worker thread.
 
-    While work is quick and `may_wait` allows it, the submitter does the work at once instead: a handover costs tenths
-    of a millisecond.
+    The worker calls `wake` after each piece of work, so that the core thread returns from its wait and calls `poll`.
+    While work is quick and `may_wait()` is true, `submit` runs the work inline instead, because switching threads costs
+    tenths of a millisecond. The time that each piece takes is recorded in `durations`.
+
+    Invariant: work runs inline only while `_in_flight` is 0, so it never overtakes queued work.
     """
 
     def __init__(
@@ -52,12 +59,15 @@ class ThreadBackground:
         self._wake = wake
         self._durations = durations or Series()
         self._may_wait = may_wait
-        # The latest piece of work, wherever it was done.
+        # The duration of the last piece of work. The thread that ran the work writes it.
         self._took_s = 0.0
-        # Handed over, and not polled yet.
+        # The number of pieces that were queued and whose `done` has not been called yet. Only the core thread changes
+        # it.
         self._under_way = 0
-        # The submitter bounds the work under way; this queue only hands it over.
+        # Work for the worker thread; None stops the thread. The queue is unbounded, because the submitters limit their
+        # own work in flight.
         self._work: queue.SimpleQueue[tuple[Callable[[], Any], Done] | None] = queue.SimpleQueue()
+        # The callback, result and error of finished work. The worker appends, and `poll` pops.
         self._ended: deque[tuple[Done, Any, Exception | None]] = deque()
         self._closing = False
         self._thread = threading.Thread(target=self._run, name=name, daemon=True)
@@ -92,7 +102,7 @@ class ThreadBackground:
         began_s = time.monotonic()
         try:
             return work(), None
-        except Exception as error:  # noqa: BLE001  handed over to the core thread
+        except Exception as error:  # noqa: BLE001  passed to `done` on the core thread
             return None, error
         finally:
             self._took_s = time.monotonic() - began_s

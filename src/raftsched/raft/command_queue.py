@@ -1,4 +1,4 @@
-"""Commands that wait for their entry on the leader, or for their way to it on a follower."""
+"""Buffers proposed commands until the leader puts them into a log entry, or a follower forwards them to the leader."""
 
 from collections import deque
 
@@ -6,15 +6,23 @@ from raftsched.model.errors import TooManyRequests
 
 
 class CommandQueue:
-    """First in, first out; bounded by operations and by bytes."""
+    """A FIFO queue of serialized commands, bounded by operations and by bytes.
+
+    A command's `ops` estimates the cost of applying it, such as the number of jobs that it creates. `Replica` and
+    `Forwarding` both put and take commands.
+
+    Invariant: `_ops` and `_bytes` are the sums over `_waiting`, and `len(self) == put_count - removed_count`.
+    """
 
     def __init__(self, *, max_ops: int, max_bytes: int) -> None:
         self._max_ops = max_ops
         self._max_bytes = max_bytes
+        # Each command with its operations and the monotonic time at which it was queued.
         self._waiting: deque[tuple[bytes, int, float]] = deque()
         self._ops = 0
         self._bytes = 0
-        # How many commands were ever put in, and how many of them are out again.
+        # The numbers of commands ever added and ever removed. The n-th command has left the queue once `removed_count
+        # >= n`.
         self.put_count = 0
         self.left_count = 0
 
@@ -26,7 +34,7 @@ class CommandQueue:
         return self._ops
 
     def put(self, command: bytes, ops: int, now_s: float) -> None:
-        """Raises TooManyRequests when it is full."""
+        """Appends a command. Raises TooManyRequests if that would exceed either bound."""
         if self._ops + ops > self._max_ops or self._bytes + len(command) > self._max_bytes:
             raise TooManyRequests()
         self._waiting.append((command, ops, now_s))
@@ -35,7 +43,10 @@ class CommandQueue:
         self.put_count += 1
 
     def take(self, max_ops: int, max_bytes: int) -> list[tuple[bytes, int]]:
-        """The oldest commands: at least one if there is one, else as many as fit into both bounds."""
+        """Removes and returns the oldest commands, each with its operations.
+
+        Takes as many as fit into both bounds, but at least one unless the queue is empty.
+        """
         taken: list[tuple[bytes, int]] = []
         ops_left, bytes_left = max_ops, max_bytes
         while self._waiting:

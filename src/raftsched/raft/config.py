@@ -1,4 +1,4 @@
-"""The settings of one replica, checked as a whole."""
+"""The timeouts and size limits of one Raft replica. `node/engine.py` sets a few from the node's settings."""
 
 from collections.abc import Collection
 from dataclasses import dataclass
@@ -11,66 +11,75 @@ MIB = 1 << 20
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RaftConfig:
-    """`peers` holds the ids of all members, this node's too (a mapping keyed by id will do). Raises InvalidField."""
+    """The settings of a replica. Raises InvalidField if they are out of range or inconsistent."""
 
     node_id: int
+    # The ids of the initial members, including this node. A mapping from id to address also supplies the addresses.
     peers: Collection[int]
-    # Where snapshots are written while they are sent or received; emptied at start.
+    # The directory for snapshots that are being sent or received. Leftover snapshots are deleted at start.
     snapshot_dir: Path
-    # Whether a node with an empty disk may found a cluster. None: unless it hears of one; see founding.py.
+    # Whether a node with an empty disk may bootstrap a cluster. None: it may, unless a member of an existing cluster
+    # connects to it. See bootstrap.py.
     new_cluster: bool | None = None
-    # A lone node with an empty disk gives the members of an existing cluster so long to call.
+    # How long a node with an empty disk and no peers waits for such a connection before it bootstraps.
     founding_wait_ms: int = 0
 
-    # A follower that hears nothing for a random time between these asks for an election.
+    # A follower starts an election after a random time in this range without a message from the leader.
     election_timeout_min_ms: int = 1_100
     election_timeout_max_ms: int = 1_800
-    # A follower whose connection to the leader breaks asks after a random time up to this: a process that was killed
-    # need not be waited for.
+    # If the connection to the leader breaks, a follower starts an election after a random time up to this. The leader's
+    # process was probably killed, so there is no point in waiting for the full election timeout.
     leader_lost_max_ms: int = 300
     # Heartbeats are most of an idle cluster's work, so they are as rare as the election timeout allows.
     heartbeat_ms: int = 350
-    # A follower is told at once that an entry with its own commands is committed, of others with the next message or
-    # after so long: in a quiet cluster that is a message, an apply and a wake-up less for most entries.
+    # The longest delay before the leader sends a new commit index in a message of its own. A follower that proposed a
+    # command of the entry is notified at once. The others usually get the index with the next AppendEntries, which in a
+    # quiet cluster saves a message, an apply and a wake-up for most entries.
     commit_notice_ms: int = 10
-    # A leader that does not hear from a majority for so long gives up.
+    # A leader steps down after this long without responses from a majority (etcd's CheckQuorum).
     leader_fallback_ms: int = 2_000
 
-    # The bounds of an entry. Operations measure the cost of applying, bytes the cost for disk and network.
+    # The size limits of a log entry. Operations measure the cost of applying it, and bytes the cost for disk and
+    # network.
     entry_max_ops: int = 2_000
     entry_max_bytes: int = 4 * MIB
     command_max_bytes: int = 16 * MIB
+    # The leader takes no commands from its queue while this many entries are uncommitted.
     entries_in_flight: int = 1
 
-    # The bounds of the commands that wait to be proposed or forwarded; beyond them propose() raises.
+    # The limits on commands that wait to be appended or forwarded. Beyond them, `Replica.propose` raises
+    # TooManyRequests.
     queue_max_ops: int = 200_000
     queue_max_bytes: int = 64 * MIB
-    # How long a command waits for a leader to appear.
+    # While no leader is reachable, a queued command is dropped after this long.
     queue_hold_ms: int = 1_000
 
+    # The size limit of one AppendEntries message. A single larger entry is sent alone.
     append_max_bytes: int = 4 * MIB
-    # The most entries sent to one follower in one step: small ones cost some 10 µs each, and the others wait for
-    # heartbeats meanwhile.
+    # The most entries sent to one follower per tick. Even a small entry costs about 10 µs, and the other followers get
+    # no heartbeats meanwhile.
     append_max_entries: int = 4_000
-    # The most bytes sent to one follower and not answered yet.
+    # The most bytes in flight to one follower: sent, but not yet acknowledged.
     append_window_bytes: int = 16 * MIB
 
+    # The timeout of a linearizable read, and the most reads that may wait at once.
     read_timeout_ms: int = 3_000
     reads_max: int = 10_000
 
-    # The applied state is committed at least this often, in time and in operations, while entries keep coming.
+    # The applied state is committed to the store after this much time or this many written rows. Under heavy load,
+    # state_commits.py may stretch the time.
     state_commit_interval_ms: int = 200
     state_commit_max_ops: int = 200_000
 
-    # The log's start moves when it holds more than either; a node that was away longer gets a snapshot.
+    # The log is compacted when it exceeds either limit. A follower that needs a compacted entry gets a snapshot.
     log_keep_entries: int = 10_000
     log_keep_bytes: int = 256 * MIB
-    # Entries deleted from the log at once.
+    # The most entries that are compacted per tick.
     compact_max_entries: int = 1_000
 
     snapshot_chunk_bytes: int = MIB
     snapshot_window_chunks: int = 4
-    # A transfer without progress for so long is taken up again.
+    # A snapshot transfer that makes no progress for this long is retried.
     snapshot_retry_ms: int = 2_000
 
     def __post_init__(self) -> None:

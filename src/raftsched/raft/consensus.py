@@ -1,6 +1,7 @@
-"""Runs pysyncobj, which decides terms, votes, leadership, log matching, the entries to send and the commit index.
+"""Subclasses pysyncobj, which decides terms, votes, leadership, log matching, what to send, and the commit index.
 
-Only this file knows the library's private names. docs/consensus.md lists each rule with its guard.
+Only this file uses the library's private names. The rest of the package calls `Consensus`, and corrects the library's
+known hazards with the functions in guards.py. docs/consensus.md lists each Raft rule with its guard.
 """
 
 import logging
@@ -27,11 +28,12 @@ from raftsched.raft.wire import Message, Wire, later_term
 logger = logging.getLogger(__name__)
 
 _Role = syncobj._RAFT_STATE
-# The library's timers fire after their time, not at it.
+# The library's timers fire only once their deadline is in the past, so wake-ups are scheduled this much later.
 _INSTANT_S = 1e-6
 
-# The library reads time and chance from its module, but one process may hold many nodes. So each call into the library
-# brings its node's own. Time stands still during a call. Any other SyncObj in the process gets the real ones.
+# The library reads the time and random numbers from module globals, but a simulation runs many nodes in one process. So
+# `Consensus._call` injects its node's time and random generator for the duration of each call. The injected time does
+# not advance during the call. Any other SyncObj in the process gets the real clock and generator.
 _lent: ContextVar[tuple[float, random.Random] | None] = ContextVar("lent", default=None)
 _real_random = syncobj.random
 syncobj.monotonicTime = lambda: lent[0] if (lent := _lent.get()) else monotonic()
@@ -39,9 +41,16 @@ syncobj.random = SimpleNamespace(random=lambda: (lent[1] if (lent := _lent.get()
 
 
 class Consensus(SyncObj):  # type: ignore[misc]
-    """SyncObj on this project's journal, transport and serializer.
+    """A SyncObj that runs on this project's journal, transport and serializer, and only when it is called.
 
-    A method that makes the library speak returns the message. The caller completes it and posts it on the wire.
+    The library never sends anything itself. A method that makes it produce a message returns that message. The caller
+    adds the fields that the library lacks, and posts the message through `Wire`.
+
+    Invariant: between calls, `term`, `leader_id`, `is_leader` and `is_candidate` equal the library's private state.
+    Every method that can change that state ends with `_sync_role`.
+
+    Invariant: `next_index`, `match_index` and `last_contact_s` have one key for each other member. The library changes
+    their values, and `Replication` corrects them where a guard demands it.
     """
 
     _SyncObj__raftElectionDeadline: float
@@ -52,8 +61,14 @@ class Consensus(SyncObj):  # type: ignore[misc]
     def __init__(self, config: RaftConfig, journal: LogJournal, wire: Wire, clock: Clock, rng: random.Random) -> None:
         self._journal, self._log, self._wire = journal, journal.log, wire
         self._clock, self._rng = clock, rng
-        # The library sees no entry beyond this index.
+        # During a call, the library sees the log as ending at this index. That limits what it sends or commits.
         self._horizon = sys.maxsize
+        # Flags shared with the overridden library methods at the end of this class:
+        # * `_is_campaigning`: `campaign` is running, so the library may start an election.
+        # * `_has_timed_out`: the election timer expired during the current `tick`.
+        # * `_may_truncate`: the message being received carries entries that the log lacks, so it may truncate the log.
+        # * `_is_heartbeat_due`: the library wanted to send to all peers, and `take_heartbeat` has not reported that
+        #   yet.
         self._is_standing = self._has_timed_out = self._may_truncate = self._is_heartbeat_due = False
         conf = SyncObjConf(
             autoTick=False,
@@ -62,41 +77,43 @@ class Consensus(SyncObj):  # type: ignore[misc]
             connectionTimeout=config.election_timeout_max_ms / 1000,
             appendEntriesPeriod=config.heartbeat_ms / 1000,
             leaderFallbackTimeout=config.leader_fallback_ms / 1000,
-            # The library would pickle an entry of this size. The journal bounds the batches instead.
+            # The library would pickle and split an entry above this size. The journal limits the batch size instead.
             appendEntriesBatchSizeBytes=sys.maxsize,
             dynamicMembershipChange=False,
             useFork=False,
         )
         self._call(lambda: SyncObj.__init__(self, PeerNode(config.node_id), [], conf, transport=wire))
-        # The core thread waits for the sockets itself.
+        # The library must not poll: the core thread waits on the sockets itself.
         self._poller = SimpleNamespace(poll=lambda _seconds: None)
         self._SyncObj__raftLog = journal
         self._SyncObj__raftLastApplied = 0
         self.read_journal()
 
-        # The library's own tables, by peer. They mean something only on a leader.
+        # The library's own dicts, by peer id: Raft's nextIndex and matchIndex, and the monotonic time of the last
+        # response. They are meaningful only on a leader.
         self.next_index: dict[int, int] = self._SyncObj__raftNextIndex
         self.match_index: dict[int, int] = self._SyncObj__raftMatchIndex
         self.heard_s: dict[int, float] = self._SyncObj__lastResponseTime
-        # The library's decisions, as of the end of the latest call.
+        # A copy of the library's term and role, as of the end of the last call.
         self.term = self._log.term
         self.leader_id: int | None = None
         self.is_leader = self.is_candidate = False
         self._role = self._read_role()
-        # Called after any of those has changed, with whether this node led before.
+        # Called after the term, the role or the leader has changed. The argument is whether this node was the leader
+        # before.
         self.on_role_changed: Callable[[bool], None] = lambda _was_leader: None
 
     def set_serializer(self, serializer: Serializer) -> None:
         self._SyncObj__serializer = serializer
 
     def read_journal(self) -> None:
-        """Restores the library's state, at the start and after a snapshot."""
+        """Loads term, vote and commit index from the journal into the library, at start and after a snapshot."""
         self._SyncObj__raftCurrentTerm = self._journal.getCurrentTerm()
         self._SyncObj__votedForNodeId = self._journal.getVotedForNodeId()
         self._SyncObj__raftCommitIndex = self._journal.getRaftCommitIndex()
 
     def set_members(self, membership: Membership) -> None:
-        """Voters are the library's partners, and learners its read-only nodes."""
+        """Sets the library's peers: voters become its partner nodes, and learners its read-only nodes."""
         peers = {PeerNode(number) for number in membership.members} - {self.selfNode}
         self._quorum = membership.quorum
         self._SyncObj__otherNodes = {peer for peer in peers if peer in membership.voters}
@@ -106,18 +123,22 @@ class Consensus(SyncObj):  # type: ignore[misc]
         for new in peers - self.next_index.keys():
             self.next_index[new], self.match_index[new], self.heard_s[new] = self._log.last_index + 1, 0, -math.inf
 
-    # --- the way of an entry --------------------------------------------------------------------------------------
+    # --- replication ---
 
     def append(self, command: bytes) -> None:
-        """Has the leader give an entry its index and term, and add it to the journal."""
+        """Appends an entry to the leader's log. The library assigns its index and term."""
         if not self.is_leader:
             raise ImpossibleState("only a leader appends entries of its own")
         self._applyCommand(command, None)
         self._call(self._checkCommandsToApply)
 
     def message_for(self, peer: int, up_to: int) -> peer_pb2.PeerMessage:
-        """The leader's next message for a peer: entries no further than `up_to`, a heartbeat or a snapshot chunk."""
-        # A message to one peer must not put off the heartbeats of the others.
+        """Returns the leader's next message for a peer: entries up to index `up_to`, a heartbeat or a snapshot chunk.
+
+        With `up_to` 0, the message has no entries.
+        """
+        # The library restarts its heartbeat timer on every send. A message to one peer must not delay the others'
+        # heartbeats.
         heartbeat_s = self._SyncObj__newAppendEntriesTime
         self._wire.admit_one(peer)
         self._call(super()._SyncObj__sendAppendEntries, horizon=up_to)
@@ -128,7 +149,10 @@ class Consensus(SyncObj):  # type: ignore[misc]
         return drafts[0]
 
     def receive(self, peer: int, message: Message, reason: str = "") -> peer_pb2.PeerMessage | None:
-        """Returns the library's answer, if any. `reason` is logged if the message makes this node a follower."""
+        """Passes a peer's message to the library, and returns the library's response, if any.
+
+        `reason` is logged if the message makes this node a follower.
+        """
         self._may_truncate = guards.proves_conflict(message)
         self._call(self._SyncObj__onMessageReceived, self._wire.nodes[peer], message)
         answers = self._wire.take_drafts()
@@ -136,7 +160,7 @@ class Consensus(SyncObj):  # type: ignore[misc]
         return answers[0] if answers else None
 
     def wants_tick(self, now_s: float) -> bool:
-        """A tick has no work before a timer runs out, unless a leader's entry may have found its majority."""
+        """Whether `tick` has work to do: a timer has expired, or this leader may be able to commit an entry."""
         if not self.is_leader:
             return now_s > self._SyncObj__raftElectionDeadline
         return (
@@ -147,7 +171,10 @@ class Consensus(SyncObj):  # type: ignore[misc]
         )
 
     def tick(self) -> bool:
-        """A leader commits, or gives up without a majority. Returns whether a follower's election timer has run out."""
+        """Runs the library's tick, and returns whether the election timer has expired.
+
+        On a leader, the tick advances the commit index, or steps down if contact with the majority is lost.
+        """
         horizon = self._log.last_index
         if self.is_leader and self._log.durable_index < horizon:
             matches = [self.match_index[voter] for voter in self._SyncObj__otherNodes]
@@ -158,12 +185,12 @@ class Consensus(SyncObj):  # type: ignore[misc]
         return self._has_timed_out
 
     def take_heartbeat(self) -> bool:
-        """Whether the library has wanted to send to every peer since the last call."""
+        """Whether a heartbeat to all peers has become due since the last call."""
         is_due, self._is_heartbeat_due = self._is_heartbeat_due, False
         return is_due
 
     def due_s(self) -> float:
-        """The time of the library's next timer."""
+        """Returns the monotonic time at which the election or heartbeat timer expires."""
         if not self.is_leader:
             return self._SyncObj__raftElectionDeadline + _INSTANT_S
         return -math.inf if self._is_heartbeat_due else self._SyncObj__newAppendEntriesTime + _INSTANT_S
@@ -171,9 +198,10 @@ class Consensus(SyncObj):  # type: ignore[misc]
     # --- elections --------------------------------------------------------------------------------------------------
 
     def stand(self) -> peer_pb2.VoteRequest | None:
-        """Lets the library begin an election. Returns its request to the other voters, if there are any.
+        """Starts an election. Returns the vote request for the other voters, or None if there are no other voters.
 
-        The node's own vote is not counted yet. It passes the same guard as the others, since its disk may be new.
+        The node's own vote is not counted yet. The caller passes it through `guards.trusted_votes` like any other vote,
+        because this node may have lost its disk.
         """
         self._SyncObj__raftElectionDeadline = -math.inf
         self._is_standing = True
@@ -185,7 +213,10 @@ class Consensus(SyncObj):  # type: ignore[misc]
         return requests[0].vote_request if requests else None
 
     def vote(self, candidate: int, request: Message) -> bool:
-        """Whether the library grants its vote. A candidate that already has the vote may ask again."""
+        """Passes a vote request to the library, and returns whether it grants the vote.
+
+        A candidate that already has this node's vote gets it again, which the library alone would refuse.
+        """
         if self._SyncObj__votedForNodeId == candidate:
             self._SyncObj__votedForNodeId = None
         answer = self.receive(candidate, request, f"node {candidate} asks for votes")
@@ -193,14 +224,18 @@ class Consensus(SyncObj):  # type: ignore[misc]
         return answer is not None
 
     def learn_term(self, peer: int, term: int) -> None:
+        """Advances to the later `term` that `peer` has reported, as a follower."""
         self.receive(peer, later_term(term), f"node {peer} is in a later term")
 
     def ask_to_take_over(self, peer: int) -> peer_pb2.PeerMessage | None:
-        """The library's `timeout_now` for that voter; None while the voter lacks entries."""
+        """Returns the TimeoutNow message that transfers leadership to `peer`, or None while that voter
+        lacks entries.
+        """
         self._call(self.transferLeadership, self._wire.nodes[peer])
         return next(iter(self._wire.take_drafts()), None)
 
     def is_asked_to_take_over(self) -> bool:
+        """Whether the library has accepted a TimeoutNow from the leader."""
         return bool(self._SyncObj__transferInProgress)
 
     def forget_leader(self, reason: str) -> None:
@@ -214,11 +249,13 @@ class Consensus(SyncObj):  # type: ignore[misc]
         self._SyncObj__raftElectionDeadline = self._clock.monotonic() + timeout_s + extra_s
 
     def hasten_election(self, latest_s: float) -> None:
+        """Makes the election timer expire no later than the monotonic time `latest_s`."""
         self._SyncObj__raftElectionDeadline = min(self._SyncObj__raftElectionDeadline, latest_s)
 
-    # --- around each call -------------------------------------------------------------------------------------------
+    # --- calling the library ---
 
     def _call(self, function: Callable[..., Any], *args: Any, horizon: int = sys.maxsize) -> Any:
+        """Calls the library with this node's clock and random generator, and with the log cut off at `horizon`."""
         token = _lent.set((self._clock.monotonic(), self._rng))
         self._horizon = horizon
         try:
@@ -230,6 +267,9 @@ class Consensus(SyncObj):  # type: ignore[misc]
         return self._SyncObj__raftState, self._SyncObj__raftCurrentTerm, self._SyncObj__raftLeader
 
     def _follow_role(self, reason: str = "") -> None:
+        """Copies the library's term, role and leader if they have changed, logs the change, and calls
+        `on_role_changed`.
+        """
         if (role := self._read_role()) == self._role:
             return
         was_leader, before = self.is_leader, (self.term, self.leader_id)
@@ -246,20 +286,27 @@ class Consensus(SyncObj):  # type: ignore[misc]
             self.restart_election_timer()
         self.on_role_changed(was_leader)
 
-    # --- places where the library is held back ----------------------------------------------------------------------
+    # --- overrides that restrict the library ---
 
     def _SyncObj__connectedToAnyone(self) -> bool:
-        """The library asks this last before an election. The pre-vote comes first."""
+        """Stops the library from starting an election by itself, so that the pre-vote can run first.
+
+        This is the library's last check when its election timer has expired.
+        """
         self._has_timed_out = True
         return self._is_standing
 
     def _SyncObj__onBecomeLeader(self) -> None:
-        """A sole voter waits for its own vote too: see `stand`."""
+        """Keeps a sole voter from becoming leader inside `campaign`, before its own vote has passed the guard."""
         if not self._is_standing:
             super()._SyncObj__onBecomeLeader()
 
     def _SyncObj__sendAppendEntries(self) -> None:
-        """The library would send everything to every peer at once. `message_for` runs it a message at a time."""
+        """Only records that a heartbeat is due.
+
+        The library would send all missing entries to all peers at once, so `message_for` runs the original for one
+        message at a time.
+        """
         self._is_heartbeat_due = True
         self._SyncObj__newAppendEntriesTime = self._clock.monotonic() + self.conf.appendEntriesPeriod
 
@@ -272,20 +319,21 @@ class Consensus(SyncObj):  # type: ignore[misc]
         return last if last < self._horizon else self._horizon
 
     def _SyncObj__getEntries(self, first: int, count: int | None = None, size: int | None = None) -> list[JournalEntry]:
-        """The library would read the log to its end. It needs commands only to send them, and then names a size.
+        """Returns a bounded number of entries, where the library would read to the end of the log.
 
-        Otherwise it looks at one entry's term, and at whether another entry follows.
+        The library passes `size` only when it sends entries, and only then needs their commands. Otherwise it checks
+        one entry's term, and whether another entry follows.
         """
         return self._journal.heads(first, count or 2) if size is None else self._journal.batch(first, self._horizon)
 
-    # --- work that the library would do with pickle -----------------------------------------------------------------
+    # --- overrides of the parts that use pickle ---
 
     def _SyncObj__applyLogEntries(self) -> bool:
-        """The replica applies entries, one in each pass."""
+        """Does nothing: `Replica` applies the entries, one per tick."""
         return False
 
     def _SyncObj__tryLogCompaction(self) -> None:
-        """The state is durable without a dump: see `Snapshots.compact_log`."""
+        """Does nothing: the state is durable without a dump file, and `Snapshots.compact_log` compacts the log."""
 
     def _refused(self, *_args: Any, **_kwargs: Any) -> NoReturn:
         raise ImpossibleState("this part of pysyncobj unpickles, so it is replaced and must not run")

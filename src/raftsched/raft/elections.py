@@ -1,4 +1,8 @@
-"""The pre-vote that comes before pysyncobj's election, and the way of votes to and from the library."""
+"""Runs elections: a pre-vote, and then pysyncobj's own election.
+
+The library has no pre-vote, so that phase is implemented here. For the real election, this module passes vote requests
+and votes to the library after the guards have filtered them. `Replica` calls it for election messages and timeouts.
+"""
 
 import logging
 import math
@@ -15,32 +19,48 @@ logger = logging.getLogger(__name__)
 
 
 class Elections:
+    """The candidate's and the voter's side of an election.
+
+    A node has *joined* once its log has held all committed entries (`RaftLog.joined`). A node that has not joined may
+    have lost its disk, so its vote counts only if every member agrees (`guards.trusted_votes`).
+
+    Invariant: `_pre_votes` is empty unless a pre-vote is in progress. A role change or a message from a leader ends it.
+
+    Invariant: `_counted` is a subset of the keys of `_votes`, so the library receives each vote of an election once.
+    """
+
     def __init__(
         self, shared: Shared, recovery: Recovery, rng: random.Random, needs_snapshot: Callable[[], bool]
     ) -> None:
         self._config, self._clock, self._log = shared.config, shared.clock, shared.log
         self._consensus, self._wire, self._roster = shared.consensus, shared.wire, shared.roster
         self._recovery, self._rng, self._needs_snapshot = recovery, rng, needs_snapshot
-        # The number of this node's latest request.
+        # `_request_number` identifies this node's latest pre-vote or vote request. Replies to earlier requests are
+        # ignored.
         self._questions, self._question = shared.questions, 0
-        # The nodes that agree, each with whether it has joined. There are pre-votes only while this node asks.
+        # The nodes that have granted the current pre-vote, and the latest real vote. The value is whether the node has
+        # joined.
         self._pre_votes: dict[int, bool] = {}
         self._votes: dict[int, bool] = {}
-        # The votes that the library has been given.
+        # The voters whose votes have been passed to the library in the latest election.
         self._counted: set[int] = set()
         self._has_told_who_is_missing = False
-        # See the properties of Replica.
+        # The engine sets these two through the `Replica` properties of the same names, which explain them.
         self.may_lead = True
         self.may_stand_in = False
-        # A candidate lacked entries that this node has.
+        # Whether a candidate with a log behind this node's has asked for a vote, since the last election timeout and
+        # while no leader is known. That candidate may be unable to win without this node's entries.
         self._is_missed = False
-        # When a leader was last heard, and when the connection to a leader last broke.
+        # The monotonic times of the last message from a leader, and of the last loss of the connection to a leader.
         self.leader_heard_s = self._leader_lost_s = -math.inf
 
-    # --- the leader, seen from a follower ---------------------------------------------------------------------------
+    # --- contact with the leader ---
 
     def hear_leader(self, peer: int, term: int) -> None:
-        """`peer` leads `term`, which is at least this node's. The library gets the message next."""
+        """Records a message from `peer`, the leader of `term`, before the library receives it.
+
+        `term` is at least this node's term.
+        """
         if term == self._consensus.term and self._consensus.leader_id not in (None, peer):
             raise ImpossibleState(f"nodes {self._consensus.leader_id} and {peer} both lead term {term}")
         self.leader_heard_s = self._clock.monotonic()
@@ -52,13 +72,20 @@ class Elections:
         self._is_missed = self._is_missed and self._consensus.leader_id is None
 
     def on_disconnected(self, peer: int) -> None:
-        """The leader's process may have ended. If only the connection broke, the others refuse the pre-vote."""
+        """Shortens the election timeout if `peer` is the leader, whose process may have died.
+
+        If only this one connection broke, the other nodes still have a leader and refuse the pre-vote.
+        """
         if peer == self._consensus.leader_id:
             self._leader_lost_s = self._clock.monotonic()
             wait_s = self._rng.random() * self._config.leader_lost_max_ms / 1000
             self._consensus.hasten_election(self._leader_lost_s + wait_s)
 
     def _hears_leader(self) -> bool:
+        """Whether this node leads, or has had a message from its leader within the minimum election timeout.
+
+        A message from before the connection to the leader broke does not count.
+        """
         alive_since_s = self._clock.monotonic() - self._config.election_timeout_min_ms / 1000
         is_heard = self.leader_heard_s > max(alive_since_s, self._leader_lost_s)
         return self._consensus.is_leader or (self._consensus.leader_id is not None and is_heard)
@@ -66,6 +93,7 @@ class Elections:
     # --- the candidate ----------------------------------------------------------------------------------------------
 
     def on_timeout(self) -> None:
+        """Handles an election timeout: starts a pre-vote if this node may become the leader."""
         self._consensus.restart_election_timer()
         may_stand = self.may_lead or (self.may_stand_in and self._is_missed)
         self._is_missed = False
@@ -75,6 +103,7 @@ class Elections:
                 self._begin_pre_vote()
 
     def on_timeout_now(self, peer: int, term: int) -> None:
+        """Handles the leader's request to take over: starts an election at once, without a pre-vote."""
         if self.may_lead and self._can_lead() and self._recovery.may_stand:
             self._consensus.receive(peer, wire.timeout_now(term))
             if self._consensus.is_asked_to_take_over():
@@ -85,7 +114,9 @@ class Elections:
         return self._roster.is_voter and not self._needs_snapshot() and not self._consensus.is_leader
 
     def _begin_pre_vote(self) -> None:
-        """Asks whether an election could be won, so that a node that is cut off does not raise its term."""
+        """Asks the members whether they would vote for this node, so that a partitioned node does not raise
+        its term.
+        """
         self._pre_votes = {}
         self._ask_members(self._request(self._consensus.term + 1, pre_vote=True))
         self._take_pre_vote(self._config.node_id, self._log.joined)
@@ -103,7 +134,7 @@ class Elections:
             )
 
     def _stand(self, *, transfer: bool = False) -> None:
-        # The library writes no request for a sole voter, whose learners are asked all the same.
+        # The library produces no request for a sole voter, but its learners must be asked too (`guards.trusted_votes`).
         request = self._consensus.stand() or self._request(self._consensus.term, pre_vote=False)
         request.transfer = transfer
         self._ask_members(request)
@@ -117,6 +148,7 @@ class Elections:
             self._consensus.receive(voter, wire.response_vote(self._consensus.term))
 
     def _trusted(self, votes: dict[int, bool]) -> Set[int]:
+        """Returns the voters whose votes count towards the quorum."""
         return guards.trusted_votes(votes, self._roster.electors(self._log)) & self._roster.membership.voters
 
     def _request(self, term: int, *, pre_vote: bool) -> peer_pb2.VoteRequest:
@@ -130,7 +162,8 @@ class Elections:
 
     def on_vote_reply(self, peer: int, reply: peer_pb2.VoteReply) -> None:
         membership, term = self._roster.membership, self._consensus.term
-        # A learner that was never promoted has committed nothing, however long its log is.
+        # A learner's refusal counts as agreement: a node that was never promoted has helped to commit nothing, so its
+        # longer log does not matter.
         agrees = reply.granted or (reply.is_learner and peer in membership.learners)
         if not agrees or peer not in self._roster.electors(self._log) or reply.question not in (0, self._question):
             return
@@ -143,7 +176,10 @@ class Elections:
     # --- the voter --------------------------------------------------------------------------------------------------
 
     def on_vote_request(self, peer: int, request: peer_pb2.VoteRequest) -> None:
-        """Refusals are sent too, unlike in the library: they tell the candidate this node's term."""
+        """Responds to a pre-vote or vote request.
+
+        Unlike the library, this sends refusals too, because they carry this node's term to the candidate.
+        """
         reply = peer_pb2.VoteReply(pre_vote=request.pre_vote, for_term=request.for_term, joined=self._log.joined)
         reply.question = request.question
         if not guards.disturbs_leader(request, hears_leader=self._hears_leader()):

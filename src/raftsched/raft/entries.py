@@ -1,12 +1,16 @@
-"""The kinds of log entries. The kind is the first byte of a command, and a serialized internal.v1.Entry follows."""
+"""The kinds of log entries.
+
+In the log, an entry is one byte for its kind, followed by a serialized internal.v1.Entry.
+"""
 
 from raftsched.internal.v1 import command_pb2
 
-# The first three have pysyncobj's numbers.
+# The first three kinds have the same numbers as in pysyncobj.
 REGULAR = b"\x00"
 NO_OP = b"\x01"
 MEMBERSHIP = b"\x02"
-# Holds SetLevel. Release 0.1.0 stops at a kind that it does not know, whereas it would skip an unknown command.
+# An entry with a SetLevel command, which switches the cluster to a newer release's behaviour. It has a kind of its own
+# because release 0.1.0 stops at an unknown kind, but would silently skip an unknown command.
 LEVEL = b"\x03"
 
 

@@ -1,4 +1,8 @@
-"""Takes a follower's commands to the leader's queue, and notes which entries that follower then waits for."""
+"""Forwards the commands that were proposed on a follower to the leader's command queue.
+
+The leader also records which entries carry a follower's commands. It notifies that follower as soon as those entries
+are committed, because a caller is waiting there.
+"""
 
 import logging
 
@@ -12,24 +16,34 @@ logger = logging.getLogger(__name__)
 
 
 class Forwarding:
+    """Both ends of forwarding: `send` runs on a follower, and the `on_` methods on the leader.
+
+    Forwarded commands are not acknowledged, and may be lost; their proposer retries.
+    """
+
     def __init__(self, shared: Shared, replication: Replication, queue: CommandQueue) -> None:
         self._config, self._clock, self._log = shared.config, shared.clock, shared.log
         self._consensus, self._wire = shared.consensus, shared.wire
         self._progress, self._queue = replication.progress, queue
+        # Whether commands have been dropped since a leader was last reachable.
         self._has_dropped = False
 
     def send(self, now_s: float) -> None:
-        """A follower's commands go to the leader. They are dropped if no leader appears in time."""
+        """Forwards the queued commands to the leader.
+
+        Without a reachable leader, drops those that have waited too long.
+        """
         leader = self._consensus.leader_id
         if leader is None or leader not in self._wire.connected:
             dropped = self._queue.drop_older(now_s - self._config.queue_hold_ms / 1000)
             if dropped and not self._has_dropped:
-                # This is logged once for each time without a leader.
+                # The warning is logged once per period without a leader.
                 self._has_dropped = True
                 logger.warning("dropping commands, there is no leader", extra={"term": self._consensus.term})
             return
         self._has_dropped = False
-        # Commands that find no room stay in the queue, and once that is full callers are told.
+        # While the connection is congested, commands stay in the queue. Once the queue is full, callers get
+        # TooManyRequests.
         while len(self._queue) > 0 and self._wire.has_room(leader):
             taken = self._queue.take(self._config.queue_max_ops, self._config.entry_max_bytes)
             self._wire.tell(
@@ -38,6 +52,10 @@ class Forwarding:
             )
 
     def on_forward(self, peer: int, forward: peer_pb2.Forward) -> None:
+        """Queues a follower's commands.
+
+        A message without commands asks to be notified once the leader's current log is committed.
+        """
         dropped, now_s = 0, self._clock.monotonic()
         for command, ops in zip(forward.commands, forward.ops, strict=False):
             try:
@@ -53,7 +71,10 @@ class Forwarding:
             logger.warning("dropped forwarded commands, the queue is full", extra={"peer": peer, "commands": dropped})
 
     def on_appended(self) -> None:
-        """The leader has made an entry from its queue."""
+        """Records that the leader has appended an entry from its queue.
+
+        Each follower that had a command in the queue now awaits the commit of that entry.
+        """
         for progress in self._progress.values():
             if progress.awaited_command:
                 progress.awaited_index = self._log.last_index

@@ -1,6 +1,8 @@
-"""One guard for each hazard of pysyncobj. A guard filters a message, holds it back, or bounds a value.
+"""The guards: one small function for each way in which pysyncobj alone would break Raft's safety or liveness.
 
-The simulator takes each function here out in turn and must notice: see docs/consensus.md.
+A guard filters a message, defers it, or bounds a value. Each docstring says what the guard returns, and what the
+library would do without it. The simulator's mutation tests disable each function in turn and must detect a violation;
+see docs/consensus.md.
 """
 
 import random
@@ -15,43 +17,59 @@ from raftsched.raft.progress import RECOVERED
 
 
 def tells_later_term(answer_term: int, term: int) -> bool:
-    """The library learns terms only from requests. A deposed leader must learn them from answers too."""
+    """Whether a response carries a later term than this node's.
+
+    The library learns terms only from requests, but a deposed leader must learn them from responses too.
+    """
     return answer_term > term
 
 
 def disturbs_leader(request: peer_pb2.VoteRequest, *, hears_leader: bool) -> bool:
-    """The library follows any candidate into a new term, even away from a healthy leader."""
+    """Whether a vote request must be refused because this node has a live leader.
+
+    The library would follow any candidate into a new term. A leadership transfer is exempt.
+    """
     return hears_leader and not request.transfer
 
 
 def uncounted_votes(voters: Set[int], counted: Set[int]) -> Set[int]:
-    """The library counts messages, so a vote that arrived twice would count twice."""
+    """Returns the voters whose votes have not been counted yet.
+
+    The library counts messages, so it would count a duplicated vote twice.
+    """
     return voters - counted
 
 
 def trusted_votes(has_joined: Mapping[int, bool], everyone: Set[int]) -> Set[int]:
-    """Holds back the votes of emptied disks until everyone agrees. `has_joined` lists the nodes that agree so far.
+    """Returns the nodes whose votes count: those that have joined, or all of them if the vote is unanimous.
 
-    An emptied disk may have held committed entries, and its vote could elect a node that lacks them. Once everyone
-    agrees, no log is ahead of the winner's. That includes learners: the candidate may have missed a promotion.
+    `has_joined` maps each node that has granted its vote to `RaftLog.joined`. A node that has not joined may have lost
+    committed entries with its disk, so its vote could elect a candidate that lacks them. If `everyone` agrees, no log
+    is ahead of the candidate's. `everyone` includes learners, because the candidate may have missed a promotion.
     """
     if has_joined.keys() >= everyone:
         return has_joined.keys()
     return {node for node, joined in has_joined.items() if joined}
 
 
-# --- a new disk -------------------------------------------------------------------------------------------------------
+# --- recovery from a lost disk ---
 
 
 def missing_answers(everyone: frozenset[int], answered: Set[int], *, has_mark: bool) -> frozenset[int]:
-    """The library begins a new disk in term 0, and would help a deposed leader to commit. See recovery.py."""
+    """Returns the members whose term a node with an empty disk must still learn.
+
+    The library would start that node in term 0, where it would help a deposed leader to commit. A committed barrier
+    entry replaces the missing responses; see recovery.py.
+    """
     return frozenset() if has_mark else everyone - answered
 
 
 def contact_time(stage: peer_pb2.RecoveryStage, now_s: float, answers_s: Iterable[float]) -> float:
-    """The library keeps a leader in office by any answer, even from a node that cannot know of a later leader.
+    """Returns the time at which a follower's response counts as contact, for the leader's quorum check.
 
-    That node's answer is only as recent as the oldest of the members' latest answers, `answers_s`.
+    The library counts any response, even from a recovering node that does not know the current term, and so cannot know
+    of a later leader. Such a response counts only as of the oldest time in `responses_s`, which has every follower's
+    latest response.
     """
     return min(answers_s) if stage == peer_pb2.RECOVERY_STAGE_ASKING else now_s
 
@@ -60,12 +78,19 @@ def contact_time(stage: peer_pb2.RecoveryStage, now_s: float, answers_s: Iterabl
 
 
 def is_flushed(log: RaftLog, ticket: int) -> bool:
-    """The library answers at once. A vote or a confirmation must wait until the disk backs it."""
+    """Whether the log flush numbered `ticket` has finished.
+
+    The library responds at once, but a vote or an acknowledgement must not be sent before it is on disk.
+    """
     return ticket <= log.flushed_ticket
 
 
 def flushed_end(log: RaftLog, matches: list[int], quorum: int) -> int:
-    """The library counts the leader for its whole log. It sees unflushed entries only if the followers suffice."""
+    """Returns the last index that the library may see when it advances the commit index.
+
+    The library counts the leader's whole log as replicated, even the unflushed part. So it sees an unflushed entry only
+    if the followers' match indexes, `matches`, form a quorum without the leader.
+    """
     return max(log.durable_index, sorted(matches)[-quorum] if len(matches) >= quorum else 0)
 
 
@@ -73,7 +98,10 @@ def flushed_end(log: RaftLog, matches: list[int], quorum: int) -> int:
 
 
 def known_entries(log: RaftLog, append: peer_pb2.AppendEntries) -> int:
-    """Counts the leading entries that the log already has. The library would drop them and all that follow."""
+    """Returns how many leading entries of the message the log already has.
+
+    The library would truncate the log at the first of them, and so lose the entries that follow the message.
+    """
     for count, entry in enumerate(append.entries):
         index = append.prev_index + 1 + count
         if index > log.base_index and log.term_at(index) != entry.term:
@@ -82,51 +110,80 @@ def known_entries(log: RaftLog, append: peer_pb2.AppendEntries) -> int:
 
 
 def proves_conflict(message: Mapping[str, Any]) -> bool:
-    """The library cuts the log behind any message, even a heartbeat. Only an unknown entry proves the rest wrong."""
+    """Whether a message, stripped of its known entries, may truncate the log.
+
+    The library truncates after any AppendEntries, even a heartbeat. But only an entry that the log lacks proves that
+    the rest of the log conflicts.
+    """
     return bool(message.get("entries"))
 
 
 def verified_commit(append: peer_pb2.AppendEntries) -> int:
-    """The library commits up to the log's end, which may hold entries that the leader never had."""
+    """Returns the leader's commit index, capped at the last index that this message proves to match.
+
+    The library would commit up to the end of the follower's log, which may have entries that the leader never had.
+    """
     return min(append.commit_index, append.prev_index + len(append.entries))
 
 
 def conflict_hint(hint: int, commit_index: int) -> int:
-    """The library goes back one entry for each round trip. The logs agree for certain at the commit index."""
+    """Returns the index from which the leader should probe after a log mismatch.
+
+    The library goes back one entry per round trip, but the logs are certain to match at the follower's commit index.
+    """
     return min(hint, commit_index)
 
 
-# --- answers ----------------------------------------------------------------------------------------------------------
+# --- responses ---
 
 
 def is_current_answer(answer_term: int, term: int) -> bool:
-    """The library would count an answer to an earlier leadership, whose entries may have been replaced."""
+    """Whether a response is from the current term.
+
+    The library would count a response to this node's leadership in an earlier term, whose entries may have been
+    overwritten since.
+    """
     return answer_term == term
 
 
 def counted_round(reply: peer_pb2.AppendReply, number: int) -> int:
-    """The read round that an answer confirms. Both ends apply this, since either may run an earlier release.
+    """Returns the ReadIndex round that a reply confirms: `number`, or 0 if it confirms none.
 
-    A refusal may answer a message of an earlier leadership, whose rounds had the same numbers.
+    Only a success from a recovered node counts. A refusal may respond to a message from an earlier term, whose rounds
+    had the same numbers. Leader and follower both apply this guard, because either may run an older release.
     """
     return number if reply.success and reply.recovery == RECOVERED else 0
 
 
 def first_question(rng: random.Random) -> int:
-    """An answer may reach a later process than the one that asked, so each process counts from another number."""
+    """Returns a random first request number for this process.
+
+    A response may arrive after a restart, and must not match a request of the new process.
+    """
     return 1 + rng.getrandbits(62)
 
 
 def next_after_success(before: int, after: int) -> int:
-    """The library goes back to the confirmed entry, and would send again the entries that are under way."""
+    """Returns the next index after a successful reply, given its values before and after the library saw the reply.
+
+    The library goes back to the acknowledged entry, and would resend the entries in flight.
+    """
     return max(before, after)
 
 
 def is_stale_refusal(prev_index: int, match_index: int, probed_index: int | None) -> bool:
-    """The library starts over at each refusal, but one gap causes a refusal of every message behind it."""
+    """Whether a refusal of AppendEntries is outdated and must be ignored.
+
+    The library starts over at every refusal, but one gap makes the follower refuse every message in flight after it.
+    `probed_index` is the previous index of the current probe, or None outside probe mode.
+    """
     return prev_index <= match_index or probed_index not in (None, prev_index)
 
 
 def has_lost_entries(refusal: peer_pb2.AppendReply, match_index: int) -> bool:
-    """The library never lowers a match index, so it would count an emptied disk for the entries that it once had."""
+    """Whether a follower's log ends before its match index.
+
+    The library never lowers a match index, so it would keep counting a node that has lost its disk for the entries that
+    it once had.
+    """
     return refusal.last_index < match_index

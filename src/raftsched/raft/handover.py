@@ -1,4 +1,9 @@
-"""A leader's handover: it stops proposing, and pysyncobj asks the chosen voter once that voter has every entry."""
+"""The leader's side of a leadership transfer.
+
+The leader stops appending proposals, waits until the target has every entry, and then sends it TimeoutNow. A transfer
+is started by an operator, by a graceful stop, by the leader's own removal, or because the leader's clock or disk is
+faulty.
+"""
 
 import logging
 
@@ -9,21 +14,33 @@ logger = logging.getLogger(__name__)
 
 
 class Handover:
+    """The transfer in progress, if any.
+
+    Invariant: `target` is set only on a leader. `begin` sets it; a timeout or the loss of leadership clears it. While
+    it is set, the leader appends neither proposals nor membership changes.
+    """
+
     def __init__(self, shared: Shared, replication: Replication) -> None:
         self._clock, self._roster, self._progress = shared.clock, shared.roster, replication.progress
         self._consensus, self._wire = shared.consensus, shared.wire
         self._timeout_s = shared.config.election_timeout_max_ms / 1000
+        # The voter that is to take over, and the monotonic time at which the transfer times out.
         self.target: int | None = None
         self._until_s = 0.0
-        # Voters that were asked and did not take over: their clocks are off, say.
+        # The voters whose transfers timed out during this leadership, for example because their clocks are wrong.
         self._unfit: set[int] = set()
 
     def begin(self, target: int | None) -> bool:
-        """A voter that did not take over is chosen again only after all others."""
+        """Starts a transfer to `target`, and returns whether a transfer is now in progress.
+
+        The target must be a connected voter that can acknowledge entries. With `target` None, the voter with the
+        highest match index is chosen; a voter whose transfer failed is chosen again only after all others have failed
+        too.
+        """
         if not self._consensus.is_leader:
             return False
         if self.target is not None and target in (None, self.target):
-            # Asking again does not extend the time.
+            # A repeated request does not extend the timeout.
             return True
         recovered = (peer for peer, progress in self._progress.items() if progress.counts)
         candidates = self._wire.connected.intersection(recovered, self._roster.membership.voters)
@@ -34,19 +51,20 @@ class Handover:
         if target not in candidates:
             return False
         self.target, self._until_s = target, self._clock.monotonic() + self._timeout_s
-        logger.info("handing over leadership", extra={"to": target, "term": self._consensus.term})
+        logger.info("transferring leadership", extra={"to": target, "term": self._consensus.term})
         return True
 
     def step(self, now_s: float, *, may_lead: bool) -> None:
-        """After an election timeout the leader goes on, or steps down if it may not lead.
+        """Sends TimeoutNow once the target has caught up, and aborts the transfer after an election timeout.
 
-        It stays while the target lacks entries: the target could neither get them elsewhere nor win without them.
+        After an abort the leader resumes, or steps down if `may_lead` is false. It stays even then if the target lacks
+        entries: the target could neither get them elsewhere nor win an election without them.
         """
         if self.target is None:
             return
         request = self._consensus.ask_to_take_over(self.target)
         if now_s >= self._until_s:
-            logger.warning("leadership was not taken over", extra={"by": self.target, "term": self._consensus.term})
+            logger.warning("leadership transfer timed out", extra={"by": self.target, "term": self._consensus.term})
             self._unfit.add(self.target)
             self.target = None
             if not may_lead and request is not None:
@@ -55,8 +73,9 @@ class Handover:
             self._wire.post(self.target, request)
 
     def step_down(self) -> None:
+        """Becomes a follower, with a longer election timeout so that another node campaigns first."""
         if self._consensus.is_leader:
-            self._consensus.forget_leader("asked to")
+            self._consensus.forget_leader("requested")
             self._consensus.restart_election_timer(extra_s=self._timeout_s)
 
     def on_leadership_lost(self) -> None:

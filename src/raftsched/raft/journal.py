@@ -1,4 +1,8 @@
-"""The LMDB log as pysyncobj's journal. A leader's entries get the replicated clock here."""
+"""Adapts `RaftLog` to pysyncobj's journal interface.
+
+The leader also stamps each new entry here with the replicated clock: the time that the state machine uses as "now" on
+every node.
+"""
 
 import logging
 
@@ -14,42 +18,49 @@ from raftsched.raft.roster import Roster
 
 logger = logging.getLogger(__name__)
 
-# Command, index and term, as the library has them; then the checksum, which it passes along unread.
+# The library's (command, index, term), extended by the entry's checksum, which the library passes along unread.
 JournalEntry = tuple[bytes, int, int, int]
 
 
 class LogJournal(Journal):  # type: ignore[misc]
-    """The library's journal is never empty: position 0 is the log's base, of which only index and term remain."""
+    """The log as the library sees it. Every append and truncation is also reported to `Roster`.
+
+    The library addresses entries by position, and needs a journal that is never empty. So position 0 is the log's base:
+    the last compacted entry, of which only the index and term remain.
+
+    Invariant: on a leader, `stamped_ms` is the timestamp of the log's last entry. Timestamps never decrease along the
+    log, except at a rewind entry, which sets the replicated clock back on purpose.
+    """
 
     def __init__(self, config: RaftConfig, log: RaftLog, roster: Roster, machine: StateMachine, clock: Clock) -> None:
         self.log = log
         self._config, self._roster, self._machine, self._clock = config, roster, machine, clock
-        # On a leader: the replicated clock at the log's end, and the first entry of its term.
+        # On a leader: the replicated clock at the end of the log, and the index of the first entry of its term.
         self.stamped_ms = 0
         self._opening_index = 0
 
     @property
     def has_committed_in_term(self) -> bool:
-        """A leader knows every committed entry only once an entry of its own term is committed."""
+        """Whether this leader has committed an entry of its own term. Only then is its commit index up to date."""
         return self.log.commit_index >= self._opening_index
 
     def stamp(self, kind: bytes, entry: command_pb2.Entry) -> bytes:
-        """The command of the leader's next entry. The replicated clock goes back only in a rewind."""
+        """Sets the timestamp of the leader's next entry, and returns the entry as bytes for the log."""
         self.stamped_ms = entry.now_ms = max(self._clock.wall_ms(), 0 if entry.rewinds else self.stamped_ms)
         return kind + entry.SerializeToString()
 
     def _open_term(self) -> bytes:
-        """Fills in the empty entry with which the library begins a leadership."""
+        """Returns the first entry of a new leader's term, in place of the library's empty no-op."""
         log = self.log
         self._opening_index = log.last_index + 1
         self.stamped_ms = content_of(log.entry(log.last_index).command).now_ms if len(log) else self._machine.now_ms
         if self._roster.history.index == 0:
-            # The settings of a cluster's first leader become everybody's membership.
+            # The log has no membership yet, so the first leader's `peers` setting becomes the cluster's membership.
             return self.stamp(MEMBERSHIP, command_pb2.Entry(membership=self._roster.membership.pack()))
         return self.stamp(NO_OP, command_pb2.Entry())
 
     def heads(self, first: int, count: int) -> list[JournalEntry]:
-        """Up to `count` entries without their commands, so that no disk is read."""
+        """Returns up to `count` entries from index `first`, with empty commands, so that the disk is not read."""
         found = []
         for index in range(first, first + count):
             if (term := self.log.term_at(index)) is None:
@@ -58,7 +69,7 @@ class LogJournal(Journal):  # type: ignore[misc]
         return found
 
     def batch(self, first: int, last: int) -> list[JournalEntry]:
-        """The entries that fit into one message, and at least one."""
+        """Returns the entries from `first` to `last` that fit into one message, and at least one if there is any."""
         entries = self.log.entries(first, self._config.append_max_bytes, last)
         return [(command, index, term, checksum) for index, (term, command, checksum) in enumerate(entries, first)]
 
@@ -68,14 +79,14 @@ class LogJournal(Journal):  # type: ignore[misc]
         return len(self.log) + 1
 
     def __getitem__(self, position: int) -> JournalEntry:
-        """The entry without its command."""
+        """Returns the entry at a position, with an empty command. Negative positions count from the end."""
         index = position + (self.log.base_index if position >= 0 else self.log.last_index + 1)
         if (term := self.log.term_at(index)) is None:
             raise IndexError(position)
         return b"", index, term, 0
 
     def add(self, command: bytes, idx: int, term: int, checksum: int | None = None) -> None:
-        """Only entries from another node come with a checksum."""
+        """Appends an entry. `checksum` is None for the leader's own entries, and set for entries from another node."""
         if checksum is None and command == NO_OP:
             command = self._open_term()
         self.log.append(idx, term, command, checksum)

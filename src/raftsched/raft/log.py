@@ -1,4 +1,8 @@
-"""The Raft log on LMDB: entries, term, vote, commit index. Changes are seen at once and durable after a flush."""
+"""Stores the Raft log in LMDB, together with the term, the vote and the commit index.
+
+Changes are visible at once, and durable after a flush. `journal.py` presents this log to pysyncobj, and
+`log_records.py` defines its records.
+"""
 
 from bisect import bisect_right
 from collections import deque
@@ -20,19 +24,29 @@ from raftsched.store.environment import unusable
 from raftsched.store.files.durable import sync_directory
 from raftsched.store.files.structure import check_end, check_structure
 
-# LMDB 0.9's file format: the one that its tools and older bindings read.
+# Selects the file format of LMDB 0.9, which LMDB's tools and older bindings can read.
 LMDB_MAJOR = 0
 
 
 class RaftLog:
-    """Indexes run from base_index + 1 to last_index; up to base_index the log has been compacted away.
+    """The entries from `base_index + 1` to `last_index`. Entries up to `base_index` have been compacted.
 
-    One thread owns it. A change shows in its answers at once; `flush` sends all changes so far to the disk, in one
-    transaction, on the background given. Until that has ended, nothing that depends on a change may leave this node.
-    Fewer changes than promised never survive a crash: the disk holds a prefix of the changes.
+    Changes are buffered in memory. `flush` writes all of them in one transaction on `background` (group commit), and
+    returns a *ticket*: the sequence number of that write. A message that depends on a change must not leave this node
+    until `flushed_ticket` has reached that ticket.
 
-    Newest entries are kept in memory, up to `cache_bytes`; older ones are read from the disk and checked.
-    Raises StoreCorrupt, on opening and on reading, and names what is damaged; OSError when the system refuses.
+    The core thread owns all fields. The background write gets its own list of changes and an immutable copy of the
+    state record, and its completion is handled on the core thread. Only `check` may be called from other threads.
+
+    Invariant: after a crash, the disk holds a prefix of the changes, which includes every finished flush.
+
+    Invariant: `base_index <= commit_index <= last_index`, and `durable_index <= last_index`. Terms never decrease along
+    the log, and no entry's term exceeds `term`.
+
+    Invariant: at most one write is in flight, and every entry that is not on disk yet is in the cache.
+
+    Older entries are read from the disk, and their checksums verified. Opening and reading raise StoreCorrupt, which
+    names the corrupt record, or OSError.
     """
 
     def __init__(
@@ -45,30 +59,38 @@ class RaftLog:
         verify_bytes: int = 64 * MIB,
         durable: bool = True,
     ) -> None:
-        """`verify_bytes`: how much of the log's end is checked now; the rest is checked when it is read.
+        """Opens or creates the log in the directory `path`. Raises OtherFormat for an unsupported file format.
 
-        A log that is not `durable` never waits for the disk. Raises OtherFormat too.
+        The newest entries stay in memory, up to `cache_bytes`. The checksums of the last `verify_bytes` are verified
+        now, and the others when they are read. With `durable` false, the log never syncs the disk.
         """
         self._path = path
         self._background = background if background is not None else InlineBackground()
         self._cache_bytes = cache_bytes
-        # Newest entries by index; from _cache_first on without a gap.
+        # The newest entries by index, from `_cache_first` to `last_index` without a gap. `_cached_bytes` is the total
+        # size of their commands.
         self._cache: dict[int, LogEntry] = {}
         self._cache_first = 1
         self._cached = 0
-        # The size of each entry's command, so that compaction can count bytes without reading.
+        # The command size of every entry in the log, so that compaction can count bytes without reading. `_bytes` is
+        # the sum.
         self._sizes: deque[int] = deque()
         self._bytes = 0
-        # Where each term begins: its first index, and the term. Answers term_at without reading.
+        # Parallel lists: the first index of each term in the log, and that term. They let `term_at` work without
+        # reading.
         self._term_starts: list[int] = []
         self._terms: list[int] = []
+        # The appends and deletions that have not been submitted to the background yet, in order.
         self._changes: list[Change] = []
+        # Whether an unsubmitted change needs a flush. Compaction and a new commit index do not set this.
         self._must_flush = False
+        # The tickets of the last write submitted and the last write finished. They differ exactly while `_in_flight`.
         self._submitted = 0
         self._flushed = 0
         self._in_flight = False
+        # `flush` was called during the write in flight, so the next write starts as soon as that one finishes.
         self._flush_again = False
-        # The last entry that the write in flight will have made durable.
+        # The value of `durable_index` once the write in flight has finished. A truncation lowers it.
         self._in_flight_last = 0
         self._closed = False
         is_new = not (path / "data.mdb").exists()
@@ -76,7 +98,8 @@ class RaftLog:
         check_structure(path / "data.mdb")
         check_roots(path / "data.mdb")
         try:
-            # metasync too, unlike the state's store: an acknowledged entry must survive a power loss of all nodes.
+            # Unlike the state's store, the log uses metasync too: an acknowledged entry must survive a power loss on
+            # all nodes.
             self._env = lmdb.open(
                 str(path), map_size=map_size, max_dbs=2, sync=durable, metasync=durable, lib_version=LMDB_MAJOR
             )
@@ -98,7 +121,7 @@ class RaftLog:
         self._entries_db = self._env.open_db(b"entries")
         self._state_db = self._env.open_db(b"state")
         if is_new:
-            # LMDB does not sync directories: a new log that vanished in a power loss would take its votes with it.
+            # LMDB does not sync directories. If a new log vanished in a power loss, the node would forget its votes.
             for directory in (self._path, self._path.parent):
                 sync_directory(directory)
 
@@ -148,7 +171,7 @@ class RaftLog:
 
     @property
     def vote(self) -> int:
-        """The node that has this node's vote in `term`; 0: none."""
+        """The node that this node voted for in the current term, or 0."""
         return self._state.vote
 
     @property
@@ -157,9 +180,10 @@ class RaftLog:
 
     @property
     def joined(self) -> bool:
-        """Whether this log has once held all committed entries.
+        """Whether this log has at some time held all committed entries.
 
-        Until then the node does not decide elections: it may have lost its promises.
+        It is false on a new or emptied disk. Such a node may have forgotten votes and acknowledgements, so it must
+        recover before it counts towards a quorum; see recovery.py.
         """
         return self._state.joined
 
@@ -192,7 +216,10 @@ class RaftLog:
         return self._cached
 
     def term_at(self, index: int) -> int | None:
-        """None when the log does not reach there or no longer does; the base's term is still known."""
+        """Returns the term of an entry, or None if it is beyond the log or compacted.
+
+        The base's term is still known.
+        """
         if index == self._state.base_index:
             return self._state.base_term
         if not self._state.base_index < index <= self._last_index:
@@ -200,11 +227,11 @@ class RaftLog:
         return self._terms[bisect_right(self._term_starts, index) - 1]
 
     def entries(self, first: int, max_bytes: int, last: int | None = None) -> list[LogEntry]:
-        """From `first` on, at least one if there is one, else as many as fit into `max_bytes`."""
+        """Returns the entries from `first` to `last` that fit into `max_bytes`, and at least one if there is any."""
         last = self._last_index if last is None else min(last, self._last_index)
         if first <= self._state.base_index:
             raise ImpossibleState(f"log entry {first} was compacted away; the log starts at {self.first_index}")
-        # `_sizes` is not used: a look into the middle of a long deque takes as long as a thousand entries.
+        # `_sizes` is not used here: indexing the middle of a long deque takes as long as handling a thousand entries.
         found = [] if first >= self._cache_first else self._read(first, min(last + 1, self._cache_first), max_bytes)
         size, index = sum(len(entry.command) for entry in found), first + len(found)
         while self._cache_first <= index <= last:
@@ -221,7 +248,7 @@ class RaftLog:
         return cached if cached is not None else self.entries(index, 0, index)[0]
 
     def _read(self, first: int, end: int, max_bytes: int) -> list[LogEntry]:
-        """Like `entries`, from the disk alone."""
+        """Like `entries`, but reads only from the disk. `end` is exclusive."""
         found: list[LogEntry] = []
         size = 0
         try:
@@ -242,9 +269,9 @@ class RaftLog:
         return found
 
     def check(self, rest: Callable[[], None] = lambda: None) -> int:
-        """Reads all entries on disk; returns how many. Any thread, while the log is open; `rest` as in check_log.
+        """Verifies every entry on disk, and returns their number. Raises StoreCorrupt for a corrupt entry.
 
-        Raises StoreCorrupt for a damaged entry.
+        Any thread may call this while the log is open. See `check_log` for `pause`.
         """
         try:
             return check_log(self._env, self._entries_db, self._state_db, rest)
@@ -254,9 +281,10 @@ class RaftLog:
             raise StoreCorrupt(f"{self._path}: {error.message}") from error
 
     def surplus_end(self, keep_entries: int, keep_bytes: int, max_entries: int) -> int:
-        """Up to where compaction would have to go for the log to hold no more than that; the base when it does not.
+        """Returns the index to compact to, so that at most `keep_entries` entries and `keep_bytes` bytes remain.
 
-        At most `max_entries` beyond the base, so that the work of one call is bounded.
+        That is `base_index` if the log is already within both limits. The result is at most `max_entries` beyond the
+        base, which bounds the work of one call.
         """
         entries, size, end = len(self._sizes), self._bytes, 0
         while end < max_entries and entries - end > 0 and (entries - end > keep_entries or size > keep_bytes):
@@ -281,7 +309,7 @@ class RaftLog:
         self._cached += len(command)
 
     def truncate_from(self, index: int) -> None:
-        """Forgets the entries from `index` on, which must not be committed."""
+        """Deletes the entries from `index` on, which must not be committed."""
         if index <= self._state.commit_index:
             raise ImpossibleState(f"entry {index} cannot be truncated: {self._state.commit_index} is committed")
         if index > self._last_index:
@@ -295,19 +323,19 @@ class RaftLog:
         del self._term_starts[keep:], self._terms[keep:]
         self._last_index = index - 1
         self._cache_first = min(self._cache_first, index)
-        # A write in flight still carries the old entries for these indexes.
+        # The disk and the write in flight still have the old entries at these indexes, which must not count as durable.
         self._durable = min(self._durable, index - 1)
         self._in_flight_last = min(self._in_flight_last, index - 1)
 
     def compact_to(self, index: int) -> None:
-        """Moves the log's start: entries up to `index` go, its term is remembered."""
+        """Deletes the entries up to and including `index`, which becomes the base. They must be committed."""
         base = self._state.base_index
         term = self.term_at(index)
         if not base <= index <= self._state.commit_index or term is None:
             raise ImpossibleState(f"the log cannot be compacted to {index}: {self._state.commit_index} is committed")
         if index == base:
             return
-        # Rides along with the next flush: until then the disk merely holds more than it must.
+        # This does not ask for a flush: until the next one, the disk only has more entries than it needs.
         self._changes.append(Delete(base + 1, index))
         for gone in range(base + 1, index + 1):
             self._bytes -= self._sizes.popleft()
@@ -323,9 +351,9 @@ class RaftLog:
         self._state = self._state._replace(base_index=index, base_term=term)
 
     def reset(self, index: int, term: int) -> None:
-        """Forgets every entry; the log continues after `index`, which the state machine's state includes.
+        """Deletes all entries, and makes `index` the base. The state machine must already include `index`.
 
-        Going back behind the log's start forgets entries that this node has acknowledged: it has not `joined` then.
+        If `index` is before the old base, this node loses entries that it has acknowledged, so `joined` becomes false.
         """
         self._changes.append(Delete(0, None))
         self._must_flush = True
@@ -353,7 +381,7 @@ class RaftLog:
             self._must_flush = True
 
     def set_commit_index(self, index: int) -> None:
-        """Written with the next flush that something else asks for: it can be learnt again."""
+        """Advances the commit index. This does not ask for a flush, because a lost commit index is learned again."""
         if not self._state.commit_index <= index <= self._last_index:
             raise ImpossibleState(f"commit index {index} after {self._state.commit_index}, of {self._last_index}")
         self._state = self._state._replace(commit_index=index)
@@ -389,18 +417,18 @@ class RaftLog:
 
     @property
     def flushed_ticket(self) -> int:
-        """All changes under this ticket and lower ones are on disk."""
+        """The ticket of the last finished write. All changes with this or a lower ticket are on disk."""
         return self._flushed
 
     @property
     def flushing_ticket(self) -> int:
-        """The ticket of the write that is under way; 0: there is none."""
+        """The ticket of the write in flight, or 0 if there is none."""
         return self._submitted if self._in_flight else 0
 
     def flush(self) -> int:
-        """Has all changes so far written. Returns the ticket under which they are durable.
+        """Starts writing all changes so far, and returns the ticket of the write that makes them durable.
 
-        One write is under way at a time; changes that gather meanwhile go into the next one.
+        Only one write is in flight at a time. Changes made meanwhile go into the next write.
         """
         if not self._must_flush:
             return self._submitted
@@ -411,7 +439,7 @@ class RaftLog:
         return self._submitted
 
     def poll(self) -> None:
-        """Takes note of writes that have ended. Raises the error of a failed one: that disk cannot be trusted."""
+        """Processes finished writes. Raises the error of a failed write, after which the disk cannot be trusted."""
         self._background.poll()
 
     def _submit(self) -> None:
@@ -440,7 +468,7 @@ class RaftLog:
             self._submit()
 
     def close(self) -> None:
-        """Ends the write under way; changes that were not flushed are lost."""
+        """Waits for a write that has begun, and closes the files. Unflushed changes are lost."""
         if not self._closed:
             self._closed = True
             self._background.close()
@@ -450,6 +478,6 @@ class RaftLog:
         return len(self._sizes)
 
     def __getitem__(self, positions: slice) -> list[tuple[bytes, int, int]]:
-        """Command, index and term of each entry. Positions count from the first entry."""
+        """Returns (command, index, term) for a slice of the entries. Position 0 is `first_index`."""
         entries = {index: self.entry(index) for index in range(self.first_index, self._last_index + 1)[positions]}
         return [(entry.command, index, entry.term) for index, entry in entries.items()]

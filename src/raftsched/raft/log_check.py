@@ -1,4 +1,8 @@
-"""Reads all that a Raft log has on disk and checks it, beside the thread that owns the log."""
+"""Verifies the checksums of all entries that a Raft log has on disk.
+
+The scan may run on another thread while the core thread keeps changing the log. A node's verification and `raftsched
+repair` use it, through `RaftLog.check`.
+"""
 
 from collections.abc import Callable
 from typing import Any
@@ -9,14 +13,15 @@ from raftsched.model.errors import StoreCorrupt
 from raftsched.raft import log_records as records
 from raftsched.raft.log_records import LogState
 
-# The entries read in one transaction: while it is open, no page that the log gives up can be used again.
+# The number of entries read per transaction. LMDB cannot reuse freed pages while a read transaction is open.
 SLICE_ENTRIES = 256
 
 
 def check_log(environment: lmdb.Environment, entries: Any, states: Any, rest: Callable[[], None] = lambda: None) -> int:
-    """The number of entries found whole. Raises StoreCorrupt for the first one that is not, or is missing.
+    """Returns the number of entries verified. Raises StoreCorrupt at the first corrupt or missing entry.
 
-    Calls `rest` now and then, which may wait, or raise to end it. The log may change meanwhile.
+    `entries` and `states` are the log's two LMDB databases. `pause` is called between transactions; it may sleep, or
+    raise to abort the scan.
     """
     checked, index, last = 0, 0, 0
     while True:
@@ -25,7 +30,7 @@ def check_log(environment: lmdb.Environment, entries: Any, states: Any, rest: Ca
             state = LogState.unpack(bytes(packed)) if packed is not None else LogState()
             with txn.cursor(entries) as cursor:
                 last = records.index_of(cursor.key()) if cursor.last() else state.base_index
-                # The log's start may have moved on, and its end may have been cut off.
+                # The log may have been compacted or truncated since the last transaction.
                 first = max(index, state.base_index + 1)
                 index = min(first + SLICE_ENTRIES, last + 1)
                 checked += _check_slice(cursor, first, index)

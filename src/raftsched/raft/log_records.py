@@ -1,4 +1,8 @@
-"""The two kinds of records in the Raft log's files, each with its checksum, and the disk work of one flush."""
+"""The on-disk format of the Raft log, and the transaction that performs one flush.
+
+There are two kinds of records, each with a checksum: one record per entry, and a single state record with the term, the
+vote and the commit index.
+"""
 
 import struct
 import zlib
@@ -15,20 +19,23 @@ STATE_KEY = b"state"
 
 _KEY = struct.Struct(">Q")
 _PLACE = struct.Struct(">QQ")
-# term, checksum; the command follows.
+# An entry's header: term and checksum. The command follows.
 _ENTRY_HEAD = struct.Struct(">QI")
-# format, term, vote, base index, base term, commit index, joined, transaction; the checksum follows.
+# The state record: format, term, vote, base index, base term, commit index, joined, transaction. A checksum follows.
 _STATE = struct.Struct(">HQQQQQ?Q")
 _CHECKSUM = struct.Struct(">I")
 
 HEAD_BYTES = _ENTRY_HEAD.size
 
-# LMDB hands out bytes, or a view of its pages while a transaction is open.
+# LMDB returns bytes, or a view of its pages that is valid while the transaction is open.
 Buffer = bytes | memoryview
 
 
 class LogState(NamedTuple):
-    """The log's state beside its entries. `vote` 0: none given in this term."""
+    """The log's state record: Raft's hard state and the log's base.
+
+    `RaftLog` has a documented property for `vote` and `joined`; the base is the last compacted entry.
+    """
 
     term: int = 0
     vote: int = 0
@@ -36,7 +43,7 @@ class LogState(NamedTuple):
     base_term: int = 0
     commit_index: int = 0
     joined: bool = False
-    # LMDB's number of the transaction that wrote it, see log_roots.py.
+    # The id of the LMDB transaction that wrote this record. log_roots.py uses it to detect a lost commit.
     transaction: int = 0
 
     def pack(self) -> bytes:
@@ -54,13 +61,13 @@ class LogState(NamedTuple):
 
     @classmethod
     def unpack(cls, data: bytes) -> "LogState":
-        """Raises StoreCorrupt, OtherFormat."""
-        # In every version the format comes first and the checksum last.
+        """Parses a state record. Raises StoreCorrupt or OtherFormat."""
+        # In every format version, the format number comes first and the checksum last.
         body, checksum = data[: -_CHECKSUM.size], data[-_CHECKSUM.size :]
         if not body:
             raise StoreCorrupt("the log's state record is cut short")
         if _CHECKSUM.pack(zlib.crc32(body)) != checksum:
-            raise StoreCorrupt("the log's state record (term, vote, commit index) is damaged: its checksum differs")
+            raise StoreCorrupt("the log's state record (term, vote, commit index) is corrupt: checksum mismatch")
         form = int.from_bytes(body[:2])
         if form != FORMAT:
             raise OtherFormat(f"the log has format {form}, this version reads {FORMAT}")
@@ -78,24 +85,24 @@ def index_of(entry_key: Buffer) -> int:
 
 
 def checksum(index: int, term: int, command: bytes) -> int:
-    """Over the place too, so that an entry that turns up elsewhere is noticed."""
+    """Returns an entry's CRC-32. It covers the index and term too, so that a misplaced entry is detected."""
     return zlib.crc32(command, zlib.crc32(_PLACE.pack(index, term)))
 
 
 def term_of(index: int, record: Buffer) -> int:
-    """The term alone, without reading the command. Raises StoreCorrupt."""
+    """Returns an entry's term without reading or verifying its command. Raises StoreCorrupt."""
     if len(record) < HEAD_BYTES:
         raise StoreCorrupt(f"log entry {index} is cut short")
     return int(_ENTRY_HEAD.unpack_from(record)[0])
 
 
 def unpack_entry(index: int, record: Buffer) -> "LogEntry":
-    """Raises StoreCorrupt."""
+    """Parses an entry's record and verifies its checksum. Raises StoreCorrupt."""
     term = term_of(index, record)
     command = bytes(record[HEAD_BYTES:])
     stored = int(_ENTRY_HEAD.unpack_from(record)[1])
     if stored != checksum(index, term, command):
-        raise StoreCorrupt(f"log entry {index} is damaged: its checksum differs")
+        raise StoreCorrupt(f"log entry {index} is corrupt: checksum mismatch")
     return LogEntry(term, command, stored)
 
 
@@ -115,7 +122,7 @@ class Put:
 
 @dataclass(frozen=True, slots=True)
 class Delete:
-    """Entries first..last; last None: to the end."""
+    """The deletion of the entries from `first` to `last`, inclusive. `last` None means to the end of the log."""
 
     first: int
     last: int | None
@@ -125,7 +132,7 @@ Change = Put | Delete
 
 
 def write(environment: lmdb.Environment, entries: Any, states: Any, changes: Sequence[Change], state: LogState) -> None:
-    """Makes the changes and the state durable together, in their order: after a crash all are there or none."""
+    """Writes the changes, in order, and the state record in one transaction. A crash keeps all of them or none."""
     with environment.begin(write=True) as txn:
         with txn.cursor(entries) as cursor:
             for change in changes:
@@ -133,7 +140,8 @@ def write(environment: lmdb.Environment, entries: Any, states: Any, changes: Seq
                     _delete(cursor, change)
                     continue
                 record = _ENTRY_HEAD.pack(change.entry.term, change.entry.checksum) + change.entry.command
-                # Appending refuses a key that is not beyond all others: an overwrite here would mean a gap elsewhere.
+                # LMDB's append mode refuses a key that is not the largest. An overwrite would mean that disk and memory
+                # disagree.
                 if not cursor.put(key(change.index), record, append=True):
                     raise StoreCorrupt(f"log entry {change.index} is on disk already")
         txn.put(STATE_KEY, state._replace(transaction=txn.id()).pack(), db=states)

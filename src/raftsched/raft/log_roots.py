@@ -1,7 +1,9 @@
-"""Makes sure that LMDB opens a log at its newest commit, which nothing but a number on two root pages decides.
+"""Checks, before a log is opened, that LMDB will open it at its newest commit.
 
-With that number damaged LMDB would open the commit before, and the node would forget an entry or a vote that it has
-acknowledged. The record that each commit writes holds the number too, with a checksum.
+An LMDB file has two root pages (meta pages), and LMDB picks the one with the higher transaction id. That id has no
+checksum. If it is corrupt, LMDB silently opens the previous commit, and the node forgets an entry or a vote that it has
+acknowledged. So each commit also writes its id into the log's checksummed state record, and this module compares the
+two.
 """
 
 import logging
@@ -16,9 +18,9 @@ logger = logging.getLogger(__name__)
 
 
 def check_roots(data: Path) -> None:
-    """Completes a commit whose last write the disk refused.
+    """Checks the root pages of the LMDB file `data`, and completes a commit whose root page write failed.
 
-    Raises StoreCorrupt when LMDB would not open the newest commit, and OSError.
+    Raises StoreCorrupt if LMDB would not open the newest commit, or OSError.
     """
     if not data.exists() or data.stat().st_size == 0:
         return
@@ -26,23 +28,23 @@ def check_roots(data: Path) -> None:
         try:
             pages = Pages(file.fileno())
             if _complete_refused_commit(pages):
-                logger.warning("completed the last commit of %s: the disk had not taken its root page", data)
+                logger.warning("completed the last commit of %s: the write of its root page had failed", data)
                 check_structure(data)
             found = [(root.commit, _recorded_commit(pages, root)) for root in pages.roots()]
         except UNREADABLE as error:
-            raise StoreCorrupt(f"{data} is damaged: {error}") from error
+            raise StoreCorrupt(f"{data} is corrupt: {error}") from error
     _, opened = max(found)
     newest = max(recorded for _, recorded in found)
     if 0 < opened < newest or any(number < recorded for number, recorded in found):
-        raise StoreCorrupt(f"{data} is damaged: its root pages do not lead to the newest commit, {newest}")
+        raise StoreCorrupt(f"{data} is corrupt: its root pages do not lead to the newest commit, {newest}")
 
 
 def _complete_refused_commit(pages: Pages) -> bool:
-    """Returns whether there was such a commit.
+    """Repairs a root page that has the newest commit's tables but an old transaction id. Returns whether it did.
 
-    When the write of a root page fails, LMDB writes it again with the new tables but the page's old numbers
-    (mdb_env_write_meta). A flipped bit can leave the same picture of a commit that was acknowledged, so the commit must
-    not be dropped. Keeping it is right in both cases, because its other pages were synced first.
+    When the write of a root page fails, LMDB rewrites the page with the new tables but the old transaction id and last
+    page (mdb_env_write_meta). A flipped bit can make an acknowledged commit look the same, so the commit must not be
+    dropped. Keeping it is correct in both cases, because its other pages were synced first.
     """
     older, newer = sorted(pages.roots(), key=lambda root: root.commit)
     commit = _recorded_commit(pages, older)
@@ -55,9 +57,9 @@ def _complete_refused_commit(pages: Pages) -> bool:
 
 
 def _recorded_commit(pages: Pages, root: Root) -> int:
-    """The number in the record that a root leads to; 0 when it leads to none."""
+    """Returns the transaction id in the state record under `root`, or 0 if there is no readable record."""
     try:
         return LogState.unpack(pages.find(pages.find(root.main_table, b"state"), STATE_KEY)).transaction
     except (*UNREADABLE, StoreCorrupt, OtherFormat):
-        # Nothing was written yet, or there is damage that opening the log reports if it matters.
+        # Either nothing was written yet, or this root is corrupt. Opening the log reports corruption that matters.
         return 0

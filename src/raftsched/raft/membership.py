@@ -1,4 +1,7 @@
-"""The cluster's members and voters, and the membership that counts by the log's entries."""
+"""The cluster's membership (Raft's configuration), and its history in the log.
+
+`roster.py` keeps the history in step with the log, and `membership_changes.py` makes the changes.
+"""
 
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, replace
@@ -12,7 +15,9 @@ from raftsched.model.errors import StoreCorrupt
 
 @dataclass(frozen=True, slots=True)
 class Member:
-    """`address`: "host:port". A member that does not vote is a learner: it gets every entry, but does not count."""
+    """One node, with its client address as "host:port". A non-voter is a learner: it receives every entry, but is not
+    part of any quorum.
+    """
 
     node_id: int
     address: str
@@ -21,19 +26,19 @@ class Member:
 
 @dataclass(frozen=True)
 class Membership:
-    """The members by their ids, ascending. Never changed: a change makes a new one."""
+    """The members by node id, in ascending order. It is immutable: each change returns a new Membership."""
 
     members: Mapping[int, Member]
 
     @classmethod
     def of_voters(cls, peers: Collection[int]) -> "Membership":
-        """The membership of a new cluster; `peers` may map the ids to addresses."""
+        """Returns the membership of a new cluster, in which all `peers` vote. `peers` may map ids to addresses."""
         addresses = peers if isinstance(peers, Mapping) else dict.fromkeys(peers, "")
         return cls({number: Member(number, addresses[number], is_voter=True) for number in sorted(addresses)})
 
     @classmethod
     def unpack(cls, content: bytes) -> "Membership":
-        """Raises StoreCorrupt."""
+        """Parses a serialized internal.v1.Membership. Raises StoreCorrupt."""
         try:
             message = command_pb2.Membership.FromString(content)
         except DecodeError as error:
@@ -61,7 +66,7 @@ class Membership:
 
     @cached_property
     def quorum(self) -> int:
-        """How many voters decide."""
+        """The size of a majority of the voters."""
         return len(self.voters) // 2 + 1
 
     def with_learner(self, node_id: int, address: str) -> "Membership":
@@ -69,7 +74,7 @@ class Membership:
         return Membership(dict(sorted(members.items())))
 
     def with_voter(self, node_id: int) -> "Membership":
-        """The membership in which this learner votes."""
+        """Returns the membership with this learner promoted to a voter."""
         return Membership({**self.members, node_id: replace(self.members[node_id], is_voter=True)})
 
     def without(self, node_id: int) -> "Membership":
@@ -77,13 +82,17 @@ class Membership:
 
 
 class MembershipHistory:
-    """The membership that counts is the newest in the log, committed or not: Raft's rule for changing it safely.
+    """The last applied membership, and all later ones in the log.
 
-    The last applied membership and all later ones are kept, since the log's unapplied end may be taken back.
+    As in Raft, the newest membership in the log is in effect, whether or not it is committed. The earlier ones are kept
+    because the log may be truncated. Only `Roster` changes this object.
+
+    Invariant: `_kept` is a non-empty list of (entry index, membership) in log order. Its first item is applied, so a
+    truncation never removes it. `current` is the membership of its last item.
     """
 
     def __init__(self, index: int, membership: Membership) -> None:
-        """Takes the last applied membership and its index. Index 0: it comes from this node's settings."""
+        """Starts from the last applied membership and its index. Index 0 means that it is from this node's settings."""
         self._kept = [(index, membership)]
         self.current = membership
 
@@ -91,7 +100,11 @@ class MembershipHistory:
         return (membership for _, membership in self._kept)
 
     def possible_voters(self, commit_index: int) -> frozenset[int]:
-        """The voters of the newest committed membership and of all after it, and learners that may vote by now."""
+        """Returns every node that may be a voter.
+
+        These are the voters of the newest committed membership and of all later ones, and the current learners, whose
+        promotion this node may have missed.
+        """
         following = [*(index for index, _ in self._kept[1:]), None]
         possible = [
             membership
@@ -102,12 +115,12 @@ class MembershipHistory:
 
     @property
     def index(self) -> int:
-        """The index of the entry that `current` is from."""
+        """The index of the entry that holds `current`."""
         return self._kept[-1][0]
 
     @property
     def applied_index(self) -> int:
-        """The index of the last applied membership, which nothing takes back."""
+        """The index of the entry that holds the last applied membership."""
         return self._kept[0][0]
 
     def appended(self, index: int, membership: Membership) -> None:
@@ -115,7 +128,7 @@ class MembershipHistory:
         self.current = membership
 
     def truncated(self, index: int) -> bool:
-        """The log forgets the entries from `index` on. Whether another membership counts now."""
+        """Drops the memberships from `index` on, after a log truncation. Returns whether any was dropped."""
         kept = [one for one in self._kept[1:] if one[0] < index]
         is_changed = len(kept) < len(self._kept) - 1
         self._kept[1:] = kept
@@ -123,6 +136,6 @@ class MembershipHistory:
         return is_changed
 
     def applied(self, index: int) -> None:
-        """Notes that the membership at this index is applied."""
+        """Records that the entry at `index` is applied, and drops the memberships that it supersedes."""
         while len(self._kept) > 1 and self._kept[1][0] <= index:
             del self._kept[0]

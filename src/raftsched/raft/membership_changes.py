@@ -1,8 +1,11 @@
-"""Changes of the membership, one at a time: which the leader makes, what it refuses, and when a learner votes.
+"""Adds, promotes and removes members, one node at a time (Raft's single-server changes).
 
-Two majorities of memberships that differ in one node have a node in common, so a change may count as soon as it is in
-the log: no two leaders can be elected, one by each. That holds only while a change is not made before the one before
-it is committed, and a leader knows that of earlier leaders' changes only once an entry of its own is.
+If two memberships differ in one node, any two of their majorities overlap, so they cannot elect two leaders. A change
+can therefore take effect as soon as it is in the log. This is safe only if the previous change is committed first. A
+new leader cannot know that about its predecessors' changes until it has committed an entry of its own term.
+
+A new node joins as a learner, and the leader promotes it once it has caught up. Operators' requests for a leadership
+transfer take the same path to the leader.
 """
 
 import logging
@@ -31,6 +34,14 @@ logger = logging.getLogger(__name__)
 
 
 class MembershipChanges:
+    """Both ends of a change request: the node that received it from a caller, and the leader that carries it out.
+
+    `requests` holds this node's pending requests. They are resent, so the leader handles them idempotently.
+
+    Invariant: a leader appends a membership only while `is_stable`, so it never has two uncommitted changes. (The first
+    entry of a new cluster is written by `journal.py`.)
+    """
+
     def __init__(self, shared: Shared, replication: Replication, handover: Handover) -> None:
         config = shared.config
         self._node_id, self._clock, self._log, self._machine = config.node_id, shared.clock, shared.log, shared.machine
@@ -43,7 +54,8 @@ class MembershipChanges:
             ask_again_s=config.election_timeout_min_ms / 1000,
             not_ready_s=config.heartbeat_ms / 1000,
         )
-        # On the leader, by asking node and request number: the change's entry, and the callback for its commit.
+        # The leader's deferred responses, by requesting node and request number: the index of the change's entry, and
+        # the function that responds once that entry is committed. It is cleared when leadership is lost.
         self._on_committed: dict[tuple[int, int], tuple[int, Callable[[int], None]]] = {}
 
     # --- requests to this node -----------------------------------------------------------------------------------
@@ -53,11 +65,16 @@ class MembershipChanges:
         self.requests.add(request, done, leader=self._consensus.leader_id or 0, deadline_s=deadline_s)
 
     def ask(self, now_s: float) -> None:
+        """Sends the requests that are due to the leader, or handles them if this node leads.
+
+        A leader also promotes a learner that has caught up.
+        """
         if self._consensus.is_leader:
             self._promote_learner()
         if not self.requests:
             return
-        # A new leader must not be asked for the transfer that made it the leader.
+        # Finished requests are removed first, or a new leader would be sent the transfer request that made it the
+        # leader.
         self.finish(now_s)
         leader = self._consensus.leader_id or 0
         if self._consensus.is_leader:
@@ -94,7 +111,7 @@ class MembershipChanges:
     # --- the leader -----------------------------------------------------------------------------------------------
 
     def on_request(self, peer: int, request: peer_pb2.ChangeRequest) -> None:
-        """A peer that finds another leader here asks again by itself."""
+        """Handles a peer's request. A node that is not the leader ignores it, and the peer resends it to the leader."""
 
         def answer(index: int) -> None:
             self._wire.tell(peer, change_reply=peer_pb2.ChangeReply(id=request.id, index=index))
@@ -113,6 +130,11 @@ class MembershipChanges:
         answer: Callable[[int], None],
         refuse: Callable[[RaftschedError], None],
     ) -> None:
+        """Carries out a request on the leader.
+
+        Calls `refuse` at once, or `respond` when the change is committed. If the request starts a leadership transfer,
+        neither is called.
+        """
         index: int | None
         try:
             match request.WhichOneof("change"):
@@ -131,6 +153,7 @@ class MembershipChanges:
             self._on_committed[asker, request.id] = index, answer
 
     def _add(self, node_id: int, address: str) -> int:
+        """Adds a learner, unless it is a member already. Returns the index of the membership's entry."""
         members = self._roster.membership.members
         if node_id in members:
             if members[node_id].address != address:
@@ -147,7 +170,11 @@ class MembershipChanges:
         return self._change(self._roster.membership.with_learner(node_id, address))
 
     def _remove(self, node_id: int) -> int | None:
-        """None: leadership goes to another node first, which must then be asked."""
+        """Removes a member, and returns the index of the membership's entry.
+
+        A leader does not remove itself: it starts a leadership transfer and returns None, and the request is resent to
+        the next leader.
+        """
         membership = self._roster.membership
         if node_id not in membership.members:
             return self._roster.history.index
@@ -161,7 +188,10 @@ class MembershipChanges:
         return self._change(membership.without(node_id))
 
     def _transfer(self, target: int | None) -> int | None:
-        """None: the transfer has begun, and the asking node will see the new leader."""
+        """Starts a leadership transfer and returns None; the requesting node then waits to see the new leader.
+
+        Returns the commit index if `target` already leads.
+        """
         if target == self._node_id:
             return self._log.commit_index
         if target is not None and target not in self._roster.membership.members:
@@ -172,7 +202,9 @@ class MembershipChanges:
 
     @property
     def is_settled(self) -> bool:
-        """Whether this leader can be sure of the members, and is not handing over."""
+        """Whether this leader has committed the membership and an entry of its term, and is not transferring
+        leadership.
+        """
         is_committed = self._journal.has_committed_in_term and self._roster.history.index <= self._log.commit_index
         return is_committed and self._handover.target is None
 
@@ -180,12 +212,12 @@ class MembershipChanges:
         if not self._journal.has_committed_in_term:
             raise LeaderNotReady()
         if self._handover.target is not None:
-            raise LeaderNotReady("The leader is handing over to another node; try again.")
+            raise LeaderNotReady("Leadership is being transferred to another node; try again.")
         if self._roster.history.index > self._log.commit_index:
             raise MembershipChangeInProgress()
 
     def _check_quorum_without(self, node_id: int) -> None:
-        """The remaining voters must be able to go on."""
+        """Raises QuorumAtRisk unless the leader is in contact with a majority of the remaining voters."""
         left = self._roster.membership.voters - {node_id}
         if not left:
             raise QuorumAtRisk(f"Node {node_id} is the only one that votes.")
@@ -197,7 +229,7 @@ class MembershipChanges:
             )
 
     def _promote_learner(self) -> None:
-        """Lets a learner vote that has caught up and is there."""
+        """Promotes a learner that has caught up and is in contact, if the enlarged membership would have a quorum."""
         membership = self._roster.membership
         if not membership.learners or not self.is_settled:
             return
@@ -209,12 +241,12 @@ class MembershipChanges:
             )
             grown = membership.with_voter(learner)
             if has_caught_up and self._replication.in_contact(grown.voters) >= grown.quorum:
-                logger.info("learner has caught up, it votes from now on", extra={"peer": learner})
+                logger.info("learner has caught up, promoting it to voter", extra={"peer": learner})
                 self._change(grown)
                 return
 
     def _change(self, membership: Membership) -> int:
-        """Puts the membership into the log, where it counts at once."""
+        """Appends the membership to the log, where it takes effect at once. Returns its index."""
         self._consensus.append(self._journal.stamp(MEMBERSHIP, command_pb2.Entry(membership=membership.pack())))
         return self._roster.history.index
 
@@ -225,5 +257,5 @@ class MembershipChanges:
             answer(self._log.commit_index)
 
     def on_leadership_lost(self) -> None:
-        # The askers turn to the next leader.
+        # The requesting nodes resend their requests to the next leader.
         self._on_committed.clear()

@@ -1,7 +1,8 @@
-"""One connection to or from another node, over which the caller talks: each message behind its size in four bytes.
+"""One TCP or TLS connection between two nodes, which carries PeerMessages with a four-byte length prefix.
 
-At first it waits for the other end, on a thread made for that. From `let_go` on it belongs to the core thread, which
-waits for nobody: unsent data and incomplete messages are buffered.
+During the handshake the connection is blocking, and belongs to a handshake thread (peer_handshake.py). After
+`set_nonblocking` it belongs to the core thread, which must never block: unsent data and incomplete messages are
+buffered.
 """
 
 import socket
@@ -18,26 +19,26 @@ from raftsched.internal.v1 import peer_pb2
 from raftsched.raft.peer_proofs import NO_PROOF, Proof
 
 MAX_MESSAGE_BYTES = 64 << 20
-# An introduction may come from anybody.
+# The size limit of a handshake message. It is small, because anybody can send one.
 MAX_FIRST_BYTES = 1 << 16
-# How long introducing each other may take.
+# The time limit for the handshake.
 PATIENCE_S = 5.0
-# A connection is given up when its data goes unacknowledged for so long. The next one works as soon as the network
-# does; TCP itself would try again ever more rarely.
+# A connection is dropped when its data stays unacknowledged for this long. A new connection works as soon as the
+# network does, whereas TCP would back off its retransmissions further and further.
 LOST_AFTER_S = 5
-# Nodes take each other's connections so many ports above those of clients, or below where there are none above.
+# A node's peer port is its client port plus this number, or minus it if the sum would exceed 65535.
 PEER_PORT_DISTANCE = 10_000
-# Nobody can be reached there.
+# Stands in for a missing or invalid port. Connecting to it fails.
 NO_PORT = 0
 
 _READ_BYTES = 1 << 18
-# TLS yields at most one record for each read.
+# A read from a TLS socket returns at most one record, of up to this size.
 _TLS_RECORD_BYTES = 1 << 14
 _SIZE = struct.Struct(">I")
 
 
 def peer_address(address: str) -> tuple[str, int]:
-    """Host and port for other nodes of one that serves its clients at "host:port"."""
+    """Returns the host and peer port of the node whose client address is "host:port"."""
     host, port = split_address(address)
     if port == NO_PORT:
         return host, port
@@ -45,23 +46,32 @@ def peer_address(address: str) -> tuple[str, int]:
 
 
 def split_address(address: str) -> tuple[str, int]:
-    """Host without brackets and port of "host:port". A stranger may send anything: a bad port gives NO_PORT."""
+    """Splits "host:port" into the host, without brackets, and the port.
+
+    An invalid port gives NO_PORT instead of an error, because the text may come from an untrusted peer.
+    """
     host, _, port = address.rpartition(":")
     is_port = port.isascii() and port.isdigit() and len(port) <= 5 and int(port) <= 65_535
     return host.removeprefix("[").removesuffix("]"), int(port) if is_port else NO_PORT
 
 
 class PeerConnection:
-    """All methods raise OSError when the connection is lost, or the other end sends something that no node would."""
+    """A connected socket with its buffers. Its I/O methods raise OSError on a lost connection or a protocol violation.
+
+    Invariant: one thread owns the connection at a time, so it needs no lock. `_received` always begins at a message
+    boundary.
+    """
 
     def __init__(self, connected: socket.socket, proof: Proof = NO_PROOF) -> None:
         self._socket = connected
         self.proof = proof
+        # The monotonic deadline of the handshake.
         self._until_s = time.monotonic() + PATIENCE_S
+        # Framed messages that the socket has not accepted yet, and received bytes that have not been parsed yet.
         self._unsent = bytearray()
         self._received = bytearray()
         connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        # A machine that vanishes does not say so; where nothing is sent, it has to be asked.
+        # Keepalive probes detect a vanished machine even while the connection is idle.
         connected.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
         for name, value in (
             ("TCP_KEEPIDLE", LOST_AFTER_S),
@@ -76,14 +86,17 @@ class PeerConnection:
         return self._socket.fileno()
 
     def require_node(self) -> None:
-        """Refuses a client's certificate, which the nodes' authority signs too."""
+        """Raises ConnectionError if the other end has a client certificate, which the same CA signs."""
         if self.proof.authorities and isinstance(self._socket, ssl.SSLSocket):
             has_names = "subjectAltName" in (self._socket.getpeercert() or {})
             if not has_names or not _may_serve(self._socket.getpeercert(binary_form=True) or b""):
                 raise ConnectionError("the certificate of the other end is a client's")
 
     def certifies(self, host: str) -> bool:
-        """Whether the other end's certificate names this host. With another proof, any host will do."""
+        """Whether the other end's certificate names `host`.
+
+        Always true unless certificates authenticate the connection.
+        """
         if not self.proof.authorities or not isinstance(self._socket, ssl.SSLSocket):
             return True
         certificate = self._socket.getpeercert() or {}
@@ -92,17 +105,17 @@ class PeerConnection:
     def close(self) -> None:
         self._socket.close()
 
-    # --- while it may wait ------------------------------------------------------------------------------------------
+    # --- blocking I/O, during the handshake ---
 
     def tell(self, message: peer_pb2.PeerMessage) -> None:
         self._socket.settimeout(self._time_left_s())
         self._socket.sendall(_framed(message))
 
     def hear(self) -> peer_pb2.PeerMessage:
-        """The next message, without reading beyond it."""
+        """Waits for the next message and returns it. Reads no bytes beyond that message."""
         (size,) = _SIZE.unpack(self.read(_SIZE.size))
         if size > MAX_FIRST_BYTES:
-            raise ConnectionError("the other end is no node of this version")
+            raise ConnectionError("the other end is not a node of this version")
         return _parsed(self.read(size))
 
     def read(self, size: int) -> bytes:
@@ -111,57 +124,57 @@ class PeerConnection:
             self._socket.settimeout(self._time_left_s())
             more = self._socket.recv(size - len(data))
             if not more:
-                raise ConnectionResetError("the other end hung up")
+                raise ConnectionResetError("connection closed by peer")
             data += more
         return data
 
     def _time_left_s(self) -> float:
         left_s = self._until_s - time.monotonic()
         if left_s <= 0:
-            raise TimeoutError(f"the other end did not introduce itself within {PATIENCE_S:.0f} s")
+            raise TimeoutError(f"the handshake timed out after {PATIENCE_S:.0f} s")
         return left_s
 
     def let_go(self) -> None:
-        """Makes the connection non-blocking."""
+        """Ends the handshake phase, so that the core thread can use the connection."""
         self._socket.setblocking(False)
 
-    # --- on the core thread -----------------------------------------------------------------------------------------
+    # --- non-blocking I/O, on the core thread ---
 
     @property
     def unsent_bytes(self) -> int:
         return len(self._unsent)
 
     def put(self, message: peer_pb2.PeerMessage) -> None:
-        """Goes with the next `send`."""
+        """Buffers a message for the next `send`."""
         self._unsent += _framed(message)
 
     def send(self) -> None:
-        """Sends as much of the queued data as the network takes now."""
+        """Writes as much of the buffered data as the socket accepts without blocking."""
         try:
             while self._unsent:
                 sent = self._socket.send(self._unsent)
                 del self._unsent[:sent]
         except (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError):
-            # The rest goes when there is room.
+            # The rest is sent when the socket becomes writable.
             pass
 
     @cached_property
     def _buffer(self) -> memoryview:
-        """`recv` would map and unmap this much memory for each message."""
+        """A reusable read buffer. `recv` would map and unmap this much memory for each message."""
         return memoryview(bytearray(_READ_BYTES))
 
     def take(self) -> list[peer_pb2.PeerMessage]:
-        """The messages that have arrived whole."""
+        """Reads from the socket without blocking, and returns the messages that are now complete."""
         received = self._received
         enough = len(received) + _READ_BYTES
         try:
             while True:
                 if not (size := self._socket.recv_into(self._buffer)):
-                    raise ConnectionResetError("the other end hung up")
+                    raise ConnectionResetError("connection closed by peer")
                 received += self._buffer[:size]
                 if not isinstance(self._socket, ssl.SSLSocket):
                     break
-                # No selector would tell of pending data, which is decrypted already.
+                # Data that is already decrypted must be read now, because the selector does not report it.
                 if not self._socket.pending() and (size < _TLS_RECORD_BYTES or len(received) >= enough):
                     break
         except (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError):
@@ -171,7 +184,7 @@ class PeerConnection:
         while len(received) - at >= _SIZE.size:
             (size,) = _SIZE.unpack_from(received, at)
             if size > MAX_MESSAGE_BYTES:
-                raise ConnectionError(f"a message of {size} bytes; at most {MAX_MESSAGE_BYTES} are right")
+                raise ConnectionError(f"a message of {size} bytes; at most {MAX_MESSAGE_BYTES} are allowed")
             begin, end = at + _SIZE.size, at + _SIZE.size + size
             if end > len(received):
                 break
@@ -182,8 +195,8 @@ class PeerConnection:
 
 
 def _may_serve(certificate: bytes) -> bool:
-    """Whether a certificate in DER is not limited to other uses than a server's."""
-    # Nodes without TLS start faster without this library.
+    """Whether a DER certificate may be used by a server, according to its extended key usage."""
+    # The import is lazy, so that nodes without TLS start faster.
     from cryptography import x509
 
     try:
@@ -195,13 +208,17 @@ def _may_serve(certificate: bytes) -> bool:
         x509.UnsupportedGeneralNameType,
         ValueError,
     ):
-        # OpenSSL accepts more than this parser. Such a certificate is judged by its names alone.
+        # The extension is absent, or OpenSSL accepted a certificate that this parser rejects. Only its names are
+        # checked then.
         return True
     return x509.OID_SERVER_AUTH in uses.value
 
 
 def _names_host(names: Any, host: str) -> bool:
-    """`names`: (kind, name) each. A first label of "*" stands for any one label, as RFC 6125 has it."""
+    """Whether a certificate's subjectAltName, as (kind, name) pairs, matches `host`.
+
+    A first label of "*" matches any one label, as in RFC 6125.
+    """
     address = _as_ip(host)
     if address is not None:
         return any(kind == "IP Address" and _as_ip(name) == address for kind, name in names)
@@ -225,4 +242,4 @@ def _parsed(data: bytes) -> peer_pb2.PeerMessage:
     try:
         return peer_pb2.PeerMessage.FromString(data)
     except DecodeError as error:
-        raise ConnectionError("what came is no message of a node") from error
+        raise ConnectionError("received data is not a valid peer message") from error

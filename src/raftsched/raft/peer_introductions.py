@@ -1,7 +1,7 @@
-"""How connections between nodes begin: names are looked up, keys exchanged and first words waited for, on threads.
+"""Establishes connections between nodes: dialing, listening, authentication, and the first message.
 
-A stranger that lacks the proof is hung up on here, and is sent no message. The result is handed over;
-tcp_peers.py decides who may speak to whom.
+These steps block, so they run on threads of their own. A client that fails authentication is disconnected without any
+message. Authenticated connections are passed to tcp_peers.py, which decides whether to admit the peer.
 """
 
 import itertools
@@ -23,17 +23,21 @@ logger = logging.getLogger(__name__)
 
 FIRST_BACKOFF_S = 0.1
 LONGEST_BACKOFF_S = 1.0
-# The most callers that may be waiting to introduce themselves. A node does so at once, so the longest silent goes.
+# The most inbound handshakes in progress. A real node finishes at once, so at the limit the oldest one is dropped.
 MAX_STRANGERS = 64
-# The latter for hosts that cannot be a name.
+# The errors of a failed dial. ValueError is raised for a malformed host name.
 _NOT_REACHED = (OSError, ValueError)
 
 
 class PeerDialer:
-    """Each time `dial` is called, calls one node until it lets this one in.
+    """Dials one peer on a thread of its own. After each `dial`, it retries with backoff until the peer sends Welcome.
 
-    `on_answer` gets each answer, Welcome or Refusal, with the connection: after a Welcome to keep, else closed. It is
-    called on the dialer's thread, which is there from the beginning: later there might be none to be had.
+    `on_response` is called on that thread with the connection and each response. After a Welcome it takes over the
+    connection; after a Refusal the connection is already closed. The thread is started up front, because the process
+    may be out of threads when a connection is lost.
+
+    The core thread calls `dial` and `stop`, which touch only `_dial_delays` and `_is_stopped`. The dialer's thread owns
+    `_logged_problem`.
     """
 
     def __init__(
@@ -45,7 +49,7 @@ class PeerDialer:
         proofs: Callable[[], Sequence[Proof]],
         on_answer: Callable[[PeerConnection, peer_pb2.PeerMessage], None],
     ) -> None:
-        """Raises RuntimeError when there is no thread for it."""
+        """Starts the thread. Raises RuntimeError if that fails."""
         self._to = to
         self._address = address
         self._hello = hello
@@ -53,7 +57,7 @@ class PeerDialer:
         self._on_answer = on_answer
         self._told = ""
         self._is_over = threading.Event()
-        # How long to wait before the first call; None ends the thread.
+        # One item for each call of `dial`: the seconds to wait before the first attempt. None stops the thread.
         self._orders: queue.SimpleQueue[float | None] = queue.SimpleQueue()
         threading.Thread(target=self._run, name=f"dial-{to}", daemon=True).start()
 
@@ -61,7 +65,7 @@ class PeerDialer:
         self._orders.put(after_s)
 
     def stop(self) -> None:
-        """An answer may still come, of a call that was under way."""
+        """Stops dialing. An attempt in flight may still call `on_response`."""
         self._is_over.set()
         self._orders.put(None)
 
@@ -77,19 +81,22 @@ class PeerDialer:
                 wait_s, backoff_s = backoff_s, min(2 * backoff_s, LONGEST_BACKOFF_S)
 
     def _call(self) -> bool:
-        """Whether this node was let in. Raises _NOT_REACHED."""
+        """Makes one attempt, and returns whether the peer sent Welcome. Raises one of `_DIAL_ERRORS`."""
         connection, answer = self._introduce()
         is_welcome = answer.HasField("welcome")
         if is_welcome:
             self._told = ""
         else:
             connection.close()
-            self._tell(answer.refusal.problem or "the other end is no node")
+            self._tell(answer.refusal.problem or "the other end is not a node")
         self._on_answer(connection, answer)
         return is_welcome
 
     def _introduce(self) -> tuple[PeerConnection, peer_pb2.PeerMessage]:
-        """Tries this node's proofs in turn, until the other node answers. Raises _NOT_REACHED."""
+        """Connects and sends Hello with each authentication method in order, until the peer responds.
+
+        Returns the connection and the response. Raises one of `_DIAL_ERRORS`.
+        """
         problems = []
         for proof in self._proofs():
             connected = socket.create_connection(self._address, PATIENCE_S)
@@ -103,11 +110,11 @@ class PeerDialer:
                 return connection, connection.hear()
             except _NOT_REACHED as error:
                 connected.close()
-                problems.append("it does not prove this node's cluster secret" if proof.opening else str(error))
+                problems.append("cluster secret authentication failed" if proof.opening else str(error))
         raise ConnectionError("; ".join(dict.fromkeys(problems)))
 
     def _tell(self, problem: str) -> None:
-        # Each reason is logged once: the next try comes soon.
+        # A repeated problem is logged only at debug level, because retries are frequent.
         level = logging.DEBUG if problem == self._told else logging.WARNING
         self._told = problem
         address = f"{self._address[0]}:{self._address[1]}"
@@ -115,9 +122,10 @@ class PeerDialer:
 
 
 class PeerDoor:
-    """Takes calls where a node that serves at `listen` ("host:port") has its port for nodes.
+    """Accepts connections on the peer port of the node whose client address is `listen` ("host:port").
 
-    `on_caller` gets each connection with its first words, on a thread of its own.
+    One thread accepts, and starts a thread for each handshake. That thread calls `on_inbound` with the authenticated
+    connection and its first message.
     """
 
     def __init__(
@@ -130,23 +138,24 @@ class PeerDoor:
         self._listen = listen
         self._proofs = proofs
         self._on_caller = on_caller
-        # The silent callers by number, oldest first. The door and their threads share the dict, by atomic steps.
+        # The sockets whose handshakes are in progress, by sequence number, oldest first. The accepting thread and the
+        # handshake threads share this dict without a lock, so each access is a single atomic operation.
         self._strangers: OrderedDict[int, socket.socket] = OrderedDict()
         self._is_over = False
 
     def open(self) -> None:
-        """Raises OSError when the address cannot be had."""
+        """Starts listening. Raises OSError if the address cannot be bound."""
         host, port = peer_address(self._listen)
         try:
             self._listener = _listener(host, port)
         except OSError as error:
             raise OSError(f"cannot listen on {host}:{port}, for other nodes: {error.strerror or error}") from error
         logger.info("listening for other nodes", extra={"host": host, "port": port})
-        threading.Thread(target=self._run, name="peer-door", daemon=True).start()
+        threading.Thread(target=self._run, name="peer-listener", daemon=True).start()
 
     def close(self) -> None:
         self._is_over = True
-        # Ends the `accept` that waits; closing alone does not.
+        # The shutdown interrupts the blocked `accept`, which closing alone does not.
         self._listener.shutdown(socket.SHUT_RDWR)
         self._listener.close()
 
@@ -157,20 +166,21 @@ class PeerDoor:
             except (OSError, RuntimeError) as error:
                 if self._is_over:
                     return
-                # Out of files or threads, perhaps: others will be given back.
-                logger.warning("cannot take a connection", extra={"error": str(error)})
+                # The process may be out of file descriptors or threads. Some will be released, so the loop waits and
+                # retries.
+                logger.warning("cannot accept a connection", extra={"error": str(error)})
                 time.sleep(LONGEST_BACKOFF_S)
 
     def _take(self, number: int) -> None:
         connected, _ = self._listener.accept()
         if len(self._strangers) >= MAX_STRANGERS:
             with suppress(KeyError, OSError):
-                # The caller may have just introduced itself, or left. A TLS socket's own shutdown would take the
-                # session from under its reader.
+                # The evicted handshake may just have finished or failed. The plain socket's shutdown is used, because
+                # that of a TLS socket would destroy the TLS session while another thread reads from it.
                 socket.socket.shutdown(self._strangers.popitem(last=False)[1], socket.SHUT_RDWR)
         self._strangers[number] = connected
         try:
-            threading.Thread(target=self._hear, args=(number, connected), name="peer-caller", daemon=True).start()
+            threading.Thread(target=self._hear, args=(number, connected), name="peer-handshake", daemon=True).start()
         except RuntimeError:
             self._strangers.pop(number, None)
             connected.close()
@@ -187,7 +197,7 @@ class PeerDoor:
             connection.require_node()
             first = connection.hear()
         except OSError as error:
-            logger.debug("a caller did not introduce itself", extra={"error": str(error)})
+            logger.debug("inbound handshake failed", extra={"error": str(error)})
             connected.close()
         else:
             self._on_caller(connection, first)
@@ -195,18 +205,21 @@ class PeerDoor:
             self._strangers.pop(number, None)
 
     def _proof_of(self, connected: socket.socket) -> Proof:
-        """The proof that the caller is about to give. Raises OSError unless this node accepts it."""
+        """Reads the preamble, if any, and returns the authentication method that it selects.
+
+        Raises OSError if this node does not accept that method.
+        """
         connected.settimeout(PATIENCE_S)
         has_secret = connected.recv(1, socket.MSG_PEEK) == SECRET_MARK
         opening = PeerConnection(connected).read(OPENING_BYTES) if has_secret else b""
         for proof in self._proofs():
             if compare_digest(proof.opening, opening):
                 return proof
-        raise ConnectionError("the caller has no cluster secret of this node")
+        raise ConnectionError("the peer has none of this node's cluster secrets")
 
 
 def _listener(host: str, port: int) -> socket.socket:
-    """Listens. For a name with several addresses it takes the first of IPv4, which callers try too."""
+    """Returns a listening socket. If the name has several addresses, it prefers the first IPv4 one; dialers try all."""
     if host in ("::", "*", ""):
         if socket.has_dualstack_ipv6():
             return socket.create_server(("::", port), family=socket.AF_INET6, dualstack_ipv6=True)

@@ -1,6 +1,6 @@
-"""The proofs by which nodes know each other: a certificate, a cluster secret, or none.
+"""The methods by which nodes authenticate each other: certificates, a shared cluster secret, or none.
 
-A secret is never sent. Both ends derive the same Ed25519 key from it (HKDF, RFC 5869), and demand that key of each
+A secret is never sent. Both ends derive the same Ed25519 key from it (HKDF, RFC 5869), and require that key of each
 other in a TLS 1.3 handshake. The connection is then as safe as one with certificates, and runs the same code.
 """
 
@@ -13,7 +13,8 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 
-# A caller with a secret sends this byte and the secret's id before its handshake. No other caller begins so.
+# A node that dials with a secret first sends a preamble: this byte, and an id derived from the secret. Neither a TLS
+# handshake nor a plain Hello begins with this byte.
 SECRET_MARK = b"S"
 OPENING_BYTES = 17
 _KEY_BYTES = 32
@@ -21,7 +22,7 @@ _KEY_BYTES = 32
 
 @dataclass(frozen=True, slots=True)
 class PeerTls:
-    """The TLS contexts for incoming and outgoing connections. Both ends show a certificate."""
+    """The TLS contexts for inbound and outbound connections. Both ends present a certificate."""
 
     server: ssl.SSLContext
     client: ssl.SSLContext
@@ -29,11 +30,15 @@ class PeerTls:
 
 @dataclass(frozen=True, slots=True)
 class Proof:
-    """One way to connect. Proofs are equal if they admit the same nodes, so a renewal leaves a proof equal."""
+    """One authentication method.
 
-    # The bytes that a caller sends first; empty unless the proof is a secret.
+    Two are equal if they admit the same nodes, so rotating a certificate under the same CA yields an equal value, and
+    connections stay open.
+    """
+
+    # The bytes that the dialing node sends before the TLS handshake. Empty unless the method is a secret.
     opening: bytes = b""
-    # A digest of the authorities; empty unless the proof is a certificate.
+    # The SHA-256 of the CA bundle. Empty unless the method is certificates.
     authorities: bytes = b""
     tls: PeerTls | None = field(default=None, compare=False)
 
@@ -42,12 +47,12 @@ NO_PROOF = Proof()
 
 
 def certificate_proof(certificate: bytes, key: bytes, authority: bytes) -> Proof:
-    """Takes PEM. Raises ssl.SSLError."""
+    """Returns the method for mutual TLS with these PEM contents. Raises ssl.SSLError."""
     return Proof(authorities=hashlib.sha256(authority).digest(), tls=_mutual_tls(certificate, key, authority))
 
 
 def secret_proof(secret: str) -> Proof:
-    # Nodes without a secret start faster without this library.
+    # The import is lazy, so that nodes without a secret start faster.
     from cryptography import x509
     from cryptography.hazmat.primitives import hashes, serialization
     from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
@@ -58,7 +63,7 @@ def secret_proof(secret: str) -> Proof:
 
     key = Ed25519PrivateKey.from_private_bytes(derived(b"key", _KEY_BYTES))
     name = x509.Name.from_rfc4514_string("CN=raftsched cluster secret")
-    # Every node makes the same certificate, and it is valid whatever a node's clock says.
+    # Every node builds the same certificate, which is valid whatever the node's clock says.
     ever = datetime(1970, 1, 1, tzinfo=UTC), datetime(9999, 1, 1, tzinfo=UTC)
     pem = serialization.Encoding.PEM
     certificate = x509.CertificateBuilder(name, name, key.public_key(), 1, *ever).sign(key, None).public_bytes(pem)
@@ -70,9 +75,9 @@ def secret_proof(secret: str) -> Proof:
 
 
 def load_pair(context: ssl.SSLContext, certificate: bytes, key: bytes) -> None:
-    """Gives the context its certificate and key, from PEM. Raises ssl.SSLError."""
+    """Loads a PEM certificate and key into the context. Raises ssl.SSLError."""
     with _as_file(certificate) as certificate_file, _as_file(key) as key_file:
-        # Without a password, OpenSSL would ask the terminal for that of an encrypted key.
+        # Without the empty password, OpenSSL would prompt on the terminal if the key is encrypted.
         context.load_cert_chain(certificate_file, key_file, password="")
 
 
@@ -88,7 +93,10 @@ def _mutual_tls(certificate: bytes, key: bytes, authority: bytes) -> PeerTls:
 
 @contextmanager
 def _as_file(content: bytes) -> Iterator[str]:
-    """A path for the module ssl, which reads keys only from files. On Linux the content stays in memory."""
+    """Yields the path of a temporary file with `content`, since `ssl` reads keys only from files.
+
+    On Linux the file exists only in memory.
+    """
     in_memory = hasattr(os, "memfd_create") and os.path.isdir("/proc/self/fd")
     with open(os.memfd_create("pem"), "wb") if in_memory else tempfile.NamedTemporaryFile() as file:
         file.write(content)

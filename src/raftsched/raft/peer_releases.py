@@ -1,4 +1,8 @@
-"""Writes a node's release into its Hello, and reads it from another node's."""
+"""Encodes a node's release in its Hello message, and decodes a peer's.
+
+A release can run a range of levels: versions of the replicated behaviour (model/levels.py). `tcp_peers.py` admits a
+peer only if the two ranges overlap.
+"""
 
 from raftsched.internal.v1 import peer_pb2
 from raftsched.model import levels
@@ -8,8 +12,8 @@ _NAME_MAX_LENGTH = 100
 
 
 def with_release(hello: peer_pb2.Hello, release: Release) -> peer_pb2.Hello:
-    # Release 0.1.0 lets in only callers that say "0.1.0" here. Once the level has risen it is right to refuse them,
-    # and its log then names the release to install.
+    # Release 0.1.0 admits only peers that send "0.1.0" here. Once the cluster's level has risen, it is right to refuse
+    # them, and its log then names the release to install.
     hello.version = levels.RELEASE_OF_LEVEL[release.lowest]
     hello.release, hello.holds_level = release.name, release.holds
     hello.lowest_level, hello.highest_level = release.lowest, release.highest
@@ -17,7 +21,7 @@ def with_release(hello: peer_pb2.Hello, release: Release) -> peer_pb2.Hello:
 
 
 def release_of(hello: peer_pb2.Hello) -> Release:
-    """A caller that names no levels is release 0.1.0, or else runs no level at all."""
+    """Returns the sender's release. A Hello without levels is from release 0.1.0, or from one that shares no level."""
     if hello.highest_level:
         return Release(hello.release[:_NAME_MAX_LENGTH], hello.lowest_level, hello.highest_level, hello.holds_level)
     level = levels.LEVEL_1 if hello.version == levels.RELEASE_OF_LEVEL[levels.LEVEL_1] else 0
@@ -25,6 +29,6 @@ def release_of(hello: peer_pb2.Hello) -> Release:
 
 
 def mismatch(node_id: int, caller: Release, own: Release) -> str:
-    """Says why two nodes share no level, and which of them to upgrade."""
+    """Returns the error text for two nodes that share no level, which names the node to upgrade."""
     older = f"node {node_id}" if caller.highest < own.lowest else "this node"
     return f"node {node_id} runs raftsched {caller}, this one {own}: upgrade {older}"

@@ -1,4 +1,7 @@
-"""A replica's interfaces to the outside: the state machine, clocks, work off the core thread, its peers."""
+"""The interfaces that a replica depends on: state machine, clock, background work, and the transport to its peers.
+
+A real node and the simulator supply different implementations.
+"""
 
 from collections.abc import Callable, Mapping
 from pathlib import Path
@@ -16,41 +19,45 @@ T = TypeVar("T")
 
 
 class StateMachine(Protocol):
-    """The replicated state. All on the core thread, except `snapshot_to`."""
+    """The replicated state. Every method is called on the core thread, except `snapshot_to`."""
 
     applied_index: int
     applied_term: int
     now_ms: int
-    # The index of the last entry applied that held a membership, and that membership; 0 and b"" when there was none.
+    # The index and serialized membership of the last applied membership entry, or (0, b"") if there was none.
     membership: tuple[int, bytes]
-    # How far the last commit reaches.
+    # The applied index as of the last `commit`. This is a commit of the local store, not Raft's commit index.
     committed_index: int
+    # The number of rows written since the last `commit`.
     dirty_ops: int
 
     def apply_entry(self, index: int, term: int, entry: bytes) -> Effects:
-        """Applies a serialized internal.v1.Entry; b"" for an entry without commands. Raises only fatal errors."""
+        """Applies a serialized internal.v1.Entry, or b"" for a no-op. Any error that it raises is fatal."""
         ...
 
     def commit(self) -> None:
-        """Makes the applied entries durable and visible to readers; a power loss may undo the latest commit alone."""
+        """Makes the applied entries durable and visible to readers. A power loss can undo only the latest commit."""
         ...
 
     def snapshot_to(self, path: Path) -> tuple[int, int, bytes]:
-        """Writes a copy of the committed state to a new file. Any thread. Returns its index, term and digest."""
+        """Copies the committed state to a new file, and returns its index, term and digest.
+
+        Any thread may call this.
+        """
         ...
 
     def install_snapshot(self, path: Path) -> None:
-        """Replaces the state by that file's, durably: when this returns, no crash brings the old state back."""
+        """Replaces the state with the file's, durably: once this returns, no crash brings the old state back."""
         ...
 
 
 class Clock(Protocol):
     def wall_ms(self) -> int:
-        """Milliseconds since the epoch; may jump."""
+        """Returns milliseconds since the epoch. The value may jump."""
         ...
 
     def monotonic(self) -> float:
-        """Seconds from an arbitrary start; never goes back."""
+        """Returns seconds since an arbitrary start. The value never decreases."""
         ...
 
 
@@ -58,20 +65,22 @@ class Background(Protocol):
     """Runs work in order, off the core thread if it can."""
 
     def submit(self, work: Callable[[], T], done: Callable[[T | None, Exception | None], None]) -> None:
-        """Has `work` run; `done(result, error)` is called on the core thread, in `poll` or before this returns."""
+        """Schedules `work`. Then `done(result, error)` is called on the core thread, by `poll` or before
+        this returns.
+        """
         ...
 
     def poll(self) -> None:
-        """Calls `done` for the work that has ended. An exception from `done` passes through."""
+        """Calls `done` for all finished work. An exception from `done` propagates."""
         ...
 
     def close(self) -> None:
-        """Waits for the work that has begun; the rest is dropped. No `done` is called any more."""
+        """Waits for work that has begun, and drops the rest. No `done` is called afterwards."""
         ...
 
 
 class PeerNode(int, Node):  # type: ignore[misc]
-    """A member as pysyncobj wants it. It equals its number, so the library's tables can be read by number."""
+    """A member as a pysyncobj Node. It equals its node id, so the library's dicts can be indexed by id."""
 
     def __init__(self, number: int) -> None:
         Node.__init__(self, number)
@@ -82,63 +91,68 @@ class PeerNode(int, Node):  # type: ignore[misc]
 
 
 class Serializer(Protocol):
-    """The calls that pysyncobj makes for snapshots, in its spelling."""
+    """The methods that pysyncobj calls to transfer snapshots. The names, including the typo, are the library's."""
 
     def getTransmissionData(self, node: PeerNode) -> tuple[peer_pb2.SnapshotChunk, bool, bool] | None:
-        """The next chunk for a node, whether it is the first, and whether it is the last. None: no chunk is ready."""
+        """Returns the next chunk for a node as (chunk, is first, is last), or None if no chunk is ready."""
         ...
 
     def cancelTransmisstion(self, node: PeerNode) -> None: ...
 
     def setTransmissionData(self, data: tuple[int, peer_pb2.SnapshotChunk]) -> bool:
-        """Takes a leader's chunk. True would have the library load the snapshot."""
+        """Receives (leader id, chunk). Returning True would make the library load the snapshot itself."""
         ...
 
 
 class PeerTransport(Transport):  # type: ignore[misc]
-    """A pysyncobj transport for PeerMessage. Everything is called on the core thread, and calls back on it.
+    """Carries PeerMessages between nodes. Its methods and callbacks all run on the core thread.
 
-    Messages to one node arrive in order or not at all. After a loss it reports the node as disconnected, then as
-    connected again.
+    Invariant: messages to one node arrive in order, or not at all. When messages may have been lost, the transport
+    reports the node as disconnected, and later as connected again.
+
+    The owner sets the three callbacks, and the transport maintains the other fields. A *report* is a node's status
+    (internal.v1.NodeReport), which is piggybacked on Raft messages and opaque here.
     """
 
     def __init__(self) -> None:
         super().__init__(None, None, [])
-        # Called when a peer refuses this node: by the membership of that entry it is no member.
+        # Called with (peer, index) when a peer refuses this node, because the membership at that log index does not
+        # include it.
         self.on_refused: Callable[[int, int], None] = lambda _peer, _index: None
-        # Asked for each message that leaves: the report that goes along to that node's `on_report`; b"": nothing now.
+        # Called for each outgoing message. Returns the report to attach for that peer, or b"" if none is due.
         self.report_for: Callable[[int], bytes] = lambda _peer: b""
-        # Called with the report from a peer's `report_for`. Each arrives once or not at all.
+        # Called with (peer, report) for each received report. A report arrives at most once.
         self.on_report: Callable[[int, bytes], None] = lambda _peer, _data: None
-        # This node's release, as its Hello names it.
+        # The release that this node announces in its Hello.
         self.release = Release(VERSION)
-        # The release of each node that is connected to this one, and of each member that was refused for its release.
+        # The release of each node with an inbound connection, and of each member that was refused because of its
+        # release.
         self.peer_releases: dict[int, Release] = {}
-        # The entry of the latest membership that a caller has known, among the callers that were let in.
+        # The highest membership index that an admitted peer has sent in its Hello.
         self.heard_membership_index = 0
 
     def set_release(self, release: Release) -> None:
-        """From now on only nodes that share a level with this release are heard."""
+        """Sets this node's release. From now on, only peers that can run one of its levels are admitted."""
         self.release = release
 
     def set_peers(self, addresses: Mapping[int, str], own_index: int, index: int) -> None:
-        """Sets the peers and their addresses; this node may be among them.
+        """Sets the members' addresses by node id. This node may be among them.
 
-        `own_index`: the entry of the membership that counts for this node. `index`: that of the last one applied, by
-        which peers that are not among these are told that they are no members.
+        `current_index` is the log index of the membership in effect on this node. `applied_index` is that of the last
+        applied membership, which is sent to a non-member when it is refused.
         """
 
     def send(self, node: Node, message: peer_pb2.PeerMessage) -> bool:
-        """Queues a message. False when it surely will not arrive."""
+        """Queues a message. Returns False if it will certainly not arrive."""
         raise NotImplementedError
 
     def has_room(self, node: Node) -> bool:  # noqa: ARG002
-        """Whether more should be sent than must be: False while much waits for the network there."""
+        """Whether the connection can take optional traffic. False while its send buffer is congested."""
         return True
 
     def send_report(self, peer: int) -> bool:
-        """Sends the report of `report_for`, alone. Returns as `send`."""
+        """Queues a message that carries only the report from `report_for`. Returns the result of `send`."""
         return self.send(PeerNode(peer), peer_pb2.PeerMessage())
 
     def flush(self) -> None:
-        """Sends off the messages that `send` queued."""
+        """Writes the queued messages to the network."""

@@ -1,4 +1,7 @@
-"""Flow control for one follower. pysyncobj keeps the next index and the match index."""
+"""The leader's flow control for one follower, modelled on the progress tracker of etcd's Raft.
+
+pysyncobj keeps the follower's next index and match index; the remaining state is here.
+"""
 
 from collections import deque
 from dataclasses import dataclass, field
@@ -6,30 +9,38 @@ from enum import Enum
 
 from raftsched.internal.v1 import peer_pb2
 
+# How often the leader checks that a follower is catching up after a snapshot.
 JUDGED_EVERY_S = 60.0
-# A follower that lacks no more entries has caught up: a loaded leader has so many on the way.
+# A follower that lags by at most this many entries has caught up: a busy leader has that many in flight.
 CAUGHT_UP_ENTRIES = 16
 RECOVERED = peer_pb2.RECOVERY_STAGE_UNSPECIFIED
 
 
 class Mode(Enum):
-    # The point where the logs agree is unknown: one message, then wait for the answer.
+    # The index at which the logs match is unknown. The leader sends one message, and waits for the response.
     PROBE = "probe"
-    # The logs agree: keep sending, a window ahead.
+    # The logs match. The leader pipelines entries, up to a window of unacknowledged bytes.
     REPLICATE = "replicate"
-    # The follower needs entries that the log no longer has.
+    # The follower needs entries that have been compacted, so it is sent a snapshot.
     SNAPSHOT = "snapshot"
 
 
 @dataclass(slots=True)
 class Refill:
-    """After a snapshot: the log keeps the entries that the follower lacks, as long as they grow fewer."""
+    """A follower's catch-up after a snapshot. Compaction spares the entries that it needs, while its lag shrinks.
+
+    `lag_entries` is the follower's lag at the last check, and `checked_s` is the monotonic time of that check.
+    """
 
     lacked: int
     judged_s: float
 
     def goes_on(self, lacks: int, now_s: float) -> bool:
-        """`lacks`: entries, now. False once it is hopeless: the log would grow for ever."""
+        """Whether the lag has shrunk since the last check, or no check is due yet.
+
+        If it has not shrunk, the follower will never catch up, and waiting for it would make the log grow without
+        bound.
+        """
         if now_s - self.judged_s >= JUDGED_EVERY_S:
             if lacks >= self.lacked:
                 return False
@@ -39,43 +50,59 @@ class Refill:
 
 @dataclass(slots=True)
 class Progress:
-    # When the follower last answered, whether or not that counts as contact.
+    """The leader's view of one follower. It is created when the leadership or the membership begins.
+
+    `mode` changes as follows:
+    * PROBE -> REPLICATE: the follower accepts an AppendEntries (`on_accepted`).
+    * any mode -> PROBE: the follower refuses one, a send fails, the connection changes, or a snapshot is installed
+      (`become_probe`). In SNAPSHOT mode, replies to AppendEntries do not change the mode.
+    * any mode -> SNAPSHOT: the next entry for the follower has been compacted (`Snapshots.getTransmissionData`).
+
+    `Replication` changes most fields. `Forwarding` and `ReadRounds` set the `awaited_` fields, and `Snapshots` sets
+    `catch_up`.
+
+    Invariant: `in_flight` is ordered by index and is empty in PROBE mode. `in_flight_bytes` is the sum of its sizes.
+    """
+
+    # The monotonic time of the follower's last response, even of one that `guards.contact_time` does not count as
+    # contact.
     answered_s: float
     mode: Mode = Mode.PROBE
-    # The probe has been sent; the next entries wait for its answer, or for the answer to a heartbeat.
+    # In PROBE mode: entries have been sent, and no more follow until the follower responds to them or to a heartbeat.
     probing: bool = False
-    # Last index and bytes of each message of entries that is not answered yet.
+    # The last index and the size in bytes of each unacknowledged AppendEntries that carries entries.
     in_flight: deque[tuple[int, int]] = field(default_factory=deque)
     in_flight_bytes: int = 0
-    # The latest commit index and round it was told, the latest round it has answered.
+    # The last commit index and ReadIndex round that were sent to the follower, and the last round that it acknowledged.
     told_commit: int = 0
     told_round: int = 0
     answered_round: int = 0
-    # The follower is told at once when these are committed: the newest entry with a command of its own, and its newest
-    # command that waits for an entry, by its number in the queue (0: none).
+    # A caller on the follower waits for the entry at `awaited_index`, so its commit is announced to the follower at
+    # once. `awaited_command` is the `CommandQueue.put_count` of the follower's newest command that is still queued, or
+    # 0. Until that command has left the queue, each new entry becomes the awaited one.
     awaited_index: int = 0
     awaited_command: int = 0
-    # The follower was given a snapshot and has not caught up since.
+    # Set from the installation of a snapshot until the follower has caught up, or the leader stops waiting for that.
     refill: Refill | None = None
-    # The latest time from a message to its answer; and the message being timed, by its last index and its departure.
+    # The last measured round-trip time. `timed` is the message being measured, as (last index, monotonic send time).
     round_trip_s: float | None = None
     timed: tuple[int, float] | None = None
-    # How far the follower has recovered from a new disk.
+    # The follower's stage of recovery from a lost disk, as of its last reply; see recovery.py.
     recovery: peer_pb2.RecoveryStage = RECOVERED
 
     @property
     def counts(self) -> bool:
-        """Whether the follower can confirm the next entry."""
+        """Whether the follower can acknowledge new entries: it is neither recovering nor waiting for a snapshot."""
         return self.recovery == RECOVERED and self.mode is not Mode.SNAPSHOT
 
     def may_send(self, window_bytes: int) -> bool:
         if self.mode is Mode.PROBE:
             return not self.probing
-        # One message always fits, however large its only entry.
+        # An empty window always admits one message, however large its entry is.
         return self.mode is Mode.REPLICATE and (not self.in_flight or self.in_flight_bytes < window_bytes)
 
     def sent(self, last: int, size: int) -> None:
-        """Entries up to `last` have been handed to the transport."""
+        """Records that entries up to index `last`, of `size` bytes in total, were passed to the transport."""
         if self.mode is Mode.PROBE:
             self.probing = True
             return
@@ -83,7 +110,9 @@ class Progress:
         self.in_flight_bytes += size
 
     def told(self, append: peer_pb2.AppendEntries, now_s: float) -> None:
-        """A message has left, with or without entries."""
+        """Records the commit index and the round that an AppendEntries carried, and starts timing it if none is being
+        timed.
+        """
         last = append.prev_index + len(append.entries)
         if last >= append.commit_index:
             self.told_commit = append.commit_index
@@ -92,7 +121,10 @@ class Progress:
             self.timed = self.timed or (last, now_s)
 
     def wants_notice(self, commit_index: int, *, is_due: bool) -> bool:
-        """Whether the commit index is worth a message of its own."""
+        """Whether to send a commit notice: an empty AppendEntries that only carries the new commit index.
+
+        It is sent if the follower awaits a newly committed entry, or if the notice timer has expired (`is_due`).
+        """
         return (
             self.told_commit < commit_index
             and (is_due or self.told_commit < self.awaited_index <= commit_index)
@@ -100,7 +132,7 @@ class Progress:
         )
 
     def accepted(self, match: int) -> None:
-        """The follower has everything up to `match`."""
+        """Records that the follower's log matches up to index `match`, and enters REPLICATE mode."""
         while self.in_flight and self.in_flight[0][0] <= match:
             self.in_flight_bytes -= self.in_flight.popleft()[1]
         if self.timed is not None and self.timed[0] <= match:
@@ -108,7 +140,7 @@ class Progress:
         self.mode, self.probing = Mode.REPLICATE, False
 
     def probe(self) -> None:
-        """Goes back to one message at a time."""
+        """Enters PROBE mode, and forgets the messages in flight."""
         self.mode, self.probing, self.timed = Mode.PROBE, False, None
         self.in_flight.clear()
         self.in_flight_bytes = 0

@@ -1,4 +1,8 @@
-"""The messages of the read barrier: a leader confirms that it still leads, and a follower asks the leader."""
+"""Sends and receives the messages of linearizable reads (Raft's ReadIndex).
+
+A leader confirms that it still leads with a numbered round of heartbeats. A follower requests a read index from the
+leader. reads.py tracks the waiting reads.
+"""
 
 from raftsched.internal.v1 import peer_pb2
 from raftsched.model.errors import TooManyRequests
@@ -8,6 +12,8 @@ from raftsched.raft.shared import Shared
 
 
 class ReadRounds:
+    """Connects `ReadBarriers`, which holds all the state, to the network."""
+
     def __init__(self, shared: Shared, replication: Replication) -> None:
         self._clock, self._log, self._journal = shared.clock, shared.log, shared.journal
         self._consensus, self._wire, self._replication = shared.consensus, shared.wire, replication
@@ -19,6 +25,10 @@ class ReadRounds:
         )
 
     def step(self, now_s: float) -> None:
+        """Starts a round on a leader, or requests a read index on a follower, if reads need one.
+
+        Expires overdue reads.
+        """
         barriers, leader = self.barriers, self._consensus.leader_id
         if not barriers:
             return
@@ -34,11 +44,13 @@ class ReadRounds:
         barriers.expire(now_s)
 
     def confirm(self) -> None:
-        """Lets the reads go ahead whose round a majority has answered."""
+        """Releases the reads of the current round if a majority has acknowledged it."""
         if self.barriers:
             self.barriers.confirmed(self._replication.confirmed_round())
 
     def on_request(self, peer: int, question: int) -> None:
+        """Handles a follower's request for a read index. The reply has index 0 if this node cannot provide one."""
+
         def answer(index: int | None) -> None:
             if index is not None and (progress := self._replication.progress.get(peer)) is not None:
                 progress.awaited_index = max(progress.awaited_index, index)

@@ -1,4 +1,8 @@
-"""Read barriers (ReadIndex): which reads wait for what, on a leader and on a follower."""
+"""Tracks linearizable reads while they wait (Raft's ReadIndex).
+
+A read barrier completes once this node has applied everything that was committed anywhere before the barrier was
+requested. This module does no I/O; read_rounds.py sends the messages.
+"""
 
 import math
 from collections import deque
@@ -11,19 +15,28 @@ from raftsched.model.errors import TooManyRequests
 
 @dataclass(slots=True, eq=False)
 class Read:
-    """`done` is called once: with an index, or None when leadership could not be confirmed in time."""
+    """One waiting read. `done` is called once: with an index, or with None if the read timed out or failed."""
 
     done: Callable[[int | None], None]
     deadline_s: float
-    # Asked by a peer, which itself waits until it has applied the index.
+    # Whether a follower requested the read. It gets the read index at once, and waits for its own state to reach it.
     is_remote: bool
 
 
 class ReadBarriers:
-    """A read waits for a round of messages that began after it came, then for its index to be applied.
+    """The waiting reads of one node, by stage. `ReadRounds` and `Replica` call the methods.
 
-    One round is under way at a time; later reads share the next one. So it is with questions to the leader, until one
-    takes too long. An answer then counts for its own reads and for those of earlier questions.
+    A read starts in `_new`. A leader moves it to `_in_round`, where it waits for a majority to acknowledge a heartbeat
+    round. A follower moves it to `_requested`, where it waits for the leader's ReadReply. Both yield a read index, and
+    the read waits in `_applying` until that index is applied.
+
+    Only one round is in flight, and reads that arrive meanwhile share the next one. Likewise, a follower sends a second
+    request only if the first gets no response in time. A response also serves the reads of all earlier requests.
+
+    Invariant: each read is in exactly one stage until its `done` is called.
+
+    Invariant: a read gets its index only from a round or request that began after the read arrived. An older one could
+    miss a write that was acknowledged before the read.
     """
 
     def __init__(self, *, max_waiting: int, timeout_s: float, ask_again_s: float) -> None:
@@ -31,11 +44,13 @@ class ReadBarriers:
         self._timeout_s = timeout_s
         self._ask_again_s = ask_again_s
         self._new: list[Read] = []
-        # The leader's: round that must be confirmed, the commit index when it began, who waits.
+        # The leader's round in flight: (round number, commit index when it began, reads). None if there is none.
         self._in_round: tuple[int, int, list[Read]] | None = None
-        # The follower's: the reads of each open question, the oldest first; and when the newest was asked.
+        # The follower's outstanding requests, oldest first: the reads by request number. `_requested_s` is when the
+        # last request was sent.
         self._asked: dict[int, list[Read]] = {}
         self._asked_s = -math.inf
+        # Local reads with their read indexes, in the order in which they got them.
         self._applying: deque[tuple[int, Read]] = deque()
 
     def __len__(self) -> int:
@@ -50,23 +65,24 @@ class ReadBarriers:
         return bool(self._new or self._asked) and self._in_round is None
 
     def wants_leader(self, now_s: float) -> bool:
+        """Whether a follower should send a ReadRequest now: for new reads, or because its last request is overdue."""
         return now_s - self._asked_s >= self._ask_again_s if self._asked else bool(self._new)
 
     def add(self, done: Callable[[int | None], None], now_s: float, *, is_remote: bool = False) -> None:
-        """Raises TooManyRequests."""
+        """Adds a read. Raises TooManyRequests."""
         if len(self) >= self._max_waiting:
             raise TooManyRequests()
         self._new.append(Read(done, now_s + self._timeout_s, is_remote))
 
-    # On the leader.
+    # --- on the leader ---
 
     def begin_round(self, number: int, commit_index: int) -> None:
-        """Everything confirmed before now is at or below `commit_index`."""
+        """Assigns all reads that have no index yet to round `number`. Their read index will be `commit_index`."""
         self._in_round = (number, commit_index, [*chain(*self._asked.values()), *self._new])
         self._asked, self._new = {}, []
 
     def confirmed(self, number: int) -> None:
-        """A majority took this node for the leader in round `number`."""
+        """Records that a majority has acknowledged this node as the leader in round `number`."""
         if self._in_round is None or self._in_round[0] > number:
             return
         _, index, reads = self._in_round
@@ -74,7 +90,10 @@ class ReadBarriers:
         self._wait_until_applied(index, reads)
 
     def leadership_lost(self) -> None:
-        """The next leader is asked instead; peers ask it themselves."""
+        """Returns local reads to `_new`, for the next leader.
+
+        Fails remote reads, whose followers retry by themselves.
+        """
         if self._in_round is not None:
             self._new = self._in_round[2] + self._new
             self._in_round = None
@@ -83,15 +102,17 @@ class ReadBarriers:
         for read in remote:
             read.done(None)
 
-    # On a follower.
+    # --- on a follower ---
 
     def asked(self, question: int, now_s: float) -> None:
-        """The leader has been asked for the reads that have come so far."""
+        """Records that a ReadRequest with this number was sent for all new reads."""
         self._asked[question], self._asked_s = self._new, now_s
         self._new = []
 
     def answered(self, question: int, index: int) -> None:
-        """`index` 0: that node could not say; another try follows after a while."""
+        """Handles a ReadReply. Index 0 means that the node could not provide a read index; the request is retried
+        later.
+        """
         while question in self._asked and index > 0:
             self._wait_until_applied(index, self._asked.pop(next(iter(self._asked))))
         self._forget_idle_questions()
@@ -103,7 +124,7 @@ class ReadBarriers:
         while self._asked and not self._asked[oldest := next(iter(self._asked))]:
             del self._asked[oldest]
 
-    # On both.
+    # --- on both ---
 
     def _wait_until_applied(self, index: int, reads: list[Read]) -> None:
         for read in reads:
@@ -113,13 +134,15 @@ class ReadBarriers:
                 self._applying.append((index, read))
 
     def applied(self, index: int) -> None:
-        # In order of index, give or take an answer from an earlier leader, which merely waits a little longer.
+        """Completes the reads whose read index is at or below the applied `index`."""
+        # The queue is in index order, except for a late response from an earlier leader. That read only waits a little
+        # longer.
         while self._applying and self._applying[0][0] <= index:
             read_index, read = self._applying.popleft()
             read.done(max(read_index, index))
 
     def expire(self, now_s: float) -> None:
-        # All have the same timeout, so those that came first are over first.
+        # All reads have the same timeout, so listing the later stages first fails the oldest reads first.
         waiting = [*(read for _, read in self._applying)]
         waiting += self._in_round[2] if self._in_round else []
         waiting += chain(*self._asked.values())

@@ -1,14 +1,15 @@
-"""A node with a new disk finds out what its old disk may have promised, and counts for nothing until then.
+"""Lets a node with a new (empty) disk rejoin safely, although it has forgotten its votes and acknowledgements.
 
-The old disk may have held a vote or a confirmation of any term. The node takes entries from any leader, but confirms
-only entries well below the commit index, until one of two things shows that no such promise matters any more:
+The lost disk may have held a vote or an acknowledgement from any term. Until the node has recovered, it counts towards
+no quorum. It accepts entries from any leader, but acknowledges only entries well below the commit index, until one of
+two events shows that the forgotten promises no longer matter:
 
-* Every other member has told its term since this process began. No election or leadership is unknown then.
-* The others have committed, without this node, a mark that this process has sent to the leader. A majority holds that
-  entry, and so refuses both an earlier leader and a candidate with the old disk's vote.
+* Every other member has reported its term since this process started. Then no election or leader is unknown.
+* The other voters have committed, without this node, a *barrier entry*: a no-op command that this process sent to the
+  leader. A majority has that entry, and so refuses both an earlier leader and a candidate that has the lost vote.
 
-Terms from a mere majority would not do: that candidate may be among the silent members, and ask for more votes later.
-The questions and the mark are messages that every release knows.
+The terms of a mere majority would not suffice: the candidate with the lost vote may be among the silent members, and
+collect more votes later. The term query and the barrier are encoded as messages that every release understands.
 """
 
 import logging
@@ -22,32 +23,47 @@ from raftsched.raft.shared import Shared
 
 logger = logging.getLogger(__name__)
 
+# The interval between term queries to a member that has not responded.
 ASK_EVERY_S = 0.1
-# No term and no worker's session has a number as large.
+# No real term or worker session id is this large.
 UNUSED = 1 << 63
 
 
 class Recovery:
-    """Nothing here is stored: a node that restarts before it has recovered asks again."""
+    """The recovery of this node. It has three stages, which it reports in every AppendReply:
+
+    * ASKING: `waits_for` is not empty, so the node does not know the current term.
+    * FILLING: it knows the term, but its log lacks committed entries.
+    * RECOVERED: `RaftLog.joined` is set.
+
+    Invariant: the node acknowledges no entry near the commit index, and does not campaign, while it is ASKING.
+
+    Only `joined` is persisted. A node that restarts before it has recovered starts over, with a new random number in
+    its term query and its barrier.
+    """
 
     def __init__(self, shared: Shared) -> None:
         self._config, self._log = shared.config, shared.log
         self._consensus, self._wire, self._roster = shared.consensus, shared.wire, shared.roster
         self._founding = Founding(shared)
         number = UNUSED + next(shared.questions)
-        # The answer to a pre-vote tells the term and repeats `for_term`. With this `last_term` the asker lacks nothing,
-        # so no node thinks that it must lead in its place.
+        # The term query is a pre-vote request, because the reply carries the voter's term and echoes `for_term`. The
+        # huge `last_term` makes this node's log look up to date. Otherwise a voter would conclude that it is needed as
+        # a leader of last resort.
         self._question = peer_pb2.VoteRequest(pre_vote=True, for_term=number, last_term=UNUSED)
+        # The members that have responded to this process's term query, and this node itself.
         self._answered = {self._config.node_id}
-        # Closing a session that does not exist changes nothing.
+        # The barrier command closes a worker session that does not exist, which changes nothing.
         self._mark = command_pb2.Command(close_session={"session": number}).SerializeToString()
+        # Whether the next step is to send the barrier to the leader, and whether this process has applied its barrier.
         self._wants_mark = self._has_mark = False
+        # The monotonic times of the next term query, and of the one warning about missing members.
         self._ask_at_s = -math.inf
         self._warn_at_s = shared.clock.monotonic() + self._config.leader_fallback_ms / 1000
 
     @property
     def waits_for(self) -> frozenset[int]:
-        """The members whose answers this node lacks. Empty once it knows the term."""
+        """The members that have yet to report their term. Empty once this node knows the current term."""
         if self._log.joined:
             return frozenset()
         return guards.missing_answers(self._roster.electors(self._log), self._answered, has_mark=self._has_mark)
@@ -63,18 +79,23 @@ class Recovery:
         return self._log.joined or not (self.waits_for or self._founding.must_wait())
 
     def may_confirm(self, match_index: int, commit_index: int) -> bool:
-        """Whether the leader may hear that the logs agree up to `match_index`. The recovery ends here."""
+        """Whether this node may acknowledge entries up to `match_index`, given the leader's `commit_index`.
+
+        Sets `joined`, which ends the recovery, once the node knows the term and has all committed entries.
+        """
         log = self._log
         if log.joined:
             return True
         if self.waits_for:
-            # A leader of an earlier release would promote a learner that is so close, and then need it for the mark.
+            # A leader of an older release would promote a learner that is this close, and then need it to commit the
+            # barrier.
             is_close = match_index + CAUGHT_UP_ENTRIES >= commit_index
-            # An earlier mark might end up in a snapshot, unseen. Marks also move the commit index on, until this node
-            # may answer again and gets the entries that it still lacks.
+            # The barrier is sent only now, because an earlier one might arrive inside a snapshot, unnoticed. Each
+            # barrier also advances the commit index. That lets this node acknowledge again, and so receive the entries
+            # that it still lacks.
             self._wants_mark |= is_close
             return not is_close
-        # An entry of the leader's own term follows all that earlier terms have committed.
+        # An entry of the leader's own term comes after all entries that earlier terms have committed.
         if match_index >= commit_index and log.term_at(match_index) == log.term:
             log.set_joined()
         return True
@@ -84,6 +105,7 @@ class Recovery:
         return self._ask_at_s if self.waits_for else math.inf
 
     def step(self, now_s: float) -> None:
+        """Sends the term queries and the barrier when they are due. Raises InvalidField as `Bootstrap.check` does."""
         self._founding.check()
         if now_s < self.due_s:
             return

@@ -1,7 +1,8 @@
-"""One node's replica: takes commands, orders them through Raft, applies them, one bounded pass per tick.
+"""One node's Raft replica: accepts commands, replicates them, and applies them to the state machine.
 
-A proposal's way: `propose` queues it, and `_propose` gathers the queue into an entry. pysyncobj appends the entry
-(consensus.py), sends it and takes the answers (replication.py), and commits it in its tick. `_apply_one` applies it.
+`node/engine.py` drives it by calling `tick`. `propose` queues a command, and `_propose` batches the queue into an
+entry. pysyncobj appends the entry (consensus.py), sends it and counts the acknowledgements (replication.py), and
+commits it in its own tick. `_apply_one` then applies it.
 """
 
 import itertools
@@ -42,10 +43,17 @@ _ANSWERS = frozenset({"append_reply", "vote_reply", "snapshot_reply"})
 
 
 class Replica:
-    """Everything is called on the core thread. Nothing here waits for a disk or the network, except state commits.
+    """The public face of this package. It owns the other parts, and routes messages and ticks to them.
 
-    `tick` and `receive` raise fatal errors, and so does every later `tick`: a damaged disk, an entry that cannot be
-    applied, a broken invariant. The node must then stop; the error stays in `fatal`.
+    Every method is called on the core thread. None waits for the network. They wait for the disk only to commit the
+    state, install a snapshot, read uncached entries, or flush a follower's log while flushes are quick.
+
+    Invariant: entries are applied in order, and only once they are both committed and on this node's disk. So after a
+    crash the state is never ahead of the log, unless a snapshot was being installed.
+
+    Invariant: once `fatal` is set, the replica does no more work. `tick` and `receive` raise fatal errors, such as a
+    corrupt disk, an entry that cannot be applied, or a broken invariant. Every later `tick` raises the error again, and
+    the node must stop.
     """
 
     def __init__(
@@ -60,13 +68,20 @@ class Replica:
         on_effects: Callable[[Effects], None],
         background: Background | None = None,
     ) -> None:
-        """`background` copies and writes snapshots. Raises StoreCorrupt when log and state contradict each other."""
+        """Builds a replica on an open log and state machine.
+
+        Raises StoreCorrupt if the two contradict each other. `on_effects` is called after each applied entry.
+        `background` does the file I/O of snapshots.
+        """
         self.node_id = config.node_id
+        # The error that stopped this replica. The engine also sets it when the node's state has diverged.
         self.fatal: Exception | None = None
-        # Counts the leaderships that this node has learned of since it started, the first one included.
+        # The number of terms with a known leader that this process has seen, including the first, and the last such
+        # term.
         self.leader_changes = self._last_led_term = 0
-        # The highest commit index that another node has named. This node's log may end before it.
+        # The highest commit index received from a leader. This node's log may end before it.
         self.heard_commit_index = 0
+        # On a follower: whether the leader could commit entries, according to its last AppendEntries.
         self._leader_has_quorum = True
         self._config, self._log, self._machine, self._clock = config, log, machine, clock
         self._transport, self._on_effects = transport, on_effects
@@ -102,10 +117,10 @@ class Replica:
     # --- commands -------------------------------------------------------------------------------------------------
 
     def propose(self, command: bytes, ops: int) -> None:
-        """Queues a serialized internal.v1.Command of `ops` operations for the next entry, here or at the leader.
+        """Queues a serialized internal.v1.Command, which costs `ops` operations to apply. A follower forwards it.
 
-        It may be lost: its proposer sends it again after a while. Raises TooManyRequests when too much is waiting,
-        InvalidField when the command is too large.
+        The command may be lost, so the proposer must retry. Raises TooManyRequests if the queue is full, and
+        InvalidField if the command is too large.
         """
         if len(command) > self._config.command_max_bytes:
             raise InvalidField(
@@ -114,9 +129,10 @@ class Replica:
         self._queue.put(command, max(1, ops), self._clock.monotonic())
 
     def append_level(self, command: bytes) -> bool:
-        """Appends a serialized SetLevel command, unless this node cannot be sure of its leadership and the members.
+        """Appends a serialized SetLevel command, which switches the cluster to a newer release's behaviour.
 
-        The command is never queued or forwarded: the members may be others by the time it arrived.
+        Returns False, and appends nothing, unless this node leads with a committed membership. The command is never
+        queued or forwarded, because the members whose releases were checked could change meanwhile.
         """
         if not self.is_leader or not self._changes.is_settled:
             return False
@@ -124,42 +140,51 @@ class Replica:
         return True
 
     def append_rewind(self) -> None:
-        """Sets the replicated clock back to this leader's time. Needs level 2."""
+        """Appends an entry that sets the replicated clock back to this leader's time. Requires cluster level 2."""
         self._append(REGULAR, command_pb2.Entry(rewinds=True))
 
     def read_barrier(self, done: Callable[[int | None], None]) -> None:
-        """Calls `done(index)` once all that was confirmed anywhere before this call is applied here.
+        """Calls `done(index)` once every write that was acknowledged anywhere before this call is applied here.
 
-        `done(None)`: leadership could not be confirmed in time. Raises TooManyRequests when too many wait.
+        Calls `done(None)` if that cannot be confirmed in time. Raises TooManyRequests if too many reads are waiting.
         """
         self._reads.barriers.add(done, self._clock.monotonic())
 
     def request_commit(self) -> None:
-        """Readers wait for applied entries: commit the state as soon as nothing is left to apply."""
+        """Asks for the state to be committed as soon as nothing is left to apply, because a reader is waiting."""
         self._commits.request()
 
     def ask_what_is_committed(self) -> None:
-        """Asks the leader for its commit index, since a reader here waits for more than is applied."""
+        """Asks the leader to announce its commit index without delay, because a reader here waits for an entry."""
         if self.leader_id is not None and not self.is_leader:
             self._wire.tell(self.leader_id, forward=peer_pb2.Forward())
 
     # --- members and leadership --------------------------------------------------------------------------------------
 
     def add_node(self, node_id: int, address: str, done: Done, *, timeout_s: float) -> None:
-        """Adds a learner, which votes once it has caught up. `done(None)`: it is a member. Raises TooManyRequests."""
+        """Adds a learner, which is promoted once it has caught up.
+
+        Calls `done` with None once the node is a member, or with the error. Raises TooManyRequests.
+        """
         member = peer_pb2.AddMember(node=node_id, address=address)
         self._changes.request(peer_pb2.ChangeRequest(add=member), done, timeout_s)
 
     def remove_node(self, node_id: int, done: Done, *, timeout_s: float) -> None:
-        """Removes a node; a leader hands over first. `done(None)`: it is no member. Raises TooManyRequests."""
+        """Removes a node. A leader that is to be removed transfers its leadership first.
+
+        Calls `done` with None once the node is not a member, or with the error. Raises TooManyRequests.
+        """
         self._changes.request(peer_pb2.ChangeRequest(remove=node_id), done, timeout_s)
 
     def request_transfer(self, target: int | None, done: Done, *, timeout_s: float) -> None:
-        """Has leadership go to `target`, or to any other node. Raises TooManyRequests."""
+        """Asks the leader to transfer leadership to `target`, or to any voter if None. Raises TooManyRequests."""
         self._changes.request(peer_pb2.ChangeRequest(transfer=target or 0), done, timeout_s)
 
     def transfer_leadership(self, target: int | None) -> bool:
-        """Asks `target`, or the most advanced follower, to take over from this node. False when nobody could."""
+        """Starts a transfer from this node to `target`, or to the most up-to-date voter if None.
+
+        Returns False if this node does not lead, or no such voter can take over.
+        """
         return self._handover.begin(target)
 
     def step_down(self) -> None:
@@ -168,7 +193,7 @@ class Replica:
 
     @property
     def may_lead(self) -> bool:
-        """False keeps this node from asking for votes."""
+        """Whether this node may campaign. The engine clears it while the node's clock is not trusted."""
         return self._elections.may_lead
 
     @may_lead.setter
@@ -177,14 +202,17 @@ class Replica:
 
     @property
     def may_stand_in(self) -> bool:
-        """True lets this node stand all the same after a candidate lacked its entries: perhaps nobody else can win."""
+        """Whether this node may campaign despite `may_lead`, after a candidate with an outdated log asked for its vote.
+
+        This node may then be the only one that can win.
+        """
         return self._elections.may_stand_in
 
     @may_stand_in.setter
     def may_stand_in(self, may: bool) -> None:
         self._elections.may_stand_in = may
 
-    # --- facts -------------------------------------------------------------------------------------------------------
+    # --- status ---
 
     @property
     def term(self) -> int:
@@ -192,7 +220,7 @@ class Replica:
 
     @property
     def is_leader(self) -> bool:
-        """Whether this node believes that it leads. Another may lead by now: see `read_barrier`."""
+        """Whether this node believes that it leads. It may already be deposed; `read_barrier` finds out."""
         return self._consensus.is_leader
 
     @property
@@ -205,7 +233,7 @@ class Replica:
 
     @property
     def stamped_ms(self) -> int:
-        """The replicated clock at the end of a leader's log."""
+        """On a leader: the replicated clock, as stamped on the last entry of its log."""
         return self._journal.stamped_ms
 
     @property
@@ -214,22 +242,25 @@ class Replica:
 
     @property
     def membership(self) -> Membership:
-        """The membership that counts for this node; it may not be committed yet."""
+        """The membership in effect on this node: the newest in its log, which may not be committed yet."""
         return self._roster.membership
 
     @property
     def is_member(self) -> bool:
-        """False once this node knows that it has been removed, or has not been added yet."""
+        """False if this node knows that it has been removed, or has not been added yet."""
         return self._roster.is_member
 
     @property
     def has_joined(self) -> bool:
-        """Whether this node's log has once held all that was committed."""
+        """Whether this node's log has at some time held all committed entries.
+
+        False while it recovers from an empty disk.
+        """
         return self._log.joined
 
     @property
     def waits_for(self) -> frozenset[int]:
-        """The members from which this node must hear before its new disk can count."""
+        """The members that must report their term before this node, with its empty disk, can count towards a quorum."""
         return self._recovery.waits_for
 
     @property
@@ -242,13 +273,15 @@ class Replica:
 
     @property
     def match_indexes(self) -> dict[int, int]:
-        """On the leader: how far each member's disk is known to hold the log. Elsewhere only this node's own."""
+        """The last index known to be on each member's disk. A follower knows only its own."""
         known = {self.node_id: self._log.durable_index}
         return known | {peer: self._consensus.match_index[peer] for peer in self._progress}
 
     @property
     def round_trips_s(self) -> dict[int, float]:
-        """On the leader: each peer's latest time from a message to its answer, including any flush."""
+        """On the leader: each peer's last measured time from an AppendEntries to its reply, including the
+        peer's flush.
+        """
         return {peer: one.round_trip_s for peer, one in self._progress.items() if one.round_trip_s is not None}
 
     @property
@@ -261,21 +294,21 @@ class Replica:
 
     @property
     def can_be_spared(self) -> bool:
-        """On the leader: whether the others that answer are a majority by themselves."""
+        """On the leader: whether the other voters that are in contact form a quorum without this node."""
         return self._replication.in_contact(self.membership.voters - {self.node_id}) >= self.membership.quorum
 
     def keeps_up(self, peer: int, since_s: float) -> bool:
-        """On the leader: whether that node has answered since then, and gets the log's entries."""
+        """On the leader: whether `peer` has responded after the monotonic time `since_s`, and needs no snapshot."""
         progress = self._progress.get(peer)
         return progress is not None and self._consensus.heard_s[peer] > since_s and progress.mode is not Mode.SNAPSHOT
 
     # --- messages ---------------------------------------------------------------------------------------------------
 
     def receive(self, peer: int, message: peer_pb2.PeerMessage) -> None:
-        """A message from another node. Answers leave with the next tick. Raises fatal errors.
+        """Handles a message from another node. Responses are sent by the next `tick`. Raises fatal errors.
 
-        It need not be a member as far as this node knows: a leader is heard, and a candidate judged, all the same,
-        since a node that was away knows only of earlier members.
+        Messages from leaders and candidates are handled even if this node does not know the sender as a member, because
+        this node's membership may be outdated.
         """
         if self.fatal is not None:
             return
@@ -293,7 +326,7 @@ class Replica:
             case "append" | "snapshot_chunk" if term >= self.term:
                 self._on_leader_message(peer, term, message)
             case "append" | "snapshot_chunk":
-                # A deposed leader learns the term from this.
+                # The refusal carries the current term to the deposed leader.
                 self._replication.refuse(peer, message.append)
             case "append_reply" if peer in self._progress and guards.is_current_answer(term, self.term):
                 self._replication.on_append_reply(peer, message.append_reply)
@@ -333,12 +366,12 @@ class Replica:
         else:
             self._replication.on_append(peer, term, message.append)
 
-    # --- one pass -----------------------------------------------------------------------------------------------------
+    # --- the tick ---
 
     def tick(self) -> float:
-        """Does all that can be done now, and applies at most one entry. Raises fatal errors.
+        """Does all work that is due, but applies at most one entry. Raises fatal errors.
 
-        Returns the seconds until the next call is due, unless something arrives before; 0.0: at once.
+        Returns the seconds until the next tick is due, unless a message or a proposal arrives first. 0.0 means at once.
         """
         if self.fatal is not None:
             raise self.fatal
@@ -365,7 +398,7 @@ class Replica:
             self._forwarding.send(now_s)
             self._reads.step(now_s)
         self._snapshots.step(now_s)
-        # The others' disks work while this one does, and all of them while this thread applies.
+        # Sending comes first, so that the followers' disks work in parallel with this node's flush, and with applying.
         self._transport.flush()
         durable_index = log.durable_index
         self._wire.flush_log()
@@ -380,7 +413,7 @@ class Replica:
         return 0.0 if has_news or not is_idle else self._seconds_to_wait()
 
     def _tick_consensus(self, now_s: float) -> bool:
-        """Returns whether this node has committed more, as the leader."""
+        """Ticks the library if it has work. Returns whether this node, as the leader, advanced the commit index."""
         if not self._consensus.wants_tick(now_s):
             return False
         before = self._log.commit_index
@@ -393,7 +426,10 @@ class Replica:
         return True
 
     def _propose(self) -> None:
-        """One entry is under way while the next one gathers: that is what makes the batches large."""
+        """Batches queued commands into entries.
+
+        Commands accumulate while the previous entry is in flight, so batches grow with the load.
+        """
         config, log = self._config, self._log
         while (
             len(self._queue) > 0
@@ -413,7 +449,7 @@ class Replica:
         return not self._snapshots.is_needed and self._machine.applied_index < limit
 
     def _apply_one(self) -> bool:
-        """Applies one entry, if one is ready. An exception is not caught here: there is no going on after it."""
+        """Applies the next entry, if it is ready, and returns whether it did. Any exception is fatal."""
         if not self._can_apply():
             return False
         index = self._machine.applied_index + 1
@@ -435,11 +471,12 @@ class Replica:
         due_s = min(due_s, self._recovery.due_s)
         is_waiting = self._reads.barriers or self._queue or self._changes.requests
         if is_waiting or self._snapshots.sender.is_active or self._handover.target is not None:
-            # These deadlines are coarse; a heartbeat's time is exact enough for all of them.
+            # The timeouts of reads, commands, changes and transfers are coarse, so checking once per heartbeat is
+            # enough.
             due_s = min(due_s, now_s + self._config.heartbeat_ms / 1000)
         return max(0.0, due_s - now_s)
 
-    # --- news that concerns several parts ----------------------------------------------------------------------------
+    # --- events that concern several parts ---
 
     def _on_role_changed(self, was_leader: bool) -> None:
         self._replication.follow_members()
@@ -470,7 +507,7 @@ class Replica:
         self._elections.on_disconnected(node.number)
 
     def _on_refused(self, peer: int, index: int) -> None:
-        # A leader that counts this node in knows better than that peer.
+        # If a working leader still replicates to this node, that outweighs the peer's claim that it is not a member.
         if not self.has_quorum:
             self._roster.refused(peer, index)
 
@@ -485,7 +522,10 @@ class Replica:
             )
 
     def destroy(self) -> None:
-        """Ends background work and answers waiting reads. Log, machine and transport are their makers' to close."""
+        """Stops background work, and fails the waiting reads and change requests.
+
+        The caller closes the log, the state machine and the transport.
+        """
         self._reads.barriers.fail_all()
         self._changes.requests.fail_all(NodeDraining())
         self._background.close()

@@ -1,4 +1,8 @@
-"""Carries pysyncobj's entries and answers between nodes, through the guards and at a pace that followers can keep."""
+"""Log replication: exchanges AppendEntries and their replies between pysyncobj and the peers.
+
+The library decides what each message contains. This module passes the messages through the guards (guards.py), and
+applies flow control (progress.py). `Replica` calls it on every tick and for every such message.
+"""
 
 import logging
 import math
@@ -14,24 +18,37 @@ from raftsched.raft.shared import Shared
 
 logger = logging.getLogger(__name__)
 
-HEARD_FROM_LEADER = "heard from the leader"
+HEARD_FROM_LEADER = "message from the leader"
 
 
 class Replication:
+    """The leader's and the follower's side of log replication.
+
+    `_next` and `_match` are the library's own dicts of next and match indexes. The library updates them, and this class
+    overwrites them where the library would be wrong or slow.
+
+    Invariant: on a leader, `progress` has one item for each other member; elsewhere it is empty. `sync_members`
+    restores this after every change of role or membership.
+
+    Invariant: a follower's reply is sent only after the log changes that precede it are on disk.
+    """
+
     def __init__(self, shared: Shared, recovery: Recovery) -> None:
         self._config, self._clock, self._log = shared.config, shared.clock, shared.log
         self._consensus, self._wire, self._roster = shared.consensus, shared.wire, shared.roster
         self._next, self._match = shared.consensus.next_index, shared.consensus.match_index
         self._recovery = recovery
-        # Empty unless this node leads.
+        # The flow control state by peer id. `Forwarding`, `Snapshots` and `LeadershipTransfer` use this dict too.
         self.progress: dict[int, Progress] = {}
-        # The time to tell followers of a new commit index that no other message has carried.
+        # When to send a commit notice to the followers that no other message has given the new commit index. Infinite:
+        # no notice is pending.
         self.notice_at_s = math.inf
-        # Counts the times this leader has asked whether it still leads, for the read barrier.
+        # The number of the leader's latest ReadIndex round, which every AppendEntries carries. `ReadRounds` increments
+        # it, and it restarts at 0 with each leadership.
         self.round = 0
 
     def follow_members(self) -> set[int]:
-        """Follows a change of role or members. Returns the peers that this node no longer sends to."""
+        """Updates `progress` after a change of role or membership. Returns the peers that were removed from it."""
         peers = self._roster.peers if self._consensus.is_leader else ()
         gone = self.progress.keys() - peers
         for peer in gone:
@@ -45,6 +62,7 @@ class Replication:
     # --- 1. the leader sends ----------------------------------------------------------------------------------------
 
     def send(self, now_s: float) -> None:
+        """Sends each connected follower what is due: entries, a heartbeat, a new ReadIndex round or a commit notice."""
         is_heartbeat, is_notice = self._consensus.take_heartbeat(), now_s >= self.notice_at_s
         if is_notice:
             self.notice_at_s = math.inf
@@ -62,7 +80,7 @@ class Replication:
             self.notice_at_s = math.inf
 
     def _fill_window(self, peer: int, progress: Progress) -> bool:
-        """Returns whether the window had room. The answers make room for more."""
+        """Sends entries until the follower's window is full, and returns whether any message was sent."""
         up_to = min(self._log.last_index, self._next[peer] + self._config.append_max_entries - 1)
         had_room = False
         while self._next[peer] <= up_to and progress.may_send(self._config.append_window_bytes):
@@ -75,37 +93,39 @@ class Replication:
         message = self._consensus.message_for(peer, up_to)
         append = message.append
         append.round, append.notice = self.round, notice
-        # Otherwise a leader without a quorum steps down, and its followers notice that.
+        # A leader can stay in office without a quorum only while a follower recovers or receives a snapshot. In any
+        # other case it steps down, which the followers notice without this flag.
         append.lacks_quorum = not all(one.counts for one in self.progress.values()) and not self.has_quorum
         if self._wire.post(peer, message):
             progress.told(append, self._clock.monotonic())
         elif append.entries:
-            # The answer to the next heartbeat ends this probe.
+            # The send failed, so the leader probes. The reply to the next heartbeat shows where to resume.
             progress.probe()
         if append.entries:
             progress.sent(self._next[peer] - 1, sum(len(entry.command) for entry in append.entries))
             if progress.mode is Mode.PROBE:
-                # Heartbeats ask about the same place until an answer comes.
+                # The next index is restored, so that heartbeats probe the same index until a reply arrives.
                 self._next[peer] = first
 
     def forget_in_flight(self, peer: int) -> None:
-        """The connection has changed, so unconfirmed messages may be lost."""
+        """Returns to probing after a connect or disconnect, because messages in flight may have been lost."""
         if (progress := self.progress.get(peer)) is not None:
             progress.probe()
-            # A peer that has never answered may lack little. Going back to index 1 would cost it a snapshot.
+            # A peer that has never replied has match index 0, but may lack only a few entries. Restarting at index 1
+            # would send it a needless snapshot.
             match = self._match[peer]
             self._next[peer] = match + 1 if match else max(self._log.first_index, self._log.last_index)
 
-    # --- 2. a follower answers --------------------------------------------------------------------------------------
+    # --- 2. a follower replies ---
 
     def on_append(self, peer: int, term: int, append: peer_pb2.AppendEntries) -> None:
-        """Hands the library a message of the current leader, or of a later one."""
+        """Passes an AppendEntries of the current or a later term to the library, and posts the reply."""
         log = self._log
         if (message := self._news_in(peer, term, append)) is None:
             return
         answer = self._consensus.receive(peer, message, HEARD_FROM_LEADER)
         if answer is None:
-            raise ImpossibleState(f"pysyncobj did not answer the leader of term {term}")
+            raise ImpossibleState(f"pysyncobj did not respond to the leader of term {term}")
         reply = answer.append_reply
         prev = reply.prev_index = append.prev_index
         if reply.success:
@@ -119,7 +139,10 @@ class Replication:
         self._answer(peer, append, answer)
 
     def _news_in(self, peer: int, term: int, append: peer_pb2.AppendEntries) -> wire.Message | None:
-        """The message for the library, without the entries that the log has. None if it was damaged on its way."""
+        """Converts an AppendEntries for the library, without the entries that the log already has.
+
+        Returns None if an entry fails its checksum.
+        """
         log = self._log
         known = guards.known_entries(log, append)
         prev, prev_term = append.prev_index + known, append.entries[known - 1].term if known else append.prev_term
@@ -127,7 +150,7 @@ class Replication:
         for index, entry in enumerate(append.entries[known:], prev + 1):
             command = entry.command
             if checksum(index, entry.term, command) != entry.checksum:
-                logger.error("entry was damaged on its way", extra={"peer": peer, "index": index})
+                logger.error("entry was corrupted in transit", extra={"peer": peer, "index": index})
                 return None
             entries.append((command, index, entry.term, entry.checksum))
         if prev < log.base_index:
@@ -136,20 +159,24 @@ class Replication:
         return wire.append_entries(term, prev, prev_term, entries, guards.verified_commit(append))
 
     def refuse(self, peer: int, append: peer_pb2.AppendEntries, *, needs_snapshot: bool = False) -> None:
-        """The refusal names no entry: a deposed leader may lead again by then, and take it for a fresh answer."""
+        """Refuses an AppendEntries without passing it to the library.
+
+        The refusal has no `prev_index`: its deposed recipient may lead again by the time it arrives, and would mistake
+        it for a reply to a current message.
+        """
         reply = peer_pb2.AppendReply(needs_snapshot=needs_snapshot)
         self._answer(peer, append, peer_pb2.PeerMessage(term=self._consensus.term, append_reply=reply))
 
     def _answer(self, peer: int, append: peer_pb2.AppendEntries, answer: peer_pb2.PeerMessage) -> None:
         reply = answer.append_reply
-        # A new disk may have a deposed leader's entries where the old disk had confirmed others. They must not hide
-        # that loss from the leader.
+        # A recovering node reports only its commit index. Its new disk may have a deposed leader's entries at indexes
+        # that the old disk had acknowledged, and those entries must not hide the loss from the leader.
         reply.last_index = self._log.last_index if self._log.joined else self._log.commit_index
         reply.recovery = self._recovery.stage
         reply.round = guards.counted_round(reply, append.round)
         self._wire.post_when_durable(peer, answer)
 
-    # --- 3. the leader takes the answer, and its next tick commits --------------------------------------------------
+    # --- 3. the leader handles the reply, and its next tick commits ---
 
     def on_append_reply(self, peer: int, reply: peer_pb2.AppendReply) -> None:
         progress = self.progress[peer]
@@ -158,7 +185,7 @@ class Replication:
         if progress.mode is Mode.SNAPSHOT:
             self.hear(peer, wire.next_node_idx())
         elif reply.needs_snapshot:
-            # No log reaches back to index 0, so the library turns to its serializer.
+            # Index 0 is before the start of every log, so the library switches to sending a snapshot.
             self._match[peer] = 0
             self._start_over(peer, 0)
         elif reply.success:
@@ -178,20 +205,23 @@ class Replication:
         elif guards.is_stale_refusal(reply.prev_index, self._match[peer], probed):
             self.hear(peer, wire.next_node_idx())
             return
-        # The hint may be the follower's commit index, which can lag behind its confirmations.
+        # The hint may be the follower's commit index, which can be lower than its match index.
         self._start_over(peer, max(min(reply.hint_index, self._log.last_index), self._match[peer]) + 1)
 
     def on_installed(self, peer: int, index: int) -> None:
-        """The peer has installed a snapshot, and goes on with entries."""
+        """Resumes replication to a peer that has installed a snapshot up to `index`."""
         self.hear(peer, wire.next_node_idx(index + 1, success=True))
         self._start_over(peer, self._match[peer] + 1)
 
     def _start_over(self, peer: int, index: int) -> None:
+        """Sets the peer's next index to `index`, and probes from there."""
         self.hear(peer, wire.next_node_idx(index, reset=True))
         self.progress[peer].probe()
 
     def hear(self, peer: int, answer: wire.Message) -> None:
-        """Hands the library a follower's answer."""
+        """Passes a follower's response to the library, and corrects the time of last contact that the
+        library records.
+        """
         progress, heard_s = self.progress[peer], self._consensus.heard_s
         self._consensus.receive(peer, answer)
         progress.answered_s = heard_s[peer]
@@ -199,13 +229,20 @@ class Replication:
         heard_s[peer] = guards.contact_time(progress.recovery, progress.answered_s, answers_s)
 
     def on_committed(self, now_s: float) -> None:
+        """Schedules a commit notice.
+
+        A leader that has committed an entry has all committed entries, so it has joined.
+        """
         self._log.set_joined()
         self.notice_at_s = min(self.notice_at_s, now_s + self._config.commit_notice_ms / 1000)
 
     # --- the leader's view of its followers -------------------------------------------------------------------------
 
     def in_contact(self, nodes: Collection[int]) -> int:
-        """Counts those of `nodes` that have answered lately, and can confirm entries. The leader counts too."""
+        """Counts those of `nodes` that have responded recently and can acknowledge entries.
+
+        The leader itself counts.
+        """
         since_s = self._clock.monotonic() - self._config.leader_fallback_ms / 1000
         own, heard_s = self._config.node_id, self._consensus.heard_s
         return sum(node == own or (heard_s[node] > since_s and self.progress[node].counts) for node in nodes)
@@ -216,7 +253,7 @@ class Replication:
         return self.in_contact(membership.voters) >= membership.quorum
 
     def confirmed_round(self) -> int:
-        """The latest round in which a majority took this node for the leader."""
+        """Returns the latest ReadIndex round that a majority of the voters has acknowledged."""
         membership, own = self._roster.membership, self._config.node_id
         rounds = [self.round if voter == own else self.progress[voter].answered_round for voter in membership.voters]
         return sorted(rounds)[-membership.quorum]

@@ -1,4 +1,8 @@
-"""The membership that counts for this node. It follows the log, and keeps the transport informed."""
+"""Tracks the membership that is in effect on this node.
+
+The journal reports appends and truncations here, and the replica reports applied entries. Each change is propagated to
+the transport and, through `on_changed`, to the rest of the replica.
+"""
 
 import logging
 from collections.abc import Callable
@@ -13,12 +17,18 @@ logger = logging.getLogger(__name__)
 
 
 class Roster:
+    """This node's current view of the membership.
+
+    Invariant: after `load`, `membership` is `history.current`, the newest membership in the log or the state. `peers`
+    holds the ids of its members other than this node, including learners.
+    """
+
     def __init__(self, config: RaftConfig, transport: PeerTransport, on_changed: Callable[[], None]) -> None:
         self._config, self._transport, self._on_changed = config, transport, on_changed
         self.membership = Membership.of_voters(config.peers)
         self.history = MembershipHistory(0, self.membership)
         self.peers: tuple[int, ...] = ()
-        # A peer has said that this node is no member, and no leader has been heard since.
+        # Whether a peer has refused this node as a non-member. `Elections` clears it at the next message from a leader.
         self.is_refused = False
 
     @property
@@ -31,15 +41,20 @@ class Roster:
 
     @property
     def has_heard_of_newer(self) -> bool:
-        """Whether a caller has known a later membership than this node does."""
+        """Whether a peer's Hello has named a newer membership than this node has."""
         return self._transport.heard_membership_index > self.history.index
 
     def electors(self, log: RaftLog) -> frozenset[int]:
-        """The nodes whose word may be needed: the members, and a voter whose removal is not committed yet."""
+        """Returns the nodes to ask for votes and terms: the members, and any voter whose removal is not
+        committed yet.
+        """
         return self.history.possible_voters(log.commit_index)
 
     def load(self, machine: StateMachine, log: RaftLog) -> None:
-        """Reads the state's membership and the later ones in the log. A new node has only its settings."""
+        """Rebuilds the history from the state's membership and the later ones in the log.
+
+        A new node has neither, and uses the `peers` of its settings.
+        """
         index, content = machine.membership
         found = Membership.unpack(content) if content else Membership.of_voters(self._config.peers)
         self.history = MembershipHistory(index, found)
@@ -53,7 +68,10 @@ class Roster:
         self._follow()
 
     def appended(self, index: int, command: bytes) -> None:
-        """A membership counts as soon as it is in the log, committed or not."""
+        """Handles a new log entry.
+
+        A membership takes effect as soon as it is in the log, even before it is committed.
+        """
         if command[:1] == MEMBERSHIP:
             self.history.appended(index, Membership.unpack(content_of(command).membership))
             self._follow()
@@ -67,7 +85,10 @@ class Roster:
         self._tell_transport()
 
     def refused(self, peer: int, index: int) -> None:
-        """A peer says that the membership of entry `index` lacks this node. A newer membership overrules it."""
+        """Handles a peer's claim that the membership at `index` excludes this node.
+
+        The claim is ignored if this node has a newer membership.
+        """
         if index >= self.history.index and not self.is_refused:
             self.is_refused = True
             logger.warning(
@@ -85,7 +106,10 @@ class Roster:
         self._on_changed()
 
     def _tell_transport(self) -> None:
-        """A node that is being removed stays in touch until its removal is applied."""
+        """Gives the transport the addresses of all memberships in the history.
+
+        A node that is being removed thus stays connected until its removal is applied.
+        """
         addresses: dict[int, str] = {}
         for membership in self.history:
             addresses |= {number: member.address for number, member in membership.members.items()}

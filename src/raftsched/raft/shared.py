@@ -1,4 +1,4 @@
-"""The objects that all parts of one replica share."""
+"""Bundles the objects that most parts of a replica need, so that `Replica` passes them as one argument."""
 
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -22,5 +22,6 @@ class Shared:
     journal: LogJournal
     wire: Wire
     consensus: Consensus
-    # Numbers for questions to other nodes. None is used twice, in this process or in another.
+    # The source of numbers that match responses to requests. It starts at a random value, so that a restarted process
+    # does not reuse the numbers of its predecessor.
     questions: Iterator[int]

@@ -1,4 +1,7 @@
-"""The follower's side of a snapshot: chunks go to a file, which is handed over once it is whole and checked."""
+"""The follower's side of a snapshot transfer.
+
+It writes the chunks to a file, verifies the file's hash, and passes the file to snapshots.py for installation.
+"""
 
 import hashlib
 import logging
@@ -18,19 +21,25 @@ logger = logging.getLogger(__name__)
 
 @dataclass(slots=True, eq=False)
 class Incoming:
-    """`accepted` bytes came in order, `written` of them have reached the file."""
+    """The snapshot that is being received. `index`, `term`, `size` and `sha256` identify it.
+
+    Invariant: `written <= accepted <= size`. The core thread changes both counters. Only background work touches `file`
+    and `hash`, until `SnapshotReceiver.close`.
+    """
 
     path: Path
     index: int
     term: int
     size: int
     sha256: bytes
+    # The bytes that have arrived in order and were submitted for writing, and those whose write has finished.
     accepted: int = 0
     written: int = 0
     file: BinaryIO | None = None
     hash: Any = field(default_factory=hashlib.sha256)
 
     def is_of(self, chunk: peer_pb2.SnapshotChunk) -> bool:
+        """Whether the chunk belongs to this snapshot."""
         return (self.index, self.term, self.size, self.sha256) == (
             chunk.index,
             chunk.index_term,
@@ -40,7 +49,13 @@ class Incoming:
 
 
 class SnapshotReceiver:
-    """Writing and checking happen in the background, in order. A failed write raises out of its `poll`."""
+    """Receives one snapshot at a time. A chunk of a different snapshot discards the current one.
+
+    Writing and hashing run on `background`, in order. A failed write is raised by that background's `poll`.
+
+    Invariant: a completion callback acts only if its snapshot is still `_incoming`. Only a complete file with the right
+    hash is installed.
+    """
 
     def __init__(
         self,
@@ -49,22 +64,24 @@ class SnapshotReceiver:
         reply: Callable[[int, peer_pb2.SnapshotReply], None],
         install: Callable[[int, int, Incoming], None],
     ) -> None:
-        """`install(leader, transfer, file)` takes over a file that is whole, on disk, and equal to the sender's."""
+        """`install(leader, transfer, snapshot)` is called once the file is complete, synced and verified."""
         self._config = config
         self._background = background
         self._reply = reply
         self._install = install
         self._incoming: Incoming | None = None
-        # The latest sender of a chunk, which gets the answer, and its number for the transfer.
+        # The sender of the last chunk, which gets the replies, and its number for the transfer.
         self._leader = 0
         self._transfer = 0
+        # The number of snapshots begun, which makes file names unique.
         self._count = 0
 
     def on_chunk(self, leader: int, chunk: peer_pb2.SnapshotChunk) -> None:
         self._leader, self._transfer = leader, chunk.transfer
         incoming = self._incoming
         if incoming is None or not incoming.is_of(chunk):
-            # A transfer that goes on after a change of leader, or after a lost connection, keeps its file.
+            # Only a different snapshot starts a new file. The same snapshot resumes, even after a reconnect or a change
+            # of leader.
             self.stop()
             self._count += 1
             path = self._config.snapshot_dir / f"receive-{self._count}.snapshot"
@@ -79,14 +96,14 @@ class SnapshotReceiver:
         )
 
     def stop(self) -> None:
-        """Forgets the chunks received so far."""
+        """Discards the snapshot that is being received, and deletes its file."""
         if self._incoming is not None:
             # This runs in the background, after the pending writes.
             self._background.submit(partial(_remove, self._incoming), _ignore)
             self._incoming = None
 
     def close(self) -> None:
-        """At the end, when nothing runs in the background any more."""
+        """Deletes the partial file at shutdown. The background must already be closed."""
         if self._incoming is not None:
             _remove(self._incoming)
             self._incoming = None
@@ -107,7 +124,7 @@ class SnapshotReceiver:
         if incoming is not self._incoming:
             return
         if not is_whole:
-            logger.error("snapshot is damaged: its hash differs", extra={"index": incoming.index})
+            logger.error("snapshot is corrupt: hash mismatch", extra={"index": incoming.index})
             self.stop()
             self._answer(damaged=True)
             return
@@ -129,7 +146,7 @@ def _write(incoming: Incoming, data: bytes) -> None:
 
 
 def _finish(incoming: Incoming) -> bool:
-    """Whether the file, now on disk, equals the leader's."""
+    """Syncs and closes the file, and returns whether its hash equals the leader's."""
     assert incoming.file is not None
     incoming.file.flush()
     os.fsync(incoming.file.fileno())

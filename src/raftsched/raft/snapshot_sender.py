@@ -1,4 +1,8 @@
-"""The leader's side of a snapshot: one copy of the state, streamed to every follower that needs it."""
+"""The leader's side of a snapshot transfer.
+
+It copies the state to one file, and streams that copy in chunks to every follower that needs a snapshot. snapshots.py
+starts and stops the transfers.
+"""
 
 import hashlib
 import logging
@@ -14,17 +18,20 @@ from raftsched.raft.ports import Background, StateMachine
 logger = logging.getLogger(__name__)
 
 _HASH_BYTES = 1 << 20
-# A follower that comes back so soon goes on with the copy that it had begun to receive.
+# An unused copy is kept for this long, so that a follower that reconnects can resume its transfer.
 _KEEP_COPY_S = 30.0
-# A copy that could not be made is not tried again sooner: each try reads the whole state, and may fill the disk.
+# The delay after a failure to make a copy. Each attempt reads the whole state, and may fill the disk.
 _AFTER_FAILURE_S = 60.0
-# A copy with which no follower has come further for so long is given up, and the log with it: a follower that keeps
-# failing halfway, for want of room say, would have it kept for ever. Writing a large one out takes a while.
+# A copy is abandoned if no follower has advanced in it for this long. Otherwise a follower that keeps failing halfway,
+# for example on a full disk, would block log compaction forever. The limit is generous, because syncing a large
+# snapshot takes a while.
 _HOPELESS_S = 600.0
 
 
 @dataclass(frozen=True, slots=True)
 class Copy:
+    """A finished snapshot file. `index` and `term` are those of the last entry that it includes."""
+
     path: Path
     index: int
     term: int
@@ -34,19 +41,31 @@ class Copy:
 
 @dataclass(slots=True)
 class Transfer:
-    """`sent` bytes have been handed to the transport, `received` bytes were confirmed."""
+    """The transfer of the copy to one follower. `sent - received` is the data in flight, which the window limits."""
 
+    # Identifies the transfer in chunks and replies.
     number: int
+    # The monotonic time of the start, the last acknowledged progress or the last rewind.
     progress_s: float
+    # The offsets up to which data has been passed to the transport, and acknowledged by the follower.
     sent: int = 0
     received: int = 0
-    # Goes up with every rewind, so that a chunk read before it is not sent after it.
+    # Incremented by each rewind to another offset, so that a chunk that was read before the rewind is not sent after
+    # it.
     turn: int = 0
+    # Whether the chunk at offset `sent` is being read in the background.
     is_reading: bool = False
 
 
 class SnapshotSender:
-    """Copying and reading happen in the background; memory holds one window of chunks for each follower."""
+    """The current copy of the state and its transfers.
+
+    Copying, reading and deleting run on `background`; all fields change on the core thread. Memory holds at most one
+    window of chunks per follower.
+
+    Invariant: at most one of `_copy` and `_making` is set, and all transfers send `_copy`. While either is set, log
+    compaction stops at `pinned_index`.
+    """
 
     def __init__(
         self,
@@ -56,7 +75,7 @@ class SnapshotSender:
         send: Callable[[int, peer_pb2.SnapshotChunk], bool],
         numbers: Iterator[int],
     ) -> None:
-        """`numbers` tell transfers apart."""
+        """`send(peer, chunk)` returns whether the chunk was queued. `numbers` yields the transfers' unique numbers."""
         self._config = config
         self._machine = machine
         self._background = background
@@ -64,20 +83,26 @@ class SnapshotSender:
         self._numbers = numbers
         self._transfers: dict[int, Transfer] = {}
         self._copy: Copy | None = None
+        # The path of the copy that is being made. Clearing it cancels that copy: `_on_copy_made` then deletes the file.
         self._making: Path | None = None
-        # The copy that is being made is of this state or a later one.
+        # A lower bound on the index of the copy that is being made.
         self._making_from = 0
+        # The earliest time to make another copy, and whether the last attempt failed and `step` has yet to delay the
+        # next.
         self._retry_at_s = 0.0
         self._has_failed = False
+        # Since when there has been no transfer; None while there is one.
         self._unused_since_s: float | None = None
-        # How far each follower ever came with the copy, and when one last came further.
+        # The highest offset of this copy that each follower has ever acknowledged, and when any of those offsets last
+        # rose.
         self._furthest: dict[int, int] = {}
         self._further_s: float | None = None
+        # The number of copies begun, which makes file names unique.
         self._count = 0
 
     @property
     def hold_index(self) -> int | None:
-        """The log must keep the entries after this index: the copy's receiver continues there."""
+        """The log must keep the entries after this index, which a follower needs after the snapshot. None: no limit."""
         if self._copy is not None:
             return self._copy.index
         return self._making_from if self._making is not None else None
@@ -100,13 +125,16 @@ class SnapshotSender:
         self._discard()
 
     def close(self) -> None:
-        """At the end, when nothing runs in the background any more."""
+        """Deletes the copy at shutdown. The background must already be closed."""
         if self._copy is not None:
             self._copy.path.unlink(missing_ok=True)
             self._copy = None
 
     def pump(self, now_s: float, log_base: int) -> None:
-        """Advances every transfer. `log_base`: the log can continue no state older than this."""
+        """Makes or discards the copy as needed, and advances every transfer.
+
+        A copy older than the log's base index, `log_base`, is useless, because the entries after it are gone.
+        """
         if self._copy is not None and self._copy.index < log_base:
             self._discard()
         if not self._transfers:
@@ -127,19 +155,23 @@ class SnapshotSender:
         if self._further_s is None:
             self._further_s = now_s
         elif now_s - self._further_s >= _HOPELESS_S:
-            # Each begins anew, with a newer copy, when it answers next.
-            logger.warning("giving up a snapshot that nobody gets further with", extra={"index": self._copy.index})
+            # Each follower starts again, with a newer copy, after its next reply.
+            logger.warning("aborting a stalled snapshot transfer", extra={"index": self._copy.index})
             self._transfers.clear()
             self._discard()
             return
         for node, transfer in list(self._transfers.items()):
             if now_s - transfer.progress_s >= self._config.snapshot_retry_ms / 1000:
-                # The first chunk again: the follower answers with its progress.
+                # The first chunk is resent. If the follower already has it, the reply names the offset at which to
+                # resume.
                 self._rewind(transfer, 0, now_s)
             self._read_next(node, transfer, self._copy)
 
     def on_reply(self, node: int, reply: peer_pb2.SnapshotReply, now_s: float) -> int | None:
-        """The index that the follower's state has reached, once it has."""
+        """Handles a follower's reply.
+
+        Returns the snapshot's index once the follower has installed it, and otherwise None.
+        """
         transfer = self._transfers.get(node)
         if transfer is None or reply.transfer != transfer.number:
             return None
@@ -150,7 +182,7 @@ class SnapshotSender:
         if reply.received > self._furthest.get(node, 0):
             self._furthest[node], self._further_s = reply.received, now_s
         if reply.damaged:
-            logger.warning("snapshot was damaged on its way", extra={"peer": node})
+            logger.warning("snapshot was corrupted in transit", extra={"peer": node})
             self._discard()
             for other in self._transfers.values():
                 self._rewind(other, 0, now_s)
@@ -213,7 +245,7 @@ class SnapshotSender:
             return
         self._making = None
         if copy is None:
-            # The leader itself is well; the follower waits for the next try.
+            # The failure is not fatal for the leader. The follower waits for the next attempt.
             logger.error("snapshot cannot be made", extra={"path": str(path), "error": str(error)})
             self._has_failed = True
             return
@@ -227,7 +259,10 @@ class SnapshotSender:
             self._copy = None
 
     def _delete(self, path: Path) -> None:
-        """Deletes in the background: a large copy takes seconds, in which the others would miss their leader."""
+        """Deletes a file in the background.
+
+        A large file takes seconds, during which the followers would miss heartbeats.
+        """
         self._background.submit(partial(path.unlink, missing_ok=True), _deleted)
 
 
@@ -241,7 +276,7 @@ def _make(machine: StateMachine, path: Path) -> Copy:
                 digest.update(data)
                 size += len(data)
     except BaseException:
-        # The file goes at once: others need the room.
+        # The partial file is deleted at once, because the disk may be full.
         path.unlink(missing_ok=True)
         raise
     return Copy(path, index, term, size, digest.digest())

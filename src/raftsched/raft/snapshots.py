@@ -1,4 +1,8 @@
-"""pysyncobj's serializer: sends and installs snapshots of the state, and cuts the log that the state has replaced."""
+"""Snapshots and log compaction.
+
+`Snapshots` acts as pysyncobj's serializer, and delegates the transfers to snapshot_sender.py and snapshot_receiver.py.
+The state is a durable LMDB store, so a snapshot is made only when a follower needs one, and not for compaction.
+"""
 
 import logging
 
@@ -16,12 +20,16 @@ from raftsched.raft.state_commits import StateCommits
 
 logger = logging.getLogger(__name__)
 
-# A node that installs a large state says nothing meanwhile. A node that is silent for longer has other troubles.
+# A transfer is stopped if its follower is silent for this long. The limit is generous, because a follower does not
+# respond while it installs a large snapshot.
 SILENT_AFTER_S = 120.0
 
 
 def reconcile(log: RaftLog, machine: StateMachine) -> None:
-    """Brings the log in line with the state after a crash between their writes. Raises StoreCorrupt."""
+    """Makes the log consistent with the state at start, since a crash may have separated their writes.
+
+    Raises StoreCorrupt if they conflict on a committed entry.
+    """
     applied, term = machine.applied_index, machine.applied_term
     if applied < log.base_index:
         logger.warning(
@@ -33,7 +41,8 @@ def reconcile(log: RaftLog, machine: StateMachine) -> None:
             raise StoreCorrupt(
                 f"log and state differ on the committed entry {applied}: terms {log.term_at(applied)} and {term}"
             )
-        # A snapshot was installed, but the log was not reset. Entries beyond a differing one were never committed.
+        # The node crashed after installing a snapshot, before it reset the log. Any entries after a conflicting one
+        # were never committed, so they can be dropped.
         logger.warning("log continues after the installed state", extra={"index": applied, "term": term})
         log.reset(applied, term)
         log.flush()
@@ -42,24 +51,29 @@ def reconcile(log: RaftLog, machine: StateMachine) -> None:
 
 
 class Snapshots:
-    """The library decides which peer needs a snapshot, and carries the chunks.
+    """Sends and installs snapshots, and compacts the log.
 
-    It never learns that a chunk is the last. Its leader would take the snapshot for installed, and its follower would
-    ignore a failure to load it.
+    The library decides which peer needs a snapshot, and carries the chunks. No chunk is ever flagged to it as the last
+    one. Otherwise the leader's library would assume that the snapshot is installed, and the follower's would ignore a
+    failure to load it.
+
+    Invariant: compaction never passes `StateCommits.safe_index`, so the state that survives a power loss can always be
+    continued from the log.
     """
 
     def __init__(self, shared: Shared, replication: Replication, commits: StateCommits, background: Background) -> None:
         self._config, self._clock, self._log, self._machine = shared.config, shared.clock, shared.log, shared.machine
         self._consensus, self._wire, self._roster = shared.consensus, shared.wire, shared.roster
         self._replication, self._commits = replication, commits
-        # The state is older than the log's start, so nothing can be applied until a snapshot comes.
+        # Whether the state is older than the log's base, as after a repair. Nothing can be applied until `_install`
+        # clears this.
         self.is_needed = self._machine.applied_index < self._log.base_index
         self._config.snapshot_dir.mkdir(parents=True, exist_ok=True)
         for leftover in self._config.snapshot_dir.glob("*.snapshot"):
             leftover.unlink()
         self.sender = SnapshotSender(self._config, self._machine, background, self._send_chunk, shared.questions)
         self.receiver = SnapshotReceiver(self._config, background, self._reply, self._install)
-        # A chunk that has been read, until the library fetches it.
+        # The next chunk by peer id. `_send_chunk` stores it, and the library fetches it within the same call.
         self._ready: dict[int, peer_pb2.SnapshotChunk] = {}
 
     # --- the leader -------------------------------------------------------------------------------------------------
@@ -73,16 +87,18 @@ class Snapshots:
         return None if chunk is None else (chunk, chunk.offset == 0, False)
 
     def cancelTransmisstion(self, node: PeerNode) -> None:
-        """The library says this of every peer whose turn it is not. The replica reports real disconnections."""
+        """Does nothing. The library calls this for each peer that seems disconnected, and `Wire` connects only one peer
+        at a time. `Replica` stops a transfer on a real disconnect.
+        """
 
     def resume(self, peer: int) -> None:
-        """Starts the transfer that a peer waits for, unless it is under way."""
+        """Starts a transfer if the peer is in SNAPSHOT mode and has none in progress."""
         if self._replication.progress[peer].mode is Mode.SNAPSHOT:
             self.sender.start(peer, self._clock.monotonic())
 
     def step(self, now_s: float) -> None:
         if self.sender.is_active:
-            # The log waits for a transfer, so a silent peer's is given up until the peer answers again.
+            # A transfer blocks log compaction, so that of a silent peer is stopped until the peer responds again.
             for peer, progress in self._replication.progress.items():
                 if now_s - progress.answered_s > SILENT_AFTER_S:
                     self.sender.stop(peer)
@@ -116,7 +132,11 @@ class Snapshots:
         self._wire.tell_when_durable(leader, snapshot_reply=reply)
 
     def _install(self, leader: int, transfer: int, snapshot: Incoming) -> None:
-        """Replaces the state first, then the log: `reconcile` mends a crash between them. A failure stops the node."""
+        """Installs a received snapshot.
+
+        The state is replaced before the log is reset, and `reconcile` repairs a crash between the two. A failure stops
+        the node.
+        """
         index, term, log, machine = snapshot.index, snapshot.term, self._log, self._machine
         if index > log.commit_index or self.is_needed:
             machine.install_snapshot(snapshot.path)
@@ -138,7 +158,7 @@ class Snapshots:
     # --- both -------------------------------------------------------------------------------------------------------
 
     def compact_log(self) -> None:
-        """Moves the log's start. The state is durable on its own, so nothing has to be written for it."""
+        """Compacts a log that exceeds its limits, but keeps the entries that a snapshot's receiver still needs."""
         config, log = self._config, self._log
         end = self._commits.safe_index
         if (hold := self.sender.hold_index) is not None:
@@ -148,7 +168,8 @@ class Snapshots:
                 continue
             match = self._consensus.match_index[peer]
             lacks = log.last_index - match
-            # `log_keep_entries` is no measure here: large entries are cut off by their bytes long before.
+            # The lag is not compared with `log_keep_entries`: large entries are compacted by the byte limit long before
+            # that count.
             if lacks > CAUGHT_UP_ENTRIES and progress.refill.goes_on(lacks, self._clock.monotonic()):
                 end = min(end, match)
             else:

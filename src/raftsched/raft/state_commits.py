@@ -1,38 +1,49 @@
-"""When the state machine's open write transaction is committed, and how far its commits are beyond any crash."""
+"""Decides when the state machine's open LMDB write transaction is committed.
+
+"Commit" in this module means that local commit, not Raft's. The module also tracks the index up to which the state
+survives a power loss, which limits log compaction.
+"""
 
 from raftsched.raft.config import RaftConfig
 from raftsched.raft.ports import StateMachine
 
-# With so many rows written, a commit waits while entries keep coming, for up to so many intervals. Scattered writes
-# change the same pages again and again, and a commit writes each page once.
+# Once BUSY_OPS written rows are uncommitted and entries keep coming, the commit is delayed for up to BUSY_INTERVALS
+# intervals. Scattered writes change the same pages repeatedly, and a commit writes each page only once.
 BUSY_OPS, BUSY_INTERVALS = 10_000, 3
 
 
 class StateCommits:
-    """The log makes applied entries durable already, so a commit serves readers and bounds what a restart replays.
+    """The commit schedule of the state. `Replica` drives it, and `Snapshots` reports installations.
 
-    A commit syncs the disk on the core thread. Writers do not wait for it, and only a reader that needs applied entries
-    brings it forward.
+    The log already makes applied entries durable. A commit only makes them visible to readers, and limits the replay
+    after a restart. It syncs the disk on the core thread, so commits are batched. Writers never wait for a commit; only
+    a waiting reader makes one happen early.
+
+    Invariant: `_safe_index <= _last_index <= machine.applied_index`, and no power loss takes the state below
+    `_safe_index`.
     """
 
     def __init__(self, config: RaftConfig, machine: StateMachine) -> None:
         self._interval_s = config.state_commit_interval_ms / 1000
         self._max_ops = config.state_commit_max_ops
         self._machine = machine
+        # When the oldest uncommitted entry was applied (None: there is none), and when the newest was.
         self._dirty_since_s: float | None = None
         self._applied_s = 0.0
+        # Whether a reader is waiting for the next commit.
         self._is_requested = False
-        # The state found at the start may be in the operating system's memory only, until a commit here.
+        # The applied indexes at the last commit and at the commit before it. Both start at 0, because the state found
+        # at start may exist only in the operating system's cache.
         self._last_index = 0
         self._safe_index = 0
 
     @property
     def safe_index(self) -> int:
-        """The state of the last commit but one: no power loss undoes it."""
+        """The applied index at the second-to-last commit. A power loss can undo only the last one."""
         return self._safe_index
 
     def request(self) -> None:
-        """A reader waits: commit as soon as nothing is left to apply."""
+        """Asks for a commit as soon as nothing is left to apply, because a reader is waiting."""
         self._is_requested = True
 
     def applied(self, now_s: float) -> None:
@@ -41,12 +52,12 @@ class StateCommits:
             self._dirty_since_s = now_s
 
     def installed(self, index: int) -> None:
-        """The whole state was replaced, durably."""
+        """Records that a snapshot has durably replaced the state, up to `index`."""
         self._dirty_since_s = None
         self._last_index = self._safe_index = index
 
     def step(self, now_s: float, *, is_idle: bool) -> None:
-        """Commits if it is time to. `is_idle`: nothing is left to apply."""
+        """Commits if a commit is due. `is_idle` means that nothing is left to apply."""
         if self._dirty_since_s is None:
             self._is_requested = False
             return
@@ -58,7 +69,7 @@ class StateCommits:
         self._safe_index, self._last_index = self._last_index, self._machine.committed_index
 
     def due_s(self, *, is_idle: bool) -> float:
-        """When the next commit is due, by the clock given; infinite when there is nothing to commit."""
+        """Returns the monotonic time at which the next commit is due, or infinity if there is nothing to commit."""
         if self._dirty_since_s is None:
             return float("inf")
         if self._is_requested and is_idle:

@@ -1,7 +1,8 @@
-"""The way to the other nodes: over TCP, straight from core thread to core thread.
+"""The peer transport of a real node: TCP connections that the core thread reads and writes directly.
 
-Every commit passes this way twice, so each handover counts: a stream of gRPC on the event loop cost a third more
-(docs/design-decisions.md).
+Each pair of nodes has two connections, one per direction. A node sends on its *outbound* connections and receives on
+its *inbound* ones. Every commit crosses the transport twice, so each thread switch matters: a gRPC stream on the event
+loop cost a third more (docs/design-decisions.md).
 """
 
 import logging
@@ -22,21 +23,23 @@ from raftsched.raft.ports import PeerNode, PeerTransport
 
 logger = logging.getLogger(__name__)
 
-# The most that may wait for the network. More means that the peer does not keep up: the connection is then made anew,
-# and Raft sends again the entries still missing by then.
+# The most unsent bytes per connection. Beyond this the peer is not keeping up, so the connection is dropped and
+# redialed. Raft then resends the entries that are still missing.
 QUEUE_MAX_BYTES = 64 << 20
-# From here on a peer is not given more than it must have.
+# With this many unsent bytes, `has_capacity` is false, and optional traffic waits.
 CROWDED_BYTES = 4 << 20
-# Nodes that are no members as far as is known here, and are heard all the same. More than a few at once are no nodes.
+# The most guests at once (see `TcpPeers`). A real cluster never has more than a few.
 MAX_GUESTS = 16
-# The number of different refusals that are logged as warnings, and the length to which a stranger's text is cut.
+# The most distinct refusals that are logged as warnings, and the length to which untrusted text is cut in a refusal.
 MAX_REFUSALS_TOLD = 100
 _SHOWN = 100
 
 
 @dataclass(frozen=True, slots=True)
 class _Members:
-    """The arguments of `set_peers`, as one value that dialers read too."""
+    """The arguments of the last `set_peers`, as one immutable value, so that dialer threads can read it
+    without a lock.
+    """
 
     addresses: Mapping[int, str]
     own_index: int
@@ -45,37 +48,48 @@ class _Members:
 
 @dataclass(slots=True, eq=False)
 class _Link:
-    """The link to a node that this one calls. `connection` is set while they are connected."""
+    """The outbound connection to node `to`. `connection` is None while the dialer is trying to connect."""
 
     to: int
     address: tuple[str, int]
     dialer: PeerDialer
     connection: PeerConnection | None = None
-    # The process that answered there last; see Hello.
+    # The id of the peer process that last accepted this connection (`Welcome.run`), or 0.
     run: int = 0
+    # Whether data is waiting for the socket, so that the selector also watches for writability.
     is_blocked: bool = False
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class _Caller:
-    """A node that talks to this one."""
+    """An admitted inbound connection, with the Hello that the peer sent."""
 
     node: PeerNode
     hello: peer_pb2.Hello
     connection: PeerConnection
-    # The process, if any, whose connection this one's took the place of; and whether that one had taken its before.
+    # The id (`Hello.run`) of the peer process that this connection displaced, or 0. `is_back` means that the two
+    # processes have displaced each other.
     replaced_process: int = 0
     is_back: bool = False
 
 
 class TcpPeers(PeerTransport):
-    """Any thread may call `start`, `stop`, `set_proofs` and `wake`; the rest is the core thread's.
+    """Connects this node to its peers. Until `start`, every peer is unreachable.
 
-    That thread waits in `wait`, for its peers and for `wake`. Other threads reach it through the callable `deliver`,
-    which must run its arguments there, in order. Until started every peer is unreachable.
+    Any thread may call `start`, `stop`, `set_auth_methods` and `wake`. All other public methods belong to the core
+    thread, which blocks in `wait` until a socket is ready or `wake` is called. Other threads pass work to it through
+    `deliver`, which must run the given functions on the core thread, in order.
 
-    A node that is no member as far as is known here is a guest when it knows a newer membership: this node has been
-    away. It is heard and answered as long as its connection lasts. Any other such node is told that it is no member.
+    A *guest* is a peer that this node does not know as a member, but whose Hello names a newer membership than this
+    node has applied. This node has then missed a membership change, so it exchanges messages with the guest while the
+    guest stays connected. Any other non-member is refused.
+
+    Invariant: only the core thread changes `_outbound`, `_inbound` and the selector. Each open connection in the two
+    dicts is registered with the selector.
+
+    Invariant: a node id has at most one inbound connection. The older one is closed first, so messages stay in order.
+
+    Invariant: the loss of an outbound connection is reported before the next connection to that node.
     """
 
     def __init__(
@@ -90,10 +104,15 @@ class TcpPeers(PeerTransport):
         proofs: Sequence[Proof] = (NO_PROOF,),
         routes: Mapping[int, str] | None = None,
     ) -> None:
-        """`peers`: where nodes serve their clients, "host:port" by node id, this node may be among them; until
-        `set_peers` says otherwise. `listen`: the same for this node, as it binds it. `run`: a number above 0 that no
-        other process has. `proofs`: another node must give one of these. `routes`: "host:port" where
-        this node reaches others' ports for nodes, when that is not where everybody does."""
+        """Creates the transport, without opening the peer port yet.
+
+        * `peers`: the client addresses ("host:port") by node id, until the first `set_peers`. This node may be among
+          them.
+        * `run`: a positive number that identifies this process.
+        * `listen`: the client address that this node binds. The peer port is derived from it.
+        * `auth_methods`: a peer must authenticate with one of these.
+        * `routes`: the "host:port" of a peer's peer port, where this node cannot use the usual address.
+        """
         super().__init__()
         self._node_id = node_id
         self._cluster_id = cluster_id
@@ -105,54 +124,66 @@ class TcpPeers(PeerTransport):
         self._members = _Members(dict(peers), 0, 0)
         self._door = PeerDoor(listen, proofs=lambda: self._proofs, on_caller=self._on_caller)
         self._is_started = False
+        # The connections by node id. `_outbound` also has an item for each peer that is still being dialed.
         self._links: dict[int, _Link] = {}
         self._callers: dict[int, _Caller] = {}
-        # The links that have something to send since the last `flush`.
+        # The outbound connections that have had messages queued since the last `flush`.
         self._speaking: set[_Link] = set()
-        # There was no thread to reach a member; it is tried again when there is nothing else to do.
+        # Whether a dialer's thread could not be started. `wait` retries when it has no events to handle.
         self._has_unreached = False
-        # Peers whose connections broke. The next `wait` reports them, since a sender is in the middle of something.
+        # The peers whose outbound connections broke. The next `wait` reports them, because a break is often noticed in
+        # the middle of a send, where a callback would re-enter the sender.
         self._lost: list[int] = []
+        # The reasons for refusals that have already been logged as warnings.
         self._refused: set[str] = set()
         self._selector = selectors.DefaultSelector()
+        # A socket pair through which `wake` interrupts the selector.
         self._bell, self._rope = socket.socketpair()
         self._bell.setblocking(False)
         self._selector.register(self._bell, selectors.EVENT_READ, self._hear_bell)
+        # Whether a wake-up is pending. Any thread sets it, and the core thread clears it.
         self._has_rung = False
-        # Connections on their way from the thread that made them.
+        # The connections that handshake threads have passed to `deliver`, and that the core thread has not taken yet.
+        # `close` closes them.
         self._arriving: set[PeerConnection] = set()
         self._is_closed = False
 
     # --- any thread -------------------------------------------------------------------------------------------------
 
     def start(self) -> None:
-        """Connects to the peers, and again whenever a connection is lost. Raises OSError: the port cannot be had."""
+        """Starts listening, and dials the peers, now and after every lost connection.
+
+        Raises OSError if the peer port cannot be bound.
+        """
         self._door.open()
         self._deliver(self._start)
 
     def stop(self) -> None:
-        """Ends every connection, those that peers made too."""
+        """Stops listening, and closes all inbound and outbound connections."""
         self._deliver(self._stop)
 
     def set_proofs(self, proofs: Sequence[Proof]) -> None:
-        """New connections use these proofs. A connection ends if its own is not among them."""
+        """Sets the accepted authentication methods. Connections that used any other method are closed."""
         before, self._proofs = self._proofs, proofs
         if before != proofs:
             self._deliver(self._drop_unproven)
 
     def wake(self) -> None:
-        """Ends the `wait` under way, or else the next one."""
+        """Makes the current `wait` return, or the next one if the core thread is not waiting."""
         if not self._has_rung:
             self._has_rung = True
             with suppress(OSError):
-                # The socket may be closed, and then nobody waits any more.
+                # If the socket is closed, the core thread has ended and needs no wake-up.
                 self._rope.send(b"\0")
 
     def _on_caller(self, connection: PeerConnection, first: peer_pb2.PeerMessage) -> None:
         self._hand_over(connection, partial(self._judge, connection, first))
 
     def _hand_over(self, connection: PeerConnection, take: Callable[[], None]) -> None:
-        """On the thread that made the connection. If the core thread has ended, nobody else closes it."""
+        """Passes a connection from its handshake thread to the core thread, which runs `take`.
+
+        If the core thread has ended, the connection is closed here.
+        """
         self._arriving.add(connection)
         self._deliver(take)
         if self._is_closed:
@@ -161,7 +192,7 @@ class TcpPeers(PeerTransport):
     # --- the core thread --------------------------------------------------------------------------------------------
 
     def wait(self, at_most_s: float) -> None:
-        """Takes the messages that have arrived, or waits for one."""
+        """Waits up to `at_most_s` for socket events or a `wake`, and delivers the messages that have arrived."""
         events = self._selector.select(0 if self._lost else at_most_s)
         for key, _ in events:
             key.data()
@@ -175,7 +206,7 @@ class TcpPeers(PeerTransport):
             self._onNodeDisconnected(PeerNode(number))
 
     def close(self) -> None:
-        """The core thread ends."""
+        """Closes all sockets. The core thread calls this when it ends."""
         self._stop()
         self._is_closed = True
         for connection in list(self._arriving):
@@ -210,7 +241,7 @@ class TcpPeers(PeerTransport):
         super().set_release(release)
         for caller in list(self._callers.values()):
             if not release_of(caller.hello).meets(release):
-                # The peer calls again, and is told why.
+                # The peer redials, and the refusal then gives it the reason.
                 self._forget(caller)
 
     def _start(self) -> None:
@@ -229,7 +260,7 @@ class TcpPeers(PeerTransport):
     def _drop_unproven(self) -> None:
         for link in self._links.values():
             if link.connection is not None and link.connection.proof not in self._proofs:
-                self._lose(link, "the secrets or authorities have changed")
+                self._lose(link, "the cluster secrets or CAs have changed")
         for caller in list(self._callers.values()):
             if caller.connection.proof not in self._proofs:
                 self._forget(caller)
@@ -237,20 +268,22 @@ class TcpPeers(PeerTransport):
 
     def _hear_bell(self) -> None:
         self._bell.recv(16)
-        # Cleared only now: a thread that still saw the bell rung has queued its work where the core thread looks next.
+        # The flag is cleared only after the read. A thread that still saw it set sent no byte, but had already queued
+        # its work, and the core thread checks that queue next.
         self._has_rung = False
 
     def _follow_members(self) -> None:
-        """Keeps one link to each member and guest, and listens to nobody else."""
+        """Keeps one outbound connection to each member and guest, and closes the connections of all other nodes."""
         if not self._is_started:
             return
         for caller in list(self._callers.values()):
             if not self._is_welcome(caller.hello):
-                self._forget(caller, peer_pb2.Refusal(problem="the caller is no member any more"))
+                self._forget(caller, peer_pb2.Refusal(problem="the connecting node is no longer a member"))
         members = self._members
         wanted = {number: peer_address(address) for number, address in members.addresses.items() if address}
         for number, caller in self._callers.items():
-            # A guest, or a member that this node knows by an old address, perhaps.
+            # The address in the Hello is used for a guest, and for a member with a newer membership, whose address may
+            # have changed.
             is_newer = caller.hello.membership_index > members.own_index
             if caller.hello.address and (number not in wanted or is_newer):
                 wanted[number] = peer_address(caller.hello.address)
@@ -268,10 +301,10 @@ class TcpPeers(PeerTransport):
                     logger.error("cannot reach peer", extra={"peer": number, "error": str(error)})
                 self._has_unreached = True
 
-    # --- nodes that this one talks to
+    # --- outbound connections ---
 
     def _link(self, to: int, address: tuple[str, int]) -> _Link:
-        """Raises RuntimeError when there is no thread for it."""
+        """Starts dialing a peer. Raises RuntimeError if the dialer's thread cannot be started."""
 
         def on_answer(connection: PeerConnection, answer: peer_pb2.PeerMessage) -> None:
             self._hand_over(connection, partial(self._answered, link, connection, answer))
@@ -283,7 +316,7 @@ class TcpPeers(PeerTransport):
         return link
 
     def _hello_to(self, number: int) -> peer_pb2.Hello:
-        """On the dialer's thread."""
+        """Builds the Hello for peer `number`. Runs on the dialer's thread."""
         members = self._members
         hello = peer_pb2.Hello(
             node=self._node_id,
@@ -313,11 +346,12 @@ class TcpPeers(PeerTransport):
             self._mind(link, answer)
 
     def _mind(self, link: _Link, answer: peer_pb2.PeerMessage) -> None:
+        """Calls `on_refused` if the message refuses this node as a non-member."""
         if answer.refusal.HasField("membership_index"):
             self.on_refused(link.to, answer.refusal.membership_index)
 
     def _look_at(self, link: _Link) -> None:
-        """Handles a link's event: room to send, a refusal from the peer, or the peer's end."""
+        """Handles a selector event of an outbound connection: it is writable, has a refusal to read, or was closed."""
         if link.connection is None:
             return
         try:
@@ -329,6 +363,7 @@ class TcpPeers(PeerTransport):
             self._speak(link)
 
     def _speak(self, link: _Link) -> None:
+        """Writes the connection's buffered data. Reconnects if that fails, or if too much remains unsent."""
         connection = link.connection
         if connection is None:
             return
@@ -338,14 +373,14 @@ class TcpPeers(PeerTransport):
             self._lose(link, str(error))
             return
         if connection.unsent_bytes > QUEUE_MAX_BYTES:
-            self._lose(link, f"{connection.unsent_bytes} bytes wait: it does not keep up")
+            self._lose(link, f"{connection.unsent_bytes} bytes are unsent: the peer is not keeping up")
         elif link.is_blocked != bool(connection.unsent_bytes):
             link.is_blocked = not link.is_blocked
             events = selectors.EVENT_READ | (selectors.EVENT_WRITE if link.is_blocked else 0)
             self._selector.modify(connection, events, partial(self._look_at, link))
 
     def _lose(self, link: _Link, problem: str) -> None:
-        """Drops the connection, and connects anew."""
+        """Closes the connection, and dials again after a short delay."""
         logger.info("lost connection to peer", extra={"peer": link.to, "error": problem})
         self._hang_up(link)
         link.dialer.dial(after_s=FIRST_BACKOFF_S)
@@ -359,30 +394,30 @@ class TcpPeers(PeerTransport):
         if (connection := link.connection) is None:
             return
         self._selector.unregister(connection)
-        # The last messages go out if there is room for them.
+        # The last messages are sent if the socket accepts them without blocking.
         with suppress(OSError):
             connection.send()
         connection.close()
         link.connection, link.is_blocked = None, False
         self._lost.append(link.to)
 
-    # --- nodes that talk to this one
+    # --- inbound connections ---
 
     def _judge(self, connection: PeerConnection, first: peer_pb2.PeerMessage) -> None:
-        """Lets a caller in, or tells it why not."""
+        """Finishes an inbound handshake: admits the peer with Welcome, or sends a Refusal and closes the connection."""
         self._arriving.discard(connection)
         connection.let_go()
         hello = first.hello
         refusal = self._objection(connection, first) or self._refuse_release(hello)
         if not self._is_started or refusal is not None:
-            self._refuse(connection, refusal or peer_pb2.Refusal(problem="this node stops"))
+            self._refuse(connection, refusal or peer_pb2.Refusal(problem="this node is stopping"))
             return
         replaced_process, is_back = 0, False
         if (older := self._callers.get(hello.node)) is not None:
             replaced_process, is_back = older.replaced_process, older.is_back
             if older.hello.run != hello.run:
                 replaced_process, is_back = older.hello.run, older.replaced_process == hello.run
-            # The older connection's messages must not come after the new one's.
+            # The older connection is closed, so that none of its messages arrives after those of the new one.
             self._forget(older)
         caller = _Caller(PeerNode(hello.node), hello, connection, replaced_process, is_back)
         self._callers[hello.node] = caller
@@ -393,17 +428,18 @@ class TcpPeers(PeerTransport):
         logger.info("peer connected to this node", extra={"peer": hello.node})
         connection.put(peer_pb2.PeerMessage(welcome=peer_pb2.Welcome(node=self._node_id, run=self._run)))
         with suppress(OSError):
-            # If the caller has gone, the selector will tell.
+            # If the peer has gone, the selector reports that.
             connection.send()
 
     def _objection(self, connection: PeerConnection, first: peer_pb2.PeerMessage) -> peer_pb2.Refusal | None:
+        """Returns the refusal for an inbound connection with this first message, or None if the peer is acceptable."""
         hello = first.hello
-        # The certificate must name the node's host, as a callee's must.
+        # A dialing node's certificate must name its host, just as TLS requires of a listening node's.
         host, _ = split_address(self._members.addresses.get(hello.node) or hello.address)
         if not first.HasField("hello"):
             problem = "the connection did not begin with Hello"
         elif connection.proof not in self._proofs:
-            problem = "the secrets or authorities have just changed"
+            problem = "the cluster secrets or CAs have just changed"
         elif not connection.certifies(host):
             problem = f"the certificate of node {hello.node} does not name {host[:_SHOWN]}"
         elif hello.cluster != self._cluster_id:
@@ -412,20 +448,23 @@ class TcpPeers(PeerTransport):
             problem = f"node {hello.node} wanted to reach node {hello.to}, this is {self._node_id}"
         elif hello.node == self._node_id or not self._is_welcome(hello):
             return peer_pb2.Refusal(
-                problem=f"node {hello.node} is no other member of this cluster", membership_index=self._members.index
+                problem=f"node {hello.node} is not another member of this cluster", membership_index=self._members.index
             )
         elif self._runs_twice(hello):
             problem = (
                 f"another process runs as node {hello.node}: stop the one with a copy of its directory or settings"
             )
         elif len((self._callers.keys() | {hello.node}) - self._members.addresses.keys()) > MAX_GUESTS:
-            problem = f"there are {MAX_GUESTS} other nodes already that are no members here"
+            problem = f"{MAX_GUESTS} nodes that are not known as members are already connected"
         else:
             return None
         return peer_pb2.Refusal(problem=problem)
 
     def _refuse_release(self, hello: peer_pb2.Hello) -> peer_pb2.Refusal | None:
-        """Refuses a caller that shares no level with this node, and keeps a member's release for the alarm."""
+        """Returns a refusal if the peer's release shares no level with this node's, and otherwise None.
+
+        A refused member's release is recorded, so that an alarm can name it.
+        """
         release = release_of(hello)
         if release.meets(self.release):
             return None
@@ -434,10 +473,11 @@ class TcpPeers(PeerTransport):
         return peer_pb2.Refusal(problem=mismatch(hello.node, release, self.release))
 
     def _runs_twice(self, hello: peer_pb2.Hello) -> bool:
-        """Whether the caller is not the one to stay of two processes that run as the same node.
+        """Whether two live processes share the peer's node id, and the one that sent `hello` must be refused.
 
-        One that was replaced and comes back lives, as does the other: they would go on taking each other's place. The
-        one that is where the node's address leads stays; if that is not known, the one that was there first.
+        If a displaced process reconnects, both processes are alive, and they would keep displacing each other. The
+        process that this node reaches at the member's address stays. If that is unknown, the process that connected
+        first stays.
         """
         caller, link = self._callers.get(hello.node), self._links.get(hello.node)
         if caller is None or caller.replaced_process != hello.run or caller.hello.run == hello.run:
@@ -445,13 +485,13 @@ class TcpPeers(PeerTransport):
         return caller.is_back or (link is not None and link.run == caller.hello.run)
 
     def _is_welcome(self, hello: peer_pb2.Hello) -> bool:
-        """A member, or a guest: see the class."""
+        """Whether the sender is a member or a guest, as defined on the class."""
         members = self._members
         is_guest = hello.membership_index > members.index and hello.address
         return hello.node in members.addresses or bool(is_guest)
 
     def _refuse(self, connection: PeerConnection, refusal: peer_pb2.Refusal) -> None:
-        # Each kind is logged once, since a refused caller tries again and again.
+        # Each reason is logged as a warning only once, because a refused peer keeps redialing.
         is_new = refusal.problem not in self._refused and len(self._refused) < MAX_REFUSALS_TOLD
         if is_new:
             self._refused.add(refusal.problem)
@@ -459,7 +499,7 @@ class TcpPeers(PeerTransport):
         logger.log(level, "refused a peer: %s", refusal.problem)
         connection.put(peer_pb2.PeerMessage(refusal=refusal))
         with suppress(OSError):
-            # The caller will ask again.
+            # If the refusal is lost, the peer redials and gets it again.
             connection.send()
         connection.close()
 
@@ -470,14 +510,14 @@ class TcpPeers(PeerTransport):
         try:
             messages = caller.connection.take()
         except OSError as error:
-            logger.debug("peer hung up", extra={"peer": number, "error": str(error)})
+            logger.debug("peer closed the connection", extra={"peer": number, "error": str(error)})
             self._forget(caller)
-            # The caller may have been a guest.
+            # If the peer was a guest, the outbound connection to it must be closed too.
             self._follow_members()
             return
         for message in messages:
             if self._callers.get(number) is not caller:
-                # The last message has shown that the caller is no member any more.
+                # The previous message removed the peer from the membership, which closed this connection.
                 return
             if message.report:
                 self.on_report(number, message.report)

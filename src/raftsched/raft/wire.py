@@ -1,4 +1,8 @@
-"""pysyncobj's transport: translates between its dictionaries and protobuf, and holds messages back for the disk."""
+"""Adapts the peer transport to pysyncobj, and defers messages until the log is flushed.
+
+The library's messages are dicts, and those on the network are protobuf. The functions here build the dicts that the
+library receives, and `Wire` encodes the dicts that it sends.
+"""
 
 from collections import deque
 from typing import Any
@@ -12,7 +16,7 @@ from raftsched.raft.journal import JournalEntry
 from raftsched.raft.log import RaftLog
 from raftsched.raft.ports import PeerNode, PeerTransport
 
-# A message in the library's form. Only this file builds them, so no peer can reach the branches that unpickle.
+# A message in the library's format. Only this file builds them, so no peer can reach the library's code that unpickles.
 Message = dict[str, Any]
 
 
@@ -28,12 +32,15 @@ def append_entries(term: int, prev: int, prev_term: int, entries: list[JournalEn
 
 
 def serialized(term: int, chunk: tuple[int, peer_pb2.SnapshotChunk] | None) -> Message:
-    """A leader and its chunk for the serializer, or only a sign of life. Neither commits anything."""
+    """Returns a snapshot message with (leader id, chunk), or with None to only assert the leadership.
+
+    Neither advances the commit index.
+    """
     return {"type": "append_entries", "term": term, "serialized": chunk, "commit_index": 0}
 
 
 def next_node_idx(index: int = 0, *, success: bool = False, reset: bool = False) -> Message:
-    """A follower's answer. Without arguments it is only a sign of life."""
+    """Returns a follower's reply to AppendEntries. Without arguments, it only shows that the follower is alive."""
     return {"type": "next_node_idx", "next_node_idx": index, "success": success, "reset": reset}
 
 
@@ -42,7 +49,7 @@ def request_vote(term: int, last_index: int, last_term: int) -> Message:
 
 
 def later_term(term: int) -> Message:
-    """A request that can get no vote, so the library takes nothing but the term from it."""
+    """Returns a vote request that can never be granted, so that the library only adopts its term."""
     return request_vote(term, -1, -1)
 
 
@@ -62,7 +69,7 @@ def _encode(message: Message, term: int) -> peer_pb2.PeerMessage:
         case "append_entries":
             append = encoded.append
             append.commit_index = message["commit_index"]
-            # A heartbeat during a snapshot names no entry: the logs have only their start in common.
+            # A heartbeat during a snapshot transfer has no previous entry, so it is sent with index 0 and term 0.
             append.prev_index, append.prev_term = message.get("prevLogIdx", 0), message.get("prevLogTerm", 0)
             for command, _, entry_term, checksum in message.get("entries", ()):
                 append.entries.add(term=entry_term, command=command, checksum=checksum)
@@ -85,7 +92,7 @@ def _encode(message: Message, term: int) -> peer_pb2.PeerMessage:
 
 
 class _Nodes(dict[int, PeerNode]):
-    """Nodes by number, made on first use, since members come and go."""
+    """The PeerNode for each node id, created on first use, since members come and go."""
 
     def __missing__(self, number: int) -> PeerNode:
         node = self[number] = PeerNode(number)
@@ -93,22 +100,35 @@ class _Nodes(dict[int, PeerNode]):
 
 
 class Wire(Transport):  # type: ignore[misc]
-    """The library's messages become drafts. A part adds the fields that the library lacks, then posts the draft."""
+    """The library's transport, and the way out for every Raft message.
+
+    What the library sends is not transmitted, but collected as a *draft*. The caller takes the draft, adds the fields
+    that the library lacks, and passes it to `post` or `post_when_durable`.
+
+    Invariant: a message given to `post_when_durable` is sent only after all earlier log changes are on disk, and only
+    if the term has not changed meanwhile. Such messages keep their order.
+    """
 
     def __init__(self, peers: PeerTransport, log: RaftLog) -> None:
         super().__init__(None, None, [])
         self._peers, self._log = peers, log
         self.nodes = _Nodes()
+        # The peers with an open outbound connection. `Replica` updates it.
         self.connected: frozenset[int] = frozenset()
+        # The messages that the current library call has produced. `Consensus` takes them when the call returns.
         self._drafts: list[peer_pb2.PeerMessage] = []
-        # Messages that wait for a flush not asked for yet, and for a flush under way, by its ticket.
+        # Deferred (peer, message) pairs. `flush_log` moves them from `_unflushed` to `_awaiting_flush`, where they are
+        # grouped by the ticket of the flush that they wait for.
         self._unflushed: list[tuple[int, peer_pb2.PeerMessage]] = []
         self._held: deque[tuple[int, list[tuple[int, peer_pb2.PeerMessage]]]] = deque()
 
     # --- towards the library ----------------------------------------------------------------------------------------
 
     def admit_one(self, peer: int) -> None:
-        """The library sends for as long as a peer is connected. This connects a peer for one message."""
+        """Shows a peer to the library as connected, until `send` is called for it.
+
+        The library keeps sending while a peer is connected, so this limits it to one message.
+        """
         self._onNodeConnected(self.nodes[peer])
 
     def send(self, node: PeerNode, message: Message) -> bool:
@@ -126,7 +146,7 @@ class Wire(Transport):  # type: ignore[misc]
         return self._peers.has_room(self.nodes[to])
 
     def post(self, to: int, message: peer_pb2.PeerMessage) -> bool:
-        """Sends a message that claims nothing about this node's disk. False when it surely will not arrive."""
+        """Sends a message that makes no claim about this node's disk. Returns False if it will certainly not arrive."""
         return to in self.connected and self._peers.send(self.nodes[to], message)
 
     def post_when_durable(self, to: int, message: peer_pb2.PeerMessage) -> None:
@@ -134,13 +154,14 @@ class Wire(Transport):  # type: ignore[misc]
         self._unflushed.append((to, message))
 
     def tell(self, to: int, **body: Any) -> bool:
+        """Like `post`, for a new message with the current term and the given body, such as `forward=...`."""
         return self.post(to, peer_pb2.PeerMessage(term=self._log.term, **body))
 
     def tell_when_durable(self, to: int, **body: Any) -> None:
         self.post_when_durable(to, peer_pb2.PeerMessage(term=self._log.term, **body))
 
     def flush_log(self) -> None:
-        """Asks for one flush for all changes and messages so far."""
+        """Starts one flush for all log changes so far, and sends the deferred messages whose flush has finished."""
         ticket = self._log.flush()
         if self._unflushed:
             self._held.append((ticket, self._unflushed))
@@ -150,6 +171,7 @@ class Wire(Transport):  # type: ignore[misc]
     def release_flushed(self) -> None:
         while self._held and guards.is_flushed(self._log, self._held[0][0]):
             for to, message in self._held.popleft()[1]:
-                # A later leader may have replaced the entries that an older answer confirms.
+                # A message from an earlier term is dropped: a later leader may have overwritten the entries that it
+                # acknowledges.
                 if message.term == self._log.term:
                     self.post(to, message)
