@@ -11,14 +11,14 @@ import grpc
 
 from raftsched.node.credentials.files import Credentials, HttpTls
 from raftsched.node.credentials.watched import Watched
-from raftsched.raft.peer_proofs import Proof
+from raftsched.raft.peer_proofs import PeerAuth
 
 logger = logging.getLogger(__name__)
 
 POLL_INTERVAL_S = 2.0
 
 
-async def reload_credentials(credentials: Credentials, set_proofs: Callable[[Sequence[Proof]], None]) -> None:
+async def reload_credentials(credentials: Credentials, set_auth_methods: Callable[[Sequence[PeerAuth]], None]) -> None:
     """Reads the files again at intervals and on SIGHUP, until cancelled."""
     asked = asyncio.Event()
     asyncio.get_running_loop().add_signal_handler(signal.SIGHUP, asked.set)
@@ -28,7 +28,7 @@ async def reload_credentials(credentials: Credentials, set_proofs: Callable[[Seq
             logger.info("SIGHUP: reading certificates and secrets again")
         asked.clear()
         await asyncio.to_thread(credentials.refresh)
-        set_proofs(credentials.peer_proofs())
+        set_auth_methods(credentials.peer_proofs())
 
 
 def grpc_credentials(credentials: Credentials) -> grpc.ServerCredentials | None:

@@ -74,7 +74,7 @@ class Node:
             run=1 + secrets.randbits(63),
             listen=config.listen,
             deliver=lambda call: self._core.post(call),
-            proofs=credentials.peer_proofs(),
+            auth_methods=credentials.peer_proofs(),
             routes=config.routes,
         )
         self._core = Core(config, peers, loop, self, credentials.status)
@@ -97,7 +97,7 @@ class Node:
         )
         http = HttpServer(self._core, server, config, listener) if listener else None
         deliveries = asyncio.create_task(self._deliver_alerts())
-        renewals = asyncio.create_task(reload_credentials(credentials, peers.set_proofs))
+        renewals = asyncio.create_task(reload_credentials(credentials, peers.set_auth_methods))
         try:
             await server.start()
             if http:

@@ -12,7 +12,7 @@ from raftsched.raft.peer_connection import NO_PORT, split_address
 
 DEFAULT_CLUSTER_ID = "raftsched"
 # Members call a missing node every second, and TCP repeats an unanswered call within three.
-FOUNDING_WAIT_MS = 5_000
+BOOTSTRAP_WAIT_MS = 5_000
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,7 +69,7 @@ class NodeConfig:
     http: HttpSettings = field(default_factory=HttpSettings)
     # Both as in RaftConfig.
     new_cluster: bool | None = field(default=None, kw_only=True)
-    founding_wait_ms: int = field(default=0, kw_only=True)
+    bootstrap_wait_ms: int = field(default=0, kw_only=True)
 
     def __post_init__(self) -> None:
         if not 1 <= self.node_id <= 65_535:

@@ -216,7 +216,7 @@ class Core:
         def wait() -> None:
             self._commit_waiters.append((index, future))
             if index > self.machine.applied_index:
-                self._engine.replica.ask_what_is_committed()
+                self._engine.replica.request_commit_notice()
             else:
                 self._engine.replica.request_commit()
 

@@ -100,7 +100,7 @@ class Engine:
                 log_keep_entries=config.log_keep_entries,
                 snapshot_dir=config.data_dir / "snapshots",
                 new_cluster=config.new_cluster,
-                founding_wait_ms=config.founding_wait_ms,
+                bootstrap_wait_ms=config.bootstrap_wait_ms,
             ),
             log=self._log,
             machine=self.machine,

@@ -82,11 +82,11 @@ class Readiness:
         if not (self._disk_hangs or self._disk_lags) or now_s < self._handed_over_s + HANGS_AFTER_S:
             return False
         self._handed_over_s = now_s
-        return replica.is_leader and replica.can_be_spared and replica.transfer_leadership(None)
+        return replica.is_leader and replica.has_quorum_without_self and replica.transfer_leadership(None)
 
     def _read(self, now_s: float) -> bool:
         replica = self._replica
-        commit_index = max(replica.commit_index, replica.heard_commit_index)
+        commit_index = max(replica.commit_index, replica.seen_commit_index)
         has_news = commit_index > self._read_commit and now_s >= self._read_at_s
         if self._is_reading or not (self._reads_owed or has_news) or not replica.has_quorum:
             return False

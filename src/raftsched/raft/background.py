@@ -60,50 +60,50 @@ class ThreadBackground:
         self._durations = durations or Series()
         self._may_wait = may_wait
         # The duration of the last piece of work. The thread that ran the work writes it.
-        self._took_s = 0.0
+        self._last_duration_s = 0.0
         # The number of pieces that were queued and whose `done` has not been called yet. Only the core thread changes
         # it.
-        self._under_way = 0
+        self._in_flight = 0
         # Work for the worker thread; None stops the thread. The queue is unbounded, because the submitters limit their
         # own work in flight.
         self._work: queue.SimpleQueue[tuple[Callable[[], Any], Done] | None] = queue.SimpleQueue()
         # The callback, result and error of finished work. The worker appends, and `poll` pops.
-        self._ended: deque[tuple[Done, Any, Exception | None]] = deque()
+        self._finished: deque[tuple[Done, Any, Exception | None]] = deque()
         self._closing = False
         self._thread = threading.Thread(target=self._run, name=name, daemon=True)
         self._thread.start()
 
     def submit(self, work: Callable[[], T], done: Callable[[T | None, Exception | None], None]) -> None:
-        if self._took_s < QUICK_S and not self._under_way and self._may_wait():
-            done(*self._do(work))
+        if self._last_duration_s < QUICK_S and not self._in_flight and self._may_wait():
+            done(*self._run_timed(work))
         else:
-            self._under_way += 1
+            self._in_flight += 1
             self._work.put((work, done))
 
     def poll(self) -> None:
-        while self._ended:
-            done, result, error = self._ended.popleft()
-            self._under_way -= 1
+        while self._finished:
+            done, result, error = self._finished.popleft()
+            self._in_flight -= 1
             done(result, error)
 
     def close(self) -> None:
         self._closing = True
         self._work.put(None)
         self._thread.join()
-        self._ended.clear()
+        self._finished.clear()
 
     def _run(self) -> None:
         while (item := self._work.get()) is not None and not self._closing:
             work, done = item
-            self._ended.append((done, *self._do(work)))
+            self._finished.append((done, *self._run_timed(work)))
             self._wake()
 
-    def _do(self, work: Callable[[], Any]) -> tuple[Any, Exception | None]:
+    def _run_timed(self, work: Callable[[], Any]) -> tuple[Any, Exception | None]:
         began_s = time.monotonic()
         try:
             return work(), None
         except Exception as error:  # noqa: BLE001  passed to `done` on the core thread
             return None, error
         finally:
-            self._took_s = time.monotonic() - began_s
-            self._durations.observe(self._took_s)
+            self._last_duration_s = time.monotonic() - began_s
+            self._durations.observe(self._last_duration_s)

@@ -22,11 +22,11 @@ from raftsched.model.errors import (
 )
 
 # The limit on pending requests. It can be low, because operators make these requests rarely and one at a time.
-MAX_WAITING = 64
+MAX_PENDING = 64
 # The errors with which a leader can refuse a request, by the `reason` of its ChangeReply.
 REFUSALS: dict[str, type[RaftschedError]] = {
-    refusal.reason: refusal
-    for refusal in (
+    error_from_reply.reason: error_from_reply
+    for error_from_reply in (
         CannotLead,
         LeaderNotReady,
         MemberExists,
@@ -41,7 +41,7 @@ Done = Callable[[RaftschedError | None], None]
 
 
 @dataclass(slots=True, eq=False)
-class Waiting:
+class PendingChange:
     """One pending request. `done` is called exactly once, with None for success or with the error."""
 
     request: peer_pb2.ChangeRequest
@@ -51,14 +51,14 @@ class Waiting:
     # succeed.
     first_leader: int
     # The leader that the request was last sent to (0: never sent), and the time to resend it.
-    asked: int = 0
-    ask_at_s: float = float("-inf")
+    sent_to: int = 0
+    resend_at_s: float = float("-inf")
     # The request number of every send so far. `request.id` is the last of them.
-    questions: list[int] = field(default_factory=list)
+    numbers: list[int] = field(default_factory=list)
     # From the leader's response: a committed index at which the change is in effect. 0: no such response yet.
     index: int = 0
     # The leader's LeaderNotReady response to the last send. The caller gets this error if the deadline passes now.
-    not_yet: RaftschedError | None = None
+    not_ready_error: RaftschedError | None = None
 
 
 class ChangeRequests:
@@ -69,90 +69,90 @@ class ChangeRequests:
     Invariant: a request is in `_pending` exactly until its `done` is called.
     """
 
-    def __init__(self, questions: Iterator[int], *, node_id: int, ask_again_s: float, not_ready_s: float) -> None:
+    def __init__(self, numbers: Iterator[int], *, node_id: int, resend_after_s: float, not_ready_s: float) -> None:
         """A request is resent after `resend_after_s` without a response, and `not_ready_s` after LeaderNotReady."""
         self._node_id = node_id
-        self._ask_again_s = ask_again_s
+        self._resend_after_s = resend_after_s
         self._not_ready_s = not_ready_s
-        self._questions = questions
-        self._waiting: list[Waiting] = []
+        self._request_numbers = numbers
+        self._pending: list[PendingChange] = []
 
     def __len__(self) -> int:
-        return len(self._waiting)
+        return len(self._pending)
 
     def add(self, request: peer_pb2.ChangeRequest, done: Done, *, leader: int, deadline_s: float) -> None:
         """Adds a request. `leader` is the current leader, or 0. Raises TooManyRequests."""
-        if len(self._waiting) >= MAX_WAITING:
+        if len(self._pending) >= MAX_PENDING:
             raise TooManyRequests()
-        self._waiting.append(Waiting(request, done, deadline_s, leader))
+        self._pending.append(PendingChange(request, done, deadline_s, leader))
 
-    def to_ask(self, leader: int, now_s: float) -> list[peer_pb2.ChangeRequest]:
+    def take_due(self, leader: int, now_s: float) -> list[peer_pb2.ChangeRequest]:
         """Returns the requests to send to `leader` now, each with a new request number, and records them as sent."""
         due = []
-        for waiting in self._waiting:
-            if waiting.index == 0 and (waiting.asked != leader or waiting.ask_at_s <= now_s):
-                waiting.asked, waiting.ask_at_s = leader, now_s + self._ask_again_s
+        for pending in self._pending:
+            if pending.index == 0 and (pending.sent_to != leader or pending.resend_at_s <= now_s):
+                pending.sent_to, pending.resend_at_s = leader, now_s + self._resend_after_s
                 # The earlier LeaderNotReady no longer describes the outcome, because this send may succeed.
-                waiting.not_yet = None
-                waiting.request.id = next(self._questions)
-                waiting.questions.append(waiting.request.id)
-                due.append(waiting.request)
+                pending.not_ready_error = None
+                pending.request.id = next(self._request_numbers)
+                pending.numbers.append(pending.request.id)
+                due.append(pending.request)
         return due
 
-    def done_at(self, number: int, index: int) -> None:
+    def on_accepted(self, number: int, index: int) -> None:
         """Records the leader's response to request `number`: the change is in effect at the committed `index`."""
-        if (waiting := self._find(number)) is not None:
-            waiting.index = index
-            if waiting.request.remove == self._node_id:
+        if (pending := self._find(number)) is not None:
+            pending.index = index
+            if pending.request.remove == self._node_id:
                 # A removed node may never receive the entry that removes it, so it cannot wait to apply that entry.
-                self._end(waiting, None)
+                self._finish(pending, None)
 
-    def refused(self, number: int, error: RaftschedError, now_s: float) -> None:
+    def on_refused(self, number: int, error: RaftschedError, now_s: float) -> None:
         """Records the leader's refusal of request `number`.
 
         The refusal of an earlier send does not end the request, because the leader may still carry out the latest send.
         """
-        if (waiting := self._find(number)) is None:
+        if (pending := self._find(number)) is None:
             return
-        if number != waiting.request.id:
+        if number != pending.request.id:
             # Responses take longer than the resend interval. The next resend is delayed, or it would make the response
             # to the latest send stale as well.
-            waiting.ask_at_s = now_s + 3 * self._ask_again_s
+            pending.resend_at_s = now_s + 3 * self._resend_after_s
         elif isinstance(error, LeaderNotReady):
-            waiting.not_yet = error
-            waiting.ask_at_s = now_s + self._not_ready_s
+            pending.not_ready_error = error
+            pending.resend_at_s = now_s + self._not_ready_s
         else:
-            self._end(waiting, error)
+            self._finish(pending, error)
 
     def step(self, *, leader: int, applied_index: int, is_member: bool, now_s: float) -> None:
         """Finishes the requests that have taken effect on this node, and fails those that are past their deadline."""
-        for waiting in list(self._waiting):
-            request = waiting.request
-            is_other_leader = leader not in (0, waiting.first_leader) and request.transfer in (0, leader)
+        for pending in list(self._pending):
+            request = pending.request
+            is_other_leader = leader not in (0, pending.first_leader) and request.transfer in (0, leader)
             if (
-                0 < waiting.index <= applied_index
+                0 < pending.index <= applied_index
                 or (request.WhichOneof("change") == "transfer" and is_other_leader)
                 or (request.remove == self._node_id and not is_member)
             ):
-                self._end(waiting, None)
-            elif waiting.deadline_s <= now_s:
-                self._end(waiting, waiting.not_yet or (OutcomeUnknown() if waiting.asked else NoQuorum()))
+                self._finish(pending, None)
+            elif pending.deadline_s <= now_s:
+                self._finish(pending, pending.not_ready_error or (OutcomeUnknown() if pending.sent_to else NoQuorum()))
 
     def fail_all(self, error: RaftschedError) -> None:
         """Fails all requests. A request that was never sent gets `error`; any other gets OutcomeUnknown, because a
         leader may still carry it out.
         """
-        for waiting in list(self._waiting):
-            self._end(waiting, OutcomeUnknown() if waiting.asked else error)
+        for pending in list(self._pending):
+            self._finish(pending, OutcomeUnknown() if pending.sent_to else error)
 
-    def _find(self, number: int) -> Waiting | None:
-        return next((waiting for waiting in self._waiting if number in waiting.questions), None)
+    def _find(self, number: int) -> PendingChange | None:
+        return next((pending for pending in self._pending if number in pending.numbers), None)
 
-    def _end(self, waiting: Waiting, error: RaftschedError | None) -> None:
-        self._waiting.remove(waiting)
-        waiting.done(error)
+    def _finish(self, pending: PendingChange, error: RaftschedError | None) -> None:
+        self._pending.remove(pending)
+        pending.done(error)
 
 
-def refusal(reason: str, message: str) -> RaftschedError:
+def error_from_reply(reason: str, message: str) -> RaftschedError:
     """Rebuilds the error that a leader sent in a ChangeReply."""
     return REFUSALS.get(reason, RaftschedError)(message)

@@ -24,7 +24,7 @@ class CommandQueue:
         # The numbers of commands ever added and ever removed. The n-th command has left the queue once `removed_count
         # >= n`.
         self.put_count = 0
-        self.left_count = 0
+        self.removed_count = 0
 
     def __len__(self) -> int:
         return len(self._waiting)
@@ -69,6 +69,6 @@ class CommandQueue:
 
     def _drop_first(self) -> None:
         command, ops, _ = self._waiting.popleft()
-        self.left_count += 1
+        self.removed_count += 1
         self._ops -= ops
         self._bytes -= len(command)

@@ -22,7 +22,7 @@ class RaftConfig:
     # connects to it. See bootstrap.py.
     new_cluster: bool | None = None
     # How long a node with an empty disk and no peers waits for such a connection before it bootstraps.
-    founding_wait_ms: int = 0
+    bootstrap_wait_ms: int = 0
 
     # A follower starts an election after a random time in this range without a message from the leader.
     election_timeout_min_ms: int = 1_100
@@ -52,7 +52,7 @@ class RaftConfig:
     queue_max_ops: int = 200_000
     queue_max_bytes: int = 64 * MIB
     # While no leader is reachable, a queued command is dropped after this long.
-    queue_hold_ms: int = 1_000
+    queue_timeout_ms: int = 1_000
 
     # The size limit of one AppendEntries message. A single larger entry is sent alone.
     append_max_bytes: int = 4 * MIB

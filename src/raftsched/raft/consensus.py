@@ -34,10 +34,12 @@ _INSTANT_S = 1e-6
 # The library reads the time and random numbers from module globals, but a simulation runs many nodes in one process. So
 # `Consensus._call` injects its node's time and random generator for the duration of each call. The injected time does
 # not advance during the call. Any other SyncObj in the process gets the real clock and generator.
-_lent: ContextVar[tuple[float, random.Random] | None] = ContextVar("lent", default=None)
+_injected: ContextVar[tuple[float, random.Random] | None] = ContextVar("lent", default=None)
 _real_random = syncobj.random
-syncobj.monotonicTime = lambda: lent[0] if (lent := _lent.get()) else monotonic()
-syncobj.random = SimpleNamespace(random=lambda: (lent[1] if (lent := _lent.get()) else _real_random).random())
+syncobj.monotonicTime = lambda: injected[0] if (injected := _injected.get()) else monotonic()
+syncobj.random = SimpleNamespace(
+    random=lambda: (injected[1] if (injected := _injected.get()) else _real_random).random()
+)
 
 
 class Consensus(SyncObj):  # type: ignore[misc]
@@ -69,7 +71,7 @@ class Consensus(SyncObj):  # type: ignore[misc]
         # * `_may_truncate`: the message being received carries entries that the log lacks, so it may truncate the log.
         # * `_is_heartbeat_due`: the library wanted to send to all peers, and `take_heartbeat` has not reported that
         #   yet.
-        self._is_standing = self._has_timed_out = self._may_truncate = self._is_heartbeat_due = False
+        self._is_campaigning = self._has_timed_out = self._may_truncate = self._is_heartbeat_due = False
         conf = SyncObjConf(
             autoTick=False,
             raftMinTimeout=config.election_timeout_min_ms / 1000,
@@ -93,7 +95,7 @@ class Consensus(SyncObj):  # type: ignore[misc]
         # response. They are meaningful only on a leader.
         self.next_index: dict[int, int] = self._SyncObj__raftNextIndex
         self.match_index: dict[int, int] = self._SyncObj__raftMatchIndex
-        self.heard_s: dict[int, float] = self._SyncObj__lastResponseTime
+        self.last_contact_s: dict[int, float] = self._SyncObj__lastResponseTime
         # A copy of the library's term and role, as of the end of the last call.
         self.term = self._log.term
         self.leader_id: int | None = None
@@ -119,9 +121,13 @@ class Consensus(SyncObj):  # type: ignore[misc]
         self._SyncObj__otherNodes = {peer for peer in peers if peer in membership.voters}
         self._SyncObj__readonlyNodes = peers - self._SyncObj__otherNodes
         for gone in self.next_index.keys() - peers:
-            del self.next_index[gone], self.match_index[gone], self.heard_s[gone]
+            del self.next_index[gone], self.match_index[gone], self.last_contact_s[gone]
         for new in peers - self.next_index.keys():
-            self.next_index[new], self.match_index[new], self.heard_s[new] = self._log.last_index + 1, 0, -math.inf
+            self.next_index[new], self.match_index[new], self.last_contact_s[new] = (
+                self._log.last_index + 1,
+                0,
+                -math.inf,
+            )
 
     # --- replication ---
 
@@ -140,7 +146,7 @@ class Consensus(SyncObj):  # type: ignore[misc]
         # The library restarts its heartbeat timer on every send. A message to one peer must not delay the others'
         # heartbeats.
         heartbeat_s = self._SyncObj__newAppendEntriesTime
-        self._wire.admit_one(peer)
+        self._wire.connect_for_one_message(peer)
         self._call(super()._SyncObj__sendAppendEntries, horizon=up_to)
         self._SyncObj__newAppendEntriesTime = heartbeat_s
         drafts = self._wire.take_drafts()
@@ -155,9 +161,9 @@ class Consensus(SyncObj):  # type: ignore[misc]
         """
         self._may_truncate = guards.proves_conflict(message)
         self._call(self._SyncObj__onMessageReceived, self._wire.nodes[peer], message)
-        answers = self._wire.take_drafts()
-        self._follow_role(reason)
-        return answers[0] if answers else None
+        responses = self._wire.take_drafts()
+        self._sync_role(reason)
+        return responses[0] if responses else None
 
     def wants_tick(self, now_s: float) -> bool:
         """Whether `tick` has work to do: a timer has expired, or this leader may be able to commit an entry."""
@@ -167,7 +173,7 @@ class Consensus(SyncObj):  # type: ignore[misc]
             self._quorum == 1
             or max(self.match_index.values()) > self._log.commit_index
             or now_s > self._SyncObj__newAppendEntriesTime
-            or now_s >= min(self.heard_s.values()) + self.conf.leaderFallbackTimeout
+            or now_s >= min(self.last_contact_s.values()) + self.conf.leaderFallbackTimeout
         )
 
     def tick(self) -> bool:
@@ -181,7 +187,7 @@ class Consensus(SyncObj):  # type: ignore[misc]
             horizon = guards.flushed_end(self._log, matches, self._quorum)
         self._has_timed_out = False
         self._call(self._onTick, horizon=horizon)
-        self._follow_role("no contact with a majority")
+        self._sync_role("no contact with a majority")
         return self._has_timed_out
 
     def take_heartbeat(self) -> bool:
@@ -197,19 +203,19 @@ class Consensus(SyncObj):  # type: ignore[misc]
 
     # --- elections --------------------------------------------------------------------------------------------------
 
-    def stand(self) -> peer_pb2.VoteRequest | None:
+    def campaign(self) -> peer_pb2.VoteRequest | None:
         """Starts an election. Returns the vote request for the other voters, or None if there are no other voters.
 
         The node's own vote is not counted yet. The caller passes it through `guards.trusted_votes` like any other vote,
         because this node may have lost its disk.
         """
         self._SyncObj__raftElectionDeadline = -math.inf
-        self._is_standing = True
+        self._is_campaigning = True
         self._call(self._onTick)
-        self._is_standing = False
+        self._is_campaigning = False
         self._SyncObj__votesCount = 0
         requests = self._wire.take_drafts()
-        self._follow_role()
+        self._sync_role()
         return requests[0].vote_request if requests else None
 
     def vote(self, candidate: int, request: Message) -> bool:
@@ -219,22 +225,22 @@ class Consensus(SyncObj):  # type: ignore[misc]
         """
         if self._SyncObj__votedForNodeId == candidate:
             self._SyncObj__votedForNodeId = None
-        answer = self.receive(candidate, request, f"node {candidate} asks for votes")
+        response = self.receive(candidate, request, f"node {candidate} asks for votes")
         self._SyncObj__votedForNodeId = self._journal.getVotedForNodeId()
-        return answer is not None
+        return response is not None
 
     def learn_term(self, peer: int, term: int) -> None:
         """Advances to the later `term` that `peer` has reported, as a follower."""
         self.receive(peer, later_term(term), f"node {peer} is in a later term")
 
-    def ask_to_take_over(self, peer: int) -> peer_pb2.PeerMessage | None:
+    def make_timeout_now(self, peer: int) -> peer_pb2.PeerMessage | None:
         """Returns the TimeoutNow message that transfers leadership to `peer`, or None while that voter
         lacks entries.
         """
         self._call(self.transferLeadership, self._wire.nodes[peer])
         return next(iter(self._wire.take_drafts()), None)
 
-    def is_asked_to_take_over(self) -> bool:
+    def has_accepted_timeout_now(self) -> bool:
         """Whether the library has accepted a TimeoutNow from the leader."""
         return bool(self._SyncObj__transferInProgress)
 
@@ -242,7 +248,7 @@ class Consensus(SyncObj):  # type: ignore[misc]
         """Makes this node a follower without a leader, in the same term. That is safe at any time."""
         self._SyncObj__setState(_Role.FOLLOWER)
         self._SyncObj__raftLeader = None
-        self._follow_role(reason)
+        self._sync_role(reason)
 
     def restart_election_timer(self, extra_s: float = 0.0) -> None:
         timeout_s = self._call(self._SyncObj__generateRaftTimeout)
@@ -256,17 +262,17 @@ class Consensus(SyncObj):  # type: ignore[misc]
 
     def _call(self, function: Callable[..., Any], *args: Any, horizon: int = sys.maxsize) -> Any:
         """Calls the library with this node's clock and random generator, and with the log cut off at `horizon`."""
-        token = _lent.set((self._clock.monotonic(), self._rng))
+        token = _injected.set((self._clock.monotonic(), self._rng))
         self._horizon = horizon
         try:
             return function(*args)
         finally:
-            _lent.reset(token)
+            _injected.reset(token)
 
     def _read_role(self) -> tuple[int, int, PeerNode | None]:
         return self._SyncObj__raftState, self._SyncObj__raftCurrentTerm, self._SyncObj__raftLeader
 
-    def _follow_role(self, reason: str = "") -> None:
+    def _sync_role(self, reason: str = "") -> None:
         """Copies the library's term, role and leader if they have changed, logs the change, and calls
         `on_role_changed`.
         """
@@ -294,11 +300,11 @@ class Consensus(SyncObj):  # type: ignore[misc]
         This is the library's last check when its election timer has expired.
         """
         self._has_timed_out = True
-        return self._is_standing
+        return self._is_campaigning
 
     def _SyncObj__onBecomeLeader(self) -> None:
         """Keeps a sole voter from becoming leader inside `campaign`, before its own vote has passed the guard."""
-        if not self._is_standing:
+        if not self._is_campaigning:
             super()._SyncObj__onBecomeLeader()
 
     def _SyncObj__sendAppendEntries(self) -> None:
@@ -335,7 +341,7 @@ class Consensus(SyncObj):  # type: ignore[misc]
     def _SyncObj__tryLogCompaction(self) -> None:
         """Does nothing: the state is durable without a dump file, and `Snapshots.compact_log` compacts the log."""
 
-    def _refused(self, *_args: Any, **_kwargs: Any) -> NoReturn:
+    def _forbidden(self, *_args: Any, **_kwargs: Any) -> NoReturn:
         raise ImpossibleState("this part of pysyncobj unpickles, so it is replaced and must not run")
 
-    _SyncObj__doApplyCommand = _SyncObj__loadDumpFile = _SyncObj__parseChangeClusterRequest = _refused
+    _SyncObj__doApplyCommand = _SyncObj__loadDumpFile = _SyncObj__parseChangeClusterRequest = _forbidden

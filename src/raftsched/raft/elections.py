@@ -37,39 +37,39 @@ class Elections:
         self._recovery, self._rng, self._needs_snapshot = recovery, rng, needs_snapshot
         # `_request_number` identifies this node's latest pre-vote or vote request. Replies to earlier requests are
         # ignored.
-        self._questions, self._question = shared.questions, 0
+        self._request_numbers, self._request_number = shared.request_numbers, 0
         # The nodes that have granted the current pre-vote, and the latest real vote. The value is whether the node has
         # joined.
         self._pre_votes: dict[int, bool] = {}
         self._votes: dict[int, bool] = {}
         # The voters whose votes have been passed to the library in the latest election.
         self._counted: set[int] = set()
-        self._has_told_who_is_missing = False
+        self._has_logged_missing_members = False
         # The engine sets these two through the `Replica` properties of the same names, which explain them.
         self.may_lead = True
         self.may_stand_in = False
         # Whether a candidate with a log behind this node's has asked for a vote, since the last election timeout and
         # while no leader is known. That candidate may be unable to win without this node's entries.
-        self._is_missed = False
+        self._saw_outdated_candidate = False
         # The monotonic times of the last message from a leader, and of the last loss of the connection to a leader.
-        self.leader_heard_s = self._leader_lost_s = -math.inf
+        self.leader_contact_s = self._leader_lost_s = -math.inf
 
     # --- contact with the leader ---
 
-    def hear_leader(self, peer: int, term: int) -> None:
+    def on_leader_contact(self, peer: int, term: int) -> None:
         """Records a message from `peer`, the leader of `term`, before the library receives it.
 
         `term` is at least this node's term.
         """
         if term == self._consensus.term and self._consensus.leader_id not in (None, peer):
             raise ImpossibleState(f"nodes {self._consensus.leader_id} and {peer} both lead term {term}")
-        self.leader_heard_s = self._clock.monotonic()
+        self.leader_contact_s = self._clock.monotonic()
         self._roster.is_refused = False
         self._pre_votes.clear()
 
     def on_role_changed(self) -> None:
         self._pre_votes.clear()
-        self._is_missed = self._is_missed and self._consensus.leader_id is None
+        self._saw_outdated_candidate = self._saw_outdated_candidate and self._consensus.leader_id is None
 
     def on_disconnected(self, peer: int) -> None:
         """Shortens the election timeout if `peer` is the leader, whose process may have died.
@@ -81,34 +81,34 @@ class Elections:
             wait_s = self._rng.random() * self._config.leader_lost_max_ms / 1000
             self._consensus.hasten_election(self._leader_lost_s + wait_s)
 
-    def _hears_leader(self) -> bool:
+    def _has_live_leader(self) -> bool:
         """Whether this node leads, or has had a message from its leader within the minimum election timeout.
 
         A message from before the connection to the leader broke does not count.
         """
         alive_since_s = self._clock.monotonic() - self._config.election_timeout_min_ms / 1000
-        is_heard = self.leader_heard_s > max(alive_since_s, self._leader_lost_s)
-        return self._consensus.is_leader or (self._consensus.leader_id is not None and is_heard)
+        is_recent = self.leader_contact_s > max(alive_since_s, self._leader_lost_s)
+        return self._consensus.is_leader or (self._consensus.leader_id is not None and is_recent)
 
     # --- the candidate ----------------------------------------------------------------------------------------------
 
     def on_timeout(self) -> None:
         """Handles an election timeout: starts a pre-vote if this node may become the leader."""
         self._consensus.restart_election_timer()
-        may_stand = self.may_lead or (self.may_stand_in and self._is_missed)
-        self._is_missed = False
-        if may_stand and self._can_lead():
+        may_campaign = self.may_lead or (self.may_stand_in and self._saw_outdated_candidate)
+        self._saw_outdated_candidate = False
+        if may_campaign and self._can_lead():
             self._consensus.forget_leader("election timeout")
-            if self._recovery.may_stand:
+            if self._recovery.may_campaign:
                 self._begin_pre_vote()
 
     def on_timeout_now(self, peer: int, term: int) -> None:
         """Handles the leader's request to take over: starts an election at once, without a pre-vote."""
-        if self.may_lead and self._can_lead() and self._recovery.may_stand:
+        if self.may_lead and self._can_lead() and self._recovery.may_campaign:
             self._consensus.receive(peer, wire.timeout_now(term))
-            if self._consensus.is_asked_to_take_over():
+            if self._consensus.has_accepted_timeout_now():
                 logger.info("taking over leadership on request", extra={"term": term, "leader": peer})
-                self._stand(transfer=True)
+                self._campaign(transfer=True)
 
     def _can_lead(self) -> bool:
         return self._roster.is_voter and not self._needs_snapshot() and not self._consensus.is_leader
@@ -118,30 +118,33 @@ class Elections:
         its term.
         """
         self._pre_votes = {}
-        self._ask_members(self._request(self._consensus.term + 1, pre_vote=True))
-        self._take_pre_vote(self._config.node_id, self._log.joined)
+        self._broadcast(self._request(self._consensus.term + 1, pre_vote=True))
+        self._count_pre_vote(self._config.node_id, self._log.joined)
 
-    def _take_pre_vote(self, node: int, has_joined: bool) -> None:
+    def _count_pre_vote(self, node: int, has_joined: bool) -> None:
         self._pre_votes[node] = has_joined
         membership = self._roster.membership
         if len(self._trusted(self._pre_votes)) >= membership.quorum:
-            self._stand()
-        elif len(self._pre_votes.keys() & membership.voters) >= membership.quorum and not self._has_told_who_is_missing:
-            self._has_told_who_is_missing = True
+            self._campaign()
+        elif (
+            len(self._pre_votes.keys() & membership.voters) >= membership.quorum
+            and not self._has_logged_missing_members
+        ):
+            self._has_logged_missing_members = True
             logger.warning(
                 "waiting for every member: some that are here have never joined the cluster, or lost their log",
                 extra={"not_joined": sorted(node for node, joined in self._pre_votes.items() if not joined)},
             )
 
-    def _stand(self, *, transfer: bool = False) -> None:
+    def _campaign(self, *, transfer: bool = False) -> None:
         # The library produces no request for a sole voter, but its learners must be asked too (`guards.trusted_votes`).
-        request = self._consensus.stand() or self._request(self._consensus.term, pre_vote=False)
+        request = self._consensus.campaign() or self._request(self._consensus.term, pre_vote=False)
         request.transfer = transfer
-        self._ask_members(request)
+        self._broadcast(request)
         self._votes, self._counted = {}, set()
-        self._take_vote(self._config.node_id, self._log.joined)
+        self._count_vote(self._config.node_id, self._log.joined)
 
-    def _take_vote(self, node: int, has_joined: bool) -> None:
+    def _count_vote(self, node: int, has_joined: bool) -> None:
         self._votes[node] = has_joined
         for voter in sorted(guards.uncounted_votes(self._trusted(self._votes), self._counted)):
             self._counted.add(voter)
@@ -155,23 +158,27 @@ class Elections:
         last_index, last_term = self._log.last_index, self._log.last_term
         return peer_pb2.VoteRequest(pre_vote=pre_vote, for_term=term, last_index=last_index, last_term=last_term)
 
-    def _ask_members(self, request: peer_pb2.VoteRequest) -> None:
-        request.question = self._question = next(self._questions)
+    def _broadcast(self, request: peer_pb2.VoteRequest) -> None:
+        request.question = self._request_number = next(self._request_numbers)
         for peer in sorted(self._roster.electors(self._log) - {self._config.node_id}):
-            self._wire.tell_when_durable(peer, vote_request=request)
+            self._wire.post_body_when_durable(peer, vote_request=request)
 
     def on_vote_reply(self, peer: int, reply: peer_pb2.VoteReply) -> None:
         membership, term = self._roster.membership, self._consensus.term
         # A learner's refusal counts as agreement: a node that was never promoted has helped to commit nothing, so its
         # longer log does not matter.
         agrees = reply.granted or (reply.is_learner and peer in membership.learners)
-        if not agrees or peer not in self._roster.electors(self._log) or reply.question not in (0, self._question):
+        if (
+            not agrees
+            or peer not in self._roster.electors(self._log)
+            or reply.question not in (0, self._request_number)
+        ):
             return
         if reply.pre_vote:
             if reply.for_term == term + 1 and self._pre_votes:
-                self._take_pre_vote(peer, reply.joined)
+                self._count_pre_vote(peer, reply.joined)
         elif self._consensus.is_candidate and reply.for_term == term:
-            self._take_vote(peer, reply.joined)
+            self._count_vote(peer, reply.joined)
 
     # --- the voter --------------------------------------------------------------------------------------------------
 
@@ -182,14 +189,14 @@ class Elections:
         """
         reply = peer_pb2.VoteReply(pre_vote=request.pre_vote, for_term=request.for_term, joined=self._log.joined)
         reply.question = request.question
-        if not guards.disturbs_leader(request, hears_leader=self._hears_leader()):
+        if not guards.disturbs_leader(request, has_live_leader=self._has_live_leader()):
             reply.is_learner = self._config.node_id in self._roster.membership.learners
             is_new = request.for_term > self._consensus.term
             is_behind = (request.last_term, request.last_index) < (self._log.last_term, self._log.last_index)
-            self._is_missed |= is_new and is_behind
+            self._saw_outdated_candidate |= is_new and is_behind
             if request.pre_vote:
                 reply.granted = is_new and not is_behind
             elif self._consensus.vote(peer, wire.request_vote(request.for_term, request.last_index, request.last_term)):
                 reply.granted = True
                 logger.info("voted", extra={"term": request.for_term, "candidate": peer})
-        self._wire.tell_when_durable(peer, vote_reply=reply)
+        self._wire.post_body_when_durable(peer, vote_reply=reply)

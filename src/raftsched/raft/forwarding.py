@@ -35,7 +35,7 @@ class Forwarding:
         """
         leader = self._consensus.leader_id
         if leader is None or leader not in self._wire.connected:
-            dropped = self._queue.drop_older(now_s - self._config.queue_hold_ms / 1000)
+            dropped = self._queue.drop_older(now_s - self._config.queue_timeout_ms / 1000)
             if dropped and not self._has_dropped:
                 # The warning is logged once per period without a leader.
                 self._has_dropped = True
@@ -44,9 +44,9 @@ class Forwarding:
         self._has_dropped = False
         # While the connection is congested, commands stay in the queue. Once the queue is full, callers get
         # TooManyRequests.
-        while len(self._queue) > 0 and self._wire.has_room(leader):
+        while len(self._queue) > 0 and self._wire.has_capacity(leader):
             taken = self._queue.take(self._config.queue_max_ops, self._config.entry_max_bytes)
-            self._wire.tell(
+            self._wire.post_body(
                 leader,
                 forward=peer_pb2.Forward(commands=[command for command, _ in taken], ops=[ops for _, ops in taken]),
             )
@@ -78,5 +78,5 @@ class Forwarding:
         for progress in self._progress.values():
             if progress.awaited_command:
                 progress.awaited_index = self._log.last_index
-                if progress.awaited_command <= self._queue.left_count:
+                if progress.awaited_command <= self._queue.removed_count:
                     progress.awaited_command = 0

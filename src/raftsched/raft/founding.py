@@ -14,27 +14,27 @@ from raftsched.raft.shared import Shared
 logger = logging.getLogger(__name__)
 
 
-class Founding:
+class Bootstrap:
     """The bootstrap checks, which `Recovery` runs. Nothing here is persisted, so the wait restarts with the process."""
 
     def __init__(self, shared: Shared) -> None:
         self._config, self._clock, self._log, self._roster = shared.config, shared.clock, shared.log, shared.roster
         self._consensus = shared.consensus
         self._began_s = self._clock.monotonic()
-        self._told = ""
+        self._logged_reason = ""
 
     def must_wait(self) -> bool:
         """Whether this node, which has never joined a cluster, must not campaign yet.
 
         Logs the reason when it changes.
         """
-        reason = self._objection()
-        if reason and reason != self._told:
-            self._told = reason
+        reason = self._reason_to_wait()
+        if reason and reason != self._logged_reason:
+            self._logged_reason = reason
             logger.warning("this node has no cluster's data yet, and will not bootstrap a cluster: %s", reason)
         return bool(reason)
 
-    def _objection(self) -> str:
+    def _reason_to_wait(self) -> str:
         """Returns why this node must not campaign yet, or "" if it may."""
         config, is_alone = self._config, not self._roster.peers
         # A partly replicated log may end at a time when this node was the only member.
@@ -42,12 +42,12 @@ class Founding:
             return "its peers name other nodes"
         if self._log.last_term and not is_alone:
             return ""
-        if self._roster.has_heard_of_newer:
+        if self._roster.has_seen_newer_membership:
             return "a member of an existing cluster has connected"
         if config.new_cluster is not None:
             return "" if config.new_cluster else "new_cluster is false"
-        if is_alone and self._clock.monotonic() < self._began_s + config.founding_wait_ms / 1000:
-            return f"members get {config.founding_wait_ms / 1000:g} s to connect; --new-cluster skips this wait"
+        if is_alone and self._clock.monotonic() < self._began_s + config.bootstrap_wait_ms / 1000:
+            return f"members get {config.bootstrap_wait_ms / 1000:g} s to connect; --new-cluster skips this wait"
         return ""
 
     def check(self) -> None:
@@ -56,7 +56,7 @@ class Founding:
         That stops the node before its unrelated log can mislead the existing cluster.
         """
         # A sole member appends every membership change itself, so a newer membership must be from another cluster.
-        if not self._roster.peers and self._consensus.is_leader and self._roster.has_heard_of_newer:
+        if not self._roster.peers and self._consensus.is_leader and self._roster.has_seen_newer_membership:
             raise InvalidField(
                 "this node has bootstrapped its own cluster, but another cluster with the same cluster_id counts it as"
                 " a member. To rejoin that cluster, name all its members in peers and empty the data directory, which"

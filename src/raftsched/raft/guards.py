@@ -16,20 +16,20 @@ from raftsched.raft.progress import RECOVERED
 # --- terms and votes --------------------------------------------------------------------------------------------------
 
 
-def tells_later_term(answer_term: int, term: int) -> bool:
+def carries_later_term(response_term: int, term: int) -> bool:
     """Whether a response carries a later term than this node's.
 
     The library learns terms only from requests, but a deposed leader must learn them from responses too.
     """
-    return answer_term > term
+    return response_term > term
 
 
-def disturbs_leader(request: peer_pb2.VoteRequest, *, hears_leader: bool) -> bool:
+def disturbs_leader(request: peer_pb2.VoteRequest, *, has_live_leader: bool) -> bool:
     """Whether a vote request must be refused because this node has a live leader.
 
     The library would follow any candidate into a new term. A leadership transfer is exempt.
     """
-    return hears_leader and not request.transfer
+    return has_live_leader and not request.transfer
 
 
 def uncounted_votes(voters: Set[int], counted: Set[int]) -> Set[int]:
@@ -55,23 +55,23 @@ def trusted_votes(has_joined: Mapping[int, bool], everyone: Set[int]) -> Set[int
 # --- recovery from a lost disk ---
 
 
-def missing_answers(everyone: frozenset[int], answered: Set[int], *, has_mark: bool) -> frozenset[int]:
+def missing_responses(everyone: frozenset[int], responded: Set[int], *, has_barrier: bool) -> frozenset[int]:
     """Returns the members whose term a node with an empty disk must still learn.
 
     The library would start that node in term 0, where it would help a deposed leader to commit. A committed barrier
     entry replaces the missing responses; see recovery.py.
     """
-    return frozenset() if has_mark else everyone - answered
+    return frozenset() if has_barrier else everyone - responded
 
 
-def contact_time(stage: peer_pb2.RecoveryStage, now_s: float, answers_s: Iterable[float]) -> float:
+def contact_time(stage: peer_pb2.RecoveryStage, now_s: float, responses_s: Iterable[float]) -> float:
     """Returns the time at which a follower's response counts as contact, for the leader's quorum check.
 
     The library counts any response, even from a recovering node that does not know the current term, and so cannot know
     of a later leader. Such a response counts only as of the oldest time in `responses_s`, which has every follower's
     latest response.
     """
-    return min(answers_s) if stage == peer_pb2.RECOVERY_STAGE_ASKING else now_s
+    return min(responses_s) if stage == peer_pb2.RECOVERY_STAGE_ASKING else now_s
 
 
 # --- durability -------------------------------------------------------------------------------------------------------
@@ -137,13 +137,13 @@ def conflict_hint(hint: int, commit_index: int) -> int:
 # --- responses ---
 
 
-def is_current_answer(answer_term: int, term: int) -> bool:
+def is_current_response(response_term: int, term: int) -> bool:
     """Whether a response is from the current term.
 
     The library would count a response to this node's leadership in an earlier term, whose entries may have been
     overwritten since.
     """
-    return answer_term == term
+    return response_term == term
 
 
 def counted_round(reply: peer_pb2.AppendReply, number: int) -> int:
@@ -155,7 +155,7 @@ def counted_round(reply: peer_pb2.AppendReply, number: int) -> int:
     return number if reply.success and reply.recovery == RECOVERED else 0
 
 
-def first_question(rng: random.Random) -> int:
+def first_request_number(rng: random.Random) -> int:
     """Returns a random first request number for this process.
 
     A response may arrive after a restart, and must not match a request of the new process.

@@ -13,7 +13,7 @@ from raftsched.raft.shared import Shared
 logger = logging.getLogger(__name__)
 
 
-class Handover:
+class LeadershipTransfer:
     """The transfer in progress, if any.
 
     Invariant: `target` is set only on a leader. `begin` sets it; a timeout or the loss of leadership clears it. While
@@ -26,9 +26,9 @@ class Handover:
         self._timeout_s = shared.config.election_timeout_max_ms / 1000
         # The voter that is to take over, and the monotonic time at which the transfer times out.
         self.target: int | None = None
-        self._until_s = 0.0
+        self._deadline_s = 0.0
         # The voters whose transfers timed out during this leadership, for example because their clocks are wrong.
-        self._unfit: set[int] = set()
+        self._failed_targets: set[int] = set()
 
     def begin(self, target: int | None) -> bool:
         """Starts a transfer to `target`, and returns whether a transfer is now in progress.
@@ -42,15 +42,15 @@ class Handover:
         if self.target is not None and target in (None, self.target):
             # A repeated request does not extend the timeout.
             return True
-        recovered = (peer for peer, progress in self._progress.items() if progress.counts)
+        recovered = (peer for peer, progress in self._progress.items() if progress.can_acknowledge)
         candidates = self._wire.connected.intersection(recovered, self._roster.membership.voters)
         if target is None and candidates:
-            if not candidates - self._unfit:
-                self._unfit.clear()
-            target = max(candidates - self._unfit, key=lambda peer: (self._consensus.match_index[peer], -peer))
+            if not candidates - self._failed_targets:
+                self._failed_targets.clear()
+            target = max(candidates - self._failed_targets, key=lambda peer: (self._consensus.match_index[peer], -peer))
         if target not in candidates:
             return False
-        self.target, self._until_s = target, self._clock.monotonic() + self._timeout_s
+        self.target, self._deadline_s = target, self._clock.monotonic() + self._timeout_s
         logger.info("transferring leadership", extra={"to": target, "term": self._consensus.term})
         return True
 
@@ -62,10 +62,10 @@ class Handover:
         """
         if self.target is None:
             return
-        request = self._consensus.ask_to_take_over(self.target)
-        if now_s >= self._until_s:
+        request = self._consensus.make_timeout_now(self.target)
+        if now_s >= self._deadline_s:
             logger.warning("leadership transfer timed out", extra={"by": self.target, "term": self._consensus.term})
-            self._unfit.add(self.target)
+            self._failed_targets.add(self.target)
             self.target = None
             if not may_lead and request is not None:
                 self.step_down()
@@ -80,4 +80,4 @@ class Handover:
 
     def on_leadership_lost(self) -> None:
         self.target = None
-        self._unfit.clear()
+        self._failed_targets.clear()

@@ -71,7 +71,7 @@ class RaftLog:
         # size of their commands.
         self._cache: dict[int, LogEntry] = {}
         self._cache_first = 1
-        self._cached = 0
+        self._cached_bytes = 0
         # The command size of every entry in the log, so that compaction can count bytes without reading. `_bytes` is
         # the sum.
         self._sizes: deque[int] = deque()
@@ -159,7 +159,7 @@ class RaftLog:
                 if checked <= self._cache_bytes:
                     self._cache[index] = entry
                     self._cache_first = index
-                    self._cached += len(entry.command)
+                    self._cached_bytes += len(entry.command)
         self._durable = self._last_index
         self._durable_term = self._state.term
 
@@ -213,7 +213,7 @@ class RaftLog:
 
     @property
     def cached_bytes(self) -> int:
-        return self._cached
+        return self._cached_bytes
 
     def term_at(self, index: int) -> int | None:
         """Returns the term of an entry, or None if it is beyond the log or compacted.
@@ -268,19 +268,19 @@ class RaftLog:
             raise unusable(self._path, error) from error
         return found
 
-    def check(self, rest: Callable[[], None] = lambda: None) -> int:
+    def check(self, pause: Callable[[], None] = lambda: None) -> int:
         """Verifies every entry on disk, and returns their number. Raises StoreCorrupt for a corrupt entry.
 
         Any thread may call this while the log is open. See `check_log` for `pause`.
         """
         try:
-            return check_log(self._env, self._entries_db, self._state_db, rest)
+            return check_log(self._env, self._entries_db, self._state_db, pause)
         except lmdb.Error as error:
             raise unusable(self._path, error) from error
         except StoreCorrupt as error:
             raise StoreCorrupt(f"{self._path}: {error.message}") from error
 
-    def surplus_end(self, keep_entries: int, keep_bytes: int, max_entries: int) -> int:
+    def compaction_target(self, keep_entries: int, keep_bytes: int, max_entries: int) -> int:
         """Returns the index to compact to, so that at most `keep_entries` entries and `keep_bytes` bytes remain.
 
         That is `base_index` if the log is already within both limits. The result is at most `max_entries` beyond the
@@ -306,7 +306,7 @@ class RaftLog:
         self._must_flush = True
         self._note_entry(index, term, len(command))
         self._cache[index] = entry
-        self._cached += len(command)
+        self._cached_bytes += len(command)
 
     def truncate_from(self, index: int) -> None:
         """Deletes the entries from `index` on, which must not be committed."""
@@ -361,7 +361,7 @@ class RaftLog:
         self._sizes.clear()
         self._term_starts.clear()
         self._terms.clear()
-        self._cached = self._bytes = 0
+        self._cached_bytes = self._bytes = 0
         self._last_index = index
         self._cache_first = index + 1
         self._durable = self._in_flight_last = 0
@@ -393,7 +393,7 @@ class RaftLog:
 
     def _uncache(self, index: int) -> None:
         if (entry := self._cache.pop(index, None)) is not None:
-            self._cached -= len(entry.command)
+            self._cached_bytes -= len(entry.command)
 
     def _note_entry(self, index: int, term: int, size: int) -> None:
         if not self._terms or self._terms[-1] != term:
@@ -451,17 +451,17 @@ class RaftLog:
         state = self._state
         self._background.submit(
             partial(records.write, self._env, self._entries_db, self._state_db, changes, state),
-            partial(self._written, self._submitted, state.term),
+            partial(self._on_written, self._submitted, state.term),
         )
 
-    def _written(self, ticket: int, term: int, _result: None, error: Exception | None) -> None:
+    def _on_written(self, ticket: int, term: int, _result: None, error: Exception | None) -> None:
         if error is not None:
             raise error
         self._in_flight = False
         self._flushed = ticket
         self._durable = max(self._durable, self._in_flight_last)
         self._durable_term = term
-        while self._cached > self._cache_bytes and self._cache_first <= self._durable:
+        while self._cached_bytes > self._cache_bytes and self._cache_first <= self._durable:
             self._uncache(self._cache_first)
             self._cache_first += 1
         if self._flush_again:

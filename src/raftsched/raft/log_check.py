@@ -17,7 +17,9 @@ from raftsched.raft.log_records import LogState
 SLICE_ENTRIES = 256
 
 
-def check_log(environment: lmdb.Environment, entries: Any, states: Any, rest: Callable[[], None] = lambda: None) -> int:
+def check_log(
+    environment: lmdb.Environment, entries: Any, states: Any, pause: Callable[[], None] = lambda: None
+) -> int:
     """Returns the number of entries verified. Raises StoreCorrupt at the first corrupt or missing entry.
 
     `entries` and `states` are the log's two LMDB databases. `pause` is called between transactions; it may sleep, or
@@ -36,7 +38,7 @@ def check_log(environment: lmdb.Environment, entries: Any, states: Any, rest: Ca
                 checked += _check_slice(cursor, first, index)
                 if index > last:
                     return checked
-        rest()
+        pause()
 
 
 def _check_slice(cursor: Any, first: int, end: int) -> int:

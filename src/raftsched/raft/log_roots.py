@@ -27,7 +27,7 @@ def check_roots(data: Path) -> None:
     with data.open("r+b", buffering=0) as file:
         try:
             pages = Pages(file.fileno())
-            if _complete_refused_commit(pages):
+            if _complete_failed_commit(pages):
                 logger.warning("completed the last commit of %s: the write of its root page had failed", data)
                 check_structure(data)
             found = [(root.commit, _recorded_commit(pages, root)) for root in pages.roots()]
@@ -39,7 +39,7 @@ def check_roots(data: Path) -> None:
         raise StoreCorrupt(f"{data} is corrupt: its root pages do not lead to the newest commit, {newest}")
 
 
-def _complete_refused_commit(pages: Pages) -> bool:
+def _complete_failed_commit(pages: Pages) -> bool:
     """Repairs a root page that has the newest commit's tables but an old transaction id. Returns whether it did.
 
     When the write of a root page fails, LMDB rewrites the page with the new tables but the old transaction id and last

@@ -22,9 +22,9 @@ from raftsched.model.errors import (
     QuorumAtRisk,
     RaftschedError,
 )
-from raftsched.raft.change_requests import ChangeRequests, Done, refusal
+from raftsched.raft.change_requests import ChangeRequests, Done, error_from_reply
 from raftsched.raft.entries import MEMBERSHIP
-from raftsched.raft.handover import Handover
+from raftsched.raft.handover import LeadershipTransfer
 from raftsched.raft.membership import Membership
 from raftsched.raft.progress import CAUGHT_UP_ENTRIES, Mode
 from raftsched.raft.replication import Replication
@@ -42,16 +42,16 @@ class MembershipChanges:
     entry of a new cluster is written by `journal.py`.)
     """
 
-    def __init__(self, shared: Shared, replication: Replication, handover: Handover) -> None:
+    def __init__(self, shared: Shared, replication: Replication, transfer: LeadershipTransfer) -> None:
         config = shared.config
         self._node_id, self._clock, self._log, self._machine = config.node_id, shared.clock, shared.log, shared.machine
         self._consensus, self._wire = shared.consensus, shared.wire
         self._roster, self._journal = shared.roster, shared.journal
-        self._replication, self._handover = replication, handover
+        self._replication, self._leadership_transfer = replication, transfer
         self.requests = ChangeRequests(
-            shared.questions,
+            shared.request_numbers,
             node_id=self._node_id,
-            ask_again_s=config.election_timeout_min_ms / 1000,
+            resend_after_s=config.election_timeout_min_ms / 1000,
             not_ready_s=config.heartbeat_ms / 1000,
         )
         # The leader's deferred responses, by requesting node and request number: the index of the change's entry, and
@@ -64,7 +64,7 @@ class MembershipChanges:
         deadline_s = self._clock.monotonic() + timeout_s
         self.requests.add(request, done, leader=self._consensus.leader_id or 0, deadline_s=deadline_s)
 
-    def ask(self, now_s: float) -> None:
+    def send_requests(self, now_s: float) -> None:
         """Sends the requests that are due to the leader, or handles them if this node leads.
 
         A leader also promotes a learner that has caught up.
@@ -81,16 +81,16 @@ class MembershipChanges:
             if not self._replication.has_quorum:
                 # This leader could not commit the change.
                 return
-            for request in self.requests.to_ask(leader, now_s):
-                self._consider(
+            for request in self.requests.take_due(leader, now_s):
+                self._carry_out(
                     self._node_id,
                     request,
-                    partial(self.requests.done_at, request.id),
-                    partial(self.requests.refused, request.id, now_s=now_s),
+                    partial(self.requests.on_accepted, request.id),
+                    partial(self.requests.on_refused, request.id, now_s=now_s),
                 )
         elif leader in self._wire.connected:
-            for request in self.requests.to_ask(leader, now_s):
-                self._wire.tell(leader, change_request=request)
+            for request in self.requests.take_due(leader, now_s):
+                self._wire.post_body(leader, change_request=request)
 
     def finish(self, now_s: float) -> None:
         if not self.requests:
@@ -104,30 +104,30 @@ class MembershipChanges:
 
     def on_reply(self, reply: peer_pb2.ChangeReply) -> None:
         if reply.index:
-            self.requests.done_at(reply.id, reply.index)
+            self.requests.on_accepted(reply.id, reply.index)
         else:
-            self.requests.refused(reply.id, refusal(reply.reason, reply.message), self._clock.monotonic())
+            self.requests.on_refused(reply.id, error_from_reply(reply.reason, reply.message), self._clock.monotonic())
 
     # --- the leader -----------------------------------------------------------------------------------------------
 
     def on_request(self, peer: int, request: peer_pb2.ChangeRequest) -> None:
         """Handles a peer's request. A node that is not the leader ignores it, and the peer resends it to the leader."""
 
-        def answer(index: int) -> None:
-            self._wire.tell(peer, change_reply=peer_pb2.ChangeReply(id=request.id, index=index))
+        def respond(index: int) -> None:
+            self._wire.post_body(peer, change_reply=peer_pb2.ChangeReply(id=request.id, index=index))
 
         def refuse(error: RaftschedError) -> None:
             reply = peer_pb2.ChangeReply(id=request.id, reason=error.reason, message=error.message)
-            self._wire.tell(peer, change_reply=reply)
+            self._wire.post_body(peer, change_reply=reply)
 
         if self._consensus.is_leader:
-            self._consider(peer, request, answer, refuse)
+            self._carry_out(peer, request, respond, refuse)
 
-    def _consider(
+    def _carry_out(
         self,
-        asker: int,
+        requester: int,
         request: peer_pb2.ChangeRequest,
-        answer: Callable[[int], None],
+        respond: Callable[[int], None],
         refuse: Callable[[RaftschedError], None],
     ) -> None:
         """Carries out a request on the leader.
@@ -148,9 +148,9 @@ class MembershipChanges:
             refuse(error)
             return
         if index is not None and index <= self._log.commit_index:
-            answer(self._log.commit_index)
+            respond(self._log.commit_index)
         elif index is not None:
-            self._on_committed[asker, request.id] = index, answer
+            self._on_committed[requester, request.id] = index, respond
 
     def _add(self, node_id: int, address: str) -> int:
         """Adds a learner, unless it is a member already. Returns the index of the membership's entry."""
@@ -182,7 +182,7 @@ class MembershipChanges:
         if node_id in membership.voters:
             self._check_quorum_without(node_id)
         if node_id == self._node_id:
-            if not self._handover.begin(None):
+            if not self._leadership_transfer.begin(None):
                 raise CannotLead("No other node is fit to take over leadership.")
             return None
         return self._change(membership.without(node_id))
@@ -196,22 +196,22 @@ class MembershipChanges:
             return self._log.commit_index
         if target is not None and target not in self._roster.membership.members:
             raise NodeNotFound(f"The cluster has no node {target}.")
-        if self._handover.target is None and not self._handover.begin(target):
+        if self._leadership_transfer.target is None and not self._leadership_transfer.begin(target):
             raise CannotLead() if target is not None else CannotLead("No other node is fit to take over leadership.")
         return None
 
     @property
-    def is_settled(self) -> bool:
+    def is_stable(self) -> bool:
         """Whether this leader has committed the membership and an entry of its term, and is not transferring
         leadership.
         """
         is_committed = self._journal.has_committed_in_term and self._roster.history.index <= self._log.commit_index
-        return is_committed and self._handover.target is None
+        return is_committed and self._leadership_transfer.target is None
 
     def _check_may_change(self) -> None:
         if not self._journal.has_committed_in_term:
             raise LeaderNotReady()
-        if self._handover.target is not None:
+        if self._leadership_transfer.target is not None:
             raise LeaderNotReady("Leadership is being transferred to another node; try again.")
         if self._roster.history.index > self._log.commit_index:
             raise MembershipChangeInProgress()
@@ -221,17 +221,17 @@ class MembershipChanges:
         left = self._roster.membership.voters - {node_id}
         if not left:
             raise QuorumAtRisk(f"Node {node_id} is the only one that votes.")
-        heard, needed = self._replication.in_contact(left), len(left) // 2 + 1
-        if heard < needed:
+        in_contact_count, needed = self._replication.in_contact(left), len(left) // 2 + 1
+        if in_contact_count < needed:
             raise QuorumAtRisk(
                 f"Without node {node_id}, {len(left)} nodes vote, and {needed} must be connected to the leader: "
-                f"{heard} are."
+                f"{in_contact_count} are."
             )
 
     def _promote_learner(self) -> None:
         """Promotes a learner that has caught up and is in contact, if the enlarged membership would have a quorum."""
         membership = self._roster.membership
-        if not membership.learners or not self.is_settled:
+        if not membership.learners or not self.is_stable:
             return
         for learner in sorted(membership.learners):
             has_caught_up = (
@@ -251,10 +251,10 @@ class MembershipChanges:
         return self._roster.history.index
 
     def on_committed(self) -> None:
-        due = [asked for asked, (index, _) in self._on_committed.items() if index <= self._log.commit_index]
-        for asked in due:
-            _, answer = self._on_committed.pop(asked)
-            answer(self._log.commit_index)
+        due = [key for key, (index, _) in self._on_committed.items() if index <= self._log.commit_index]
+        for key in due:
+            _, respond = self._on_committed.pop(key)
+            respond(self._log.commit_index)
 
     def on_leadership_lost(self) -> None:
         # The requesting nodes resend their requests to the next leader.

@@ -16,13 +16,13 @@ from typing import Any
 from google.protobuf.message import DecodeError
 
 from raftsched.internal.v1 import peer_pb2
-from raftsched.raft.peer_proofs import NO_PROOF, Proof
+from raftsched.raft.peer_proofs import NO_AUTH, PeerAuth
 
 MAX_MESSAGE_BYTES = 64 << 20
 # The size limit of a handshake message. It is small, because anybody can send one.
-MAX_FIRST_BYTES = 1 << 16
+MAX_HANDSHAKE_BYTES = 1 << 16
 # The time limit for the handshake.
-PATIENCE_S = 5.0
+HANDSHAKE_TIMEOUT_S = 5.0
 # A connection is dropped when its data stays unacknowledged for this long. A new connection works as soon as the
 # network does, whereas TCP would back off its retransmissions further and further.
 LOST_AFTER_S = 5
@@ -62,11 +62,11 @@ class PeerConnection:
     boundary.
     """
 
-    def __init__(self, connected: socket.socket, proof: Proof = NO_PROOF) -> None:
+    def __init__(self, connected: socket.socket, auth: PeerAuth = NO_AUTH) -> None:
         self._socket = connected
-        self.proof = proof
+        self.auth = auth
         # The monotonic deadline of the handshake.
-        self._until_s = time.monotonic() + PATIENCE_S
+        self._deadline_s = time.monotonic() + HANDSHAKE_TIMEOUT_S
         # Framed messages that the socket has not accepted yet, and received bytes that have not been parsed yet.
         self._unsent = bytearray()
         self._received = bytearray()
@@ -87,7 +87,7 @@ class PeerConnection:
 
     def require_node(self) -> None:
         """Raises ConnectionError if the other end has a client certificate, which the same CA signs."""
-        if self.proof.authorities and isinstance(self._socket, ssl.SSLSocket):
+        if self.auth.ca_digest and isinstance(self._socket, ssl.SSLSocket):
             has_names = "subjectAltName" in (self._socket.getpeercert() or {})
             if not has_names or not _may_serve(self._socket.getpeercert(binary_form=True) or b""):
                 raise ConnectionError("the certificate of the other end is a client's")
@@ -97,7 +97,7 @@ class PeerConnection:
 
         Always true unless certificates authenticate the connection.
         """
-        if not self.proof.authorities or not isinstance(self._socket, ssl.SSLSocket):
+        if not self.auth.ca_digest or not isinstance(self._socket, ssl.SSLSocket):
             return True
         certificate = self._socket.getpeercert() or {}
         return _names_host(certificate.get("subjectAltName", ()), host)
@@ -107,14 +107,14 @@ class PeerConnection:
 
     # --- blocking I/O, during the handshake ---
 
-    def tell(self, message: peer_pb2.PeerMessage) -> None:
+    def send_blocking(self, message: peer_pb2.PeerMessage) -> None:
         self._socket.settimeout(self._time_left_s())
         self._socket.sendall(_framed(message))
 
-    def hear(self) -> peer_pb2.PeerMessage:
+    def receive_blocking(self) -> peer_pb2.PeerMessage:
         """Waits for the next message and returns it. Reads no bytes beyond that message."""
         (size,) = _SIZE.unpack(self.read(_SIZE.size))
-        if size > MAX_FIRST_BYTES:
+        if size > MAX_HANDSHAKE_BYTES:
             raise ConnectionError("the other end is not a node of this version")
         return _parsed(self.read(size))
 
@@ -129,12 +129,12 @@ class PeerConnection:
         return data
 
     def _time_left_s(self) -> float:
-        left_s = self._until_s - time.monotonic()
+        left_s = self._deadline_s - time.monotonic()
         if left_s <= 0:
-            raise TimeoutError(f"the handshake timed out after {PATIENCE_S:.0f} s")
+            raise TimeoutError(f"the handshake timed out after {HANDSHAKE_TIMEOUT_S:.0f} s")
         return left_s
 
-    def let_go(self) -> None:
+    def set_nonblocking(self) -> None:
         """Ends the handshake phase, so that the core thread can use the connection."""
         self._socket.setblocking(False)
 

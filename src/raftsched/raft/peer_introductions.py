@@ -16,17 +16,17 @@ from contextlib import suppress
 from hmac import compare_digest
 
 from raftsched.internal.v1 import peer_pb2
-from raftsched.raft.peer_connection import PATIENCE_S, PeerConnection, peer_address
-from raftsched.raft.peer_proofs import OPENING_BYTES, SECRET_MARK, Proof
+from raftsched.raft.peer_connection import HANDSHAKE_TIMEOUT_S, PeerConnection, peer_address
+from raftsched.raft.peer_proofs import PREAMBLE_BYTES, SECRET_PREFIX, PeerAuth
 
 logger = logging.getLogger(__name__)
 
 FIRST_BACKOFF_S = 0.1
 LONGEST_BACKOFF_S = 1.0
 # The most inbound handshakes in progress. A real node finishes at once, so at the limit the oldest one is dropped.
-MAX_STRANGERS = 64
+MAX_PENDING_HANDSHAKES = 64
 # The errors of a failed dial. ValueError is raised for a malformed host name.
-_NOT_REACHED = (OSError, ValueError)
+_DIAL_ERRORS = (OSError, ValueError)
 
 
 class PeerDialer:
@@ -46,82 +46,82 @@ class PeerDialer:
         address: tuple[str, int],
         *,
         hello: Callable[[], peer_pb2.Hello],
-        proofs: Callable[[], Sequence[Proof]],
-        on_answer: Callable[[PeerConnection, peer_pb2.PeerMessage], None],
+        auth_methods: Callable[[], Sequence[PeerAuth]],
+        on_response: Callable[[PeerConnection, peer_pb2.PeerMessage], None],
     ) -> None:
         """Starts the thread. Raises RuntimeError if that fails."""
         self._to = to
         self._address = address
         self._hello = hello
-        self._proofs = proofs
-        self._on_answer = on_answer
-        self._told = ""
-        self._is_over = threading.Event()
+        self._auth_methods = auth_methods
+        self._on_response = on_response
+        self._logged_problem = ""
+        self._is_stopped = threading.Event()
         # One item for each call of `dial`: the seconds to wait before the first attempt. None stops the thread.
-        self._orders: queue.SimpleQueue[float | None] = queue.SimpleQueue()
+        self._dial_delays: queue.SimpleQueue[float | None] = queue.SimpleQueue()
         threading.Thread(target=self._run, name=f"dial-{to}", daemon=True).start()
 
     def dial(self, after_s: float = 0.0) -> None:
-        self._orders.put(after_s)
+        self._dial_delays.put(after_s)
 
     def stop(self) -> None:
         """Stops dialing. An attempt in flight may still call `on_response`."""
-        self._is_over.set()
-        self._orders.put(None)
+        self._is_stopped.set()
+        self._dial_delays.put(None)
 
     def _run(self) -> None:
-        while (wait_s := self._orders.get()) is not None:
+        while (wait_s := self._dial_delays.get()) is not None:
             backoff_s = FIRST_BACKOFF_S
-            while not self._is_over.wait(wait_s):
+            while not self._is_stopped.wait(wait_s):
                 try:
-                    if self._call():
+                    if self._try_once():
                         break
-                except _NOT_REACHED as error:
-                    self._tell(str(error))
+                except _DIAL_ERRORS as error:
+                    self._log_problem(str(error))
                 wait_s, backoff_s = backoff_s, min(2 * backoff_s, LONGEST_BACKOFF_S)
 
-    def _call(self) -> bool:
+    def _try_once(self) -> bool:
         """Makes one attempt, and returns whether the peer sent Welcome. Raises one of `_DIAL_ERRORS`."""
-        connection, answer = self._introduce()
-        is_welcome = answer.HasField("welcome")
+        connection, response = self._handshake()
+        is_welcome = response.HasField("welcome")
         if is_welcome:
-            self._told = ""
+            self._logged_problem = ""
         else:
             connection.close()
-            self._tell(answer.refusal.problem or "the other end is not a node")
-        self._on_answer(connection, answer)
+            self._log_problem(response.refusal.problem or "the other end is not a node")
+        self._on_response(connection, response)
         return is_welcome
 
-    def _introduce(self) -> tuple[PeerConnection, peer_pb2.PeerMessage]:
+    def _handshake(self) -> tuple[PeerConnection, peer_pb2.PeerMessage]:
         """Connects and sends Hello with each authentication method in order, until the peer responds.
 
         Returns the connection and the response. Raises one of `_DIAL_ERRORS`.
         """
         problems = []
-        for proof in self._proofs():
-            connected = socket.create_connection(self._address, PATIENCE_S)
+        for auth in self._auth_methods():
+            connected = socket.create_connection(self._address, HANDSHAKE_TIMEOUT_S)
             try:
-                connected.sendall(proof.opening)
-                if proof.tls is not None:
-                    connected = proof.tls.client.wrap_socket(connected, server_hostname=self._address[0])
-                connection = PeerConnection(connected, proof)
+                connected.sendall(auth.preamble)
+                if auth.tls is not None:
+                    connected = auth.tls.client.wrap_socket(connected, server_hostname=self._address[0])
+                connection = PeerConnection(connected, auth)
                 connection.require_node()
-                connection.tell(peer_pb2.PeerMessage(hello=self._hello()))
-                return connection, connection.hear()
-            except _NOT_REACHED as error:
+                connection.send_blocking(peer_pb2.PeerMessage(hello=self._hello()))
+                return connection, connection.receive_blocking()
+            except _DIAL_ERRORS as error:
                 connected.close()
-                problems.append("cluster secret authentication failed" if proof.opening else str(error))
+                problems.append("cluster secret authentication failed" if auth.preamble else str(error))
         raise ConnectionError("; ".join(dict.fromkeys(problems)))
 
-    def _tell(self, problem: str) -> None:
+    def _log_problem(self, problem: str) -> None:
         # A repeated problem is logged only at debug level, because retries are frequent.
-        level = logging.DEBUG if problem == self._told else logging.WARNING
-        self._told = problem
+        level = logging.DEBUG if problem == self._logged_problem else logging.WARNING
+        self._logged_problem = problem
         address = f"{self._address[0]}:{self._address[1]}"
         logger.log(level, "no connection to peer", extra={"peer": self._to, "address": address, "error": problem})
 
 
-class PeerDoor:
+class PeerListener:
     """Accepts connections on the peer port of the node whose client address is `listen` ("host:port").
 
     One thread accepts, and starts a thread for each handshake. That thread calls `on_inbound` with the authenticated
@@ -132,16 +132,16 @@ class PeerDoor:
         self,
         listen: str,
         *,
-        proofs: Callable[[], Sequence[Proof]],
-        on_caller: Callable[[PeerConnection, peer_pb2.PeerMessage], None],
+        auth_methods: Callable[[], Sequence[PeerAuth]],
+        on_inbound: Callable[[PeerConnection, peer_pb2.PeerMessage], None],
     ) -> None:
         self._listen = listen
-        self._proofs = proofs
-        self._on_caller = on_caller
+        self._auth_methods = auth_methods
+        self._on_inbound = on_inbound
         # The sockets whose handshakes are in progress, by sequence number, oldest first. The accepting thread and the
         # handshake threads share this dict without a lock, so each access is a single atomic operation.
-        self._strangers: OrderedDict[int, socket.socket] = OrderedDict()
-        self._is_over = False
+        self._handshakes: OrderedDict[int, socket.socket] = OrderedDict()
+        self._is_stopped = False
 
     def open(self) -> None:
         """Starts listening. Raises OSError if the address cannot be bound."""
@@ -154,7 +154,7 @@ class PeerDoor:
         threading.Thread(target=self._run, name="peer-listener", daemon=True).start()
 
     def close(self) -> None:
-        self._is_over = True
+        self._is_stopped = True
         # The shutdown interrupts the blocked `accept`, which closing alone does not.
         self._listener.shutdown(socket.SHUT_RDWR)
         self._listener.close()
@@ -162,59 +162,61 @@ class PeerDoor:
     def _run(self) -> None:
         for number in itertools.count():
             try:
-                self._take(number)
+                self._accept(number)
             except (OSError, RuntimeError) as error:
-                if self._is_over:
+                if self._is_stopped:
                     return
                 # The process may be out of file descriptors or threads. Some will be released, so the loop waits and
                 # retries.
                 logger.warning("cannot accept a connection", extra={"error": str(error)})
                 time.sleep(LONGEST_BACKOFF_S)
 
-    def _take(self, number: int) -> None:
+    def _accept(self, number: int) -> None:
         connected, _ = self._listener.accept()
-        if len(self._strangers) >= MAX_STRANGERS:
+        if len(self._handshakes) >= MAX_PENDING_HANDSHAKES:
             with suppress(KeyError, OSError):
                 # The evicted handshake may just have finished or failed. The plain socket's shutdown is used, because
                 # that of a TLS socket would destroy the TLS session while another thread reads from it.
-                socket.socket.shutdown(self._strangers.popitem(last=False)[1], socket.SHUT_RDWR)
-        self._strangers[number] = connected
+                socket.socket.shutdown(self._handshakes.popitem(last=False)[1], socket.SHUT_RDWR)
+        self._handshakes[number] = connected
         try:
-            threading.Thread(target=self._hear, args=(number, connected), name="peer-handshake", daemon=True).start()
+            threading.Thread(
+                target=self._handshake, args=(number, connected), name="peer-handshake", daemon=True
+            ).start()
         except RuntimeError:
-            self._strangers.pop(number, None)
+            self._handshakes.pop(number, None)
             connected.close()
             raise
 
-    def _hear(self, number: int, connected: socket.socket) -> None:
+    def _handshake(self, number: int, connected: socket.socket) -> None:
         try:
-            proof = self._proof_of(connected)
-            if proof.tls is not None:
-                connected = proof.tls.server.wrap_socket(connected, server_side=True, do_handshake_on_connect=False)
-                self._strangers[number] = connected
+            auth = self._select_auth(connected)
+            if auth.tls is not None:
+                connected = auth.tls.server.wrap_socket(connected, server_side=True, do_handshake_on_connect=False)
+                self._handshakes[number] = connected
                 connected.do_handshake()
-            connection = PeerConnection(connected, proof)
+            connection = PeerConnection(connected, auth)
             connection.require_node()
-            first = connection.hear()
+            first = connection.receive_blocking()
         except OSError as error:
             logger.debug("inbound handshake failed", extra={"error": str(error)})
             connected.close()
         else:
-            self._on_caller(connection, first)
+            self._on_inbound(connection, first)
         finally:
-            self._strangers.pop(number, None)
+            self._handshakes.pop(number, None)
 
-    def _proof_of(self, connected: socket.socket) -> Proof:
+    def _select_auth(self, connected: socket.socket) -> PeerAuth:
         """Reads the preamble, if any, and returns the authentication method that it selects.
 
         Raises OSError if this node does not accept that method.
         """
-        connected.settimeout(PATIENCE_S)
-        has_secret = connected.recv(1, socket.MSG_PEEK) == SECRET_MARK
-        opening = PeerConnection(connected).read(OPENING_BYTES) if has_secret else b""
-        for proof in self._proofs():
-            if compare_digest(proof.opening, opening):
-                return proof
+        connected.settimeout(HANDSHAKE_TIMEOUT_S)
+        has_secret = connected.recv(1, socket.MSG_PEEK) == SECRET_PREFIX
+        preamble = PeerConnection(connected).read(PREAMBLE_BYTES) if has_secret else b""
+        for auth in self._auth_methods():
+            if compare_digest(auth.preamble, preamble):
+                return auth
         raise ConnectionError("the peer has none of this node's cluster secrets")
 
 

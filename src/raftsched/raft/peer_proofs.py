@@ -15,8 +15,8 @@ from datetime import UTC, datetime
 
 # A node that dials with a secret first sends a preamble: this byte, and an id derived from the secret. Neither a TLS
 # handshake nor a plain Hello begins with this byte.
-SECRET_MARK = b"S"
-OPENING_BYTES = 17
+SECRET_PREFIX = b"S"
+PREAMBLE_BYTES = 17
 _KEY_BYTES = 32
 
 
@@ -29,7 +29,7 @@ class PeerTls:
 
 
 @dataclass(frozen=True, slots=True)
-class Proof:
+class PeerAuth:
     """One authentication method.
 
     Two are equal if they admit the same nodes, so rotating a certificate under the same CA yields an equal value, and
@@ -37,21 +37,21 @@ class Proof:
     """
 
     # The bytes that the dialing node sends before the TLS handshake. Empty unless the method is a secret.
-    opening: bytes = b""
+    preamble: bytes = b""
     # The SHA-256 of the CA bundle. Empty unless the method is certificates.
-    authorities: bytes = b""
+    ca_digest: bytes = b""
     tls: PeerTls | None = field(default=None, compare=False)
 
 
-NO_PROOF = Proof()
+NO_AUTH = PeerAuth()
 
 
-def certificate_proof(certificate: bytes, key: bytes, authority: bytes) -> Proof:
+def certificate_auth(certificate: bytes, key: bytes, ca_bundle: bytes) -> PeerAuth:
     """Returns the method for mutual TLS with these PEM contents. Raises ssl.SSLError."""
-    return Proof(authorities=hashlib.sha256(authority).digest(), tls=_mutual_tls(certificate, key, authority))
+    return PeerAuth(ca_digest=hashlib.sha256(ca_bundle).digest(), tls=_mutual_tls(certificate, key, ca_bundle))
 
 
-def secret_proof(secret: str) -> Proof:
+def secret_auth(secret: str) -> PeerAuth:
     # The import is lazy, so that nodes without a secret start faster.
     from cryptography import x509
     from cryptography.hazmat.primitives import hashes, serialization
@@ -71,23 +71,23 @@ def secret_proof(secret: str) -> Proof:
     tls = _mutual_tls(certificate, key_pem, certificate)
     tls.client.check_hostname = False
     tls.client.minimum_version = tls.server.minimum_version = ssl.TLSVersion.TLSv1_3
-    return Proof(opening=SECRET_MARK + derived(b"id", OPENING_BYTES - len(SECRET_MARK)), tls=tls)
+    return PeerAuth(preamble=SECRET_PREFIX + derived(b"id", PREAMBLE_BYTES - len(SECRET_PREFIX)), tls=tls)
 
 
-def load_pair(context: ssl.SSLContext, certificate: bytes, key: bytes) -> None:
+def load_key_pair(context: ssl.SSLContext, certificate: bytes, key: bytes) -> None:
     """Loads a PEM certificate and key into the context. Raises ssl.SSLError."""
     with _as_file(certificate) as certificate_file, _as_file(key) as key_file:
         # Without the empty password, OpenSSL would prompt on the terminal if the key is encrypted.
         context.load_cert_chain(certificate_file, key_file, password="")
 
 
-def _mutual_tls(certificate: bytes, key: bytes, authority: bytes) -> PeerTls:
+def _mutual_tls(certificate: bytes, key: bytes, ca_bundle: bytes) -> PeerTls:
     server, client = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     server.verify_mode = ssl.CERT_REQUIRED
     for context in (server, client):
-        load_pair(context, certificate, key)
-        with _as_file(authority) as authority_file:
-            context.load_verify_locations(authority_file)
+        load_key_pair(context, certificate, key)
+        with _as_file(ca_bundle) as ca_file:
+            context.load_verify_locations(ca_file)
     return PeerTls(server, client)
 
 

@@ -28,7 +28,7 @@ def release_of(hello: peer_pb2.Hello) -> Release:
     return Release(hello.version[:_NAME_MAX_LENGTH] or "of an unknown release", level, level)
 
 
-def mismatch(node_id: int, caller: Release, own: Release) -> str:
+def describe_mismatch(node_id: int, peer: Release, own: Release) -> str:
     """Returns the error text for two nodes that share no level, which names the node to upgrade."""
-    older = f"node {node_id}" if caller.highest < own.lowest else "this node"
-    return f"node {node_id} runs raftsched {caller}, this one {own}: upgrade {older}"
+    older = f"node {node_id}" if peer.highest < own.lowest else "this node"
+    return f"node {node_id} runs raftsched {peer}, this one {own}: upgrade {older}"

@@ -135,7 +135,7 @@ class PeerTransport(Transport):  # type: ignore[misc]
         """Sets this node's release. From now on, only peers that can run one of its levels are admitted."""
         self.release = release
 
-    def set_peers(self, addresses: Mapping[int, str], own_index: int, index: int) -> None:
+    def set_peers(self, addresses: Mapping[int, str], current_index: int, index: int) -> None:
         """Sets the members' addresses by node id. This node may be among them.
 
         `current_index` is the log index of the membership in effect on this node. `applied_index` is that of the last
@@ -146,7 +146,7 @@ class PeerTransport(Transport):  # type: ignore[misc]
         """Queues a message. Returns False if it will certainly not arrive."""
         raise NotImplementedError
 
-    def has_room(self, node: Node) -> bool:  # noqa: ARG002
+    def has_capacity(self, node: Node) -> bool:  # noqa: ARG002
         """Whether the connection can take optional traffic. False while its send buffer is congested."""
         return True
 

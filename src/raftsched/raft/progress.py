@@ -10,7 +10,7 @@ from enum import Enum
 from raftsched.internal.v1 import peer_pb2
 
 # How often the leader checks that a follower is catching up after a snapshot.
-JUDGED_EVERY_S = 60.0
+CATCH_UP_CHECK_EVERY_S = 60.0
 # A follower that lags by at most this many entries has caught up: a busy leader has that many in flight.
 CAUGHT_UP_ENTRIES = 16
 RECOVERED = peer_pb2.RECOVERY_STAGE_UNSPECIFIED
@@ -26,25 +26,25 @@ class Mode(Enum):
 
 
 @dataclass(slots=True)
-class Refill:
+class CatchUp:
     """A follower's catch-up after a snapshot. Compaction spares the entries that it needs, while its lag shrinks.
 
     `lag_entries` is the follower's lag at the last check, and `checked_s` is the monotonic time of that check.
     """
 
-    lacked: int
-    judged_s: float
+    lag_entries: int
+    checked_s: float
 
-    def goes_on(self, lacks: int, now_s: float) -> bool:
+    def is_converging(self, lag_entries: int, now_s: float) -> bool:
         """Whether the lag has shrunk since the last check, or no check is due yet.
 
         If it has not shrunk, the follower will never catch up, and waiting for it would make the log grow without
         bound.
         """
-        if now_s - self.judged_s >= JUDGED_EVERY_S:
-            if lacks >= self.lacked:
+        if now_s - self.checked_s >= CATCH_UP_CHECK_EVERY_S:
+            if lag_entries >= self.lag_entries:
                 return False
-            self.lacked, self.judged_s = lacks, now_s
+            self.lag_entries, self.checked_s = lag_entries, now_s
         return True
 
 
@@ -66,24 +66,24 @@ class Progress:
 
     # The monotonic time of the follower's last response, even of one that `guards.contact_time` does not count as
     # contact.
-    answered_s: float
+    responded_s: float
     mode: Mode = Mode.PROBE
     # In PROBE mode: entries have been sent, and no more follow until the follower responds to them or to a heartbeat.
-    probing: bool = False
+    probe_sent: bool = False
     # The last index and the size in bytes of each unacknowledged AppendEntries that carries entries.
     in_flight: deque[tuple[int, int]] = field(default_factory=deque)
     in_flight_bytes: int = 0
     # The last commit index and ReadIndex round that were sent to the follower, and the last round that it acknowledged.
-    told_commit: int = 0
-    told_round: int = 0
-    answered_round: int = 0
+    sent_commit: int = 0
+    sent_round: int = 0
+    acked_round: int = 0
     # A caller on the follower waits for the entry at `awaited_index`, so its commit is announced to the follower at
     # once. `awaited_command` is the `CommandQueue.put_count` of the follower's newest command that is still queued, or
     # 0. Until that command has left the queue, each new entry becomes the awaited one.
     awaited_index: int = 0
     awaited_command: int = 0
     # Set from the installation of a snapshot until the follower has caught up, or the leader stops waiting for that.
-    refill: Refill | None = None
+    catch_up: CatchUp | None = None
     # The last measured round-trip time. `timed` is the message being measured, as (last index, monotonic send time).
     round_trip_s: float | None = None
     timed: tuple[int, float] | None = None
@@ -91,33 +91,33 @@ class Progress:
     recovery: peer_pb2.RecoveryStage = RECOVERED
 
     @property
-    def counts(self) -> bool:
+    def can_acknowledge(self) -> bool:
         """Whether the follower can acknowledge new entries: it is neither recovering nor waiting for a snapshot."""
         return self.recovery == RECOVERED and self.mode is not Mode.SNAPSHOT
 
     def may_send(self, window_bytes: int) -> bool:
         if self.mode is Mode.PROBE:
-            return not self.probing
+            return not self.probe_sent
         # An empty window always admits one message, however large its entry is.
         return self.mode is Mode.REPLICATE and (not self.in_flight or self.in_flight_bytes < window_bytes)
 
-    def sent(self, last: int, size: int) -> None:
+    def on_entries_sent(self, last: int, size: int) -> None:
         """Records that entries up to index `last`, of `size` bytes in total, were passed to the transport."""
         if self.mode is Mode.PROBE:
-            self.probing = True
+            self.probe_sent = True
             return
         self.in_flight.append((last, size))
         self.in_flight_bytes += size
 
-    def told(self, append: peer_pb2.AppendEntries, now_s: float) -> None:
+    def on_message_sent(self, append: peer_pb2.AppendEntries, now_s: float) -> None:
         """Records the commit index and the round that an AppendEntries carried, and starts timing it if none is being
         timed.
         """
         last = append.prev_index + len(append.entries)
         if last >= append.commit_index:
-            self.told_commit = append.commit_index
+            self.sent_commit = append.commit_index
         if not append.notice:
-            self.told_round = append.round
+            self.sent_round = append.round
             self.timed = self.timed or (last, now_s)
 
     def wants_notice(self, commit_index: int, *, is_due: bool) -> bool:
@@ -126,21 +126,21 @@ class Progress:
         It is sent if the follower awaits a newly committed entry, or if the notice timer has expired (`is_due`).
         """
         return (
-            self.told_commit < commit_index
-            and (is_due or self.told_commit < self.awaited_index <= commit_index)
+            self.sent_commit < commit_index
+            and (is_due or self.sent_commit < self.awaited_index <= commit_index)
             and self.mode is Mode.REPLICATE
         )
 
-    def accepted(self, match: int) -> None:
+    def on_accepted(self, match: int) -> None:
         """Records that the follower's log matches up to index `match`, and enters REPLICATE mode."""
         while self.in_flight and self.in_flight[0][0] <= match:
             self.in_flight_bytes -= self.in_flight.popleft()[1]
         if self.timed is not None and self.timed[0] <= match:
-            self.round_trip_s, self.timed = self.answered_s - self.timed[1], None
-        self.mode, self.probing = Mode.REPLICATE, False
+            self.round_trip_s, self.timed = self.responded_s - self.timed[1], None
+        self.mode, self.probe_sent = Mode.REPLICATE, False
 
-    def probe(self) -> None:
+    def become_probe(self) -> None:
         """Enters PROBE mode, and forgets the messages in flight."""
-        self.mode, self.probing, self.timed = Mode.PROBE, False, None
+        self.mode, self.probe_sent, self.timed = Mode.PROBE, False, None
         self.in_flight.clear()
         self.in_flight_bytes = 0

@@ -17,11 +17,11 @@ class ReadRounds:
     def __init__(self, shared: Shared, replication: Replication) -> None:
         self._clock, self._log, self._journal = shared.clock, shared.log, shared.journal
         self._consensus, self._wire, self._replication = shared.consensus, shared.wire, replication
-        self._questions = shared.questions
+        self._request_numbers = shared.request_numbers
         self.barriers = ReadBarriers(
             max_waiting=shared.config.reads_max,
             timeout_s=shared.config.read_timeout_ms / 1000,
-            ask_again_s=shared.config.election_timeout_min_ms / 1000,
+            resend_after_s=shared.config.election_timeout_min_ms / 1000,
         )
 
     def step(self, now_s: float) -> None:
@@ -37,10 +37,10 @@ class ReadRounds:
                 self._replication.round += 1
                 barriers.begin_round(self._replication.round, self._log.commit_index)
                 self.confirm()
-        elif barriers.wants_leader(now_s) and leader is not None and leader in self._wire.connected:
-            question = next(self._questions)
-            barriers.asked(question, now_s)
-            self._wire.tell(leader, read_request=peer_pb2.ReadRequest(id=question))
+        elif barriers.wants_request(now_s) and leader is not None and leader in self._wire.connected:
+            request_number = next(self._request_numbers)
+            barriers.on_request_sent(request_number, now_s)
+            self._wire.post_body(leader, read_request=peer_pb2.ReadRequest(id=request_number))
         barriers.expire(now_s)
 
     def confirm(self) -> None:
@@ -48,18 +48,18 @@ class ReadRounds:
         if self.barriers:
             self.barriers.confirmed(self._replication.confirmed_round())
 
-    def on_request(self, peer: int, question: int) -> None:
+    def on_request(self, peer: int, request_number: int) -> None:
         """Handles a follower's request for a read index. The reply has index 0 if this node cannot provide one."""
 
-        def answer(index: int | None) -> None:
+        def respond(index: int | None) -> None:
             if index is not None and (progress := self._replication.progress.get(peer)) is not None:
                 progress.awaited_index = max(progress.awaited_index, index)
-            self._wire.tell(peer, read_reply=peer_pb2.ReadReply(id=question, index=index or 0))
+            self._wire.post_body(peer, read_reply=peer_pb2.ReadReply(id=request_number, index=index or 0))
 
         if not self._consensus.is_leader:
-            answer(None)
+            respond(None)
             return
         try:
-            self.barriers.add(answer, self._clock.monotonic(), is_remote=True)
+            self.barriers.add(respond, self._clock.monotonic(), is_remote=True)
         except TooManyRequests:
-            answer(None)
+            respond(None)

@@ -39,34 +39,34 @@ class ReadBarriers:
     miss a write that was acknowledged before the read.
     """
 
-    def __init__(self, *, max_waiting: int, timeout_s: float, ask_again_s: float) -> None:
+    def __init__(self, *, max_waiting: int, timeout_s: float, resend_after_s: float) -> None:
         self._max_waiting = max_waiting
         self._timeout_s = timeout_s
-        self._ask_again_s = ask_again_s
+        self._resend_after_s = resend_after_s
         self._new: list[Read] = []
         # The leader's round in flight: (round number, commit index when it began, reads). None if there is none.
         self._in_round: tuple[int, int, list[Read]] | None = None
         # The follower's outstanding requests, oldest first: the reads by request number. `_requested_s` is when the
         # last request was sent.
-        self._asked: dict[int, list[Read]] = {}
-        self._asked_s = -math.inf
+        self._requested: dict[int, list[Read]] = {}
+        self._requested_s = -math.inf
         # Local reads with their read indexes, in the order in which they got them.
         self._applying: deque[tuple[int, Read]] = deque()
 
     def __len__(self) -> int:
         in_round = self._in_round[2] if self._in_round else []
-        return len(self._new) + len(in_round) + sum(map(len, self._asked.values())) + len(self._applying)
+        return len(self._new) + len(in_round) + sum(map(len, self._requested.values())) + len(self._applying)
 
     def __bool__(self) -> bool:
-        return bool(self._new or self._applying or self._in_round or self._asked)
+        return bool(self._new or self._applying or self._in_round or self._requested)
 
     @property
     def wants_round(self) -> bool:
-        return bool(self._new or self._asked) and self._in_round is None
+        return bool(self._new or self._requested) and self._in_round is None
 
-    def wants_leader(self, now_s: float) -> bool:
+    def wants_request(self, now_s: float) -> bool:
         """Whether a follower should send a ReadRequest now: for new reads, or because its last request is overdue."""
-        return now_s - self._asked_s >= self._ask_again_s if self._asked else bool(self._new)
+        return now_s - self._requested_s >= self._resend_after_s if self._requested else bool(self._new)
 
     def add(self, done: Callable[[int | None], None], now_s: float, *, is_remote: bool = False) -> None:
         """Adds a read. Raises TooManyRequests."""
@@ -78,8 +78,8 @@ class ReadBarriers:
 
     def begin_round(self, number: int, commit_index: int) -> None:
         """Assigns all reads that have no index yet to round `number`. Their read index will be `commit_index`."""
-        self._in_round = (number, commit_index, [*chain(*self._asked.values()), *self._new])
-        self._asked, self._new = {}, []
+        self._in_round = (number, commit_index, [*chain(*self._requested.values()), *self._new])
+        self._requested, self._new = {}, []
 
     def confirmed(self, number: int) -> None:
         """Records that a majority has acknowledged this node as the leader in round `number`."""
@@ -104,25 +104,25 @@ class ReadBarriers:
 
     # --- on a follower ---
 
-    def asked(self, question: int, now_s: float) -> None:
+    def on_request_sent(self, request_number: int, now_s: float) -> None:
         """Records that a ReadRequest with this number was sent for all new reads."""
-        self._asked[question], self._asked_s = self._new, now_s
+        self._requested[request_number], self._requested_s = self._new, now_s
         self._new = []
 
-    def answered(self, question: int, index: int) -> None:
+    def on_reply(self, request_number: int, index: int) -> None:
         """Handles a ReadReply. Index 0 means that the node could not provide a read index; the request is retried
         later.
         """
-        while question in self._asked and index > 0:
-            self._wait_until_applied(index, self._asked.pop(next(iter(self._asked))))
-        self._forget_idle_questions()
+        while request_number in self._requested and index > 0:
+            self._wait_until_applied(index, self._requested.pop(next(iter(self._requested))))
+        self._drop_empty_requests()
 
     def leader_changed(self) -> None:
-        self._asked_s = -math.inf
+        self._requested_s = -math.inf
 
-    def _forget_idle_questions(self) -> None:
-        while self._asked and not self._asked[oldest := next(iter(self._asked))]:
-            del self._asked[oldest]
+    def _drop_empty_requests(self) -> None:
+        while self._requested and not self._requested[oldest := next(iter(self._requested))]:
+            del self._requested[oldest]
 
     # --- on both ---
 
@@ -145,21 +145,21 @@ class ReadBarriers:
         # All reads have the same timeout, so listing the later stages first fails the oldest reads first.
         waiting = [*(read for _, read in self._applying)]
         waiting += self._in_round[2] if self._in_round else []
-        waiting += chain(*self._asked.values())
+        waiting += chain(*self._requested.values())
         waiting += self._new
-        over = {id(read) for read in waiting if read.deadline_s <= now_s}
-        if not over:
+        expired = {id(read) for read in waiting if read.deadline_s <= now_s}
+        if not expired:
             return
-        self._applying = deque(item for item in self._applying if id(item[1]) not in over)
-        self._new = [read for read in self._new if id(read) not in over]
+        self._applying = deque(item for item in self._applying if id(item[1]) not in expired)
+        self._new = [read for read in self._new if id(read) not in expired]
         if self._in_round is not None:
             number, index, reads = self._in_round
-            self._in_round = (number, index, [read for read in reads if id(read) not in over])
-        for reads in self._asked.values():
-            reads[:] = [read for read in reads if id(read) not in over]
-        self._forget_idle_questions()
+            self._in_round = (number, index, [read for read in reads if id(read) not in expired])
+        for reads in self._requested.values():
+            reads[:] = [read for read in reads if id(read) not in expired]
+        self._drop_empty_requests()
         for read in waiting:
-            if id(read) in over:
+            if id(read) in expired:
                 read.done(None)
 
     def fail_all(self) -> None:

@@ -17,14 +17,14 @@ import math
 
 from raftsched.internal.v1 import command_pb2, peer_pb2
 from raftsched.raft import guards
-from raftsched.raft.founding import Founding
+from raftsched.raft.founding import Bootstrap
 from raftsched.raft.progress import CAUGHT_UP_ENTRIES, RECOVERED
 from raftsched.raft.shared import Shared
 
 logger = logging.getLogger(__name__)
 
 # The interval between term queries to a member that has not responded.
-ASK_EVERY_S = 0.1
+QUERY_EVERY_S = 0.1
 # No real term or worker session id is this large.
 UNUSED = 1 << 63
 
@@ -45,20 +45,20 @@ class Recovery:
     def __init__(self, shared: Shared) -> None:
         self._config, self._log = shared.config, shared.log
         self._consensus, self._wire, self._roster = shared.consensus, shared.wire, shared.roster
-        self._founding = Founding(shared)
-        number = UNUSED + next(shared.questions)
+        self._bootstrap = Bootstrap(shared)
+        number = UNUSED + next(shared.request_numbers)
         # The term query is a pre-vote request, because the reply carries the voter's term and echoes `for_term`. The
         # huge `last_term` makes this node's log look up to date. Otherwise a voter would conclude that it is needed as
         # a leader of last resort.
-        self._question = peer_pb2.VoteRequest(pre_vote=True, for_term=number, last_term=UNUSED)
+        self._term_query = peer_pb2.VoteRequest(pre_vote=True, for_term=number, last_term=UNUSED)
         # The members that have responded to this process's term query, and this node itself.
-        self._answered = {self._config.node_id}
+        self._responded = {self._config.node_id}
         # The barrier command closes a worker session that does not exist, which changes nothing.
-        self._mark = command_pb2.Command(close_session={"session": number}).SerializeToString()
+        self._barrier = command_pb2.Command(close_session={"session": number}).SerializeToString()
         # Whether the next step is to send the barrier to the leader, and whether this process has applied its barrier.
-        self._wants_mark = self._has_mark = False
+        self._wants_barrier = self._has_barrier = False
         # The monotonic times of the next term query, and of the one warning about missing members.
-        self._ask_at_s = -math.inf
+        self._query_at_s = -math.inf
         self._warn_at_s = shared.clock.monotonic() + self._config.leader_fallback_ms / 1000
 
     @property
@@ -66,7 +66,9 @@ class Recovery:
         """The members that have yet to report their term. Empty once this node knows the current term."""
         if self._log.joined:
             return frozenset()
-        return guards.missing_answers(self._roster.electors(self._log), self._answered, has_mark=self._has_mark)
+        return guards.missing_responses(
+            self._roster.electors(self._log), self._responded, has_barrier=self._has_barrier
+        )
 
     @property
     def stage(self) -> peer_pb2.RecoveryStage:
@@ -75,10 +77,10 @@ class Recovery:
         return peer_pb2.RECOVERY_STAGE_ASKING if self.waits_for else peer_pb2.RECOVERY_STAGE_FILLING
 
     @property
-    def may_stand(self) -> bool:
-        return self._log.joined or not (self.waits_for or self._founding.must_wait())
+    def may_campaign(self) -> bool:
+        return self._log.joined or not (self.waits_for or self._bootstrap.must_wait())
 
-    def may_confirm(self, match_index: int, commit_index: int) -> bool:
+    def may_acknowledge(self, match_index: int, commit_index: int) -> bool:
         """Whether this node may acknowledge entries up to `match_index`, given the leader's `commit_index`.
 
         Sets `joined`, which ends the recovery, once the node knows the term and has all committed entries.
@@ -93,7 +95,7 @@ class Recovery:
             # The barrier is sent only now, because an earlier one might arrive inside a snapshot, unnoticed. Each
             # barrier also advances the commit index. That lets this node acknowledge again, and so receive the entries
             # that it still lacks.
-            self._wants_mark |= is_close
+            self._wants_barrier |= is_close
             return not is_close
         # An entry of the leader's own term comes after all entries that earlier terms have committed.
         if match_index >= commit_index and log.term_at(match_index) == log.term:
@@ -102,31 +104,31 @@ class Recovery:
 
     @property
     def due_s(self) -> float:
-        return self._ask_at_s if self.waits_for else math.inf
+        return self._query_at_s if self.waits_for else math.inf
 
     def step(self, now_s: float) -> None:
         """Sends the term queries and the barrier when they are due. Raises InvalidField as `Bootstrap.check` does."""
-        self._founding.check()
+        self._bootstrap.check()
         if now_s < self.due_s:
             return
-        self._ask_at_s, missing = now_s + ASK_EVERY_S, sorted(self.waits_for)
+        self._query_at_s, missing = now_s + QUERY_EVERY_S, sorted(self.waits_for)
         for peer in missing:
-            self._wire.tell(peer, vote_request=self._question)
-        if self._wants_mark and (leader := self._consensus.leader_id) is not None:
-            self._wants_mark = False
-            self._wire.tell(leader, forward=peer_pb2.Forward(commands=[self._mark], ops=[1]))
+            self._wire.post_body(peer, vote_request=self._term_query)
+        if self._wants_barrier and (leader := self._consensus.leader_id) is not None:
+            self._wants_barrier = False
+            self._wire.post_body(leader, forward=peer_pb2.Forward(commands=[self._barrier], ops=[1]))
         if now_s >= self._warn_at_s:
             self._warn_at_s = math.inf
             logger.warning("waiting for every member: this node is new or has lost its log", extra={"missing": missing})
 
-    def is_answer(self, reply: peer_pb2.VoteReply) -> bool:
-        return reply.for_term == self._question.for_term
+    def is_term_reply(self, reply: peer_pb2.VoteReply) -> bool:
+        return reply.for_term == self._term_query.for_term
 
-    def on_answer(self, peer: int, term: int) -> None:
+    def on_term_reply(self, peer: int, term: int) -> None:
         if term > self._consensus.term:
             self._consensus.learn_term(peer, term)
-        self._answered.add(peer)
+        self._responded.add(peer)
 
     def on_applied(self, entry: bytes) -> None:
-        if not self._log.joined and self._mark in entry:
-            self._has_mark = True
+        if not self._log.joined and self._barrier in entry:
+            self._has_barrier = True

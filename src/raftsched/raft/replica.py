@@ -21,7 +21,7 @@ from raftsched.raft.consensus import Consensus
 from raftsched.raft.elections import Elections
 from raftsched.raft.entries import LEVEL, MEMBERSHIP, NO_OP, REGULAR
 from raftsched.raft.forwarding import Forwarding
-from raftsched.raft.handover import Handover
+from raftsched.raft.handover import LeadershipTransfer
 from raftsched.raft.journal import LogJournal
 from raftsched.raft.log import RaftLog
 from raftsched.raft.membership import Membership
@@ -30,7 +30,7 @@ from raftsched.raft.ports import Background, Clock, PeerNode, PeerTransport, Sta
 from raftsched.raft.progress import Mode
 from raftsched.raft.read_rounds import ReadRounds
 from raftsched.raft.recovery import Recovery
-from raftsched.raft.replication import HEARD_FROM_LEADER, Replication
+from raftsched.raft.replication import LEADER_CONTACT, Replication
 from raftsched.raft.roster import Roster
 from raftsched.raft.shared import Shared
 from raftsched.raft.snapshots import Snapshots, reconcile
@@ -39,7 +39,7 @@ from raftsched.state.results import Effects
 
 logger = logging.getLogger(__name__)
 
-_ANSWERS = frozenset({"append_reply", "vote_reply", "snapshot_reply"})
+_RESPONSES = frozenset({"append_reply", "vote_reply", "snapshot_reply"})
 
 
 class Replica:
@@ -80,7 +80,7 @@ class Replica:
         # term.
         self.leader_changes = self._last_led_term = 0
         # The highest commit index received from a leader. This node's log may end before it.
-        self.heard_commit_index = 0
+        self.seen_commit_index = 0
         # On a follower: whether the leader could commit entries, according to its last AppendEntries.
         self._leader_has_quorum = True
         self._config, self._log, self._machine, self._clock = config, log, machine, clock
@@ -94,15 +94,15 @@ class Replica:
         self._journal = LogJournal(config, log, self._roster, machine, clock)
         self._wire = wire.Wire(transport, log)
         self._consensus = Consensus(config, self._journal, self._wire, clock, rng)
-        numbers = itertools.count(guards.first_question(rng))
+        numbers = itertools.count(guards.first_request_number(rng))
         shared = Shared(config, clock, machine, log, self._roster, self._journal, self._wire, self._consensus, numbers)
         self._recovery = Recovery(shared)
         self._replication = Replication(shared, self._recovery)
         self._progress = self._replication.progress
         self._snapshots = Snapshots(shared, self._replication, self._commits, self._background)
         self._elections = Elections(shared, self._recovery, rng, lambda: self._snapshots.is_needed)
-        self._handover = Handover(shared, self._replication)
-        self._changes = MembershipChanges(shared, self._replication, self._handover)
+        self._leadership_transfer = LeadershipTransfer(shared, self._replication)
+        self._changes = MembershipChanges(shared, self._replication, self._leadership_transfer)
         self._forwarding = Forwarding(shared, self._replication, self._queue)
         self._reads = ReadRounds(shared, self._replication)
 
@@ -134,7 +134,7 @@ class Replica:
         Returns False, and appends nothing, unless this node leads with a committed membership. The command is never
         queued or forwarded, because the members whose releases were checked could change meanwhile.
         """
-        if not self.is_leader or not self._changes.is_settled:
+        if not self.is_leader or not self._changes.is_stable:
             return False
         self._append(LEVEL, command_pb2.Entry(commands=[command]))
         return True
@@ -154,10 +154,10 @@ class Replica:
         """Asks for the state to be committed as soon as nothing is left to apply, because a reader is waiting."""
         self._commits.request()
 
-    def ask_what_is_committed(self) -> None:
+    def request_commit_notice(self) -> None:
         """Asks the leader to announce its commit index without delay, because a reader here waits for an entry."""
         if self.leader_id is not None and not self.is_leader:
-            self._wire.tell(self.leader_id, forward=peer_pb2.Forward())
+            self._wire.post_body(self.leader_id, forward=peer_pb2.Forward())
 
     # --- members and leadership --------------------------------------------------------------------------------------
 
@@ -185,11 +185,11 @@ class Replica:
 
         Returns False if this node does not lead, or no such voter can take over.
         """
-        return self._handover.begin(target)
+        return self._leadership_transfer.begin(target)
 
     def step_down(self) -> None:
         """Gives up leadership at once, and leaves the next election to the others."""
-        self._handover.step_down()
+        self._leadership_transfer.step_down()
 
     @property
     def may_lead(self) -> bool:
@@ -290,17 +290,21 @@ class Replica:
         if self.is_leader:
             return self._replication.has_quorum
         since_s = self._clock.monotonic() - self._config.leader_fallback_ms / 1000
-        return self.leader_id is not None and self._elections.leader_heard_s > since_s and self._leader_has_quorum
+        return self.leader_id is not None and self._elections.leader_contact_s > since_s and self._leader_has_quorum
 
     @property
-    def can_be_spared(self) -> bool:
+    def has_quorum_without_self(self) -> bool:
         """On the leader: whether the other voters that are in contact form a quorum without this node."""
         return self._replication.in_contact(self.membership.voters - {self.node_id}) >= self.membership.quorum
 
     def keeps_up(self, peer: int, since_s: float) -> bool:
         """On the leader: whether `peer` has responded after the monotonic time `since_s`, and needs no snapshot."""
         progress = self._progress.get(peer)
-        return progress is not None and self._consensus.heard_s[peer] > since_s and progress.mode is not Mode.SNAPSHOT
+        return (
+            progress is not None
+            and self._consensus.last_contact_s[peer] > since_s
+            and progress.mode is not Mode.SNAPSHOT
+        )
 
     # --- messages ---------------------------------------------------------------------------------------------------
 
@@ -315,12 +319,12 @@ class Replica:
         try:
             self._receive(peer, message)
         except Exception as error:
-            self._stop_for_good(error)
+            self._fail(error)
             raise
 
     def _receive(self, peer: int, message: peer_pb2.PeerMessage) -> None:
         body, term = message.WhichOneof("body"), message.term
-        if body in _ANSWERS and guards.tells_later_term(term, self.term) and peer in self._roster.peers:
+        if body in _RESPONSES and guards.carries_later_term(term, self.term) and peer in self._roster.peers:
             self._consensus.learn_term(peer, term)
         match body:
             case "append" | "snapshot_chunk" if term >= self.term:
@@ -328,16 +332,16 @@ class Replica:
             case "append" | "snapshot_chunk":
                 # The refusal carries the current term to the deposed leader.
                 self._replication.refuse(peer, message.append)
-            case "append_reply" if peer in self._progress and guards.is_current_answer(term, self.term):
+            case "append_reply" if peer in self._progress and guards.is_current_response(term, self.term):
                 self._replication.on_append_reply(peer, message.append_reply)
                 self._snapshots.resume(peer)
                 self._reads.confirm()
-            case "snapshot_reply" if peer in self._progress and guards.is_current_answer(term, self.term):
+            case "snapshot_reply" if peer in self._progress and guards.is_current_response(term, self.term):
                 self._snapshots.on_reply(peer, message.snapshot_reply)
             case "forward" if peer in self._progress:
                 self._forwarding.on_forward(peer, message.forward)
-            case "vote_reply" if self._recovery.is_answer(message.vote_reply):
-                self._recovery.on_answer(peer, term)
+            case "vote_reply" if self._recovery.is_term_reply(message.vote_reply):
+                self._recovery.on_term_reply(peer, term)
             case "vote_request":
                 self._elections.on_vote_request(peer, message.vote_request)
             case "vote_reply":
@@ -347,21 +351,21 @@ class Replica:
             case "read_request":
                 self._reads.on_request(peer, message.read_request.id)
             case "read_reply":
-                self._reads.barriers.answered(message.read_reply.id, message.read_reply.index)
+                self._reads.barriers.on_reply(message.read_reply.id, message.read_reply.index)
             case "change_request":
                 self._changes.on_request(peer, message.change_request)
             case "change_reply":
                 self._changes.on_reply(message.change_reply)
 
     def _on_leader_message(self, peer: int, term: int, message: peer_pb2.PeerMessage) -> None:
-        self._elections.hear_leader(peer, term)
+        self._elections.on_leader_contact(peer, term)
         if message.HasField("append"):
-            self.heard_commit_index = max(self.heard_commit_index, message.append.commit_index)
+            self.seen_commit_index = max(self.seen_commit_index, message.append.commit_index)
             self._leader_has_quorum = not message.append.lacks_quorum
         if message.HasField("snapshot_chunk"):
-            self._consensus.receive(peer, wire.serialized(term, (peer, message.snapshot_chunk)), HEARD_FROM_LEADER)
+            self._consensus.receive(peer, wire.serialized(term, (peer, message.snapshot_chunk)), LEADER_CONTACT)
         elif self._snapshots.is_needed:
-            self._consensus.receive(peer, wire.serialized(term, None), HEARD_FROM_LEADER)
+            self._consensus.receive(peer, wire.serialized(term, None), LEADER_CONTACT)
             self._replication.refuse(peer, message.append, needs_snapshot=True)
         else:
             self._replication.on_append(peer, term, message.append)
@@ -378,7 +382,7 @@ class Replica:
         try:
             return self._tick()
         except Exception as error:
-            self._stop_for_good(error)
+            self._fail(error)
             raise
 
     def _tick(self) -> float:
@@ -387,13 +391,13 @@ class Replica:
         self._background.poll()
         self._wire.release_flushed()
         self._recovery.step(now_s)
-        self._changes.ask(now_s)
+        self._changes.send_requests(now_s)
         self._tick_consensus(now_s)
         if self.is_leader:
             self._propose()
             self._reads.step(now_s)
             self._replication.send(now_s)
-            self._handover.step(now_s, may_lead=self._elections.may_lead)
+            self._leadership_transfer.step(now_s, may_lead=self._elections.may_lead)
         else:
             self._forwarding.send(now_s)
             self._reads.step(now_s)
@@ -402,7 +406,7 @@ class Replica:
         self._transport.flush()
         durable_index = log.durable_index
         self._wire.flush_log()
-        has_news = log.durable_index > durable_index and self.is_leader and self._tick_consensus(now_s)
+        has_committed = log.durable_index > durable_index and self.is_leader and self._tick_consensus(now_s)
         self._transport.flush()
         is_idle = not (self._apply_one() and self._can_apply())
         self._commits.step(self._clock.monotonic(), is_idle=is_idle)
@@ -410,7 +414,7 @@ class Replica:
         self._reads.barriers.applied(self._machine.applied_index)
         self._changes.finish(now_s)
         self._transport.flush()
-        return 0.0 if has_news or not is_idle else self._seconds_to_wait()
+        return 0.0 if has_committed or not is_idle else self._seconds_to_wait()
 
     def _tick_consensus(self, now_s: float) -> bool:
         """Ticks the library if it has work. Returns whether this node, as the leader, advanced the commit index."""
@@ -433,7 +437,7 @@ class Replica:
         config, log = self._config, self._log
         while (
             len(self._queue) > 0
-            and self._handover.target is None
+            and self._leadership_transfer.target is None
             and log.last_index - self.commit_index < config.entries_in_flight
         ):
             taken = self._queue.take(config.entry_max_ops, config.entry_max_bytes)
@@ -470,7 +474,7 @@ class Replica:
         due_s = min(self._consensus.due_s(), self._replication.notice_at_s, self._commits.due_s(is_idle=True))
         due_s = min(due_s, self._recovery.due_s)
         is_waiting = self._reads.barriers or self._queue or self._changes.requests
-        if is_waiting or self._snapshots.sender.is_active or self._handover.target is not None:
+        if is_waiting or self._snapshots.sender.is_active or self._leadership_transfer.target is not None:
             # The timeouts of reads, commands, changes and transfers are coarse, so checking once per heartbeat is
             # enough.
             due_s = min(due_s, now_s + self._config.heartbeat_ms / 1000)
@@ -479,10 +483,10 @@ class Replica:
     # --- events that concern several parts ---
 
     def _on_role_changed(self, was_leader: bool) -> None:
-        self._replication.follow_members()
+        self._replication.sync_members()
         self._elections.on_role_changed()
         if was_leader:
-            self._handover.on_leadership_lost()
+            self._leadership_transfer.on_leadership_lost()
             self._changes.on_leadership_lost()
             self._snapshots.sender.stop_all()
             self._reads.barriers.leadership_lost()
@@ -492,7 +496,7 @@ class Replica:
 
     def _on_members_changed(self) -> None:
         self._consensus.set_members(self.membership)
-        for gone in self._replication.follow_members():
+        for gone in self._replication.sync_members():
             self._snapshots.sender.stop(gone)
 
     def _on_connected(self, node: PeerNode) -> None:
@@ -509,9 +513,9 @@ class Replica:
     def _on_refused(self, peer: int, index: int) -> None:
         # If a working leader still replicates to this node, that outweighs the peer's claim that it is not a member.
         if not self.has_quorum:
-            self._roster.refused(peer, index)
+            self._roster.on_refused(peer, index)
 
-    def _stop_for_good(self, error: Exception) -> None:
+    def _fail(self, error: Exception) -> None:
         if self.fatal is None:
             self.fatal = error
             logger.critical(

@@ -18,7 +18,7 @@ from raftsched.raft.shared import Shared
 
 logger = logging.getLogger(__name__)
 
-HEARD_FROM_LEADER = "message from the leader"
+LEADER_CONTACT = "message from the leader"
 
 
 class Replication:
@@ -47,7 +47,7 @@ class Replication:
         # it, and it restarts at 0 with each leadership.
         self.round = 0
 
-    def follow_members(self) -> set[int]:
+    def sync_members(self) -> set[int]:
         """Updates `progress` after a change of role or membership. Returns the peers that were removed from it."""
         peers = self._roster.peers if self._consensus.is_leader else ()
         gone = self.progress.keys() - peers
@@ -72,21 +72,21 @@ class Replication:
             if peer not in self._wire.connected or (self._next[peer] <= last and self._fill_window(peer, progress)):
                 continue
             is_left_behind = self._next[peer] <= base and progress.mode is not Mode.SNAPSHOT
-            if is_heartbeat or is_left_behind or progress.told_round < self.round:
+            if is_heartbeat or is_left_behind or progress.sent_round < self.round:
                 self._send_one(peer, progress)
             elif progress.wants_notice(commit_index, is_due=is_notice) and commit_index < self._next[peer]:
                 self._send_one(peer, progress, notice=True)
-        if self.notice_at_s < math.inf and all(one.told_commit >= commit_index for one in self.progress.values()):
+        if self.notice_at_s < math.inf and all(one.sent_commit >= commit_index for one in self.progress.values()):
             self.notice_at_s = math.inf
 
     def _fill_window(self, peer: int, progress: Progress) -> bool:
         """Sends entries until the follower's window is full, and returns whether any message was sent."""
         up_to = min(self._log.last_index, self._next[peer] + self._config.append_max_entries - 1)
-        had_room = False
+        has_sent = False
         while self._next[peer] <= up_to and progress.may_send(self._config.append_window_bytes):
             self._send_one(peer, progress, up_to)
-            had_room = True
-        return had_room
+            has_sent = True
+        return has_sent
 
     def _send_one(self, peer: int, progress: Progress, up_to: int = 0, *, notice: bool = False) -> None:
         first = self._next[peer]
@@ -95,14 +95,14 @@ class Replication:
         append.round, append.notice = self.round, notice
         # A leader can stay in office without a quorum only while a follower recovers or receives a snapshot. In any
         # other case it steps down, which the followers notice without this flag.
-        append.lacks_quorum = not all(one.counts for one in self.progress.values()) and not self.has_quorum
+        append.lacks_quorum = not all(one.can_acknowledge for one in self.progress.values()) and not self.has_quorum
         if self._wire.post(peer, message):
-            progress.told(append, self._clock.monotonic())
+            progress.on_message_sent(append, self._clock.monotonic())
         elif append.entries:
             # The send failed, so the leader probes. The reply to the next heartbeat shows where to resume.
-            progress.probe()
+            progress.become_probe()
         if append.entries:
-            progress.sent(self._next[peer] - 1, sum(len(entry.command) for entry in append.entries))
+            progress.on_entries_sent(self._next[peer] - 1, sum(len(entry.command) for entry in append.entries))
             if progress.mode is Mode.PROBE:
                 # The next index is restored, so that heartbeats probe the same index until a reply arrives.
                 self._next[peer] = first
@@ -110,7 +110,7 @@ class Replication:
     def forget_in_flight(self, peer: int) -> None:
         """Returns to probing after a connect or disconnect, because messages in flight may have been lost."""
         if (progress := self.progress.get(peer)) is not None:
-            progress.probe()
+            progress.become_probe()
             # A peer that has never replied has match index 0, but may lack only a few entries. Restarting at index 1
             # would send it a needless snapshot.
             match = self._match[peer]
@@ -121,24 +121,24 @@ class Replication:
     def on_append(self, peer: int, term: int, append: peer_pb2.AppendEntries) -> None:
         """Passes an AppendEntries of the current or a later term to the library, and posts the reply."""
         log = self._log
-        if (message := self._news_in(peer, term, append)) is None:
+        if (message := self._strip_known_entries(peer, term, append)) is None:
             return
-        answer = self._consensus.receive(peer, message, HEARD_FROM_LEADER)
-        if answer is None:
+        response = self._consensus.receive(peer, message, LEADER_CONTACT)
+        if response is None:
             raise ImpossibleState(f"pysyncobj did not respond to the leader of term {term}")
-        reply = answer.append_reply
+        reply = response.append_reply
         prev = reply.prev_index = append.prev_index
         if reply.success:
             reply.match_index = min(reply.match_index, prev + len(append.entries))
-            if not self._recovery.may_confirm(reply.match_index, append.commit_index) or append.notice:
+            if not self._recovery.may_acknowledge(reply.match_index, append.commit_index) or append.notice:
                 return
         elif prev <= log.commit_index:
             raise ImpossibleState(f"the leader's entry {prev} differs from the one committed here")
         elif prev <= log.last_index:
             reply.hint_index = guards.conflict_hint(reply.hint_index, log.commit_index)
-        self._answer(peer, append, answer)
+        self._reply_to_leader(peer, append, response)
 
-    def _news_in(self, peer: int, term: int, append: peer_pb2.AppendEntries) -> wire.Message | None:
+    def _strip_known_entries(self, peer: int, term: int, append: peer_pb2.AppendEntries) -> wire.Message | None:
         """Converts an AppendEntries for the library, without the entries that the log already has.
 
         Returns None if an entry fails its checksum.
@@ -165,34 +165,34 @@ class Replication:
         it for a reply to a current message.
         """
         reply = peer_pb2.AppendReply(needs_snapshot=needs_snapshot)
-        self._answer(peer, append, peer_pb2.PeerMessage(term=self._consensus.term, append_reply=reply))
+        self._reply_to_leader(peer, append, peer_pb2.PeerMessage(term=self._consensus.term, append_reply=reply))
 
-    def _answer(self, peer: int, append: peer_pb2.AppendEntries, answer: peer_pb2.PeerMessage) -> None:
-        reply = answer.append_reply
+    def _reply_to_leader(self, peer: int, append: peer_pb2.AppendEntries, response: peer_pb2.PeerMessage) -> None:
+        reply = response.append_reply
         # A recovering node reports only its commit index. Its new disk may have a deposed leader's entries at indexes
         # that the old disk had acknowledged, and those entries must not hide the loss from the leader.
         reply.last_index = self._log.last_index if self._log.joined else self._log.commit_index
         reply.recovery = self._recovery.stage
         reply.round = guards.counted_round(reply, append.round)
-        self._wire.post_when_durable(peer, answer)
+        self._wire.post_when_durable(peer, response)
 
     # --- 3. the leader handles the reply, and its next tick commits ---
 
     def on_append_reply(self, peer: int, reply: peer_pb2.AppendReply) -> None:
         progress = self.progress[peer]
         progress.recovery = reply.recovery
-        progress.answered_round = max(progress.answered_round, guards.counted_round(reply, reply.round))
+        progress.acked_round = max(progress.acked_round, guards.counted_round(reply, reply.round))
         if progress.mode is Mode.SNAPSHOT:
-            self.hear(peer, wire.next_node_idx())
+            self.pass_response(peer, wire.next_node_idx())
         elif reply.needs_snapshot:
             # Index 0 is before the start of every log, so the library switches to sending a snapshot.
             self._match[peer] = 0
             self._start_over(peer, 0)
         elif reply.success:
             before, match = self._next[peer], min(reply.match_index, self._log.last_index)
-            self.hear(peer, wire.next_node_idx(match + 1, success=True))
+            self.pass_response(peer, wire.next_node_idx(match + 1, success=True))
             self._next[peer] = guards.next_after_success(before, self._next[peer])
-            progress.accepted(match)
+            progress.on_accepted(match)
         else:
             self._on_refusal(peer, progress, reply)
 
@@ -203,30 +203,30 @@ class Replication:
             logger.warning("follower has lost entries that it had on disk", extra=facts)
             self._match[peer] = 0
         elif guards.is_stale_refusal(reply.prev_index, self._match[peer], probed):
-            self.hear(peer, wire.next_node_idx())
+            self.pass_response(peer, wire.next_node_idx())
             return
         # The hint may be the follower's commit index, which can be lower than its match index.
         self._start_over(peer, max(min(reply.hint_index, self._log.last_index), self._match[peer]) + 1)
 
     def on_installed(self, peer: int, index: int) -> None:
         """Resumes replication to a peer that has installed a snapshot up to `index`."""
-        self.hear(peer, wire.next_node_idx(index + 1, success=True))
+        self.pass_response(peer, wire.next_node_idx(index + 1, success=True))
         self._start_over(peer, self._match[peer] + 1)
 
     def _start_over(self, peer: int, index: int) -> None:
         """Sets the peer's next index to `index`, and probes from there."""
-        self.hear(peer, wire.next_node_idx(index, reset=True))
-        self.progress[peer].probe()
+        self.pass_response(peer, wire.next_node_idx(index, reset=True))
+        self.progress[peer].become_probe()
 
-    def hear(self, peer: int, answer: wire.Message) -> None:
+    def pass_response(self, peer: int, response: wire.Message) -> None:
         """Passes a follower's response to the library, and corrects the time of last contact that the
         library records.
         """
-        progress, heard_s = self.progress[peer], self._consensus.heard_s
-        self._consensus.receive(peer, answer)
-        progress.answered_s = heard_s[peer]
-        answers_s = (one.answered_s for one in self.progress.values())
-        heard_s[peer] = guards.contact_time(progress.recovery, progress.answered_s, answers_s)
+        progress, last_contact_s = self.progress[peer], self._consensus.last_contact_s
+        self._consensus.receive(peer, response)
+        progress.responded_s = last_contact_s[peer]
+        responses_s = (one.responded_s for one in self.progress.values())
+        last_contact_s[peer] = guards.contact_time(progress.recovery, progress.responded_s, responses_s)
 
     def on_committed(self, now_s: float) -> None:
         """Schedules a commit notice.
@@ -244,8 +244,10 @@ class Replication:
         The leader itself counts.
         """
         since_s = self._clock.monotonic() - self._config.leader_fallback_ms / 1000
-        own, heard_s = self._config.node_id, self._consensus.heard_s
-        return sum(node == own or (heard_s[node] > since_s and self.progress[node].counts) for node in nodes)
+        own, last_contact_s = self._config.node_id, self._consensus.last_contact_s
+        return sum(
+            node == own or (last_contact_s[node] > since_s and self.progress[node].can_acknowledge) for node in nodes
+        )
 
     @property
     def has_quorum(self) -> bool:
@@ -255,5 +257,5 @@ class Replication:
     def confirmed_round(self) -> int:
         """Returns the latest ReadIndex round that a majority of the voters has acknowledged."""
         membership, own = self._roster.membership, self._config.node_id
-        rounds = [self.round if voter == own else self.progress[voter].answered_round for voter in membership.voters]
+        rounds = [self.round if voter == own else self.progress[voter].acked_round for voter in membership.voters]
         return sorted(rounds)[-membership.quorum]

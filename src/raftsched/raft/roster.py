@@ -40,7 +40,7 @@ class Roster:
         return self._config.node_id in self.membership.voters and not self.is_refused
 
     @property
-    def has_heard_of_newer(self) -> bool:
+    def has_seen_newer_membership(self) -> bool:
         """Whether a peer's Hello has named a newer membership than this node has."""
         return self._transport.heard_membership_index > self.history.index
 
@@ -65,7 +65,7 @@ class Roster:
                 if entry.command[:1] == MEMBERSHIP:
                     self.history.appended(at, Membership.unpack(content_of(entry.command).membership))
             first += len(batch)
-        self._follow()
+        self._adopt_current()
 
     def appended(self, index: int, command: bytes) -> None:
         """Handles a new log entry.
@@ -74,17 +74,17 @@ class Roster:
         """
         if command[:1] == MEMBERSHIP:
             self.history.appended(index, Membership.unpack(content_of(command).membership))
-            self._follow()
+            self._adopt_current()
 
     def truncated(self, index: int) -> None:
         if self.history.truncated(index):
-            self._follow()
+            self._adopt_current()
 
     def applied(self, index: int) -> None:
         self.history.applied(index)
-        self._tell_transport()
+        self._update_transport()
 
-    def refused(self, peer: int, index: int) -> None:
+    def on_refused(self, peer: int, index: int) -> None:
         """Handles a peer's claim that the membership at `index` excludes this node.
 
         The claim is ignored if this node has a newer membership.
@@ -96,16 +96,16 @@ class Roster:
                 extra={"peer": peer, "index": index},
             )
 
-    def _follow(self) -> None:
+    def _adopt_current(self) -> None:
         before, self.membership = self.membership, self.history.current
         self.peers = tuple(number for number in self.membership.members if number != self._config.node_id)
         if self.membership != before:
             voters, learners = sorted(self.membership.voters), sorted(self.membership.learners)
             logger.info("members", extra={"voters": voters, "learners": learners, "index": self.history.index})
-        self._tell_transport()
+        self._update_transport()
         self._on_changed()
 
-    def _tell_transport(self) -> None:
+    def _update_transport(self) -> None:
         """Gives the transport the addresses of all memberships in the history.
 
         A node that is being removed thus stays connected until its removal is applied.

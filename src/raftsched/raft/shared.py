@@ -24,4 +24,4 @@ class Shared:
     consensus: Consensus
     # The source of numbers that match responses to requests. It starts at a random value, so that a restarted process
     # does not reuse the numbers of its predecessor.
-    questions: Iterator[int]
+    request_numbers: Iterator[int]

@@ -38,7 +38,7 @@ class Incoming:
     file: BinaryIO | None = None
     hash: Any = field(default_factory=hashlib.sha256)
 
-    def is_of(self, chunk: peer_pb2.SnapshotChunk) -> bool:
+    def matches(self, chunk: peer_pb2.SnapshotChunk) -> bool:
         """Whether the chunk belongs to this snapshot."""
         return (self.index, self.term, self.size, self.sha256) == (
             chunk.index,
@@ -79,7 +79,7 @@ class SnapshotReceiver:
     def on_chunk(self, leader: int, chunk: peer_pb2.SnapshotChunk) -> None:
         self._leader, self._transfer = leader, chunk.transfer
         incoming = self._incoming
-        if incoming is None or not incoming.is_of(chunk):
+        if incoming is None or not incoming.matches(chunk):
             # Only a different snapshot starts a new file. The same snapshot resumes, even after a reconnect or a change
             # of leader.
             self.stop()
@@ -88,18 +88,18 @@ class SnapshotReceiver:
             incoming = self._incoming = Incoming(path, chunk.index, chunk.index_term, chunk.size, chunk.sha256)
             logger.info("receiving snapshot", extra={"index": chunk.index, "bytes": chunk.size, "leader": leader})
         if chunk.offset != incoming.accepted or chunk.offset + len(chunk.data) > chunk.size:
-            self._answer(received=incoming.accepted, rewind=True)
+            self._reply_to_leader(received=incoming.accepted, rewind=True)
             return
         incoming.accepted += len(chunk.data)
         self._background.submit(
-            partial(_write, incoming, chunk.data), partial(self._written, incoming, len(chunk.data))
+            partial(_write, incoming, chunk.data), partial(self._on_written, incoming, len(chunk.data))
         )
 
     def stop(self) -> None:
         """Discards the snapshot that is being received, and deletes its file."""
         if self._incoming is not None:
             # This runs in the background, after the pending writes.
-            self._background.submit(partial(_remove, self._incoming), _ignore)
+            self._background.submit(partial(_remove, self._incoming), _log_removal_error)
             self._incoming = None
 
     def close(self) -> None:
@@ -108,30 +108,30 @@ class SnapshotReceiver:
             _remove(self._incoming)
             self._incoming = None
 
-    def _written(self, incoming: Incoming, size: int, _result: None, error: Exception | None) -> None:
+    def _on_written(self, incoming: Incoming, size: int, _result: None, error: Exception | None) -> None:
         if error is not None:
             raise error
         if incoming is not self._incoming:
             return
         incoming.written += size
-        self._answer(received=incoming.written)
+        self._reply_to_leader(received=incoming.written)
         if incoming.written == incoming.size:
-            self._background.submit(partial(_finish, incoming), partial(self._finished, incoming))
+            self._background.submit(partial(_finish, incoming), partial(self._on_finished, incoming))
 
-    def _finished(self, incoming: Incoming, is_whole: bool | None, error: Exception | None) -> None:
+    def _on_finished(self, incoming: Incoming, is_intact: bool | None, error: Exception | None) -> None:
         if error is not None:
             raise error
         if incoming is not self._incoming:
             return
-        if not is_whole:
+        if not is_intact:
             logger.error("snapshot is corrupt: hash mismatch", extra={"index": incoming.index})
             self.stop()
-            self._answer(damaged=True)
+            self._reply_to_leader(damaged=True)
             return
         self._install(self._leader, self._transfer, incoming)
         self.stop()
 
-    def _answer(self, *, received: int = 0, rewind: bool = False, damaged: bool = False) -> None:
+    def _reply_to_leader(self, *, received: int = 0, rewind: bool = False, damaged: bool = False) -> None:
         self._reply(
             self._leader,
             peer_pb2.SnapshotReply(transfer=self._transfer, received=received, rewind=rewind, damaged=damaged),
@@ -160,6 +160,6 @@ def _remove(incoming: Incoming) -> None:
     incoming.path.unlink(missing_ok=True)
 
 
-def _ignore(_result: None, error: Exception | None) -> None:
+def _log_removal_error(_result: None, error: Exception | None) -> None:
     if error is not None:
         logger.warning("snapshot file cannot be removed", extra={"error": str(error)})

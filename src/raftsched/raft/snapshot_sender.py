@@ -25,7 +25,7 @@ _AFTER_FAILURE_S = 60.0
 # A copy is abandoned if no follower has advanced in it for this long. Otherwise a follower that keeps failing halfway,
 # for example on a full disk, would block log compaction forever. The limit is generous, because syncing a large
 # snapshot takes a while.
-_HOPELESS_S = 600.0
+_STALLED_AFTER_S = 600.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,7 +52,7 @@ class Transfer:
     received: int = 0
     # Incremented by each rewind to another offset, so that a chunk that was read before the rewind is not sent after
     # it.
-    turn: int = 0
+    generation: int = 0
     # Whether the chunk at offset `sent` is being read in the background.
     is_reading: bool = False
 
@@ -96,12 +96,12 @@ class SnapshotSender:
         # The highest offset of this copy that each follower has ever acknowledged, and when any of those offsets last
         # rose.
         self._furthest: dict[int, int] = {}
-        self._further_s: float | None = None
+        self._advanced_s: float | None = None
         # The number of copies begun, which makes file names unique.
         self._count = 0
 
     @property
-    def hold_index(self) -> int | None:
+    def pinned_index(self) -> int | None:
         """The log must keep the entries after this index, which a follower needs after the snapshot. None: no limit."""
         if self._copy is not None:
             return self._copy.index
@@ -130,7 +130,7 @@ class SnapshotSender:
             self._copy.path.unlink(missing_ok=True)
             self._copy = None
 
-    def pump(self, now_s: float, log_base: int) -> None:
+    def step(self, now_s: float, log_base: int) -> None:
         """Makes or discards the copy as needed, and advances every transfer.
 
         A copy older than the log's base index, `log_base`, is useless, because the entries after it are gone.
@@ -149,12 +149,12 @@ class SnapshotSender:
             self._retry_at_s = now_s + _AFTER_FAILURE_S
         if self._copy is None and self._making is None and now_s >= self._retry_at_s:
             self._retry_at_s = now_s + self._config.snapshot_retry_ms / 1000
-            self._make()
+            self._make_copy()
         if self._copy is None:
             return
-        if self._further_s is None:
-            self._further_s = now_s
-        elif now_s - self._further_s >= _HOPELESS_S:
+        if self._advanced_s is None:
+            self._advanced_s = now_s
+        elif now_s - self._advanced_s >= _STALLED_AFTER_S:
             # Each follower starts again, with a newer copy, after its next reply.
             logger.warning("aborting a stalled snapshot transfer", extra={"index": self._copy.index})
             self._transfers.clear()
@@ -180,7 +180,7 @@ class SnapshotSender:
             logger.info("snapshot installed", extra={"peer": node, "index": reply.installed_index})
             return reply.installed_index
         if reply.received > self._furthest.get(node, 0):
-            self._furthest[node], self._further_s = reply.received, now_s
+            self._furthest[node], self._advanced_s = reply.received, now_s
         if reply.damaged:
             logger.warning("snapshot was corrupted in transit", extra={"peer": node})
             self._discard()
@@ -195,7 +195,7 @@ class SnapshotSender:
 
     def _rewind(self, transfer: Transfer, offset: int, now_s: float) -> None:
         transfer.sent = transfer.received = offset
-        transfer.turn += 1
+        transfer.generation += 1
         transfer.is_reading = False
         transfer.progress_s = now_s
 
@@ -206,13 +206,13 @@ class SnapshotSender:
         transfer.is_reading = True
         self._background.submit(
             partial(_read, copy.path, transfer.sent, self._config.snapshot_chunk_bytes),
-            partial(self._read_done, node, transfer, transfer.turn, copy),
+            partial(self._on_chunk_read, node, transfer, transfer.generation, copy),
         )
 
-    def _read_done(
-        self, node: int, transfer: Transfer, turn: int, copy: Copy, data: bytes | None, error: Exception | None
+    def _on_chunk_read(
+        self, node: int, transfer: Transfer, generation: int, copy: Copy, data: bytes | None, error: Exception | None
     ) -> None:
-        if self._copy is not copy or self._transfers.get(node) is not transfer or transfer.turn != turn:
+        if self._copy is not copy or self._transfers.get(node) is not transfer or transfer.generation != generation:
             return
         transfer.is_reading = False
         if error is not None or not data:
@@ -232,14 +232,14 @@ class SnapshotSender:
             transfer.sent += len(data)
             self._read_next(node, transfer, copy)
 
-    def _make(self) -> None:
+    def _make_copy(self) -> None:
         self._count += 1
         path = self._config.snapshot_dir / f"send-{self._count}.snapshot"
         self._making = path
         self._making_from = self._machine.committed_index
-        self._background.submit(partial(_make, self._machine, path), partial(self._made, path))
+        self._background.submit(partial(_make_copy, self._machine, path), partial(self._on_copy_made, path))
 
-    def _made(self, path: Path, copy: Copy | None, error: Exception | None) -> None:
+    def _on_copy_made(self, path: Path, copy: Copy | None, error: Exception | None) -> None:
         if self._making != path:
             self._delete(path)
             return
@@ -251,7 +251,7 @@ class SnapshotSender:
             return
         logger.info("made snapshot", extra={"index": copy.index, "term": copy.term, "bytes": copy.size})
         self._copy = copy
-        self._furthest, self._further_s = {}, None
+        self._furthest, self._advanced_s = {}, None
 
     def _discard(self) -> None:
         if self._copy is not None:
@@ -263,10 +263,10 @@ class SnapshotSender:
 
         A large file takes seconds, during which the followers would miss heartbeats.
         """
-        self._background.submit(partial(path.unlink, missing_ok=True), _deleted)
+        self._background.submit(partial(path.unlink, missing_ok=True), _log_removal_error)
 
 
-def _make(machine: StateMachine, path: Path) -> Copy:
+def _make_copy(machine: StateMachine, path: Path) -> Copy:
     try:
         index, term, _ = machine.snapshot_to(path)
         digest = hashlib.sha256()
@@ -288,6 +288,6 @@ def _read(path: Path, offset: int, size: int) -> bytes:
         return file.read(size)
 
 
-def _deleted(_result: None, error: Exception | None) -> None:
+def _log_removal_error(_result: None, error: Exception | None) -> None:
     if error is not None:
         logger.warning("snapshot file cannot be removed", extra={"error": str(error)})

@@ -11,7 +11,7 @@ from raftsched.model.errors import ImpossibleState, StoreCorrupt
 from raftsched.raft import wire
 from raftsched.raft.log import RaftLog
 from raftsched.raft.ports import Background, PeerNode, StateMachine
-from raftsched.raft.progress import CAUGHT_UP_ENTRIES, Mode, Refill
+from raftsched.raft.progress import CAUGHT_UP_ENTRIES, CatchUp, Mode
 from raftsched.raft.replication import Replication
 from raftsched.raft.shared import Shared
 from raftsched.raft.snapshot_receiver import Incoming, SnapshotReceiver
@@ -71,7 +71,7 @@ class Snapshots:
         self._config.snapshot_dir.mkdir(parents=True, exist_ok=True)
         for leftover in self._config.snapshot_dir.glob("*.snapshot"):
             leftover.unlink()
-        self.sender = SnapshotSender(self._config, self._machine, background, self._send_chunk, shared.questions)
+        self.sender = SnapshotSender(self._config, self._machine, background, self._send_chunk, shared.request_numbers)
         self.receiver = SnapshotReceiver(self._config, background, self._reply, self._install)
         # The next chunk by peer id. `_send_chunk` stores it, and the library fetches it within the same call.
         self._ready: dict[int, peer_pb2.SnapshotChunk] = {}
@@ -81,7 +81,7 @@ class Snapshots:
     def getTransmissionData(self, node: PeerNode) -> tuple[peer_pb2.SnapshotChunk, bool, bool] | None:
         progress = self._replication.progress[node]
         if progress.mode is not Mode.SNAPSHOT:
-            progress.mode, progress.refill = Mode.SNAPSHOT, None
+            progress.mode, progress.catch_up = Mode.SNAPSHOT, None
             self.resume(node.number)
         chunk = self._ready.pop(node, None)
         return None if chunk is None else (chunk, chunk.offset == 0, False)
@@ -100,9 +100,9 @@ class Snapshots:
         if self.sender.is_active:
             # A transfer blocks log compaction, so that of a silent peer is stopped until the peer responds again.
             for peer, progress in self._replication.progress.items():
-                if now_s - progress.answered_s > SILENT_AFTER_S:
+                if now_s - progress.responded_s > SILENT_AFTER_S:
                     self.sender.stop(peer)
-        self.sender.pump(now_s, self._log.base_index)
+        self.sender.step(now_s, self._log.base_index)
 
     def _send_chunk(self, peer: int, chunk: peer_pb2.SnapshotChunk) -> bool:
         self._ready[peer] = chunk
@@ -112,10 +112,10 @@ class Snapshots:
         now_s = self._clock.monotonic()
         installed = self.sender.on_reply(peer, reply, now_s)
         if installed is None:
-            self._replication.hear(peer, wire.next_node_idx())
+            self._replication.pass_response(peer, wire.next_node_idx())
         else:
             self._replication.on_installed(peer, installed)
-            self._replication.progress[peer].refill = Refill(self._log.last_index - installed, now_s)
+            self._replication.progress[peer].catch_up = CatchUp(self._log.last_index - installed, now_s)
 
     # --- the follower -----------------------------------------------------------------------------------------------
 
@@ -129,7 +129,7 @@ class Snapshots:
         return False
 
     def _reply(self, leader: int, reply: peer_pb2.SnapshotReply) -> None:
-        self._wire.tell_when_durable(leader, snapshot_reply=reply)
+        self._wire.post_body_when_durable(leader, snapshot_reply=reply)
 
     def _install(self, leader: int, transfer: int, snapshot: Incoming) -> None:
         """Installs a received snapshot.
@@ -161,19 +161,21 @@ class Snapshots:
         """Compacts a log that exceeds its limits, but keeps the entries that a snapshot's receiver still needs."""
         config, log = self._config, self._log
         end = self._commits.safe_index
-        if (hold := self.sender.hold_index) is not None:
-            end = min(end, hold)
+        if (pinned := self.sender.pinned_index) is not None:
+            end = min(end, pinned)
         for peer, progress in self._replication.progress.items():
-            if progress.refill is None:
+            if progress.catch_up is None:
                 continue
             match = self._consensus.match_index[peer]
-            lacks = log.last_index - match
+            lag_entries = log.last_index - match
             # The lag is not compared with `log_keep_entries`: large entries are compacted by the byte limit long before
             # that count.
-            if lacks > CAUGHT_UP_ENTRIES and progress.refill.goes_on(lacks, self._clock.monotonic()):
+            if lag_entries > CAUGHT_UP_ENTRIES and progress.catch_up.is_converging(
+                lag_entries, self._clock.monotonic()
+            ):
                 end = min(end, match)
             else:
-                progress.refill = None
+                progress.catch_up = None
         at_most = min(end - log.base_index, config.compact_max_entries)
         if at_most > 0 and (len(log) > config.log_keep_entries or log.size_bytes > config.log_keep_bytes):
-            log.compact_to(log.surplus_end(config.log_keep_entries, config.log_keep_bytes, at_most))
+            log.compact_to(log.compaction_target(config.log_keep_entries, config.log_keep_bytes, at_most))

@@ -16,9 +16,9 @@ from functools import partial
 from raftsched.internal.v1 import peer_pb2
 from raftsched.model.levels import Release
 from raftsched.raft.peer_connection import PeerConnection, peer_address, split_address
-from raftsched.raft.peer_introductions import FIRST_BACKOFF_S, PeerDialer, PeerDoor
-from raftsched.raft.peer_proofs import NO_PROOF, Proof
-from raftsched.raft.peer_releases import mismatch, release_of, with_release
+from raftsched.raft.peer_introductions import FIRST_BACKOFF_S, PeerDialer, PeerListener
+from raftsched.raft.peer_proofs import NO_AUTH, PeerAuth
+from raftsched.raft.peer_releases import describe_mismatch, release_of, with_release
 from raftsched.raft.ports import PeerNode, PeerTransport
 
 logger = logging.getLogger(__name__)
@@ -27,12 +27,12 @@ logger = logging.getLogger(__name__)
 # redialed. Raft then resends the entries that are still missing.
 QUEUE_MAX_BYTES = 64 << 20
 # With this many unsent bytes, `has_capacity` is false, and optional traffic waits.
-CROWDED_BYTES = 4 << 20
+CONGESTED_BYTES = 4 << 20
 # The most guests at once (see `TcpPeers`). A real cluster never has more than a few.
 MAX_GUESTS = 16
 # The most distinct refusals that are logged as warnings, and the length to which untrusted text is cut in a refusal.
-MAX_REFUSALS_TOLD = 100
-_SHOWN = 100
+MAX_LOGGED_REFUSALS = 100
+_MAX_SHOWN_CHARS = 100
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,12 +42,12 @@ class _Members:
     """
 
     addresses: Mapping[int, str]
-    own_index: int
+    current_index: int
     index: int
 
 
 @dataclass(slots=True, eq=False)
-class _Link:
+class _Outbound:
     """The outbound connection to node `to`. `connection` is None while the dialer is trying to connect."""
 
     to: int
@@ -61,7 +61,7 @@ class _Link:
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class _Caller:
+class _Inbound:
     """An admitted inbound connection, with the Hello that the peer sent."""
 
     node: PeerNode
@@ -69,7 +69,7 @@ class _Caller:
     connection: PeerConnection
     # The id (`Hello.run`) of the peer process that this connection displaced, or 0. `is_back` means that the two
     # processes have displaced each other.
-    replaced_process: int = 0
+    displaced_process: int = 0
     is_back: bool = False
 
 
@@ -101,7 +101,7 @@ class TcpPeers(PeerTransport):
         run: int,
         listen: str,
         deliver: Callable[[Callable[[], None]], None],
-        proofs: Sequence[Proof] = (NO_PROOF,),
+        auth_methods: Sequence[PeerAuth] = (NO_AUTH,),
         routes: Mapping[int, str] | None = None,
     ) -> None:
         """Creates the transport, without opening the peer port yet.
@@ -117,32 +117,32 @@ class TcpPeers(PeerTransport):
         self._node_id = node_id
         self._cluster_id = cluster_id
         self._deliver = deliver
-        self._proofs = proofs
+        self._auth_methods = auth_methods
         self._routes = dict(routes or {})
         self._own_address = peers.get(node_id, "")
         self._run = run
         self._members = _Members(dict(peers), 0, 0)
-        self._door = PeerDoor(listen, proofs=lambda: self._proofs, on_caller=self._on_caller)
+        self._listener = PeerListener(listen, auth_methods=lambda: self._auth_methods, on_inbound=self._on_inbound)
         self._is_started = False
         # The connections by node id. `_outbound` also has an item for each peer that is still being dialed.
-        self._links: dict[int, _Link] = {}
-        self._callers: dict[int, _Caller] = {}
+        self._outbound: dict[int, _Outbound] = {}
+        self._inbound: dict[int, _Inbound] = {}
         # The outbound connections that have had messages queued since the last `flush`.
-        self._speaking: set[_Link] = set()
+        self._unflushed: set[_Outbound] = set()
         # Whether a dialer's thread could not be started. `wait` retries when it has no events to handle.
-        self._has_unreached = False
+        self._lacks_dialer = False
         # The peers whose outbound connections broke. The next `wait` reports them, because a break is often noticed in
         # the middle of a send, where a callback would re-enter the sender.
         self._lost: list[int] = []
         # The reasons for refusals that have already been logged as warnings.
-        self._refused: set[str] = set()
+        self._logged_refusals: set[str] = set()
         self._selector = selectors.DefaultSelector()
         # A socket pair through which `wake` interrupts the selector.
-        self._bell, self._rope = socket.socketpair()
-        self._bell.setblocking(False)
-        self._selector.register(self._bell, selectors.EVENT_READ, self._hear_bell)
+        self._wakeup_read, self._wakeup_write = socket.socketpair()
+        self._wakeup_read.setblocking(False)
+        self._selector.register(self._wakeup_read, selectors.EVENT_READ, self._on_wakeup)
         # Whether a wake-up is pending. Any thread sets it, and the core thread clears it.
-        self._has_rung = False
+        self._is_wakeup_pending = False
         # The connections that handshake threads have passed to `deliver`, and that the core thread has not taken yet.
         # `close` closes them.
         self._arriving: set[PeerConnection] = set()
@@ -155,31 +155,31 @@ class TcpPeers(PeerTransport):
 
         Raises OSError if the peer port cannot be bound.
         """
-        self._door.open()
+        self._listener.open()
         self._deliver(self._start)
 
     def stop(self) -> None:
         """Stops listening, and closes all inbound and outbound connections."""
         self._deliver(self._stop)
 
-    def set_proofs(self, proofs: Sequence[Proof]) -> None:
+    def set_auth_methods(self, auth_methods: Sequence[PeerAuth]) -> None:
         """Sets the accepted authentication methods. Connections that used any other method are closed."""
-        before, self._proofs = self._proofs, proofs
-        if before != proofs:
-            self._deliver(self._drop_unproven)
+        before, self._auth_methods = self._auth_methods, auth_methods
+        if before != auth_methods:
+            self._deliver(self._drop_revoked_connections)
 
     def wake(self) -> None:
         """Makes the current `wait` return, or the next one if the core thread is not waiting."""
-        if not self._has_rung:
-            self._has_rung = True
+        if not self._is_wakeup_pending:
+            self._is_wakeup_pending = True
             with suppress(OSError):
                 # If the socket is closed, the core thread has ended and needs no wake-up.
-                self._rope.send(b"\0")
+                self._wakeup_write.send(b"\0")
 
-    def _on_caller(self, connection: PeerConnection, first: peer_pb2.PeerMessage) -> None:
-        self._hand_over(connection, partial(self._judge, connection, first))
+    def _on_inbound(self, connection: PeerConnection, first: peer_pb2.PeerMessage) -> None:
+        self._pass_to_core(connection, partial(self._admit, connection, first))
 
-    def _hand_over(self, connection: PeerConnection, take: Callable[[], None]) -> None:
+    def _pass_to_core(self, connection: PeerConnection, take: Callable[[], None]) -> None:
         """Passes a connection from its handshake thread to the core thread, which runs `take`.
 
         If the core thread has ended, the connection is closed here.
@@ -196,11 +196,11 @@ class TcpPeers(PeerTransport):
         events = self._selector.select(0 if self._lost else at_most_s)
         for key, _ in events:
             key.data()
-        self._tell_lost()
-        if self._has_unreached and not events:
-            self._follow_members()
+        self._report_lost()
+        if self._lacks_dialer and not events:
+            self._sync_connections()
 
-    def _tell_lost(self) -> None:
+    def _report_lost(self) -> None:
         lost, self._lost = self._lost, []
         for number in lost:
             self._onNodeDisconnected(PeerNode(number))
@@ -212,108 +212,108 @@ class TcpPeers(PeerTransport):
         for connection in list(self._arriving):
             connection.close()
         self._selector.close()
-        self._bell.close()
-        self._rope.close()
+        self._wakeup_read.close()
+        self._wakeup_write.close()
 
     def send(self, node: PeerNode, message: peer_pb2.PeerMessage) -> bool:
-        link = self._links.get(node.number)
-        if link is None or link.connection is None:
+        outbound = self._outbound.get(node.number)
+        if outbound is None or outbound.connection is None:
             return False
         if report := self.report_for(node.number):
             message.report = report
-        link.connection.put(message)
-        self._speaking.add(link)
+        outbound.connection.put(message)
+        self._unflushed.add(outbound)
         return True
 
-    def has_room(self, node: PeerNode) -> bool:
-        link = self._links.get(node.number)
-        return link is None or link.connection is None or link.connection.unsent_bytes < CROWDED_BYTES
+    def has_capacity(self, node: PeerNode) -> bool:
+        outbound = self._outbound.get(node.number)
+        return outbound is None or outbound.connection is None or outbound.connection.unsent_bytes < CONGESTED_BYTES
 
     def flush(self) -> None:
-        while self._speaking:
-            self._speak(self._speaking.pop())
+        while self._unflushed:
+            self._flush_outbound(self._unflushed.pop())
 
-    def set_peers(self, addresses: Mapping[int, str], own_index: int, index: int) -> None:
-        self._members = _Members(dict(addresses), own_index, index)
-        self._follow_members()
+    def set_peers(self, addresses: Mapping[int, str], current_index: int, index: int) -> None:
+        self._members = _Members(dict(addresses), current_index, index)
+        self._sync_connections()
 
     def set_release(self, release: Release) -> None:
         super().set_release(release)
-        for caller in list(self._callers.values()):
-            if not release_of(caller.hello).meets(release):
+        for inbound in list(self._inbound.values()):
+            if not release_of(inbound.hello).meets(release):
                 # The peer redials, and the refusal then gives it the reason.
-                self._forget(caller)
+                self._close_inbound(inbound)
 
     def _start(self) -> None:
         self._is_started = True
-        self._follow_members()
+        self._sync_connections()
 
     def _stop(self) -> None:
         if self._is_started:
             self._is_started = False
-            self._door.close()
-            for link in list(self._links.values()):
-                self._drop(link)
-            for caller in list(self._callers.values()):
-                self._forget(caller)
+            self._listener.close()
+            for outbound in list(self._outbound.values()):
+                self._remove_outbound(outbound)
+            for inbound in list(self._inbound.values()):
+                self._close_inbound(inbound)
 
-    def _drop_unproven(self) -> None:
-        for link in self._links.values():
-            if link.connection is not None and link.connection.proof not in self._proofs:
-                self._lose(link, "the cluster secrets or CAs have changed")
-        for caller in list(self._callers.values()):
-            if caller.connection.proof not in self._proofs:
-                self._forget(caller)
-        self._follow_members()
+    def _drop_revoked_connections(self) -> None:
+        for outbound in self._outbound.values():
+            if outbound.connection is not None and outbound.connection.auth not in self._auth_methods:
+                self._reconnect(outbound, "the cluster secrets or CAs have changed")
+        for inbound in list(self._inbound.values()):
+            if inbound.connection.auth not in self._auth_methods:
+                self._close_inbound(inbound)
+        self._sync_connections()
 
-    def _hear_bell(self) -> None:
-        self._bell.recv(16)
+    def _on_wakeup(self) -> None:
+        self._wakeup_read.recv(16)
         # The flag is cleared only after the read. A thread that still saw it set sent no byte, but had already queued
         # its work, and the core thread checks that queue next.
-        self._has_rung = False
+        self._is_wakeup_pending = False
 
-    def _follow_members(self) -> None:
+    def _sync_connections(self) -> None:
         """Keeps one outbound connection to each member and guest, and closes the connections of all other nodes."""
         if not self._is_started:
             return
-        for caller in list(self._callers.values()):
-            if not self._is_welcome(caller.hello):
-                self._forget(caller, peer_pb2.Refusal(problem="the connecting node is no longer a member"))
+        for inbound in list(self._inbound.values()):
+            if not self._is_member_or_guest(inbound.hello):
+                self._close_inbound(inbound, peer_pb2.Refusal(problem="the connecting node is no longer a member"))
         members = self._members
         wanted = {number: peer_address(address) for number, address in members.addresses.items() if address}
-        for number, caller in self._callers.items():
+        for number, inbound in self._inbound.items():
             # The address in the Hello is used for a guest, and for a member with a newer membership, whose address may
             # have changed.
-            is_newer = caller.hello.membership_index > members.own_index
-            if caller.hello.address and (number not in wanted or is_newer):
-                wanted[number] = peer_address(caller.hello.address)
+            is_newer = inbound.hello.membership_index > members.current_index
+            if inbound.hello.address and (number not in wanted or is_newer):
+                wanted[number] = peer_address(inbound.hello.address)
         wanted |= {number: split_address(route) for number, route in self._routes.items() if number in wanted}
         wanted.pop(self._node_id, None)
-        for number, link in list(self._links.items()):
-            if wanted.get(number) != link.address:
-                self._drop(link)
-        had_unreached, self._has_unreached = self._has_unreached, False
-        for number in wanted.keys() - self._links.keys():
+        for number, outbound in list(self._outbound.items()):
+            if wanted.get(number) != outbound.address:
+                self._remove_outbound(outbound)
+        lacked_dialer, self._lacks_dialer = self._lacks_dialer, False
+        for number in wanted.keys() - self._outbound.keys():
             try:
-                self._links[number] = self._link(number, wanted[number])
+                self._outbound[number] = self._start_dialing(number, wanted[number])
             except RuntimeError as error:
-                if not had_unreached:
+                if not lacked_dialer:
                     logger.error("cannot reach peer", extra={"peer": number, "error": str(error)})
-                self._has_unreached = True
+                self._lacks_dialer = True
 
     # --- outbound connections ---
 
-    def _link(self, to: int, address: tuple[str, int]) -> _Link:
+    def _start_dialing(self, to: int, address: tuple[str, int]) -> _Outbound:
         """Starts dialing a peer. Raises RuntimeError if the dialer's thread cannot be started."""
 
-        def on_answer(connection: PeerConnection, answer: peer_pb2.PeerMessage) -> None:
-            self._hand_over(connection, partial(self._answered, link, connection, answer))
+        def on_response(connection: PeerConnection, response: peer_pb2.PeerMessage) -> None:
+            self._pass_to_core(connection, partial(self._on_handshake_response, outbound, connection, response))
 
         hello = partial(self._hello_to, to)
-        dialer = PeerDialer(to, address, hello=hello, proofs=lambda: self._proofs, on_answer=on_answer)
-        link = _Link(to, address, dialer)
+        dialer = PeerDialer(to, address, hello=hello, auth_methods=lambda: self._auth_methods, on_response=on_response)
+        outbound = _Outbound(to, address, dialer)
         dialer.dial()
-        return link
+        return outbound
 
     def _hello_to(self, number: int) -> peer_pb2.Hello:
         """Builds the Hello for peer `number`. Runs on the dialer's thread."""
@@ -323,144 +323,146 @@ class TcpPeers(PeerTransport):
             cluster=self._cluster_id,
             to=number,
             address=members.addresses.get(self._node_id) or self._own_address,
-            membership_index=members.own_index,
+            membership_index=members.current_index,
             run=self._run,
         )
         return with_release(hello, self.release)
 
-    def _answered(self, link: _Link, connection: PeerConnection, answer: peer_pb2.PeerMessage) -> None:
+    def _on_handshake_response(
+        self, outbound: _Outbound, connection: PeerConnection, response: peer_pb2.PeerMessage
+    ) -> None:
         self._arriving.discard(connection)
-        if self._links.get(link.to) is not link:
+        if self._outbound.get(outbound.to) is not outbound:
             connection.close()
-        elif answer.HasField("welcome"):
+        elif response.HasField("welcome"):
             # The loss of an earlier connection to this node, at another address, is reported first.
-            self._tell_lost()
-            connection.let_go()
-            link.connection, link.run = connection, answer.welcome.run
-            self._selector.register(connection, selectors.EVENT_READ, partial(self._look_at, link))
-            logger.info("connected to peer", extra={"peer": link.to})
-            self._onNodeConnected(PeerNode(link.to))
-            if connection.proof not in self._proofs:
-                self._drop_unproven()
+            self._report_lost()
+            connection.set_nonblocking()
+            outbound.connection, outbound.run = connection, response.welcome.run
+            self._selector.register(connection, selectors.EVENT_READ, partial(self._on_outbound_event, outbound))
+            logger.info("connected to peer", extra={"peer": outbound.to})
+            self._onNodeConnected(PeerNode(outbound.to))
+            if connection.auth not in self._auth_methods:
+                self._drop_revoked_connections()
         else:
-            self._mind(link, answer)
+            self._on_refusal(outbound, response)
 
-    def _mind(self, link: _Link, answer: peer_pb2.PeerMessage) -> None:
+    def _on_refusal(self, outbound: _Outbound, response: peer_pb2.PeerMessage) -> None:
         """Calls `on_refused` if the message refuses this node as a non-member."""
-        if answer.refusal.HasField("membership_index"):
-            self.on_refused(link.to, answer.refusal.membership_index)
+        if response.refusal.HasField("membership_index"):
+            self.on_refused(outbound.to, response.refusal.membership_index)
 
-    def _look_at(self, link: _Link) -> None:
+    def _on_outbound_event(self, outbound: _Outbound) -> None:
         """Handles a selector event of an outbound connection: it is writable, has a refusal to read, or was closed."""
-        if link.connection is None:
+        if outbound.connection is None:
             return
         try:
-            for message in link.connection.take():
-                self._mind(link, message)
+            for message in outbound.connection.take():
+                self._on_refusal(outbound, message)
         except OSError as error:
-            self._lose(link, str(error))
+            self._reconnect(outbound, str(error))
         else:
-            self._speak(link)
+            self._flush_outbound(outbound)
 
-    def _speak(self, link: _Link) -> None:
+    def _flush_outbound(self, outbound: _Outbound) -> None:
         """Writes the connection's buffered data. Reconnects if that fails, or if too much remains unsent."""
-        connection = link.connection
+        connection = outbound.connection
         if connection is None:
             return
         try:
             connection.send()
         except OSError as error:
-            self._lose(link, str(error))
+            self._reconnect(outbound, str(error))
             return
         if connection.unsent_bytes > QUEUE_MAX_BYTES:
-            self._lose(link, f"{connection.unsent_bytes} bytes are unsent: the peer is not keeping up")
-        elif link.is_blocked != bool(connection.unsent_bytes):
-            link.is_blocked = not link.is_blocked
-            events = selectors.EVENT_READ | (selectors.EVENT_WRITE if link.is_blocked else 0)
-            self._selector.modify(connection, events, partial(self._look_at, link))
+            self._reconnect(outbound, f"{connection.unsent_bytes} bytes are unsent: the peer is not keeping up")
+        elif outbound.is_blocked != bool(connection.unsent_bytes):
+            outbound.is_blocked = not outbound.is_blocked
+            events = selectors.EVENT_READ | (selectors.EVENT_WRITE if outbound.is_blocked else 0)
+            self._selector.modify(connection, events, partial(self._on_outbound_event, outbound))
 
-    def _lose(self, link: _Link, problem: str) -> None:
+    def _reconnect(self, outbound: _Outbound, problem: str) -> None:
         """Closes the connection, and dials again after a short delay."""
-        logger.info("lost connection to peer", extra={"peer": link.to, "error": problem})
-        self._hang_up(link)
-        link.dialer.dial(after_s=FIRST_BACKOFF_S)
+        logger.info("lost connection to peer", extra={"peer": outbound.to, "error": problem})
+        self._close_outbound(outbound)
+        outbound.dialer.dial(after_s=FIRST_BACKOFF_S)
 
-    def _drop(self, link: _Link) -> None:
-        del self._links[link.to]
-        link.dialer.stop()
-        self._hang_up(link)
+    def _remove_outbound(self, outbound: _Outbound) -> None:
+        del self._outbound[outbound.to]
+        outbound.dialer.stop()
+        self._close_outbound(outbound)
 
-    def _hang_up(self, link: _Link) -> None:
-        if (connection := link.connection) is None:
+    def _close_outbound(self, outbound: _Outbound) -> None:
+        if (connection := outbound.connection) is None:
             return
         self._selector.unregister(connection)
         # The last messages are sent if the socket accepts them without blocking.
         with suppress(OSError):
             connection.send()
         connection.close()
-        link.connection, link.is_blocked = None, False
-        self._lost.append(link.to)
+        outbound.connection, outbound.is_blocked = None, False
+        self._lost.append(outbound.to)
 
     # --- inbound connections ---
 
-    def _judge(self, connection: PeerConnection, first: peer_pb2.PeerMessage) -> None:
+    def _admit(self, connection: PeerConnection, first: peer_pb2.PeerMessage) -> None:
         """Finishes an inbound handshake: admits the peer with Welcome, or sends a Refusal and closes the connection."""
         self._arriving.discard(connection)
-        connection.let_go()
+        connection.set_nonblocking()
         hello = first.hello
-        refusal = self._objection(connection, first) or self._refuse_release(hello)
+        refusal = self._check_hello(connection, first) or self._check_release(hello)
         if not self._is_started or refusal is not None:
             self._refuse(connection, refusal or peer_pb2.Refusal(problem="this node is stopping"))
             return
-        replaced_process, is_back = 0, False
-        if (older := self._callers.get(hello.node)) is not None:
-            replaced_process, is_back = older.replaced_process, older.is_back
+        displaced_process, is_back = 0, False
+        if (older := self._inbound.get(hello.node)) is not None:
+            displaced_process, is_back = older.displaced_process, older.is_back
             if older.hello.run != hello.run:
-                replaced_process, is_back = older.hello.run, older.replaced_process == hello.run
+                displaced_process, is_back = older.hello.run, older.displaced_process == hello.run
             # The older connection is closed, so that none of its messages arrives after those of the new one.
-            self._forget(older)
-        caller = _Caller(PeerNode(hello.node), hello, connection, replaced_process, is_back)
-        self._callers[hello.node] = caller
+            self._close_inbound(older)
+        inbound = _Inbound(PeerNode(hello.node), hello, connection, displaced_process, is_back)
+        self._inbound[hello.node] = inbound
         self.peer_releases[hello.node] = release_of(hello)
         self.heard_membership_index = max(self.heard_membership_index, hello.membership_index)
-        self._selector.register(connection, selectors.EVENT_READ, partial(self._hear, caller))
-        self._follow_members()
+        self._selector.register(connection, selectors.EVENT_READ, partial(self._on_readable, inbound))
+        self._sync_connections()
         logger.info("peer connected to this node", extra={"peer": hello.node})
         connection.put(peer_pb2.PeerMessage(welcome=peer_pb2.Welcome(node=self._node_id, run=self._run)))
         with suppress(OSError):
             # If the peer has gone, the selector reports that.
             connection.send()
 
-    def _objection(self, connection: PeerConnection, first: peer_pb2.PeerMessage) -> peer_pb2.Refusal | None:
+    def _check_hello(self, connection: PeerConnection, first: peer_pb2.PeerMessage) -> peer_pb2.Refusal | None:
         """Returns the refusal for an inbound connection with this first message, or None if the peer is acceptable."""
         hello = first.hello
         # A dialing node's certificate must name its host, just as TLS requires of a listening node's.
         host, _ = split_address(self._members.addresses.get(hello.node) or hello.address)
         if not first.HasField("hello"):
             problem = "the connection did not begin with Hello"
-        elif connection.proof not in self._proofs:
+        elif connection.auth not in self._auth_methods:
             problem = "the cluster secrets or CAs have just changed"
         elif not connection.certifies(host):
-            problem = f"the certificate of node {hello.node} does not name {host[:_SHOWN]}"
+            problem = f"the certificate of node {hello.node} does not name {host[:_MAX_SHOWN_CHARS]}"
         elif hello.cluster != self._cluster_id:
-            problem = f"node {hello.node} is of cluster {hello.cluster[:_SHOWN]!r}, this one of {self._cluster_id!r}"
+            problem = f"node {hello.node} is of cluster {hello.cluster[:_MAX_SHOWN_CHARS]!r}, this one of {self._cluster_id!r}"
         elif hello.to != self._node_id:
             problem = f"node {hello.node} wanted to reach node {hello.to}, this is {self._node_id}"
-        elif hello.node == self._node_id or not self._is_welcome(hello):
+        elif hello.node == self._node_id or not self._is_member_or_guest(hello):
             return peer_pb2.Refusal(
                 problem=f"node {hello.node} is not another member of this cluster", membership_index=self._members.index
             )
-        elif self._runs_twice(hello):
+        elif self._is_duplicate_process(hello):
             problem = (
                 f"another process runs as node {hello.node}: stop the one with a copy of its directory or settings"
             )
-        elif len((self._callers.keys() | {hello.node}) - self._members.addresses.keys()) > MAX_GUESTS:
+        elif len((self._inbound.keys() | {hello.node}) - self._members.addresses.keys()) > MAX_GUESTS:
             problem = f"{MAX_GUESTS} nodes that are not known as members are already connected"
         else:
             return None
         return peer_pb2.Refusal(problem=problem)
 
-    def _refuse_release(self, hello: peer_pb2.Hello) -> peer_pb2.Refusal | None:
+    def _check_release(self, hello: peer_pb2.Hello) -> peer_pb2.Refusal | None:
         """Returns a refusal if the peer's release shares no level with this node's, and otherwise None.
 
         A refused member's release is recorded, so that an alarm can name it.
@@ -470,21 +472,21 @@ class TcpPeers(PeerTransport):
             return None
         if hello.node in self._members.addresses:
             self.peer_releases[hello.node] = release
-        return peer_pb2.Refusal(problem=mismatch(hello.node, release, self.release))
+        return peer_pb2.Refusal(problem=describe_mismatch(hello.node, release, self.release))
 
-    def _runs_twice(self, hello: peer_pb2.Hello) -> bool:
+    def _is_duplicate_process(self, hello: peer_pb2.Hello) -> bool:
         """Whether two live processes share the peer's node id, and the one that sent `hello` must be refused.
 
         If a displaced process reconnects, both processes are alive, and they would keep displacing each other. The
         process that this node reaches at the member's address stays. If that is unknown, the process that connected
         first stays.
         """
-        caller, link = self._callers.get(hello.node), self._links.get(hello.node)
-        if caller is None or caller.replaced_process != hello.run or caller.hello.run == hello.run:
+        inbound, outbound = self._inbound.get(hello.node), self._outbound.get(hello.node)
+        if inbound is None or inbound.displaced_process != hello.run or inbound.hello.run == hello.run:
             return False
-        return caller.is_back or (link is not None and link.run == caller.hello.run)
+        return inbound.is_back or (outbound is not None and outbound.run == inbound.hello.run)
 
-    def _is_welcome(self, hello: peer_pb2.Hello) -> bool:
+    def _is_member_or_guest(self, hello: peer_pb2.Hello) -> bool:
         """Whether the sender is a member or a guest, as defined on the class."""
         members = self._members
         is_guest = hello.membership_index > members.index and hello.address
@@ -492,9 +494,9 @@ class TcpPeers(PeerTransport):
 
     def _refuse(self, connection: PeerConnection, refusal: peer_pb2.Refusal) -> None:
         # Each reason is logged as a warning only once, because a refused peer keeps redialing.
-        is_new = refusal.problem not in self._refused and len(self._refused) < MAX_REFUSALS_TOLD
+        is_new = refusal.problem not in self._logged_refusals and len(self._logged_refusals) < MAX_LOGGED_REFUSALS
         if is_new:
-            self._refused.add(refusal.problem)
+            self._logged_refusals.add(refusal.problem)
         level = logging.WARNING if is_new else logging.DEBUG
         logger.log(level, "refused a peer: %s", refusal.problem)
         connection.put(peer_pb2.PeerMessage(refusal=refusal))
@@ -503,32 +505,32 @@ class TcpPeers(PeerTransport):
             connection.send()
         connection.close()
 
-    def _hear(self, caller: _Caller) -> None:
-        number = caller.hello.node
-        if self._callers.get(number) is not caller:
+    def _on_readable(self, inbound: _Inbound) -> None:
+        number = inbound.hello.node
+        if self._inbound.get(number) is not inbound:
             return
         try:
-            messages = caller.connection.take()
+            messages = inbound.connection.take()
         except OSError as error:
             logger.debug("peer closed the connection", extra={"peer": number, "error": str(error)})
-            self._forget(caller)
+            self._close_inbound(inbound)
             # If the peer was a guest, the outbound connection to it must be closed too.
-            self._follow_members()
+            self._sync_connections()
             return
         for message in messages:
-            if self._callers.get(number) is not caller:
+            if self._inbound.get(number) is not inbound:
                 # The previous message removed the peer from the membership, which closed this connection.
                 return
             if message.report:
                 self.on_report(number, message.report)
             if message.WhichOneof("body") is not None:
-                self._onMessageReceived(caller.node, message)
+                self._onMessageReceived(inbound.node, message)
 
-    def _forget(self, caller: _Caller, refusal: peer_pb2.Refusal | None = None) -> None:
-        del self._callers[caller.hello.node], self.peer_releases[caller.hello.node]
-        self._selector.unregister(caller.connection)
+    def _close_inbound(self, inbound: _Inbound, refusal: peer_pb2.Refusal | None = None) -> None:
+        del self._inbound[inbound.hello.node], self.peer_releases[inbound.hello.node]
+        self._selector.unregister(inbound.connection)
         if refusal is None:
-            caller.connection.close()
+            inbound.connection.close()
         else:
             refusal.membership_index = self._members.index
-            self._refuse(caller.connection, refusal)
+            self._refuse(inbound.connection, refusal)

@@ -120,11 +120,11 @@ class Wire(Transport):  # type: ignore[misc]
         # Deferred (peer, message) pairs. `flush_log` moves them from `_unflushed` to `_awaiting_flush`, where they are
         # grouped by the ticket of the flush that they wait for.
         self._unflushed: list[tuple[int, peer_pb2.PeerMessage]] = []
-        self._held: deque[tuple[int, list[tuple[int, peer_pb2.PeerMessage]]]] = deque()
+        self._awaiting_flush: deque[tuple[int, list[tuple[int, peer_pb2.PeerMessage]]]] = deque()
 
     # --- towards the library ----------------------------------------------------------------------------------------
 
-    def admit_one(self, peer: int) -> None:
+    def connect_for_one_message(self, peer: int) -> None:
         """Shows a peer to the library as connected, until `send` is called for it.
 
         The library keeps sending while a peer is connected, so this limits it to one message.
@@ -142,8 +142,8 @@ class Wire(Transport):  # type: ignore[misc]
 
     # --- towards the peers ------------------------------------------------------------------------------------------
 
-    def has_room(self, to: int) -> bool:
-        return self._peers.has_room(self.nodes[to])
+    def has_capacity(self, to: int) -> bool:
+        return self._peers.has_capacity(self.nodes[to])
 
     def post(self, to: int, message: peer_pb2.PeerMessage) -> bool:
         """Sends a message that makes no claim about this node's disk. Returns False if it will certainly not arrive."""
@@ -153,24 +153,24 @@ class Wire(Transport):  # type: ignore[misc]
         """Sends a message about this node's entries, term or vote, once all changes so far are on disk."""
         self._unflushed.append((to, message))
 
-    def tell(self, to: int, **body: Any) -> bool:
+    def post_body(self, to: int, **body: Any) -> bool:
         """Like `post`, for a new message with the current term and the given body, such as `forward=...`."""
         return self.post(to, peer_pb2.PeerMessage(term=self._log.term, **body))
 
-    def tell_when_durable(self, to: int, **body: Any) -> None:
+    def post_body_when_durable(self, to: int, **body: Any) -> None:
         self.post_when_durable(to, peer_pb2.PeerMessage(term=self._log.term, **body))
 
     def flush_log(self) -> None:
         """Starts one flush for all log changes so far, and sends the deferred messages whose flush has finished."""
         ticket = self._log.flush()
         if self._unflushed:
-            self._held.append((ticket, self._unflushed))
+            self._awaiting_flush.append((ticket, self._unflushed))
             self._unflushed = []
         self.release_flushed()
 
     def release_flushed(self) -> None:
-        while self._held and guards.is_flushed(self._log, self._held[0][0]):
-            for to, message in self._held.popleft()[1]:
+        while self._awaiting_flush and guards.is_flushed(self._log, self._awaiting_flush[0][0]):
+            for to, message in self._awaiting_flush.popleft()[1]:
                 # A message from an earlier term is dropped: a later leader may have overwritten the entries that it
                 # acknowledges.
                 if message.term == self._log.term:

@@ -86,7 +86,7 @@ RAFT_BUGS = (
     Bug(
         "no pre-vote",
         "a timeout starts an election",
-        lambda: mock.patch.object(Elections, "_begin_pre_vote", Elections._stand),
+        lambda: mock.patch.object(Elections, "_begin_pre_vote", Elections._campaign),
         "wanted by [] alone",
         ("partitions",),
     ),

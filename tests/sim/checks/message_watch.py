@@ -19,9 +19,9 @@ class Known(NamedTuple):
 
     match: int
     next: int
-    answered_round: int
+    acked_round: int
     awaits_probe: bool
-    heard_s: float
+    last_contact_s: float
 
 
 def take_watched(replica: Replica, source: int, message: peer_pb2.PeerMessage, take: Callable[[], None]) -> None:
@@ -62,10 +62,10 @@ def _check_answer(leader: Replica, source: int, message: peer_pb2.PeerMessage, b
     who = f"leader {leader.node_id} of term {leader.term}"
     reply, after = message.append_reply, _known_of(leader, source)
     assert after is not None
-    if after.answered_round > leader._replication.round:
+    if after.acked_round > leader._replication.round:
         raise Violation(f"{who} takes a read round for answered that has not begun")
     is_asking = reply.recovery == peer_pb2.RECOVERY_STAGE_ASKING
-    if is_asking and any(after.heard_s > progress.answered_s for progress in leader._progress.values()):
+    if is_asking and any(after.last_contact_s > progress.responded_s for progress in leader._progress.values()):
         raise Violation(f"{who} stays in office by node {source}, which does not know the term")
     if message.term < leader.term:
         if after != before:
@@ -94,5 +94,9 @@ def _known_of(replica: Replica, peer: int) -> Known | None:
     if (progress := replica._progress.get(peer)) is None:
         return None
     consensus = replica._consensus
-    match, following, heard_s = consensus.match_index[peer], consensus.next_index[peer], consensus.heard_s[peer]
-    return Known(match, following, progress.answered_round, progress.probing, heard_s)
+    match, following, last_contact_s = (
+        consensus.match_index[peer],
+        consensus.next_index[peer],
+        consensus.last_contact_s[peer],
+    )
+    return Known(match, following, progress.acked_round, progress.probe_sent, last_contact_s)

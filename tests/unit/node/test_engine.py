@@ -178,7 +178,7 @@ def test_an_emptied_node_is_joining_until_it_knows_the_term_and_holds_all_that_w
     assert engine.view().waits_for == (2, 3)
     assert "waits for node 2 and node 3" in engine.view().warnings[0]
     for peer in (2, 3):
-        engine.replica._recovery.on_answer(peer, 5)
+        engine.replica._recovery.on_term_reply(peer, 5)
     assert health_after(committed=2, index=3) == cluster_pb2.NODE_HEALTH_BEHIND
     assert (engine.view().waits_for, engine.view().warnings) == ((), ())
     engine.close(commit=False)

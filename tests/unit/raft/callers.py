@@ -11,7 +11,7 @@ from raftsched.model import levels
 from raftsched.node.config import TlsFiles
 from raftsched.node.credentials.files import watch_tls
 from raftsched.raft.peer_connection import PeerConnection, peer_address
-from raftsched.raft.peer_proofs import Proof
+from raftsched.raft.peer_proofs import PeerAuth
 from tests.cluster.processes import free_ports
 from tests.unit.raft.live import LiveNode
 from tests.waiting import DEADLINE_S
@@ -27,7 +27,7 @@ def call(address: str, first: peer_pb2.PeerMessage) -> PeerConnection:
     if first.HasField("hello") and not first.hello.version:
         first.hello.version = levels.RELEASE_OF_LEVEL[levels.LOWEST]
     connection = PeerConnection(socket.create_connection(peer_address(address)))
-    connection.tell(first)
+    connection.send_blocking(first)
     return connection
 
 
@@ -52,13 +52,13 @@ def make_certificate(directory: Path, names: str, signed_by: Path | None = None,
     return directory
 
 
-def tls_of(directory: Path, authority: Path) -> Proof:
+def tls_of(directory: Path, authority: Path) -> PeerAuth:
     return watch_tls(
         TlsFiles(directory / "certificate.pem", directory / "key.pem", authority / "certificate.pem")
-    ).value.proof
+    ).value.auth
 
 
-def make_tls(directory: Path) -> Proof:
+def make_tls(directory: Path) -> PeerAuth:
     """A certificate for 127.0.0.1 that is its own authority."""
     made = make_certificate(directory, "IP:127.0.0.1")
     return tls_of(made, made)

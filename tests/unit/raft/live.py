@@ -14,7 +14,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.raft.background import ThreadBackground
 from raftsched.raft.config import RaftConfig
 from raftsched.raft.log import RaftLog
-from raftsched.raft.peer_proofs import NO_PROOF, Proof
+from raftsched.raft.peer_proofs import NO_AUTH, PeerAuth
 from raftsched.raft.replica import Replica
 from raftsched.raft.tcp_peers import TcpPeers
 from raftsched.state.results import Done, Effects
@@ -59,7 +59,7 @@ class LiveNode:
         addresses: dict[int, str],
         *,
         cluster_id: str = "test",
-        proof: Proof = NO_PROOF,
+        auth: PeerAuth = NO_AUTH,
         **settings: Any,
     ) -> None:
         self.number = number
@@ -80,7 +80,7 @@ class LiveNode:
             run=time.time_ns(),
             listen=addresses[number],
             deliver=self._deliver,
-            proofs=(proof,),
+            auth_methods=(auth,),
         )
         self.peers.on_report = lambda node, data: self.reports.append((node, data))
         self._thread = threading.Thread(target=self._run, daemon=True)

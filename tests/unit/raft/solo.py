@@ -7,7 +7,7 @@ from typing import Any
 from raftsched.internal.v1 import command_pb2, peer_pb2
 from raftsched.raft.log import RaftLog
 from raftsched.raft.log_records import checksum
-from raftsched.raft.recovery import ASK_EVERY_S
+from raftsched.raft.recovery import QUERY_EVERY_S
 from raftsched.raft.replica import Replica
 from raftsched.state.results import Effects
 from tests.unit.raft.support import ChainMachine, ManualBackground, MemoryTransport, SimClock, timed_config
@@ -112,7 +112,7 @@ class Solo:
 
     def tell_terms(self, *sources: int, term: int | None = None) -> None:
         """These peers answer the question of a node with a new disk."""
-        self.tick(after_s=ASK_EVERY_S)
+        self.tick(after_s=QUERY_EVERY_S)
         for source in sources:
             asked = self.transport.take(to=source, body="vote_request")[-1].vote_request
             self.receive(source, term=term, vote_reply=peer_pb2.VoteReply(pre_vote=True, for_term=asked.for_term))

@@ -243,8 +243,8 @@ def test_two_emptied_disks_begin_no_new_history_without_the_third_node(tmp_path:
     cluster.run(20)
     assert cluster.leader() is None
     cluster.start(3)
-    goes_on = cluster.run_until(lambda: max(cluster.applied) > kept and cluster.all_applied_the_same(), 10)
-    assert goes_on, "with the third node its history does"
+    is_converging = cluster.run_until(lambda: max(cluster.applied) > kept and cluster.all_applied_the_same(), 10)
+    assert is_converging, "with the third node its history does"
     cluster.close()
 
 

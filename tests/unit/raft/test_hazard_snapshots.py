@@ -198,9 +198,9 @@ def test_compaction_deletes_a_bounded_number_of_entries_at_once(tmp_path: Path) 
     solo.log.set_term(1, 0)
     for index in range(1, 21):
         solo.log.append(index, 1, A)
-    assert solo.log.surplus_end(keep_entries=5, keep_bytes=1 << 30, max_entries=3) == 3
-    assert solo.log.surplus_end(keep_entries=5, keep_bytes=1 << 30, max_entries=100) == 15
-    assert solo.log.surplus_end(keep_entries=100, keep_bytes=2 * len(A), max_entries=100) == 18
+    assert solo.log.compaction_target(keep_entries=5, keep_bytes=1 << 30, max_entries=3) == 3
+    assert solo.log.compaction_target(keep_entries=5, keep_bytes=1 << 30, max_entries=100) == 15
+    assert solo.log.compaction_target(keep_entries=100, keep_bytes=2 * len(A), max_entries=100) == 18
     solo.close()
 
 

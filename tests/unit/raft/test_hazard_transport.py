@@ -112,7 +112,7 @@ def test_a_follower_where_somebody_waits_for_others_commands_is_told_at_once(tmp
     leader, follower = Solo(tmp_path / "leader"), Solo(tmp_path / "follower")
     follower.append(source=2, prev=0, prev_term=0, entries=[])
     follower.transport.take()
-    follower.replica.ask_what_is_committed()
+    follower.replica.request_commit_notice()
     ((to, question),) = follower.transport.sent
     assert to == 2
     leader.lead_with_quorum()
@@ -134,14 +134,14 @@ def test_commands_for_a_leader_that_does_not_keep_up_stay_where_there_is_a_limit
     follower = Solo(tmp_path, queue_max_ops=2)
     follower.append(source=2, prev=0, prev_term=0, entries=[])
     follower.transport.take()
-    follower.transport.has_room = lambda _node: False
+    follower.transport.has_capacity = lambda _node: False
     for command in (b"one", b"two"):
         follower.replica.propose(command, 1)
         follower.tick()
     with pytest.raises(TooManyRequests):
         follower.replica.propose(b"three", 1)
     assert not follower.transport.take()
-    follower.transport.has_room = lambda _node: True
+    follower.transport.has_capacity = lambda _node: True
     follower.tick()
     (forward,) = follower.transport.take(to=2, body="forward")
     assert list(forward.forward.commands) == [b"one", b"two"]

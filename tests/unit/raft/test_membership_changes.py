@@ -19,7 +19,7 @@ from raftsched.model.errors import (
     RaftschedError,
     TooManyRequests,
 )
-from raftsched.raft.change_requests import MAX_WAITING, ChangeRequests
+from raftsched.raft.change_requests import MAX_PENDING, ChangeRequests
 from raftsched.raft.membership import Membership
 from raftsched.raft.progress import CAUGHT_UP_ENTRIES
 from tests.unit.raft.growing import Asked
@@ -341,7 +341,7 @@ def test_every_question_ends_at_its_deadline_and_there_are_only_so_many(tmp_path
     unanswered = add(solo, timeout_s=0.3)
     solo.tick(after_s=0.4)
     assert isinstance(unanswered.error, OutcomeUnknown)
-    waiting = [add(solo, timeout_s=100) for _ in range(MAX_WAITING)]
+    waiting = [add(solo, timeout_s=100) for _ in range(MAX_PENDING)]
     with pytest.raises(TooManyRequests):
         add(solo)
     solo.replica.destroy()
@@ -457,10 +457,10 @@ def test_a_leader_that_this_node_has_not_heard_of_is_heard(tmp_path: Path) -> No
 
 def test_a_node_that_stops_does_not_say_that_a_change_was_not_made() -> None:
     """The leader that it asked may make it yet."""
-    requests = ChangeRequests(itertools.count(1), node_id=1, ask_again_s=1.0, not_ready_s=1.0)
+    requests = ChangeRequests(itertools.count(1), node_id=1, resend_after_s=1.0, not_ready_s=1.0)
     told: list[RaftschedError | None] = []
     requests.add(peer_pb2.ChangeRequest(remove=3), told.append, leader=2, deadline_s=5.0)
-    assert requests.to_ask(2, 0.0)
+    assert requests.take_due(2, 0.0)
     requests.add(peer_pb2.ChangeRequest(remove=4), told.append, leader=0, deadline_s=5.0)
     requests.fail_all(NodeDraining())
     assert [type(error) for error in told] == [OutcomeUnknown, NodeDraining]

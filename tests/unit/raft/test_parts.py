@@ -32,7 +32,7 @@ def test_the_queue_is_bounded_by_operations_and_by_bytes() -> None:
 
 
 def test_reads_that_come_during_a_round_wait_for_the_next() -> None:
-    reads = ReadBarriers(max_waiting=10, timeout_s=3.0, ask_again_s=0.6)
+    reads = ReadBarriers(max_waiting=10, timeout_s=3.0, resend_after_s=0.6)
     answers: list[tuple[str, int | None]] = []
     reads.add(lambda index: answers.append(("first", index)), 0.0)
     reads.begin_round(1, 7)
@@ -54,13 +54,13 @@ def test_reads_that_come_during_a_round_wait_for_the_next() -> None:
 
 
 def test_a_question_that_got_no_answer_is_asked_again() -> None:
-    reads = ReadBarriers(max_waiting=10, timeout_s=3.0, ask_again_s=0.6)
+    reads = ReadBarriers(max_waiting=10, timeout_s=3.0, resend_after_s=0.6)
     answers: list[int | None] = []
     reads.add(answers.append, 0.0)
     first, second = 1, 2
     reads.asked(first, 0.0)
     reads.answered(first, 0)
-    assert (reads.wants_leader(0.5), reads.wants_leader(0.6)) == (False, True)
+    assert (reads.wants_request(0.5), reads.wants_request(0.6)) == (False, True)
     reads.asked(second, 0.6)
     reads.answered(second, 5)
     reads.applied(5)
@@ -69,7 +69,7 @@ def test_a_question_that_got_no_answer_is_asked_again() -> None:
 
 
 def test_a_late_answer_counts_for_the_reads_that_came_before_its_question() -> None:
-    reads = ReadBarriers(max_waiting=10, timeout_s=3.0, ask_again_s=0.6)
+    reads = ReadBarriers(max_waiting=10, timeout_s=3.0, resend_after_s=0.6)
     early: list[int | None] = []
     late: list[int | None] = []
     reads.add(early.append, 0.0)
@@ -84,7 +84,7 @@ def test_a_late_answer_counts_for_the_reads_that_came_before_its_question() -> N
 
 
 def test_reads_are_bounded() -> None:
-    reads = ReadBarriers(max_waiting=2, timeout_s=3.0, ask_again_s=0.6)
+    reads = ReadBarriers(max_waiting=2, timeout_s=3.0, resend_after_s=0.6)
     for _ in range(2):
         reads.add(lambda _: None, 0.0)
     with pytest.raises(TooManyRequests):
@@ -143,7 +143,7 @@ def test_a_busy_state_is_committed_later_while_entries_keep_coming_and_no_reader
 
 
 def test_progress_allows_one_probe_and_then_a_window() -> None:
-    progress = Progress(answered_s=0.0)
+    progress = Progress(responded_s=0.0)
     assert progress.may_send(100)
     progress.sent(12, 50)
     assert not progress.may_send(100), "a probe waits for its answer"

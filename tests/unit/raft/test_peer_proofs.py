@@ -15,9 +15,9 @@ from hypothesis import strategies as st
 from raftsched.cli.certs import directory, signing
 from raftsched.internal.v1.peer_pb2 import Hello, PeerMessage
 from raftsched.node.credentials.files import watch_tls
-from raftsched.raft.peer_connection import MAX_FIRST_BYTES, PeerConnection, peer_address
-from raftsched.raft.peer_introductions import PeerDialer, PeerDoor
-from raftsched.raft.peer_proofs import NO_PROOF, SECRET_MARK, Proof, secret_proof
+from raftsched.raft.peer_connection import MAX_HANDSHAKE_BYTES, PeerConnection, peer_address
+from raftsched.raft.peer_introductions import PeerDialer, PeerListener
+from raftsched.raft.peer_proofs import NO_AUTH, SECRET_PREFIX, PeerAuth, secret_auth
 from tests.certificates import Certs
 from tests.unit.raft.callers import free_addresses, propose, result
 from tests.unit.raft.live import LiveNode
@@ -25,16 +25,16 @@ from tests.waiting import DEADLINE_S, eventually
 
 SEEDED = settings(derandomize=True, database=None, deadline=None, max_examples=100)
 SECRET = "0123456789abcdef" * 2
-OLD, NEW = secret_proof(SECRET), secret_proof(SECRET[::-1])
+OLD, NEW = secret_auth(SECRET), secret_auth(SECRET[::-1])
 HELLO = PeerMessage(hello=Hello(node=2, cluster="test", to=1, version="0.1.0"))
 TLS_ALERT = b"\x15"
 
 
 @asynccontextmanager
 async def running(
-    directory: Path, addresses: dict[int, str], proof: Proof, count: int = 1
+    directory: Path, addresses: dict[int, str], auth: PeerAuth, count: int = 1
 ) -> AsyncIterator[list[LiveNode]]:
-    nodes = [LiveNode(number, directory / f"{number}", addresses, proof=proof) for number in range(1, count + 1)]
+    nodes = [LiveNode(number, directory / f"{number}", addresses, auth=auth) for number in range(1, count + 1)]
     for node in nodes:
         await node.start()
     try:
@@ -46,68 +46,68 @@ async def running(
 
 
 @contextmanager
-def calling(address: str, proof: Proof, first: PeerMessage = HELLO) -> Iterator[PeerConnection]:
+def calling(address: str, auth: PeerAuth, first: PeerMessage = HELLO) -> Iterator[PeerConnection]:
     with socket.create_connection(peer_address(address), DEADLINE_S) as plain:
-        plain.sendall(proof.opening)
-        with proof.tls.client.wrap_socket(plain, server_hostname="127.0.0.1") if proof.tls else plain as connected:
+        plain.sendall(auth.preamble)
+        with auth.tls.client.wrap_socket(plain, server_hostname="127.0.0.1") if auth.tls else plain as connected:
             connection = PeerConnection(connected)
-            connection.tell(first)
+            connection.send_blocking(first)
             yield connection
 
 
-def answer_to(address: str, proof: Proof, first: PeerMessage = HELLO) -> str | None:
+def answer_to(address: str, auth: PeerAuth, first: PeerMessage = HELLO) -> str | None:
     """The kind of the node's answer; None if it hangs up without one."""
-    with suppress(OSError), calling(address, proof, first) as connection:
-        return connection.hear().WhichOneof("body")
+    with suppress(OSError), calling(address, auth, first) as connection:
+        return connection.receive_blocking().WhichOneof("body")
     return None
 
 
-def without_checks(proof: Proof, opening: bytes = b"") -> Proof:
+def without_checks(auth: PeerAuth, preamble: bytes = b"") -> PeerAuth:
     """A caller that takes any node's certificate, so that the node alone decides."""
-    proof.tls.client.check_hostname, proof.tls.client.verify_mode = False, 0
-    return Proof(opening, tls=proof.tls)
+    auth.tls.client.check_hostname, auth.tls.client.verify_mode = False, 0
+    return PeerAuth(preamble, tls=auth.tls)
 
 
-def proofs_in_use(node: LiveNode) -> list[Proof]:
+def proofs_in_use(node: LiveNode) -> list[PeerAuth]:
     """On the core thread."""
-    ends = (*node.peers._links.values(), *node.peers._callers.values())
-    return [end.connection.proof for end in ends if end.connection is not None]
+    ends = (*node.peers._outbound.values(), *node.peers._inbound.values())
+    return [end.connection.auth for end in ends if end.connection is not None]
 
 
 async def test_a_secret_is_switched_on_and_exchanged_node_by_node(tmp_path: Path) -> None:
-    async def all_use(proofs: Sequence[Proof], node: LiveNode) -> bool:
+    async def all_use(auth_methods: Sequence[PeerAuth], node: LiveNode) -> bool:
         in_use = await result(node.call(lambda: proofs_in_use(node)))
-        return len(in_use) == 4 and set(in_use) <= set(proofs)
+        return len(in_use) == 4 and set(in_use) <= set(auth_methods)
 
     addresses = free_addresses(3)
-    async with running(tmp_path, addresses, NO_PROOF, 3) as nodes:
-        for proofs in ((OLD, NO_PROOF), (OLD,), (NEW, OLD), (NEW,)):
+    async with running(tmp_path, addresses, NO_AUTH, 3) as nodes:
+        for auth_methods in ((OLD, NO_AUTH), (OLD,), (NEW, OLD), (NEW,)):
             for node in nodes:
-                node.peers.set_proofs(proofs)
-                await eventually(lambda proofs=proofs, node=node: all_use(proofs, node))
+                node.peers.set_auth_methods(auth_methods)
+                await eventually(lambda auth_methods=auth_methods, node=node: all_use(auth_methods, node))
                 await propose(node)
-        assert [answer_to(addresses[1], proof) for proof in (NO_PROOF, OLD)] == [None, None]
+        assert [answer_to(addresses[1], auth) for auth in (NO_AUTH, OLD)] == [None, None]
 
 
 async def test_a_caller_is_hung_up_on_when_its_proof_is_withdrawn(tmp_path: Path) -> None:
     addresses = free_addresses(2)
-    async with running(tmp_path, addresses, NO_PROOF) as (node,):
-        with calling(addresses[1], NO_PROOF) as connection:
-            assert connection.hear().HasField("welcome")
-            node.peers.set_proofs((OLD,))
+    async with running(tmp_path, addresses, NO_AUTH) as (node,):
+        with calling(addresses[1], NO_AUTH) as connection:
+            assert connection.receive_blocking().HasField("welcome")
+            node.peers.set_auth_methods((OLD,))
             with pytest.raises(ConnectionError):
-                connection.hear()
+                connection.receive_blocking()
 
 
 async def test_only_the_secret_opens_a_node_that_has_one(tmp_path: Path) -> None:
-    addresses, certified = free_addresses(2), watch_tls(Certs(tmp_path / "certs").node()).value.proof
+    addresses, certified = free_addresses(2), watch_tls(Certs(tmp_path / "certs").node()).value.auth
     # The id of a secret crosses the network as it is.
-    knows_the_id = without_checks(secret_proof("another" * 5), OLD.opening)
+    knows_the_id = without_checks(secret_auth("another" * 5), OLD.preamble)
     async with running(tmp_path, addresses, OLD) as (node,):
-        for proof in (NO_PROOF, NEW, without_checks(certified), knows_the_id):
-            assert answer_to(addresses[1], proof) is None
+        for auth in (NO_AUTH, NEW, without_checks(certified), knows_the_id):
+            assert answer_to(addresses[1], auth) is None
         assert not node.peers.peer_releases
-        assert answer_to(addresses[1], secret_proof(SECRET)) == "welcome"
+        assert answer_to(addresses[1], secret_auth(SECRET)) == "welcome"
 
 
 async def test_a_clients_certificate_gets_no_answer_even_as_a_guest_on_a_nodes_host(tmp_path: Path) -> None:
@@ -122,29 +122,33 @@ async def test_a_clients_certificate_gets_no_answer_even_as_a_guest_on_a_nodes_h
     guest = PeerMessage(
         hello=Hello(node=7, cluster="test", to=1, version="0.1.0", address=addresses.pop(3), membership_index=9)
     )
-    async with running(tmp_path, addresses, watch_tls(own).value.proof):
+    async with running(tmp_path, addresses, watch_tls(own).value.auth):
         for first in (HELLO, guest):
-            answers = [answer_to(addresses[1], watch_tls(files).value.proof, first) for files in (client, named, own)]
+            answers = [answer_to(addresses[1], watch_tls(files).value.auth, first) for files in (client, named, own)]
             assert answers == [None, None, "welcome"]
 
 
 @pytest.mark.parametrize("kind", ["secret", "certificate"])
 def test_a_node_says_nothing_to_a_stranger_that_sits_at_a_peers_address(tmp_path: Path, kind: str) -> None:
     if kind == "secret":
-        own, strangers = OLD, secret_proof("another" * 5)
+        own, strangers = OLD, secret_auth("another" * 5)
     else:
         certs = Certs(tmp_path)
-        own, strangers = (watch_tls(files).value.proof for files in (certs.node(), certs.issue("127.0.0.1")))
+        own, strangers = (watch_tls(files).value.auth for files in (certs.node(), certs.issue("127.0.0.1")))
     strangers.tls.server.verify_mode = 0
     answers: list[object] = []
     with socket.create_server(("127.0.0.1", 0)) as server:
         dialer = PeerDialer(
-            1, server.getsockname(), hello=Hello, proofs=lambda: (own,), on_answer=lambda *told: answers.append(told)
+            1,
+            server.getsockname(),
+            hello=Hello,
+            auth_methods=lambda: (own,),
+            on_response=lambda *told: answers.append(told),
         )
         dialer.dial()
         with server.accept()[0] as plain:
             dialer.stop()
-            assert PeerConnection(plain).read(len(own.opening)) == own.opening
+            assert PeerConnection(plain).read(len(own.preamble)) == own.preamble
             with (
                 pytest.raises(OSError, match="alert"),
                 strangers.tls.server.wrap_socket(plain, server_side=True) as tls,
@@ -166,13 +170,13 @@ def damaged(draw: st.DrawFn, whole: bytes) -> bytes:
 FIRST_BYTES = st.one_of(
     st.binary(max_size=64),
     st.binary(max_size=64).map(framed),
-    st.integers(MAX_FIRST_BYTES - 1, 2**32 - 1).map(struct.Struct(">I").pack),
+    st.integers(MAX_HANDSHAKE_BYTES - 1, 2**32 - 1).map(struct.Struct(">I").pack),
     damaged(framed(HELLO.SerializeToString())),
     damaged(HELLO.SerializeToString()).map(framed),
     # The beginning of a TLS handshake.
     st.binary(max_size=64).map(lambda body: b"\x16\x03\x01" + struct.pack(">H", len(body) + 1) + b"\x01" + body),
 )
-OPENINGS = st.sampled_from([b"", SECRET_MARK, OLD.opening]) | damaged(OLD.opening)
+OPENINGS = st.sampled_from([b"", SECRET_PREFIX, OLD.preamble]) | damaged(OLD.preamble)
 
 
 def exchange(address: str, data: bytes) -> bytes:
@@ -190,28 +194,28 @@ def exchange(address: str, data: bytes) -> bytes:
 
 @pytest.mark.parametrize("kind", ["secret", "certificate", "none"])
 def test_any_bytes_at_the_door_end_in_a_hang_up_or_a_whole_message(tmp_path: Path, kind: str) -> None:
-    proof = {"secret": OLD, "none": NO_PROOF}.get(kind) or watch_tls(Certs(tmp_path).node()).value.proof
+    auth = {"secret": OLD, "none": NO_AUTH}.get(kind) or watch_tls(Certs(tmp_path).node()).value.auth
     (address,) = free_addresses(1).values()
     heard: queue.SimpleQueue[PeerMessage] = queue.SimpleQueue()
 
-    def on_caller(connection: PeerConnection, first: PeerMessage) -> None:
+    def on_inbound(connection: PeerConnection, first: PeerMessage) -> None:
         heard.put(first)
         connection.close()
 
     @SEEDED
     @given(OPENINGS, FIRST_BYTES)
-    def check(opening: bytes, first: bytes) -> None:
-        data = opening + first
+    def check(preamble: bytes, first: bytes) -> None:
+        data = preamble + first
         assert exchange(address, data)[:1] in (b"", TLS_ALERT)
         if not heard.empty():
-            assert proof == NO_PROOF
+            assert auth == NO_AUTH
             assert heard.get() == PeerMessage.FromString(data[4 : 4 + int.from_bytes(data[:4])])
 
-    door = PeerDoor(address, proofs=lambda: (proof,), on_caller=on_caller)
+    door = PeerListener(address, auth_methods=lambda: (auth,), on_inbound=on_inbound)
     door.open()
     with closing(door):
         check()
-        assert answer_to(address, proof) is None
+        assert answer_to(address, auth) is None
         assert heard.get(timeout=DEADLINE_S) == HELLO
 
 
@@ -231,16 +235,16 @@ HELLOS = st.builds(
 
 async def test_no_hello_lets_in_a_certificate_for_another_host(tmp_path: Path) -> None:
     certs, addresses = Certs(tmp_path / "certs"), free_addresses(2)
-    other = watch_tls(certs.issue("other", "--host=other.invalid")).value.proof
+    other = watch_tls(certs.issue("other", "--host=other.invalid")).value.auth
 
     @settings(SEEDED, max_examples=40)
     @given(HELLOS)
     def check(hello: Hello) -> None:
         with calling(addresses[1], other, PeerMessage(hello=hello)) as connection:
-            refusal = connection.hear().refusal
+            refusal = connection.receive_blocking().refusal
         assert refusal.problem.startswith("the certificate of node")
         assert not refusal.HasField("membership_index")
 
-    async with running(tmp_path, addresses, watch_tls(certs.node()).value.proof) as (node,):
+    async with running(tmp_path, addresses, watch_tls(certs.node()).value.auth) as (node,):
         await asyncio.to_thread(check)
         assert not node.peers.peer_releases

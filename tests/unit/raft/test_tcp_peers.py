@@ -15,8 +15,8 @@ from raftsched.node.config import TlsFiles
 from raftsched.node.credentials.files import watch_tls
 from raftsched.raft import peer_introductions, tcp_peers
 from raftsched.raft.peer_connection import PeerConnection, _names_host, peer_address
-from raftsched.raft.peer_introductions import PeerDoor
-from raftsched.raft.peer_proofs import NO_PROOF, Proof
+from raftsched.raft.peer_introductions import PeerListener
+from raftsched.raft.peer_proofs import NO_AUTH, PeerAuth
 from raftsched.raft.tcp_peers import TcpPeers
 from tests.unit.raft.bomb import Bomb
 from tests.unit.raft.callers import (
@@ -34,8 +34,8 @@ from tests.waiting import DEADLINE_S, eventually, until
 
 
 @pytest.fixture(params=["plain", "encrypted"])
-def tls(request: pytest.FixtureRequest, tmp_path: Path) -> Proof:
-    return make_tls(tmp_path / "tls") if request.param == "encrypted" else NO_PROOF
+def tls(request: pytest.FixtureRequest, tmp_path: Path) -> PeerAuth:
+    return make_tls(tmp_path / "tls") if request.param == "encrypted" else NO_AUTH
 
 
 @pytest.mark.parametrize(
@@ -54,9 +54,9 @@ async def test_a_caller_that_is_no_peer_is_refused(tmp_path: Path, hello: peer_p
     await node.start()
     try:
         connection = call(addresses[1], hello)
-        assert problem in connection.hear().refusal.problem
+        assert problem in connection.receive_blocking().refusal.problem
         with pytest.raises(ConnectionError):
-            connection.hear()
+            connection.receive_blocking()
         connection.close()
     finally:
         await node.stop()
@@ -88,7 +88,7 @@ async def test_where_a_caller_says_it_can_be_reached_may_be_anything(tmp_path: P
     hello = peer_pb2.Hello(node=3, cluster="test", to=1, address=address, membership_index=1_000)
     try:
         connection = call(addresses[1], peer_pb2.PeerMessage(hello=hello))
-        assert connection.hear().HasField("welcome" if address else "refusal")
+        assert connection.receive_blocking().HasField("welcome" if address else "refusal")
         await propose(node)
         connection.close()
         await propose(node)
@@ -104,12 +104,12 @@ async def test_a_newer_connection_of_a_node_replaces_the_older_one(tmp_path: Pat
     hello = peer_pb2.PeerMessage(hello=peer_pb2.Hello(node=2, cluster="test", to=1))
     try:
         old = call(addresses[1], hello)
-        assert old.hear().welcome.node == 1
+        assert old.receive_blocking().welcome.node == 1
         new = call(addresses[1], hello)
-        assert new.hear().welcome.node == 1
+        assert new.receive_blocking().welcome.node == 1
         with pytest.raises(ConnectionError):
-            old.hear()
-        new.tell(peer_pb2.PeerMessage(report=b"from now"))
+            old.receive_blocking()
+        new.send_blocking(peer_pb2.PeerMessage(report=b"from now"))
         await eventually(lambda: node.reports == [(2, b"from now")])
         for connection in (old, new):
             connection.close()
@@ -129,7 +129,7 @@ async def test_of_two_processes_that_run_as_the_same_node_the_first_stays_and_th
         """What it is refused for, if it is."""
         hello = peer_pb2.Hello(node=2, cluster="test", to=1, run=run)
         calls.append(call(addresses[1], peer_pb2.PeerMessage(hello=hello)))
-        return calls[-1].hear().refusal.problem
+        return calls[-1].receive_blocking().refusal.problem
 
     try:
         assert [call_as(run) for run in (5, 6, 7, 6)] == [""] * 4
@@ -153,11 +153,11 @@ async def test_the_process_at_the_nodes_address_stays_though_a_copy_of_it_was_th
     hello = peer_pb2.PeerMessage(hello=peer_pb2.Hello(node=2, cluster="test", to=1, run=5))
     copy = call(addresses[1], hello)
     try:
-        assert copy.hear().HasField("welcome")
+        assert copy.receive_blocking().HasField("welcome")
         await nodes[1].start()
         await propose(nodes[1])
         again = call(addresses[1], hello)
-        assert "another process runs as node 2" in again.hear().refusal.problem
+        assert "another process runs as node 2" in again.receive_blocking().refusal.problem
         again.close()
         await propose(nodes[1])
     finally:
@@ -167,10 +167,10 @@ async def test_the_process_at_the_nodes_address_stays_though_a_copy_of_it_was_th
 
 
 @pytest.mark.parametrize("size", [1, 100_000, 10_000_000])
-async def test_messages_of_any_size_arrive_whole_and_in_order(tmp_path: Path, size: int, tls: Proof) -> None:
+async def test_messages_of_any_size_arrive_whole_and_in_order(tmp_path: Path, size: int, tls: PeerAuth) -> None:
     """Large ones do not fit into what the network takes at once."""
     addresses = free_addresses(2)
-    nodes = [LiveNode(number, tmp_path / f"{number}", addresses, proof=tls) for number in addresses]
+    nodes = [LiveNode(number, tmp_path / f"{number}", addresses, auth=tls) for number in addresses]
     reports = [bytes([number]) * size for number in range(3)]
     for node in nodes:
         await node.start()
@@ -204,8 +204,8 @@ async def test_a_peer_that_does_not_keep_up_is_connected_anew_and_raft_told(
             """And read nothing from then on."""
             for _ in range(2):
                 connection = PeerConnection(server.accept()[0])
-                welcomed.append((connection, connection.hear()))
-                connection.tell(peer_pb2.PeerMessage(welcome=peer_pb2.Welcome(node=2)))
+                welcomed.append((connection, connection.receive_blocking()))
+                connection.send_blocking(peer_pb2.PeerMessage(welcome=peer_pb2.Welcome(node=2)))
 
         listening = asyncio.create_task(asyncio.to_thread(welcome))
         await node.start()
@@ -215,13 +215,13 @@ async def test_a_peer_that_does_not_keep_up_is_connected_anew_and_raft_told(
             await eventually(lambda: events == ["up 2"])
             node.peers.report_for = lambda _peer: b"x" * 500_000
 
-            def tell() -> None:
+            def send_blocking() -> None:
                 node.peers.send_report(2)
                 node.peers.flush()
 
             async with asyncio.timeout(DEADLINE_S):
                 while "down 2" not in events:
-                    await result(node.call(tell))
+                    await result(node.call(send_blocking))
             node.peers.report_for = lambda _peer: b""
             await eventually(lambda: events == ["up 2", "down 2", "up 2"])
             await listening
@@ -232,11 +232,11 @@ async def test_a_peer_that_does_not_keep_up_is_connected_anew_and_raft_told(
 
 
 async def test_callers_that_say_nothing_make_way_for_those_that_do(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, tls: Proof
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, tls: PeerAuth
 ) -> None:
-    monkeypatch.setattr(peer_introductions, "MAX_STRANGERS", 3)
+    monkeypatch.setattr(peer_introductions, "MAX_PENDING_HANDSHAKES", 3)
     addresses = free_addresses(2)
-    first, second = (LiveNode(number, tmp_path / f"{number}", addresses, proof=tls) for number in addresses)
+    first, second = (LiveNode(number, tmp_path / f"{number}", addresses, auth=tls) for number in addresses)
     await first.start()
     silent = [socket.create_connection(peer_address(addresses[1]), 5) for _ in range(5)]
     try:
@@ -272,7 +272,7 @@ async def test_nodes_find_each_other_once_there_are_threads_again(
         hello = peer_pb2.PeerMessage(hello=peer_pb2.Hello(node=2, cluster="test", to=1))
         connection = call(addresses[1], hello)
         with pytest.raises(ConnectionError):
-            connection.hear()
+            connection.receive_blocking()
         connection.close()
         await eventually(lambda: "cannot take a connection" in caplog.text and "cannot reach peer" in caplog.text)
         has_threads = True
@@ -293,7 +293,7 @@ async def test_only_a_few_are_heard_that_are_no_members(tmp_path: Path, monkeypa
     def greet(number: int) -> str:
         hello = peer_pb2.Hello(node=number, cluster="test", to=1, address="127.0.0.1:9", membership_index=1_000)
         connections.append(call(addresses[1], peer_pb2.PeerMessage(hello=hello)))
-        return str(connections[-1].hear().WhichOneof("body"))
+        return str(connections[-1].receive_blocking().WhichOneof("body"))
 
     try:
         assert [greet(number) for number in (7, 8, 9, 8, 2)] == ["welcome", "welcome", "refusal", "welcome", "welcome"]
@@ -312,8 +312,8 @@ async def test_a_member_that_knows_more_is_answered_where_it_says_that_it_is_now
 
     def answer(server: socket.socket) -> None:
         connections.append(PeerConnection(server.accept()[0]))
-        connections[-1].hear()
-        connections[-1].tell(peer_pb2.PeerMessage(welcome=peer_pb2.Welcome(node=2)))
+        connections[-1].receive_blocking()
+        connections[-1].send_blocking(peer_pb2.PeerMessage(welcome=peer_pb2.Welcome(node=2)))
 
     def be_busy() -> None:
         """Until the new connection is there to be taken over."""
@@ -331,7 +331,7 @@ async def test_a_member_that_knows_more_is_answered_where_it_says_that_it_is_now
             hello = peer_pb2.Hello(node=2, cluster="test", to=1, address=addresses[3], membership_index=1_000)
             # Both are done in the same round of the core thread.
             connections.append(call(addresses[1], peer_pb2.PeerMessage(hello=hello)))
-            assert connections[-1].hear().HasField("welcome")
+            assert connections[-1].receive_blocking().HasField("welcome")
             node.call(be_busy)
             await asyncio.to_thread(answer, new)
             answered.set()
@@ -356,9 +356,9 @@ async def test_a_guest_is_answered_that_knows_less_than_what_is_not_applied_yet(
             await result(node.call(lambda: node.peers.set_peers(addresses, 9, 1)))
             hello = peer_pb2.Hello(node=7, cluster="test", to=1, address=guest_address, membership_index=5)
             with closing(call(addresses[1], peer_pb2.PeerMessage(hello=hello))) as guest:
-                assert guest.hear().HasField("welcome")
+                assert guest.receive_blocking().HasField("welcome")
                 with closing(PeerConnection((await asyncio.to_thread(server.accept))[0])) as answering:
-                    assert answering.hear().hello.to == 7
+                    assert answering.receive_blocking().hello.to == 7
     finally:
         await node.stop()
 
@@ -366,7 +366,7 @@ async def test_a_guest_is_answered_that_knows_less_than_what_is_not_applied_yet(
 async def test_with_certificates_only_nodes_of_the_same_authority_are_heard(tmp_path: Path) -> None:
     ours, theirs = (make_tls(tmp_path / name) for name in ("ours", "theirs"))
     addresses = free_addresses(3)
-    nodes = {number: LiveNode(number, tmp_path / f"{number}", addresses, proof=ours) for number in addresses}
+    nodes = {number: LiveNode(number, tmp_path / f"{number}", addresses, auth=ours) for number in addresses}
     for node in nodes.values():
         await node.start()
     try:
@@ -374,11 +374,11 @@ async def test_with_certificates_only_nodes_of_the_same_authority_are_heard(tmp_
         await nodes.pop(3).stop()
         await eventually(lambda: not any(3 in node.replica.connected_ids for node in nodes.values()))
         await propose(nodes[1])
-        stranger = nodes[3] = LiveNode(3, tmp_path / "stranger", addresses, proof=theirs)
+        stranger = nodes[3] = LiveNode(3, tmp_path / "stranger", addresses, auth=theirs)
         await stranger.start()
         unencrypted = call(addresses[1], peer_pb2.PeerMessage(hello=peer_pb2.Hello(node=3, cluster="test", to=1)))
         with pytest.raises(ConnectionError):
-            unencrypted.hear()
+            unencrypted.receive_blocking()
         unencrypted.close()
         await propose(nodes[1])
         assert not stranger.replica.connected_ids
@@ -395,15 +395,15 @@ async def test_a_clients_certificate_does_not_make_a_node(tmp_path: Path) -> Non
         for name, names in (("node", "IP:127.0.0.1"), ("client", "DNS:me"))
     )
     addresses = free_addresses(2)
-    node = LiveNode(1, tmp_path / "data", addresses, proof=node_tls)
+    node = LiveNode(1, tmp_path / "data", addresses, auth=node_tls)
     await node.start()
     hello = peer_pb2.PeerMessage(hello=peer_pb2.Hello(node=2, cluster="test", to=1, version="0.1.0"))
     try:
         for tls, answer in ((client_tls, "refusal"), (node_tls, "welcome")):
             connected = socket.create_connection(peer_address(addresses[1]))
             connection = PeerConnection(tls.tls.client.wrap_socket(connected, server_hostname="127.0.0.1"))
-            connection.tell(hello)
-            assert connection.hear().WhichOneof("body") == answer
+            connection.send_blocking(hello)
+            assert connection.receive_blocking().WhichOneof("body") == answer
             connection.close()
     finally:
         await node.stop()
@@ -412,7 +412,7 @@ async def test_a_clients_certificate_does_not_make_a_node(tmp_path: Path) -> Non
 async def test_who_has_to_make_way_while_it_is_judged_harms_nobody(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(peer_introductions, "MAX_STRANGERS", 1)
+    monkeypatch.setattr(peer_introductions, "MAX_PENDING_HANDSHAKES", 1)
     both = make_tls(tmp_path / "tls")
     (address,) = free_addresses(1).values()
     judged: queue.SimpleQueue[bool] = queue.SimpleQueue()
@@ -425,12 +425,12 @@ async def test_who_has_to_make_way_while_it_is_judged_harms_nobody(
         judged.put(connection.certifies("127.0.0.1"))
         connection.close()
 
-    door = PeerDoor(address, proofs=lambda: (both,), on_caller=judge)
+    door = PeerListener(address, auth_methods=lambda: (both,), on_inbound=judge)
     door.open()
     caller = both.tls.client.wrap_socket(
         socket.create_connection(peer_address(address), 5), server_hostname="127.0.0.1", suppress_ragged_eofs=True
     )
-    PeerConnection(caller).tell(peer_pb2.PeerMessage(hello=peer_pb2.Hello(node=2)))
+    PeerConnection(caller).send_blocking(peer_pb2.PeerMessage(hello=peer_pb2.Hello(node=2)))
     assert await asyncio.to_thread(judged.get, timeout=DEADLINE_S)
     caller.close()
     door.close()

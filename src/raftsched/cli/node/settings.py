@@ -15,7 +15,7 @@ from raftsched.client.transport.addresses import split_addresses
 from raftsched.model.errors import InvalidField
 from raftsched.model.retention import RetentionSettings
 from raftsched.node.alerts.settings import SMTP_SECURITY, AlertSettings, SmtpSettings
-from raftsched.node.config import DEFAULT_CLUSTER_ID, FOUNDING_WAIT_MS, NodeConfig, TlsFiles
+from raftsched.node.config import BOOTSTRAP_WAIT_MS, DEFAULT_CLUSTER_ID, NodeConfig, TlsFiles
 from raftsched.node.credentials.cluster_secret import read_secrets
 
 LOG_FORMATS = ("text", "json")
@@ -129,7 +129,7 @@ def node_config(settings: Mapping[str, Any]) -> NodeConfig:
             http=http_settings(settings),
             auth=auth_settings(settings),
             retention=RetentionSettings(**settings.get("retention", {})),
-            founding_wait_ms=FOUNDING_WAIT_MS,
+            bootstrap_wait_ms=BOOTSTRAP_WAIT_MS,
             **{name: settings[name] for name in _PASSED_ON if name in settings},
         )
     except InvalidField as error:
