@@ -11,7 +11,7 @@ import grpc
 
 from raftsched.node.credentials.files import Credentials, HttpTls
 from raftsched.node.credentials.watched import Watched
-from raftsched.raft.peer_proofs import PeerAuth
+from raftsched.raft.peer_auth import PeerAuth
 
 logger = logging.getLogger(__name__)
 

@@ -24,7 +24,7 @@ from raftsched.model.errors import (
 )
 from raftsched.raft.change_requests import ChangeRequests, Done, error_from_reply
 from raftsched.raft.entries import MEMBERSHIP
-from raftsched.raft.handover import LeadershipTransfer
+from raftsched.raft.leadership_transfer import LeadershipTransfer
 from raftsched.raft.membership import Membership
 from raftsched.raft.progress import CAUGHT_UP_ENTRIES, Mode
 from raftsched.raft.replication import Replication

@@ -16,7 +16,7 @@ from typing import Any
 from google.protobuf.message import DecodeError
 
 from raftsched.internal.v1 import peer_pb2
-from raftsched.raft.peer_proofs import NO_AUTH, PeerAuth
+from raftsched.raft.peer_auth import NO_AUTH, PeerAuth
 
 MAX_MESSAGE_BYTES = 64 << 20
 # The size limit of a handshake message. It is small, because anybody can send one.

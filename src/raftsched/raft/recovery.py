@@ -17,7 +17,7 @@ import math
 
 from raftsched.internal.v1 import command_pb2, peer_pb2
 from raftsched.raft import guards
-from raftsched.raft.founding import Bootstrap
+from raftsched.raft.bootstrap import Bootstrap
 from raftsched.raft.progress import CAUGHT_UP_ENTRIES, RECOVERED
 from raftsched.raft.shared import Shared
 

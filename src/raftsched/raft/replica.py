@@ -21,8 +21,8 @@ from raftsched.raft.consensus import Consensus
 from raftsched.raft.elections import Elections
 from raftsched.raft.entries import LEVEL, MEMBERSHIP, NO_OP, REGULAR
 from raftsched.raft.forwarding import Forwarding
-from raftsched.raft.handover import LeadershipTransfer
 from raftsched.raft.journal import LogJournal
+from raftsched.raft.leadership_transfer import LeadershipTransfer
 from raftsched.raft.log import RaftLog
 from raftsched.raft.membership import Membership
 from raftsched.raft.membership_changes import MembershipChanges

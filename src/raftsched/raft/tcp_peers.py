@@ -15,9 +15,9 @@ from functools import partial
 
 from raftsched.internal.v1 import peer_pb2
 from raftsched.model.levels import Release
+from raftsched.raft.peer_auth import NO_AUTH, PeerAuth
 from raftsched.raft.peer_connection import PeerConnection, peer_address, split_address
-from raftsched.raft.peer_introductions import FIRST_BACKOFF_S, PeerDialer, PeerListener
-from raftsched.raft.peer_proofs import NO_AUTH, PeerAuth
+from raftsched.raft.peer_handshake import FIRST_BACKOFF_S, PeerDialer, PeerListener
 from raftsched.raft.peer_releases import describe_mismatch, release_of, with_release
 from raftsched.raft.ports import PeerNode, PeerTransport
 

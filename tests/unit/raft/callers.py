@@ -10,8 +10,8 @@ from raftsched.internal.v1 import peer_pb2
 from raftsched.model import levels
 from raftsched.node.config import TlsFiles
 from raftsched.node.credentials.files import watch_tls
+from raftsched.raft.peer_auth import PeerAuth
 from raftsched.raft.peer_connection import PeerConnection, peer_address
-from raftsched.raft.peer_proofs import PeerAuth
 from tests.cluster.processes import free_ports
 from tests.unit.raft.live import LiveNode
 from tests.waiting import DEADLINE_S

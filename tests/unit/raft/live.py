@@ -14,7 +14,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.raft.background import ThreadBackground
 from raftsched.raft.config import RaftConfig
 from raftsched.raft.log import RaftLog
-from raftsched.raft.peer_proofs import NO_AUTH, PeerAuth
+from raftsched.raft.peer_auth import NO_AUTH, PeerAuth
 from raftsched.raft.replica import Replica
 from raftsched.raft.tcp_peers import TcpPeers
 from raftsched.state.results import Done, Effects

@@ -45,7 +45,7 @@ def test_one_seed_is_one_history(tmp_path: Path) -> None:
 
 
 # Real threads and connections: a simulation has its own in their place.
-NOT_SIMULATED = {"background.py", "peer_connection.py", "peer_introductions.py", "peer_proofs.py"}
+NOT_SIMULATED = {"background.py", "peer_connection.py", "peer_handshake.py", "peer_auth.py"}
 
 
 def test_no_module_of_this_layer_reads_a_clock_or_draws_a_number_by_itself() -> None:

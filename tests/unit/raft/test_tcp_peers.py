@@ -13,10 +13,10 @@ import pytest
 from raftsched.internal.v1 import peer_pb2
 from raftsched.node.config import TlsFiles
 from raftsched.node.credentials.files import watch_tls
-from raftsched.raft import peer_introductions, tcp_peers
+from raftsched.raft import peer_handshake, tcp_peers
+from raftsched.raft.peer_auth import NO_AUTH, PeerAuth
 from raftsched.raft.peer_connection import PeerConnection, _names_host, peer_address
-from raftsched.raft.peer_introductions import PeerListener
-from raftsched.raft.peer_proofs import NO_AUTH, PeerAuth
+from raftsched.raft.peer_handshake import PeerListener
 from raftsched.raft.tcp_peers import TcpPeers
 from tests.unit.raft.bomb import Bomb
 from tests.unit.raft.callers import (
@@ -234,7 +234,7 @@ async def test_a_peer_that_does_not_keep_up_is_connected_anew_and_raft_told(
 async def test_callers_that_say_nothing_make_way_for_those_that_do(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, tls: PeerAuth
 ) -> None:
-    monkeypatch.setattr(peer_introductions, "MAX_PENDING_HANDSHAKES", 3)
+    monkeypatch.setattr(peer_handshake, "MAX_PENDING_HANDSHAKES", 3)
     addresses = free_addresses(2)
     first, second = (LiveNode(number, tmp_path / f"{number}", addresses, auth=tls) for number in addresses)
     await first.start()
@@ -263,7 +263,7 @@ async def test_nodes_find_each_other_once_there_are_threads_again(
         start(thread)
 
     monkeypatch.setattr(threading.Thread, "start", start_if_possible)
-    monkeypatch.setattr(peer_introductions, "LONGEST_BACKOFF_S", 0.1)
+    monkeypatch.setattr(peer_handshake, "LONGEST_BACKOFF_S", 0.1)
     addresses = free_addresses(2)
     nodes = [LiveNode(number, tmp_path / f"{number}", addresses) for number in addresses]
     for node in nodes:
@@ -412,7 +412,7 @@ async def test_a_clients_certificate_does_not_make_a_node(tmp_path: Path) -> Non
 async def test_who_has_to_make_way_while_it_is_judged_harms_nobody(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(peer_introductions, "MAX_PENDING_HANDSHAKES", 1)
+    monkeypatch.setattr(peer_handshake, "MAX_PENDING_HANDSHAKES", 1)
     both = make_tls(tmp_path / "tls")
     (address,) = free_addresses(1).values()
     judged: queue.SimpleQueue[bool] = queue.SimpleQueue()

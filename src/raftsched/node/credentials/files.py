@@ -11,7 +11,7 @@ from raftsched.node.credentials.cluster_secret import NONE, read_secrets
 from raftsched.node.credentials.expiry import CertificateExpiry, authority_expiry, chain_expiry, read_certificates
 from raftsched.node.credentials.watched import Watched
 from raftsched.node.http_settings import OFF, HttpSettings
-from raftsched.raft.peer_proofs import NO_AUTH, PeerAuth, certificate_auth, load_key_pair, secret_auth
+from raftsched.raft.peer_auth import NO_AUTH, PeerAuth, certificate_auth, load_key_pair, secret_auth
 
 logger = logging.getLogger(__name__)
 

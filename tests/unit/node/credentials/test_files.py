@@ -11,7 +11,7 @@ from raftsched.node.config import NodeConfig, TlsFiles
 from raftsched.node.credentials.cluster_secret import read_secrets
 from raftsched.node.credentials.expiry import read_certificates
 from raftsched.node.credentials.files import Credentials
-from raftsched.raft.peer_proofs import NO_AUTH, secret_auth
+from raftsched.raft.peer_auth import NO_AUTH, secret_auth
 from tests.certificates import Certs
 from tests.unit.raft.callers import make_certificate
 

@@ -15,9 +15,9 @@ from hypothesis import strategies as st
 from raftsched.cli.certs import directory, signing
 from raftsched.internal.v1.peer_pb2 import Hello, PeerMessage
 from raftsched.node.credentials.files import watch_tls
+from raftsched.raft.peer_auth import NO_AUTH, SECRET_PREFIX, PeerAuth, secret_auth
 from raftsched.raft.peer_connection import MAX_HANDSHAKE_BYTES, PeerConnection, peer_address
-from raftsched.raft.peer_introductions import PeerDialer, PeerListener
-from raftsched.raft.peer_proofs import NO_AUTH, SECRET_PREFIX, PeerAuth, secret_auth
+from raftsched.raft.peer_handshake import PeerDialer, PeerListener
 from tests.certificates import Certs
 from tests.unit.raft.callers import free_addresses, propose, result
 from tests.unit.raft.live import LiveNode

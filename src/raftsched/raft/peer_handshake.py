@@ -16,8 +16,8 @@ from contextlib import suppress
 from hmac import compare_digest
 
 from raftsched.internal.v1 import peer_pb2
+from raftsched.raft.peer_auth import PREAMBLE_BYTES, SECRET_PREFIX, PeerAuth
 from raftsched.raft.peer_connection import HANDSHAKE_TIMEOUT_S, PeerConnection, peer_address
-from raftsched.raft.peer_proofs import PREAMBLE_BYTES, SECRET_PREFIX, PeerAuth
 
 logger = logging.getLogger(__name__)
 
