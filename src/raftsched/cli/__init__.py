@@ -1,1 +1,5 @@
-"""The `raftsched` command, with a directory for each group of subcommands. `main.py` lists them, and loads only one."""
+"""The `raftsched` command line, built with click on top of the Python SDK.
+
+Each group of subcommands has a directory or a module. `main.py` lists them all, and imports only the one that runs.
+`parsing/` turns typed values into Python values, and `printing/` formats output and errors.
+"""

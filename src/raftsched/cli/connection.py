@@ -1,6 +1,7 @@
-"""Options of every command that talks to a cluster: which nodes, how long to wait, tables or JSON.
+"""The options of every command that calls a cluster (--node, --timeout, --json), and the client that they configure.
 
-They may stand before the command (`raftsched --json job list`) or after it.
+The options may appear before the subcommand (`raftsched --json job list`) or after it. A command is decorated with
+`connects` or `connects_to_read`, and receives the merged values as a Connection.
 """
 
 import functools
@@ -35,7 +36,10 @@ request_id_option = click.option(
 
 @dataclass(frozen=True)
 class Connection:
-    """How to reach the cluster, and how to answer. `nodes` is empty when none were named."""
+    """How to reach the cluster, and whether to print JSON.
+
+    `nodes` is empty if the user gave no address. `tls` has the arguments of TlsFiles, and is empty without TLS.
+    """
 
     nodes: tuple[str, ...] = ()
     timeout_ms: int | None = None
@@ -44,11 +48,11 @@ class Connection:
 
     @property
     def addresses(self) -> tuple[str, ...]:
-        """The nodes that were named, else those of `raftsched dev`."""
+        """The addresses that the user gave, or else the default addresses of `raftsched dev`."""
         return self.nodes or DEFAULT_NODES
 
     def credentials(self) -> grpc.ChannelCredentials | None:
-        """The credentials for nodes that speak TLS. Raises Failure for a file that cannot be read."""
+        """Returns the TLS credentials, or None without TLS options. Raises Failure if a file cannot be read."""
         try:
             return TlsFiles(*self.tls) if self.tls else None
         except InvalidField as error:
@@ -56,7 +60,7 @@ class Connection:
 
     @contextmanager
     def client(self, namespace: str = "") -> Iterator[SyncClient]:
-        """A client for the time of a command; its errors end the command with a message and an exit code."""
+        """Yields an SDK client. An SDK error or a Failure inside the block prints a message and exits the process."""
         with (
             reported(as_json=self.as_json, nodes=self.addresses),
             warnings_shown(as_json=self.as_json),
@@ -72,7 +76,10 @@ class Connection:
 
 @contextmanager
 def warnings_shown(*, as_json: bool) -> Iterator[None]:
-    """Prints the client's warning that no node answers. With --json, standard error holds one document and no more."""
+    """Prints the SDK's warnings about unreachable nodes on standard error.
+
+    With `as_json` they are suppressed, because standard error may then contain only the JSON error document.
+    """
     handler = logging.NullHandler() if as_json else logging.StreamHandler(sys.stderr)
     channels.logger.addHandler(handler)
     try:
@@ -82,11 +89,13 @@ def warnings_shown(*, as_json: bool) -> Iterator[None]:
 
 
 def connection_options(function: F, *, envvar: str | None = None) -> F:
-    """The options themselves, for the main group and for each command.
+    """Adds --node, --timeout and --json to the main group or to a command.
 
-    Only the main group reads the environment: an option anywhere on the command line overrides it.
+    Only the main group passes `envvar`, so that --node anywhere on the command line overrides the environment.
     """
-    function = click.option("--json", "as_json", is_flag=True, help="Print the answer as one JSON document.")(function)
+    function = click.option("--json", "as_json", is_flag=True, help="Print the response as one JSON document.")(
+        function
+    )
     function = click.option(
         "--timeout",
         "timeout_ms",
@@ -98,7 +107,7 @@ def connection_options(function: F, *, envvar: str | None = None) -> F:
 
 
 def node_option(function: F, *, envvar: str | None = None) -> F:
-    """--node alone."""
+    """Adds only --node."""
     return click.option(
         "--node",
         "nodes",
@@ -113,7 +122,7 @@ def node_option(function: F, *, envvar: str | None = None) -> F:
 
 
 def chosen_connection(nodes: tuple[str, ...] = (), timeout_ms: int | None = None, as_json: bool = False) -> Connection:
-    """The connection by a command's own options, which override those before the command."""
+    """Merges a subcommand's connection options with those before the subcommand. The subcommand's options win."""
     general: Connection = click.get_current_context().find_root().obj or Connection()
     return Connection(
         nodes=nodes or general.nodes,
@@ -124,7 +133,7 @@ def chosen_connection(nodes: tuple[str, ...] = (), timeout_ms: int | None = None
 
 
 def tls_paths(options: Mapping[str, Any]) -> tuple[Path, ...]:
-    """The arguments of TlsFiles by the main group's options; empty without TLS. Raises UsageError."""
+    """Returns the arguments of TlsFiles from the main group's options, or () without TLS. Raises UsageError."""
     paths = tuple(path for part in ("authority", "certificate", "key") if (path := options.get(f"tls_{part}")))
     if paths and (not options.get("tls_authority") or len(paths) == 2):
         raise click.UsageError(
@@ -134,7 +143,7 @@ def tls_paths(options: Mapping[str, Any]) -> tuple[Path, ...]:
 
 
 def typed_connection(context: click.Context) -> Connection:
-    """The connection of an unfinished command line. No command runs during tab completion."""
+    """Builds a Connection from a partly typed command line, for tab completion, where no command callback runs."""
     general = context.find_root().params
     nodes = context.params.get("nodes") or general.get("nodes") or ()
     try:
@@ -144,7 +153,10 @@ def typed_connection(context: click.Context) -> Connection:
 
 
 def connects(function: Callable[..., None]) -> Callable[..., None]:
-    """Works like `connects_to_read`, and refuses an empty --namespace, which would send a change to "default"."""
+    """Decorates a command like `connects_to_read`, and also rejects an empty --namespace.
+
+    An unset shell variable would otherwise send a change to the namespace "default".
+    """
 
     @functools.wraps(function)
     def within_namespace(connection: Connection, **options: Any) -> None:
@@ -155,7 +167,10 @@ def connects(function: Callable[..., None]) -> Callable[..., None]:
 
 
 def connects_to_read(function: Callable[..., None]) -> Callable[..., None]:
-    """For a command: adds the options and hands them over as its first argument, a Connection. Settles ids."""
+    """Decorates a command: adds the connection options, and passes them as its first argument, a Connection.
+
+    Before the command runs, numeric arguments are resolved to an id or a name (see `parsing/scope.py`).
+    """
 
     @functools.wraps(function)
     def with_connection(*, nodes: tuple[str, ...], timeout_ms: int | None, as_json: bool, **options: Any) -> None:

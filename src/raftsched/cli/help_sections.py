@@ -1,4 +1,7 @@
-"""Puts headings into long help pages: the list of commands, and the options of `job create` and `job update`."""
+"""Click subclasses that split long help pages into sections, and that import commands lazily.
+
+MainGroup groups the commands of `raftsched --help`. JobCommand groups the options of `job create` and `job update`.
+"""
 
 from collections.abc import Iterator, MutableMapping, Sequence
 from importlib import import_module
@@ -9,7 +12,7 @@ import click
 from raftsched.cli.printing.output import escape_missing_characters
 from raftsched.model.job_settings import Topic
 
-# An option without a topic of its own belongs to the first topic that lists the beginning of its flag.
+# An option that is not a TopicOption goes under the first topic that lists a prefix of its flag.
 _FLAGS = {
     Topic.SCHEDULE: "run-at cron every start end exclude gap fold calendar tz depends-on rule",
     Topic.PAYLOAD: "payload content-type",
@@ -18,7 +21,7 @@ _GENERAL = "Options"
 
 
 class TopicOption(click.Option):
-    """An option that names its heading."""
+    """An option that is listed under the heading `topic` in its command's help."""
 
     def __init__(self, *arguments: Any, topic: Topic, **settings: Any) -> None:
         super().__init__(*arguments, **settings)
@@ -26,7 +29,7 @@ class TopicOption(click.Option):
 
 
 class JobCommand(click.Command):
-    """A command that takes the settings of a job."""
+    """A command that takes a job's settings as options, and lists them by topic in its help."""
 
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         sections: dict[str, list[tuple[str, str]]] = {title: [] for title in (_GENERAL, *Topic)}
@@ -46,11 +49,11 @@ def _section_of(option: click.Option) -> str:
 
 
 class _Commands(MutableMapping[str, click.Command]):
-    """Commands by name. Each is imported when it is first asked for, so a command starts without the others' code."""
+    """Maps names to commands, and imports each on first use, so that one command does not load the others' code."""
 
     def __init__(self) -> None:
         self._loaded: dict[str, click.Command] = {}
-        # The place of each command, then the places of subcommands that other modules hold.
+        # Maps a name to the command's "module:attribute", followed by those of subcommands defined in other modules.
         self.places: dict[str, Sequence[str]] = {}
 
     def __getitem__(self, name: str) -> click.Command:
@@ -82,7 +85,7 @@ def _load(place: str) -> click.Command:
 
 
 class MainGroup(click.Group):
-    """Lists its commands under headings, in the order of their registration."""
+    """The top-level group. Its help lists the commands under headings, in the order in which they were added."""
 
     def __init__(self, *arguments: Any, **settings: Any) -> None:
         super().__init__(*arguments, **settings)
@@ -90,12 +93,18 @@ class MainGroup(click.Group):
         self._sections: dict[str, list[str]] = {}
 
     def main(self, *arguments: Any, **settings: Any) -> Any:
-        """Prepares the output before anything is printed, help pages included."""
+        """Configures the output encoding before anything is printed, including help pages, and then runs
+        the command.
+        """
         escape_missing_characters()
         return super().main(*arguments, **settings)
 
     def add_section(self, title: str, *commands: list[str]) -> None:
-        """Each list holds a command's place, as "module:name", and the places of subcommands in other modules."""
+        """Registers commands under a help heading, without importing them.
+
+        Each list has the command's "module:attribute", relative to `raftsched.cli`, followed by those of any
+        subcommands that are defined in other modules.
+        """
         for own, *others in commands:
             name = own.partition(":")[2].replace("_", "-")
             self._commands.places[name] = own, *others

@@ -1,4 +1,7 @@
-"""The command `raftsched`: puts the commands together."""
+"""The entry point of the `raftsched` command: defines the global options, and registers every subcommand.
+
+Subcommands are given as "module:attribute" strings, and are imported only when they are used.
+"""
 
 import functools
 from pathlib import Path
@@ -34,13 +37,13 @@ _PATH = HomePath(path_type=Path)
     "--tls-authority",
     type=_PATH,
     envvar="RAFTSCHED_TLS_AUTHORITY",
-    help="PEM file with the authority that signed the nodes' certificates.",
+    help="PEM file with the CA that signed the nodes' certificates.",
 )
 @click.option(
     "--by",
     type=Word(BY),
     envvar="RAFTSCHED_BY",
-    help="Take digits that stand for a job or workflow as its id, or as its name.",
+    help="Whether a job or workflow given as digits is an id or a name. Needed only when both exist.",
 )
 @click.pass_context
 def main(
@@ -51,7 +54,7 @@ def main(
     as_json: bool,
     **_others: object,
 ) -> None:
-    """A distributed job scheduler that needs no database, broker or ZooKeeper beside it.
+    """A distributed job scheduler that needs no separate database, broker or ZooKeeper.
 
     \b
     See it work:        raftsched demo
@@ -85,24 +88,24 @@ main.add_section(
     ["queues.limit_commands:limit"],
 )
 main.add_section(
-    "Find out",
-    ["monitoring.why_command:why"],
+    "Investigate",
+    ["why_command:why"],
     ["executions.failures_command:failures"],
     [
         "executions.commands:execution",
         "search.list_commands:list_executions",
         "executions.retry_commands:retry_execution",
     ],
-    ["monitoring.audit_command:audit"],
-    ["monitoring.events_command:events"],
-    ["monitoring.alert_commands:alert"],
+    ["audit_command:audit"],
+    ["events_command:events"],
+    ["alert_commands:alert"],
 )
 main.add_section(
-    "Step in",
+    "Intervene",
     ["executions.dead_letter_commands:dead_letter", "search.list_commands:list_dead_letters"],
     ["queues.commands:queue"],
     ["jobs.backfill_commands:backfill"],
-    ["search.bulk_commands:bulk"],
+    ["bulk.commands:bulk"],
 )
 main.add_section(
     "Operate",

@@ -1,4 +1,7 @@
-"""`--reload`: runs a command as a child, and restarts it when a Python file in the current directory changes."""
+"""Implements `worker --reload`: runs the worker as a child process, and restarts it when a Python file changes.
+
+The current directory is watched recursively.
+"""
 
 import contextlib
 import importlib.util
@@ -12,20 +15,23 @@ from types import FrameType
 
 import click
 
-# An editor's save, or a checkout, changes files for a moment.
+# Changes are debounced for this long, since saving in an editor or a git checkout writes several times.
 _GATHER_MS = 400
-# Before a restart, running handlers get so long to finish, and then the process gets as long to end.
+# Before a restart, running handlers get this long to finish. The process then gets the same time again to exit.
 _PATIENCE_S = 5.0
 
 
 def own_command_without(option: str) -> list[str]:
-    """The command line of this process."""
+    """Returns this process's command line without `option`."""
     return [sys.executable, *(argument for argument in sys.orig_argv[1:] if argument != option)]
 
 
 def run_reloading(command: Sequence[str]) -> int:
-    """Runs until a signal, which it passes on, and returns the exit code. A child that fails waits for a change."""
-    # Other commands start faster without it.
+    """Runs `command` and restarts it on changes, until a signal arrives. Returns the exit code for this process.
+
+    The signal is forwarded as SIGTERM. If the child exits by itself, it is started again at the next change.
+    """
+    # Imported here so that other commands start faster.
     from watchfiles import PythonFilter, watch
 
     stop = threading.Event()
@@ -56,7 +62,9 @@ def run_reloading(command: Sequence[str]) -> int:
 
 
 class _Child:
-    """The process has a session of its own, so that Ctrl-C reaches it only once."""
+    """The worker process. It runs in its own session, so that Ctrl-C reaches it only through the parent,
+    and only once.
+    """
 
     def __init__(self, command: Sequence[str]) -> None:
         self.was_told = False
@@ -70,13 +78,15 @@ class _Child:
         self._process.terminate()
 
     def end(self) -> None:
-        """A worker no longer waits for its handlers after the second SIGTERM."""
+        """Stops the process: SIGTERM to drain it, a second SIGTERM to abandon running handlers, and finally SIGKILL."""
         for step in (self.terminate, self.terminate, self._process.kill):
             step()
             self._waiter.join(_PATIENCE_S)
 
     def exit_code(self) -> int:
-        """Waits for the end. A failure before the signal has been told already, and does not count."""
+        """Waits for the process and returns its exit code, or 0 if it had already exited by itself, which was reported
+        then.
+        """
         self._waiter.join()
         code = self._process.returncode
         return 0 if self._has_failed or code == -signal.SIGTERM else 1 if code < 0 else code
@@ -89,7 +99,10 @@ class _Child:
 
 
 def _forget_bytecode(paths: Iterable[str]) -> None:
-    """Python trusts its cache for a file that has the same size and was written in the same second."""
+    """Deletes the cached bytecode of changed files.
+
+    Python would reuse the cache for a file that was rewritten within the same second and has the same size.
+    """
     for path in paths:
         with contextlib.suppress(OSError):
             os.remove(importlib.util.cache_from_source(path))

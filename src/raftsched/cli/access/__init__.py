@@ -1,1 +1,1 @@
-"""`raftsched token` and `raftsched auth`."""
+"""`raftsched token` and `raftsched auth`: the commands that manage tokens, roles and the cluster's access mode."""

@@ -1,4 +1,7 @@
-"""`raftsched auth`: switches the checks of callers on and off, and gives roles to certificates and people."""
+"""`raftsched auth`: sets the cluster's access mode, and grants roles to client certificates and people.
+
+The access mode is open (no checks), observe (calls that would be refused are only recorded) or enforce.
+"""
 
 from typing import Any
 
@@ -15,7 +18,7 @@ from raftsched.client import AccessMode, GrantKind, Refusal, SyncClient, errors
 _NODE_TIMEOUT_S = 3.0
 _MODE_WORDS = {
     AccessMode.OPEN: "the cluster is open: every caller may do everything",
-    AccessMode.OBSERVE: "the cluster observes: every caller may do everything, and refusals are only noted",
+    AccessMode.OBSERVE: "the cluster observes: every caller may do everything, and would-be refusals are only recorded",
     AccessMode.ENFORCE: "the cluster enforces roles: callers without one are refused",
 }
 
@@ -24,7 +27,8 @@ _MODE_WORDS = {
 def auth() -> None:
     """Switch the checks of tokens and roles on or off.
 
-    A new cluster is open. Create tokens, hand them out, observe until no caller is listed, and then enforce.
+    A new cluster is open: every caller may do everything. To secure it, create tokens and distribute them, run `auth
+    observe` until it lists no caller, and then run `auth enforce`.
     """
 
 
@@ -33,8 +37,9 @@ def auth() -> None:
 def observe(connection: Connection) -> None:
     """List the callers that would be refused.
 
-    The first use makes an open cluster take notes; nobody is refused yet. Repeat the command to see them. A cluster
-    that enforces goes on doing so, and lists the callers that it has refused.
+    On an open cluster, the command switches to observe mode: nodes record the calls that they would refuse, but still
+    allow them. Repeat the command to see the records. A cluster that enforces roles keeps enforcing them, and the
+    command lists the callers that it has refused.
 
     \b
     Examples:
@@ -51,15 +56,17 @@ def observe(connection: Connection) -> None:
         rows = [
             (one.caller, one.caller.address, one.call, one.node, one.count, one.last_time, one.message) for one in found
         ]
-        print_table(("caller", "from", "call", "node", "count", "last", "why"), rows, empty="no caller has been noted")
+        print_table(
+            ("caller", "from", "call", "node", "count", "last", "why"), rows, empty="no caller has been recorded"
+        )
         for address in silent:
-            click.echo(f"the notes of {address} are missing, because it does not answer")
+            click.echo(f"the records of {address} are missing, because it does not respond")
 
     print_answer(connection, {"mode": mode, "refusals": found, "silent_nodes": silent}, show)
 
 
 def _refusals(connection: Connection, addresses: list[str]) -> tuple[list[Refusal], list[str]]:
-    """The notes of all nodes, newest first, and the addresses that do not answer."""
+    """Returns the refusals that the nodes have recorded, newest first, and the addresses that did not respond."""
     by_node: dict[int, list[Refusal]] = {}
     silent = []
     with SyncClient(addresses, timeout_s=_NODE_TIMEOUT_S, credentials=connection.credentials()) as client:
@@ -78,7 +85,7 @@ def _refusals(connection: Connection, addresses: list[str]) -> tuple[list[Refusa
 def enforce(connection: Connection) -> None:
     """Refuse every caller whose role does not allow its call.
 
-    An admin of all namespaces must exist. Running jobs go on, if their workers have tokens.
+    An admin of all namespaces must exist first. Running jobs continue, provided that their workers have tokens.
 
     \b
     Examples:
@@ -108,14 +115,15 @@ def _switch(connection: Connection, mode: AccessMode) -> None:
 
 
 @auth.command("grant", epilog=EXIT_CODES_HELP)
-@click.option("--person", type=GIVEN, metavar="NAME", help="The name that a trusted proxy sends; '*' for everybody.")
+@click.option("--person", type=GIVEN, metavar="NAME", help="User name that a trusted proxy sends; '*' for everybody.")
 @click.option("--certificate", type=GIVEN, metavar="SUBJECT", help="The subject of a client certificate.")
 @grant_options
 @connects
 def grant(connection: Connection, person: str | None, certificate: str | None, **options: Any) -> None:
     """Give a role to a person or a certificate.
 
-    `raftsched token list` shows the grant, and `raftsched token revoke` ends it.
+    A person is a user name that a trusted HTTP proxy has authenticated. `raftsched token list` shows the grant, and
+    `raftsched token revoke` removes it.
 
     \b
     Examples:

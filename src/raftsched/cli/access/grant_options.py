@@ -1,4 +1,7 @@
-"""The options that describe a role, and the way in which commands show a grant."""
+"""The options that `token create` and `auth grant` share, and the formatting of grants.
+
+A grant is a role, limited to a namespace and to queues, that is given to a token, a certificate or a person.
+"""
 
 from datetime import timedelta
 from typing import Any
@@ -17,9 +20,9 @@ grant_options = option_group(
         required=True,
         help="The role to give.",
     ),
-    # No variable stands in for this option: a role must not depend on the shell that it was given in.
+    # This option reads no environment variable: the scope of a grant must not depend on the shell that created it.
     click.option(
-        "--namespace", "only_in", type=GIVEN, metavar="NAME", help="The role's only namespace.  [default: all]"
+        "--namespace", "only_in", type=GIVEN, metavar="NAME", help="Limit the role to this namespace.  [default: all]"
     ),
     click.option(
         "--queue",
@@ -27,23 +30,31 @@ grant_options = option_group(
         type=GIVEN,
         multiple=True,
         metavar="NAME",
-        help="A queue to serve or to get code run on; repeat for several, or give '*'.  [default: all for a viewer, an "
-        "operator and an admin of all namespaces, else default]",
+        help="Queue that the caller may serve as a worker, or run jobs on; repeat for several, or give '*'.  [default: "
+        "all for a viewer, an operator and an admin of all namespaces, else the queue named default]",
     ),
-    click.option("--expires-in", "life_ms", type=DURATION, metavar="DURATION", help="Lifetime.  [default: no end]"),
-    click.option("--note", default="", help="A reminder of the purpose."),
-    click.option("--rate", type=WholeNumber(1), metavar="N", help="Calls a second at each node.  [default: 5000]"),
+    click.option(
+        "--expires-in",
+        "life_ms",
+        type=DURATION,
+        metavar="DURATION",
+        help="Time until the grant expires.  [default: never]",
+    ),
+    click.option("--note", default="", help="Free-text note, shown by `token list`."),
+    click.option(
+        "--rate", type=WholeNumber(1), metavar="N", help="Maximum calls per second at each node.  [default: 5000]"
+    ),
     click.option(
         "--streams",
         type=WholeNumber(1),
         metavar="N",
-        help="Open streams at each node.  [default: 10000 for a worker, else 200]",
+        help="Maximum number of open streams at each node.  [default: 10000 for a worker, else 200]",
     ),
 )
 
 
 def grant_arguments(options: dict[str, Any]) -> dict[str, Any]:
-    """The client's arguments for those options."""
+    """Converts the values of `grant_options` to keyword arguments for `create_token` and `grant_role`."""
     return {
         "role": Role(options["role"].upper()),
         "namespace": "" if options["only_in"] in (None, "*") else options["only_in"],

@@ -1,4 +1,4 @@
-"""`raftsched token`: creates, lists and revokes tokens."""
+"""`raftsched token`: creates, lists and revokes the bearer tokens with which callers authenticate."""
 
 from contextlib import suppress
 from pathlib import Path
@@ -23,8 +23,8 @@ from raftsched.v1 import access_pb2
 def token() -> None:
     """Create, list and revoke tokens.
 
-    Commands, workers and programs read their token from RAFTSCHED_TOKEN, or from the file RAFTSCHED_TOKEN_FILE. Tokens
-    are demanded after `raftsched auth enforce`.
+    Commands, workers and programs read their token from RAFTSCHED_TOKEN, or from the file that RAFTSCHED_TOKEN_FILE
+    names. Tokens are required once `raftsched auth enforce` has run.
     """
 
 
@@ -34,12 +34,16 @@ def token() -> None:
 @click.option(
     "--from-file", "file", type=HomePath(path_type=Path), help="Take the token from this file, and do not print it."
 )
-@click.option("--replace", is_flag=True, help="Revoke another grant of this name first. An equal grant stays.")
+@click.option(
+    "--replace",
+    is_flag=True,
+    help="If NAME is taken, revoke that grant first. With --from-file, an identical grant is kept.",
+)
 @connects
 def create(connection: Connection, name: str, file: Path | None, replace: bool, **options: Any) -> None:
     """Create a token, and print it once.
 
-    NAME stands for the token in lists and in the audit trail. The standard output holds the token and nothing else.
+    NAME identifies the token in lists and in the audit trail. Standard output contains the token and nothing else.
 
     \b
     Examples:
@@ -74,6 +78,7 @@ def create(connection: Connection, name: str, file: Path | None, replace: bool, 
 
 
 def _grant_of(connection: Connection, secret: str) -> Grant | None:
+    """Returns the grant of the token `secret`, or None if the cluster does not know the token."""
     with SyncClient(connection.addresses, credentials=connection.credentials(), token=secret) as client:
         try:
             return client.who_am_i(linearizable=True).grant
@@ -82,7 +87,10 @@ def _grant_of(connection: Connection, secret: str) -> Grant | None:
 
 
 def _is_equal(grant: Grant, name: str, arguments: dict[str, Any]) -> bool:
-    """A grant with an end is never equal, since a new one would end later."""
+    """Whether `grant` already is what `token create` would make from `name` and `arguments`.
+
+    A grant that expires never counts as equal, because a new one would expire later.
+    """
     wanted = access_pb2.Grant(
         role=f"ROLE_{arguments['role']}",
         **{key: arguments[key] for key in ("namespace", "queues", "note", "calls_per_s", "streams")},
@@ -116,7 +124,7 @@ def list_tokens(connection: Connection, count: int) -> None:
 def revoke(connection: Connection, name: str) -> None:
     """Revoke a token, or the role of a certificate or a person.
 
-    All nodes that have a quorum refuse it within a second, and end its open streams.
+    Within a second, every node that is in contact with a quorum refuses the caller and closes its open streams.
 
     \b
     Examples:

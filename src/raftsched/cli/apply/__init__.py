@@ -1,5 +1,6 @@
-"""`raftsched apply`: decides how an application's files are read, and brings them to the cluster.
+"""`raftsched apply`: reads an application's TOML, YAML or JSON files, and makes the cluster match them.
 
-documents.py picks a format's reader, within the bounds of outline.py. layout.py gives each key its shape (shapes.py),
-and manifest.py gathers the resources. Workflow files use the same reader and shapes.
+`documents.py` detects a file's format and parses it, after `outline.py` has checked the size limits. `file_schema.py`
+defines the allowed keys, using the types in `value_types.py`. `manifest.py` collects the resources (jobs, workflows,
+calendars and limits) of all files. `workflow create` reuses the JSON reader and the job schema.
 """

@@ -1,4 +1,7 @@
-"""The command `raftsched apply`."""
+"""`raftsched apply`: sends the resources that files declare to the cluster, and prints what changed.
+
+The files are validated here. The cluster compares them with its state and makes the changes (`api/apply/`).
+"""
 
 import json
 from pathlib import Path
@@ -34,8 +37,8 @@ def _print_schema(context: click.Context, _option: click.Parameter, is_wanted: b
     type=click.Path(path_type=Path, dir_okay=False, allow_dash=True),
 )
 @click.option("--dry-run", is_flag=True, help="Show the differences and how times were read, and change nothing.")
-@click.option("--prune", is_flag=True, help="Remove the application's resources that these files lack.")
-@click.option("--take-over", is_flag=True, help="Take resources that belong to another application.")
+@click.option("--prune", is_flag=True, help="Remove the application's resources that are not in these files.")
+@click.option("--take-over", is_flag=True, help="Take ownership of resources that belong to another application.")
 @click.option(
     "--namespace", cls=OneValue, type=GIVEN, help="Namespace to work in, instead of the one that the files name."
 )
@@ -60,9 +63,10 @@ def apply(
 ) -> None:
     """Create or update the jobs of TOML, YAML or JSON files.
 
-    Files hold jobs, workflows, calendars and limits by name; - reads standard input. Everything is checked before
-    anything changes. Settings that a file leaves out return to their defaults. Paused jobs stay paused, and finished
-    one-offs do not run again. Give --prune all files of the application.
+    The files declare jobs, workflows, calendars and limits by name; - reads standard input. Everything is validated
+    before anything changes. Settings that a file omits are reset to their defaults. Paused jobs stay paused, and
+    finished one-off jobs do not run again. With --prune, pass all files of the application, because whatever they do
+    not declare is removed.
 
     \b
     Example of a file:

@@ -1,6 +1,7 @@
-"""Lets one set of defaults serve every kind of job: an inherited setting that a job cannot have is left out.
+"""Drops inherited settings that do not apply to a job, so that one YAML block of defaults can serve every kind of job.
 
-A setting that is written in the job itself stays, so the cluster refuses it.
+A setting is inherited if the YAML merge key `<<` brought it in. For example, a one-off job ignores an inherited
+`calendars`. A setting that is written in the job itself is kept, so that the cluster rejects it if it does not apply.
 """
 
 from collections.abc import Collection
@@ -14,7 +15,7 @@ SCHEDULES = ("cron", "every", "run_at", "delay", "depends_on")
 _OF_CRON = ("more_crons", "exclude", "calendars", "gap", "fold")
 _OF_SERIES = ("start", "end")
 _NOT_FOR = {kind: [setting.name for setting in SETTINGS if kind in setting.not_for] for kind in JobKind}
-# Without these settings, a job may run when its writer does not expect it.
+# These settings restrict when a job runs. Dropping one deserves a warning, since the job may then run unexpectedly.
 _HOLDING_BACK = ("exclude", "calendars", "start", "end")
 
 
@@ -24,7 +25,10 @@ def has_expression(job: dict[str, Any]) -> bool:
 
 
 def applicable(given: dict[str, Any], inherited: Collection[str], place: Place) -> dict[str, Any]:
-    """The settings without the inherited ones that do not apply. A job's own schedule replaces an inherited one."""
+    """Returns the settings in `given`, minus the `inherited` ones that the job's kind of schedule cannot have.
+
+    A schedule that is written in the job itself replaces an inherited schedule.
+    """
     if any(given.get(key, []) != [] and key not in inherited for key in SCHEDULES):
         given = {key: value for key, value in given.items() if key not in SCHEDULES or key not in inherited}
     if given.get("depends_on"):
@@ -36,7 +40,8 @@ def applicable(given: dict[str, Any], inherited: Collection[str], place: Place) 
     else:
         unfit = ["rule", *_OF_CRON, *_OF_SERIES, *(() if "cron" in given else _NOT_FOR[JobKind.ONE_OFF])]
     left_out = [key for key in unfit if key in inherited]
-    # A step follows the schedule of its roots, which have the settings.
+    # A dependent step needs no warning: it runs on the schedule of the workflow's root steps, which keep these
+    # settings.
     if not given.get("depends_on") and (missed := [key for key in left_out if key in _HOLDING_BACK and given[key]]):
-        warn(f"{path_of(place)}: runs without the shared {' and '.join(missed)}, which its schedule cannot have")
+        warn(f"{path_of(place)}: ignores the inherited {' and '.join(missed)}, which its schedule cannot have")
     return {key: value for key, value in given.items() if key not in left_out}

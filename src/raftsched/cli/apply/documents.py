@@ -1,4 +1,4 @@
-"""Tells the format of a file, and reads it into tables, lists and scalars."""
+"""Detects whether a file is JSON, TOML or YAML, and parses it into dicts, lists and scalars for `manifest.py`."""
 
 import re
 from collections.abc import Callable, Iterator
@@ -17,6 +17,8 @@ _UNDECODED_LINE = re.compile(r"^([^\n\udc80-\udcff]*+)[\udc80-\udcff].*", re.MUL
 
 
 class Format(NamedTuple):
+    """The two functions of a format's reader: `outline` scans a text, and `documents` parses it."""
+
     outline: Callable[[str], Outline]
     documents: Callable[[str], Iterator[Any]]
 
@@ -29,7 +31,7 @@ _FORMATS = {".json": JSON, ".jsonc": JSON, ".toml": TOML, ".yaml": YAML, ".yml":
 
 @dataclass(frozen=True, slots=True)
 class Document:
-    """A JSON or TOML file, or one document of a YAML file."""
+    """A parsed JSON or TOML file, or one document of a YAML file. `number` counts a file's documents from 0."""
 
     file: str
     text: str
@@ -38,13 +40,18 @@ class Document:
     content: Any
 
     def locate(self, place: Place) -> str:
-        """The file and line of a value, or of the nearest table around it."""
+        """Returns "file:line" for the value at `key_path`, or for its nearest enclosing table if the value
+        is missing.
+        """
         line = line_of(self.format.outline(self.text), self.number, place)
         return f"{self.file}:{line}" if line else self.file
 
 
 def read_documents(file: Path) -> list[Document]:
-    """The suffix tells the format; without a known suffix the content does. Raises Unreadable."""
+    """Reads and parses a file, and returns its non-empty documents. Raises ParseError.
+
+    The suffix selects the format. If the suffix is unknown, the format is guessed from the content.
+    """
     text = _text(file)
     try:
         documents = _documents(file, _legible(text))
@@ -68,10 +75,11 @@ def _text(file: Path) -> str:
 
 
 def _formats(file: Path, text: str) -> list[Format]:
-    """The formats to try, in this order."""
+    """Returns the formats to try for the file, in order."""
     named = _FORMATS.get(file.suffix.lower())
     last = named or (TOML if toml_reader.looks_like_toml(text) else YAML)
-    # YAML takes most of JSON, but not its escapes for emoji. Text that is no JSON may still be YAML.
+    # JSON is tried first, because YAML accepts most JSON but not its surrogate-pair escapes for emoji. Text that fails
+    # as JSON may still be valid YAML.
     return [JSON, last] if named in (None, YAML) and json_reader.looks_like_json(text) else [last]
 
 
@@ -91,11 +99,11 @@ def _documents(file: Path, text: str) -> list[Document]:
 
 
 def _legible(text: str) -> str:
-    """Tolerates a legacy encoding in comments only."""
+    """Decodes non-UTF-8 bytes in comments as Windows-1252. Raises ParseError if such bytes occur outside a comment."""
     if not has_undecoded(text):
         return text
     for line in _UNDECODED_LINE.finditer(text):
-        # A sign before a quote may lie within a string.
+        # A # that is followed by a quote may be inside a string, so it does not count as the start of a comment.
         sign = max(line[1].rfind(" #"), line[1].rfind("\t#"))
         if not line[1].lstrip().startswith(("#", "//")) and (sign < 0 or re.search("[\"']", line[0][sign:])):
             number = text.count("\n", 0, line.start()) + 1

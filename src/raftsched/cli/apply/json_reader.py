@@ -1,4 +1,7 @@
-"""Reads JSON. Comments and a comma before a closing bracket are allowed, as in the settings of many editors."""
+"""Parses JSON for `apply` and `workflow create`.
+
+Comments and trailing commas are allowed, as in the settings files of many editors.
+"""
 
 import json
 import re
@@ -22,6 +25,7 @@ def looks_like_json(text: str) -> bool:
 
 
 def outline(text: str) -> Outline:
+    """Yields the key path and line of each value, without parsing the values."""
     place: list[str | int] = []
     follows_key = False
     for token, line in with_lines(_TOKEN, text):
@@ -44,13 +48,19 @@ def outline(text: str) -> Outline:
 
 
 def documents(text: str) -> Iterator[Any]:
-    """Numbers, booleans and null come as Unquoted, so a label or a name may be a number. Raises Unreadable."""
+    """Yields the text's single document, unless the text is blank. Raises ParseError.
+
+    Numbers, booleans and null are returned as Unquoted text, so that a label or a name may be written as a number.
+    """
     if text.strip():
         yield parse(text, is_typed=False)
 
 
 def parse(text: str, *, is_typed: bool) -> Any:
-    """Raises Unreadable."""
+    """Parses a JSON text. Raises ParseError, also for a key that has two different values in one object.
+
+    With `is_typed`, numbers, booleans and null become Python values. Otherwise they become Unquoted text.
+    """
 
     def table(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
         found: dict[str, Any] = {}
@@ -72,6 +82,7 @@ def parse(text: str, *, is_typed: bool) -> Any:
 
 
 def _blank(found: re.Match[str]) -> str:
+    """Replaces a comment or trailing comma by white space that keeps the line numbers. Strings are left unchanged."""
     return " " + "\n" * found[0].count("\n") if found["extra"] else found[0]
 
 
@@ -84,7 +95,7 @@ def _refuse(constant: str) -> None:
 
 
 def _repeat(text: str, key: str) -> int:
-    """The first line on which an object has this key again."""
+    """Returns the first line on which `key` occurs for the second time in one object, or 0."""
     seen = set()
     for place, line in outline(text):
         if place and place[-1] == key:

@@ -1,4 +1,7 @@
-"""The layout of an application's file: its keys, their shapes, and the JSON Schema that follows from them."""
+"""Defines the keys of an `apply` file and the type of each, and converts jobs and workflow steps to SDK objects.
+
+The JSON Schema that `raftsched apply --schema` prints is derived from the same definitions.
+"""
 
 import re
 from collections.abc import Iterator
@@ -58,7 +61,7 @@ def _setting(field: Field) -> Shape:
 
 
 def _settings(group: str) -> dict[str, Shape]:
-    """The shapes of the settings of JobSpec, or of one of its groups."""
+    """Returns the value types of the job settings in `group`, such as "retry". "" selects the top-level settings."""
     return {field.key: _setting(field) for field in FIELDS if field.group == group}
 
 
@@ -74,7 +77,7 @@ def _group(name: str) -> Shape:
 
 JOB_FIELDS = {
     "handler": TEXT.about("The name under which workers register the function."),
-    "payload": ANY_JSON.about("The handler's input. Text goes as it is, other values as JSON."),
+    "payload": ANY_JSON.about("The handler's input. Text is passed unchanged, other values as JSON."),
     "content_type": TEXT.about("The payload's media type."),
     "cron": Shape({"anyOf": [TEXT.schema, _TEXTS.schema]}, _crons).about(
         "A cron expression, such as '0 2 * * *', or several."
@@ -86,19 +89,19 @@ JOB_FIELDS = {
     "start": SCALAR.about("No tick comes before this time."),
     "end": SCALAR.about("No tick comes at or after this time."),
     "more_crons": list_of(TEXT).about("Further cron expressions."),
-    "exclude": list_of(TEXT).about("Cron expressions whose times are left out."),
+    "exclude": list_of(TEXT).about("Cron expressions whose times are excluded."),
     "calendars": list_of(TEXT.then(parse_use)).then(list).about("Calendars to avoid: 'NAME' or 'NAME:next-open-day'."),
-    "gap": choice(GapPolicy).about("The policy for a time that the clocks skip."),
-    "fold": choice(FoldPolicy).about("The policy for a time that comes twice."),
-    "labels": by_name(TEXT).about("Pairs to filter lists by."),
+    "gap": choice(GapPolicy).about("The policy for a local time that a daylight saving change skips."),
+    "fold": choice(FoldPolicy).about("The policy for a local time that a daylight saving change repeats."),
+    "labels": by_name(TEXT).about("Key-value pairs to filter lists by."),
     **_settings(""),
     **{name: _group(name) for name in GROUPS},
 }
-# Jobs and steps share the definitions of their fields.
+# In the JSON Schema, jobs and workflow steps refer to one shared definition of each field.
 _SHARED = {key: replace(shape, schema={"$ref": f"#/definitions/{key}"}) for key, shape in JOB_FIELDS.items()}
 EDGES = {
-    "depends_on": list_of(TEXT).then(list).about("The steps that come before this step."),
-    "rule": choice(DependencyRule).about("The ends of depends_on that let this step run."),
+    "depends_on": list_of(TEXT).then(list).about("The upstream steps that this step waits for."),
+    "rule": choice(DependencyRule).about("The outcomes of the upstream steps that let this step run."),
 }
 _JOB = table(JOB_FIELDS, required=["handler"])
 _NODE = table(JOB_FIELDS | EDGES, required=["handler"])
@@ -106,7 +109,11 @@ _WINDOW = table({"start": TEXT, "end": TEXT, "time_zone": _ZONE}, required=["sta
 
 
 def job_spec(given: dict[str, Any], place: Place, *, is_read_once: bool = False) -> JobSpec:
-    """The job with these fields. Only a file that `is_read_once` may have times such as "tomorrow 9am"."""
+    """Builds a JobSpec from the parsed fields in `given`, which it modifies.
+
+    `is_read_once` is true for workflow files. Only they may contain times such as "tomorrow 9am", which would mean a
+    different time at each `apply`.
+    """
     zone = given.pop("time_zone", None)
     times = {key: _time(given[key], zone, (*place, key), is_read_once=is_read_once) for key in TIMES if key in given}
     given.update(times)
@@ -123,7 +130,7 @@ def job_spec(given: dict[str, Any], place: Place, *, is_read_once: bool = False)
 
 
 def _scheduled(shape: Shape, value: Any, place: Place) -> dict[str, Any]:
-    """The fields of a job or of a step."""
+    """Parses the fields of a job or step, drops inherited ones that do not apply, and requires a schedule."""
     given: dict[str, Any] = shape.convert(value, place)
     if isinstance(value, Shared):
         given = applicable(given, value.inherited, place)
@@ -161,7 +168,7 @@ def _window(value: Any, place: Place) -> tuple[datetime, datetime]:
 
 
 def _days(value: Any, place: Place) -> Iterator[date]:
-    """Yields the days one by one, so that the caller can bound the days of all ranges together."""
+    """Yields the days lazily, so that the caller can limit their total number before all ranges are expanded."""
     texts = list_of(SCALAR).read(value, place)
     order = order_of(texts)
     days = SCALAR.then(lambda text: read_days(text, order))
@@ -193,7 +200,10 @@ FILE = table(
 
 
 def json_schema() -> dict[str, Any]:
-    """The schema for editors. Bounds, and rules between settings, are checked by the cluster."""
+    """Returns the JSON Schema for editors.
+
+    The schema omits most bounds and all rules that involve several settings. The cluster checks those.
+    """
     return {
         "$schema": "http://json-schema.org/draft-07/schema#",
         "title": "A file for raftsched apply",

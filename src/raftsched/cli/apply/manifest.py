@@ -1,4 +1,4 @@
-"""Gathers the resources of an application's files, and traces the cluster's errors back to their lines."""
+"""Collects the resources that an application's files declare, and maps the cluster's errors back to file and line."""
 
 import re
 from collections import defaultdict
@@ -17,11 +17,11 @@ from raftsched.client import Calendar, JobSpec, LimitScope, LimitSpec, WorkflowS
 
 Resource = JobSpec | WorkflowSpec | Calendar | LimitSpec
 
-# Fields of the API that have another key in a file.
+# Maps API field names to the keys that files use instead.
 _KEYS = {"expression": "cron", "more_expressions": "more_crons", "start_delay": "start", "end_delay": "end"}
-# Parts of the API's paths that a file lacks.
+# These components of an API field path have no counterpart in a file.
 _WRAPPERS = ("job", "name", "schedule", "calendar")
-# A request holds 16 MiB, and a day takes 12 bytes.
+# A request may be 16 MiB, and each calendar day takes 12 bytes of it.
 _MAX_DAYS = 1_400_000
 
 
@@ -33,10 +33,10 @@ class _Entry:
 
 
 class Manifest:
-    """The content of all files. Raises Failure."""
+    """The combined content of all files of one `apply`. The constructor reads them, and raises Failure on any error."""
 
     def __init__(self, files: Sequence[Path]) -> None:
-        # The application and the namespace, each with the first document that names it.
+        # Maps "application" and "namespace" to the value, and to the first document that sets it.
         self._terms: dict[str, tuple[str, Document]] = {}
         self._entries: dict[Place, _Entry] = {}
         self._days = 0
@@ -60,11 +60,11 @@ class Manifest:
         return [entry.resource for entry in self._entries.values()]
 
     def term(self, key: str) -> str:
-        """The files' "application" or "namespace"; empty if they name none."""
+        """Returns the files' top-level "application" or "namespace", or "" if no file sets it."""
         return self._terms[key][0] if key in self._terms else ""
 
     def traced(self, failure: Failure) -> Failure:
-        """Rewrites a failure about a field such as "jobs[3].cron.expression" in the terms of the files."""
+        """Returns the failure with its API field, such as "jobs[3].cron.expression", turned into file, line and key."""
         if failure.field in self._terms:
             return _placed(failure, self._terms[failure.field][1], (failure.field,))
         found = re.fullmatch(r"(\w+)\[(\d+)\](?:\.nodes\[(\d+)\])?(.*)", failure.field, re.DOTALL)

@@ -1,6 +1,7 @@
-"""The outline of a file: the place and line of each value. It bounds a file before parsing, and locates errors after.
+"""Works with a file's outline: the key path and line number of each value, without the values themselves.
 
-Each format's reader yields the outline without keeping any value, so a huge file costs no memory.
+Each format's reader streams an outline, which takes constant memory even for a huge file. The outline is used before
+parsing to enforce size limits, and after an error to find the line of a key.
 """
 
 import codecs
@@ -8,22 +9,24 @@ import json
 import re
 from collections.abc import Callable, Iterator
 
-# The keys and list positions that lead to a value.
+# The keys and list indexes that lead from a document's root to a value, such as ("jobs", "nightly", "exclude", 2).
 Place = tuple[str | int, ...]
-# Each value's place and line, in the file's order. A document begins with an empty place. The list is reused.
+# The key path and line of each value, in file order. An empty path starts a document. Readers mutate the same list
+# between items, so a consumer must copy a path to keep it.
 Outline = Iterator[tuple[list[str | int], int]]
 
 MAX_DEPTH = 64
-# One command takes 100,000 resources, and a payload of 256 KiB has room for 131,072 items.
+# This limit must allow the 100,000 resources of one `apply`, and the 131,072 list items that fit into a 256 KiB
+# payload.
 MAX_ENTRIES = 200_000
 MAX_VALUES = 2_500_000
-# The text of a smaller file needs little memory, even at four bytes a character.
+# Files below this size are decoded without a prior check: they need little memory even at four bytes per character.
 _LARGE_BYTES = 8 << 20
 _TO_ASCII = bytes(range(128)) + b"x" * 128
 
 
 class Unreadable(ValueError):
-    """A file is not in its format, or is past a bound. `line` is 0 if it is not known."""
+    """A file is malformed or exceeds a limit. `line` is 0 if the line is unknown."""
 
     def __init__(self, message: str, line: int = 0) -> None:
         super().__init__(message)
@@ -31,13 +34,14 @@ class Unreadable(ValueError):
 
 
 class PastBound(Unreadable):
-    """A file holds too many values, or nests them too deeply."""
+    """A file has too many values, or nests them too deeply."""
 
 
 def check_undecoded(content: bytes, check: Callable[[str], object]) -> None:
-    """Lets `check` raise PastBound before a large file is decoded, since one emoji makes a text four times as large.
+    """Checks the limits of a large file before it is decoded, by calling `check`, which may raise LimitExceeded.
 
-    `check` gets a text of the same structure, with a letter for each byte beyond ASCII.
+    Decoding is costly: a single emoji makes Python store the whole string at four bytes per character. So `check` gets
+    an ASCII copy with the same structure, in which each non-ASCII byte is replaced by a letter.
     """
     if len(content) < _LARGE_BYTES or content.isascii() or b"\0" in content:
         return
@@ -46,18 +50,18 @@ def check_undecoded(content: bytes, check: Callable[[str], object]) -> None:
     except PastBound:
         raise
     except Unreadable:
-        # Only the real text can name other faults rightly.
+        # Syntax errors are reported later, from the real text, so that their messages are accurate.
         return
 
 
 def refuse_fence(text: str) -> None:
-    """Raises Unreadable for a text that was copied from Markdown with the lines around it."""
+    """Raises ParseError if the text starts with a Markdown code fence, which was probably pasted with it."""
     if re.match(r"\s*+(```|~~~)", text):
-        raise Unreadable("the file begins with a fence of Markdown; remove that line and the closing one")
+        raise Unreadable("the file begins with a Markdown code fence; remove that line and the closing one")
 
 
 def check_bounds(outline: Outline, max_depth: int = MAX_DEPTH) -> None:
-    """Raises PastBound at the first value that is past a bound."""
+    """Raises LimitExceeded at the first value that exceeds `max_depth`, MAX_ENTRIES or MAX_VALUES."""
     entries = [0] * (max_depth + 2)
     for number, (place, line) in enumerate(outline):
         depth = len(place)
@@ -72,7 +76,10 @@ def check_bounds(outline: Outline, max_depth: int = MAX_DEPTH) -> None:
 
 
 def line_of(outline: Outline, document: int, wanted: Place) -> int:
-    """The line of a value in the document of this number, or of the nearest table around it; else 0."""
+    """Returns the line of the value at `wanted` in the document with index `document`.
+
+    If the value is missing, returns the line of its nearest enclosing table, or 0 if there is none.
+    """
     found, depth = 0, 0
     for place, line in outline:
         document -= not place
@@ -84,7 +91,7 @@ def line_of(outline: Outline, document: int, wanted: Place) -> int:
 
 
 def with_lines(tokens: re.Pattern[str], text: str) -> Iterator[tuple[re.Match[str], int]]:
-    """Each token of the text, with the line on which it begins."""
+    """Yields each match of `tokens`, with the number of the line on which it starts."""
     line, position = 1, 0
     for token in tokens.finditer(text):
         line += text.count("\n", position, position := token.start())
@@ -92,7 +99,7 @@ def with_lines(tokens: re.Pattern[str], text: str) -> Iterator[tuple[re.Match[st
 
 
 def path_of(place: Place) -> str:
-    """A place as people read it, such as `jobs."a.b".exclude[2]`."""
+    """Formats a key path for messages, such as `jobs."a.b".exclude[2]`."""
     return "".join(map(_step, place)).removeprefix(".")
 
 

@@ -1,4 +1,4 @@
-"""Prints the effects of an apply for people."""
+"""Prints the result of `raftsched apply` as text: a line for each changed resource, its changed fields, and totals."""
 
 from collections import Counter
 from collections.abc import Sequence
@@ -20,7 +20,10 @@ _NOTES = {EnsureOutcome.ALREADY_RAN: "already ran", EnsureOutcome.IN_USE: "kept 
 
 
 def print_results(results: Sequence[Ensured], *, dry_run: bool, read: Understood) -> None:
-    """Prints each resource that needs a look, and then the totals. `read` holds values to show below them."""
+    """Prints each resource that is not simply unchanged, or that stays paused, and then the totals.
+
+    In a dry run, `read` says how each resource's times were interpreted. These lines are printed below the resource.
+    """
     for result in results:
         if result.outcome != EnsureOutcome.UNCHANGED or result.paused:
             print_result(result, dry_run=dry_run)
@@ -32,7 +35,7 @@ def print_results(results: Sequence[Ensured], *, dry_run: bool, read: Understood
 
 
 def print_result(result: Ensured, *, dry_run: bool) -> None:
-    """Prints one resource with its differences."""
+    """Prints a resource's outcome, and the old and new value of each changed field."""
     sign, colour = _SIGNS.get(result.outcome, ("=", None))
     line = f"{sign} {result.kind.lower()} {_shown(result.name)}: {_words(result, dry_run)}"
     click.secho(

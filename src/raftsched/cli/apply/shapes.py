@@ -1,4 +1,8 @@
-"""The shapes of values in a file. Each shape both reads a value and describes it in JSON Schema."""
+"""The types of values in `apply` and workflow files: tables, lists, numbers, durations and so on.
+
+Each ValueType both validates and converts a parsed value, and describes it in JSON Schema, so the published schema
+cannot drift from the parser. `file_schema.py` combines these types. As in TOML, a "table" is a mapping.
+"""
 
 import json
 import math
@@ -9,12 +13,12 @@ from datetime import date, time, timedelta
 from enum import StrEnum
 from typing import Any
 
-from raftsched.cli.apply.advice import about_unknown_key
 from raftsched.cli.apply.outline import Place, path_of
 from raftsched.cli.apply.written import Absent, Shared, Unquoted
 from raftsched.cli.reading.amounts import read_count, read_duration_ms
 from raftsched.cli.reading.input_warnings import Warn, warn
 from raftsched.cli.reading.values import usual_word
+from raftsched.model.spelling import meant_keys
 
 _NULLS = ("~", "null", "Null", "NULL")
 _BOOLEANS = ("true", "True", "TRUE", "false", "False", "FALSE")
@@ -22,7 +26,11 @@ _JSON_NUMBER = re.compile(r"-?(0|[1-9]\d*)(\.\d+)?([eE][-+]?\d+)?", re.ASCII)
 
 
 class Misfit(Exception):
-    """A value does not have its shape. `is_nested_name` tells of a table that may be the rest of a dotted name."""
+    """The value at `key_path` does not match its type.
+
+    `is_nested_name` is true if an unknown key may be the second half of a dotted name. TOML reads `[jobs.mail.send]` as
+    a job "mail" with a key "send".
+    """
 
     def __init__(self, place: Place, message: str, *, is_nested_name: bool = False) -> None:
         super().__init__(message)
@@ -32,13 +40,16 @@ class Misfit(Exception):
 
 @dataclass(frozen=True, slots=True)
 class Shape:
-    """`convert` raises ValueError about the value itself, and Misfit about a part of it."""
+    """A JSON Schema, and the function that validates and converts a value of that schema.
+
+    `convert` raises ValueError if the value itself is invalid, and InvalidValue if a nested value is.
+    """
 
     schema: Mapping[str, Any]
     convert: Callable[[Any, Place], Any]
 
     def read(self, value: Any, place: Place) -> Any:
-        """Raises Misfit."""
+        """Converts the value. Reports every error, and a missing or null value, as InvalidValue."""
         _refuse_absent(value, place)
         if isinstance(value, Unquoted) and value in _NULLS:
             raise Misfit(place, "has no value; give it one, or remove the key")
@@ -50,7 +61,7 @@ class Shape:
             raise Misfit(place, "is nested too deeply") from None
 
     def then(self, make: Callable[[Any], Any]) -> "Shape":
-        """The same shape, with its values passed through `make`."""
+        """Returns a type with the same schema, which also passes each converted value through `make`."""
         return Shape(self.schema, lambda value, place: make(self.convert(value, place)))
 
     def about(self, description: str) -> "Shape":
@@ -58,11 +69,15 @@ class Shape:
 
 
 def warn_at(place: Place) -> Warn:
+    """Returns a function that issues warnings prefixed with the key path."""
     return lambda message: warn(f"{path_of(place)}: {message}")
 
 
 def table(fields: Mapping[str, Shape], *, required: Sequence[str] = ()) -> Shape:
-    """A table with these keys. Keys that begin with "x-" are ignored, which gives YAML anchors a home."""
+    """Returns the type of a table with the given keys.
+
+    Keys that begin with "x-" are ignored, so that users can define YAML anchors under them.
+    """
 
     def convert(value: Any, place: Place) -> dict[str, Any]:
         given = {key: item for key, item in _entries(value).items() if not key.startswith("x-")}
@@ -72,7 +87,7 @@ def table(fields: Mapping[str, Shape], *, required: Sequence[str] = ()) -> Shape
                 inner = {name: shape.schema.get("properties", ()) for name, shape in fields.items()}
                 raise Misfit(
                     (*place, key),
-                    f"unknown key; {about_unknown_key(key, inner, given)}",
+                    f"unknown key; {_unknown_key_hint(key, inner, given)}",
                     is_nested_name=len(place) > 1 and _holds(given[key], required or fields),
                 )
         for key in required:
@@ -89,8 +104,20 @@ def table(fields: Mapping[str, Shape], *, required: Sequence[str] = ()) -> Shape
     return Shape({**schema, "required": list(required)} if required else schema, convert)
 
 
+def _unknown_key_hint(key: str, known: Mapping[str, Collection[str]], given: Collection[str]) -> str:
+    """Suggests a fix for an unknown key: the key that it misspells, or the nested table in which it belongs.
+
+    `known` maps each allowed key to the keys of its nested table. `given` has the keys that the table already sets.
+    """
+    if meant := [one for one in meant_keys(key, known) if one not in given]:
+        return f"did you mean {' or '.join(meant)}?"
+    if len(parents := [one for one, inner in known.items() if key in inner]) == 1:
+        return f"move it into {parents[0]}"
+    return f"the keys are {', '.join(sorted(known))}"
+
+
 def by_name(shape: Shape) -> Shape:
-    """A table whose keys the user chooses."""
+    """Returns the type of a table with arbitrary keys, whose values all have one type."""
     return Shape(
         {"type": "object", "additionalProperties": shape.schema},
         lambda value, place: {key: shape.read(item, (*place, key)) for key, item in _entries(value).items()},
@@ -98,10 +125,14 @@ def by_name(shape: Shape) -> Shape:
 
 
 def resources(shape: Shape, *, can_run: bool = True) -> Shape:
-    """Resources by name. A key that begins with "x-" may be a template, unless its table repeats it as `name`.
+    """Returns the type of a table that maps names to resources, such as `jobs`.
 
-    A doubtful table is refused if its kind `can_run`: ignoring the table could prune a job named x-ray, and applying
-    it could start a template.
+    An entry whose name begins with "x-" is ambiguous: it may be a YAML template, or a real resource such as a job named
+    x-ray. It is a resource if it repeats its name under the key `name`. It is a template, and is ignored, if it is not
+    a table, has a YAML anchor, or contains anchors but none of a resource's identifying keys.
+
+    Any other "x-" entry is rejected if the kind of resource `can_run` or if the entry contains anchors: ignoring it
+    could prune a real job, and applying it could run a template. Otherwise it is applied with a warning.
     """
     telling_keys = shape.schema.get("required") or shape.schema["properties"]
 
@@ -113,7 +144,7 @@ def resources(shape: Shape, *, can_run: bool = True) -> Shape:
             if not name.startswith("x-"):
                 found[name] = shape.read(item, here)
                 if name.startswith(("//", "#")) or (has_anchor and name.startswith((".", "_", "X-", "x_"))):
-                    advice = "begin the name of a template with x-" if has_anchor else "quoted text is no comment"
+                    advice = "begin the name of a template with x-" if has_anchor else "quoted text is not a comment"
                     warn_at(here)(f"is applied under this name; {advice}")
             elif isinstance(item, dict) and item.get("name") == name:
                 found[name] = shape.read(_without(item, "name"), here)
@@ -178,7 +209,7 @@ def _refuse_absent(value: Any, place: Place) -> None:
 
 
 def _holds(value: Any, keys: Collection[str]) -> bool:
-    """Whether a table has one of the keys, or its first table below does."""
+    """Whether the table has one of `keys`, either directly or along the chain of its first nested tables."""
     if not isinstance(value, dict) or not value:
         return False
     return not value.keys().isdisjoint(keys) or _holds(next(iter(value.values())), keys)
@@ -219,7 +250,11 @@ def _boolean(value: Any, _place: Place) -> bool:
 
 
 def _json(value: Any, place: Place) -> Any:
-    """Unquoted YAML is a number, boolean or null only in JSON's spelling. Keys are sorted: their order is no change."""
+    """Converts a payload to JSON values, with sorted keys so that reordering them does not count as a change.
+
+    Unquoted YAML becomes a number only if JSON would spell it the same way, and a boolean or null only if it is one of
+    _BOOLEANS or _NULLS. So `no` and `012` stay text.
+    """
     if isinstance(value, dict):
         return {key: _json(value[key], (*place, key)) for key in sorted(value)}
     if isinstance(value, list):

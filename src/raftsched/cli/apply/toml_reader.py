@@ -1,4 +1,7 @@
-"""Reads TOML. tomllib keeps no positions and has no bounds, so the outline comes from a scan of its own."""
+"""Parses TOML for `apply`.
+
+tomllib neither records line numbers nor limits sizes, so `outline` scans the text separately with a small tokenizer.
+"""
 
 import re
 import tomllib
@@ -18,7 +21,7 @@ _TOKEN = re.compile(
     rf"|(?P<word>(?:{_PART.pattern})(?:[ \t]*+\.[ \t]*+(?:{_PART.pattern}))*+)(?P<key>[ \t]*+=)?"
 )
 _FIRST_LINES = re.compile(r"""^(\[[\w"'. -]+\]\s*$|[\w"'.-]+\s*=)""", re.MULTILINE)
-# Advice by a part of tomllib's message.
+# Maps patterns for the start of tomllib's error messages to a hint for the user.
 _ADVICE = {
     "Invalid value|Expected newline|Unclosed (array|inline)": 'text and durations need straight quotes, as in "5m"',
     "Cannot (overwrite|declare|redefine|mutate)|Duplicate": "a key or a table may appear only once",
@@ -32,8 +35,9 @@ def looks_like_toml(text: str) -> bool:
 
 
 def outline(text: str) -> Outline:
+    """Yields the key path and line of each value. Raises LimitExceeded if there are more than MAX_TABLES tables."""
     place: list[str | int] = []
-    # The length of the place of the current table, and then of each open bracket.
+    # A stack of key path lengths: first that of the current [table] header, then one for each open bracket.
     depths = [0]
     tables, previous = 0, ""
     yield place, 1
@@ -66,7 +70,10 @@ def outline(text: str) -> Outline:
 
 
 def _steps(place: list[str | int], depth: int, parts: list[str]) -> Iterator[int]:
-    """Moves `place` to a dotted key below `depth`. Yields at each new part, with the number of parts that follow."""
+    """Rewrites `key_path` from index `depth` on to the dotted key `parts`, one part at a time.
+
+    After each part that changes the path, and after the last part, yields the number of parts that remain.
+    """
     for number, part in enumerate(parts):
         rest = len(parts) - number - 1
         if not rest or place[depth + number : depth + number + 1] != [part]:
@@ -75,7 +82,7 @@ def _steps(place: list[str | int], depth: int, parts: list[str]) -> Iterator[int
 
 
 def documents(text: str) -> Iterator[Any]:
-    """Raises Unreadable."""
+    """Yields the text's single document. Raises ParseError."""
     try:
         yield tomllib.loads(text)
     except ValueError as error:

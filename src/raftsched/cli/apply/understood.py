@@ -1,4 +1,7 @@
-"""Puts the durations and dates of resources into words that leave no doubt, for a dry run."""
+"""Spells out the durations and dates in resources, so that `apply --dry-run` can show how it interpreted them.
+
+For example, `every = "6M"` is shown as "6 minutes", in case the author meant months.
+"""
 
 import re
 from collections.abc import Iterable, Iterator, Sequence
@@ -14,7 +17,7 @@ from raftsched.cli.printing.output import duration_ms
 from raftsched.client import Calendar, JobSpec, ResourceKind, WorkflowSpec
 from raftsched.model.durations import format_duration
 
-# The words for each path, by a resource's kind and name.
+# Maps a resource's kind and name to the spelled-out value at each key path.
 Understood = dict[tuple[ResourceKind, str], dict[str, str]]
 
 _UNITS = {"d": "day", "h": "hour", "m": "minute", "s": "second", "ms": "millisecond"}
@@ -22,7 +25,7 @@ _MAX_RANGES = 50
 
 
 def understood(resources: Iterable[Resource]) -> Understood:
-    """Resources without durations and dates are left out."""
+    """Returns the spelled-out durations and dates of each resource that has any."""
     found = {}
     for one in resources:
         if isinstance(one, JobSpec):

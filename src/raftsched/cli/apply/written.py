@@ -1,13 +1,17 @@
-"""The kinds of values that keep a trace of how they were written, beside plain tables, lists and scalars."""
+"""Value classes that record how something was written in a file, where a plain str or dict would lose that.
+
+The JSON and YAML readers produce them. `value_types.py` and `file_schema.py` use them to convert values and to give
+precise error messages.
+"""
 
 from dataclasses import dataclass
 from typing import Any
 
 
 class Unquoted(str):
-    """A scalar without quotes. The field that it belongs to decides its type.
+    """A scalar that was written without quotes. The field that it belongs to decides its type.
 
-    YAML's own guesses at types are not used, since they turn `no` into false and `12:30` into 750.
+    YAML's implicit typing is not used, since it turns `no` into false and `12:30` into 750.
     """
 
     __slots__ = ()
@@ -15,13 +19,13 @@ class Unquoted(str):
 
 @dataclass(frozen=True, slots=True)
 class Absent:
-    """The place of a YAML value that was left out. `advice` names the slip that has probably swallowed it."""
+    """A YAML key or list item without a value. `advice` describes the typing mistake that probably caused it."""
 
     advice: str
 
 
 class Shared(dict[str, Any]):
-    """A YAML mapping that gives values to other mappings, or takes values from them."""
+    """A YAML mapping that has or contains an anchor, or that merges other mappings with `<<`."""
 
     __slots__ = ("has_anchor", "holds_anchors", "inherited")
 
@@ -35,7 +39,7 @@ class Shared(dict[str, Any]):
     ) -> None:
         super().__init__(entries)
         self.has_anchor = has_anchor
-        # A value within the mapping has an anchor.
+        # Whether a value nested in the mapping has an anchor.
         self.holds_anchors = holds_anchors
-        # The keys that only `<<` has brought.
+        # The keys that come from `<<` and that the mapping does not set itself.
         self.inherited = inherited

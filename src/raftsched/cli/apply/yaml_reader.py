@@ -1,4 +1,8 @@
-"""Reads YAML, and names the slips that are valid YAML with another meaning."""
+"""Parses YAML for `apply`, building the values from PyYAML's event stream.
+
+Working on events keeps scalars untyped, limits the expansion of aliases, and detects typing mistakes that are valid
+YAML with an unintended meaning, such as an unquoted # that cuts a value short.
+"""
 
 import re
 from collections.abc import Iterator
@@ -14,7 +18,7 @@ from raftsched.cli.reading.input_warnings import warn
 _QUOTES = "put a value in quotes if it begins with *, @, { or another sign, or holds ': '"
 _BLANK = "write a blank after the colon"
 _TIGHT_KEY = r"[^\W\d][\w-]*+:[^\s/\\]"
-# Advice by the text of a line that the parser refuses.
+# Maps patterns for a line that the parser rejects to a hint for the user.
 _ADVICE = {
     r"^ *\t": "indent with spaces, not with tabs",
     r"^ *(//|/\*|;)": "a comment begins with #",
@@ -22,13 +26,14 @@ _ADVICE = {
     r'".*\\': "put text with a backslash in single quotes",
     r"[:,[-] *[*@%`&!|>?]|: +[^\s\"'[{].*:( |$)|\{\{": _QUOTES,
 }
-# A comment's sign is followed by a blank and by words.
+# Matches a # that is probably part of a value, as in `#alerts` or `# 12`. A real comment has a space and words after
+# it.
 _CUT_OFF = re.compile(r" #(?:[^\s#]| \d+$).{0,30}", re.MULTILINE)
 _COMPLETE = re.compile(r"[\d.]+[a-z]*|true|false|null", re.IGNORECASE)
 _TIGHT_LINE = re.compile(rf"\n *+({_TIGHT_KEY})")
 _TIGHT_ITEM = re.compile(r"\n *+(-[^\s\d.-])")
 _FOREIGN_COMMENT = re.compile(r"\s(?://|/\*)\s")
-# A pattern of paths, such as /* or /*.html, is a key.
+# Matches a key that starts like a comment of another language. Glob patterns such as /* and /*.html do not match.
 _COMMENTED_KEY = re.compile(r"//|;|/\*+[\s\w]")
 
 
@@ -45,7 +50,10 @@ def _events(text: str) -> Iterator[Any]:
 
 
 def _advice(text: str, line: int) -> str:
-    """The parser notices some slips only on the following line."""
+    """Returns a hint for a syntax error at `line`, or "".
+
+    The previous line is checked too, because the parser notices some mistakes one line late.
+    """
     lines = [found[0][:200] for found in islice(re.finditer(r".*\n?", text), max(line - 2, 0), line)]
     for one in reversed(lines):
         for slip, words in _ADVICE.items():
@@ -75,7 +83,7 @@ def outline(text: str) -> Outline:
 
 
 def documents(text: str) -> Iterator[Any]:
-    """Raises Unreadable."""
+    """Yields the content of each document, or None for an empty one. Raises ParseError."""
     builder = _Builder(text)
     for event in builder.events:
         if isinstance(event, yaml.DocumentStartEvent):
@@ -89,15 +97,19 @@ class _Builder:
 
     def __init__(self, text: str) -> None:
         self.events = _events(text)
-        # Each anchor's value, with its weight.
+        # Maps each anchor of the current document to its value, and to the weight that an alias of it adds.
         self.anchors: dict[str, tuple[Any, int]] = {}
         self._text = text
         self._anchors_seen = 0
-        # Aliases can make a small file stand for billions of values.
+        # The number of values so far, with aliases expanded. It is limited to stop a "billion laughs" file.
         self._weight = 0
 
     def value(self, event: Any, place: Place, before: Any) -> Any:
-        """`before` is the event of the value's key, or of the start of its list."""
+        """Builds the value that starts with `event`, and consumes its nested events.
+
+        `before` is the event of the value's key, or of the start of its list or document. It is None if the value is
+        itself a key.
+        """
         line, weight_before = event.start_mark.line + 1, self._weight
         if isinstance(event, yaml.AliasEvent):
             if event.anchor not in self.anchors:
@@ -105,13 +117,13 @@ class _Builder:
             value, weight = self.anchors[event.anchor]
             self._weight += weight
             if self._weight > MAX_VALUES:
-                raise Unreadable(f"the aliases stand for more than {MAX_VALUES:,} values, the limit", line)
+                raise Unreadable(f"the aliases expand to more than {MAX_VALUES:,} values, the limit", line)
             return value
         if event.tag not in (None, "tag:yaml.org,2002:str"):
             raise Unreadable(f"the tag {event.tag} is not supported; remove it, or put the value in quotes", line)
         if isinstance(event, yaml.ScalarEvent):
             value = event.value if event.style or event.tag else self._unquoted(event, place, before)
-            # A long text weighs as much as many values.
+            # A long string counts as one more value for every 32 characters.
             self._weight += len(event.value) // 32
         elif isinstance(event, yaml.SequenceStartEvent):
             value = [self.value(item, (*place, number), event) for number, item in enumerate(self._children())]
@@ -119,7 +131,7 @@ class _Builder:
             value = self._mapping(event, place)
         self._weight += 1
         if event.anchor:
-            # An alias gets the values, but not the anchors that mark a template.
+            # An alias copies the entries but not the anchor flags, since those would make it look like a template.
             aliased = Shared(value, value.inherited) if isinstance(value, Shared) else value
             self.anchors[event.anchor] = aliased, self._weight - weight_before
             self._anchors_seen += 1
@@ -158,7 +170,7 @@ class _Builder:
         if not isinstance(key, str):
             raise Unreadable(f"a key must be text; {_QUOTES}", line)
         if isinstance(key, Unquoted) and _COMMENTED_KEY.match(key):
-            raise Unreadable(f"{key[:60]!r} is no comment in YAML; begin a comment with #, or quote the key", line)
+            raise Unreadable(f"{key[:60]!r} is not a YAML comment; begin a comment with #, or quote the key", line)
         return key
 
     def _unquoted(self, event: Any, place: Place, before: Any) -> Unquoted | Absent:
@@ -181,7 +193,10 @@ class _Builder:
         return "give it one, or remove the key"
 
     def _slip(self, event: Any, before: Any) -> str:
-        """Advice on a value that may have lost a part, or may have swallowed a comment, a key or a list."""
+        """Returns a hint if an unquoted scalar may have been cut short by a #, or may include a comment, key or list.
+
+        Returns "" if the scalar looks as intended.
+        """
         text, start, end = self._text, event.start_mark.index, event.end_mark.index
         if (cut := _CUT_OFF.match(text, end)) and not _COMPLETE.fullmatch(event.value):
             return f"{cut[0].strip()!r} is a comment, unless you put the whole text in quotes"

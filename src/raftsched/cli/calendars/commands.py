@@ -1,4 +1,8 @@
-"""`raftsched calendar`: days and windows of time that schedules leave out, or move away from."""
+"""`raftsched calendar`: stores, shows and deletes calendars.
+
+A calendar lists closed days and time windows. A schedule that uses it skips the ticks that fall on them, or moves those
+ticks to the next open day.
+"""
 
 from itertools import islice
 from pathlib import Path
@@ -19,7 +23,7 @@ from raftsched.cli.reading.values import GIVEN, ZONE, WholeNumber
 from raftsched.client import Calendar, JobState, SyncClient
 from raftsched.client.errors import RaftschedError
 
-# No index leads from a calendar to its jobs, so the search for them is bounded.
+# There is no index from a calendar to the jobs that use it, so `_jobs_using` scans at most this many jobs.
 _SEARCHED_JOBS = 5_000
 _NAMED_JOBS = 5
 
@@ -140,6 +144,7 @@ def _counted(number: int, what: str) -> str:
 
 
 def _jobs_using(client: SyncClient, name: str, namespace: str) -> list[str]:
+    """Describes a few of the unfinished jobs that use the calendar, for the error message of `delete`."""
     users = (
         f"job {job.id} ({job.name or job.handler})"
         for job in islice(client.list(namespace=namespace, page_size=1_000, linearizable=True), _SEARCHED_JOBS)

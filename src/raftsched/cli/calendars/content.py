@@ -1,4 +1,4 @@
-"""Collects the days and windows that the readers of calendar files find, within the cluster's limits."""
+"""Accumulates the days and windows that a calendar file's parser finds, and enforces the size limits as they arrive."""
 
 from dataclasses import dataclass, field
 from datetime import date, datetime
@@ -6,7 +6,8 @@ from datetime import date, datetime
 from raftsched.cli.reading.periods import days_between
 from raftsched.model.limits import CALENDAR_DATES_MAX, CALENDAR_WINDOWS_MAX
 
-# Entries may repeat and overlap, so the limits of a calendar do not bound the work.
+# Entries may repeat and overlap, so the limits on a calendar's final size do not bound the parsing work. These limits
+# do.
 _MAX_ENTRIES = 200_000
 _MAX_LISTED_DAYS = 1_000_000
 _ADVICE = "split the file, or use --exclude for times that repeat every day or week"
@@ -14,7 +15,7 @@ _ADVICE = "split the file, or use --exclude for times that repeat every day or w
 
 @dataclass
 class CalendarContent:
-    """The content of one file, and warnings about how it was read. A window's end lies outside the window."""
+    """The closed days and windows of one file, and warnings about how it was interpreted. Window ends are exclusive."""
 
     days: set[date] = field(default_factory=set)
     windows: set[tuple[datetime, datetime]] = field(default_factory=set)
@@ -23,7 +24,7 @@ class CalendarContent:
     _listed_days: int = 0
 
     def add_days(self, first: date, last: date) -> None:
-        """Adds both days and all days between them. Raises ValueError."""
+        """Adds the days from `first` to `last`, inclusive. Raises ValueError."""
         days = days_between(first, last)
         self._count(len(days))
         self.days.update(days)
@@ -44,6 +45,6 @@ class CalendarContent:
         self._listed_days += days
         if self._entries > _MAX_ENTRIES or self._listed_days > _MAX_LISTED_DAYS:
             raise ValueError(
-                f"the file passes the limit of {_MAX_ENTRIES:,} entries or {_MAX_LISTED_DAYS:,} listed days; "
+                f"the file exceeds the limit of {_MAX_ENTRIES:,} entries or {_MAX_LISTED_DAYS:,} listed days; "
                 "remove the entries that repeat others"
             )

@@ -1,4 +1,4 @@
-"""Opens a calendar file for `calendar put` and `schedule next`, and picks the reader by the file's content."""
+"""Opens a calendar file for `calendar put` and `schedule next`, and picks the parser by the file's content."""
 
 import re
 from datetime import UTC, datetime
@@ -26,7 +26,7 @@ _OTHER_FORMATS = (
     (re.compile(r"PK\x03\x04|%PDF|[^\0]*\0"), "not text", "save a spreadsheet as CSV first"),
 )
 
-# The options that TextOptions holds under the same names.
+# Each option's value goes into the TextOptions field of the same name.
 text_options = option_group(
     click.option(
         "--date-order",
@@ -40,14 +40,18 @@ text_options = option_group(
         type=click_type(parse_condition, "condition"),
         multiple=True,
         metavar="COLUMN=VALUE",
-        help="Take only the rows with this value, or with != the other rows. Repeat for several values or columns.",
+        help="Keep only rows with this value; COLUMN!=VALUE drops them instead. Repeat for several values or columns.",
     ),
-    click.option("--every-row", is_flag=True, help="Close the day of every row, though a column seems to mark some."),
+    click.option(
+        "--every-row",
+        is_flag=True,
+        help="Treat every row as a closed day, even if the file seems to have an open/closed column.",
+    ),
 )
 
 
 def read_calendar(file: Path, options: TextOptions) -> CalendarContent:
-    """Reads a file, or standard input for "-", and keeps its warnings for the user. Raises BadParameter."""
+    """Parses a file, or standard input for "-", and queues its warnings for printing. Raises BadParameter."""
     try:
         content = parse_calendar(read_file(file, _MAX_FILE_MIB), options)
     except ValueError as error:
@@ -76,6 +80,6 @@ def parse_calendar(content: bytes, options: TextOptions) -> CalendarContent:
     for pattern, name, advice in _OTHER_FORMATS:
         if pattern.match(text):
             raise ValueError(f"the file is {name}, but {_KINDS}; {advice}")
-    # Dates are ASCII but for dashes and blanks, so a wrong guess at a legacy encoding spoils only names.
+    # Dates are ASCII apart from dashes and spaces, so guessing a legacy encoding wrongly garbles only holiday names.
     text = without_undecoded(text)
     return read_text(text, options)

@@ -1,4 +1,4 @@
-"""Reads iCalendar files (RFC 5545): all-day events become days, and other events become windows."""
+"""Parses iCalendar files (RFC 5545) into a calendar: all-day events become closed days, and other events windows."""
 
 import re
 from collections import defaultdict
@@ -14,20 +14,23 @@ from raftsched.cli.calendars.ics_lines import WRITTEN_DURATION, needed_lines
 from raftsched.cli.calendars.ics_rules import CYCLE_YEARS, Expander
 from raftsched.model import zones
 
-# A calendar is a finite list, so an event that repeats for ever is listed for the years around today.
+# A calendar is a finite list, so an event that repeats forever is expanded only for these years around today.
 YEARS_BACK = 5
 YEARS_AHEAD = 10
 _DAY = timedelta(days=1)
 _CALENDAR_UNITS = re.compile(r"([0-9]+)([WD])", re.IGNORECASE)
-# Every date falls on every weekday within so many years.
+# Every date falls on every weekday within this many years.
 _PROBED_YEARS = 40
-# The library reports malformed and repeated properties in all these ways.
+# The icalendar library raises any of these for malformed or repeated properties.
 _FAULTS = (ValueError, TypeError, OverflowError, AttributeError, LookupError)
 _STEPS_PER_ZONE_RULE = 1_000
 
 
 class _Length(NamedTuple):
-    """RFC 5545, 3.3.6: days follow the wall clock, and hours are exact. The two differ when the clocks change."""
+    """An event's duration, split into days, which follow the wall clock, and exact time (RFC 5545, 3.3.6).
+
+    The two differ across a daylight saving change, where one day is not 24 hours.
+    """
 
     by_wall_clock: timedelta = timedelta()
     exact: timedelta = timedelta()
@@ -70,7 +73,10 @@ def _calendars(text: str, expander: Expander) -> list[icalendar.Component]:
 
 
 def _check_zone_rules(lines: list[str], expander: Expander) -> None:
-    """The library expands the rules of a time zone without a bound, so they must be those of a real zone."""
+    """Raises ValueError unless each VTIMEZONE rule changes the clocks about once a year.
+
+    The icalendar library expands these rules without a limit, so an unrealistic rule could hang it.
+    """
     in_zone = False
     for line in map(str.upper, lines):
         if line.endswith("VTIMEZONE"):
@@ -89,7 +95,7 @@ def _title(event: icalendar.Event) -> str:
 
 
 def _check(event: icalendar.Event) -> None:
-    """Refuses the faults that the library passes over and that would change the event's times."""
+    """Raises ValueError for errors that the icalendar library ignores, but that would change the event's times."""
     for name, message in event.errors:
         if name in ("DTSTART", "DTEND", "DURATION", "RRULE", "RDATE", "EXDATE", "RECURRENCE-ID"):
             raise ValueError(f"{name} cannot be read: {message}")
@@ -107,7 +113,10 @@ def _check(event: icalendar.Event) -> None:
 def _occurrences(
     event: icalendar.Event, replaced: list[date], this_year: int, expander: Expander, content: CalendarContent
 ) -> Iterator[tuple[datetime, _Length]]:
-    """Yields the start of each occurrence by the event's own wall clock, and its length."""
+    """Returns the start and duration of each occurrence of the event. Starts are naive times in the event's zone.
+
+    `replaced` lists the occurrences that other events override through RECURRENCE-ID. They are excluded.
+    """
     length = _length(event)
     left_out = {_wall(one, event) if isinstance(one, datetime) else one for one in (*event.exdates, *replaced)}
 
@@ -136,7 +145,7 @@ def _length(event: icalendar.Event) -> _Length:
 
 
 def _between(start: date, end: date, event: icalendar.Event) -> _Length:
-    """RFC 5545, 3.8.5.3: every repetition lasts exactly as long as the time from DTSTART to DTEND."""
+    """Returns the duration from `start` to `end`, which every repetition keeps exactly (RFC 5545, 3.8.5.3)."""
     if (
         isinstance(start, datetime)
         and isinstance(end, datetime)
@@ -157,10 +166,10 @@ def _repetitions(
         until = rule["UNTIL"][0]
         if not isinstance(until, date):
             raise ValueError("UNTIL must be a date or time")
-        # The last hours of the year 9999 have no local time in the east.
+        # A far UNTIL is ignored: converting the last hours of the year 9999 to a zone east of UTC would overflow.
         if until.year < latest.year:
             latest = _wall(until, event) if isinstance(until, datetime) else datetime.combine(until, time.max)
-    # Some programs write "for ever" as a year far ahead.
+    # Some programs write "forever" as a year far in the future.
     if "COUNT" not in rule and latest.year > this_year + 100:
         earliest, latest = datetime(this_year - YEARS_BACK, 1, 1), _end_of(this_year + YEARS_AHEAD)
         content.warnings.append(
@@ -183,7 +192,7 @@ def _zone_of(event: icalendar.Event) -> tzinfo | None:
 
 
 def _wall(value: date, event: icalendar.Event) -> datetime:
-    """Returns a naive time by the wall clock of the event's start."""
+    """Converts a date or time to a naive time in the zone of the event's start."""
     if not isinstance(value, datetime):
         return datetime.combine(value, time())
     zone = _zone_of(event)
@@ -198,10 +207,10 @@ def _add(
         # DTEND is the day after the event, but many files repeat DTSTART there for an event of one day.
         content.add_days(start.date(), (end if end == start else end - _DAY).date())
     elif start == end:
-        content.warnings.append(f"event {_title(event)} has no duration and is left out")
+        content.warnings.append(f"event {_title(event)} has no duration and is skipped")
     elif zone := _zone_of(event) or default_zone:
         start = start.replace(tzinfo=zone)
-        # Python forgets which of two equal times is meant when it adds even a length of zero.
+        # Adding even a zero timedelta resets `fold`, which selects between the two instants of a repeated local time.
         later = start + length.by_wall_clock if length.by_wall_clock else start
         content.add_window(start.astimezone(UTC), later.astimezone(UTC) + length.exact)
     else:

@@ -1,11 +1,15 @@
-"""Unfolds the lines of an iCalendar file, and keeps a bounded number of those that bear on the times of events."""
+"""Prepares an iCalendar file for the parsing library: unfolds its lines, drops irrelevant ones, and limits the size.
+
+Only the properties that identify events or determine their times are kept.
+"""
 
 import re
 from collections.abc import Iterator
 
 from raftsched.cli.reading.text_files import without_undecoded
 
-# The library reads PT24H and P1D as the same length, but only hours are exact. Each DURATION is repeated as text.
+# The icalendar library parses PT24H and P1D to the same timedelta, although they differ across a daylight saving
+# change. So the text of each DURATION is copied into this extra property.
 WRITTEN_DURATION = "X-WRITTEN-DURATION"
 
 _MAX_COMPONENTS = 20_000
@@ -19,10 +23,14 @@ _MAX_LINE_BYTES = 500_000
 
 
 def needed_lines(text: str) -> list[str]:
-    """Takes the result of `decoded`, with Unix line ends. Raises ValueError."""
+    """Returns the unfolded lines that `ics.py` needs. Raises ValueError if the file is truncated or too large.
+
+    `text` must come from `decode_text` and have Unix line ends.
+    """
     if text.count("\n") > _MAX_LINES:
         raise ValueError(f"the iCalendar file has more than {_MAX_LINES:,} lines, the limit; export fewer years")
-    # RFC 5545, 3.1: a fold takes one blank with it, and may stand anywhere, even between the bytes of a character.
+    # Unfolding removes the line break and one space or tab (RFC 5545, 3.1). It works on bytes, since a fold may split a
+    # multi-byte character.
     unfolded = re.sub(rb"\n\n+", b"\n", text.encode(errors="surrogateescape").strip())
     unfolded = unfolded.replace(b"\n ", b"").replace(b"\n\t", b"")
     if unfolded.rpartition(b"\n")[2].upper() != b"END:VCALENDAR":
@@ -52,7 +60,7 @@ def _lines(unfolded: bytes) -> Iterator[str]:
         line = without_undecoded(found[0].decode(errors="surrogateescape")).rstrip()
         name, colon, value = line.rpartition(":")
         if found[1] and colon:
-            # Times hold no blanks, but an editor may have left some before a fold.
+            # Time values contain no spaces, but an editor may have left some before a folded line break.
             value = "".join(value.split())
         yield f"{name}{colon}{value}"
         if (found[1] or b"").upper() == b"DURATION":

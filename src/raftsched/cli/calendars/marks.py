@@ -1,8 +1,13 @@
-"""Finds the columns of a table that tell closed days from open ones, or one region's days from another's.
+"""Detects CSV columns which show that not every row of a calendar file is a closed day.
 
-The structure decides, so the language does not matter: a column of two or three repeating values is a mark, unless its
-values follow from the date or name occasions. A mark and a kind of holiday can look alike. Such a column counts as a
-mark unless its title is known to be harmless, so an unknown word leads to a question and never to a wrong calendar.
+A status column says whether each day is open or closed, as in `2030-01-02,open`. A region column says where a holiday
+applies. If such a column were ignored, jobs would be skipped on working days, so `text.py` asks the user to choose rows
+with --where.
+
+The heuristics rely mostly on structure, so that they work in any language. A column with two or three repeating values
+counts as a status column, unless its values follow from the date (weekday names) or name holidays. A column of holiday
+categories can look the same. It counts as a status column unless its title is known to be harmless, so an unknown word
+causes an error message rather than a wrong calendar.
 """
 
 import re
@@ -19,16 +24,18 @@ from raftsched.cli.reading.dates import MONTH, STAMP
 _JUDGED_CELLS = 200_000
 _FEW_VALUES = 3
 _SOME_VALUES = 6
-# A listing of all working days covers five days of seven.
+# A table lists "nearly every day" if it covers this fraction of its date range. Working days alone cover five of seven.
 _DAILY_SHARE = 0.6
-# Holidays with names of their own do not follow each other for longer than this.
+# No run of individually named holidays lasts longer than this. A longer dense table probably includes open days.
 _LONGEST_FEAST_DAYS = 13
 _LONGEST_VACATION_DAYS = 60
+# Values up to this length may be yes/no words, such as "nein", rather than holiday names.
 _ANSWER_BYTES = 4
 _PROSE_LENGTH = 25
 
 
 def _words(words: str) -> re.Pattern[str]:
+    """Compiles a pattern that matches any of the space-separated words, with an optional plural ending."""
     return re.compile(rf"(?<![^\W\d])(?:{'|'.join(words.split())})(?:e?s|e?n)?(?![^\W\d])")
 
 
@@ -38,7 +45,7 @@ _TEXT_TITLE = _words(
     r"comment\w* bemerkung hinweis kommentar observa[cç]\w+ info\w* detail 備[註考] 备注 비고 source url link "
     r"weekday wochentag day.of.(?:the.)?week month monat mes mois quarter week year"
 )
-# A column of this title holds either names or answers such as "yes".
+# A column with this title contains either holiday names or yes/no values.
 _HOLIDAY_TITLE = re.compile(r"(?:public |bank )?holidays?|feiertage?|ferien|feriado|festivo|festival|fête")
 _KIND_TITLE = _words(
     r"\w*typ \w*type tipo art kind \w*[ck]ategor\w+ soort rodzaj тип tür 種[類別] 类[型别] 類[型別] 구분 class "
@@ -48,7 +55,7 @@ _REGION_TITLE = _words(
     r"countr\w+ count(?:y|ie) state region\w* province canton kanton \w*land länder pays pa[ií]s uf jurisdiction "
     r"(?:sub)?division territory city location locale zone market exchange scope [aá]mbito applicable"
 )
-# The flags of exported events and of lists of holidays that say nothing about work.
+# Titles of boolean columns, common in calendar exports and holiday lists, that do not say whether a day is open.
 _OTHER_FLAG_TITLE = _words(
     r"fixed mov[e]?able global national nationwide bundesweit all.?day ganztägig\w* private? reminder show.time.as "
     r"priority sensitivity recurring annual observed substitute bunting religious"
@@ -68,7 +75,10 @@ _FLAG_PAIRS = [
 
 @dataclass(frozen=True)
 class Doubt:
-    """A reason to think that not every row is one closed day. A `grave` doubt refuses the file."""
+    """A sign that not every row is one closed day.
+
+    If `is_fatal`, the file is rejected; otherwise the user is warned.
+    """
 
     message: str
     grave: bool
@@ -76,7 +86,10 @@ class Doubt:
 
 @dataclass(frozen=True)
 class _Column:
-    """The days of each value. Values are in lower case, and the empty cell is a value too."""
+    """A summary of one column. `days` maps each distinct value to the dates of its rows.
+
+    Values are case-folded, and the empty cell counts as a value. `label` is how --where refers to the column.
+    """
 
     label: str
     title: str
@@ -93,7 +106,7 @@ class _Column:
 
     @property
     def is_text(self) -> bool:
-        """Tells whether the title announces names or remarks."""
+        """Whether the title suggests that the column contains names or remarks."""
         if self.title.startswith("is "):
             return False
         has_words = all(len(value.encode()) > _ANSWER_BYTES for value in self.days)
@@ -106,9 +119,13 @@ class _Column:
 
 
 def doubts(table: Table, spans: dict[int, tuple[date, date]], *, has_ends: bool) -> list[Doubt]:
-    """Judges the columns beside the dates. `spans` holds the first and the last day of each row, by its line."""
+    """Inspects the columns other than the dates, and returns an Ambiguity for each suspicious one.
+
+    `spans` maps each row's line number to its first and last day. `has_ends` is true if the table has a column of end
+    dates, in which case a column of durations is harmless.
+    """
     found = [] if has_ends else list(_lengths(table))
-    # The first rows of a long table show its structure.
+    # The first rows of a long table are enough to show its structure.
     spans = dict(islice(spans.items(), _JUDGED_CELLS // len(table.names)))
     columns = sorted(_columns(table, spans), key=lambda column: (len(column.days), "" in column.days))
     days = {first for first, _ in spans.values()}
@@ -124,18 +141,19 @@ def doubts(table: Table, spans: dict[int, tuple[date, date]], *, has_ends: bool)
             advice = f"give {where} with the value of the closed days, or --every-row to close all days"
             if "" in column.days:
                 advice = f"{advice}; --where {shlex.quote(f'{column.label}!=')} takes the rows with any value"
-            found.append(Doubt(f"{holds}, so it perhaps marks only some rows as closed: {advice}", grave=True))
+            found.append(Doubt(f"{holds}, so perhaps only some rows are closed days: {advice}", grave=True))
         elif table.delimited and _may_be_kind(column, beside_names):
             found.append(Doubt(f"{holds}, and every row counts as closed; choose with {where}", grave=False))
     return found
 
 
 def is_region(table: Table, at: int) -> bool:
-    """Tells whether a column's title speaks of places, so that a condition on it leaves the open days in."""
+    """Whether the title of column `at` suggests regions. Filtering on such a column does not remove open days."""
     return _REGION_TITLE.search(title_of(table.names[at])) is not None
 
 
 def _lengths(table: Table) -> Iterator[Doubt]:
+    """Reports columns that give a duration in days, since only the first day of each row would be closed."""
     for at, name in enumerate(table.names):
         is_long = (re.match(r"[2-9]|1\d", cell) and not STAMP.match(cell) for cell in table.cells(at))
         if _LENGTH_TITLE.search(title_of(name)) and any(is_long):
@@ -144,7 +162,7 @@ def _lengths(table: Table) -> Iterator[Doubt]:
 
 
 def _columns(table: Table, spans: dict[int, tuple[date, date]]) -> Iterator[_Column]:
-    """Yields the columns that tell rows apart by something other than their dates and times."""
+    """Yields the columns worth inspecting: not constants, dates, times, row numbers, durations or parts of the date."""
     for at, name in enumerate(table.names):
         days = defaultdict(list)
         for number, (first, _) in spans.items():
@@ -159,29 +177,32 @@ def _columns(table: Table, spans: dict[int, tuple[date, date]]) -> Iterator[_Col
 
 
 def _follows_date(column: _Column) -> bool:
-    """Tells whether the values are the weekdays, years, months or days of their dates."""
+    """Whether each value is just the weekday, year, month or day of its row's date."""
     if _says_open(column) or "" in column.days:
         return False
     pairs = {(value, day) for value, days in column.days.items() for day in days}
     if all(value.isdecimal() and len(value) <= 4 for value in column.days):
-        # Years may be counted in another era.
+        # A constant offset is allowed, because years may be counted in another era.
         is_year = len({day.year - int(value) for value, day in pairs}) == 1
         if is_year or any(all(int(value) == getattr(day, part) for value, day in pairs) for part in ("month", "day")):
             return True
     if all(re.fullmatch(MONTH, value) or re.fullmatch(_YEARS, value) for value in column.days):
         return True
     weekdays = {(value, day.weekday()) for value, day in pairs}
-    # Values that never repeat match any weekdays, and names must stay known as names.
+    # Values that never repeat would trivially map one-to-one to weekdays, although they are probably holiday names.
     repeats = len(column.days) < column.rows
     return repeats and len(weekdays) == len(column.days) == len({weekday for _, weekday in weekdays})
 
 
 def _region(columns: Sequence[_Column], different_days: int) -> _Column | None:
-    """Returns the column with the fewest values that explains why days are listed several times."""
+    """Returns the column that explains why dates repeat, such as one row per region, or None.
+
+    `columns` is sorted by the number of distinct values, so the column with the fewest wins.
+    """
     for column in columns:
         repeated = column.rows - different_days
         unexplained = sum(len(days) - len(set(days)) for days in column.days.values())
-        # Two holidays may fall on one day, but their names then hardly repeat.
+        # Dates also repeat when two holidays coincide, but the values of a name column then rarely repeat.
         is_common = repeated * 10 >= column.rows and len(column.days) * 1.5 <= column.rows
         if is_common and unexplained * 4 < repeated and not _says_open(column):
             return column
@@ -189,21 +210,28 @@ def _region(columns: Sequence[_Column], different_days: int) -> _Column | None:
 
 
 def _has_region_title(column: _Column, beside_names: bool) -> bool:
-    # A state is a place, or the state of being open.
+    # The title "state" is ambiguous: it may mean a region, or open versus closed. Short abbreviations suggest a region.
     if column.title == "state" and column.has_few_values and not beside_names:
         return all(len(value) <= 3 for value in column.days) and not column.has_codes and not _says_open(column)
     return bool(_REGION_TITLE.search(column.title)) and not _says_open(column)
 
 
 def _says_open(column: _Column) -> bool:
-    """Knows some plain words for open days. They reveal a mark where the structure alone does not."""
+    """Whether the values are a yes/no pair or include a known word for an open day, such as "working day".
+
+    This detects status columns that the structural checks would miss.
+    """
     if set(column.days) in _FLAG_PAIRS:
         return not _OTHER_FLAG_TITLE.search(column.title)
     return any(map(_OPEN_DAY.fullmatch, column.days))
 
 
 def _is_mark(column: _Column, beside_names: bool, daily_days: int, table: Table) -> bool:
-    """`daily_days` is the number of days in a table that lists nearly every day, and otherwise 0."""
+    """Whether the column probably says which rows are closed days.
+
+    `has_name_column` is true if another column contains holiday names. `daily_days` is the number of days if the table
+    lists nearly every day, and 0 otherwise.
+    """
     if _says_open(column):
         return True
     if daily_days > (_LONGEST_FEAST_DAYS if table.delimited else _LONGEST_VACATION_DAYS):
@@ -211,7 +239,7 @@ def _is_mark(column: _Column, beside_names: bool, daily_days: int, table: Table)
         if "" in column.days or (len(commonest) * 4 > column.rows and _stretches(commonest) > 1):
             return True
     if not column.has_few_values:
-        # Two or three rows have no room for a value to repeat.
+        # In a table of two or three rows, even the values of a status column need not repeat.
         is_flag = column.rows <= _FEW_VALUES and column.has_codes and "0" in column.days
         return is_flag and table.delimited and not (column.is_text or beside_names)
     if not table.delimited:
@@ -230,7 +258,9 @@ def _is_mark(column: _Column, beside_names: bool, daily_days: int, table: Table)
 
 
 def _may_be_kind(column: _Column, beside_names: bool) -> bool:
-    """Tells whether a column that is no mark still sorts the rows into a few groups, of which one may be open."""
+    """Whether a column that is not a status column still sorts the rows into a few categories, one of which may be
+    open.
+    """
     if column.has_few_values and (_KIND_TITLE.search(column.title) or not column.title):
         return True
     if "" in column.days or _OTHER_FLAG_TITLE.search(column.title):
@@ -241,22 +271,22 @@ def _may_be_kind(column: _Column, beside_names: bool) -> bool:
 
 
 def _stretches(days: Iterable[date]) -> int:
-    """Counts the runs of days that follow each other."""
+    """Counts the runs of consecutive days."""
     return 1 + sum((later - earlier).days > 1 for earlier, later in pairwise(sorted(days)))
 
 
 def _has_weekend_value(column: _Column) -> bool:
-    """Weekend days with a value of their own are often working days that make up for a holiday."""
+    """Whether some value occurs only on weekends, which often denotes working days that make up for a holiday."""
     return any(len(days) > 1 and all(day.weekday() >= 5 for day in days) for days in column.days.values())
 
 
 def _names_occasions(column: _Column) -> bool:
-    """Tells whether each value belongs to one time of the year, as the name of a holiday does."""
+    """Whether each value belongs to one time of the year, as the name of a holiday does."""
     if "" in column.days or not all(map(_is_one_season, column.days.values())):
         return False
     if _comes_yearly(column):
         return True
-    # A value that changes from one day to the next may as well mark the first open day.
+    # If the value changes between two consecutive days, it may instead denote the first open day after a holiday.
     values = {day.toordinal(): value for value, days in column.days.items() for day in days}
     return all(values.get(day + 1, value) == value for day, value in values.items())
 

@@ -1,18 +1,19 @@
-"""Tells how much of the time a calendar closes, so that a misread file shows before jobs stop running."""
+"""Measures how much time a calendar closes, so that the user notices a misread file before jobs stop running."""
 
 from bisect import bisect_left
 from collections.abc import Collection
 from datetime import date, datetime
 
 _YEAR_DAYS = 365
-# Weekends, public holidays and a summer break together stay below half of a year, and below a quarter in a row.
+# Weekends, public holidays and a summer break together close less than half of a year. A break lasts less than a
+# quarter of a year.
 _MOST_DAYS_A_YEAR = 183
 _LONGEST_BREAK_DAYS = 90
 _BREAK_SHARE = 0.7
 
 
 def closed_share(days: Collection[date]) -> str:
-    """Returns words such as "120 of the 365 days from 2030-01-01 to 2030-12-31" for at least one day."""
+    """Returns a phrase such as "120 of the 365 days from 2030-01-01 to 2030-12-31". `days` must not be empty."""
     return f"{len(days):,} of the {_span_days(days):,} days from {min(days)} to {max(days)}"
 
 

@@ -1,4 +1,7 @@
-"""Splits the lines of a calendar file into rows and columns, and picks rows by the conditions of --where."""
+"""Splits a text or CSV calendar file into rows and columns, and filters the rows by --where.
+
+The delimiter and the header line are detected from the content. `text.py` then parses the dates in the rows.
+"""
 
 import csv
 import re
@@ -9,7 +12,8 @@ from dataclasses import dataclass, replace
 from raftsched.cli.reading.dates import MONTH, STAMP, plain, why_no_date
 
 DELIMITERS = "\t;,|"
-# A title may name a year. Any other number may be part of a date in a form that is not known here.
+# Matches a number other than a year. A heading may mention a year, but any other number may belong to a date in an
+# unsupported format, so its line must not be skipped.
 NUMBER_BUT_YEAR = re.compile(r"(?<![\da-zA-Z])(?!(?:19|20)\d\d(?!\d))\d")
 START_TITLE = re.compile(r"\b(?:(?:dt)?starts?|begins?|beginn|from|first|von|début|debut|inicio)(?:date|datum)?\b")
 
@@ -24,7 +28,7 @@ _DATE_TITLE = re.compile(r"\b(?:dates?|day|datum|tag|data|dato|fecha|jour|ds)\b|
 
 @dataclass(frozen=True)
 class Condition:
-    """One --where: the cell in `column` holds `value`, or with `negated` does not hold it."""
+    """One --where option: the cell in `column` must match `value`, or must not match it if `negated`."""
 
     column: str
     value: str
@@ -33,9 +37,10 @@ class Condition:
 
 @dataclass(frozen=True)
 class Table:
-    """Rows of equal length by the number of their line. The `names` of a table without a header are empty.
+    """The cells of a calendar file. `rows` maps line numbers to rows, which are padded to the header's width.
 
-    A table that is not `delimited` is a plain list: its columns are the date and the text beside the date.
+    `names` has the column names, which are empty strings if there is no header. A table that is not `delimited` is a
+    plain list with two columns: the whole line, and the line without its dates.
     """
 
     names: list[str]
@@ -51,7 +56,7 @@ class Table:
         return name if re.fullmatch(r"[\w ./()?-]{1,40}", name) and self.column(name) == at else str(at + 1)
 
     def column(self, label: str) -> int:
-        """Returns the index of the column with this name, or with this number from 1. Raises ValueError."""
+        """Returns the index of the column that `label` names, by name or by 1-based number. Raises ValueError."""
         titles = [title_of(name) for name in self.names]
         if title_of(label) and title_of(label) in titles:
             return titles.index(title_of(label))
@@ -61,7 +66,11 @@ class Table:
         raise ValueError(f"the file has no column {label[:60]!r}; give {known}a number from 1 to {len(titles)}")
 
     def where(self, conditions: Sequence[Condition]) -> "Table":
-        """Keeps the rows that hold, in each column, one of its wanted values and no negated one. Raises ValueError."""
+        """Returns the table with only the rows that meet the conditions. Raises ValueError if none does.
+
+        Several values for one column are alternatives. Conditions on different columns, and negated ones, must all
+        hold.
+        """
         kept = set(self.rows)
         wanted: dict[int, set[int]] = {}
         for condition in conditions:
@@ -91,18 +100,18 @@ def parse_condition(text: str) -> Condition:
 
 
 def _folded(value: str) -> str:
-    """Drops the differences that a reader does not see or mean: case, the form of letters, and a final full stop."""
+    """Normalizes a value for comparison: ignores case, Unicode compatibility forms and a final full stop."""
     folded = unicodedata.normalize("NFKC", value).casefold()
     return folded.removesuffix(".") or folded
 
 
 def _holds(cell: str, value: str) -> bool:
-    """A cell may list several values, as "NSW|VIC" lists the states that share a holiday."""
+    """Whether the cell equals `value`, or is a list that contains it, such as "NSW|VIC" for two states."""
     return cell == value or bool(value and value in (item.strip(" '\"[]") for item in re.split("[,;|]", cell)))
 
 
 def listed(values: Sequence[str]) -> str:
-    """Names the first few different values, for a message."""
+    """Formats the first few distinct values for a message."""
     different = list(dict.fromkeys(values))
     shown = ", ".join(repr(value[:30]) for value in different[:_SHOWN_VALUES])
     return shown + (f" and {len(different) - _SHOWN_VALUES:,} more" if len(different) > _SHOWN_VALUES else "")
@@ -114,7 +123,7 @@ def title_of(name: str) -> str:
 
 
 def is_blank(text: str) -> bool:
-    """Tells whether a line is empty, a row of empty cells, or a rule below a title."""
+    """Whether a line has no letters or digits: it is empty, a row of empty cells, or a horizontal rule."""
     return re.search(r"[^\W_]", text) is None
 
 
@@ -127,9 +136,10 @@ def begins_with_date(text: str) -> bool:
 
 
 def find_header(lines: Sequence[str], date_column: str | None) -> tuple[int, str] | None:
-    """Returns the index and the delimiter of the line that names the columns, if the file has such a line.
+    """Returns the line index and the delimiter of the header, or None if the file has no header.
 
-    A header either has a title for dates, or stands right above the first date and has as many cells as the rows.
+    A line is the header if one of its cells is a known title for dates, or if it is directly above the first date and
+    has as many cells as the rows.
     """
     header = above = None
     for index, line in enumerate(lines[:_MAX_TITLE_LINES]):
@@ -148,16 +158,18 @@ def find_header(lines: Sequence[str], date_column: str | None) -> tuple[int, str
         if (date_column and title_of(date_column) in titles) or (
             has_titles and any(_DATE_TITLE.search(title) or START_TITLE.search(title) for title in titles)
         ):
-            # A title can look like a header, and a row of units has its header's delimiter.
+            # A later candidate wins only if its delimiter differs. The earlier line was then a heading that resembled a
+            # header. With the same delimiter, the later line is a second header row, such as one of units.
             header = header if header and header[1] == delimiter else (index, delimiter)
     return header
 
 
 def _fits(header: str, lines: Sequence[str], delimiter: str) -> bool:
+    """Whether `header` has as many cells as the data rows in `lines`, and the first row contains a date."""
     rows = [_split(line, delimiter) for line in lines if STAMP.search(line) or line is lines[0]]
     width = len(_split(header, delimiter))
     dates = sum(bool(STAMP.match(cell) or why_no_date(cell)) for cell in rows[0][:_MAX_COLUMNS])
-    # A row may lack its empty last cells. Three dates and nothing else are a list of days.
+    # Rows may omit empty trailing cells. A row of three or more dates and nothing else is a list of days, not a table.
     return max(map(len, rows)) == width and dates > 0 and not dates == width > 2
 
 
@@ -179,8 +191,8 @@ def table_below(lines: Sequence[str], header: int, delimiter: str) -> Table:
 
 
 def table_without_header(lines: dict[int, str]) -> Table:
-    """Finds the columns of a list, whose lines come without their comments. Raises ValueError."""
-    # The comma of "Dec 25, 2030" separates no cells.
+    """Builds a table from lines without a header, whose comments are already removed. Raises ValueError."""
+    # The comma in "Dec 25, 2030" is not a delimiter.
     lines = {number: STAMP.sub(lambda found: found[0].replace(",", ""), line) for number, line in lines.items()}
     counts = {delimiter: sum(delimiter in line for line in lines.values()) for delimiter in DELIMITERS}
     delimiter = max(counts, key=counts.__getitem__)
@@ -204,7 +216,7 @@ def _padded(row: list[str], width: int) -> list[str]:
 
 def _rows(lines: Sequence[str], header: int, delimiter: str) -> Iterator[tuple[int, list[str]]]:
     below = ("" if _is_comment(line) else line.rstrip(" ") for line in lines[header + 1 :])
-    # Strict, because a quote that is never closed would swallow all rows after it.
+    # Strict mode rejects an unclosed quote, which would otherwise swallow all later rows.
     reader = csv.reader((lines[header].rstrip(" "), *below), delimiter=delimiter, skipinitialspace=True, strict=True)
     number = header + 1
     try:

@@ -1,6 +1,7 @@
-"""Reads calendars from plain text and CSV: each line holds a day, a range of days or a window, and perhaps a name.
+"""Parses plain-text and CSV calendar files. Each line has a day, a range of days or a window, and optionally a name.
 
-A line that may hold a date is either read or refused. Only titles and headers above the first date are skipped.
+A line that may contain a date is either parsed or rejected, never skipped silently. Only headings and headers above the
+first date are skipped.
 """
 
 import csv
@@ -35,11 +36,12 @@ LINE_FORMS = "write a day as YYYY-MM-DD, a range of days as FIRST/LAST, or a win
 
 _MAX_CHARACTERS = 8_000_000
 _MAX_LINES = 200_000
-# One line can hold all days of a calendar.
+# This limit allows all days of a calendar to be on one line.
 _MAX_LINE_LENGTH = 100_000
 # A holiday's name may begin with a number: "2. Weihnachtstag", "2nd day of Christmas".
 _ORDINAL_NAME = r"[12](?:\.|st|nd)[ ]\w*(?:tag|dag|day)"
-# The patterns below look at a line in which each date that was read has been replaced by _READ.
+# `_add_entry` replaces each recognized date in a line by this placeholder. The patterns below then search the rest for
+# leftovers that would change the meaning.
 _READ = "\0"
 _UNREAD = re.compile(
     rf"""
@@ -56,7 +58,7 @@ _END_TITLE = re.compile(r"\b(?:(?:dt)?ends?|ende|to|until|last(?! (?:mod|upd|cha
 
 @dataclass(frozen=True)
 class TextOptions:
-    """The answers to the questions that a file can leave open."""
+    """The command-line options that resolve ambiguities in a text or CSV calendar file."""
 
     zone: tzinfo | None = None
     date_order: str | None = None
@@ -90,11 +92,11 @@ def read_text(text: str, options: TextOptions) -> CalendarContent:
     for at in regions:
         if "" in whole.cells(at) and "" not in table.cells(at):
             label = table.label(at)
-            content.warnings.append(f"rows without {label!r} are left out; --where '{label}=' adds them")
+            content.warnings.append(f"rows without {label!r} are excluded; --where '{label}=' adds them")
     is_settled = options.every_row or any(table.column(one.column) not in regions for one in options.where)
     if entries and not is_settled:
         for doubt in doubts(table, {number: spans[entry] for number, entry in entries.items()}, has_ends=has_ends):
-            # --date-column takes one day from every row.
+            # --date-column explicitly asks for one day from every row, so the error becomes a warning.
             if doubt.grave and not options.date_column:
                 raise ValueError(doubt.message)
             content.warnings.append(doubt.message)
@@ -150,7 +152,7 @@ def _list_lines(lines: Sequence[str], content: CalendarContent) -> Iterator[tupl
         if in_titles:
             content.warnings.append(f"line {number} has no date and is skipped: {text[:60]}")
         elif dates_come_first and not begins_with_date(text):
-            # "Exported on 2030-01-05" is no holiday.
+            # A line such as "Exported on 2030-01-05" must not become a holiday.
             advice = why_no_date(text) or "write YYYY-MM-DD first, or # before a comment"
             raise ValueError(f"line {number}: {text[:60]!r} does not begin with a date, as other lines do: {advice}")
         else:
@@ -160,7 +162,10 @@ def _list_lines(lines: Sequence[str], content: CalendarContent) -> Iterator[tupl
 def _entries(
     table: Table, lines: Sequence[str], options: TextOptions, content: CalendarContent
 ) -> tuple[dict[int, str], bool]:
-    """Returns the date cells of each row in the form of a plain list's line, and whether a column holds their ends."""
+    """Returns the date cells of each row as one text, by line number, and whether the table has an end column.
+
+    Each text has the form of a line in a plain list, such as "2030-12-24/2030-12-26".
+    """
     if options.date_column and not options.end_column:
         at = table.column(options.date_column)
         entries = {number: row[at] for number, row in table.rows.items() if row[at]}
@@ -183,7 +188,7 @@ def _entries(
             f"({listed([table.label(at) for at in dated])}); choose one with --date-column, "
             "and add --end-column if another holds the last day of each range"
         )
-    # Cells with times stay in, so that a row for a few hours is refused and not taken for the whole day.
+    # Cells with times are kept, so that a row which covers a few hours is rejected instead of closing the whole day.
     return {
         number: "; ".join(cell for at, cell in enumerate(row) if at in dated or is_time(cell))
         if dated
@@ -194,7 +199,8 @@ def _entries(
 
 def _starts_and_ends(table: Table, dated: list[int], options: TextOptions) -> tuple[list[int], list[int]]:
     titles = [title_of(name) for name in table.names]
-    # An end column counts even if none of its dates can be read, so that its rows are refused and not cut short.
+    # An end column counts even if none of its dates can be parsed, so that its rows are rejected instead of being
+    # shortened to one day.
     ends = [
         at
         for at, title in enumerate(titles)
@@ -208,7 +214,7 @@ def _starts_and_ends(table: Table, dated: list[int], options: TextOptions) -> tu
 
 
 def _span(titles: list[str], row: list[str], start: str, end: str, content: CalendarContent) -> str:
-    """Joins the start and the end of a row, with their times of day if those have columns of their own."""
+    """Joins a row's start and end into "START/END", including their times of day if those are in separate columns."""
     times = [cell for title, cell in zip(titles, row, strict=False) if is_time(cell) and "reminder" not in title]
     if len(times) == 2:
         return f"{start} {times[0]}/{end or start} {times[1]}"
@@ -227,7 +233,7 @@ def _add_entry(text: str, options: TextOptions, content: CalendarContent) -> tup
         rest = text[: found[0].start()] + _READ + text[found[1].end() :]
     if not found or _UNREAD.search(rest):
         if relative := next(filter(is_relative, text.split("/", 1)), None):
-            raise ValueError(f"{relative[:60]!r} is another time whenever the file is read: {LINE_FORMS}")
+            raise ValueError(f"{relative[:60]!r} depends on when the file is read: {LINE_FORMS}")
         advice = why_no_date(rest) or f"{LINE_FORMS}; # begins a comment"
         raise ValueError(f"{text[:60]!r} cannot be read as a date: {advice}")
     if is_range:

@@ -1,1 +1,1 @@
-"""`raftsched certs`: makes and renews an authority, its certificates, and cluster secrets."""
+"""`raftsched certs`: a small CA for a cluster's TLS certificates, and a generator of cluster secrets."""

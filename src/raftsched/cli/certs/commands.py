@@ -1,4 +1,4 @@
-"""`raftsched certs`: the commands. They work on files alone, and ask no cluster."""
+"""The click commands of `raftsched certs`. They work only on local files, and never contact a cluster."""
 
 import functools
 import secrets
@@ -31,7 +31,9 @@ def _days_option(default: int) -> Callable[[Callable[..., Any]], Callable[..., A
 
 
 def _writes(function: Callable[..., "Written"]) -> Callable[..., None]:
-    """For a command: hands it the directory, and prints the certificates that it wrote."""
+    """Decorates a command: adds --dir and --json, passes the CertificateDirectory, and prints the returned
+    certificates.
+    """
 
     @click.option(
         "--dir",
@@ -39,12 +41,12 @@ def _writes(function: Callable[..., "Written"]) -> Callable[..., None]:
         type=HomePath(path_type=Path, file_okay=False),
         envvar="RAFTSCHED_CERTS_DIR",
         default="certs",
-        help="Directory of the authority and its certificates.  [default: RAFTSCHED_CERTS_DIR, else certs]",
+        help="Directory of the CA and its certificates.  [default: RAFTSCHED_CERTS_DIR, else certs]",
     )
-    @click.option("--json", "as_json", is_flag=True, help="Print the answer as one JSON document.")
+    @click.option("--json", "as_json", is_flag=True, help="Print the response as one JSON document.")
     @functools.wraps(function)
     def in_directory(path: Path, as_json: bool, **options: Any) -> None:
-        # Imported here so that help pages come without the library cryptography.
+        # Imported here so that help pages load without the cryptography library.
         from raftsched.cli.certs.directory import CertificateDirectory
 
         as_json = chosen_connection(as_json=as_json).as_json
@@ -76,22 +78,23 @@ def _print(written: "Written", as_json: bool) -> None:
 
 @click.group("certs")
 def certs() -> None:
-    """Make and renew certificates and cluster secrets.
+    """Create and renew certificates and cluster secrets.
 
-    See docs/operating/tls.md.
+    The commands work on a local directory, and need no cluster. See docs/operating/tls.md.
     """
 
 
 @certs.command("init")
-@click.option("--next", "is_next", is_flag=True, help="Begin to exchange the directory's authority for a new one.")
+@click.option("--next", "is_next", is_flag=True, help="Start a CA rotation: add a new CA to the directory.")
 @_days_option(3_650)
 @_writes
 def init(directory: "CertificateDirectory", is_next: bool, days: int) -> "Written":
-    """Make an authority: authority.pem and authority.key.
+    """Create a certificate authority (CA).
 
-    Give authority.pem to all nodes, workers and clients. Keep authority.key off their machines.
+    The command writes authority.pem and authority.key. Copy authority.pem to all nodes, workers and clients. Keep
+    authority.key off their machines.
 
-    With --next a new authority signs from now on. The earlier one stays in authority.pem until `certs retire`.
+    With --next, a new CA signs from now on. The old CA stays trusted in authority.pem until `certs retire`.
 
     \b
     Examples:
@@ -108,15 +111,15 @@ def init(directory: "CertificateDirectory", is_next: bool, days: int) -> "Writte
     "hosts",
     multiple=True,
     metavar="HOST",
-    help="Makes it a node's certificate: a name or IP address at which the node is reached; repeat for each.",
+    help="Host name or IP address of the node; repeat for each. Makes the certificate valid for a node.",
 )
 @_days_option(365)
 @_writes
 def issue(directory: "CertificateDirectory", name: str, hosts: tuple[str, ...], days: int) -> "Written":
-    """Make a certificate and its key: NAME.pem and NAME.key.
+    """Issue a certificate and its key: NAME.pem and NAME.key.
 
-    A certificate without --host is for a client or worker, and cannot act as a node. No certificate outlasts its
-    authority.
+    A certificate without --host is for a client or worker, and cannot act as a node. A certificate never expires later
+    than its CA.
 
     \b
     Examples:
@@ -137,9 +140,10 @@ def issue(directory: "CertificateDirectory", name: str, hosts: tuple[str, ...], 
 @_days_option(365)
 @_writes
 def renew(directory: "CertificateDirectory", names: tuple[str, ...], days: int) -> "Written":
-    """Sign certificates again; without NAME, all in the directory.
+    """Renew the named certificates, or all in the directory.
 
-    Names, hosts and keys stay. Copy each NAME.pem over the old file: nodes, workers and clients need no restart.
+    Subjects, hosts and keys stay the same. To rotate a certificate, copy the new NAME.pem over the old file. Nodes,
+    workers and clients need no restart.
 
     \b
     Examples:
@@ -152,7 +156,10 @@ def renew(directory: "CertificateDirectory", names: tuple[str, ...], days: int) 
 @certs.command("retire")
 @_writes
 def retire(directory: "CertificateDirectory") -> "Written":
-    """End an exchange: drop the earlier authorities from authority.pem.
+    """Finish a CA rotation: stop trusting the old CAs.
+
+    The command removes the old CAs from authority.pem. It fails while a certificate in the directory is still signed by
+    one of them.
 
     \b
     Examples:

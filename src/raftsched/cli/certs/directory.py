@@ -1,4 +1,8 @@
-"""The directory of an authority: authority.pem and authority.key, and NAME.pem and NAME.key for each certificate."""
+"""Manages the files in the directory of `raftsched certs`.
+
+authority.pem is the CA bundle: the current CA's certificate and, during a rotation, the old ones. authority.key is the
+current CA's private key. Each issued certificate has NAME.pem and NAME.key.
+"""
 
 import os
 import re
@@ -24,21 +28,23 @@ _NAME = re.compile(r"\w[\w.@-]{0,63}", re.ASCII)
 
 
 class CertificateDirectory:
-    """Methods return the certificates that they wrote, by file. They raise Failure and OSError."""
+    """The operations of `raftsched certs` on one directory.
+
+    Each public method returns the certificates that it wrote, by file, and may raise Failure or OSError.
+    """
 
     def __init__(self, path: Path) -> None:
         self._path = path
         self._bundle_file, self._key_file = path / f"{_AUTHORITY}.pem", path / f"{_AUTHORITY}.key"
 
     def init(self, days: int, *, is_next: bool) -> dict[Path, x509.Certificate]:
+        """Creates a CA. With `is_next`, the existing CAs stay in the bundle, which starts a rotation."""
         if not is_next and (self._bundle_file.exists() or self._key_file.exists()):
-            raise Failure(
-                f"{self._path} has an authority already", advice="to exchange it: raftsched certs init --next"
-            )
+            raise Failure(f"{self._path} has a CA already", advice="to rotate it: raftsched certs init --next")
         earlier = self._bundle() if is_next else []
         authority = signing.new_authority(days)
         make_directory(self._path)
-        # The bundle comes first, so that it always holds the key's certificate.
+        # The bundle is written before the key, so that it contains the key's certificate even after a crash.
         _write_certificates(self._bundle_file, [authority.certificate, *earlier])
         _write_key(self._key_file, authority.key)
         return {self._bundle_file: authority.certificate}
@@ -55,28 +61,29 @@ class CertificateDirectory:
         return {file: certificate}
 
     def renew(self, names: Sequence[str], days: int) -> dict[Path, x509.Certificate]:
-        """Without names, renews all. Keys stay, so that a renewal replaces a single file."""
+        """Signs the named certificates again with the current CA, or all certificates if `names` is empty.
+
+        The keys are reused, so that deploying a renewal replaces a single file.
+        """
         authority, bundle = self._authority(), self._bundle()
         present = {file: _read(file)[0] for file in map(self._file_of, names)} if names else self._signed_by(bundle)
         for file, certificate in present.items():
             if not signing.is_signed_by(certificate, bundle):
-                raise Failure(
-                    f"no authority in {self._bundle_file} signed {file}", advice="delete it, and issue it anew"
-                )
+                raise Failure(f"no CA in {self._bundle_file} signed {file}", advice="delete it, and issue it again")
         renewed = {file: authority.sign(signing.holder_of(one), days) for file, one in present.items()}
         for file, certificate in renewed.items():
             _write_certificates(file, [certificate])
         return renewed
 
     def retire(self) -> dict[Path, x509.Certificate]:
-        """Leaves only the signing authority in the bundle."""
+        """Removes all CAs but the current one from the bundle. Fails if a certificate still depends on an old CA."""
         present = self._authority().certificate
         if left := [
             file for file, one in self._signed_by(self._bundle()).items() if not signing.is_signed_by(one, [present])
         ]:
             raise Failure(
-                f"these certificates are still of an earlier authority: {', '.join(map(str, left))}",
-                advice="renew them with raftsched certs renew, or delete those that shall stop working",
+                f"these certificates are still signed by an old CA: {', '.join(map(str, left))}",
+                advice="renew them with raftsched certs renew, or delete those that should stop working",
             )
         _write_certificates(self._bundle_file, [present])
         return {self._bundle_file: present}
@@ -90,7 +97,10 @@ class CertificateDirectory:
         return self._path / f"{name}.pem"
 
     def _signed_by(self, bundle: Sequence[x509.Certificate]) -> dict[Path, x509.Certificate]:
-        """The certificates that these authorities signed. Other PEM files, such as keys, are passed over."""
+        """Returns the directory's certificates that a CA in `bundle` signed.
+
+        Other PEM files, such as keys, are skipped.
+        """
         files = (file for file in sorted(self._path.glob("*.pem")) if b"BEGIN CERTIFICATE" in file.read_bytes())
         found = {file: _read(file)[0] for file in files}
         return {
@@ -112,10 +122,10 @@ class CertificateDirectory:
             raise Failure(f"{self._key_file} is not an unencrypted key in PEM") from None
         own = [one for one in bundle if one.public_key() == key.public_key()]
         if not own:
-            raise Failure(f"{self._key_file} is not the key of an authority in {self._bundle_file}")
+            raise Failure(f"{self._key_file} is not the key of a CA in {self._bundle_file}")
         certificate = max(own, key=lambda one: one.not_valid_after_utc)
         if certificate.not_valid_after_utc <= datetime.now(UTC):
-            raise Failure("the authority has expired", advice="exchange it: raftsched certs init --next")
+            raise Failure("the CA has expired", advice="rotate it: raftsched certs init --next")
         return signing.Authority(certificate, cast("CertificateIssuerPrivateKeyTypes", key))
 
 
@@ -137,7 +147,10 @@ def _write_key(file: Path, key: CertificateIssuerPrivateKeyTypes) -> None:
 
 
 def _replace(file: Path, content: bytes, mode: int) -> None:
-    """A running node sees either the old content or the new, and can read both."""
+    """Replaces a file atomically and durably, so that a running node reads either the old or the new content.
+
+    When run as root, it keeps the file's owner, so that the node can still read the file.
+    """
     descriptor, new = tempfile.mkstemp(dir=file.parent, prefix=f".{file.name}.")
     try:
         with open(descriptor, "wb") as opened:

@@ -1,4 +1,7 @@
-"""Builds certificates that follow RFC 5280, as OpenSSL's strict checks demand. Python 3.13 turns these on."""
+"""Builds and signs the X.509 certificates of `raftsched certs`.
+
+The certificates follow RFC 5280 closely enough for OpenSSL's strict verification, which Python 3.13 enables by default.
+"""
 
 import re
 import secrets
@@ -20,7 +23,10 @@ _HOST_NAME = re.compile(r"(?=.{1,253}$)(\*\.)?([\w-]{1,63}\.)*(?!\d+$)[\w-]{1,63
 
 @dataclass(frozen=True, slots=True)
 class Holder:
-    """The facts that a certificate vouches for. Only a node's certificate is fit for a server."""
+    """The content of a certificate to sign.
+
+    Only a certificate with `is_node` is valid for TLS server authentication.
+    """
 
     subject: x509.Name
     public_key: CertificatePublicKeyTypes
@@ -34,7 +40,7 @@ class Authority:
     key: CertificateIssuerPrivateKeyTypes
 
     def sign(self, holder: Holder, days: int) -> x509.Certificate:
-        """The certificate ends after `days`, or with the authority."""
+        """Returns a certificate that expires after `days`, or together with the CA if that is sooner."""
         now = datetime.now(UTC)
         end = min(now + timedelta(days=days), self.certificate.not_valid_after_utc)
         own_id = _extensions(self.certificate).get(x509.SubjectKeyIdentifier)
@@ -56,14 +62,14 @@ class Authority:
 
 
 def new_key() -> ec.EllipticCurvePrivateKey:
-    """P-256, which gRPC in every language and all browsers take."""
+    """Generates a P-256 key, which every gRPC implementation and every browser accepts."""
     return ec.generate_private_key(ec.SECP256R1())
 
 
 def new_authority(days: int) -> Authority:
     key, now = new_key(), datetime.now(UTC)
-    # gRPC finds an issuer by its name, so two authorities in a bundle need different names.
-    name = subject(f"raftsched authority {secrets.token_hex(4)}")
+    # gRPC looks up an issuer by name, so two CAs in one bundle need different names.
+    name = subject(f"raftsched authority {secrets.token_hex(4)}")  # released name
     builder = _builder(name, name, key.public_key(), now, now + timedelta(days=days), is_authority=True)
     return Authority(builder.sign(key, hashes.SHA256()), key)
 
@@ -73,7 +79,7 @@ def subject(name: str) -> x509.Name:
 
 
 def host_name(text: str) -> x509.GeneralName:
-    """Raises ValueError unless the text is an IP address or a host name."""
+    """Converts an IP address or host name to a subject alternative name. Raises ValueError for any other text."""
     try:
         return x509.IPAddress(ip_address(text.removeprefix("[").removesuffix("]")))
     except ValueError:

@@ -1,1 +1,1 @@
-"""`raftsched cluster` and `restore`: status, members, verification and backups."""
+"""`raftsched cluster` and `raftsched restore`: status, membership changes, verification, backup and restore."""

@@ -1,4 +1,8 @@
-"""`raftsched cluster backup` writes a running cluster's state to a file, `raftsched restore` makes new nodes of it."""
+"""`raftsched cluster backup` and `raftsched restore`.
+
+`backup` streams a running node's state to a file or pipe, and verifies it. `restore` works offline: it turns a backup
+into the data directory of one node of a new cluster.
+"""
 
 import os
 import sys
@@ -36,19 +40,19 @@ _PATH = HomePath(path_type=Path)
 
 @click.command("backup", epilog=EXIT_CODES_HELP)
 @click.argument("file", type=_PATH)
-@click.option("--without-quorum", is_flag=True, help="Back up a surviving node after the majority is lost for good.")
+@click.option("--without-quorum", is_flag=True, help="Back up a surviving node after the majority is permanently lost.")
 @connects
 def backup(connection: Connection, file: Path, without_quorum: bool) -> None:
     """Write the state of the running cluster to FILE.
 
-    The backup holds everything that was confirmed before the command began: jobs, schedules, executions, history and
-    dead letters. The node named by --node makes the backup while it keeps working; without --node, a follower is
-    preferred. FILE must not exist yet. It appears once it is complete, on disk and checked.
+    The backup contains everything that was committed before the command began: jobs, schedules, executions, history and
+    dead letters. The node named by --node makes the backup while it keeps serving; without --node, a follower is
+    preferred. FILE must not exist yet. It appears only once it is complete, synced to disk and verified.
 
-    FILE may be a pipe, or - for standard output. The summary then goes to standard error, and only the exit code
-    tells whether the backup is whole.
+    FILE may be a pipe, or - for standard output. The summary then goes to standard error, and only the exit code shows
+    whether the backup is complete.
 
-    With --without-quorum, the most up-to-date running node makes the backup. Changes confirmed just before the majority
+    With --without-quorum, the most up-to-date running node makes the backup. Changes committed just before the majority
     was lost may be missing.
 
     \b
@@ -75,7 +79,7 @@ def backup(connection: Connection, file: Path, without_quorum: bool) -> None:
         except OSError as error:
             raise Failure(str(error)) from error
         except RaftschedError as error:
-            raise Failure(f"the backup arrived incomplete or damaged: {error.message}", reason=error.reason) from error
+            raise Failure(f"the backup arrived incomplete or corrupt: {error.message}", reason=error.reason) from error
     with redirect_stdout(sys.stderr if is_piped else sys.stdout):
         print_answer(
             connection,
@@ -91,7 +95,7 @@ class _Source(NamedTuple):
 
     @contextmanager
     def pieces(self, address: str) -> Iterator[Iterator[bytes]]:
-        """The backup that this node makes. A failed call raises the client's errors."""
+        """Requests a backup from the node at `address`, and yields its chunks. A failed call raises an SDK error."""
         with cluster_stub(address, self.credentials) as stub:
             yield self._counted(stub.Backup(self.request, metadata=token_metadata()))
 
@@ -104,6 +108,8 @@ class _Source(NamedTuple):
 
 
 def _to_file(source: _Source, addresses: Sequence[str], file: Path) -> tuple[str, BackupHeader]:
+    """Writes the backup of the first node that can make one to `file`. Returns that node's address and the header."""
+
     def ask(address: str) -> str:
         with source.pieces(address) as pieces, partial.open("wb") as opened:
             opened.writelines(pieces)
@@ -123,7 +129,10 @@ def _to_file(source: _Source, addresses: Sequence[str], file: Path) -> tuple[str
 
 
 def _to_pipe(source: _Source, addresses: Sequence[str], file: Path) -> tuple[str, BackupHeader]:
-    """Needs no disk. The next node is asked only while the pipe is still empty."""
+    """Streams a backup to a pipe and verifies it on the way, without a temporary file.
+
+    After a failure, the next node is tried only if nothing has been written to the pipe yet.
+    """
     has_sent = False
 
     def send(data: bytes) -> None:
@@ -137,7 +146,9 @@ def _to_pipe(source: _Source, addresses: Sequence[str], file: Path) -> tuple[str
                 return address, read_backup_from(pass_on(pieces, send), file)
         except CallFailed as error:
             if has_sent:
-                raise Failure(f"the backup broke off: {error.message}", advice="discard it, and repeat") from error
+                raise Failure(
+                    f"the backup was interrupted: {error.message}", advice="discard it, and repeat"
+                ) from error
             raise
 
     with opened_pipe(file, "wb") as pipe:
@@ -146,8 +157,11 @@ def _to_pipe(source: _Source, addresses: Sequence[str], file: Path) -> tuple[str
 
 @contextmanager
 def _beside(file: Path) -> Iterator[Path]:
-    """A file of this process alone to write to first: one shared with another backup to the same place would go on
-    changing after it got its name. Gone at the end, unless it was renamed."""
+    """Creates a temporary file next to `file`, and deletes it on exit unless it has been renamed.
+
+    The name is unique. If two backups to one path shared a temporary file, the slower one would keep writing to it
+    after the faster one had renamed it.
+    """
     descriptor, name = tempfile.mkstemp(prefix=f"{file.name}.", suffix=".part", dir=file.absolute().parent)
     os.close(descriptor)
     partial = Path(name)
@@ -159,18 +173,24 @@ def _beside(file: Path) -> Iterator[Path]:
 
 
 def _order(connection: Connection, client: SyncClient) -> Sequence[str]:
-    """The nodes that were named, else all, the leader last: it has enough to do."""
+    """Returns the addresses to try for a backup: those that the user gave, or else all members.
+
+    The leader comes last, because it is the busiest node.
+    """
     if len(connection.nodes) == 1:
         return connection.nodes
     status = client.status()
     addresses = {node.id: node.address for node in sorted(status.nodes, key=lambda node: node.id)}
     leader = addresses.get(status.leader or 0)
-    # The nodes of RAFTSCHED_NODES are usually the whole cluster.
+    # Several given addresses are sorted too, since RAFTSCHED_NODES usually lists the whole cluster.
     return sorted(connection.nodes or addresses.values(), key=lambda address: address == leader)
 
 
 def _knows_most(connection: Connection, client: SyncClient) -> str:
-    """The node that was named, else that which has applied most of those that answer and are whole."""
+    """Returns the address of the node with the highest applied index, ignoring nodes that are down or diverged.
+
+    If the user gave exactly one address, returns that address.
+    """
     if len(connection.nodes) == 1:
         return connection.nodes[0]
     answers = ask_nodes(client.status(), connection)
@@ -178,25 +198,25 @@ def _knows_most(connection: Connection, client: SyncClient) -> str:
         one.way: one.status.applied_index for one in answers if one.status and one.status.health != NodeHealth.DIVERGED
     }
     if not applied:
-        raise Failure("no undamaged node answers", exit_code=UNAVAILABLE, advice="name a running node with --node")
+        raise Failure("no intact node responds", exit_code=UNAVAILABLE, advice="name a running node with --node")
     return max(applied, key=applied.__getitem__)
 
 
 @click.command("restore")
 @click.argument("file", type=_PATH)
 @click.option("--data", "data_dir", type=_PATH, required=True, help="Data directory to create for the new node.")
-@click.option("--id", "node_id", type=WholeNumber(1, 65_535), required=True, help="The new node's number.")
+@click.option("--id", "node_id", type=WholeNumber(1, 65_535), required=True, help="Id of the new node.")
 @click.option("--cluster-id", required=True, help="Name of the new cluster; must differ from the old name.")
-@click.option("--json", "as_json", is_flag=True, help="Print the answer as one JSON document.")
+@click.option("--json", "as_json", is_flag=True, help="Print the response as one JSON document.")
 def restore(file: Path, data_dir: Path, node_id: int, cluster_id: str, as_json: bool) -> None:
     """Create a data directory for a NEW cluster from a backup.
 
-    Run the command once for each node of the new cluster, with the same FILE, then start all nodes. FILE may be a
-    pipe, or - for standard input.
+    Run the command once for each node of the new cluster, with the same FILE, then start all nodes. FILE may be a pipe,
+    or - for standard input.
 
     The new cluster continues from the moment of the backup, so jobs that the old cluster ran after that moment run
-    again. Recurring jobs treat missed ticks by their catch-up policy. Executions that workers held are leased again
-    once the old sessions end, and may run twice.
+    again. Recurring jobs handle missed ticks by their catch-up policy. Executions that were leased to workers are
+    leased again once the old sessions expire, and may run twice.
 
     \b
     Example, on three machines:
@@ -205,7 +225,7 @@ def restore(file: Path, data_dir: Path, node_id: int, cluster_id: str, as_json: 
       raftsched restore r.backup --data /var/lib/raftsched --id 3 --cluster-id production-2
 
     \b
-    Exit codes: 0 done, 1 the file is damaged or the directory cannot be used, 2 wrong usage.
+    Exit codes: 0 done, 1 the file is corrupt or the directory cannot be used, 2 wrong usage.
     """
     as_json = chosen_connection(as_json=as_json).as_json
 
@@ -216,22 +236,22 @@ def restore(file: Path, data_dir: Path, node_id: int, cluster_id: str, as_json: 
             raise Failure(
                 f"the backup comes from the cluster {cluster_id!r} itself",
                 exit_code=USAGE,
-                advice="choose another --cluster-id: nodes of the old cluster must not be taken for new ones",
+                advice="choose another --cluster-id: nodes of the old cluster must not be mistaken for new ones",
             )
         return found
 
-    # Imported here so that the commands which only ask a cluster start without the store.
+    # Imported here so that client commands start without loading the storage layer.
     from raftsched.node.restore import restore as restore_state
 
     with reported(as_json=as_json):
         try:
             if not is_pipe(file):
-                # A bad file is refused before a directory is made. A pipe can be read only once.
+                # Verify a regular file first, so that a bad backup creates no directory. A pipe can be read only once.
                 read(lambda _data: None)
             _refuse_if_used(data_dir)
             make_directory(data_dir)
             with locked(data_dir):
-                # Again: a node may have been started there meanwhile.
+                # Check again under the lock, since a node may have started in the directory meanwhile.
                 _refuse_if_used(data_dir)
                 header = restore_state(file, data_dir, Identity(cluster_id, node_id), read)
         except RaftschedError as error:
@@ -245,8 +265,8 @@ def restore(file: Path, data_dir: Path, node_id: int, cluster_id: str, as_json: 
 
 
 def _refuse_if_used(data_dir: Path) -> None:
-    """Raises Failure when the directory holds anything of a node."""
-    # An identity file beside an interrupted restore belongs to that restore.
+    """Raises Failure if the directory already contains a node's files."""
+    # An identity file is allowed if an interrupted restore left it behind.
     own = () if (data_dir / RESTORING).exists() else (identity.NAME,)
     for name in (*own, "log", "state", damage_note.NAME):
         if (data_dir / name).exists():

@@ -1,4 +1,4 @@
-"""The pipes through which backups leave and arrive."""
+"""Lets `cluster backup` write to, and `restore` read from, a named pipe or a standard stream."""
 
 import io
 import sys
@@ -31,7 +31,7 @@ def opened_pipe(file: Path, mode: Literal["rb", "wb"]) -> Iterator[IO[bytes]]:
 
 
 def pass_on(pieces: Iterator[bytes], send: Callable[[bytes], None]) -> IO[bytes]:
-    """The pieces as a file. Each piece goes to `send` when it is first read."""
+    """Wraps `pieces` in a readable file that also passes each piece to `send` as it is read, like tee(1)."""
     return io.BufferedReader(_PassedOn(pieces, send))
 
 

@@ -1,5 +1,10 @@
-"""`raftsched cluster`: the state of the cluster, as each of its nodes tells it."""
+"""`raftsched cluster status`, and the `cluster` command group.
 
+The command asks every node for its own status, because a single node's view may be stale. Cluster-wide facts come from
+the best-informed node. The health verdict is the nodes' assessment of the whole cluster, including its jobs.
+"""
+
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from datetime import UTC, datetime
 from typing import Any
@@ -8,24 +13,26 @@ import click
 import grpc
 
 from raftsched.cli.cluster.node_answers import NODE_TIMEOUT_S, NodeAnswer, ask_nodes
-from raftsched.cli.cluster.verdict import ask_health, health_facts
 from raftsched.cli.connection import Connection
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP, UNAVAILABLE
-from raftsched.cli.printing.output import document, print_facts, print_json, print_table
+from raftsched.cli.printing.output import document, local_time, print_facts, print_json, print_table
 from raftsched.cli.printing.watching import connects_and_watches
 from raftsched.client import (
     Alarm,
     AlarmKind,
     ClusterHealth,
     ClusterStatus,
+    HealthProblem,
     Kept,
     NodeHealth,
     NodeRole,
+    NodeTooOld,
     SyncClient,
     Verdict,
 )
+from raftsched.client.errors import RaftschedError
 
-# The fields of a status that are about the answering node.
+# These status fields describe the responding node rather than the cluster.
 _OF_ONE_NODE = {
     "node",
     "nodes",
@@ -50,10 +57,11 @@ def cluster() -> None:
 def status(connection: Connection) -> None:
     """Show the cluster's problems, nodes, queues, workers and counts.
 
-    Each node reports its own state. The exit code is 1 if a node is down or not SERVING. It is 5 if no node answers or
-    the cluster has no quorum. Problems of the work, such as failing jobs, do not change it.
+    Each node reports its own state. The exit code is 1 if a node is down or not SERVING. It is 5 if no node responds or
+    the cluster has no quorum. Problems with the workload, such as failing jobs, do not affect the exit code.
 
-    Through a forwarded port, a node that is out of reach counts as well if the answering node is connected to it.
+    If the cluster is reachable only through a forwarded port, the other nodes count as healthy while the responding
+    node is connected to them.
 
     \b
     Examples:
@@ -63,7 +71,7 @@ def status(connection: Connection) -> None:
     with connection.client() as client:
         first = client.status()
         answers = ask_nodes(first, connection)
-    # The status of the answering node that knows most.
+    # Cluster-wide facts come from the best-informed node that responded.
     best = max((one.status for one in answers if one.status), key=_knowledge, default=first)
     best = _with_level_facts(best, answers)
     unwell = [one.id for one in answers if one.is_unwell]
@@ -86,22 +94,43 @@ def status(connection: Connection) -> None:
 
 
 def _health(answers: list[NodeAnswer], unwell: list[int], credentials: grpc.ChannelCredentials | None) -> ClusterHealth:
-    """Asks serving nodes first. The verdict's node may not know yet of a fault that this command has met."""
+    """Fetches the health verdict, preferring serving and well-informed nodes.
+
+    That node may not have noticed yet that one of the nodes in `unhealthy` is down, so HEALTHY then becomes UNKNOWN.
+    """
     ranks = {one.way: (one.id not in unwell, _knowledge(one.status)) for one in answers if one.status is not None}
     with SyncClient([one.way for one in answers], timeout_s=NODE_TIMEOUT_S, credentials=credentials) as client:
-        health = ask_health(client, sorted(ranks, key=ranks.__getitem__, reverse=True))
+        health = _first_verdict(client, sorted(ranks, key=ranks.__getitem__, reverse=True))
     if unwell and health.verdict == Verdict.HEALTHY:
-        return replace(health, verdict=Verdict.UNKNOWN, summary=f"The work is in order, but see node {unwell[0]}.")
+        return replace(health, verdict=Verdict.UNKNOWN, summary=f"The jobs are healthy, but check node {unwell[0]}.")
     return health
 
 
+def _first_verdict(client: SyncClient, addresses: Sequence[str]) -> ClusterHealth:
+    """Returns the health verdict of the first node that gives one, or UNKNOWN with the reason."""
+    reason = "No member responds."
+    for address in addresses:
+        try:
+            return client.health(address)
+        except NodeTooOld:
+            reason = "Only nodes of release 0.3.0 or later assess the health of jobs."
+        except RaftschedError as error:
+            reason = f"The node at {address} gave no verdict: {error.message}"
+    return ClusterHealth(verdict=Verdict.UNKNOWN, summary=reason, problems=())
+
+
 def _knowledge(status: ClusterStatus) -> tuple[bool, bool, int]:
-    # Only the leader knows how far the others are.
+    # This sort key prefers the leader, because only the leader knows the other nodes' replication progress.
     return status.has_quorum, status.leader == status.node, status.applied_index
 
 
 def _with_level_facts(best: ClusterStatus, answers: list[NodeAnswer]) -> ClusterStatus:
-    """Adds what the nodes of the newest release know of the level, since the leader may be too old to know it."""
+    """Returns `best` with the cluster level, and what blocks its upgrade, as the nodes of the newest release report
+    them.
+
+    The level selects the cluster's replicated behaviour. During a rolling upgrade, the leader may be too old to report
+    it.
+    """
     statuses = [best, *(one.status for one in answers if one.status and one.status.has_quorum)]
     newest = max(statuses, key=lambda status: (status.level, status.highest_level, _knowledge(status)))
     behind = (alarm for status in statuses for alarm in status.alarms if alarm.kind == AlarmKind.NODE_BEHIND)
@@ -110,7 +139,7 @@ def _with_level_facts(best: ClusterStatus, answers: list[NodeAnswer]) -> Cluster
 
 
 def _alarms(best: ClusterStatus, answers: list[NodeAnswer]) -> list[Alarm]:
-    """The cluster's alarms, once, and each node's own."""
+    """Returns the cluster-wide alarms once, followed by each node's own disk alarms."""
     own = [alarm for one in answers if one.status for alarm in one.status.alarms if alarm.kind == AlarmKind.DISK]
     return [*(alarm for alarm in best.alarms if alarm.kind != AlarmKind.DISK), *own]
 
@@ -135,11 +164,11 @@ def _print_status(best: ClusterStatus, answers: list[NodeAnswer], health: Cluste
     print_facts(
         [
             ("cluster", best.cluster_id),
-            *health_facts(health),
+            *_health_facts(health),
             ("leader", f"node {best.leader}, term {best.term}" if best.leader else "none"),
             ("quorum", _quorum_text(best)),
             ("level", best.level),
-            *(("held back", obstacle) for obstacle in best.level_held_back_by),
+            *(("upgrade blocked", obstacle) for obstacle in best.level_held_back_by),
             *((f"HTTP of node {one.id}", one.http_url) for one in best.nodes if one.http_url),
             ("jobs", best.jobs),
             ("executions", best.executions),
@@ -150,7 +179,7 @@ def _print_status(best: ClusterStatus, answers: list[NodeAnswer], health: Cluste
             ("clock set back at", best.clock_set_back_time),
             ("clock set back by", best.clock_set_back_by),
             ("tz database", best.time_zone_database),
-            ("kept beside", _kept_text(best.kept)),
+            ("other records", _kept_text(best.kept)),
             *(("WARNING", warning) for warning in _warnings(answers)),
             *(("ALARM", alarm.message) for alarm in _alarms(best, answers)),
         ]
@@ -166,7 +195,7 @@ def _print_status(best: ClusterStatus, answers: list[NodeAnswer], health: Cluste
         print_table(("queue", "ready", "workers"), rows, empty="", title="\nqueues")
     if best.workers:
         print_table(
-            ("session", "worker", "queues", "holds", "expires in"),
+            ("session", "worker", "queues", "leased", "expires in"),
             (
                 (
                     one.session,
@@ -182,11 +211,27 @@ def _print_status(best: ClusterStatus, answers: list[NodeAnswer], health: Cluste
         )
 
 
+def _health_facts(health: ClusterHealth) -> Iterator[tuple[str, str]]:
+    yield "verdict", f"{health.verdict}: {health.summary}"
+    for problem in health.problems:
+        yield "PROBLEM", "\n".join(filter(None, _problem_lines(problem)))
+
+
+def _problem_lines(problem: HealthProblem) -> Iterator[str]:
+    yield problem.summary
+    if problem.since_time:
+        since = local_time(problem.since_time.replace(microsecond=0))
+        yield f"since: {since}{' or earlier' if problem.may_be_older else ''}"
+    yield problem.error and f"error: {problem.error}"
+    yield f"next: {problem.next_step}"
+    yield problem.command and f"  {problem.command}"
+
+
 def _quorum_text(best: ClusterStatus) -> str:
     if best.health == NodeHealth.NOT_A_MEMBER:
-        # A removed node's view of the others dates from its removal.
+        # A removed node's view of the other nodes has not been updated since its removal.
         return (
-            f"unknown: node {best.node} is no member (removed, or not added yet) and reaches no member; ask "
+            f"unknown: node {best.node} is not a member (removed, or not added yet) and reaches no member; ask "
             "another node"
         )
     return "yes" if best.has_quorum else "NO: nothing can be registered or run; see the nodes' logs"

@@ -1,4 +1,4 @@
-"""`raftsched cluster add`, `remove` and `transfer`: which nodes the cluster is made of, and which of them leads."""
+"""`raftsched cluster add`, `remove` and `transfer`: Raft membership changes and leadership transfer."""
 
 from collections.abc import Sequence
 
@@ -24,10 +24,10 @@ _request_id = click.option(
 def add(connection: Connection, node: tuple[int, str], request_id: str | None) -> None:
     """Add a node to the cluster.
 
-    Give the node a number that no other node ever had, and an address that all other nodes can reach. Start the node
+    Give the node an id that no other node ever had, and an address that all other nodes can reach. Start the node
     before or after this command, with a --peer for itself and for each existing node.
 
-    The new node is a learner until it has caught up, and votes from then on. Add one node at a time.
+    The new node is a non-voting learner until it has caught up, and then becomes a voter. Add one node at a time.
 
     \b
     Examples:
@@ -51,8 +51,9 @@ def add(connection: Connection, node: tuple[int, str], request_id: str | None) -
 def remove(connection: Connection, node_id: int, request_id: str | None) -> None:
     """Remove a node from the cluster, whether it runs or not.
 
-    A leader hands over first. The command is refused if too few of the remaining nodes are connected. The removed node
-    keeps its data but takes no further part: stop it, and empty its directory before you reuse the directory.
+    If the node is the leader, it transfers leadership first. The command is refused if too few of the remaining nodes
+    are connected. The removed node keeps its data but no longer participates. Stop it, and empty its data directory
+    before you reuse the directory.
 
     \b
     Example:
@@ -61,7 +62,7 @@ def remove(connection: Connection, node_id: int, request_id: str | None) -> None
     with connection.client() as client:
         was_member = any(one.id == node_id for one in client.status(linearizable=True).nodes)
         nodes = client.remove_node(node_id, request_id=request_id)
-    told = "is no member any more" if was_member else "is not a member"
+    told = "is no longer a member" if was_member else "is not a member"
     if any(one.id == node_id for one in nodes):
         told = "was removed by this request, and has been added again since"
     _answer(connection, nodes, f"node {node_id} {told}")
@@ -72,9 +73,9 @@ def remove(connection: Connection, node_id: int, request_id: str | None) -> None
 @_request_id
 @connects
 def transfer(connection: Connection, to: int | None, request_id: str | None) -> None:
-    """Hand the leadership to another node.
+    """Transfer leadership to another node.
 
-    Without a number, the node with the most complete log becomes the leader.
+    Without an ID, the node with the most complete log becomes the leader.
 
     \b
     Example:
@@ -86,10 +87,11 @@ def transfer(connection: Connection, to: int | None, request_id: str | None) -> 
 
 
 def _answer(connection: Connection, nodes: Sequence[NodeStatus], told: str, *more: str) -> None:
+    """Prints a message and the table of members. `more` names extra NodeStatus fields to show as columns."""
     if connection.as_json:
         print_json({"nodes": [document(one) for one in nodes]})
         return
     click.echo(told)
-    # Connections are not always shown: the answer may come from the removed node, which has lost them all.
+    # `remove` omits the "connected" column: the response may come from the removed node, which has no connections left.
     rows = ((one.id, one.address, str(one.role).lower(), *(getattr(one, name) for name in more)) for one in nodes)
     print_table(("node", "address", "role", *more), rows, empty="", title="\nnodes")

@@ -1,4 +1,8 @@
-"""Asks each member for its status: at its own address, or else at an address that the user has named."""
+"""Collects each member's own status, for `cluster status`, `cluster verify` and `cluster backup`.
+
+A member is contacted at its cluster address, and at the addresses that the user gave. The latter matter when the
+cluster addresses are unreachable, as through a forwarded port.
+"""
 
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
@@ -7,21 +11,25 @@ from raftsched.cli.connection import Connection
 from raftsched.client import ClusterStatus, NodeHealth, NodeStatus, SyncClient
 from raftsched.client.errors import RaftschedError, Unavailable
 
-# One node that hangs should not keep an operator waiting.
+# The timeout is short, so that one hung node does not keep an operator waiting.
 NODE_TIMEOUT_S = 3.0
-_SILENT = "does not answer"
+_SILENT = "does not respond"
 
 
 @dataclass(frozen=True)
 class NodeAnswer:
-    """One node's answer, given at the address `way`. If the node gave none, `status` is None and `error` says why."""
+    """One member's status. If the member did not respond, `status` is None and `error` says why.
+
+    `address` is the member's address in the cluster. `dial_address` is where this command reached it, or tried to.
+    """
 
     id: int
     address: str
     way: str
     status: ClusterStatus | None
     error: str = ""
-    # The members' addresses lead nowhere from here, but a node that has answered is connected to this node.
+    # True if no member is reachable at its cluster address from here, but a node that did respond is connected to this
+    # one.
     is_out_of_reach: bool = False
 
     @property
@@ -30,7 +38,7 @@ class NodeAnswer:
 
 
 def ask_nodes(known: ClusterStatus, connection: Connection) -> list[NodeAnswer]:
-    """Asks every node that `known` lists, all at once."""
+    """Requests the status of every member listed in `known`, in parallel. Returns the reports in order of node id."""
     members = sorted(known.nodes, key=lambda node: node.id)
     addresses = list(dict.fromkeys([*(node.address for node in members), *connection.nodes]))
     with SyncClient(addresses, timeout_s=NODE_TIMEOUT_S, credentials=connection.credentials()) as client:
@@ -58,6 +66,7 @@ def ask_nodes(known: ClusterStatus, connection: Connection) -> list[NodeAnswer]:
 
 
 def _answer_of(node: NodeStatus, said: dict[str, ClusterStatus | str]) -> NodeAnswer:
+    """Finds the node's status among the responses by address, preferring the one from its cluster address."""
     own = said[node.address]
     for way, status in ((node.address, own), *said.items()):
         if not isinstance(status, str) and status.node == node.id:

@@ -1,4 +1,4 @@
-"""Plain calls to the ClusterService of one node, for commands that need more of it than the client offers."""
+"""Makes raw gRPC calls to one node's ClusterService, for the backup and verification calls that the SDK lacks."""
 
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
@@ -16,9 +16,10 @@ T = TypeVar("T")
 
 
 def first_answer(addresses: Sequence[str], ask: Callable[[str], T]) -> T:
-    """Calls `ask` with each address (at least one) until it raises no RaftschedError, and returns its answer.
+    """Calls `ask` with each address in turn, and returns the first result. `addresses` must not be empty.
 
-    Raises the most telling error: a node's own failure, else a lack of quorum, else a node that is down.
+    If every call raises a RaftschedError, raises the most informative one: a node's own failure, else a missing quorum,
+    else an unreachable node.
     """
     telling: RaftschedError | None = None
     for address in addresses:
@@ -28,20 +29,20 @@ def first_answer(addresses: Sequence[str], ask: Callable[[str], T]) -> T:
             if telling is None or isinstance(telling, Unavailable):
                 telling = more_telling(error, telling)
         except RaftschedError as error:
-            # A full disk, say: the others have disks of their own.
+            # The error may be local to this node, such as a full disk, so the next node may still succeed.
             telling = error
     assert telling is not None
     raise telling
 
 
 def token_metadata() -> tuple[tuple[str, str], ...]:
-    """The metadata for a plain call. Raises InvalidField."""
+    """Returns the gRPC metadata that carries the user's token, if there is one. Raises InvalidField."""
     return TokenSource().metadata()
 
 
 @contextmanager
 def cluster_stub(address: str, credentials: grpc.ChannelCredentials | None) -> Iterator[ClusterServiceStub]:
-    """Failed calls inside the block raise the client's errors."""
+    """Opens a channel to one node and yields its stub. gRPC errors inside the block are converted to SDK errors."""
     if credentials is None:
         channel = grpc.insecure_channel(address, options=CHANNEL_OPTIONS)
     else:
@@ -50,5 +51,5 @@ def cluster_stub(address: str, credentials: grpc.ChannelCredentials | None) -> I
         try:
             yield ClusterServiceStub(channel)
         except grpc.RpcError as failure:
-            # This error has the same methods as the asyncio client's.
+            # The cast is safe: a failed blocking call has the same methods as AioRpcError.
             raise from_rpc(cast("grpc.aio.AioRpcError", failure)) from None

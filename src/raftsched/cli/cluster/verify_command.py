@@ -1,4 +1,7 @@
-"""`raftsched cluster verify`: every node reads all it has in search of damage, and is compared with the others."""
+"""`raftsched cluster verify`: starts a consistency check on all nodes, and polls them for the results.
+
+Each node hashes its state as of one log index, checks its log, and compares the hash with its peers.
+"""
 
 import time
 from collections.abc import Callable, Sequence
@@ -22,15 +25,21 @@ from raftsched.v1 import cluster_pb2
 
 ASK_EVERY_S = 0.2
 _NODE_TIMEOUT_S = 3.0
-# A node that is silent for so long is not waited for; one that has finished learns the others' results sooner.
+# A node that has not responded for this long is given up on. This is also how long nodes that have finished get to
+# learn each other's results.
 _SILENCE_S = 5.0
-_DIVERGED, _NO_ANSWER, _RESTARTED, _UNFINISHED = "DIVERGED", "NO_ANSWER", "RESTARTED", "UNFINISHED"
+_DIVERGED, _RESTARTED, _UNFINISHED = "DIVERGED", "RESTARTED", "UNFINISHED"
+_NO_ANSWER = "NO_ANSWER"  # released name
 _WHOLE = "SAME"
 
 
 @dataclass(slots=True)
 class NodeVerdict:
-    """One node's findings so far. `verdict` is a VerificationState's name without its prefix, or a constant above."""
+    """One node's verification result so far.
+
+    `verdict` is the name of a VerificationState without its prefix, or one of the constants above. `last_response_s` is
+    the monotonic time of the node's last response.
+    """
 
     id: int
     address: str
@@ -42,7 +51,7 @@ class NodeVerdict:
     duration_ms: int = 0
     problem: str = ""
     heard_s: float = 0.0
-    # The address at which this command reaches the node; empty if only other nodes do.
+    # The address at which this command reaches the node. It is empty if only other nodes can reach the node.
     way: str = ""
 
     @property
@@ -61,13 +70,13 @@ class NodeVerdict:
 )
 @connects
 def verify(connection: Connection, wait_ms: int) -> None:
-    """Check every node's state and log for damage.
+    """Check every node's state and log for corruption.
 
-    The cluster keeps working meanwhile. Every node hashes its state at the same log entry and checks the checksums of
+    The cluster keeps serving meanwhile. Every node hashes its state at the same log index and checks the checksums of
     its log. A node stops serving if it differs from the majority or cannot read its data: see docs/operating/corruption.md.
 
-    The exit code is 1 if a node is damaged, did not answer or did not finish. Through a forwarded port, the
-    answering node tells the others' results.
+    The exit code is 1 if a node is corrupt, did not respond or did not finish. If the cluster is reachable only through
+    a forwarded port, the responding node reports the other nodes' results.
 
     \b
     Examples:
@@ -85,7 +94,9 @@ def verify(connection: Connection, wait_ms: int) -> None:
 
 
 def _start(addresses: Sequence[str], credentials: grpc.ChannelCredentials | None) -> int:
-    """The index as of which all nodes read, from the first node that can have it begin."""
+    """Starts the verification through the first node that accepts it, and returns the log index that will
+    be verified.
+    """
 
     def ask(address: str) -> int:
         with cluster_stub(address, credentials) as stub:
@@ -107,13 +118,14 @@ def _follow(
     show: Show = lambda _: None,
     now: Callable[[], float] = time.monotonic,
 ) -> list[NodeVerdict]:
-    """Asks every node until all have finished, or are not heard of, or time is up."""
+    """Polls the nodes until each has finished or stopped responding, or until `wait_s` has passed."""
     begun_s = now()
     verdicts = [
         NodeVerdict(node.id, node.address, heard_s=begun_s, way="" if node.is_out_of_reach else node.way)
         for node in nodes
     ]
-    # The time when all nodes had finished. The first to finish may not know the others' results yet.
+    # The time at which all nodes had finished. Polling continues briefly, since a node may not have its peers' results
+    # yet.
     finished_s: float | None = None
     while True:
         for one in verdicts:
@@ -135,18 +147,22 @@ def _follow(
 
 
 def _give_up_untold(verdicts: Sequence[NodeVerdict], waited_s: float) -> None:
-    """A damaged node tells its peers no result, so a node out of reach gets only a few times as long as the others."""
+    """Gives up on nodes that this command cannot reach and whose results no peer has relayed.
+
+    A corrupt node sends its peers no result, so waiting could last forever. The timeout is three times the duration of
+    the slowest reachable node, plus a margin.
+    """
     asked = [one for one in verdicts if one.way]
     if any(one.verdict in {_UNFINISHED, "RUNNING"} for one in asked):
         return
     if waited_s >= 2 * _SILENCE_S + 3 * max((one.duration_ms for one in asked), default=0) / 1000:
         for one in verdicts:
             if one.verdict == _UNFINISHED:
-                one.verdict, one.problem = _NO_ANSWER, "It is out of reach, and has told the other nodes no result."
+                one.verdict, one.problem = _NO_ANSWER, "It is unreachable, and has sent the other nodes no result."
 
 
 def _take_told(verdicts: Sequence[NodeVerdict], answer: cluster_pb2.GetVerificationResponse) -> None:
-    """Judges the nodes that are out of reach, by the answer of a node of the majority."""
+    """Sets the verdicts of unreachable nodes from the response of a node that agrees with the majority."""
     for one in verdicts:
         if not one.way and one.id in answer.same:
             one.verdict, one.index, one.problem = _WHOLE, answer.index, ""
@@ -162,11 +178,13 @@ def _ask(
     credentials: grpc.ChannelCredentials | None,
     now: Callable[[], float],
 ) -> None:
+    """Polls one node and updates its verdict, and the verdicts of unreachable nodes that it reports on."""
     if one.verdict in {_DIVERGED, _RESTARTED, "DAMAGED", "DIFFERS"}:
         return
     try:
         with cluster_stub(one.way, credentials) as stub:
-            # In this order: a node that has applied the entry and knows of no verification has forgotten it.
+            # The status is fetched first. If the node has applied the entry but then knows of no verification, it must
+            # have restarted.
             status = stub.GetStatus(cluster_pb2.GetStatusRequest(), timeout=_NODE_TIMEOUT_S, metadata=token_metadata())
             if status.health == cluster_pb2.NODE_HEALTH_STALLED:
                 raise NodeNotReady("Its disk or its core thread hangs.")
@@ -182,7 +200,7 @@ def _ask(
     if answer.index >= index and answer.state == cluster_pb2.VERIFICATION_STATE_SAME:
         _take_told(verdicts, answer)
     if answer.node not in (0, one.id):
-        # A load balancer has chosen another node this time.
+        # A load balancer routed this call to a different node.
         return
     has_stopped = status.health == cluster_pb2.NODE_HEALTH_DIVERGED
     if answer.index < index and not has_stopped:
@@ -210,13 +228,13 @@ def _document(one: NodeVerdict) -> dict[str, Any]:
 
 
 _MEANINGS = {
-    "DAMAGED": "is damaged and has stopped serving: repair it from the others, see docs/operating/corruption.md",
-    "DIFFERS": "holds another state than the others and has stopped serving: repair it, see docs/operating/corruption.md",
+    "DAMAGED": "is corrupt and has stopped serving: repair it from the others, see docs/operating/corruption.md",
+    "DIFFERS": "differs from the other nodes and has stopped serving: repair it, see docs/operating/corruption.md",
     _DIVERGED: "had stopped serving before: see its log, repair it from the others, see docs/operating/corruption.md",
     "ALONE": "is intact, but no majority has the same state: verify again when all nodes run",
     "CANCELLED": "was interrupted: verify again",
     _RESTARTED: "was restarted meanwhile: verify again",
-    _NO_ANSWER: "does not answer, so its data were not checked",
+    _NO_ANSWER: "does not respond, so its data were not checked",
     _UNFINISHED: "has not finished",
     "RUNNING": "has not finished",
 }
@@ -246,4 +264,4 @@ def _print(verdicts: Sequence[NodeVerdict]) -> None:
             if one.problem:
                 click.echo(f"  {one.problem}")
     if all(one.is_whole for one in verdicts):
-        click.echo("all nodes hold the same, and it is whole")
+        click.echo("all nodes have the same state, and it is intact")

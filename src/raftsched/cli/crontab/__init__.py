@@ -1,1 +1,1 @@
-"""`raftsched crontab import`: the reading of crontabs, and the jobs that their lines become."""
+"""`raftsched crontab import`: parses crontab files, and turns their lines into recurring shell jobs."""

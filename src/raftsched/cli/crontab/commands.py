@@ -1,4 +1,8 @@
-"""`raftsched crontab import`: registers each line of a crontab file as a recurring shell job."""
+"""`raftsched crontab import`: registers each line of a crontab file as a recurring shell job.
+
+A job's name is derived from the content of its line, so a repeated import finds the jobs that exist already. With
+--sync, it also updates their options, and cancels the jobs whose lines are gone.
+"""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -36,15 +40,16 @@ from raftsched.client.errors import JobNotFound, JobRunning, NameTaken, UnknownN
 # Larger than any crontab people write, small enough to read at once.
 _MAX_FILE_MIB = 1
 _SHOWN_RUNS = 3
-# A recurring job in these states may run again, so it keeps its name.
+# A recurring job in one of these states may still run, so its name is still taken.
 _HOLDS_ITS_NAME = (JobState.SCHEDULED, JobState.PAUSED)
 
 
 @dataclass(frozen=True)
 class Line:
-    """The outcome for a line, or for a job that the file no longer holds (`line` 0).
+    """The import's outcome for one line. `line` is 0 for an existing job whose line is no longer in the file.
 
-    `outcome`: registered, unchanged, replaced, differs, would register, refused, cancelled, left.
+    `outcome` is one of: registered, unchanged, replaced, differs, would register, refused, cancelled, left. "differs"
+    and "left" mean that a job needs an update or a cancellation that was not made.
     """
 
     line: int
@@ -80,7 +85,7 @@ def crontab() -> None:
 @click.option(
     "--dialect",
     type=Word(DIALECTS),
-    help="Read CRON_TZ, backslashes and % as this cron does. Without it, lines that crons read differently get a note.",
+    help="Interpret CRON_TZ, backslashes and % as this cron does. Without a dialect, ambiguous lines get a note.",
 )
 @click.option(
     "--source", metavar="TEXT", help="Name of the file in the jobs' names and labels.  [default: its full path]"
@@ -99,7 +104,9 @@ def crontab() -> None:
 @click.option(
     "--run-timeout", type=DURATION, metavar="DURATION", help="Kill a command that runs longer.  [default: no limit]"
 )
-@click.option("--jitter", type=DURATION, metavar="DURATION", help="Delay each job by a fixed share of this duration.")
+@click.option(
+    "--jitter", type=DURATION, metavar="DURATION", help="Delay each job by its own fixed fraction of this duration."
+)
 @connects
 def import_crontab(
     connection: Connection,
@@ -120,12 +127,15 @@ def import_crontab(
 ) -> None:
     """Register each line of a crontab as a recurring job.
 
-    FILE may hold five-field schedules, @hourly to @yearly, NAME=value settings, CRON_TZ, % for input and a user column;
-    - reads standard input. A shell worker runs the commands: see `raftsched worker --help`.
+    FILE may contain five-field schedules, @hourly to @yearly, NAME=value settings, CRON_TZ, % for input and a user
+    column; - reads standard input. A shell worker runs the commands: see `raftsched worker --help`.
 
-    Each refused line is reported with its reason, and the other lines are registered. The exit code is 1 if a line was
-    refused, no line was taken, or --sync could not cancel a job. A repeated import registers only new lines. With
-    --sync an empty file is refused, and a file with only a comment cancels all jobs of its source.
+    Each refused line is reported with its reason, and the other lines are registered. A repeated import registers only
+    new lines. With --sync an empty file is refused, and a file with only a comment cancels all jobs that were imported
+    from it.
+
+    The exit code is 1 if a line was refused or --sync could not cancel a job. Without --sync, it is also 1 if no line
+    was accepted, or if an existing job has different options.
 
     The jobs differ from cron's in four ways. A tick is skipped while the line's previous run continues, unless you give
     --overlap allow. The latest missed tick runs after an outage. Output becomes the execution's result and is not
@@ -177,7 +187,7 @@ def import_crontab(
     )
     planned, not_allowed = plan(parsed, options)
     lines = [Line(one.line, "refused", one.text, reason=one.reason) for one in (*parsed.refused, *not_allowed)]
-    # A mistake that spoils many lines at once must not cancel their jobs.
+    # One mistake, such as a malformed setting, can make many lines fail. --sync must not cancel their jobs then.
     is_spoiled = parsed.has_unreadable_setting or bool(lines and not planned)
     if dry_run:
         lines += [_line(one, "would register") for one in planned]
@@ -199,7 +209,7 @@ def import_crontab(
 
 
 def _refuse_to_guess(entries: Sequence[Entry], *, has_user: bool) -> None:
-    # --user speaks against a user column, so only a real user's name still raises the question.
+    # Giving --user implies that there is no user column, so only a word that really is a user name is still suspicious.
     if users := [word for word in suspected_users(entries) if not has_user or is_user(word)]:
         raise Failure(
             f"commands begin with a word that may name a user ({', '.join(users[:10])}): is that a user column?",
@@ -209,6 +219,7 @@ def _refuse_to_guess(entries: Sequence[Entry], *, has_user: bool) -> None:
 
 
 def _register(client: SyncClient, planned: PlannedJob, *, sync: bool) -> Line:
+    """Creates the line's job unless it exists. With `sync`, updates an existing job whose settings differ."""
     try:
         existing: Job | None = client.get_by_name(planned.name, linearizable=True)
     except (JobNotFound, UnknownName):
@@ -217,7 +228,8 @@ def _register(client: SyncClient, planned: PlannedJob, *, sync: bool) -> Line:
         compared = _compared(planned, existing)
         if compared.outcome == "unchanged" or not sync:
             return compared
-        # The job is updated, not replaced: a refused replacement would leave the line without a job.
+        # The job is updated in place. If it were cancelled and created again, a failed create would leave the line
+        # without a job.
         return _line(planned, "replaced", client.update(existing.id, **_settings(planned)))
     try:
         return _line(planned, "registered", client.create_spec(planned.spec))
@@ -227,7 +239,10 @@ def _register(client: SyncClient, planned: PlannedJob, *, sync: bool) -> Line:
 
 
 def _settings(planned: PlannedJob) -> dict[str, Any]:
-    """Returns the settings in which jobs of the same name can differ; _differences compares them."""
+    """Returns the settings that can differ between two imports of the same line.
+
+    Keep it in step with `_differences`.
+    """
     return {
         name: getattr(planned.spec, name) for name in ("payload", "queue", "overlap", "retry", "run_timeout", "jitter")
     }
@@ -257,7 +272,7 @@ def _differences(existing: Job, planned: PlannedJob) -> list[str]:
 
 
 def _command_of(job: Job) -> str | None:
-    """Returns None if somebody has replaced the job's payload by one that the shell handler cannot read."""
+    """Returns the job's shell command, or None if its payload was changed to something that is not a shell payload."""
     try:
         return read_payload(job.payload).command
     except ValueError:
@@ -265,7 +280,7 @@ def _command_of(job: Job) -> str | None:
 
 
 def _of_lines_that_went(client: SyncClient, names: set[str], options: ImportOptions, *, sync: bool) -> list[Line]:
-    """Jobs of this source that no line stands for any more: cancelled with --sync, else only told."""
+    """Reports the jobs from this source whose lines are no longer in the file. With `sync`, also cancels them."""
     lines = []
     try:
         found = [*client.list(labels={SOURCE_LABEL: options.source}, linearizable=True)]

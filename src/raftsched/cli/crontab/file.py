@@ -1,7 +1,7 @@
-"""Reads crontab files: schedule lines, environment lines, `%` input, user columns, as crontab(5) describes them.
+"""Parses crontab files as crontab(5) describes them: schedule lines, environment settings, `%` input and user columns.
 
-Cron daemons disagree on CRON_TZ, backslashes and `%`. A dialect selects one daemon's reading. Without a dialect, each
-line that they would read differently gets a note. crontab/jobs.py checks the expressions.
+Cron daemons disagree on CRON_TZ, backslashes and `%`. A dialect selects one daemon's interpretation. Without a dialect,
+each line on which they would disagree gets a note. The cron expressions are validated later, in `jobs.py`.
 """
 
 import re
@@ -18,7 +18,7 @@ _MAX_SETTINGS_MIB = 32
 # A setting takes about this much memory besides its text.
 _SETTING_BYTES = 50
 
-# Names for expressions in crontab(5).
+# The shorthands that crontab(5) defines, and their expressions.
 _NICKNAMES = {
     "@yearly": "0 0 1 1 *",
     "@annually": "0 0 1 1 *",
@@ -44,12 +44,13 @@ _SETTING_BEFORE_SCHEDULE = re.compile(
 _ANACRON_LINE = re.compile(
     r"(?:[0-9]+|@\w+)\s+[0-9]+\s+(?!(?:LW?|L-[0-9]+|H|W[0-9]+)\s)[A-Z_][\w.-]*\s+\S", re.IGNORECASE
 )
-# cronie and the BSDs take these before the command: mail only on failure, do not log, do not overlap.
+# cronie and the BSD crons accept these flags before the command: mail only on failure, do not log, do not overlap.
 _COMMAND_FLAGS = re.compile(r"(?:-[nqs]+\s+)+")
-# A lone carriage return may also be part of a command, as the argument of `tr -d`.
+# A lone carriage return ends a line only if a crontab line seems to follow. It may also be part of a command, as the
+# argument of `tr -d`.
 _LINE_END = re.compile(r"\r{0,2}\n|\r(?=[ \t]*(?:[\r#@*0-9]|\w+=))")
 
-# Variables that other crons act upon; here they only reach the command's environment.
+# Variables that cron daemons act on. raftsched only passes them to the command's environment, and prints these notes.
 _ONLY_ENVIRONMENT = {
     "MAILTO": "output is not mailed; the shell worker logs it",
     "MAILFROM": "output is not mailed; the shell worker logs it",
@@ -61,10 +62,10 @@ _ONLY_ENVIRONMENT = {
 
 @dataclass(frozen=True)
 class Entry:
-    """One schedule line.
+    """One schedule line of a crontab.
 
-    `expression` has five fields. `time_zone` is "" when no CRON_TZ applies. `user` is None in a user's own crontab.
-    `stdin` is the command's input. `written_command` is the text from which `command` and `stdin` were read.
+    `expression` has five fields. `time_zone` is "" if no CRON_TZ applies. `user` is None if the file has no user
+    column. `written_command` is the raw text, which `split_percent` has split into `command` and its input, `stdin`.
     """
 
     line: int
@@ -80,7 +81,7 @@ class Entry:
 
 @dataclass(frozen=True)
 class Remark:
-    """Something to tell the user about a line: why it was refused, or what it does not do here."""
+    """A message about a line: why it was refused, or how it behaves differently than under cron."""
 
     line: int
     text: str
@@ -89,7 +90,7 @@ class Remark:
 
 @dataclass
 class Crontab:
-    """The content of a file. Lines in `refused` are not among `entries`."""
+    """A parsed crontab. Lines in `refused` are not among `entries`."""
 
     entries: list[Entry] = field(default_factory=list)
     refused: list[Remark] = field(default_factory=list)
@@ -98,13 +99,13 @@ class Crontab:
 
 
 class _Unreadable(Exception):
-    """The line cannot be taken; the message says why."""
+    """A line is invalid. The message says why."""
 
 
 def parse_crontab(content: bytes, *, system: bool, dialect: str | None = None) -> Crontab:
-    """Reads a whole file. With `system`, lines have a user column, as in /etc/crontab and /etc/cron.d.
+    """Parses a crontab. With `system`, lines have a user column, as in /etc/crontab and /etc/cron.d.
 
-    Raises ValueError for a file that passes a limit.
+    Invalid lines are collected in the result. Raises ValueError only if the file exceeds a size limit.
     """
     reader = _Reader(system, dialect)
     whole = decoded(content)
@@ -119,7 +120,7 @@ def parse_crontab(content: bytes, *, system: bool, dialect: str | None = None) -
 
 
 class _Reader:
-    """Reads line after line, and remembers the settings that apply to the next."""
+    """Parses a crontab line by line, and tracks the environment settings that apply to later lines."""
 
     def __init__(self, system: bool, dialect: str | None) -> None:
         self.crontab = Crontab()
@@ -127,7 +128,8 @@ class _Reader:
         self._dialect = dialect
         self._environment: dict[str, str] = {}
         self._copied_bytes = 0
-        # Maps a variable to the line that failed to set it. No job is taken until a later line sets it.
+        # Maps a variable to the malformed line that tried to set it. Schedule lines are refused until a later line sets
+        # it.
         self._unreadable: dict[str, int] = {}
 
     def read(self, number: int, text: str, *, has_line_end: bool) -> None:
@@ -146,7 +148,7 @@ class _Reader:
         self.crontab.notes += [Remark(number, text, note) for note in notes]
 
     def _take(self, number: int, text: str) -> list[str]:
-        """Takes a setting or an entry, and returns the notes about it."""
+        """Records a setting or a schedule line, and returns the notes about it. Raises _InvalidLine."""
         if has_undecoded(text):
             raise _Unreadable("the line is not valid UTF-8; convert the file, such as with iconv -f latin1 -t utf-8")
         if "\0" in text:
@@ -165,7 +167,7 @@ class _Reader:
         return self._take_entry(number, text)
 
     def _take_entry(self, number: int, text: str) -> list[str]:
-        notes = ["the leading - (do not log) is left out; the worker logs every run"] if text[0] == "-" else []
+        notes = ["the leading - (do not log) is ignored; the worker logs every run"] if text[0] == "-" else []
         expression, rest = _split_schedule(text.removeprefix("-").lstrip() or text, system=self._system)
         user = None
         if self._system:
@@ -173,7 +175,7 @@ class _Reader:
             if not USER_NAME.match(user):
                 raise _Unreadable(f"expected a user name after the schedule, found {user[:60]!r}")
         if flags := _COMMAND_FLAGS.match(rest):
-            notes.append(f"cron's option {flags[0].strip()} before the command is left out")
+            notes.append(f"cron's option {flags[0].strip()} before the command is ignored")
             rest = rest[flags.end() :]
         if not rest:
             raise _Unreadable("there is no command after the " + ("user name" if self._system else "schedule"))
@@ -187,7 +189,7 @@ class _Reader:
         self._copied_bytes += sum(len(name) + len(value) + _SETTING_BYTES for name, value in self._environment.items())
         if self._copied_bytes > _MAX_SETTINGS_MIB << 20:
             raise ValueError(
-                f"each job holds a copy of the settings above it, and these copies pass the limit of "
+                f"each job holds a copy of the settings above it, and these copies exceed the limit of "
                 f"{_MAX_SETTINGS_MIB} MiB at line {number}; split the file, or move settings into a script"
             )
         zone = "" if self._dialect == "debian" else self._environment.get("CRON_TZ", "")
@@ -231,10 +233,10 @@ def _entry_notes(entry: Entry, dialect: str | None) -> Iterator[str]:
 
 
 def split_percent(command: str, dialect: str | None = None) -> tuple[str, str]:
-    """Splits a command at its first bare `%` into (command, standard input); see crontab(5).
+    """Splits a command at its first unescaped `%` into the command and its standard input; see crontab(5).
 
-    `\\%` stands for a percent sign in both parts; further bare `%` in the input are line ends. Debian's cron also
-    turns two backslashes in the command into one (do_command.c). BusyBox passes the whole text to the shell.
+    `\\%` is a literal percent sign in both parts. Further unescaped `%` in the input become newlines. Debian's cron
+    also turns two backslashes in the command into one (do_command.c). BusyBox passes the whole text to the shell.
     """
     if dialect == "busybox":
         return command, ""
@@ -257,7 +259,10 @@ def split_percent(command: str, dialect: str | None = None) -> tuple[str, str]:
 
 
 def _take_character(command: str, position: int, into: list[str], escapable: str) -> int:
-    """Takes one character, or a backslash with the character after it. An `escapable` one loses its backslash."""
+    """Appends the character or backslash escape at `position` to `into`, and returns the next position.
+
+    The backslash is dropped if the escaped character is in `escapable`.
+    """
     if command[position] != "\\" or position + 1 == len(command):
         into.append(command[position])
         return position + 1
@@ -266,7 +271,7 @@ def _take_character(command: str, position: int, into: list[str], escapable: str
 
 
 def _parse_assignment(text: str) -> tuple[str, str] | None:
-    """NAME = value, either part in matching quotes to keep blanks; None when the line is something else."""
+    """Parses `NAME = value`, where either part may be quoted to keep spaces. Returns None for any other line."""
     match = _ASSIGNMENT.match(text)
     if match is None:
         return None
@@ -285,7 +290,7 @@ def _parse_assignment(text: str) -> tuple[str, str] | None:
 
 
 def _split_schedule(text: str, *, system: bool) -> tuple[str, str]:
-    """(five-field expression, rest of the line)."""
+    """Splits a line into its five-field cron expression and the rest. Raises _InvalidLine."""
     if _ANACRON_LINE.match(text):
         raise _Unreadable(
             "the line has the form of an anacrontab (period, delay, name, command); write five fields, or @daily, "
@@ -323,12 +328,15 @@ def _split_schedule(text: str, *, system: bool) -> tuple[str, str]:
 
 
 def _begins_with_name(rest: str, *, system: bool) -> bool:
-    """Tells a user or a program named `mon` from a sixth field, which a user or a command would have to follow."""
+    """Whether `rest` starts with a user or program that merely looks like a sixth cron field, such as `mon`.
+
+    A real sixth field would be followed by a user name or a command, not by arguments or by nothing.
+    """
     word, after = _first_word(rest)
     return word.isalpha() and (not after or after.startswith(tuple("/[(" if system else "-<>|&;")))
 
 
 def _first_word(text: str) -> tuple[str, str]:
-    """(word, what follows its blanks); two empty strings for blank text."""
+    """Splits off the first word, and returns it with the rest. Both are "" for blank text."""
     words = text.split(None, 1)
     return (words[0] if words else "", words[1] if len(words) == 2 else "")

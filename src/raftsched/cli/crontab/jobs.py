@@ -1,4 +1,7 @@
-"""Turns crontab lines into recurring shell jobs, so that importing the same file again finds the same jobs."""
+"""Converts crontab lines to specs of recurring shell jobs.
+
+Each job is named by a hash of its line's content, so that importing the same file again finds the same jobs.
+"""
 
 import hashlib
 import json
@@ -17,7 +20,7 @@ from raftsched.model.errors import RaftschedError
 from raftsched.model.recurrence import CronSchedule
 from raftsched.model.schedule import check_cron, ticks_after
 
-# Jobs that came from a crontab carry the file under this label.
+# Imported jobs have this label. Its value identifies the crontab file.
 SOURCE_LABEL = "crontab.source"
 
 _MAX_SOURCE_LENGTH = 160
@@ -41,7 +44,7 @@ class ImportOptions:
 
 @dataclass(frozen=True)
 class PlannedJob:
-    """A line and the job it becomes; `name` follows from what the line says, not from where it stands."""
+    """A crontab line and its job. `name` depends on the line's content, not on its position in the file."""
 
     entry: Entry
     name: str
@@ -50,13 +53,16 @@ class PlannedJob:
 
 
 def is_system_crontab(path: Path) -> bool:
-    """Tells whether cron would expect a user column in the file. A link in /etc/cron.d counts, wherever it leads."""
+    """Whether cron would expect a user column in the file. A symlink in /etc/cron.d counts, whatever its target."""
     places = (Path(os.path.abspath(path)), path.resolve())
     return any(place == Path("/etc/crontab") or place.parent == Path("/etc/cron.d") for place in places)
 
 
 def name_notes(path: Path, dialect: str | None) -> list[Remark]:
-    """Returns a note if cron may skip the file for its name. Raises ValueError if cron certainly skips it."""
+    """Returns a note if cron may ignore the file because of its name.
+
+    Raises ValueError if cron certainly ignores it.
+    """
     if Path(os.path.abspath(path)).parent.name != "cron.d" or re.fullmatch(r"[A-Za-z0-9_-]+", path.name):
         return []
     if dialect == "debian" or _LEFTOVER.search(path.name):
@@ -69,15 +75,15 @@ def name_notes(path: Path, dialect: str | None) -> list[Remark]:
 
 
 def default_source(path: Path) -> str:
-    """The file's full path; of a very long one the end."""
+    """Returns the default of --source: the file's absolute path, or only its end if the path is very long."""
     return str(path.resolve())[-_MAX_SOURCE_LENGTH:]
 
 
 def plan(crontab: Crontab, options: ImportOptions) -> tuple[list[PlannedJob], list[Remark]]:
-    """Jobs to register, and the lines whose schedule or zone is not allowed."""
+    """Returns the jobs to register, and the lines that are refused for an invalid schedule or time zone."""
     planned: list[PlannedJob] = []
     refused: list[Remark] = []
-    # cron runs a line that stands there twice twice.
+    # Cron runs duplicate lines separately, so each duplicate gets its own job, with a numbered name.
     seen: Counter[str] = Counter()
     for entry in crontab.entries:
         time_zone = entry.time_zone or options.time_zone
@@ -98,13 +104,13 @@ def plan(crontab: Crontab, options: ImportOptions) -> tuple[list[PlannedJob], li
 
 
 def next_runs(job: PlannedJob, now_ms: int, count: int) -> list[datetime]:
-    """The job's next times, by the same rules as the cluster's."""
+    """Returns the job's next `count` ticks, computed by the same code that the cluster uses."""
     ticks_ms = ticks_after(CronSchedule((job.entry.expression,), job.time_zone), now_ms, count=count)
     return [datetime.fromtimestamp(tick_ms / 1000, UTC) for tick_ms in ticks_ms]
 
 
 def _digest(entry: Entry, time_zone: str, user: str | None) -> str:
-    # One fixed reading of the command, so that a line keeps its job in every dialect and release.
+    # The hash always uses cronie's interpretation, so that a line keeps its job name in every dialect and release.
     command, stdin = split_percent(entry.written_command, "cronie")
     content = [entry.expression, time_zone, user, command, stdin, sorted(entry.environment.items())]
     return hashlib.sha256(json.dumps(content).encode()).hexdigest()[:16]

@@ -1,6 +1,7 @@
-"""Notices a user column in a crontab whose path does not say whether it has one.
+"""Guesses whether a crontab has a user column, when neither its path nor --system says so.
 
-The file often comes from another machine, so neither its users nor its programs need exist here.
+`crontab import` uses the guess only to ask or warn the user. The file often comes from another machine, so its users
+and programs need not exist on this one.
 """
 
 import os
@@ -19,10 +20,10 @@ _USUAL_PROGRAMS = re.compile(
     r"|systemctl|service|logrotate|certbot|mysqldump|pg_dump|psql|wp|drush|run-parts|.*\.(?:sh|py|pl|rb|php|js)"
 )
 _USUAL_USERS = re.compile(r"root|nobody|www|www-data|wwwrun|apache|postgres|ubuntu|ec2-user")
-# No program takes these words as its first arguments.
+# These words start a shell command. They would not be the first arguments of a program.
 _ONLY_A_COMMAND = re.compile(r"""(?:cd|if|\[|\[\[|\{) |\(|test -[a-zA-Z] +[/~$"']|command -""")
 _LIKE_A_COMMAND = re.compile(r"[/~.$]|\w+=")
-# Directories, data files, and subcommands that share their name with a program.
+# Matches likely arguments: directories, data files, and subcommands that share their name with a program.
 _LIKE_AN_ARGUMENT = re.compile(
     r"[.~]|[^=]*/|[^=]*\.(?:conf|cfg|ini|toml|ya?ml|json|xml|csv|txt|log|sql|db)"
     r"|sync|test|install|import|prune|clear|reset|dump|ping|watch"
@@ -30,11 +31,11 @@ _LIKE_AN_ARGUMENT = re.compile(
 
 
 def suspected_users(entries: Sequence[Entry]) -> list[str]:
-    """Returns the first words of commands that look like user names; nothing if the file has no sign of them."""
+    """Returns the first words of commands that look like user names, or [] if nothing suggests a user column."""
     candidates = _candidates(entries)
     words = {word for word, _ in candidates}
     if len(candidates) < len(entries):
-        # A line of a system crontab may have been pasted among other lines.
+        # Some lines clearly have no user, but a line from a system crontab may have been pasted among them.
         return sorted({word for word, rest in candidates if is_user(word) and _precedes_command(word, rest)})
     if all(map(is_user, words)) or any(_precedes_command(word, rest) for word, rest in candidates):
         return sorted(words)
@@ -42,7 +43,9 @@ def suspected_users(entries: Sequence[Entry]) -> list[str]:
 
 
 def user_notes(entries: Sequence[Entry]) -> list[Remark]:
-    """Returns a note for a file that reads well both ways: `shop poll` may be a program or a user and a program."""
+    """Returns a note if the file is ambiguous: `shop poll` may be a program with an argument, or a user and
+    a program.
+    """
     words = [word for word, _ in _candidates(entries)]
     if not words or len(words) < len(entries) or any(map(is_program, words)):
         return []
@@ -57,13 +60,13 @@ def _candidates(entries: Sequence[Entry]) -> list[tuple[str, str]]:
 
 
 def is_user(word: str) -> bool:
-    """Tells whether this machine or a typical server has a user of that name."""
+    """Whether this machine or a typical server has a user of that name."""
     return bool(_USUAL_USERS.fullmatch(word)) or is_known_user(word)
 
 
 @lru_cache(maxsize=1_000)
 def is_program(word: str) -> bool:
-    """Tells whether a shell, on this machine or on a typical server, would know the word as a command."""
+    """Whether a shell, on this machine or on a typical server, would recognize the word as a command."""
     return bool(
         _SHELL_WORDS.fullmatch(word)
         or _USUAL_PROGRAMS.fullmatch(word)

@@ -1,4 +1,4 @@
-"""`raftsched execution`: shows one execution with its attempts."""
+"""`raftsched execution get`, `result` and `cancel`, and the tables of `job history`."""
 
 import json
 import sys
@@ -31,7 +31,7 @@ from raftsched.client import (
 )
 from raftsched.model.failure_groups import main_line
 
-# Occurrences that are looked at for those that were skipped.
+# `newest_skipped` scans at most this many occurrences.
 _LOOKED_AT = 10_000
 
 
@@ -78,7 +78,7 @@ def get(connection: Connection, execution_id: int) -> None:
     for attempt in found.attempts:
         if attempt.output:
             click.echo(f"\noutput of attempt {attempt.number}")
-            # The indent keeps a handler's lines from passing for this command's.
+            # The output is indented so that a handler's lines cannot be mistaken for this command's own.
             click.echo(textwrap.indent(harmless(attempt.output).removesuffix("\n"), "  "))
 
 
@@ -111,10 +111,11 @@ def result(connection: Connection, execution_id: int) -> None:
 def cancel(connection: Connection, execution_id: int, request_id: str | None, wait: bool) -> None:
     """Cancel an execution.
 
-    A running handler is asked to stop. If the handler carries on, the execution is cancelled when the handler ends, or
-    at the run timeout.
+    A running handler is asked to stop. If it ignores the request, the execution is cancelled when the handler returns,
+    or at the run timeout.
 
-    With a filter, the command counts the matches, asks, and starts a bulk action; see `raftsched bulk`.
+    With a filter, the command counts the matches, asks for confirmation, and starts a bulk action; see `raftsched
+    bulk`.
 
     \b
     Examples:
@@ -131,7 +132,7 @@ def cancel(connection: Connection, execution_id: int, request_id: str | None, wa
     elif found.state is ExecutionState.CANCELLED:
         click.echo(f"execution {found.id} is cancelled")
     else:
-        click.echo(f"execution {found.id} runs; its worker was told to stop it")
+        click.echo(f"execution {found.id} is still running; its worker was asked to stop it")
 
 
 def _facts(found: Execution) -> list[tuple[str, Any]]:
@@ -164,7 +165,7 @@ def _facts(found: Execution) -> list[tuple[str, Any]]:
 
 
 def progress_text(reported: Progress) -> str:
-    """For example "30 of 120 (25 %), importing (attempt 1, 2026-01-31 09:00:00 UTC)"."""
+    """Formats a progress report, such as "30 of 120 (25 %), importing (attempt 1, 2026-01-31 09:00:00 UTC)"."""
     value, total = reported.value, reported.total
     text = value if isinstance(value, str) else "" if value is None else json.dumps(value, ensure_ascii=False)
     if total:
@@ -177,7 +178,7 @@ def progress_text(reported: Progress) -> str:
 def _attempt_row(attempt: Attempt) -> tuple[Any, ...]:
     return (
         attempt.number,
-        "under way" if attempt.outcome is AttemptOutcome.UNSPECIFIED else attempt.outcome,
+        "in progress" if attempt.outcome is AttemptOutcome.UNSPECIFIED else attempt.outcome,
         attempt.worker,
         attempt.lease_time,
         attempt.start_time,
@@ -188,7 +189,7 @@ def _attempt_row(attempt: Attempt) -> tuple[Any, ...]:
 
 
 def print_executions(executions: list[Execution]) -> None:
-    """The table of a job's history."""
+    """Prints the table of executions for `job history`."""
     print_table(
         ("execution", "scheduled for", "state", "attempt", "started", "took", "worker", "error"),
         (
@@ -200,7 +201,7 @@ def print_executions(executions: list[Execution]) -> None:
                 one.start_time,
                 one.end_time - one.start_time if one.start_time and one.end_time else None,
                 one.worker,
-                # A success hides the error of an earlier attempt.
+                # For a successful execution, the error of an earlier attempt is not shown.
                 None if one.state == ExecutionState.SUCCEEDED else shortened(one.wait_reason or main_line(one.error)),
             )
             for one in executions
@@ -212,7 +213,11 @@ def print_executions(executions: list[Execution]) -> None:
 def newest_skipped(
     client: SyncClient, job_id: int | str, executions: Sequence[Execution], limit: int
 ) -> list[SkippedOccurrence]:
-    """The job's skipped occurrences, newest first, as far back as `executions`, its newest `limit`, reach."""
+    """Returns up to `limit` of the job's skipped occurrences, newest first.
+
+    `executions` are the job's newest executions. If there are `limit` of them, older ones may exist, and the scan stops
+    at the oldest one given so that both lists cover the same period.
+    """
     start = min(one.scheduled_for for one in executions) if len(executions) == limit else None
     found = islice(client.occurrences(job_id, start=start, page_size=1_000, linearizable=True), _LOOKED_AT)
     skipped = (

@@ -1,4 +1,4 @@
-"""`raftsched dead-letter`: shows executions that ran out of attempts, and starts them again or discards them."""
+"""`raftsched dead-letter replay` and `discard`. A dead letter is an execution that has failed permanently."""
 
 from collections.abc import Sequence
 from typing import Any
@@ -15,13 +15,13 @@ from raftsched.cli.search.bulk_options import connects_in_bulk
 from raftsched.client import BulkKind, Execution, JobNotFound, JobState, RaftschedError, SyncClient
 from raftsched.client.calls.execution_calls import BATCH_REPLAYS
 
-# Refusals of a single dead letter: its job is cancelled, or it was discarded since it was listed.
+# These errors concern a single dead letter: its job is cancelled, or it was discarded after it was listed.
 _REFUSALS = ("ILLEGAL_TRANSITION", "NOT_DEAD_LETTER", "EXECUTION_NOT_FOUND")
 
 
 @click.group("dead-letter", epilog=EXIT_CODES_HELP)
 def dead_letter() -> None:
-    """List, replay and discard executions that failed for good."""
+    """List, replay and discard permanently failed executions."""
 
 
 @dead_letter.command("replay", epilog=EXIT_CODES_HELP)
@@ -35,13 +35,15 @@ def replay(
     Each dead letter gets a new execution at once, with a full set of attempts. Repeating the command starts nothing
     twice.
 
-    Dead letters of cancelled jobs cannot be replayed. With --all, the command names them, replays the others and exits
+    Dead letters of cancelled jobs cannot be replayed. With --all, the command lists them, replays the others and exits
     with 1.
 
-    With a filter, the command counts the matches, asks, and starts a bulk action; see `raftsched bulk`. A bare --all
-    lists each new execution instead; for very many dead letters, use --all --yes.
+    With a filter, the command counts the matches, asks for confirmation, and starts a bulk action; see `raftsched
+    bulk`. With --all and no other option, it instead replays directly and lists each new execution. For very many dead
+    letters, use --all --yes, which starts a bulk action.
 
-    With ids, --wait waits for the new executions. With a filter, it waits until all of them have been created.
+    With ids, --wait waits for the new executions to finish. With a filter, it waits until all of them have been
+    created.
 
     \b
     Examples:
@@ -74,9 +76,10 @@ def replay(
 
 
 def _replay_each(client: SyncClient, letters: Sequence[Execution]) -> tuple[list[tuple[int, int]], dict[int, str]]:
-    """Returns the replayed dead letters with their new executions, and the refused ones with the reason.
+    """Replays dead letters in batches. Returns the (old id, new id) pairs, and the reason for each refused id.
 
-    The cluster replays a request's dead letters all or none, and a refused one must not hold up the others.
+    The cluster replays a batch atomically, so one refusal fails the whole batch. The batch is then retried without the
+    refused dead letter.
     """
     jobs = {one.id: one.job_id for one in letters}
     pairs: list[tuple[int, int]] = []
@@ -92,7 +95,8 @@ def _replay_each(client: SyncClient, letters: Sequence[Execution]) -> tuple[list
             if error.reason not in _REFUSALS or number not in jobs:
                 raise
             reason = error.violations[0].description if error.violations else error.message
-            # All dead letters of the job are judged at once: there may be thousands.
+            # If the job is cancelled or deleted, all its dead letters are dropped at once, since there may be
+            # thousands.
             is_over = _is_over(client, jobs[number])
             refused |= {one: reason for one in waiting if one == number or (is_over and jobs[one] == jobs[number])}
             waiting = [one for one in waiting if one not in refused]
@@ -110,11 +114,13 @@ def _is_over(client: SyncClient, job_id: int) -> bool:
 @click.argument("execution_ids", type=WholeNumber(1), nargs=-1)
 @connects_in_bulk(BulkKind.DISCARD_DEAD_LETTERS, "execution_ids")
 def discard(connection: Connection, execution_ids: tuple[int, ...], request_id: str | None) -> None:
-    """Discard dead letters for good.
+    """Discard dead letters permanently.
 
-    Discarded executions leave the list. Retention later removes them like other finished executions.
+    Discarded executions disappear from the dead-letter list. Retention later removes them like other finished
+    executions.
 
-    With a filter, the command counts the matches, asks, and starts a bulk action; see `raftsched bulk`.
+    With a filter, the command counts the matches, asks for confirmation, and starts a bulk action; see `raftsched
+    bulk`.
 
     \b
     Examples:

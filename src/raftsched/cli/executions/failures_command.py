@@ -1,4 +1,4 @@
-"""`raftsched failures`: counts failures by their kind of error, and shows the command that runs them again."""
+"""`raftsched failures`: groups failed executions by similar errors, and prints the command that replays a group."""
 
 import shlex
 
@@ -29,7 +29,7 @@ _FAILED = (ExecutionState.FAILED, ExecutionState.DEAD_LETTER)
     type=WholeNumber(1),
     default=100_000,
     show_default=True,
-    help="Stop after about this many failures.",
+    help="Stop counting after about this many failures.",
 )
 @connects_and_watches
 def failures(
@@ -47,7 +47,7 @@ def failures(
     """
     if failed_job and "job" in where:
         raise click.UsageError("give either JOB or --job")
-    # With --watch, the next round gets the same dictionary.
+    # The filter is copied before it is changed, because --watch passes the same dictionary to every refresh.
     where = where.copy()
     latest, found = None, Failures(groups=(), complete=True)
     with connection.client() as client, search_progress(connection) as show:
@@ -131,20 +131,20 @@ def _print_groups(found: Failures, limit: int, title: str) -> None:
 
 
 def _cause(group: FailureGroup) -> str:
-    """A single failure needs no pattern, which would hide its numbers."""
+    """Returns the group's error pattern. For a single failure, returns the real error, whose numbers are not masked."""
     if group.count == 1 and group.example.error:
         return main_line(group.example.error)[:LINE_MAX_LENGTH]
     return ": ".join(filter(None, (group.error_class, group.pattern)))
 
 
 def _command(connection: Connection, *words: str) -> str:
-    """A command line to paste, which reaches the same cluster as this command."""
+    """Builds a `raftsched` command line that the user can paste, repeating any --node and TLS options of this one."""
     context = click.get_current_context()
     root, typed = context.find_root(), click.core.ParameterSource.COMMANDLINE
     options = []
     if typed in (context.get_parameter_source("nodes"), root.get_parameter_source("nodes")):
         options += [f"--node={node}" for node in connection.nodes]
-    for part in ("certificate", "key", "authority"):
+    for part in ("certificate", "key", "authority"):  # released name
         if root.get_parameter_source(f"tls_{part}") is typed:
             options.append(f"--tls-{part}={root.params[f'tls_{part}']}")
     return harmless(shlex.join(["raftsched", *options, *words]))

@@ -1,4 +1,4 @@
-"""`raftsched execution retry` and `job retry`: bring a waiting retry forward."""
+"""`raftsched execution retry` and `job retry`: run a pending retry now, instead of after its backoff."""
 
 import click
 
@@ -9,7 +9,10 @@ from raftsched.cli.reading.names import chosen_job, job_argument, namespace_opti
 from raftsched.cli.reading.values import GIVEN, WholeNumber
 
 _request_id_option = click.option(
-    "--request-id", type=GIVEN, metavar="KEY", help="Idempotency key: a repeated command brings no later retry forward."
+    "--request-id",
+    type=GIVEN,
+    metavar="KEY",
+    help="Idempotency key: repeating the command does not affect a later retry.",
 )
 
 
@@ -21,8 +24,8 @@ _request_id_option = click.option(
 def retry_execution(connection: Connection, execution_id: int, namespace: str, request_id: str | None) -> None:
     """Start an execution's next attempt now.
 
-    The execution must be FAILED or SNOOZED. It keeps its id and its idempotency key, and gains no attempt. For a dead
-    letter, use `raftsched dead-letter replay`.
+    The execution must be FAILED or SNOOZED. It keeps its id and its idempotency key, and gets no extra attempt. For a
+    dead letter, use `raftsched dead-letter replay`.
 
     \b
     Examples:

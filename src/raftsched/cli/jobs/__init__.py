@@ -1,1 +1,3 @@
-"""`raftsched job` and `backfill`: the options that describe a job, and the commands that show or change one."""
+"""`raftsched job` and `raftsched backfill`: the options that describe a job, and the commands that show or
+change one.
+"""

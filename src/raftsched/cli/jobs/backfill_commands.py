@@ -1,4 +1,4 @@
-"""`raftsched backfill`: runs a recurring job for scheduled times that are past."""
+"""`raftsched backfill`: runs a recurring job for the ticks of a past time range that it has not run for."""
 
 from datetime import datetime, timedelta
 from zoneinfo import ZoneInfo
@@ -45,7 +45,8 @@ def preview(
 ) -> None:
     """Count the runs that a backfill would start.
 
-    The command shows how many scheduled times the range holds and how many need no run. It changes nothing.
+    The command shows how many scheduled times are in the range, and how many of them have already run or are waiting to
+    run. It changes nothing.
 
     \b
     Examples:

@@ -1,4 +1,4 @@
-"""`raftsched job`: registers jobs, shows them and what became of them, cancels them."""
+"""The `raftsched job` group, with `create`, `get`, `cancel` and `history`. `main.py` adds the other subcommands."""
 
 from itertools import islice
 from pathlib import Path
@@ -45,7 +45,7 @@ def job() -> None:
     type=JOB,
     multiple=True,
     metavar="JOB",
-    help="Run after the job with this id or name has ended; repeat for several.",
+    help="Run after the upstream job with this id or name has finished; repeat for several.",
 )
 @click.option(
     "--rule", type=any_of(DependencyRule), help="Required outcome of the jobs in --depends-on.  [default: all_success]"
@@ -140,7 +140,8 @@ def cancel(
 
     The command is refused while an execution of the job is running. Repeating the command is harmless.
 
-    With a filter, the command counts the matches, asks, and starts a bulk action; see `raftsched bulk`.
+    With a filter, the command counts the matches, asks for confirmation, and starts a bulk action; see `raftsched
+    bulk`.
 
     \b
     Examples:
@@ -169,7 +170,8 @@ def history(connection: Connection, job_id: int | str | None, name: str | None, 
     """Show a job's latest executions and skipped ticks.
 
     The newest come first. Skipped ticks are listed with their reason, back to the oldest execution shown. Use
-    `raftsched job occurrences` to look further back. A name also finds the executions of its replaced and pruned jobs.
+    `raftsched job occurrences` to see older ones. If JOB is a name, the history includes earlier jobs of that name that
+    `apply` has replaced or pruned.
 
     \b
     Examples:
@@ -199,7 +201,7 @@ def _print_skipped(skipped: list[SkippedOccurrence]) -> None:
 
 
 def job_facts(job: Job) -> list[tuple[str, Any]]:
-    """The names and values that `job get` shows."""
+    """Returns the labels and values that `job get` shows."""
     return [
         ("id", job.id),
         ("name", job.name),

@@ -1,4 +1,10 @@
-"""Orders the jobs that one command ends. An ended job counts as skipped, which could start its followers."""
+"""Orders the jobs of one `job cancel` or `job delete`, so that cancelling one does not start another.
+
+Downstream jobs treat a cancelled upstream as skipped, which can satisfy a rule such as all_done and start them.
+Likewise, cancelling a replaced job can start a tick that waits in its successor's overlap queue. So downstreams and
+such successors are cancelled first. A name on the command line covers the name's current job and its predecessors, the
+earlier jobs that `apply` has replaced.
+"""
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -18,16 +24,19 @@ from raftsched.client import (
     WorkflowNotFound,
 )
 
-# An id or a name of the command line.
+# A job id or job name from the command line.
 Word = int | str
 
 _ENDED = (JobState.SUCCEEDED, JobState.DEAD_LETTER, JobState.CANCELLED)
 
 
 def followers_first(client: SyncClient, words: Sequence[Word]) -> Iterator[Word]:
-    """Yields each word when its turn has come. End its job before asking for the next word."""
+    """Yields `refs` in a safe order. The caller must cancel or delete each job before it takes the next item.
+
+    If no order of the refs is safe, this generator cancels some of their jobs itself; see `_job_by_job`.
+    """
     reached = {word: jobs for word in words if (jobs := [*_reached(client, word)])}
-    # The change itself reports these words.
+    # Unknown refs come last. The caller's cancel or delete reports them.
     unknown = [word for word in words if word not in reached]
     places = _places(client, [job for jobs in reached.values() for job in jobs])
     order = sorted(reached, key=lambda word: places[reached[word][0].id], reverse=True)
@@ -41,7 +50,10 @@ def followers_first(client: SyncClient, words: Sequence[Word]) -> Iterator[Word]
 
 
 def _reached(client: SyncClient, word: Word) -> Iterator[Job]:
-    """The job of an id. A name also stands for its replaced jobs."""
+    """Yields the job that `ref` identifies and, for a name, its predecessors.
+
+    Yields nothing if there is no such job.
+    """
     with suppress(InvalidField, JobNotFound):
         yield (job := client.get(word, linearizable=True))
         for number in job.earlier_ids:
@@ -49,7 +61,11 @@ def _reached(client: SyncClient, word: Word) -> Iterator[Job]:
 
 
 def _places(client: SyncClient, jobs: Iterable[Job]) -> dict[int, tuple[int, int]]:
-    """Followers have higher places than their upstreams. Outside a workflow, they are newer."""
+    """Returns a sort key for each job id, such that a downstream job sorts after its upstreams.
+
+    Workflow steps are sorted topologically. Outside a workflow the id suffices, since a job is newer than its
+    upstreams.
+    """
     places: dict[int, tuple[int, int]] = {}
     for job in jobs:
         if (workflow := job.workflow_id) and job.id not in places:
@@ -63,7 +79,11 @@ def _places(client: SyncClient, jobs: Iterable[Job]) -> dict[int, tuple[int, int
 
 
 def _followers(client: SyncClient, reached: Mapping[Word, Sequence[Job]]) -> dict[Word, list[Word]]:
-    """The graph above the words, since an end passes through unlisted jobs."""
+    """Returns, for each ref, the refs that must be cancelled before it: its downstreams and its waiting successors.
+
+    The graph also includes unfinished upstreams that are not on the command line, because a cancellation can propagate
+    through them.
+    """
     words: dict[Word, list[Word]] = defaultdict(list)
     for word, jobs in reached.items():
         for job in jobs:
@@ -82,7 +102,11 @@ def _followers(client: SyncClient, reached: Mapping[Word, Sequence[Job]]) -> dic
 
 
 def _queued_behind(reached: Mapping[Word, Sequence[Job]]) -> defaultdict[Word, list[Word]]:
-    """For each word, the other words with a job whose overlap queue waits for its runs."""
+    """Maps each ref to the other refs that include a successor of one of its jobs with the overlap policy QUEUE.
+
+    A successor is a newer job with the same name, or the same step of the same named workflow. Its queued ticks wait
+    for the older job's executions.
+    """
     holders: dict[str | tuple[str, str], list[tuple[Word, Job]]] = defaultdict(list)
     for word, jobs in reached.items():
         for job in jobs:
@@ -99,7 +123,10 @@ def _queued_behind(reached: Mapping[Word, Sequence[Job]]) -> defaultdict[Word, l
 
 
 def _behind_followers(order: Sequence[Word], followers: Mapping[Word, list[Word]]) -> list[Word]:
-    """Keeps the order as far as it can. Raises CycleError if the old and the new jobs of names need opposite orders."""
+    """Reorders the refs so that each comes after its downstreams, and otherwise keeps `order`.
+
+    Raises CycleError if no such order exists, as when an old job a depended on b, and the new b depends on a.
+    """
     TopologicalSorter(followers).prepare()
     ended: dict[Word, None] = {}
     waiting = [*reversed(order)]
@@ -115,13 +142,17 @@ def _behind_followers(order: Sequence[Word], followers: Mapping[Word, list[Word]
 def _job_by_job(
     client: SyncClient, reached: Mapping[Word, Sequence[Job]], places: Mapping[int, tuple[int, int]]
 ) -> Iterator[Word]:
-    """Yields each word in the place of its last job, and cancels its other jobs by id in their own places."""
+    """Orders individual jobs instead of refs, for the case that the refs have no safe order.
+
+    Each ref is yielded at the position of its last job. Its other jobs are cancelled here by id, each at its own
+    position.
+    """
     last = {word: min(places[job.id] for job in jobs) for word, jobs in reached.items()}
     turns = [(job.id, word) for word, jobs in reached.items() for job in jobs]
     for number, word in sorted(turns, key=lambda turn: places[turn[0]], reverse=True):
         if places[number] == last[word]:
             yield word
         else:
-            # The change by name reports a refusal.
+            # Errors are ignored here. The caller meets and reports them when it cancels the name.
             with suppress(JobFinished, JobNotFound, JobRunning):
                 client.cancel(number)

@@ -1,4 +1,4 @@
-"""`raftsched job pause`, `resume` and their like: commands that change a job which is registered already."""
+"""`raftsched job pause`, `resume`, `delete`, `reschedule` and `trigger`: the commands that act on an existing job."""
 
 import math
 from datetime import UTC, datetime
@@ -22,7 +22,7 @@ from raftsched.cli.schedules.options import moment
 from raftsched.cli.search.bulk_options import connects_in_bulk
 from raftsched.client import BulkKind, ExecutionState, Job, RaftschedError, SyncClient, Triggered
 
-# A trigger looks for unfinished executions among so many of the newest.
+# `job trigger` checks this many of the job's newest executions for unfinished ones.
 _LOOKED_AT = 100
 _ENDED = (ExecutionState.SUCCEEDED, ExecutionState.DEAD_LETTER, ExecutionState.CANCELLED)
 
@@ -41,9 +41,10 @@ def pause(
 ) -> None:
     """Stop a job from firing until it is resumed.
 
-    Executions under way continue. Repeating the command is harmless; a new --note replaces the old note.
+    Executions in progress continue. Repeating the command is harmless; a new --note replaces the old note.
 
-    With a filter, the command counts the matches, asks, and starts a bulk action; see `raftsched bulk`.
+    With a filter, the command counts the matches, asks for confirmation, and starts a bulk action; see `raftsched
+    bulk`.
 
     \b
     Examples:
@@ -72,7 +73,8 @@ def resume(
     The job's catch-up policy decides which missed occurrences run. A job that is not paused stays unchanged. A job that
     will never run again cannot be resumed.
 
-    With a filter, the command counts the matches, asks, and starts a bulk action; see `raftsched bulk`.
+    With a filter, the command counts the matches, asks for confirmation, and starts a bulk action; see `raftsched
+    bulk`.
 
     \b
     Examples:
@@ -83,7 +85,7 @@ def resume(
     change_each(
         connection,
         lambda client, job: client.resume(job, request_id=request_id),
-        lambda job: _line(job, "goes on"),
+        lambda job: _line(job, "is resumed"),
         job_id=job_id,
         name=name,
         namespace=namespace,
@@ -100,7 +102,8 @@ def delete(
 
     The command is refused while an execution of the job is leased or running. Pause a busy recurring job first.
 
-    With a filter, the command counts the matches, asks, and starts a bulk action; see `raftsched bulk`.
+    With a filter, the command counts the matches, asks for confirmation, and starts a bulk action; see `raftsched
+    bulk`.
 
     \b
     Examples:
@@ -179,7 +182,7 @@ def trigger(
     """Run a job now, in addition to its schedule.
 
     A paused job can be triggered too. The job's overlap policy applies unless you give --ignore-overlap. The command
-    warns if the new execution comes on top of an unfinished one; `job retry` brings a waiting retry forward instead.
+    warns if an earlier execution is still unfinished. To run a pending retry now, use `job retry` instead.
 
     \b
     Examples:
@@ -205,7 +208,10 @@ def trigger(
 
 
 def _warn_of_unfinished(connection: Connection, client: SyncClient, job: int | str, started: Triggered) -> None:
-    """Names an earlier execution that does the same work, and prefers one that waits for a retry."""
+    """Warns if an earlier execution of the job is unfinished, since the triggered one may then repeat its work.
+
+    An execution that waits for a retry is mentioned in preference to others.
+    """
     try:
         newest = list(islice(client.executions(job, page_size=_LOOKED_AT), _LOOKED_AT))
     except RaftschedError as error:
@@ -221,7 +227,7 @@ def _warn_of_unfinished(connection: Connection, client: SyncClient, job: int | s
     elif others and started.execution_id:
         warn(f"execution {others[0].id} of this job has not finished, so the work may be done twice")
     if not connection.as_json:
-        # A wait may be long, or end with a failure.
+        # The warnings are printed now, because the following --wait may take long or fail.
         print_warnings()
 
 
@@ -235,6 +241,6 @@ def _fate(started: Triggered) -> str:
 
 def _line(job: Job, change: str) -> str:
     next_time = job.next_run_time
-    # A past time is left out, because the job may not catch up on it.
+    # A next run time in the past is not shown, because the catch-up policy may skip it.
     coming = f", next run {local_time(next_time)}" if next_time and next_time > datetime.now(UTC) else ""
     return f"job {job.id} {change}{coming}"

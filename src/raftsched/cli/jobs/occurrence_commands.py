@@ -1,4 +1,4 @@
-"""`raftsched job occurrences`: what happened to each scheduled time of a job."""
+"""`raftsched job occurrences`: shows, for each scheduled time of a job, whether it ran, waits or was skipped."""
 
 from collections.abc import Iterator
 from itertools import islice
@@ -40,8 +40,8 @@ def occurrences(
 ) -> None:
     """Show the outcome of each scheduled time of a job.
 
-    An occurrence has run, is waiting, or was skipped for the reason shown. The newest come first. A name also finds
-    the occurrences of its replaced and pruned jobs.
+    An occurrence has run, is waiting, or was skipped for the reason shown. The newest come first. If JOB is a name, the
+    list includes earlier jobs of that name that `apply` has replaced or pruned.
 
     \b
     Examples:

@@ -1,4 +1,8 @@
-"""The options and the lines in `job get` that follow from the table of job settings."""
+"""Generates the job options of `job create` and `job update`, and their lines in `job get`.
+
+The source is the table in `model/job_settings.py`, which describes each job setting once. `apply/` builds its file keys
+from FIELDS too.
+"""
 
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
@@ -16,9 +20,9 @@ from raftsched.cli.reading.values import DURATION, GIVEN, WholeNumber, any_of
 from raftsched.client import Backoff, Job, JobSpec, Retention, RetryPolicy
 from raftsched.model.job_settings import SETTINGS, Setting
 
-# The fields of JobSpec that hold several settings.
+# The JobSpec fields that group several settings, and their classes.
 GROUPS: dict[str, Any] = {"retry": RetryPolicy, "retention": Retention}
-# `job get` shows other settings unless they are zero or empty.
+# Decides whether `job get` shows these settings. Any other setting is shown unless it is zero or empty.
 _IS_SHOWN: dict[str, Callable[[Job], object]] = {
     "priority": lambda _: True,
     "retry.initial_backoff": lambda _: True,
@@ -32,12 +36,15 @@ _IS_SHOWN: dict[str, Callable[[Job], object]] = {
 
 @dataclass(frozen=True, slots=True)
 class Field:
-    """A setting as a field of JobSpec, or of one of its `GROUPS`."""
+    """A job setting together with its place in JobSpec.
+
+    `key` is the attribute's name. `group` is a key of GROUPS, or "" for an attribute of JobSpec itself.
+    """
 
     setting: Setting
     group: str
     key: str
-    # int, float, bool, str, timedelta, tuple or an enum.
+    # The value's type: int, float, bool, str, timedelta, tuple or an enum.
     kind: Any
     flag: str
 
@@ -46,7 +53,7 @@ class Field:
         return self.flag.removeprefix("--").replace("-", "_")
 
     def noted(self, value: Any, warn: Warn) -> Any:
-        """Returns the value, and warns of a zero that does not mean none at all."""
+        """Returns `value`, after warning if it is a 0 that selects the default instead of meaning zero."""
         if self.setting.zero and value == 0:
             warn(f"0 means {self.setting.zero}")
         return value
@@ -63,7 +70,7 @@ FIELDS = [_field(setting) for setting in SETTINGS if setting.topic]
 
 
 def setting_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Adds the options that `chosen` reads."""
+    """Adds an option for each job setting to the command. `given_settings` converts their values."""
     for field in reversed(FIELDS):
         setting, is_list = field.setting, field.kind is tuple
         command = click.option(
@@ -92,7 +99,7 @@ def _click_type(field: Field) -> Any:
 
 
 def chosen(options: dict[str, Any], group: str = "") -> dict[str, Any]:
-    """The fields of JobSpec, or of one of its groups, that the options give."""
+    """Returns the settings that the user gave, as keyword arguments for JobSpec, or for the class of `group`."""
     given = [(field, options[field.parameter]) for field in FIELDS if field.group == group]
     return {field.key: _value(field, value) for field, value in given if value not in (None, ())}
 
@@ -106,7 +113,7 @@ def _value(field: Field, given: Any) -> Any:
 
 
 def setting_facts(job: Job) -> Iterator[tuple[str, Any]]:
-    """Each setting's words and value. The value is None where it says nothing."""
+    """Yields each setting's label and value for `job get`. The value is None if the line should be omitted."""
     for field in FIELDS:
         name = field.setting.name
         value = attrgetter(name)(job)

@@ -1,4 +1,4 @@
-"""Makes one change to each job of a command line."""
+"""Runs a command such as `job pause` or `job cancel` on each of the jobs that the command line lists."""
 
 from collections.abc import Callable, Sequence
 from typing import Any, TypeVar
@@ -25,7 +25,11 @@ def change_each(
     namespace: str,
     ends_jobs: bool = False,
 ) -> None:
-    """A refused job does not hold up the others; the command then exits with 1. A single job keeps its exit code."""
+    """Calls `change` for each job, and prints the results in command-line order.
+
+    If the cluster refuses one of several jobs, the others are still changed and the exit code is 1. With a single job,
+    the error's own exit code is used. `ends_jobs` is for cancel and delete, which must process downstream jobs first.
+    """
     jobs = [chosen_job(job, name) for job in job_id] or [chosen_job(None, name)]
     changed: dict[int | str, T] = {}
     refused: dict[int | str, dict[str, Any]] = {}

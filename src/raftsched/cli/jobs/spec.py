@@ -1,4 +1,4 @@
-"""Turns the options of `job create` and `job update` into a JobSpec."""
+"""Converts the options of `job create` and `job update` into a JobSpec."""
 
 import functools
 import sys
@@ -14,14 +14,18 @@ from raftsched.cli.jobs.settings import GROUPS, chosen
 from raftsched.cli.schedules.options import schedule_fields, time_or_delay
 from raftsched.client import DependencyRule, JobSpec
 
-# One byte more than the API's limit is read from a file, so that the cluster refuses the payload by its own rule.
+# The API's payload limit. One byte more is read from a file, so that the cluster rejects an oversized payload with its
+# usual error.
 _MAX_PAYLOAD_BYTES = 256 * 1024
 
 _Command = Callable[..., None]
 
 
 def checked_first(check: Callable[[dict[str, Any]], object]) -> Callable[[_Command], _Command]:
-    """Lets a command refuse options that contradict each other before `connects` asks a node about its ids."""
+    """Returns a decorator that calls `check` with a command's options before the command runs.
+
+    It goes above `connects`, so that contradictory options are rejected before any node is contacted.
+    """
 
     def decorate(command: _Command) -> _Command:
         @functools.wraps(command)
@@ -64,7 +68,7 @@ def read_payload(text: str | None, file: Path | None) -> bytes:
     if text is not None and file is not None:
         raise click.UsageError("--payload and --payload-file exclude each other")
     if file is None:
-        # Arguments that are not UTF-8 come with surrogates, and leave as the bytes they were.
+        # Python decodes non-UTF-8 arguments to surrogates. This restores the original bytes.
         return (text or "").encode(errors="surrogateescape")
     try:
         if str(file) == "-":

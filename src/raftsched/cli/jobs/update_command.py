@@ -1,4 +1,4 @@
-"""`raftsched job update`: changes a job's settings, with the options of `job create`."""
+"""`raftsched job update`: changes some of a job's settings, reusing the options of `job create`."""
 
 import copy
 import dataclasses
@@ -22,19 +22,19 @@ from raftsched.cli.reading.values import GIVEN, Word, parse_zone
 from raftsched.client import EtagMismatch, Job, JobSpec, Retention, RetryPolicy, SyncClient
 from raftsched.client.messages.updates import ROUNDS
 
-# These options of `job create` cannot be changed, or mean something else here.
+# These parameters of `job create` are not copied: they cannot be changed, or `update` defines them itself.
 _NOT_SHARED = ("handler", "namespace", "request_id", "wait", "nodes", "timeout_ms", "as_json", "depends_on", "rule")
-# All others are fields of JobSpec by their own names.
+# Maps an option to the JobSpec field that it changes. An option that is not listed has the same name as its field.
 FIELD_OF_OPTION = {"payload_file": "payload", "tz": "time_zone"} | {
     field.parameter: field.group or field.key for field in FIELDS
 }
-# These options stand for a part of their field.
+# Maps an option of a grouped setting, such as --max-attempts, to its attribute within the group.
 PART_OF_OPTION = {field.parameter: field.key for field in FIELDS if field.group}
 # A job always has a schedule, so these cannot be unset.
 _SCHEDULES = ("run_at", "cron", "every")
-# Facts of `job get` that are no settings.
+# These lines of `job get` are not settings, so they are not listed as changes.
 _NO_SETTINGS = ("state", "next run", "last execution", "etag", "paused", "pause note", "waits")
-# By the flag without its dashes.
+# Maps each value that --unset accepts, which is a flag without its dashes, to the option's parameter name.
 UNSETTABLE = {
     max(option.opts, key=len).lstrip("-"): str(option.name)
     for option in create.params
@@ -44,14 +44,14 @@ UNSETTABLE = {
 
 def _check(options: dict[str, Any]) -> None:
     _unset_options(options["unset"])
-    # Without --tz, times are read later, in the job's own zone.
+    # Without --tz, --start and --end cannot be checked yet. They are parsed later, in the job's own time zone.
     _spec(options if options["tz"] else {**options, "start": None, "end": None}, b"")
 
 
 @click.command("update", cls=JobCommand, epilog=EXIT_CODES_HELP)
 @click.argument("job_id", metavar="JOB", type=JOB, required=False)
 @click.option("--namespace", cls=OneValue, default="", help="Namespace of the job's name.")
-@click.option("--handler", type=GIVEN, help="The function that a worker runs.")
+@click.option("--handler", type=GIVEN, help="Name of the handler that workers run for the job.")
 @click.option("--etag", default="", help="Fail if the job has changed since `job get` showed this etag.")
 @click.option(
     "--unset",
@@ -71,13 +71,15 @@ def update(
     unset: tuple[str, ...],
     **options: Any,
 ) -> None:
-    """Change the settings that are given; all others stay. The options are those of `job create`.
+    """Change some of a job's settings.
 
-    A new --cron keeps the time zone, calendars, exclusions, start and end. An option that can be repeated, such as
-    --label or --calendar, replaces its whole list. --unset takes a setting back to its default. A tick that is already
-    due fires once under the old settings, and executions under way keep theirs.
+    The options are the same as for `job create`. Settings that you do not give stay unchanged, so a new --cron keeps
+    the time zone, calendars, exclusions, start and end. An option that can be repeated, such as --label or --calendar,
+    replaces its whole list. --unset resets a setting to its default.
 
-    Without JOB, --name finds the job. With JOB, --name renames it.
+    A tick that is already due fires once under the old settings, and executions in progress keep their settings.
+
+    Without JOB, --name selects the job. With JOB, --name renames it.
 
     \b
     Examples:
@@ -122,13 +124,17 @@ def _shown(value: Any) -> str:
 
 def _spec(options: dict[str, Any], payload: bytes) -> JobSpec:
     keeps_schedule = all(options[name] in (None, ()) for name in _SCHEDULES)
-    # Parts of the schedule that the job already has are read as those of some cron schedule.
+    # If the job keeps its schedule, a placeholder expression lets options such as --exclude pass the checks of
+    # `job_spec`.
     described = {**options, "cron": ("* * * * *",)} if keeps_schedule else options
     return job_spec("", payload, described)
 
 
 def _changes(options: dict[str, Any], dropped: Sequence[str]) -> dict[str, Any]:
-    """The arguments of `client.update`. Raises UsageError and BadParameter."""
+    """Returns the keyword arguments for `client.update`. Raises UsageError and BadParameter.
+
+    `dropped` has the parameter names of the options to reset.
+    """
     spec = _spec(options, read_payload(options["payload"], options["payload_file"]))
     changes = {name: getattr(spec, name) for name in _given_fields(options)}
     for name in dropped:
@@ -141,23 +147,27 @@ def _changes(options: dict[str, Any], dropped: Sequence[str]) -> dict[str, Any]:
 
 
 def _update(client: SyncClient, job_id: int, etag: str, changes: dict[str, Any]) -> tuple[Job, Job]:
-    """The job before and after the change. The etag ensures that no other change lies between them."""
+    """Applies the changes, and returns the job before and after.
+
+    The update is conditional on an etag, so that no other change can fall between the two. Unless the user gave the
+    etag, a conflict is retried.
+    """
     for _ in range(ROUNDS):
         before = client.get(job_id, linearizable=True)
         wanted = dict(changes)
         if before.cron is None and "cron" not in changes and (changes.get("start") or changes.get("end")):
-            # An interval has no zone: --tz only served to read these times.
+            # An interval schedule has no time zone. --tz only served to parse --start and --end.
             wanted.pop("time_zone", None)
         try:
             return before, client.update(job_id, etag=etag or before.etag, **wanted)
         except EtagMismatch:
             if etag:
                 raise
-    raise EtagMismatch("Others keep changing the job; try again.")
+    raise EtagMismatch("The job keeps being changed concurrently; try again.")
 
 
 def _without_default(option: click.Parameter) -> click.Parameter:
-    """The option as one whose absence changes nothing."""
+    """Returns a copy of the option whose help shows no default, since omitting it in `update` changes nothing."""
     if not isinstance(option, click.Option):
         return option
     changed = copy.copy(option)
@@ -166,12 +176,12 @@ def _without_default(option: click.Parameter) -> click.Parameter:
     return changed
 
 
-# The options of `create` also serve `update`.
+# `update` reuses the options of `create`.
 update.params += [_without_default(option) for option in create.params if option.name not in _NOT_SHARED]
 
 
 def _unset_options(flags: Sequence[str]) -> list[str]:
-    """The names of the options that these stand for. Raises UsageError for one that is given as well."""
+    """Returns the parameter names for the values of --unset. Raises UsageError if an option is both given and unset."""
     context = click.get_current_context()
     for flag in flags:
         if context.get_parameter_source(UNSETTABLE[flag]) is ParameterSource.COMMANDLINE:
@@ -185,13 +195,13 @@ def _default_of(kind: type[JobSpec | RetryPolicy | Retention], name: str) -> Any
 
 
 def _given_fields(options: dict[str, Any]) -> list[str]:
-    """The fields of JobSpec that the command line says something about."""
+    """Returns the JobSpec fields that the options on the command line affect."""
     context = click.get_current_context()
     given = [name for name in options if context.get_parameter_source(name) is ParameterSource.COMMANDLINE]
     fields = [FIELD_OF_OPTION.get(name, name) for name in given]
     if "run_at" in fields:
         fields.append("delay")
     if "cron" in fields:
-        # The option is there for all expressions.
+        # --cron replaces all of the job's expressions, not only the first.
         fields.append("more_crons")
     return list(dict.fromkeys(fields))

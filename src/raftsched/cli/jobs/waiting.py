@@ -1,4 +1,4 @@
-"""`--wait`: follows the work that a command has started, and turns its outcome into the exit code."""
+"""Implements `--wait`: polls the work that a command has started, and turns its outcome into the exit code."""
 
 import time
 from collections import Counter
@@ -30,21 +30,24 @@ from raftsched.model.failure_groups import main_line
 
 _ENDS = (ExecutionState.SUCCEEDED, ExecutionState.DEAD_LETTER, ExecutionState.CANCELLED)
 _UNDER_WAY = (RunState.WAITING, RunState.PENDING, RunState.RUNNING, RunState.RETRYING, RunState.PAUSED)
-_GOES_ON = "the work goes on, so do not start it again; follow it with: raftsched execution list --watch"
+_GOES_ON = "the work continues, so do not start it again; follow it with: raftsched execution list --watch"
 
-wait_option = click.option("--wait", is_flag=True, help="Wait for the end, and exit with 1 unless it is a success.")
+wait_option = click.option("--wait", is_flag=True, help="Wait until the work has finished; exit with 1 if it fails.")
 
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
     succeeded: bool
     summary: str
-    # The command that tells more about a failure.
+    # A command that the user can run to see the details of a failure.
     command: str = ""
 
 
 class Waiter:
-    """Each public method returns once its subject has ended, retries included."""
+    """Polls the cluster until a job, trigger, backfill or workflow run has finished, including all retries.
+
+    Each public method blocks until then, and reports progress through `show`.
+    """
 
     def __init__(self, client: SyncClient, show: Show) -> None:
         self._client = client
@@ -52,7 +55,7 @@ class Waiter:
         self._began_s = time.monotonic()
 
     def job(self, job_id: int) -> Outcome:
-        """Waits for the job's newest run, or for its first."""
+        """Waits for the job's newest execution, or for its first one if it has not fired yet."""
         while (job := self._client.get(job_id, linearizable=True)).last_execution_id is None:
             if never_runs(job):
                 return Outcome(False, f"job {job.id} is {job.state} and has not run", f"raftsched why {job.id}")
@@ -118,7 +121,11 @@ class Waiter:
 def conclude(
     connection: Connection, answer: Any, follow: Callable[[Waiter], Outcome], *, wait: bool, namespace: str = ""
 ) -> None:
-    """Ends a command that has started work. With --json it prints the answer, to which --wait adds `waited`."""
+    """Finishes a command that has started work: prints `response` if --json is set, and implements --wait.
+
+    With `wait`, `follow` blocks until the work has finished. Its outcome is printed, or added to the JSON under
+    `waited`, and a failure exits with 1.
+    """
     if not wait:
         if connection.as_json:
             print_json(answer)
@@ -131,7 +138,7 @@ def conclude(
         except RaftschedError as error:
             failure = failure_of(error, connection.addresses)
             failure.message = f"the work was started, but its outcome is unknown: {failure.message}"
-            failure.advice = "look before you start it again: raftsched execution list"
+            failure.advice = "check before you start it again: raftsched execution list"
             raise failure from error
     print_answer(
         connection,

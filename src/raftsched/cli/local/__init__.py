@@ -1,1 +1,1 @@
-"""`raftsched dev` and `demo`: real nodes and workers on this machine."""
+"""`raftsched dev` and `raftsched demo`: run a cluster of real node and worker processes on this machine."""

@@ -1,4 +1,4 @@
-"""A cluster of real node processes and workers on this machine, for `dev` and `demo`."""
+"""Starts, probes and stops a cluster of node and worker processes on this machine, for `dev` and `demo`."""
 
 import secrets
 import time
@@ -13,22 +13,22 @@ from raftsched.client.errors import RaftschedError
 T = TypeVar("T")
 
 _POLL_S = 0.1
-# The timeout of a question to one node; a node that is busy for longer is asked again.
+# The timeout of one status call. A node that is busy for longer is asked again at the next poll.
 _PROBE_TIMEOUT_S = 1.0
-# The time that workers get to stop, and then a node to hand its work over and stop.
+# The grace period of a stop. It applies first to the workers, and then again to the nodes.
 STOP_GRACE_S = 20.0
 
 
 class TooSlow(Exception):
-    """Something did not come about in time; the message says what."""
+    """A wait timed out. The message says for what."""
 
 
 class PortTaken(Exception):
-    """A port that a node should listen on is in use; the message says which."""
+    """A port that a node needs is in use. The message names the port."""
 
 
 class OtherPorts(Exception):
-    """The cluster of this directory has `ports`, by which its nodes know each other."""
+    """The directory contains a cluster that was created with different ports, given in `ports`."""
 
     def __init__(self, directory: Path, ports: Sequence[int]) -> None:
         self.ports = ports
@@ -36,10 +36,10 @@ class OtherPorts(Exception):
 
 
 class LocalCluster:
-    """Nodes 1 to n at `ports` of 127.0.0.1, with their data and logs below `directory`, which makes them one cluster.
+    """A cluster of nodes 1 to n, which listen on `ports` of 127.0.0.1 and keep their data and logs in `directory`.
 
-    Leaving the `with` block kills the remaining processes: everything confirmed is on disk. `stop` ends it the proper
-    way.
+    `stop` shuts the processes down gracefully. Leaving the `with` block kills any that remain, which loses nothing,
+    since every committed change is on disk.
     """
 
     def __init__(self, directory: Path, ports: Sequence[int], name: str, node_options: Sequence[str] = ()) -> None:
@@ -72,7 +72,7 @@ class LocalCluster:
         self._probe.close()
 
     def start_nodes(self) -> None:
-        """Starts all nodes; returns at once. Raises OtherPorts, PortTaken."""
+        """Starts all nodes without waiting for them. Raises PortMismatch and PortTaken."""
         ports = [int(address.rpartition(":")[2]) for address in self.addresses.values()]
         record = self.directory / "ports"
         begun_with = [int(port) for port in record.read_text().split()] if record.exists() else ports
@@ -81,7 +81,8 @@ class LocalCluster:
         for number, address in self.addresses.items():
             if (port := taken_port(address)) is not None:
                 raise PortTaken(f"node {number} cannot listen on 127.0.0.1:{port}: another process uses that port")
-        # A directory of nodes without a record is an older one: these may be the wrong ports.
+        # The ports are recorded only for a new cluster. An older directory without the record may have used other
+        # ports.
         if not any(self.directory.glob("node-*")):
             record.write_text(" ".join(map(str, ports)) + "\n")
         for node in self.nodes.values():
@@ -98,28 +99,28 @@ class LocalCluster:
         return worker
 
     def status(self, number: int) -> ClusterStatus | None:
-        """A node's status; None if it does not answer."""
+        """Returns a node's status, or None if the node does not respond."""
         if not self.nodes[number].alive:
             return None
         try:
             answer = self._probe.status(self.addresses[number])
         except RaftschedError:
             return None
-        # Another process may have got the port.
+        # A node of another cluster may have taken the port.
         return answer if answer.cluster_id == self._cluster_id else None
 
     def statuses(self) -> dict[int, ClusterStatus]:
-        """The status of each node that answers."""
+        """Returns the status of each node that responds, by node id."""
         answers = {number: self.status(number) for number in self.nodes}
         return {number: answer for number, answer in answers.items() if answer is not None}
 
     def http_urls(self) -> list[str]:
-        """The URL of each node that answers and has an HTTP port."""
+        """Returns the URL of each node that responds and has an HTTP port."""
         own = (node for number, answer in self.statuses().items() for node in answer.nodes if node.id == number)
         return [node.http_url for node in own if node.http_url]
 
     def leader(self) -> int | None:
-        """The leader that a majority of all nodes agrees on."""
+        """Returns the leader that a majority of all nodes agrees on, or None."""
         named = [answer.leader for answer in self.statuses().values() if answer.has_quorum and answer.leader]
         for number in set(named):
             if named.count(number) * 2 > len(self.nodes):
@@ -127,7 +128,7 @@ class LocalCluster:
         return None
 
     def serving(self) -> bool:
-        """Whether every node serves and all name one leader."""
+        """Whether every node is SERVING and all agree on the leader."""
         answers = self.statuses().values()
         return (
             len(answers) == len(self.nodes)
@@ -136,7 +137,11 @@ class LocalCluster:
         )
 
     def wait_for(self, question: Callable[[], T | None], within_s: float, what: str) -> T:
-        """Asks until the answer is true and returns it. Raises TooSlow; ProcessEnded when a process dies meanwhile."""
+        """Polls `condition` until it returns a true value, and returns that value.
+
+        Raises WaitTimedOut, with `what` in its message, after `within_s`. Raises ProcessEnded if a process dies
+        meanwhile.
+        """
         deadline_s = time.monotonic() + within_s
         while True:
             self.check()
@@ -148,18 +153,21 @@ class LocalCluster:
             time.sleep(_POLL_S)
 
     def check(self) -> None:
-        """Raises ProcessEnded if a process that was started, and not killed from here, has ended."""
+        """Raises ProcessEnded if a node or worker has exited without being killed through `Child.kill`."""
         for child in (*self.nodes.values(), *self.workers):
             child.check()
 
     def stop(self) -> list[str]:
-        """Drains the workers, then the nodes; names the processes that did not end well."""
+        """Drains the workers, then the nodes. Returns a message for each process that did not exit cleanly."""
         complaints = end_children([worker for worker in self.workers if worker.alive], STOP_GRACE_S)
         return complaints + end_children([node for node in self.nodes.values() if node.alive], STOP_GRACE_S)
 
 
 def _cluster_id(directory: Path, name: str) -> str:
-    """The same for a directory each time, and no other's: nodes of two clusters on one machine refuse each other."""
+    """Returns the directory's cluster id, generating a random one on first use.
+
+    The id is unique so that the nodes of two local clusters reject each other.
+    """
     file = directory / "cluster-id"
     if not file.exists():
         directory.mkdir(parents=True, exist_ok=True)

@@ -1,4 +1,4 @@
-"""Judges the demo: compares the cluster's record of every job with the workers' own record."""
+"""The final checks of `raftsched demo`, which compare the cluster's record of every job with the workers' own log."""
 
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
@@ -28,13 +28,13 @@ from raftsched.client import (
 )
 
 _EXAMPLES = 3
-# A tick this close before the cancel may or may not have fired.
+# A tick this shortly before the job's cancellation may or may not have fired.
 _CANCEL_EDGE_MS = 1_000
 
 
 @dataclass(frozen=True)
 class Check:
-    """One line of the verdict."""
+    """One row of the demo's result table."""
 
     what: str
     expected: str
@@ -43,7 +43,9 @@ class Check:
 
 
 def judge(client: SyncClient, registered: Registered, runs: Sequence[Run]) -> list[Check]:
-    """Asks the cluster for every job, execution, skipped tick and dead letter of the demo."""
+    """Reads the demo's jobs, executions, skipped ticks and dead letters from the cluster, and checks them against
+    `runs`.
+    """
     once = list(client.list(labels={KIND: "once"}, linearizable=True))
     flaky = list(client.list(labels={KIND: "flaky"}, linearizable=True))
     last = [
@@ -63,27 +65,27 @@ def judge(client: SyncClient, registered: Registered, runs: Sequence[Run]) -> li
 
 
 def once_checks(ids: Sequence[int], jobs: Sequence[Job], runs: Sequence[Run]) -> list[Check]:
-    """Every one-off is listed once, has succeeded, and a worker says that it ran it."""
+    """Checks that every one-off job exists exactly once, has succeeded, and appears in the workers' log."""
     succeeded = {job.id for job in jobs if job.state == JobState.SUCCEEDED}
     ran = Counter(run.job_id for run in runs if run.handler == ONCE_HANDLER)
     again = sum(count - 1 for count in ran.values())
     return [
         Check(
-            "once-jobs registered, none missing, none twice",
+            "one-off jobs registered, none missing, none twice",
             str(len(ids)),
             str(len(jobs)),
             sorted(job.id for job in jobs) == sorted(ids),
         ),
         Check(
-            "once-jobs that the cluster says succeeded",
+            "one-off jobs that the cluster says succeeded",
             str(len(ids)),
             _count_and_missing(succeeded, ids),
             succeeded == set(ids),
         ),
         Check(
-            "once-jobs that the workers wrote down",
+            "one-off jobs that the workers logged",
             str(len(ids)),
-            # A second attempt is no fault: the promise is at least once.
+            # A repeated run is not an error, since execution is at least once.
             _count_and_missing(set(ran), ids) + (f", {again} of them once more after the kill" if again else ""),
             set(ran) == set(ids),
         ),
@@ -93,7 +95,7 @@ def once_checks(ids: Sequence[int], jobs: Sequence[Job], runs: Sequence[Run]) ->
 def flaky_checks(
     ids: Sequence[int], jobs: Sequence[Job], last_executions: Sequence[Execution], runs: Sequence[Run]
 ) -> list[Check]:
-    """Jobs that fail at first are tried again until they succeed, at the right attempt."""
+    """Checks that the flaky jobs were retried, and succeeded at the expected attempt."""
     succeeded = {job.id for job in jobs if job.state == JobState.SUCCEEDED}
     attempts = {execution.attempt for execution in last_executions}
     tried: dict[int, set[int]] = {}
@@ -110,7 +112,7 @@ def flaky_checks(
             succeeded == set(ids) and attempts == {FLAKY_FAILURES + 1},
         ),
         Check(
-            "all their attempts, as the workers wrote them down",
+            "all their attempts, as the workers logged them",
             str(len(ids)),
             _count_and_missing(complete, ids),
             complete == set(ids),
@@ -119,7 +121,7 @@ def flaky_checks(
 
 
 def dead_letter_check(ids: Sequence[int], letters: Sequence[DeadLetter]) -> Check:
-    """Exactly the jobs that always fail are in the dead letters, after all their attempts."""
+    """Checks that exactly the always-failing jobs became dead letters, after using all their attempts."""
     right = {
         letter.execution.job_id
         for letter in letters
@@ -140,7 +142,10 @@ def tick_check(
     skipped: Sequence[SkippedOccurrence],
     runs: Sequence[Run],
 ) -> Check:
-    """Each tick between registration and cancel ran once, or is recorded as skipped; no other time did."""
+    """Checks that each tick between the job's creation and cancellation either ran once or is recorded as skipped.
+
+    Also checks that nothing ran at any other time.
+    """
     assert job.create_time is not None
     assert job.cancel_time is not None
     fired = Counter(_ms(one.scheduled_for) for one in executions)
@@ -163,7 +168,7 @@ def tick_check(
             ("twice", [tick for tick, count in accounted.items() if count > 1]),
             ("unfinished", [one for one in executions if one.state not in ended]),
             (
-                "not written down by a worker",
+                "not logged by a worker",
                 [one for one in succeeded if (job.id, _ms(one.scheduled_for)) not in written],
             ),
         )
@@ -178,10 +183,10 @@ def tick_check(
 
 
 def agreement_check(statuses: Mapping[int, ClusterStatus], nodes: int) -> Check:
-    """All nodes have the same state at the same log index."""
+    """Checks that all nodes have the same state digest at the same log index."""
     states = {(status.applied_index, status.state_digest) for status in statuses.values()}
     return Check(
-        "all nodes hold the same state",
+        "all nodes have the same state",
         f"{nodes} nodes, one digest",
         f"{len(statuses)} nodes: " + "; ".join(f"{digest[:12]} at index {index}" for index, digest in sorted(states)),
         len(states) == 1 and len(statuses) == nodes,
@@ -189,7 +194,7 @@ def agreement_check(statuses: Mapping[int, ClusterStatus], nodes: int) -> Check:
 
 
 def repetition_check(registered: Registered, repeated: Sequence[int]) -> Check:
-    """Registering again with the same request_id, after the leader died, gave the jobs that were there."""
+    """Checks that repeating a create with the same request id, after the leader was killed, returned the same jobs."""
     other = len(set(repeated) - set(registered.once))
     return Check(
         "the same batch sent again to the new leader",
@@ -200,7 +205,7 @@ def repetition_check(registered: Registered, repeated: Sequence[int]) -> Check:
 
 
 def _ticks_ms(after_ms: int, until_ms: int, period_s: int) -> range:
-    """Multiples of the period later than `after_ms` and not later than `until_ms`."""
+    """Returns the multiples of the period in the interval (`after_ms`, `until_ms`]."""
     period_ms = period_s * 1000
     return range(after_ms - after_ms % period_ms + period_ms, until_ms + 1, period_ms)
 

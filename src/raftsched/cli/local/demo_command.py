@@ -1,4 +1,6 @@
-"""`raftsched demo`: three nodes and two workers from nothing; the leader is killed; every job is accounted for."""
+"""`raftsched demo`: starts three nodes and two workers, kills the leader while jobs run, and checks that
+none is lost.
+"""
 
 import shutil
 import signal
@@ -40,12 +42,12 @@ from raftsched.client.errors import JobRunning
 
 NODES = 3
 WORKERS = 2
-# When things happen, in seconds after the jobs begin.
+# The demo's timeline, in seconds after the first job is due.
 JOBS_SPAN_S = 20.0
 KILL_AFTER_S = 5.0
 RESTART_AFTER_S = 11.0
 
-# The limit for each wait. On a crowded machine, the mere start of a node takes ten seconds.
+# The timeout of each wait. On a busy machine, starting a node alone can take ten seconds.
 _WITHIN_S = 60.0
 _PROGRESS_EVERY_S = 2.0
 _LEAD_S = 2.0
@@ -63,7 +65,7 @@ def demo(directory: Path | None) -> None:
 
     The demo takes half a minute. It starts three nodes and two workers on this machine and registers several hundred
     jobs: one-off, recurring, flaky and failing. While the jobs run, it kills the leader with SIGKILL and restarts it.
-    Finally it compares the cluster's record of each job with the workers' own notes.
+    Finally it compares the cluster's record of each job with the workers' own log.
 
     \b
     Exit codes: 0 all checks passed, 1 a check failed (see the table and the logs), 2 wrong usage.
@@ -82,20 +84,20 @@ def demo(directory: Path | None) -> None:
         except (PortTaken, ProcessEnded, TooSlow) as error:
             raise Failure(str(error)) from error
         print_table(
-            ("", "what must hold", "expected", "found"),
+            ("", "check", "expected", "found"),
             (("ok" if one.holds else "FAILED", one.what, one.expected, one.found) for one in checks),
             empty="",
             title="\nverdict",
         )
         if not all(one.holds for one in checks):
-            raise Failure("not everything held", advice=f"read the logs in {data / 'logs'}")
+            raise Failure("some checks failed", advice=f"read the logs in {data / 'logs'}")
         click.echo("\nNothing was lost.")
         if directory is None:
             shutil.rmtree(data)
 
 
 class _Show:
-    """The demo's acts, in order."""
+    """One run of the demo. `run` lists its steps in order."""
 
     def __init__(self, directory: Path) -> None:
         self._record = directory / "runs.jsonl"
@@ -105,7 +107,7 @@ class _Show:
         self._told_s = 0.0
 
     def run(self) -> list[Check]:
-        """Returns the verdict; every process has ended then."""
+        """Runs the demo and returns its checks. All child processes have exited by then."""
         with (
             self._cluster as cluster,
             SyncClient(list(cluster.addresses.values()), NAMESPACE, timeout_s=_WITHIN_S, credentials=NO_TLS) as client,
@@ -116,15 +118,13 @@ class _Show:
             registered = register(client, first_run, span)
             jobs_begin_s = time.monotonic() + _LEAD_S
             self._tell(
-                f"registered {ONCE_JOBS} once-jobs over the next {JOBS_SPAN_S:.0f} s, {len(CRON_PERIODS_S)} crons with "
-                f"seconds, {FLAKY_JOBS} jobs that fail at first, {DOOMED_JOBS} that always fail"
+                f"registered {ONCE_JOBS} one-off jobs over the next {JOBS_SPAN_S:.0f} s, {len(CRON_PERIODS_S)} cron "
+                f"jobs, {FLAKY_JOBS} jobs that fail at first, {DOOMED_JOBS} that always fail"
             )
             self._watch_until(jobs_begin_s + KILL_AFTER_S)
             killed = self._kill_leader()
             repeated = client.create_many(once_jobs(first_run, span), request_id="demo-once")
-            self._tell(
-                "sent the same batch of once-jobs again with the same request_id: nothing may run twice for that"
-            )
+            self._tell("sent the batch of one-off jobs again with the same request_id, which must create no duplicates")
             self._watch_until(jobs_begin_s + RESTART_AFTER_S)
             self._bring_back(killed)
             self._watch_until(jobs_begin_s + JOBS_SPAN_S)
@@ -132,13 +132,13 @@ class _Show:
             self._settle(client)
             checks = self._judge(client, registered)
             checks.insert(0, repetition_check(registered, repeated))
-            self._tell("ending workers and nodes with SIGTERM")
+            self._tell("stopping workers and nodes with SIGTERM")
             complaints = cluster.stop()
         checks.append(
             Check(
-                "all processes drained and ended well",
+                "all processes drained and exited cleanly",
                 "exit status 0",
-                "; ".join(complaints) or "so they did",
+                "; ".join(complaints) or "exit status 0",
                 not complaints,
             )
         )
@@ -172,7 +172,7 @@ class _Show:
             return leader if leader != killed else None
 
         leader = cluster.wait_for(successor, _WITHIN_S, "the election of a new leader")
-        self._tell(f"node {leader} leads after {time.monotonic() - killed_s:.1f} s; two of three nodes go on")
+        self._tell(f"node {leader} leads after {time.monotonic() - killed_s:.1f} s; two of three nodes continue")
         return killed
 
     def _bring_back(self, number: int) -> None:
@@ -187,7 +187,7 @@ class _Show:
             own = cluster.status(number)
             return own is not None and own.applied_index >= before.commit_index and cluster.serving()
 
-        cluster.wait_for(caught_up, _WITHIN_S, f"node {number}'s way back")
+        cluster.wait_for(caught_up, _WITHIN_S, f"the catch-up of node {number}")
         self._tell(f"node {number} has caught up after {time.monotonic() - started_s:.1f} s: three nodes are up")
 
     def _cancel_crons(self, client: SyncClient, registered: Registered) -> None:
@@ -204,7 +204,7 @@ class _Show:
         self._tell("cancelled the crons")
 
     def _settle(self, client: SyncClient) -> None:
-        """Waits until nothing is scheduled or under way any more."""
+        """Waits until no job is scheduled or active any more."""
 
         def settled() -> bool:
             waiting = (client.list(state=state, page_size=1) for state in (JobState.SCHEDULED, JobState.ACTIVE))
@@ -213,7 +213,7 @@ class _Show:
         try:
             self._cluster.wait_for(settled, _WITHIN_S, "the end of all jobs")
         except TooSlow as error:
-            # The verdict tells which jobs these are.
+            # The demo continues, so that the checks can name the unfinished jobs.
             self._tell(str(error))
         else:
             self._tell("nothing waits or runs any more")
@@ -230,7 +230,7 @@ class _Show:
         return [*judge(client, registered, runs), agreement_check(cluster.statuses(), NODES)]
 
     def _watch_until(self, moment_s: float) -> None:
-        """Tells how far the jobs are, from the workers' record, until `moment_s`."""
+        """Prints the jobs' progress, taken from the workers' log, until the monotonic time `moment_s`."""
 
         def over() -> bool:
             if time.monotonic() - self._told_s >= _PROGRESS_EVERY_S:
@@ -244,7 +244,9 @@ class _Show:
         once = len({run.job_id for run in runs if run.handler == ONCE_HANDLER})
         ticks = sum(run.handler == TICK_HANDLER for run in runs)
         attempts = sum(run.handler in {FLAKY_HANDLER, DOOMED_HANDLER} for run in runs)
-        self._tell(f"ran so far: {once} of {ONCE_JOBS} once-jobs, {ticks} cron ticks, {attempts} tries of failing jobs")
+        self._tell(
+            f"ran so far: {once} of {ONCE_JOBS} one-offs, {ticks} cron ticks, {attempts} attempts of failing jobs"
+        )
 
     def _tell(self, text: str) -> None:
         self._told_s = time.monotonic()
@@ -252,7 +254,7 @@ class _Show:
 
 
 def _interrupt(_number: int, _frame: FrameType | None) -> None:
-    # Like Ctrl-C: the children go with this process.
+    # The signal is treated like Ctrl-C, so that the child processes are killed on the way out.
     raise KeyboardInterrupt
 
 
@@ -261,5 +263,5 @@ def _prepare(directory: Path | None) -> Path:
         return Path(tempfile.mkdtemp(prefix="raftsched-demo-"))
     directory.mkdir(parents=True, exist_ok=True)
     if any(directory.iterdir()):
-        raise Failure(f"{directory} is not empty: the demo starts from nothing", exit_code=USAGE)
+        raise Failure(f"{directory} is not empty: the demo needs an empty directory", exit_code=USAGE)
     return directory.resolve()

@@ -1,4 +1,4 @@
-"""The handlers of the demo: each writes down that it ran, then does what its name says."""
+"""The worker application of `raftsched demo`. Every handler first appends its run to the workers' log."""
 
 import os
 from pathlib import Path
@@ -13,19 +13,19 @@ app = Worker(["127.0.0.1:7101"])
 
 @app.handler(ONCE_HANDLER)
 async def once(context: Context, _payload: bytes) -> None:
-    """Runs once."""
+    """Handles a one-off job, and succeeds."""
     _write_down(context)
 
 
 @app.handler(TICK_HANDLER)
 async def tick(context: Context, _payload: bytes) -> None:
-    """Runs on a cron."""
+    """Handles a tick of a cron job, and succeeds."""
     _write_down(context)
 
 
 @app.handler(FLAKY_HANDLER)
 async def flaky(context: Context, _payload: bytes) -> None:
-    """Fails at first, then succeeds."""
+    """Fails the first FLAKY_FAILURES attempts, then succeeds."""
     _write_down(context)
     if context.attempt <= FLAKY_FAILURES:
         raise RuntimeError(f"attempt {context.attempt} fails on purpose")
@@ -33,7 +33,7 @@ async def flaky(context: Context, _payload: bytes) -> None:
 
 @app.handler(DOOMED_HANDLER)
 async def doomed(context: Context, _payload: bytes) -> None:
-    """Fails always."""
+    """Fails every attempt."""
     _write_down(context)
     raise RuntimeError("this job always fails, on purpose")
 

@@ -1,4 +1,4 @@
-"""The demo's jobs, and the checks of their outcomes."""
+"""Defines and registers the jobs of `raftsched demo`: one-off, cron, flaky and always failing."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -7,7 +7,7 @@ from datetime import datetime, timedelta
 from raftsched.client import JobSpec, RetryPolicy, SyncClient
 
 NAMESPACE = "demo"
-# Jobs of the demo carry their kind under this label.
+# Each demo job has this label, whose value is the kind of job.
 KIND = "demo.kind"
 
 ONCE_HANDLER = "demo.once"
@@ -21,7 +21,7 @@ DOOMED_JOBS = 5
 # The flaky handler fails this often before it succeeds.
 FLAKY_FAILURES = 2
 DOOMED_ATTEMPTS = 2
-# Seconds between ticks; divisors of 60, so that ticks fall on multiples of them.
+# The seconds between ticks. Each period divides 60, so its ticks fall on multiples of the period since the epoch.
 CRON_PERIODS_S = (2, 3, 5)
 
 _QUICK = timedelta(milliseconds=300)
@@ -29,7 +29,7 @@ _QUICK = timedelta(milliseconds=300)
 
 @dataclass(frozen=True)
 class Registered:
-    """The ids of the demo's jobs; `ticking` maps a job to its period in seconds."""
+    """The ids of the demo's jobs, by kind. `ticking` maps the id of each cron job to its period in seconds."""
 
     once: Sequence[int]
     flaky: Sequence[int]
@@ -38,7 +38,7 @@ class Registered:
 
 
 def once_jobs(first_run: datetime, span: timedelta) -> list[JobSpec]:
-    """One-off jobs, spread evenly over `span`."""
+    """Returns the specs of the one-off jobs, spread evenly over `span`."""
     return [
         JobSpec(
             ONCE_HANDLER,
@@ -51,7 +51,7 @@ def once_jobs(first_run: datetime, span: timedelta) -> list[JobSpec]:
 
 
 def register(client: SyncClient, first_run: datetime, span: timedelta) -> Registered:
-    """Registers everything: two atomic batches for the one-offs, one job a call for the recurring ones."""
+    """Registers all demo jobs: the one-offs in two atomic batches, and the cron jobs one by one."""
     once = client.create_many(once_jobs(first_run, span), request_id="demo-once")
     flaky = [
         JobSpec(

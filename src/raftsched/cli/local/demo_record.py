@@ -1,11 +1,14 @@
-"""The demo's own account of what ran: its handlers append a line for each run to one file, before they answer."""
+"""The workers' log in `raftsched demo`: a file to which every handler appends one JSON line per run.
+
+The log is independent of the cluster, so the demo can check the cluster's records against it.
+"""
 
 import json
 import os
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
-# Where the workers write; set by the demo for its worker processes.
+# The environment variable through which the demo passes the log's path to its workers.
 RECORD_VARIABLE = "RAFTSCHED_DEMO_RECORD"
 
 
@@ -23,7 +26,7 @@ class Run:
 
 
 def append(path: Path, run: Run) -> None:
-    """One write to a file opened for appending: lines of several processes never mix."""
+    """Appends one line. It uses a single O_APPEND write, so that lines from several processes never interleave."""
     line = json.dumps(asdict(run)).encode() + b"\n"
     descriptor = os.open(path, os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o644)
     try:
@@ -33,7 +36,7 @@ def append(path: Path, run: Run) -> None:
 
 
 def read(path: Path) -> list[Run]:
-    """All runs so far, in the order they were written."""
+    """Returns all runs so far, in the order in which they were written."""
     if not path.exists():
         return []
     return [Run(**json.loads(line)) for line in path.read_text().splitlines()]

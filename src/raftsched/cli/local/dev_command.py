@@ -1,4 +1,4 @@
-"""`raftsched dev`: a cluster of real nodes and a worker on this machine, to develop against."""
+"""`raftsched dev`: runs a cluster of real nodes, and optionally workers, on this machine for development."""
 
 import signal
 import time
@@ -65,14 +65,14 @@ def dev(
     Examples:
       raftsched dev
       raftsched dev --worker myapp:app --data /var/tmp/try
-      tail -F raftsched-dev/logs/*.log         (in another terminal, like the next)
+      tail -F raftsched-dev/logs/*.log         (this and the next in another terminal)
       raftsched cluster status
     """
     with reported(as_json=False):
         if reload and not application:
             raise Failure("--reload goes with --worker MODULE:APP", exit_code=USAGE)
         if base_port + int(count) > 65_536:
-            raise Failure("--base-port leaves no room for all nodes", exit_code=USAGE)
+            raise Failure("--base-port is too high for this number of nodes", exit_code=USAGE)
         try:
             directory.mkdir(parents=True, exist_ok=True)
             options = [f"--allow-webhook={url}" for url in webhooks]
@@ -83,7 +83,8 @@ def dev(
                 exit_code=USAGE,
                 advice="choose another directory with --data",
             ) from error
-        # The signals so far. Setting an Event would deadlock if the signal came within its `wait`.
+        # The signals received so far. This is a list because setting a threading.Event from a signal handler can
+        # deadlock with its `wait`.
         stop: list[int] = []
 
         def ask_to_stop(number: int, _frame: FrameType | None) -> None:
@@ -109,18 +110,18 @@ def dev(
                 ) from error
             except (ProcessEnded, TooSlow) as error:
                 cluster.stop()
-                raise Failure(str(error), advice="read the log; the other processes have been ended") from error
-            click.echo("ending the workers, then the nodes")
+                raise Failure(str(error), advice="read the log; the other processes have been stopped") from error
+            click.echo("stopping the workers, then the nodes")
             complaints = cluster.stop()
         if complaints:
             raise Failure("; ".join(complaints))
-        click.echo("all processes have ended well")
+        click.echo("all processes have exited cleanly")
 
 
 def _other_ports_advice(ports: Sequence[int]) -> str:
     other = "choose another directory with --data"
     if list(ports) != list(range(ports[0], ports[0] + len(ports))):
-        # The ports are not those of `dev`; a demo may have chosen them.
+        # The ports are not consecutive, so --base-port cannot express them. `demo` may have created the directory.
         return other
     return f"say --base-port {ports[0]} --nodes {len(ports)}, or {other}"
 
@@ -148,4 +149,4 @@ def _start(cluster: LocalCluster, application: str | None, reload: bool, shell: 
     )
     if not cluster.workers:
         click.echo("no worker runs yet: raftsched worker module:app, or raftsched worker --shell\n")
-    click.echo("Ctrl-C ends all")
+    click.echo("Ctrl-C stops everything")

@@ -1,4 +1,4 @@
-"""Child processes of `dev` and `demo`: real nodes and workers, each with a log file, started and ended one by one."""
+"""Manages the child processes of `dev` and `demo`: nodes and workers, each with its own log file."""
 
 import os
 import signal
@@ -13,13 +13,13 @@ from raftsched.raft.peer_connection import peer_address, split_address
 
 
 class ProcessEnded(Exception):
-    """A process that should be running has ended; the message names it, its status and its log."""
+    """A child process exited unexpectedly. The message has its name, its exit status and the end of its log."""
 
 
 class Child:
-    """One child process. Its output goes to `log_path`, appended over restarts.
+    """A `raftsched` child process. Its output is appended to `log_path`, also across restarts.
 
-    It gets a session of its own: Ctrl-C in the terminal reaches the parent only, which then ends the children in order.
+    The child runs in its own session, so Ctrl-C reaches only the parent, which then stops the children in order.
     """
 
     def __init__(
@@ -28,7 +28,7 @@ class Child:
         self.name = name
         self.log_path = log_path
         self._command = [sys.executable, "-m", "raftsched.cli.main", *arguments]
-        # The user's settings for other clusters do not apply to this one.
+        # The user's RAFTSCHED_ variables are meant for other clusters, so the child does not inherit them.
         inherited = {name: value for name, value in os.environ.items() if not name.startswith("RAFTSCHED_")}
         # Handlers' output should reach the log at once.
         self._environment = {**inherited, "PYTHONUNBUFFERED": "1", **(environment or {})}
@@ -57,25 +57,25 @@ class Child:
         self._killed = False
 
     def check(self) -> None:
-        """Raises ProcessEnded if it has ended, unless `kill` did that."""
+        """Raises ProcessEnded if the process has exited, unless `kill` was called."""
         status = self._running().poll()
         if status is not None and not self._killed:
             how = f"{self.name} ended by itself ({describe_status(status)})"
             raise ProcessEnded(f"{how}; the end of {self.log_path}:\n{self._log_tail()}")
 
     def kill(self) -> None:
-        """kill -9, and waits until it is gone."""
+        """Sends SIGKILL, and waits for the process to exit."""
         self._killed = True
         self._running().kill()
         self._running().wait()
 
     def terminate(self) -> None:
-        """SIGTERM; returns at once."""
+        """Sends SIGTERM, without waiting."""
         if self.alive:
             self._running().send_signal(signal.SIGTERM)
 
     def wait(self, deadline: float) -> int | None:
-        """The child's exit status; None when the child still runs at `deadline` (time.monotonic)."""
+        """Returns the exit status, or None if the process still runs at `deadline`, a value of time.monotonic."""
         try:
             return self._running().wait(max(0.0, deadline - time.monotonic()))
         except subprocess.TimeoutExpired:
@@ -93,7 +93,10 @@ class Child:
 
 
 def end_children(children: Sequence[Child], grace_s: float) -> list[str]:
-    """SIGTERM to all, in order, SIGKILL to those left after `grace_s`; names the processes that ended badly."""
+    """Sends SIGTERM to all children, and SIGKILL to any that still run after `grace_s`.
+
+    Returns a message for each child that did not exit cleanly.
+    """
     complaints = []
     deadline = time.monotonic() + grace_s
     for child in children:
@@ -104,13 +107,14 @@ def end_children(children: Sequence[Child], grace_s: float) -> list[str]:
             child.kill()
             complaints.append(f"{child.name} did not drain within {grace_s:.0f} s and was killed; see {child.log_path}")
         elif status not in (0, -signal.SIGTERM):
-            # A child that SIGTERM ends had not begun to listen for it, and had nothing to drain.
+            # Death by SIGTERM counts as clean: the child had not installed its signal handler yet, so it had nothing to
+            # drain.
             complaints.append(f"{child.name} ended with {describe_status(status)}; see {child.log_path}")
     return complaints
 
 
 def describe_status(status: int) -> str:
-    """A Popen return code in words."""
+    """Describes a Popen return code, such as "exit status 1" or "killed by SIGKILL"."""
     if status >= 0:
         return f"exit status {status}"
     try:
@@ -120,7 +124,7 @@ def describe_status(status: int) -> str:
 
 
 def free_ports(count: int) -> list[int]:
-    """Ports of 127.0.0.1 at which nodes could have served a moment ago."""
+    """Returns `count` ports of 127.0.0.1 that are currently free, each together with its peer port."""
     ports: set[int] = set()
     while len(ports) < count:
         with socket.socket() as one:
@@ -132,10 +136,10 @@ def free_ports(count: int) -> list[int]:
 
 
 def taken_port(address: str) -> int | None:
-    """A port that a node at HOST:PORT needs and another process has; None if the node could start now."""
+    """Returns the client port or the peer port of a node at `address` if it is in use, or None if both are free."""
     for host, port in (split_address(address), peer_address(address)):
         with socket.socket() as one:
-            # Nodes set this option too, so connections of an ended process do not count.
+            # Nodes set this option too, so connections in TIME_WAIT do not make the port count as taken.
             one.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
             try:
                 one.bind((host, port))
@@ -145,7 +149,7 @@ def taken_port(address: str) -> int | None:
 
 
 def node_arguments(number: int, addresses: Mapping[int, str], data_dir: Path, cluster_id: str) -> list[str]:
-    """The command line of one node of a cluster on this machine."""
+    """Returns the `raftsched` arguments that start node `number` of a local cluster."""
     arguments = ["node", "--id", str(number), "--data", str(data_dir), "--listen", addresses[number]]
     arguments += ["--cluster-id", cluster_id]
     for peer, address in addresses.items():

@@ -1,4 +1,4 @@
-"""`raftsched alert`: open alerts, the rules that raise them, and the channels that deliver them."""
+"""`raftsched alert`: lists alerts, and manages the rules that raise them and the channels that deliver them."""
 
 import os
 from collections.abc import Sequence
@@ -46,7 +46,8 @@ _any_namespace_option = click.option(
 def alert() -> None:
     """List alerts, and manage their rules and channels.
 
-    A rule watches jobs, and a channel delivers its alerts by webhook or e-mail. The cluster's alarms need no rule.
+    A rule watches jobs and raises alerts. A channel delivers them by webhook or e-mail. Alarms about the cluster
+    itself, such as a full disk, are built in and need no rule.
     """
 
 
@@ -95,9 +96,14 @@ def list_alerts(
 )
 @click.option("--queue", cls=OneValue, type=GIVEN, help="Watch only jobs of this queue.")
 @click.option("--handler", cls=OneValue, type=GIVEN, help="Watch only jobs of this handler.")
-@click.option("--threshold", "threshold_ms", type=DURATION, metavar="DURATION", help="Time allowed, such as 10m.")
 @click.option(
-    "--failures", type=WholeNumber(1, alerts.FAILURES_MAX), metavar="N", help="Failed attempts in a row.  [default: 3]"
+    "--threshold", "threshold_ms", type=DURATION, metavar="DURATION", help="Threshold of a timed KIND, such as 10m."
+)
+@click.option(
+    "--failures",
+    type=WholeNumber(1, alerts.FAILURES_MAX),
+    metavar="N",
+    help="For repeated_failures: the number of failed attempts in a row.  [default: 3]",
 )
 @click.option(
     "--reason",
@@ -105,7 +111,7 @@ def list_alerts(
     type=any_of(SkipReason),
     multiple=True,
     metavar="REASON",
-    help="Reason of a skip; repeat for several.  [default: overlap, catch_up, start_deadline, upstream]",
+    help="Skip reason to alert on; repeat for several.  [default: overlap, catch_up, start_deadline, upstream]",
 )
 @click.option(
     "--channel", "channels", type=GIVEN, multiple=True, metavar="NAME", help="Channel to notify; repeat for several."
@@ -131,10 +137,10 @@ def put_rule(
     A rule watches every job of its namespace, unless options narrow it down. KIND is one of:
 
     \b
-      starts_late        a run started more than --threshold after its time
-      never_started      a run has not started --threshold after its time
+      starts_late        a run started more than --threshold after its scheduled time
+      never_started      a run has still not started --threshold after its scheduled time
       runs_too_long      an attempt has been running for --threshold
-      silent             the job has no success --threshold after its time
+      silent             the job has not succeeded --threshold after its scheduled time
       repeated_failures  --failures attempts in a row have failed
       dead_letter        a run has used up its attempts
       skipped            an occurrence was skipped for a --reason
@@ -221,8 +227,9 @@ def put_channel(
 ) -> None:
     """Create or replace a channel.
 
-    The nodes' settings must allow the address, under [alerts]. Give the old secret again to keep it. Other
-    users of this machine can see options in the process list, so put secrets into the variables.
+    The nodes' settings must allow the address, under [alerts]. When you replace a channel, give its old secret again to
+    keep it. Other users of this machine can see options in the process list, so pass secrets in the environment
+    variables.
 
     \b
     Examples:
@@ -290,7 +297,7 @@ def delete_channel(connection: Connection, name: str) -> None:
 def send_test(connection: Connection, name: str) -> None:
     """Send a test message, and wait for the outcome.
 
-    If the message arrives, a stopped channel sends again.
+    If the message is delivered, a channel that was stopped by failures resumes sending.
 
     \b
     Examples:

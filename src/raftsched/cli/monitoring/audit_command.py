@@ -1,4 +1,4 @@
-"""`raftsched audit`: shows who changed what, and when."""
+"""`raftsched audit`: lists the audit trail, which records who changed what, and when."""
 
 from zoneinfo import ZoneInfo
 
@@ -22,12 +22,12 @@ from raftsched.client import AuditChange, AuditRecord
     type=any_namespace,
     metavar="TEXT",
     default="",
-    help="Match this namespace.  [default: all; default for a job's name]",
+    help="Match this namespace.  [default: all; a job's name is looked up in the namespace default]",
 )
 @click.option("--caller", type=GIVEN, metavar="NAME", help="Match this caller; ann also finds ann@host and CN=ann.")
 @click.option("--action", type=GIVEN, metavar="NAME", help="Match an action such as job.pause, or a kind such as job.")
-@click.option("--since", metavar="TIME", help="Earliest time: '12h', 'yesterday 22:00'.")
-@click.option("--until", metavar="TIME", help="First time to leave out.")
+@click.option("--since", metavar="TIME", help="Show changes from this time on: '12h', 'yesterday 22:00'.")
+@click.option("--until", metavar="TIME", help="Show only changes before this time.")
 @click.option("--tz", type=ZONE, metavar="ZONE", help="Time zone of times without an offset.")
 @click.option("--limit", type=WholeNumber(1), default=50, show_default=True, help="Maximum number of rows.")
 @connects_and_watches
@@ -45,8 +45,8 @@ def audit(
 ) -> None:
     """List changes with their callers, newest first.
 
-    A certificate or an HTTP token proves a caller's name. A name marked "stated" is the client's own word:
-    RAFTSCHED_CALLER, or else user@host.
+    A caller's name is authenticated by its certificate or token. A name labelled "stated" is not authenticated: the
+    client took it from RAFTSCHED_CALLER, or else sent user@host.
 
     \b
     Examples:

@@ -1,4 +1,4 @@
-"""`raftsched events`: follows the change feed."""
+"""`raftsched events`: streams the change feed, the cluster's ordered record of job, execution and alert events."""
 
 import json
 
@@ -32,9 +32,9 @@ from raftsched.client import Event, EventType
 )
 @click.option("--queue", type=QUEUE, help="Match this queue.")
 @click.option("--handler", type=GIVEN, help="Match this handler.")
-@click.option("--after", type=WholeNumber(0), metavar="INDEX", help="Start after this index.  [default: now]")
-@click.option("--from-oldest", is_flag=True, help="Start with the oldest event that is kept.")
-@click.option("--no-follow", is_flag=True, help="Print the events that are kept, and end.")
+@click.option("--after", type=WholeNumber(0), metavar="INDEX", help="Start after this log index.  [default: now]")
+@click.option("--from-oldest", is_flag=True, help="Start with the oldest retained event.")
+@click.option("--no-follow", is_flag=True, help="Print the retained events, and exit.")
 @connects_to_read
 def events(
     connection: Connection,
@@ -49,8 +49,8 @@ def events(
 ) -> None:
     """Follow the changes of jobs, executions and alerts.
 
-    Each line is one event, and begins with its index. With --json, each line is a JSON document. When a node goes
-    away, the command continues on another.
+    Each line is one event, and begins with its log index. With --json, each line is a JSON document. If the node
+    becomes unavailable, the command continues on another node.
 
     \b
     Examples:

@@ -1,4 +1,7 @@
-"""`raftsched why`: says why a job, an execution or a queue does not run."""
+"""`raftsched why`: prints the cluster's explanation of why a job, an execution or a queue is not running.
+
+The explanations are composed by the node, in `api/explain/`.
+"""
 
 import textwrap
 from zoneinfo import ZoneInfo
@@ -24,7 +27,7 @@ from raftsched.model.zones import zone
 @click.option("--queue", type=QUEUE, help="Explain this queue instead of a job.")
 @click.option("--on", "day", type=GIVEN, metavar="DAY", help="Ask about a day: sunday, yesterday or 2030-01-31.")
 @click.option("--at", type=GIVEN, metavar="TIME", help="Ask about one scheduled minute, such as 2030-01-31T02:00Z.")
-@click.option("--tz", type=ZONE, metavar="ZONE", help="Time zone of --on, --at and the answer.  [default: the job's]")
+@click.option("--tz", type=ZONE, metavar="ZONE", help="Time zone of --on, --at and the output.  [default: the job's]")
 @connects_and_watches
 def why(
     connection: Connection,
@@ -39,7 +42,8 @@ def why(
 ) -> None:
     """Say why a job does not run, did not run, or failed.
 
-    JOB is an id or a name. The answer gives the cause, the remedy, and a command to go on with. It needs no quorum.
+    JOB is an id or a name. The output gives the cause, the remedy, and the command to run next. The command works
+    without a quorum.
 
     \b
     Examples:
@@ -75,7 +79,10 @@ def why(
 
 
 def _print(explanation: Explanation, prefix: str) -> None:
-    """Wraps the sentences for a terminal. The command stays on one line, to be copied."""
+    """Prints an explanation, wrapped if on a terminal.
+
+    The suggested command stays on one line so that it can be copied.
+    """
     output = console()
     for text in filter(None, map(harmless, (prefix + explanation.summary, explanation.remedy))):
         click.echo(textwrap.fill(text, output.width, break_on_hyphens=False) if output.is_terminal else text)

@@ -1,1 +1,1 @@
-"""`raftsched node` and `repair`: a node's settings, and the owner of its data directory."""
+"""`raftsched node` and `raftsched repair`: reading a node's settings, and locking its data directory."""

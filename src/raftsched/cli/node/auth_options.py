@@ -1,4 +1,4 @@
-"""The options of `raftsched node` for checking its callers, and their way into the node's settings."""
+"""The --auth-* options of `raftsched node`, and their conversion to AuthSettings."""
 
 import re
 from collections.abc import Callable, Mapping
@@ -16,25 +16,36 @@ from raftsched.node.auth_settings import AuthSettings
 
 auth_options = option_group(
     click.option(
-        "--auth-admin-token-file", type=HomePath(path_type=Path), help="File with an admin's token for this node."
+        "--auth-admin-token-file",
+        type=HomePath(path_type=Path),
+        help="File with a token that has the admin role in all namespaces, on this node only.",
     ),
     click.option(
-        "--auth-enforce/--no-auth-enforce", default=None, help="Refuse callers without a role from the first start on."
+        "--auth-enforce/--no-auth-enforce",
+        default=None,
+        help="Enforce roles on this node, whatever the cluster's access mode.  [default: off]",
     ),
-    click.option("--auth-user-header", metavar="NAME", help="HTTP header in which a trusted proxy names the person."),
+    click.option(
+        "--auth-user-header",
+        metavar="NAME",
+        help="HTTP header in which a trusted proxy sends the authenticated user name. Needs --auth-trusted-proxy.",
+    ),
     click.option(
         "--auth-trusted-proxy",
         "auth_trusted_proxies",
         multiple=True,
         envvar="RAFTSCHED_AUTH_TRUSTED_PROXY",
         metavar="ADDRESS",
-        help="IP address or network of a proxy whose header is believed; repeat for each.",
+        help="IP address or network of a proxy whose --auth-user-header is trusted; repeat for each.",
     ),
 )
 
 
 def auth_settings(settings: Mapping[str, Any]) -> AuthSettings:
-    """Reads the settings that begin with "auth_", and the token file. Raises InvalidField."""
+    """Builds AuthSettings from the settings whose names begin with "auth_", and reads the token file.
+
+    Raises InvalidField.
+    """
 
     def read(name: str, parse: Callable[[Any], Any], default: Any = "") -> Any:
         try:

@@ -1,4 +1,8 @@
-"""`raftsched node`: one node of a cluster, in the foreground."""
+"""`raftsched node`: runs one node of a cluster in the foreground.
+
+The command merges the settings (`settings.py`), locks the data directory (`data_directory.py`), and then calls
+`api/run.py`. It turns startup errors and fatal errors into advice for the operator.
+"""
 
 import logging
 import os
@@ -34,14 +38,24 @@ _PATH = HomePath(path_type=Path)
 
 @click.command("node", context_settings={"auto_envvar_prefix": "RAFTSCHED"})
 @click.option(
-    "--id", "node_id", type=int, envvar="RAFTSCHED_NODE_ID", help="This node's number in the cluster, from 1."
+    "--id",
+    "node_id",
+    type=int,
+    envvar="RAFTSCHED_NODE_ID",
+    help="Id of this node, 1 to 65535 and unique in the cluster. Required.",
 )
-@click.option("--data", "data_dir", type=_PATH, envvar="RAFTSCHED_DATA", help="Directory for the node's log and state.")
+@click.option(
+    "--data",
+    "data_dir",
+    type=_PATH,
+    envvar="RAFTSCHED_DATA",
+    help="Directory for the node's Raft log and state; created if missing. Required.",
+)
 @click.option(
     "--listen",
     type=ADDRESS,
     metavar="HOST:PORT",
-    help="Address for clients and workers. Other nodes connect 10,000 ports higher.",
+    help="gRPC address for clients and workers. Other nodes connect to this port plus 10,000. Required.",
 )
 @click.option(
     "--peer",
@@ -51,15 +65,15 @@ _PATH = HomePath(path_type=Path)
     multiple=True,
     envvar="RAFTSCHED_PEERS",
     metavar="ID=HOST:PORT",
-    help="Number and address of a node; repeat for each. Leave this node out if others can connect to its --listen "
-    "address.",
+    help="Id and address of a cluster member; repeat for each. This node may be omitted if the others can connect "
+    "to its --listen address.",
 )
 @click.option(
     "--config",
     "config_file",
     type=_PATH,
     envvar="RAFTSCHED_CONFIG",
-    help="TOML file with these settings; see above.",
+    help="TOML file with the node's settings. Options and environment variables override it.",
 )
 @click.option(
     "--cluster-id", help="Name of the cluster; nodes of different clusters refuse each other.  [default: raftsched]"
@@ -67,8 +81,9 @@ _PATH = HomePath(path_type=Path)
 @click.option(
     "--new-cluster/--no-new-cluster",
     default=None,
-    help="With an empty directory: found a cluster without waiting, or only ever join one.  [default: found one unless "
-    "members call]",
+    help="With an empty data directory, --new-cluster bootstraps a cluster without waiting for existing members to "
+    "connect, and --no-new-cluster only joins an existing cluster.  [default: bootstrap unless a member of an existing "
+    "cluster connects; a single node waits 5s for that]",
 )
 @click.option(
     "--session-ttl",
@@ -76,23 +91,33 @@ _PATH = HomePath(path_type=Path)
     type=DURATION,
     envvar="RAFTSCHED_SESSION_TTL",
     metavar="DURATION",
-    help="A worker loses its leases after being silent this long.  [default: 10s]",
+    help="Time without a heartbeat after which a worker loses its leases, 1s to 1h.  [default: 10s]",
 )
 @click.option(
     "--upgrade-hold/--no-upgrade-hold",
     default=None,
-    help="Keep the cluster at its level, so that nodes can go back to the release before; [upgrade] hold in the file.",
+    help="Pin the cluster at its current level (its version of behaviour and data formats), so that nodes can still be "
+    "rolled back to the previous release.  [default: off]",
 )
-@click.option("--tls-certificate", type=_PATH, help="PEM file: this node's certificate.")
-@click.option("--tls-key", type=_PATH, help="PEM file with the certificate's private key.")
-@click.option("--tls-authority", type=_PATH, help="PEM file: the authority that signs every node and client.")
+@click.option(
+    "--tls-certificate",
+    type=_PATH,
+    help="PEM file with this node's certificate. TLS also needs the key and the CA.  [default: no TLS]",
+)
+@click.option("--tls-key", type=_PATH, help="PEM file with the private key of --tls-certificate.")
+@click.option(
+    "--tls-authority", type=_PATH, help="PEM file with the CA that signs the certificates of all nodes and clients."
+)
 @click.option(
     "--tls-require-client-certificate/--no-tls-require-client-certificate",
     default=None,
-    help="Demand a certificate of clients and workers; without one they need tokens.  [default: demand it]",
+    help="Require clients and workers to present a certificate (mutual TLS). If off, they authenticate with tokens.  "
+    "[default: on]",
 )
 @click.option(
-    "--cluster-secret-file", type=_PATH, help="File with the secret by which nodes know each other; see certs secret."
+    "--cluster-secret-file",
+    type=_PATH,
+    help="File with the shared secret by which nodes authenticate each other. Generate it with `certs secret`.",
 )
 @http_options
 @auth_options
@@ -105,14 +130,18 @@ _PATH = HomePath(path_type=Path)
     multiple=True,
     envvar="RAFTSCHED_ALLOW_WEBHOOK",
     metavar="URL",
-    help="Let alerts be posted to this URL and the paths below it; repeat for several.",
+    help="Allow alerts to be posted to this URL and the paths below it; repeat for several.  [default: none]",
 )
-@click.option("--alert-secrets-dir", type=_PATH, help="Directory with the files that channels name by --secret-file.")
+@click.option(
+    "--alert-secrets-dir",
+    type=_PATH,
+    help="Directory with the webhook secrets that `alert channel put --secret-file` refers to.",
+)
 def node(config_file: Path | None, peers: tuple[tuple[int, str], ...], **options: Any) -> None:
     """Run one node of a cluster, until SIGTERM or Ctrl-C.
 
-    SIGTERM drains the node: it takes no new calls, hands its work to the other nodes, and exits with 0. SIGKILL loses
-    nothing either, because every confirmed change is on a majority's disks. SIGHUP reloads certificates and secrets.
+    SIGTERM drains the node: it accepts no new calls, hands its work to the other nodes, and exits with 0. SIGKILL loses
+    nothing either, because every committed change is on a majority's disks. SIGHUP reloads certificates and secrets.
 
     \b
     Three nodes on one machine, each in a terminal of its own:
@@ -138,8 +167,9 @@ def node(config_file: Path | None, peers: tuple[tuple[int, str], ...], **options
 
     See docs/operating/install.md for the file's other settings, such as disk_reserve and [retention].
 
-    Options override variables, and variables override the file. Each key has a variable: RAFTSCHED_ plus its table and
-    its name, such as RAFTSCHED_NODE_ID or RAFTSCHED_RETENTION_MAX_AGE. Blanks or commas separate the items of a list.
+    Options override environment variables, and variables override the file. Each key of the file has a variable:
+    RAFTSCHED_ plus its table and its name, such as RAFTSCHED_NODE_ID or RAFTSCHED_RETENTION_MAX_AGE. Spaces or commas
+    separate the items of a list.
 
     \b
     Exit codes: 0 drained, 1 could not start or had to stop (the last lines of the log say why), 2 wrong settings.
@@ -169,9 +199,10 @@ def node(config_file: Path | None, peers: tuple[tuple[int, str], ...], **options
             advice = f"have the other nodes rebuild this one: raftsched repair --data {config.data_dir}, then start it "
             advice += "again (docs/operating/corruption.md)"
             if isinstance(error, ImpossibleState):
-                # If all nodes meet the same fault, their disks are not to blame, and no node could rebuild them.
+                # If all nodes hit the same error, it is a bug rather than disk corruption, and no node could rebuild
+                # the others.
                 advice += (
-                    ". If the other nodes stop with the same error, the cause is not damage: leave all directories "
+                    ". If the other nodes stop with the same error, the cause is not corruption: leave all directories "
                     "unchanged"
                 )
             raise Failure(error.message, reason=error.reason, advice=advice) from error
@@ -184,9 +215,10 @@ def node(config_file: Path | None, peers: tuple[tuple[int, str], ...], **options
 
 
 def _run(config: NodeConfig) -> None:
-    # A node that is still starting has its files yet to read. Child processes would inherit SIG_IGN.
+    # SIGHUP is ignored until the node installs its reload handler: a starting node reads its files anyway. A no-op
+    # handler is used because child processes would inherit SIG_IGN.
     signal.signal(signal.SIGHUP, lambda _number, _frame: None)
-    # Imported here so that the commands which only ask a cluster start without Raft and the store.
+    # Imported here so that client commands start without loading Raft and the storage layer.
     from raftsched.api.run import run_node
 
     run_node(config)

@@ -1,4 +1,7 @@
-"""Keeps a node's data directory to one process at a time, and always to the same member of the same cluster."""
+"""Guards a node's data directory: only one process may use it at a time, and always as the same node of one cluster.
+
+A lock file enforces the first rule, and an identity file with the node id and cluster id enforces the second.
+"""
 
 import fcntl
 import json
@@ -18,8 +21,10 @@ _LOCK_FILE = "lock"
 
 @contextmanager
 def claimed(directory: Path, node_id: int, cluster_id: str) -> Iterator[None]:
-    """Makes the directory if need be and holds it. Raises Failure when it is in use, belongs to another node
-    or was left half restored."""
+    """Creates the directory if necessary, locks it for the duration of the block, and checks or writes its identity.
+
+    Raises Failure if the directory is in use, belongs to another node, or contains an interrupted restore.
+    """
     try:
         make_directory(directory)
         descriptor = os.open(directory / _LOCK_FILE, os.O_RDWR | os.O_CREAT, 0o600)
@@ -35,7 +40,10 @@ def claimed(directory: Path, node_id: int, cluster_id: str) -> Iterator[None]:
 
 @contextmanager
 def locked(directory: Path) -> Iterator[None]:
-    """Holds an existing directory, whichever node owns it. Raises Failure when it is in use."""
+    """Locks an existing directory without checking its identity, for `repair` and `restore`.
+
+    Raises Failure if the directory is in use.
+    """
     try:
         descriptor = os.open(directory / _LOCK_FILE, os.O_RDWR | os.O_CREAT, 0o600)
     except OSError as error:
@@ -49,7 +57,7 @@ def locked(directory: Path) -> Iterator[None]:
 
 def _lock(descriptor: int, directory: Path) -> None:
     try:
-        # The kernel lets go of it however this process ends.
+        # The kernel releases a flock when the process exits, even after a crash.
         fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError:
         raise Failure(
@@ -61,7 +69,7 @@ def _lock(descriptor: int, directory: Path) -> None:
 def _check_identity(directory: Path, node_id: int, cluster_id: str) -> None:
     if (directory / RESTORING).exists():
         raise Failure(
-            f"a restore into the data directory {directory} was cut off",
+            f"a restore into the data directory {directory} was interrupted",
             advice="repeat raftsched restore, or empty the directory",
         )
     file = directory / identity.NAME
@@ -78,22 +86,26 @@ def _check_identity(directory: Path, node_id: int, cluster_id: str) -> None:
     except ValueError:
         found = None
     if not isinstance(found, dict):
-        raise _nobodys(f"{file} is damaged", own)
+        raise _nobodys(f"{file} is corrupt", own)
     if found != asdict(own):
         raise Failure(
             f"the data directory {directory} belongs to node {found.get('node_id')} "
             f"of cluster {found.get('cluster_id')!r}, "
             f"this is node {node_id} of cluster {cluster_id!r}",
-            # Never advise taking the directory over: the node would have forgotten its promises to the others.
-            advice="correct the node's settings, or give it an empty directory, which the other nodes fill",
+            # Never advise taking the directory over. The node would run on another node's votes and log, which breaks
+            # Raft's safety.
+            advice="correct the node's settings, or give it an empty directory, so that it catches up from the others",
         )
 
 
 def _nobodys(problem: str, own: Identity) -> Failure:
-    """Only the operator can know whose the directory is: another node's log holds other votes and promises."""
+    """Returns the failure for a directory whose identity file is missing or corrupt.
+
+    The identity is never guessed, because the directory may contain another node's votes and log.
+    """
     return Failure(
         problem,
-        advice="give the node an empty directory, which the other nodes fill. "
+        advice="give the node an empty directory, so that it catches up from the others. "
         "If you are sure that the directory belongs to "
         f"this node, write into {identity.NAME}: {json.dumps(asdict(own))}",
     )

@@ -1,4 +1,7 @@
-"""The options of `raftsched node` for its HTTP port, and their way into the node's settings."""
+"""The --http-* options of `raftsched node`, and their conversion to HttpSettings.
+
+The HTTP port serves the REST API, the dashboard and the metrics.
+"""
 
 import re
 from collections.abc import Callable, Mapping
@@ -19,29 +22,41 @@ http_options = option_group(
     click.option(
         "--http-listen",
         metavar="HOST:PORT",
-        help="Address of the REST API and the dashboard, or off.  [default: 127.0.0.1, 1,000 ports above --listen]",
+        help="Address of the REST API and the dashboard, or off to disable them.  [default: 127.0.0.1, at the port of "
+        "--listen plus 1,000]",
     ),
-    click.option("--http-url", metavar="URL", help="URL at which browsers reach this node, if a proxy is in between."),
+    click.option(
+        "--http-url",
+        metavar="URL",
+        help="URL at which browsers reach this node, if it differs from --http-listen, as behind a proxy.",
+    ),
     click.option(
         "--http-host",
         "http_hosts",
         multiple=True,
         envvar=["RAFTSCHED_HTTP_HOST", "RAFTSCHED_HTTP_HOSTS"],
         metavar="NAME",
-        help="Another host name to answer to, such as a load balancer's; repeat for each.",
+        help="Additional name to accept in the Host header, such as a load balancer's; repeat for each.",
     ),
-    click.option("--http-certificate", type=_PATH, help="PEM file: the certificate for HTTPS."),
-    click.option("--http-key", type=_PATH, help="PEM file with that certificate's private key."),
-    click.option("--http-read-token-file", type=_PATH, help="File with the bearer token that allows reading."),
-    click.option("--http-write-token-file", type=_PATH, help="File with the bearer token that allows everything."),
+    click.option("--http-certificate", type=_PATH, help="PEM file with the certificate for HTTPS. Needs --http-key."),
+    click.option("--http-key", type=_PATH, help="PEM file with the private key of --http-certificate."),
     click.option(
-        "--http-insecure/--no-http-insecure", default=None, help="Allow an HTTP port that lacks TLS or tokens."
+        "--http-read-token-file", type=_PATH, help="File with a bearer token that allows read-only HTTP requests."
+    ),
+    click.option("--http-write-token-file", type=_PATH, help="File with a bearer token that allows all HTTP requests."),
+    click.option(
+        "--http-insecure/--no-http-insecure",
+        default=None,
+        help="Allow a non-loopback HTTP address without TLS or without tokens.  [default: off]",
     ),
 )
 
 
 def http_settings(settings: Mapping[str, Any]) -> HttpSettings:
-    """Reads the settings that begin with "http_", and the token files. Raises InvalidField."""
+    """Builds HttpSettings from the settings whose names begin with "http_", and reads the token files.
+
+    Raises InvalidField.
+    """
 
     def read(name: str, parse: Callable[[Any], Any], default: Any = "") -> Any:
         try:
@@ -76,7 +91,10 @@ def _existing(path: Path) -> Path:
 
 
 def read_token(path: Path) -> str:
-    """The file's only line, apart from blank lines and comments. Messages never quote it."""
+    """Returns the token in a file, which must be its only line apart from blank lines and comments.
+
+    Raises ValueError, whose message never contains the token.
+    """
     try:
         lines = [line.strip() for line in decoded(read_file(path, max_mib=1)).splitlines()]
     except ValueError as error:

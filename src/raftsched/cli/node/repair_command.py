@@ -1,4 +1,7 @@
-"""`raftsched repair`: sets a stopped node's damaged files aside, so that the other nodes fill it again."""
+"""`raftsched repair`: moves a stopped node's corrupt files aside, so that it rebuilds them from the other nodes.
+
+This module is the command-line front end of `node/repair.py`.
+"""
 
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -26,28 +29,29 @@ if TYPE_CHECKING:
     required=True,
     help="The node's data directory.",
 )
-@click.option("--all", "everything", is_flag=True, help="Set the log aside too, even if it is intact.")
-@click.option("--check", is_flag=True, help="Only look for damage: change nothing, exit with 1 if there is any.")
-@click.option("--json", "as_json", is_flag=True, help="Print the answer as one JSON document.")
+@click.option("--all", "everything", is_flag=True, help="Move the log aside too, even if it is intact.")
+@click.option("--check", is_flag=True, help="Only check for corruption: change nothing, exit with 1 if there is any.")
+@click.option("--json", "as_json", is_flag=True, help="Print the response as one JSON document.")
 def repair(data_dir: Path, everything: bool, check: bool, as_json: bool) -> None:
-    """Prepare a damaged node to be rebuilt by the others.
+    """Prepare a corrupt node to be rebuilt by the others.
 
-    Stop the node, run this command, and start the node again. The command moves the node's state into a directory named
-    damaged-TIME, along with the log if the log is damaged. The restarted node keeps its place in the cluster and
-    fetches the missing data from the leader. Delete the directory once the node serves again.
+    Stop the node, run this command, and start the node again. The command moves the node's state into a new
+    subdirectory, damaged-TIME, along with the log if the log is corrupt. The restarted node remains a member of the
+    cluster and fetches the missing data from the leader. Delete the subdirectory once the node serves again.
 
-    The other nodes must hold the data that this node gives up. A node without its log counts for nothing until it
-    has recovered. Repair one node at a time. Never set aside the logs of a majority, or the state of all nodes.
+    The other nodes must have the data that this node discards. A node without its log does not count towards a quorum
+    until it has recovered. Repair one node at a time. Never move aside the logs of a majority, or the state of all
+    nodes.
 
     \b
-    Exit codes: 0 done, or --check found nothing; 1 --check found damage, or the directory is in use or not a node's.
+    Exit codes: 0 done, or --check found nothing; 1 --check found corruption, or the directory is in use or not a node's.
 
     \b
     Examples:
       raftsched repair --data /var/lib/raftsched --check
       raftsched repair --data /var/lib/raftsched
     """
-    # Imported here so that the commands which only ask a cluster start without Raft and the store.
+    # Imported here so that client commands start without loading Raft and the storage layer.
     from raftsched.node.repair import examine, set_aside
 
     as_json = chosen_connection(as_json=as_json).as_json
@@ -67,11 +71,11 @@ def repair(data_dir: Path, everything: bool, check: bool, as_json: bool) -> None
 
 
 def not_to_be_repaired(error: OtherFormat) -> Failure:
-    """For files that another version has written: a repair would lose them."""
+    """Returns the failure for files in another release's format. They are intact, and a repair would discard them."""
     return Failure(
         error.message,
         reason=error.reason,
-        advice="the directory is not damaged, so do not repair it: run a release that reads these files "
+        advice="the directory is not corrupt, so do not repair it: run a release that reads these files "
         "(docs/operating/upgrade.md)",
     )
 
@@ -80,8 +84,8 @@ def _tell_findings(findings: "Findings", as_json: bool) -> None:
     if as_json:
         print_json(findings)
     else:
-        click.echo(f"log: {findings.log_problem or 'whole'}")
-        click.echo(f"state: {findings.state_problem or 'its structure is whole; compare it with: cluster verify'}")
+        click.echo(f"log: {findings.log_problem or 'intact'}")
+        click.echo(f"state: {findings.state_problem or 'its structure is intact; compare it with: cluster verify'}")
     if findings.log_problem or findings.state_problem:
         raise SystemExit(1)
 
@@ -101,7 +105,7 @@ def _tell_repaired(repaired: "Repaired", as_json: bool) -> None:
         return
     click.echo(f"set aside: {', '.join(repaired.moved)} in {repaired.directory}, {repaired.size >> 10} KiB")
     if "log" in repaired.moved:
-        click.echo("The node counts for nothing until it is SERVING: stop or repair no other node before that.")
+        click.echo("The node does not count towards a quorum yet. Stop or repair no other node until it is SERVING.")
     else:
-        click.echo("The log is whole and stays: the node votes as before.")
+        click.echo("The log is intact and stays: the node votes as before.")
     click.echo(f"Start the node. When it serves again, delete {repaired.directory}.")

@@ -1,4 +1,11 @@
-"""Puts the settings of a node together: command line over environment over TOML file, and says which one is wrong."""
+"""Merges a node's settings from the command line, the environment and a TOML file, and builds the NodeConfig.
+
+Options override environment variables, which override the file. `_KEYS` and `_TABLES` list every key of the file with
+the function that parses it, and each key's variable is derived from them. Only some keys have an option.
+
+All sources are converted to one flat dictionary, keyed by the parameter names of the click options. For example, `[tls]
+key` becomes "tls_key", and `session_ttl = "5s"` becomes "session_ttl_ms".
+"""
 
 import tomllib
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -27,9 +34,10 @@ _FLAGS = dict.fromkeys(("true", "yes", "on", "1"), True) | dict.fromkeys(("false
 
 
 class SettingsError(Exception):
-    """A setting is missing or wrong; the message says which and where it came from.
+    """A setting is missing or invalid. The message names the setting and, if known, its source.
 
-    `setting` is its name in `combine`, where it is only known to be wrong beside the others.
+    `setting` is the setting's key in the merged dictionary. It is set when the error was found after merging, so that
+    the caller can add the source.
     """
 
     def __init__(self, message: str, *, setting: str = ""):
@@ -38,10 +46,10 @@ class SettingsError(Exception):
 
 
 def read_settings_file(path: Path | None, variables: Mapping[str, str] | None = None) -> dict[str, Any]:
-    """The settings of a TOML file, by their names in `combine`. Relative paths are relative to the file.
+    """Returns the settings from the TOML file at `path`, if any, overridden by the environment `variables`.
 
-    Each of `variables` that VARIABLES names, unless empty, takes the place of its key. Raises SettingsError naming the
-    file and the key, or the variable.
+    Empty and unknown variables are ignored. Relative paths in the file are relative to the file. Raises SettingsError,
+    naming the file and the key, or the variable.
     """
     document = _document(path) if path else {}
     sources = {key: [str(path)] for key in document}
@@ -71,7 +79,10 @@ def _document(path: Path) -> dict[str, Any]:
 
 
 def _put(table: Any, keys: Sequence[str], value: Any) -> None:
-    """Leaves a value that should be a table to its reader, which refuses it."""
+    """Sets the nested key `keys` in `table`.
+
+    If the file has a non-table value on the way, nothing is set, and that key's parser reports the error later.
+    """
     if isinstance(table, dict) and len(keys) == 1:
         table[keys[0]] = value
     elif isinstance(table, dict):
@@ -79,7 +90,10 @@ def _put(table: Any, keys: Sequence[str], value: Any) -> None:
 
 
 def _variable_value(name: str, text: str, read: "_Reader") -> Any:
-    """The variable's text as the file would hold it. Raises SettingsError."""
+    """Validates a variable's text, and converts it to the value that the TOML file would contain.
+
+    Raises SettingsError.
+    """
     value: Any = text
     try:
         if read is _integer and text.strip().isascii() and text.strip().isdigit():
@@ -98,12 +112,12 @@ def _variable_value(name: str, text: str, read: "_Reader") -> Any:
 
 
 def combine(given: Mapping[str, Any], from_file: Mapping[str, Any]) -> dict[str, Any]:
-    """Lays the settings of the command line and the environment, unless None or empty, over those of the file."""
+    """Overrides the file's settings with the click options in `given`, except those that are None or empty."""
     return {**from_file, **{name: value for name, value in given.items() if value not in (None, {}, ())}}
 
 
 def node_config(settings: Mapping[str, Any]) -> NodeConfig:
-    """Checks that all is there and fits together. Raises SettingsError."""
+    """Builds the NodeConfig from the merged settings. Raises SettingsError if any are missing or inconsistent."""
     for name, flag in (("node_id", "--id"), ("data_dir", "--data"), ("listen", "--listen")):
         if name not in settings:
             raise SettingsError(f"{name} is missing: give {flag}, or {name} in the --config file")
@@ -137,10 +151,13 @@ def node_config(settings: Mapping[str, Any]) -> NodeConfig:
 
 
 def _own_address(node_id: int, listen: str, peers: Mapping[int, str]) -> str:
-    """Where others reach a node that `peers` does not name. Raises SettingsError."""
+    """Returns this node's cluster address when `peers` omits it, which is `listen`.
+
+    Raises SettingsError if `listen` is a wildcard address, or is the address of another peer.
+    """
     is_wildcard = listen.rpartition(":")[0] in _WILDCARDS
     if peers and (is_wildcard or listen in peers.values()):
-        # Rather a wrong number than a node that has been left out.
+        # In this case a wrong node id is more likely than a forgotten peer, so the message points to the id.
         raise SettingsError(
             f"node_id: {node_id} is not one of the nodes in peers ({', '.join(map(str, sorted(peers)))}): "
             f"correct it, or give this node's own address too, --peer {node_id}=HOST:PORT",
@@ -161,7 +178,7 @@ def _tls_files(settings: Mapping[str, Any]) -> TlsFiles | None:
     if len(missing) == len(names):
         return None
     if missing:
-        raise SettingsError(f"TLS needs certificate, key and authority; missing: {', '.join(missing)}")
+        raise SettingsError(f"TLS needs a certificate, a key and a CA; missing: {', '.join(missing)}")
     for name in names:
         if not settings[name].is_file():
             raise SettingsError(f"{name}: there is no file {settings[name]}")
@@ -170,7 +187,10 @@ def _tls_files(settings: Mapping[str, Any]) -> TlsFiles | None:
 
 
 def _secret_file(path: Path | None) -> Path | None:
-    """Raises SettingsError, without the path: somebody may have given the secret in its place."""
+    """Validates the cluster secret file, and returns `path`.
+
+    The SettingsError never contains the path, in case the user gave the secret itself instead of a file name.
+    """
     if path is not None:
         try:
             read_secrets(path.read_bytes())
@@ -181,7 +201,7 @@ def _secret_file(path: Path | None) -> Path | None:
     return path
 
 
-# Settings that go to NodeConfig under their own name and have their default there.
+# These settings are passed to NodeConfig under the same name, and NodeConfig supplies their defaults.
 _PASSED_ON = (
     "session_ttl_ms",
     "started_after_ms",
@@ -195,6 +215,8 @@ _PASSED_ON = (
     "verify_every_ms",
 )
 
+# A parser for one key. It takes the key's name, its TOML value and the base directory for relative paths. It returns
+# entries for the merged dictionary, or raises ValueError.
 _Reader = Callable[[str, Any, Path], dict[str, Any]]
 
 
@@ -206,7 +228,7 @@ def _integer(key: str, value: Any, _directory: Path) -> dict[str, Any]:
 
 def _text(key: str, value: Any, _directory: Path) -> dict[str, Any]:
     if not isinstance(value, str) or not value:
-        # A list or table may hold a URL with a password.
+        # The message does not quote a list or table, which may contain a URL with a password.
         raise ValueError(
             f"{key} must be a string, not {'a list or table' if isinstance(value, list | dict) else repr(value)}"
         )
@@ -268,6 +290,7 @@ def _texts(key: str, value: Any, directory: Path) -> dict[str, Any]:
 
 
 def _prefixed(key: str, value: Any, directory: Path) -> dict[str, Any]:
+    """Parses a table and flattens it, so that `[tls] key` becomes "tls_key"."""
     return {f"{key}_{part}": one for part, one in _parts(key, value, directory).items()}
 
 
@@ -281,7 +304,7 @@ def _alerts(key: str, value: Any, directory: Path) -> dict[str, Any]:
     if "authority" in settings and not settings["authority"].is_file():
         raise ValueError(f"{key}.authority: there is no file {settings['authority']}")
     settings["allow_emails"] = tuple(settings.get("allow_emails", ()))
-    # Options may override these two.
+    # These two keys move to the top level, under the names of the options that can override them.
     options = {
         "allow_webhooks": settings.pop("allow_webhooks", ()),
         "alert_secrets_dir": settings.pop("secrets_dir", None),
@@ -307,7 +330,7 @@ def _smtp(key: str, value: Any, directory: Path) -> dict[str, Any]:
 
 
 def _parts(key: str, value: Any, directory: Path) -> dict[str, Any]:
-    """Reads one of _TABLES."""
+    """Parses the table `key` with its parsers in _TABLES, and returns the settings without the table's prefix."""
     readers = _TABLES[key]
     _check_table(key, value, [*readers])
     found = (readers[part](f"{key}.{part}", one, directory) for part, one in value.items())
@@ -398,5 +421,5 @@ def _leaves(readers: Mapping[str, _Reader], *above: str) -> Iterator[tuple[tuple
         yield from _leaves(table, *above, key) if table else [((*above, key), read)]
 
 
-# The variable of each key, with the way to that key and its reader.
+# Maps each environment variable to the path of its key in the file, and to that key's parser.
 VARIABLES = {VARIABLE_PREFIX + "_".join(keys).upper(): (keys, read) for keys, read in _leaves(_KEYS)}

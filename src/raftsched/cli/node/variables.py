@@ -1,4 +1,4 @@
-"""Finds the RAFTSCHED_ variables that mean nothing, such as misspelt settings."""
+"""Detects RAFTSCHED_ environment variables that nothing reads, so that a node can warn about misspelt settings."""
 
 import re
 from collections.abc import Iterator, Mapping
@@ -8,16 +8,16 @@ import click
 
 from raftsched.cli.node.settings import VARIABLE_PREFIX, VARIABLES
 
-# Commands and workers read these, and often share the node's environment.
+# Client commands and workers read these variables, and often share the node's environment.
 _OF_OTHER_PROGRAMS = ("NODES", "TOKEN", "TOKEN_FILE", "BY", "CALLER", "CERTS_DIR", "HTTP_HEADERS", "WEBHOOK_SECRET")
-# Kubernetes describes each Service of the namespace in variables that begin with the Service's name.
+# Kubernetes injects variables such as RAFTSCHED_SERVICE_HOST for each Service whose name begins with "raftsched".
 _OF_A_SERVICE = re.compile(
     r"\w+_(SERVICE_HOST|SERVICE_PORT(_\w+)?|PORT_\d+_(TCP|UDP|SCTP)(_PROTO|_PORT|_ADDR)?)=.*|\w+_PORT=(tcp|udp|sctp)://.*"
 )
 
 
 def option_variables(command: click.Command) -> set[str]:
-    """The variables that click reads for the command's options."""
+    """Returns the names of the environment variables that click reads for the command's options."""
     names = {f"{VARIABLE_PREFIX}{option.name}".upper() for option in command.params}
     for option in command.params:
         names.update([option.envvar] if isinstance(option.envvar, str) else option.envvar or ())
@@ -25,11 +25,11 @@ def option_variables(command: click.Command) -> set[str]:
 
 
 def unknown_variables(environment: Mapping[str, str], command: click.Command) -> Iterator[str]:
-    """A warning for each unknown variable. Values are left out, since they may be secrets."""
+    """Yields a warning for each unknown RAFTSCHED_ variable. Values are omitted, since they may be secrets."""
     known = {name.removeprefix(VARIABLE_PREFIX) for name in (*VARIABLES, *option_variables(command))}
     known.update(_OF_OTHER_PROGRAMS)
     for name, value in sorted(environment.items()):
         own = name.removeprefix(VARIABLE_PREFIX)
         if own != name and own not in known and not _OF_A_SERVICE.fullmatch(f"{name}={value}"):
             hints = (f"; did you mean {VARIABLE_PREFIX}{one}?" for one in get_close_matches(own, sorted(known), 1, 0.7))
-            yield f"the variable {name} is no setting, and is ignored{''.join(hints)}"
+            yield f"the variable {name} is not a setting, and is ignored{''.join(hints)}"

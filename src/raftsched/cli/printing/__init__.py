@@ -1,1 +1,1 @@
-"""The output of commands: tables, JSON, progress, errors and exit codes."""
+"""Formats the output of commands: tables, JSON, progress, error messages and exit codes."""

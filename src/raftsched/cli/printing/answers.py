@@ -1,4 +1,4 @@
-"""Prints a command's answer: one JSON document with --json, and otherwise text for people."""
+"""Prints a command's response: as one JSON document with --json, and otherwise as text."""
 
 import sys
 from collections.abc import Callable, Iterable, Sequence
@@ -15,7 +15,7 @@ Show = Callable[[Sequence[T]], None]
 
 
 def print_answer(connection: Connection, answer: object, text: str | Callable[[], None]) -> None:
-    """`text` is the line for people, or a function that prints more."""
+    """Prints `response` as JSON if --json is set. Otherwise prints `text`, or calls it if it is a function."""
     if connection.as_json:
         print_json(answer)
     elif isinstance(text, str):
@@ -36,5 +36,5 @@ def print_list(
 
 
 def table(columns: Sequence[str], row: Callable[[T], Sequence[object]], *, empty: str) -> Show[T]:
-    """Shows the items of a list as a table, or `empty` if there are none."""
+    """Returns a function for `print_list` that prints the items as a table, or prints `empty` if there are none."""
     return lambda items: print_table(columns, map(row, items), empty=empty)

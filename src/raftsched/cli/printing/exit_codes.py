@@ -1,4 +1,7 @@
-"""How commands end: exit codes, and errors as people and programs read them on standard error."""
+"""Maps errors to exit codes and to advice, and prints them on standard error as text or JSON.
+
+Commands raise Failure or let an SDK error escape. `exit_on_failure` catches both.
+"""
 
 import json
 import shlex
@@ -80,13 +83,13 @@ _ADVICE = {
     "IDEMPOTENCY_CONFLICT": "use a new --request-id, or leave it out",
     "JOB_RUNNING": "pause a recurring job so that no new run starts (raftsched job pause JOB), wait until the running "
     "execution has ended (raftsched job history JOB), then cancel again",
-    "JOB_FINISHED": "nothing; it will not run again",
-    "EXECUTION_FINISHED": "nothing; it will not run again",
+    "JOB_FINISHED": "no action is needed; it will not run again",
+    "EXECUTION_FINISHED": "no action is needed; it will not run again",
     "JOB_STATE_FORBIDS": "see the job's state with: raftsched job get JOB",
     "ETAG_MISMATCH": "see the changes with: raftsched job get JOB, then try again with the new --etag",
-    "OVERLAP_REFUSED": "wait until the run under way has ended (raftsched job history JOB), or use --ignore-overlap",
+    "OVERLAP_REFUSED": "wait until the run in progress has ended (raftsched job history JOB), or use --ignore-overlap",
     "BACKFILL_NOT_FOUND": "see the ids with: raftsched backfill list JOB",
-    "DEPENDENCY_CYCLE": "take one of these dependencies out",
+    "DEPENDENCY_CYCLE": "remove one of these dependencies",
     "UNKNOWN_NODE": "name a node of the workflow in depends_on",
     "NO_RESULT": "see the execution's state with: raftsched execution get EXECUTION",
     "QUEUE_NOT_FOUND": "see the names with: raftsched queue list",
@@ -100,9 +103,9 @@ _ADVICE = {
     "PERMISSION_DENIED": "see your role, namespace and queues with: raftsched auth whoami",
     "GRANT_NOT_FOUND": "see the names with: raftsched token list",
     "OVERLOADED": "try again in a moment, with fewer requests at once",
-    "DISK_FULL": "make room on that node's disk, or name another node with --node",
-    "DISKS_NEARLY_FULL": "delete jobs that are not needed any more (raftsched job delete JOB), or make room on the "
-    "disks of the nodes; raftsched cluster status has an alarm until there is enough",
+    "DISK_FULL": "free up space on that node's disk, or name another node with --node",
+    "DISKS_NEARLY_FULL": "delete jobs that are not needed any more (raftsched job delete JOB), or free up space on "
+    "the nodes' disks; raftsched cluster status has an alarm until there is enough",
     "NO_QUORUM": "a majority of the nodes must run and reach each other: raftsched cluster status",
     "READ_TIMEOUT": "a majority of the nodes must run and reach each other: raftsched cluster status",
     "NODE_DRAINING": "name another node with --node",
@@ -111,7 +114,7 @@ _ADVICE = {
     "ITS_DIRECTORY, and start it",
     "NOT_A_MEMBER": "name another node with --node",
     "UNAVAILABLE": "start a node (raftsched dev), or name one that runs (--node or RAFTSCHED_NODES); "
-    "nodes with TLS want the --tls options too",
+    "nodes with TLS need the --tls options too",
     "DEADLINE_EXCEEDED": "repeat the command: it will not be done twice; --timeout sets how long to wait",
     "MEMBER_EXISTS": "see the nodes with: raftsched cluster status; to move one: raftsched cluster remove, then add",
     "NODE_NOT_FOUND": "see the nodes with: raftsched cluster status",
@@ -125,7 +128,10 @@ _ADVICE = {
 
 
 class Failure(Exception):
-    """Ends the command with an exit code and a message that needs no trace."""
+    """An expected error that ends the command with a message and an exit code, but no traceback.
+
+    `reason` is the API's error reason, `field` the offending field, and `advice` what the user should do next.
+    """
 
     def __init__(self, message: str, *, exit_code: int = ERROR, reason: str = "", field: str = "", advice: str = ""):
         self.message = message
@@ -137,7 +143,7 @@ class Failure(Exception):
 
 
 def failure_of(error: errors.RaftschedError, nodes: Sequence[str] = ()) -> Failure:
-    """An error of the client, with its exit code and what to do about it. `nodes` are those that were asked."""
+    """Converts an SDK error to a Failure with an exit code and advice. `nodes` are the addresses that were tried."""
     by_reason = _EXIT_CODES_BY_REASON.get(error.reason, ERROR)
     exit_code = next((code for cls, code in _EXIT_CODES if isinstance(error, cls)), by_reason)
     message = error.message
@@ -145,7 +151,7 @@ def failure_of(error: errors.RaftschedError, nodes: Sequence[str] = ()) -> Failu
     if isinstance(error, errors.JobNotFound) and job:
         message = message.replace("There is no such job.", f"There is no job {job}.")
     if error.reason == "UNAVAILABLE":
-        message = f"no node answers at {', '.join(nodes)} ({error.metadata.get('cause', message)})"
+        message = f"no node responds at {', '.join(nodes)} ({error.metadata.get('cause', message)})"
     advice = _ADVICE.get(error.reason, "")
     if isinstance(error, errors.JobNotFound) and (name := error.metadata.get("name")):
         message = message.removeprefix(f"{error.field}: ")
@@ -158,19 +164,19 @@ def failure_of(error: errors.RaftschedError, nodes: Sequence[str] = ()) -> Failu
             f"execution or stop it (raftsched execution cancel {execution}), then try again"
         )
     if error.request_id and _takes_request_id():
-        # Without the request id each repeat is a new command, and would run a job twice.
+        # A repeat is safe only with the same request id. Without it, the cluster would create or run the job twice.
         advice = advice.replace("repeat the command", f"repeat it with --request-id {error.request_id}")
     return Failure(message, exit_code=exit_code, reason=error.reason, field=error.field, advice=advice)
 
 
 def _takes_request_id() -> bool:
-    """Whether the command that is being carried out does."""
+    """Whether the running command has a --request-id option."""
     context = click.get_current_context(silent=True)
     return context is not None and any(option.name == "request_id" for option in context.command.params)
 
 
 def as_document(failure: Failure) -> dict[str, Any]:
-    """The document that --json prints on standard error."""
+    """Returns the error document that --json prints on standard error."""
     parts = {"message": failure.message, "reason": failure.reason, "field": failure.field, "advice": failure.advice}
     return {"error": parts, "exit_code": failure.exit_code}
 
@@ -189,7 +195,7 @@ def report(failure: Failure, *, as_json: bool) -> NoReturn:
 
 @contextmanager
 def reported(*, as_json: bool, nodes: Sequence[str] = ()) -> Iterator[None]:
-    """Turns failures, and the errors of a client of `nodes`, into a message and an exit code."""
+    """Catches a Failure or an SDK error, prints it, and exits with its code. `nodes` are the addresses in use."""
     try:
         yield
     except errors.RaftschedError as error:

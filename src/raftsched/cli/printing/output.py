@@ -1,4 +1,4 @@
-"""How values are shown: one JSON document for programs, tables for people.
+"""Formats SDK values for output: as one JSON document for programs, or as tables and name-value lines for people.
 
 JSON keys are those of the API. Times are ISO 8601 in UTC; durations are whole milliseconds under `<field>_ms`.
 """
@@ -22,7 +22,8 @@ from rich.text import Text
 from raftsched.cli.printing.tables import table_lines
 from raftsched.model.durations import format_duration
 
-# Control characters steer a terminal, bidirectional overrides reorder its text, and surrogates cannot be printed.
+# These characters are escaped. Control characters can inject terminal commands, bidirectional overrides reorder text,
+# and surrogates cannot be encoded.
 _UNSAFE = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069\ud800-\udfff]")
 
 _STATE_STYLES = {
@@ -49,7 +50,7 @@ def escape_missing_characters() -> None:
     """
     codecs.register_error(__name__, _escaped)
     for stream in (sys.stdout, sys.stderr):
-        # UTF-8 lacks only the surrogates that stand for a file name's other bytes, and a stream may pass those on.
+        # A UTF-8 stream with a lenient error handler is left alone, so that non-UTF-8 bytes in file names pass through.
         if isinstance(stream, io.TextIOWrapper) and (stream.errors == "strict" or "utf" not in stream.encoding.lower()):
             stream.reconfigure(errors=__name__)
 
@@ -61,7 +62,11 @@ def _escaped(error: UnicodeError) -> tuple[str, int]:
 
 
 def document(value: Any) -> Any:
-    """A client value as JSON knows it; see the module for times and durations. Bytes get a text and a base64 form."""
+    """Converts an SDK value to JSON-compatible types.
+
+    Times and durations follow the module's conventions. A bytes field becomes two keys: its text, or null if it is not
+    UTF-8, and `<field>_base64`.
+    """
     if dataclasses.is_dataclass(value) and not isinstance(value, type):
         result: dict[str, Any] = {}
         for field in dataclasses.fields(value):
@@ -88,23 +93,23 @@ def document(value: Any) -> Any:
 
 
 def print_json(value: Any) -> None:
-    """One document on standard output."""
+    """Prints `value` as one indented JSON document on standard output."""
     text = json.dumps(document(value), indent=2, ensure_ascii=False)
     click.echo(_UNSAFE.sub(lambda found: f"\\u{ord(found[0]):04x}", text))
 
 
 def harmless(text: str) -> str:
-    """Shows the characters that would steer a terminal as escapes, such as \\x1b. Tabs and line ends stay."""
+    """Replaces terminal control characters by visible escapes, such as \\x1b. Tabs and newlines are kept."""
     return _UNSAFE.sub(lambda found: ascii(found[0])[1:-1], text.replace("\r\n", "\n"))
 
 
 def console() -> Console:
-    """Returns a console for standard output that leaves long lines whole."""
+    """Returns a rich Console for standard output that does not wrap long lines."""
     return Console(highlight=False, soft_wrap=True)
 
 
 def print_table(columns: Sequence[str], rows: Iterable[Sequence[Any]], *, empty: str, title: str = "") -> None:
-    """Prints a table for people, or `empty` if there are no rows. In a narrow terminal, times get shorter."""
+    """Prints a table, or `empty` if there are no rows. If the terminal is too narrow, times are abbreviated."""
     values = list(rows)
     if not values:
         click.echo(empty)
@@ -119,7 +124,7 @@ def print_table(columns: Sequence[str], rows: Iterable[Sequence[Any]], *, empty:
 
 
 def print_facts(facts: Iterable[tuple[str, Any]]) -> None:
-    """Prints a name and its value on each line. Names without a value are left out."""
+    """Prints one aligned "name  value" line for each pair. Pairs with an empty value are omitted."""
     given = [(name, cell(value)) for name, value in facts if value not in (None, "", (), {})]
     indent = max((len(name) for name, _ in given), default=0) + 2
     output = console()
@@ -132,7 +137,10 @@ def print_facts(facts: Iterable[tuple[str, Any]]) -> None:
 
 
 def cell(value: Any) -> Text:
-    """One value for people: local times, durations with units, states in colour. Never read as markup."""
+    """Formats a value for a table: times in the local zone, durations with units, and states in colour.
+
+    The text is never interpreted as rich markup.
+    """
     if isinstance(value, Text):
         return value
     if value is None:
@@ -165,19 +173,19 @@ def _plain_text(value: Any) -> str:
 
 
 def local_time(moment: datetime) -> str:
-    """In this machine's zone, with milliseconds where there are any."""
+    """Formats a time in this machine's zone, with milliseconds only if it has a fraction of a second."""
     local = moment.astimezone()
     fraction = f".{local.microsecond // 1000:03d}" if local.microsecond else ""
     return local.strftime(f"%Y-%m-%d %H:%M:%S{fraction} %Z")
 
 
 def duration_ms(value: timedelta) -> int:
-    """Whole milliseconds."""
+    """Converts a duration to whole milliseconds, rounding down."""
     return value // timedelta(milliseconds=1)
 
 
 def shortened(text: str, limit: int = 80) -> str:
-    """Puts a text on one line for a table cell. A terminal gets only its beginning; a pipe gets all of it."""
+    """Collapses a text to one line for a table cell. It is truncated to `limit` on a terminal, but not in a pipe."""
     line = " ".join(text.split())
     return line if len(line) <= limit or not sys.stdout.isatty() else line[: limit - 1] + "…"
 

@@ -19,7 +19,11 @@ Show = Callable[[str], None]
 
 @contextmanager
 def progress(connection: Connection, first: str) -> Iterator[Show]:
-    """A terminal gets one line that is erased at the end. A log gets a new line now and then, and --json nothing."""
+    """Yields a function that shows a progress message. `first` is the initial message on a terminal.
+
+    A terminal shows one status line, which is erased at the end. A pipe or file gets a new line at most every
+    LOG_EVERY_S seconds. With --json, nothing is shown.
+    """
     if sys.stderr.isatty() and not connection.as_json:
         with Console(stderr=True).status(Text(first)) as status:
             yield lambda text: status.update(Text(harmless(text)))

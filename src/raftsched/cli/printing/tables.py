@@ -1,4 +1,6 @@
-"""Lays out tables. Values are never broken to fit a column: the columns that do not fit move below their row."""
+"""Lays out text tables. Cells are never wrapped to fit: columns that exceed the terminal's width move below
+their row.
+"""
 
 from collections.abc import Iterator, Sequence
 from itertools import accumulate, zip_longest

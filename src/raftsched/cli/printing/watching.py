@@ -1,4 +1,7 @@
-"""`--watch`: repeats a command that shows something, until Ctrl-C."""
+"""Implements `--watch`, which repeats a read-only command until Ctrl-C.
+
+A terminal is redrawn in place. A pipe gets the output again only when it has changed.
+"""
 
 import functools
 import io
@@ -22,14 +25,14 @@ EVERY_S = 2
 
 
 class _Screen(io.StringIO):
-    """Collects output that is laid out for the terminal."""
+    """An output buffer that claims to be a terminal, so that commands format their output for one."""
 
     def isatty(self) -> bool:
         return True
 
 
 def connects_and_watches(function: Callable[..., None]) -> Callable[..., None]:
-    """Works like `connects_to_read`, and adds --watch."""
+    """Decorates a command like `connects_to_read`, and adds --watch."""
 
     @functools.wraps(function)
     def repeated(connection: Connection, watch: bool, **options: Any) -> None:
@@ -77,7 +80,11 @@ def _print_changes(show: Callable[[], None], *, as_json: bool) -> None:
 
 
 def _output_of(show: Callable[[], None], output: io.StringIO) -> str:
-    """An outage or an unhealthy node does not end the watch, but a typo does."""
+    """Runs `show` and returns its captured output.
+
+    The watch survives an unavailable cluster, and exit code 1 with output, such as the status of an unhealthy node. Any
+    other failure, such as an unknown job, ends it.
+    """
     try:
         with redirect_stdout(output):
             show()

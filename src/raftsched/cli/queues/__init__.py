@@ -1,1 +1,1 @@
-"""`raftsched queue` and `limit`."""
+"""`raftsched queue` and `raftsched limit`: the commands that inspect, pause and throttle the delivery of executions."""

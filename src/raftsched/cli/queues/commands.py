@@ -65,9 +65,9 @@ def get(connection: Connection, name: str) -> None:
 @request_id_option
 @connects
 def pause(connection: Connection, name: str, note: str, request_id: str | None) -> None:
-    """Stop handing a queue's executions to workers.
+    """Stop leasing a queue's executions to workers.
 
-    Jobs still fire and wait in the queue. Executions that workers hold already go on.
+    Jobs still fire, and their executions wait in the queue. Executions that are already leased continue.
 
     \b
     Examples:
@@ -82,7 +82,7 @@ def pause(connection: Connection, name: str, note: str, request_id: str | None) 
 @request_id_option
 @connects
 def resume(connection: Connection, name: str, request_id: str | None) -> None:
-    """Hand a paused queue's executions to workers again.
+    """Lease a paused queue's executions to workers again.
 
     \b
     Examples:
@@ -103,7 +103,7 @@ def workers(connection: Connection, name: str | None, limit: int) -> None:
     Examples:
       raftsched queue workers mail
     """
-    columns = ("session", "worker", "state", "holds", "queues", "handlers")
+    columns = ("session", "worker", "state", "leased", "queues", "handlers")
     with connection.client() as client:
         found = client.workers(queue=name or "", linearizable=True)
         print_list(connection, "workers", found, limit, table(columns, _worker_row, empty="no workers found"))

@@ -1,4 +1,4 @@
-"""`raftsched limit`: how fast, and how many at once, executions of a queue, tenant or handler are leased."""
+"""`raftsched limit`: manages the rate limits and concurrency limits of queues, tenants and handlers."""
 
 from typing import Any
 
@@ -31,18 +31,26 @@ def limit() -> None:
     "--concurrency",
     type=WholeNumber(1),
     metavar="N",
-    help="Maximum of executions leased or running at once.  [default: no limit]",
+    help="Maximum number of executions leased or running at once.  [default: no limit]",
 )
 @click.option(
     "--rate",
     type=click.FloatRange(0, min_open=True),
     metavar="N",
-    help="Maximum of leases per second, on average.  [default: no limit]",
+    help="Maximum number of leases per second, on average.  [default: no limit]",
 )
 @click.option(
-    "--burst", type=WholeNumber(1), metavar="N", help="Leases allowed at once after a quiet time.  [default: the rate]"
+    "--burst",
+    type=WholeNumber(1),
+    metavar="N",
+    help="Token bucket size: leases allowed at once after an idle period.  [default: the rate]",
 )
-@click.option("--weight", type=WholeNumber(1, 100), metavar="N", help="A tenant's share, 1 to 100.  [default: 1]")
+@click.option(
+    "--weight",
+    type=WholeNumber(1, 100),
+    metavar="N",
+    help="A tenant's weight in the round-robin among tenants, 1 to 100.  [default: 1]",
+)
 @connects
 def put(
     connection: Connection,
@@ -97,7 +105,7 @@ def list_limits(connection: Connection, count: int) -> None:
 def delete(connection: Connection, scope: str, name: str) -> None:
     """Delete a limit.
 
-    Executions that the limit held back can be leased at once. Deleting a limit that does not exist is harmless.
+    Executions that the limit throttled can be leased at once. Deleting a limit that does not exist is harmless.
 
     \b
     Examples:

@@ -1,1 +1,1 @@
-"""Readers of the values and files that people type: durations, dates, times, names and text files."""
+"""Parsers for the values and files that users type: durations, dates, times, addresses, names and text encodings."""

@@ -1,4 +1,4 @@
-"""Reads durations and counts, for options and for files alike."""
+"""Parses durations and whole numbers. Command-line options and `apply` files share these parsers."""
 
 import re
 
@@ -11,7 +11,7 @@ _MAX_COUNT_LENGTH = 40
 
 
 def read_duration_ms(text: str, warn: Warn = warn) -> int:
-    """Reads a duration, and warns if its writer may have meant months. Raises ValueError."""
+    """Parses a duration, and warns if a capital M may have been meant as months. Raises ValueError."""
     duration_ms = parse_duration_ms(text)
     if warning := month_warning(text):
         warn(warning)
@@ -19,7 +19,7 @@ def read_duration_ms(text: str, warn: Warn = warn) -> int:
 
 
 def read_count(value: object, least: int = 0, most: int | None = None) -> int:
-    """Reads a whole number from a text, or from a value that a file's parser has typed. Raises ValueError."""
+    """Parses a whole number from `least` to `most`, given as text or as a value from a file. Raises ValueError."""
     text = str(value).strip()
     wanted = (
         f"must be a whole number, {least} or more" if most is None else f"must be a whole number, {least} to {most}"

@@ -1,7 +1,7 @@
-"""Finds and reads dates, with or without a time of day, as people and spreadsheets write them.
+"""Finds and parses dates, with or without a time of day, in the formats that people and spreadsheets write.
 
-Only the forms listed here are read. General date parsers guess the order of day and month, and fill in missing parts;
-datetime.fromisoformat reads 09.30 as 0.3 seconds past nine.
+Only the formats in DATE_PATTERN are accepted. General-purpose parsers are avoided because they guess the order of day
+and month and fill in missing parts. Even datetime.fromisoformat reads 09.30 as 0.3 seconds past nine.
 """
 
 import re
@@ -50,7 +50,7 @@ STAMP = re.compile(
 )
 _TIME_PARTS = re.compile(r"(\d\d?)(?:[:.hH]?(\d\d)(?:[:.]?(\d\d)(?:[.,](\d+))?)?)?")
 _OFFSET_PARTS = re.compile(r"([+-])(\d\d?):?(\d\d)?")
-# Forms of dates that are not read, and the way out of each.
+# Patterns for common date formats that are not supported, each with an explanation for the user.
 _UNREAD_FORMS = (
     (
         rf"(?<![\d:./-])(?:\d\d?([-./])\d\d?\1|\d\d?[-/ ]{MONTH}[-/ ]|{MONTH}\.? \d\d?, )\d\d(?![\d:]|[-./]\d)",
@@ -82,7 +82,7 @@ class UnknownDateOrder(ValueError):
 
 @dataclass(frozen=True)
 class Stamp:
-    """A date as it was written. `moment` is naive unless the text names an offset or a zone."""
+    """A parsed date and its original `text`. `moment` is naive unless the text has a UTC offset or a zone."""
 
     text: str
     moment: datetime
@@ -105,23 +105,26 @@ class Stamp:
         if first > second:
             raise ValueError(f"{self.text!r} does not exist in {zone}: the clocks skip that time")
         if first < second:
-            raise ValueError(f"{self.text!r} comes twice in {zone}: add the UTC offset that you mean")
+            raise ValueError(f"{self.text!r} occurs twice in {zone}: add the UTC offset that you mean")
         return first
 
 
 def plain(text: str) -> str:
-    """Replaces a word processor's blanks and dashes by the single spaces and hyphens that STAMP expects."""
+    """Normalizes typographic dashes and white space to the hyphens and single spaces that DATE_PATTERN expects."""
     return " ".join(text.translate(_DASHES).split())
 
 
 def why_no_date(text: str) -> str | None:
-    """Names the cause and the way out, for text that STAMP does not match but that has a known form."""
+    """Returns an explanation if the text contains a date in a known but unsupported format, and otherwise None."""
     causes = (cause for pattern, cause in _UNREAD_FORMS if re.search(pattern, text[:1_000], re.IGNORECASE))
     return next((f"{cause}, as in YYYY-MM-DD" for cause in causes), None)
 
 
 def evident_order(stamps: Iterable[re.Match[str]]) -> str | None:
-    """Returns the order of dates such as 24/12/2030, if a day above 12 proves it and no other date contradicts it."""
+    """Infers "dmy" or "mdy" from dates such as 24/12/2030, where a number above 12 must be the day.
+
+    Returns None if no date decides the order, or if the dates contradict each other.
+    """
     orders = set()
     for found in stamps:
         if found["year_last"] and "." not in found["date"]:
@@ -132,7 +135,10 @@ def evident_order(stamps: Iterable[re.Match[str]]) -> str | None:
 
 
 def read_stamp(found: re.Match[str], order: str | None = None) -> Stamp:
-    """Reads a match of STAMP. `order` is one of DATE_ORDERS, for dates that end with the year. Raises ValueError."""
+    """Converts a match of DATE_PATTERN to a ParsedDate. Raises ValueError.
+
+    `order` is one of DATE_ORDERS, and applies to dates that end with the year.
+    """
     if order is None and _depends_on_order(found):
         raise UnknownDateOrder(
             f"dates such as {found['date']!r} begin with the day in some countries and with the month in others: "

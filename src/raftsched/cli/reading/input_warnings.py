@@ -1,6 +1,7 @@
-"""Warns about input that a command accepted but that may not mean what its author thinks.
+"""Collects warnings about input that a command accepted, but that may not mean what the user intended.
 
-Warnings go to standard error once the command has succeeded, so a failure with --json still prints one document there.
+The warnings are printed on standard error only after the command has succeeded. That way, standard error contains
+nothing but the error document if a command fails with --json.
 """
 
 from collections.abc import Callable, Iterable
@@ -19,7 +20,7 @@ _MAX_PRINTED = 100
 
 
 def warn(message: str) -> None:
-    """Keeps a warning for the end of the running command. Outside a command, nobody is there to read it."""
+    """Queues a warning for the end of the running command. Does nothing if no click command is running."""
     if context := click.get_current_context(silent=True):
         context.meta.setdefault(__name__, {})[message] = None
 
@@ -29,19 +30,22 @@ def exposed_secret(option: str, variable: str) -> str:
 
 
 def warn_about_weekdays(expressions: Iterable[str]) -> None:
-    """Warns about each cron expression whose weekday numbers may be Quartz's, and about `@every 6M`."""
+    """Warns about cron expressions whose weekday numbers may follow Quartz's numbering, and about `@every 6M`.
+
+    The M in the latter means minutes, but may have been meant as months.
+    """
     expressions = list(expressions)
     for message in filter(None, map(month_warning, expressions)):
         warn(message)
     for message in filter(None, map(weekday_warning, expressions)):
         warn(message)
-        # The SDK would repeat the warning in the log.
+        # The SDK would log the same warning again, so its logger is disabled until the command ends.
         quartz.log.disabled = True
         click.get_current_context().call_on_close(lambda: setattr(quartz.log, "disabled", False))
 
 
 def print_warnings(*_result: object, **_options: object) -> None:
-    """Prints each kept warning once. Call it after a command has succeeded, and before asking for a confirmation."""
+    """Prints the queued warnings and clears them. Call it after a command succeeds, or before a confirmation prompt."""
     messages = click.get_current_context().meta.pop(__name__, ())
     for message in islice(messages, _MAX_PRINTED):
         click.echo(f"warning: {harmless(message)}", err=True)

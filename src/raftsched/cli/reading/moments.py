@@ -1,4 +1,4 @@
-"""Reads the times that options such as --run-at take: a date with a time of day, or a time relative to now."""
+"""Parses the times that options such as --run-at take: an absolute date and time, or a time relative to now."""
 
 import re
 from dataclasses import replace
@@ -16,7 +16,8 @@ _TIME_OF_DAY = re.compile(r"\d\d?(?::\d\d){1,2}|\d\d?(?::\d\d)? ?[ap]m")
 _LATER = re.compile(r"(?:in |(?:now ?)?\+ ?)(.+)|(.+) from now")
 _EARLIER = re.compile(r"(?:now ?)?- ?(.+)|(.+) ago")
 _FORMS = "write YYYY-MM-DD HH:MM, ISO 8601 such as 2030-01-31T09:00:00Z, 'tomorrow 9am', 'in 5m' or 'now'"
-# Rewrites forms that are clear in a single time, though not within a calendar's line, into forms that STAMP reads.
+# Rewrites extra formats into ones that DATE_PATTERN matches. They are unambiguous as a single value, but would not be
+# within a line of a calendar file.
 _RESPELLINGS = (
     (r"\bnoon\b", "12:00"),
     # 2030-01-31-09:30 and 20300131-0930
@@ -31,9 +32,10 @@ _RESPELLINGS = (
 
 
 def parse_moment_ms(text: str, zone: ZoneInfo | None, now_ms: int, zone_option: str = "--tz", warn: Warn = warn) -> int:
-    """Reads "now", "in 5m", "2h ago", "tomorrow 9am" and the dates of dates.py. Raises ValueError.
+    """Parses "now", "in 5m", "2h ago", "tomorrow 9am" or a date from `dates.py` to milliseconds since the epoch.
 
-    A time without an offset is read in `zone`. If `zone` is None, the error asks for `zone_option`.
+    A time without an offset is interpreted in `zone`. If `zone` is None, the error message asks for `zone_option`.
+    Raises ValueError.
     """
     now = _EPOCH + timedelta(milliseconds=now_ms)
     ahead_ms = _ahead_ms(text)
@@ -63,7 +65,7 @@ def parse_past_ms(text: str, zone: ZoneInfo | None, now_ms: int) -> int:
 
 
 def is_relative(text: str) -> bool:
-    """Tells whether the text stands for a time that depends on when it is read."""
+    """Whether the text is a time relative to now, such as "in 5m" or "tomorrow"."""
     try:
         return _ahead_ms(text) is not None or bool(_DAY_WORD.search(text))
     except ValueError:
@@ -72,7 +74,7 @@ def is_relative(text: str) -> bool:
 
 
 def _ahead_ms(text: str) -> int | None:
-    """Returns the distance from now, or None if the text names no distance. Raises ValueError."""
+    """Returns the signed offset from now in a text such as "in 5m", or None for any other text. Raises ValueError."""
     words = plain(text).lower()
     if words == "now":
         return 0
@@ -87,7 +89,10 @@ def _ahead_ms(text: str) -> int | None:
 
 
 def read_fixed_time(text: str, order: str | None = None) -> Stamp:
-    """Reads a date with or without a time of day. `order` applies unless the date proves its own. Raises ValueError."""
+    """Parses an absolute date, with or without a time of day. Raises ValueError.
+
+    `order` is the order of day and month to assume if the date itself does not determine it.
+    """
     return _read(text, _respelled(text), order)
 
 
@@ -96,7 +101,7 @@ def _stamp(text: str, zone: ZoneInfo | None, now: datetime) -> Stamp:
     day_word = _DAY_WORD.search(words)
     if not day_word:
         return _read(text, words)
-    # The date stands in until the zone is known, which the text itself may name.
+    # A placeholder date is parsed first, because "today" depends on the time zone, which the text itself may specify.
     stamp = _read(text, plain(f"2000-01-01 {_DAY_WORD.sub('', words, count=1)}"))
     today = now.astimezone(stamp.moment.tzinfo or zone or UTC).date()
     days = (today - datetime(2000, 1, 1).date()).days + _DAYS_AHEAD[day_word[0].lower()]

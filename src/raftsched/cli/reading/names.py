@@ -1,4 +1,4 @@
-"""Arguments that take the id or the name of a job or a workflow, and the tab completion of names."""
+"""Click arguments that identify a job or workflow by id or name, or a queue by name, with tab completion."""
 
 import re
 import time
@@ -22,12 +22,12 @@ Command = Callable[..., None]
 _ID = WholeNumber(1, 2**64 - 1)
 _COMPLETION_S = 2.0
 _MOST_COMPLETIONS = 1_000
-# Bash inserts a completion without quotes, so names with its special characters are not offered.
+# Bash inserts a completion without quoting it, so names with shell metacharacters are not offered.
 _PLAIN_WORD = re.compile(r"\w[\w./@+-]*")
 
 
 class Name(click.types.StringParamType):
-    """A name that the cluster can complete. `search` lists the names that contain a text."""
+    """A click type for a name, with tab completion from the cluster. `search` lists candidates for a partial name."""
 
     def __init__(self, name: str, search: Callable[[SyncClient, str], Iterable[str | None]]) -> None:
         self.name = name
@@ -39,7 +39,7 @@ class Name(click.types.StringParamType):
     def shell_complete(self, ctx: click.Context, param: click.Parameter, incomplete: str) -> list[CompletionItem]:  # noqa: ARG002
         connection, names = typed_connection(ctx), set[str]()
         namespace = ctx.params.get("namespace") or "default"
-        # An error message would break into the line that is being typed.
+        # Errors are suppressed, since a message would garble the line that the user is typing.
         with (
             suppress(RaftschedError, Failure, TimeoutError),
             warnings_shown(as_json=True),
@@ -53,7 +53,10 @@ class Name(click.types.StringParamType):
 
 
 class IdOrName(Name):
-    """Digits may be an id, and anything else is a name. scope.py settles the digits once there is a connection."""
+    """A click type for an id or a name.
+
+    Digits become a Digits value, which `scope.py` later resolves to one of the two.
+    """
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
         by = ctx.find_root().params.get("by") if ctx else None
@@ -86,7 +89,7 @@ namespace_option = click.option(
     "--namespace", cls=OneValue, default="", help="Namespace to work in.  [default: default]"
 )
 name_option = click.option(
-    "--name", cls=OneValue, type=GIVEN, help="Name of the job, in place of JOB; never taken for an id."
+    "--name", cls=OneValue, type=GIVEN, help="Name of the job, in place of JOB; never treated as an id."
 )
 
 
@@ -106,12 +109,12 @@ def workflow_argument(function: Command) -> Command:
 
 
 def any_namespace(text: str) -> str:
-    """Lets a list that covers all namespaces by default take '*' for them, like the other lists."""
+    """Converts '*' to "", for lists that cover all namespaces by default, so that every list accepts '*'."""
     return "" if text == ALL_NAMESPACES else text
 
 
 def chosen_job(job: int | str | None, name: str | None) -> int | str:
-    """Raises UsageError unless exactly one of JOB and --name is given."""
+    """Returns JOB or --name. Raises UsageError unless exactly one of them is given."""
     chosen = job or name
     if not chosen or (job and name):
         raise click.UsageError("give either the job's id or its name")
@@ -119,5 +122,8 @@ def chosen_job(job: int | str | None, name: str | None) -> int | str:
 
 
 def shown_job(client: SyncClient, job: int | str, request_id: str | None) -> int | str:
-    """The job's id, for an answer that lacks it. With a request id the name stays, since it may mean an earlier job."""
+    """Returns the job's id, to print for a call whose response does not include it.
+
+    With a request id, a name is returned unresolved: a repeated call may refer to an earlier job of that name.
+    """
     return job if request_id or isinstance(job, int) else client.get(job, linearizable=True).id

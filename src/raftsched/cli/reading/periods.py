@@ -1,4 +1,4 @@
-"""Reads the days and windows of calendars, for calendar files and application files alike."""
+"""Parses a calendar's days, day ranges and time windows. Calendar files and `apply` files share these parsers."""
 
 import re
 from collections.abc import Iterable
@@ -16,7 +16,7 @@ _MAX_LENGTH = 200
 
 
 def order_of(texts: Iterable[str]) -> str | None:
-    """Returns the order of day and month that a list of dates proves, for `read_days`."""
+    """Infers the order of day and month from a list of dates, for `read_days`. Returns None if it is undetermined."""
     return evident_order(found for text in texts for found in STAMP.finditer(plain(text)))
 
 
@@ -34,13 +34,13 @@ def read_days(text: str, order: str | None = None) -> list[date]:
 
 
 def is_day(stamp: Stamp) -> bool:
-    """Tells whether a single stamp stands for a whole day. Spreadsheets and databases add midnight to a day."""
-    # "00:00-06:00" is rather a window than midnight with an offset.
+    """Whether the date denotes a whole day. A time of midnight counts, since spreadsheets and databases append it."""
+    # "00:00-06:00" is more likely a window than midnight with a UTC offset.
     return stamp.moment.time() == time() and not re.search(r" 0?0[:.]00 ?-|[ T]24[:.]00", stamp.text)
 
 
 def days_between(first: date, last: date) -> list[date]:
-    """Returns both days and all days between them. Raises ValueError."""
+    """Returns the days from `first` to `last`, inclusive. Raises ValueError."""
     if last < first:
         raise ValueError(f"the range ends on {last}, before it begins on {first}")
     if (last - first).days >= CALENDAR_DATES_MAX:
@@ -51,7 +51,7 @@ def days_between(first: date, last: date) -> list[date]:
 def read_window(
     start: str, end: str, zone: tzinfo | None, zone_option: str = "--tz", warn: Warn = warn
 ) -> tuple[datetime, datetime]:
-    """Reads a window whose ends are given apart; see `window_between`. Raises ValueError."""
+    """Parses a window from separate start and end texts; see `window_between`. Raises ValueError."""
     for text in (start, end):
         if is_relative(text):
             raise ValueError(f"{text[:60]!r} would mean another time whenever the file is read; write the date")
@@ -62,7 +62,10 @@ def read_window(
 def window_between(
     start: Stamp, end: Stamp, zone: tzinfo | None, zone_option: str, warn: Warn
 ) -> tuple[datetime, datetime]:
-    """Returns a window in UTC. The end lies outside it, so an end without a time gets a warning. Raises ValueError."""
+    """Returns a window's start and end in UTC. Raises ValueError.
+
+    The end is exclusive, so an end without a time of day gets a warning: the window does not include that day.
+    """
     window = start.instant(zone, zone_option), end.instant(zone, zone_option)
     advice = "" if end.has_time else "; add 24:00 to include that day"
     if window[1] <= window[0]:

@@ -1,4 +1,9 @@
-"""Keeps a command to its namespace and to its whole filter: empty and contradictory values are refused."""
+"""Keeps a command from acting on jobs that the user did not mean.
+
+Digits can be either an id or a name, and an id can belong to a namespace other than --namespace. This module resolves
+both cases against the cluster before the command runs. It also rejects empty and contradictory option values, which
+would otherwise silently change what a filter matches.
+"""
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
@@ -18,12 +23,13 @@ _LOOK_UP: dict[str, Callable[[SyncClient, Any], Any]] = {
     "workflow": lambda client, workflow: client.get_workflow(workflow, linearizable=True),
     "execution": lambda client, execution: client.get_execution(execution, linearizable=True),
 }
-# These commands only read. Without --namespace they take digits for an id unseen, so they need no quorum.
+# These commands are read-only. Without --namespace they treat digits as an id without a lookup, which would need a
+# quorum.
 _READS = ("audit", "compare", "events", "failures", "get", "history", "list", "occurrences", "preview", "why")
 
 
 class Digits(int):
-    """An id as it was typed, since `word` may be a name too."""
+    """A number from the command line. It keeps its original text in `word`, because that text may be a name instead."""
 
     word: str
 
@@ -34,7 +40,7 @@ class Digits(int):
 
 
 class OneValue(click.Option):
-    """An option that refuses a second value, which click would take in place of the first."""
+    """An option that rejects two different values. By default, click would silently use the last one."""
 
     def add_to_parser(self, parser: Any, ctx: click.Context) -> None:  # noqa: ARG002
         parser.add_option(obj=self, opts=self.opts, dest=self.name, action="append")
@@ -50,7 +56,7 @@ class OneValue(click.Option):
 
 
 def required_labels(pairs: Iterable[tuple[str, str]]) -> dict[str, str]:
-    """The labels of a filter. Raises BadParameter for a key with two values."""
+    """Converts the --label pairs of a filter to a dict. Raises BadParameter if a key has two different values."""
     labels: dict[str, str] = {}
     for key, value in pairs:
         if labels.setdefault(key, value) != value:
@@ -59,7 +65,7 @@ def required_labels(pairs: Iterable[tuple[str, str]]) -> dict[str, str]:
 
 
 def given_namespace(context: click.Context) -> str:
-    """The one namespace that the command line names, or else "". Raises BadParameter for an empty value."""
+    """Returns the value of --namespace, or "" if the option is absent or '*'. Raises BadParameter if it is empty."""
     if context.get_parameter_source("namespace") is not ParameterSource.COMMANDLINE:
         return ""
     if not (namespace := context.params["namespace"]):
@@ -75,10 +81,10 @@ def needs_settling(context: click.Context) -> bool:
 
 
 def settled(client: SyncClient, context: click.Context) -> dict[str, Any]:
-    """The parameters that hold ids, with a name in place of digits that are a name in the given namespace.
+    """Returns new values for the parameters that contain ids, with each number resolved to an id or a name.
 
-    `client` works in the command's namespace. Raises Failure for digits that could mean two things, and for an id of
-    another namespace. The command itself answers for an unknown id.
+    `client` must use the command's namespace. Raises Failure if a number is ambiguous, or is an id in another
+    namespace. An unknown id is passed on, so that the command itself reports it.
     """
     namespace, by = given_namespace(context), context.find_root().params.get("by")
 
@@ -87,10 +93,10 @@ def settled(client: SyncClient, context: click.Context) -> dict[str, Any]:
             return given
         word = given.word if isinstance(given, Digits) and not by else ""
         named = _look_up_name(client, kind, word, namespace) if word else None
-        # A job may depend on a job of another namespace.
+        # --depends-on may give the id of a job in another namespace, so it is not checked unless it is also a name.
         is_bound = namespace and (named or parameter != "depends_on")
         numbered = _look_up(client, kind, int(given)) if is_bound else None
-        # Nodes of 0.1.0 do not tell an execution's namespace.
+        # Nodes of release 0.1.0 return executions with an empty namespace, which is treated as unknown.
         found = Candidates(
             kind, word, given, (numbered.namespace or None) if numbered else None, named.id if named else 0
         )
@@ -108,7 +114,7 @@ def settled(client: SyncClient, context: click.Context) -> dict[str, Any]:
 
 
 def _parameters_with_ids(context: click.Context) -> Iterator[tuple[str, str]]:
-    """The name of each parameter that holds an id, and the id's kind."""
+    """Yields the name of each parameter that contains an id, and the id's kind: "job", "workflow" or "execution"."""
     for parameter in context.command.params:
         name = str(parameter.name)
         kind = name.partition("_id")[0] if isinstance(parameter, click.Argument) else ""
@@ -119,7 +125,10 @@ def _parameters_with_ids(context: click.Context) -> Iterator[tuple[str, str]]:
 
 
 def _look_up_name(client: SyncClient, kind: str, word: str, namespace: str) -> Any:
-    """A caller who names no namespace, and has no role in "default", can only mean an id."""
+    """Looks up `word` as a name, and returns None if there is none.
+
+    PermissionDenied is ignored without --namespace: a caller who has no role in "default" can only mean an id.
+    """
     try:
         return _look_up(client, kind, word)
     except PermissionDenied:
@@ -129,7 +138,7 @@ def _look_up_name(client: SyncClient, kind: str, word: str, namespace: str) -> A
 
 
 def _look_up(client: SyncClient, kind: str, key: int | str) -> Any:
-    # Workflows have no names on nodes of 0.1.0.
+    # NodeTooOld counts as not found, because nodes of release 0.1.0 have no workflow names.
     with suppress(JobNotFound, WorkflowNotFound, ExecutionNotFound, NodeTooOld):
         return _LOOK_UP[kind](client, key)
     return None

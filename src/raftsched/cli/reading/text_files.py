@@ -1,4 +1,4 @@
-"""Reads the files that people give to commands, whichever editor or system saved them."""
+"""Reads and decodes the text files that users pass to commands, whatever their encoding and line endings."""
 
 import codecs
 import re
@@ -6,7 +6,7 @@ from pathlib import Path
 
 import click
 
-# UTF-32 comes first: its little-endian mark begins with that of UTF-16.
+# UTF-32 is tested first, because its little-endian byte order mark (BOM) begins with that of UTF-16.
 _MARKS = (
     (codecs.BOM_UTF32_LE, "utf-32"),
     (codecs.BOM_UTF32_BE, "utf-32"),
@@ -15,7 +15,7 @@ _MARKS = (
 )
 _UNDECODED = re.compile("[\udc80-\udcff]")
 _WINDOWS_1252 = {0xDC00 + byte: bytes([byte]).decode("cp1252", "replace") for byte in range(0x80, 0x100)}
-# Joined files have a byte order mark at the start of each part. DOS ends a file with Ctrl-Z.
+# Concatenated files have a BOM at the start of each part, and DOS ends a file with Ctrl-Z.
 _STRAY_MARKS = re.compile(r"^\ufeff+|\x1a\s*\Z", re.MULTILINE)
 
 
@@ -34,8 +34,8 @@ def read_file(file: Path, max_mib: int) -> bytes:
 def decoded(content: bytes) -> str:
     """Decodes UTF-8, UTF-16 or UTF-32, and drops byte order marks.
 
-    Other bytes become lone surrogates. A legacy encoding cannot be told for sure, so readers ignore such bytes in
-    comments and refuse them where they matter; see `has_undecoded`.
+    Invalid bytes become lone surrogates, as with "surrogateescape". A legacy encoding cannot be detected reliably, so
+    the parsers tolerate such bytes in comments and reject them where they matter; see `has_undecoded`.
     """
     try:
         text = content.decode(_encoding(content))
@@ -45,17 +45,17 @@ def decoded(content: bytes) -> str:
 
 
 def has_undecoded(text: str) -> bool:
-    """Tells whether a part of the result of `decoded` holds bytes that were not UTF-8."""
+    """Whether a text from `decode_text` contains bytes that were not valid UTF-8."""
     return _UNDECODED.search(text) is not None
 
 
 def without_undecoded(text: str) -> str:
-    """Reads the bytes that were not UTF-8 as Windows-1252, which includes the letters of Latin-1."""
+    """Decodes the bytes that were not valid UTF-8 as Windows-1252, which includes the letters of Latin-1."""
     return text.translate(_WINDOWS_1252) if has_undecoded(text) else text
 
 
 def with_unix_line_ends(text: str) -> str:
-    """Replaces the line ends of Windows and of old Macs."""
+    """Converts Windows and classic Mac line endings to newlines."""
     return text.replace("\r\r\n", "\n").replace("\r\n", "\n").replace("\r", "\n")
 
 
@@ -63,6 +63,6 @@ def _encoding(content: bytes) -> str:
     for mark, encoding in _MARKS:
         if content.startswith(mark):
             return encoding
-    # Without a mark, the zero bytes beside the first ASCII characters give the encoding away.
+    # Without a BOM, the pattern of zero bytes around the first ASCII characters reveals the encoding.
     zeros = "".join("x" if byte else "0" for byte in content[:4])
     return {"x0x0": "utf-16-le", "0x0x": "utf-16-be", "x000": "utf-32-le", "000x": "utf-32-be"}.get(zeros, "utf-8")

@@ -1,4 +1,7 @@
-"""Click parameter types for the values that people type: durations (as milliseconds), sizes, zones, addresses."""
+"""Parsers and click parameter types for simple values: durations, sizes, zones, addresses, paths and keywords.
+
+DURATION converts to milliseconds.
+"""
 
 import os
 import re
@@ -38,7 +41,7 @@ def parse_zone(name: str) -> ZoneInfo:
     """Reads the name of an IANA time zone, in any case. Raises ValueError."""
     spelled = name.strip().lower().replace(" ", "_")
     if spelled == "factory":
-        raise ValueError("`Factory` is not a time zone but the mark of a machine without one; write UTC")
+        raise ValueError("`Factory` is not a time zone but the placeholder of a machine without one; write UTC")
     try:
         return zones.zone(next((known for known in zones.zone_names() if known.lower() == spelled), name))
     except InvalidField as error:
@@ -46,7 +49,7 @@ def parse_zone(name: str) -> ZoneInfo:
 
 
 def parse_address(text: str) -> str:
-    """HOST:PORT, an IPv6 host in brackets. Raises ValueError."""
+    """Validates and normalizes HOST:PORT, where an IPv6 host is in brackets. Raises ValueError."""
     if re.search(r":[0-9]+[,; ]+[^,; ]", text):
         raise ValueError(f"{text!r} holds several addresses; give each HOST:PORT by itself")
     if "://" in text:
@@ -60,7 +63,7 @@ def parse_address(text: str) -> str:
 
 
 def parse_peer(text: str) -> tuple[int, str]:
-    """ID=HOST:PORT. Raises ValueError."""
+    """Parses ID=HOST:PORT. Raises ValueError."""
     number, equals, address = text.partition("=")
     if not equals or not number.isascii() or not number.isdigit() or int(number) < 1:
         raise ValueError(f"{text!r} is not ID=HOST:PORT, such as 2=10.0.0.2:7100")
@@ -68,7 +71,7 @@ def parse_peer(text: str) -> tuple[int, str]:
 
 
 def parse_pair(text: str) -> tuple[str, str]:
-    """KEY=VALUE. Raises ValueError."""
+    """Parses KEY=VALUE. Raises ValueError."""
     key, equals, value = text.partition("=")
     if not equals or not key:
         raise ValueError(f"{text!r} is not KEY=VALUE")
@@ -83,14 +86,15 @@ def parse_given(text: str) -> str:
 
 
 def usual_word(text: str) -> str:
-    """Returns a keyword in lower case, with underscores, and in this project's spelling."""
+    """Normalizes a keyword: lower case, underscores for hyphens, and synonyms such as "warn" for "warning"."""
     word = text.strip().lower().replace("-", "_")
     return _SYNONYMS.get(word, word)
 
 
 def home_path(text: str, directory: Path = Path()) -> Path:
-    """Expands ~ and $VARIABLE in a path that no shell has seen; `directory` is its base. Raises ValueError."""
-    # Release 0.1.0 took both literally, and a node must still find the data that it stored there.
+    """Expands ~ and $VARIABLE in a path, and resolves it relative to `directory`. Raises ValueError."""
+    # An existing literal path wins. Release 0.1.0 did not expand paths, and a node must still find the data that it
+    # stored there.
     if os.path.exists(directory / text):
         return directory / text
     expanded = os.path.expanduser(os.path.expandvars(text))
@@ -100,7 +104,9 @@ def home_path(text: str, directory: Path = Path()) -> Path:
 
 
 class HomePath(click.Path):
-    """A path that may begin with ~, which shells do not expand in --data=~/x, nor systemd in a variable."""
+    """A click path type that expands ~ and $VARIABLE. Shells do not expand --data=~/x, nor does systemd a
+    variable's ~.
+    """
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
         try:
@@ -110,7 +116,7 @@ class HomePath(click.Path):
 
 
 class WholeNumber(click.IntRange):
-    """An integer within bounds, which messages call a "number"."""
+    """A click type for an integer within bounds. Help pages and errors call it a "number"."""
 
     name = "number"
 
@@ -122,7 +128,7 @@ class WholeNumber(click.IntRange):
 
 
 class Word(click.Choice):  # type: ignore[type-arg]  # Choice is not generic in click 8.1.
-    """A choice of words that may be written in any case, and with hyphens or underscores."""
+    """A click choice that ignores case, and accepts hyphens and underscores interchangeably."""
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
         spellings = {choice.replace("-", "_"): choice for choice in self.choices}
@@ -137,12 +143,12 @@ class ListOption(click.Option):
 
 
 def any_of(kind: type[StrEnum]) -> Word:
-    """Offers the members of an enum in lower case, without UNSPECIFIED."""
+    """Returns a choice of the enum's members in lower case, without UNSPECIFIED."""
     return Word([member.lower() for member in kind if member != "UNSPECIFIED"])
 
 
 def click_type(parse: Callable[[str], T], name: str) -> Callable[[Any], T]:
-    """A click parameter type that shows what the parser has to say."""
+    """Wraps a parser as a click type, so that the message of its ValueError is shown as the usage error."""
 
     def convert(value: Any) -> T:
         if not isinstance(value, str):
@@ -165,19 +171,20 @@ ZONE = click_type(parse_zone, "zone")
 
 
 def wall_clock_ms() -> int:
-    """This machine's clock."""
+    """Returns this machine's time in milliseconds since the epoch."""
     return time.time_ns() // 1_000_000
 
 
 def local_zone_name() -> str:
-    """This machine's time zone, as cron would use it: $TZ, else what /etc/localtime links to, without that UTC.
+    """Returns this machine's time zone as cron sees it: $TZ, else the target of /etc/localtime, else UTC.
 
-    Raises UsageError where /etc/localtime is a copy, as in some containers: it does not say its zone's name.
+    Raises UsageError if /etc/localtime is a copy rather than a symlink, as in some containers, since the zone's name is
+    then unknown.
     """
     place = _LOCALTIME.resolve()
     for name in (os.environ.get("TZ", "").lstrip(":"), str(place).partition("/zoneinfo/")[2]):
         if name in zones.zone_names():
             return name
     if place.exists():
-        raise click.UsageError(f"{_LOCALTIME} does not tell the name of this machine's time zone: give --tz")
+        raise click.UsageError(f"{_LOCALTIME} does not reveal the name of this machine's time zone: give --tz")
     return "UTC"

@@ -1,1 +1,1 @@
-"""The schedule options of a job, and `raftsched schedule`."""
+"""`raftsched schedule`, and the schedule options of `job create` and `job update`."""

@@ -1,4 +1,7 @@
-"""`raftsched schedule next`: the coming ticks of a schedule, and what clock changes do to them."""
+"""`raftsched schedule next`: prints a cron schedule's upcoming ticks, and how daylight saving changes affect them.
+
+The ticks are computed locally, without a cluster.
+"""
 
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
@@ -30,7 +33,11 @@ _MOST_TICKS = 10_000
 
 @dataclass(frozen=True)
 class Tick:
-    """One tick in its zone. `clock_change` is "", "gap" (moved out of a gap), "fold, first" or "fold, second"."""
+    """A tick in its time zone.
+
+    `clock_change` is "gap" if the tick was moved because its local time does not exist. It is "fold, first" or "fold,
+    second" if its local time occurs twice, and otherwise "".
+    """
 
     tick: str
     clock_change: str
@@ -61,8 +68,8 @@ for command in (compare, load, clock_changes):
 @EXCLUDE
 @GAP
 @FOLD
-@click.option("--start", metavar="TIME", help="Leave out ticks before this time.")
-@click.option("--end", metavar="TIME", help="Leave out ticks at or after this time.")
+@click.option("--start", metavar="TIME", help="Exclude ticks before this time.")
+@click.option("--end", metavar="TIME", help="Exclude ticks at or after this time.")
 @click.option(
     "--calendar",
     "calendars",
@@ -71,8 +78,8 @@ for command in (compare, load, clock_changes):
     help="Calendar file, as for `calendar put`. RULE is exclude (the default) or next-open-day. Repeat for several.",
 )
 @text_options
-@click.option("--name", default="", help="Name of the job, from which the value of H is derived.")
-@click.option("--json", "as_json", is_flag=True, help="Print the answer as one JSON document.")
+@click.option("--name", default="", help="Job name to hash for the value of H in an expression.")
+@click.option("--json", "as_json", is_flag=True, help="Print the response as one JSON document.")
 def next_ticks(
     expressions: tuple[str, ...],
     time_zone: ZoneInfo,
@@ -90,9 +97,10 @@ def next_ticks(
 ) -> None:
     """Print the coming ticks of cron expressions.
 
-    A fixed-time tick that the clocks skip fires right after the gap and is marked "gap". A time that comes twice is
-    marked as the first or second of its fold. Intervals (@every) count from --after. The schedule in words and the
-    effects of clock changes and calendars go to standard error.
+    If a daylight saving change skips the time of a fixed-time tick, the tick fires right after the gap, and is labelled
+    "gap". If a change repeats the time, the tick is labelled "fold, first" or "fold, second". Intervals (@every) count
+    from --after. A description of the schedule, and of the effects of clock changes and calendars, goes to standard
+    error.
 
     \b
     Examples:
@@ -169,7 +177,7 @@ def _described(tick_ms: int, wanted: CronSchedule, time_zone: ZoneInfo) -> Tick:
 
 
 def _was_moved(wanted: CronSchedule, local: datetime) -> bool:
-    """Whether the wall clock shows another time than the expressions ask for."""
+    """Whether the local time matches none of the expressions, which means that the tick was moved there."""
     wall_s = int((local.replace(tzinfo=UTC, fold=0) - datetime(1970, 1, 1, tzinfo=UTC)) / timedelta(seconds=1))
     return all(
         next(parse_cron(expression).local_times(wall_s, wall_s + 1), None) is None for expression in wanted.expressions

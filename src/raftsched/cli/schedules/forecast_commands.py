@@ -1,4 +1,8 @@
-"""`raftsched schedule compare`, `load` and `clock-changes`."""
+"""The `raftsched schedule` commands that forecast: `compare`, `load` and `clock-changes`.
+
+They show how a schedule change would alter the ticks, how many jobs come due in the next minutes, and which schedules
+the next daylight saving changes affect.
+"""
 
 from datetime import datetime
 from math import ceil
@@ -24,13 +28,13 @@ from raftsched.model.zones import zone
 
 _BAR_WIDTH = 40
 _CHANGES = {(True, True): "kept", (True, False): "removed", (False, True): "added"}
-# A new expression leaves these settings of a cron job as they are.
+# `compare --job` carries these settings of a cron job over to the new expression.
 _KEPT = ("exclude", "gap", "fold", "calendars", "start", "end")
 
 
 @click.command("compare", epilog=EXIT_CODES_HELP)
 @click.argument("expressions", nargs=-1, type=GIVEN, metavar="[OLD] NEW")
-@click.option("--job", type=JOB, help="Id or name of a job whose schedule stands for OLD.")
+@click.option("--job", type=JOB, help="Id or name of a job whose schedule is used as OLD.")
 @namespace_option
 @click.option("--tz", type=ZONE, metavar="ZONE", help="Time zone of the expressions.  [default: the job's, or UTC]")
 @click.option("--old-tz", type=ZONE, metavar="ZONE", help="Time zone of OLD, if it differs.")
@@ -112,7 +116,7 @@ def _compare_here(
 def load(connection: Connection, minutes: int) -> None:
     """Show the backlog and the load of the coming minutes.
 
-    Minutes in which nothing comes due are left out. Numbers with a ~ are estimated from a sample.
+    Minutes in which nothing is due are omitted. Numbers with a ~ are estimated from a sample.
 
     \b
     Examples:

@@ -1,4 +1,4 @@
-"""How a job's schedule is written on the command line, and shown."""
+"""The options that define a job's schedule, their conversion to JobSpec fields, and the formatting of schedules."""
 
 from datetime import UTC, datetime, timedelta
 from typing import Any
@@ -20,7 +20,7 @@ _RULES = {"exclude": CalendarRule.EXCLUDE, "next-open-day": CalendarRule.NEXT_OP
 
 
 def checked_expressions(_context: click.Context, _option: click.Parameter, texts: tuple[str, ...]) -> tuple[str, ...]:
-    """The click callback of every parameter that takes cron expressions."""
+    """Warns about ambiguous cron expressions. This is the click callback of the parameters that take them."""
     warn_about_weekdays(texts)
     return texts
 
@@ -30,10 +30,14 @@ EXCLUDE = click.option(
     multiple=True,
     callback=checked_expressions,
     metavar="EXPRESSION",
-    help="Leave out the times of this cron expression; repeat for several.",
+    help="Exclude the times of this cron expression; repeat for several.",
 )
-GAP = click.option("--gap", type=Word(GAPS), help="Policy for a fixed time that the clocks skip.  [default: shift]")
-FOLD = click.option("--fold", type=Word(FOLDS), help="Policy for a fixed time that comes twice.  [default: first]")
+GAP = click.option(
+    "--gap", type=Word(GAPS), help="Policy for a fixed time that a daylight saving change skips.  [default: shift]"
+)
+FOLD = click.option(
+    "--fold", type=Word(FOLDS), help="Policy for a fixed time that a daylight saving change repeats.  [default: first]"
+)
 
 # The options that `schedule_fields` reads.
 schedule_options = option_group(
@@ -48,9 +52,9 @@ schedule_options = option_group(
     click.option(
         "--start",
         metavar="TIME",
-        help="Leave out ticks before this time. Ticks of --every lie whole intervals after it.  [default: now]",
+        help="Exclude ticks before this time. With --every, intervals count from it.  [default: now]",
     ),
-    click.option("--end", metavar="TIME", help="Leave out ticks at or after this time."),
+    click.option("--end", metavar="TIME", help="Exclude ticks at or after this time."),
     EXCLUDE,
     GAP,
     FOLD,
@@ -72,7 +76,7 @@ schedule_options = option_group(
 
 
 def schedule_fields(options: dict[str, Any]) -> dict[str, Any]:
-    """The fields of JobSpec that tell when a recurring job runs. Raises UsageError and BadParameter."""
+    """Returns the JobSpec fields that define a recurring schedule. Raises UsageError and BadParameter."""
     tz: ZoneInfo | None = options["tz"]
     crons = options["cron"]
     is_interval = any(text.lstrip().lower().startswith(("@every", "rate")) for text in crons)
@@ -101,7 +105,7 @@ def schedule_fields(options: dict[str, Any]) -> dict[str, Any]:
 
 
 def moment(text: str, tz: ZoneInfo | None, flag: str) -> datetime:
-    """The time that an option stands for. Raises BadParameter."""
+    """Parses the value of the time option `flag` to a datetime in UTC. Raises BadParameter."""
     try:
         moment_ms = parse_moment_ms(text, tz, wall_clock_ms())
         return datetime.fromtimestamp(moment_ms / 1000, UTC)
@@ -120,9 +124,10 @@ def time_or_delay(text: str, tz: ZoneInfo | None, flag: str) -> datetime | timed
 def parse_time_or_delay(
     text: str, tz: ZoneInfo | None, zone_option: str = "--tz", *, past_is_now: bool = False
 ) -> datetime | timedelta:
-    """A time that moves with the clock ("now", "in 5m") comes as a delay, which is the same in every repeat.
+    """Parses a time. A time relative to now, such as "in 5m", is returned as a delay, and any other as a datetime.
 
-    With `past_is_now`, "2h ago" is a delay of zero. Raises ValueError.
+    A delay keeps the request identical when a command is repeated, which a request id requires. A relative time in the
+    past, such as "2h ago", is a delay of zero with `past_is_now`, and otherwise a datetime. Raises ValueError.
     """
     now_ms = wall_clock_ms()
     moment_ms = parse_moment_ms(text, tz, now_ms, zone_option)
@@ -140,7 +145,7 @@ def calendar_option(text: str) -> CalendarUse:
 
 
 def parse_use(text: str) -> CalendarUse:
-    """NAME[:RULE]. Raises ValueError."""
+    """Parses a reference to a calendar, NAME[:RULE]. Raises ValueError."""
     name, colon, rule = text.rpartition(":")
     if not colon:
         return CalendarUse(text)
@@ -150,7 +155,7 @@ def parse_use(text: str) -> CalendarUse:
 
 
 def schedule_text(job: Job) -> str:
-    """A job's schedule in a few words."""
+    """Returns a short description of a job's schedule, such as "every 5m"."""
     if job.cron is not None:
         return f"{', '.join((job.cron, *job.more_crons))} ({job.time_zone or 'UTC'})"
     if job.every is not None:
@@ -166,7 +171,7 @@ def schedule_summary(job: Job) -> str:
 
 
 def schedule_facts(job: Job) -> list[tuple[str, Any]]:
-    """The details of a job's schedule, as labels and values."""
+    """Returns the details of a job's schedule, as labels and values for `job get`."""
     uses = [f"{use.calendar}:{use.rule.lower().replace('_', '-')}" for use in job.calendars]
     return [
         ("start", job.start),

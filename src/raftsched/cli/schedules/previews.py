@@ -1,4 +1,7 @@
-"""Previews cron expressions without a cluster, in the form that a cluster would answer."""
+"""Computes a schedule preview locally, in the same form that the cluster's API returns.
+
+`schedule next` and `schedule compare` use it to work without a cluster.
+"""
 
 from collections.abc import Sequence
 from datetime import UTC, datetime
@@ -11,7 +14,7 @@ from raftsched.model.recurrence import CronSchedule
 
 
 def local_plan(wanted: CronSchedule, after_ms: int) -> Plan:
-    """An interval (@every) counts from `after_ms`."""
+    """Returns the Plan that yields the schedule's ticks. An interval (@every) counts from `after_ms`."""
     is_alone = len(wanted.expressions) == 1 and not (wanted.exclude or wanted.calendars or wanted.start_ms)
     if is_alone and (span_ms := every_ms(wanted.expressions[0])) is not None:
         return Plan(first_ms=after_ms + span_ms, every_ms=span_ms, end_ms=wanted.end_ms or 0)
@@ -39,8 +42,8 @@ def local_preview(plan: Plan, after_ms: int, ticks_ms: Sequence[int]) -> Schedul
 
 
 def preview_notes(preview: SchedulePreview, subject: str) -> str:
-    """The schedule in words, and a line for each mark."""
-    more = ["More ticks may be moved or left out."] if preview.marks_incomplete else []
+    """Returns the schedule's description, and a line for each annotation about a moved or excluded tick."""
+    more = ["More ticks may be moved or excluded."] if preview.marks_incomplete else []
     lines = [f"{subject} runs {preview.description}.", *(mark.note for mark in preview.marks), *more]
     return harmless("\n  ".join(lines))
 

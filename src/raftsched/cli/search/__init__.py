@@ -1,1 +1,1 @@
-"""Filters on the command line, and the lists and bulk actions that take them."""
+"""The filter options for jobs and executions, and the `list` commands. `bulk/` uses the same filters."""

@@ -1,4 +1,8 @@
-"""`raftsched bulk`: shows, waits for and cancels the actions that commands with a filter have started."""
+"""`raftsched bulk`: lists, waits for and cancels bulk actions.
+
+A bulk action applies one operation, such as a replay, to everything that matches a filter. The cluster runs it in the
+background. `options.py` starts one.
+"""
 
 import sys
 
@@ -14,7 +18,7 @@ from raftsched.cli.reading.values import WholeNumber
 from raftsched.client import BulkAction, BulkKind, BulkState, RaftschedError, SyncClient
 from raftsched.model.phrases import counted
 
-# The verb, its participle and its object.
+# The words that messages use for each kind of action: the verb, its past participle, and its object.
 WORDS = {
     BulkKind.UNSPECIFIED: ("change", "changed", "item"),
     BulkKind.REPLAY_DEAD_LETTERS: ("replay", "replayed", "dead letter"),
@@ -25,7 +29,7 @@ WORDS = {
     BulkKind.CANCEL_JOBS: ("cancel", "cancelled", "job"),
     BulkKind.DELETE_JOBS: ("delete", "deleted", "job"),
 }
-# The time between two reports of progress: a bar in a terminal, or else a line.
+# The interval between progress updates: for the bar on a terminal, and for plain lines elsewhere.
 _BAR_EVERY_S = 0.5
 _LINE_EVERY_S = 10.0
 
@@ -101,7 +105,7 @@ def get(connection: Connection, action_id: int, wait: bool) -> None:
 def cancel(connection: Connection, action_id: int) -> None:
     """Stop a bulk action.
 
-    Its work so far stays done. Repeating the command is harmless.
+    Changes that it has already made are not undone. Repeating the command is harmless.
 
     \b
     Example:
@@ -114,7 +118,7 @@ def cancel(connection: Connection, action_id: int) -> None:
 
 def follow(connection: Connection, client: SyncClient, action: BulkAction) -> BulkAction:
     """Waits for the action's end, and shows its progress on standard error."""
-    # Imported here, since it slows the start of every command on jobs.
+    # Imported here, because it would slow down the start of every `job` command.
     from rich.progress import Progress
 
     has_bar = sys.stderr.isatty() and not connection.as_json
@@ -135,7 +139,7 @@ def follow(connection: Connection, client: SyncClient, action: BulkAction) -> Bu
 
 
 def report(connection: Connection, action: BulkAction) -> None:
-    """Prints the outcome so far. Exits with 1 if the action has left out something that matched."""
+    """Prints the action's outcome so far. Exits with 1 if the action was cancelled or some items were refused."""
     if connection.as_json:
         print_json(action)
     else:
@@ -160,7 +164,7 @@ def _summary(action: BulkAction) -> str:
 
 def _next_steps(action: BulkAction) -> str:
     return (
-        f"the cluster carries on\n  follow: raftsched bulk get {action.id} --wait\n"
+        f"the action continues in the cluster\n  follow: raftsched bulk get {action.id} --wait\n"
         f"  stop:   raftsched bulk cancel {action.id}"
     )
 

@@ -1,4 +1,8 @@
-"""Lets a command about one job or execution act on all that match a filter: it counts, asks, starts and follows."""
+"""Adds a bulk mode to commands such as `job pause`, which otherwise act on the ids that they are given.
+
+With a filter or --all, the command counts the matches, asks for confirmation, starts a bulk action in the cluster, and
+reports its progress.
+"""
 
 import functools
 import inspect
@@ -24,7 +28,7 @@ from raftsched.cli.search.filter_options import (
 from raftsched.client import BulkKind, SyncClient
 from raftsched.model.phrases import counted
 
-# Most actions end within this time, so the command tells their outcome even without --wait.
+# Even without --wait, the command waits this long, since most actions finish by then.
 SHORT_WAIT_S = 2.0
 
 _FILTERS = {"job": job_filter_options, "execution": execution_filter_options, "dead letter": dead_letter_filter_options}
@@ -41,17 +45,17 @@ _LIKE = click.option(
     help="Match failures similar to this one, in its namespace.",
 )
 _OPTIONS = (
-    click.option("--all", "takes_all", is_flag=True, help="Take everything in the namespace, without a filter."),
+    click.option("--all", "takes_all", is_flag=True, help="Act on everything in the namespace, without a filter."),
     click.option("--dry-run", is_flag=True, help="Only count the matches."),
-    click.option("--yes", "-y", is_flag=True, help="Do not ask before acting on the matches."),
+    click.option("--yes", "-y", is_flag=True, help="Do not ask for confirmation before acting on the matches."),
     request_id_option,
-    click.option("--wait", is_flag=True, help="Wait for the end, and show the progress."),
+    click.option("--wait", is_flag=True, help="Wait until the action has finished, and show its progress."),
 )
 
 
 @dataclass(frozen=True, slots=True)
 class _Manner:
-    """The values of _OPTIONS."""
+    """The values of the options in _OPTIONS, which control how a bulk action runs."""
 
     takes_all: bool = False
     dry_run: bool = False
@@ -61,9 +65,11 @@ class _Manner:
 
 
 def connects_in_bulk(kind: BulkKind, *naming: str, lists_all: bool = False) -> Callable[[Command], Command]:
-    """Works like `connects`, and adds filters and `--namespace`.
+    """Decorates a command like `connects`, and adds the filter options and a bulk mode of the given `kind`.
 
-    The command itself runs if one of its parameters in `naming` is given. With `lists_all`, it serves a bare --all.
+    `naming` lists the command's parameters that select jobs or executions directly. If one is given, the decorated
+    function runs. Otherwise a bulk action starts instead. With `lists_all`, the decorated function also handles --all
+    without other options.
     """
     _, _, noun = WORDS[kind]
 

@@ -1,4 +1,7 @@
-"""The options that choose jobs and executions. A command gets those that were given as one argument, `where`."""
+"""The filter options that select jobs, executions and dead letters.
+
+A decorated command receives the given options as one dictionary, `where`, whose keys are the SDK's filter arguments.
+"""
 
 import functools
 from collections.abc import Callable, Mapping
@@ -17,16 +20,16 @@ from raftsched.client import ExecutionState, JobState
 from raftsched.client.messages.fields import EPOCH
 
 Command = Callable[..., None]
-# By the name of the SDK's argument: the option and its settings.
+# Maps the name of an SDK filter argument to its flag and to the settings of its click option.
 Options = dict[str, tuple[str, dict[str, Any]]]
 
-# A person who asks for running or failed executions means these states too.
+# Users who filter for running or failed executions usually mean these states too.
 _ALSO_MEANT = {"running": ("leased",), "failed": ("dead_letter",)}
 _STATES_HELP = "repeat for several. Running includes leased, and failed includes dead_letter."
 
 
 class _JobStateWord(Word):
-    """Points to --last when it is given a state that only runs have."""
+    """A choice of job states. If it is given an execution state instead, its error suggests --last."""
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
         word = str(value).lower()
@@ -60,7 +63,7 @@ _SHARED: Options = {
 _JOBS: Options = {
     **_SHARED,
     "state": _option("--state", None, "Match jobs in this state.", type=_JobStateWord(any_of(JobState).choices)),
-    "recurring": _switch("--recurring", "Match jobs with a cron or an interval, and jobs that follow them."),
+    "recurring": _switch("--recurring", "Match jobs with a cron or an interval, and their downstream jobs."),
     "last_outcome": _option(
         "--last",
         None,
@@ -72,8 +75,10 @@ _JOBS: Options = {
 _DEAD_LETTERS: Options = {
     **_SHARED,
     "job": _option("--job", "JOB", "Match one job, by its id or name.", type=JOB),
-    "since": _option("--since", "TIME", "Match executions whose latest event is no older: '12h', 'yesterday 22:00'."),
-    "until": _option("--until", "TIME", "Match executions whose latest event is before this time."),
+    "since": _option(
+        "--since", "TIME", "Match executions last changed at or after this time: '12h', 'yesterday 22:00'."
+    ),
+    "until": _option("--until", "TIME", "Match executions last changed before this time."),
     "tz": _option("--tz", "ZONE", "Time zone of times without an offset.  [default: this machine's]", type=ZONE),
     "error_class": _option("--error-class", "CLASS", "Match this class of error, such as TimeoutError."),
     "error_contains": _option("--error", None, "Match a part of the error's text, in upper or lower case."),
@@ -90,7 +95,10 @@ def job_filter_options(function: Command) -> Command:
 
 
 def job_list_options(function: Command) -> Command:
-    """Works like job_filter_options, except that an empty handler or queue matches all: a list does no harm."""
+    """Adds the options of `job_filter_options`, but accepts an empty --handler or --queue, which matches all jobs.
+
+    That is harmless for a list, but would be dangerous for a change.
+    """
     lenient = {name: (_JOBS[name][0], _JOBS[name][1] | {"type": str}) for name in ("handler", "queue")}
     return _with_options(function, _JOBS | lenient)
 
@@ -104,7 +112,7 @@ def execution_filter_options(function: Command) -> Command:
 
 
 def as_options(where: Mapping[str, Any]) -> list[str]:
-    """The options that choose the same dead letters, at any later time."""
+    """Converts a dead-letter filter back to options. Times become absolute, so the options stay valid later."""
     words: list[str] = []
     for name, value in where.items():
         flag, _ = _DEAD_LETTERS[name]
@@ -152,7 +160,7 @@ def past_time(text: str, zone: ZoneInfo | None, option: str) -> datetime:
 
 
 def _local_zone() -> ZoneInfo | None:
-    """None if the machine does not tell. A time that needs a zone then asks for --tz."""
+    """Returns this machine's time zone, or None if it is unknown. A time without an offset then needs --tz."""
     try:
         return parse_zone(local_zone_name())
     except click.UsageError:

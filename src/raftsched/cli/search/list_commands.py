@@ -1,4 +1,4 @@
-"""`job list`, `execution list` and `dead-letter list`: searches by filter."""
+"""`raftsched job list`, `execution list` and `dead-letter list`: search the cluster by filter, and print tables."""
 
 import sys
 import time
@@ -49,8 +49,8 @@ _limit_option = click.option(
 def list_jobs(connection: Connection, where: JobFilter, sort: str, limit: int) -> None:
     """List jobs with their last and next runs.
 
-    The history has a mark for each recent run, with the newest on the right: + succeeded, X dead letter, x failed and
-    will be retried, > running, s skipped, c cancelled, and a dot for waiting.
+    The history column has a symbol for each recent run, with the newest on the right: + succeeded, X dead letter,
+    x failed and will be retried, > running, s skipped, c cancelled, and a dot for waiting.
 
     \b
     Examples:
@@ -126,7 +126,10 @@ def search_progress(connection: Connection) -> Iterator[Callable[[float], None]]
 
 
 def _first(connection: Connection, limit: int, search: Callable[..., Iterator[Any]], **arguments: Any) -> list[Any]:
-    """Fetches one item beyond the limit, to tell whether there are more. A list always searches steps too."""
+    """Fetches up to `limit` + 1 items, so that `print_list` can report whether there are more.
+
+    In a list, --search always matches workflow steps too.
+    """
     if "name_contains" in arguments:
         arguments["search_steps"] = True
     with search_progress(connection) as show:
@@ -135,7 +138,9 @@ def _first(connection: Connection, limit: int, search: Callable[..., Iterator[An
 
 
 def _table(row: Callable[[Any], dict[str, Any]], where: JobFilter | DeadLetterFilter, empty: str) -> Show[Any]:
-    """A list of all namespaces gets a column for the namespace."""
+    """Returns a function that prints the items as a table, with a namespace column if the list covers all
+    namespaces.
+    """
 
     def show(found: Sequence[Any]) -> None:
         is_mixed = where.get("namespace") == ALL_NAMESPACES

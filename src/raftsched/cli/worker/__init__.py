@@ -1,1 +1,1 @@
-"""`raftsched worker`, with its built-in handlers for shell commands and URLs."""
+"""`raftsched worker`, with its built-in handlers for shell commands and HTTP endpoints, and --reload."""

@@ -1,4 +1,7 @@
-"""Bounds the exit of `raftsched worker`. Python would wait for ever for a thread that a handler has left behind."""
+"""Limits how long `raftsched worker` takes to exit.
+
+At exit, Python waits for all non-daemon threads, so a thread that a handler left running could block it forever.
+"""
 
 import atexit
 import contextlib
@@ -14,14 +17,18 @@ _LEAST_PATIENCE_S = 1.0
 
 @contextlib.contextmanager
 def bounded_exit(patience_s: float) -> Iterator[None]:
-    """After this block, the interpreter's exit waits `patience_s` at most for threads. Exit handlers still run."""
+    """After this block, the interpreter's exit waits at most `timeout_s` for threads, but at least a second.
+
+    If threads still run then, the atexit handlers are called and the process exits without joining them.
+    """
     exit_code = 1
     try:
         yield
         exit_code = 0
     finally:
         joining, joined = threading.Event(), threading.Event()
-        # Both kinds of hook run newest first: one before thread pools are joined, the other after all threads.
+        # Both kinds of hook run in reverse order of registration. So `joining` is set before any thread pool is joined,
+        # and `joined` once all threads have exited.
         threading._register_atexit(joining.set)  # type: ignore[attr-defined]
         atexit.register(joined.set)
         arguments = (joining, joined, max(patience_s, _LEAST_PATIENCE_S), exit_code)

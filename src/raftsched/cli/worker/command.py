@@ -1,4 +1,4 @@
-"""`raftsched worker`: runs the handlers of an application, shell commands, or requests to a URL."""
+"""`raftsched worker`: runs an SDK Worker with an application's handlers, the shell handler, or the HTTP handler."""
 
 import importlib
 import logging
@@ -23,7 +23,7 @@ from raftsched.client import Worker, enable_tracing
 from raftsched.client.worker.logs import use_line_buffering
 from raftsched.client.worker.signals import surviving_sighup
 
-# Commands are processes: a machine runs fewer of them at once than coroutines.
+# Each shell command is a process, so the default concurrency is much lower than for coroutines.
 _SHELL_CONCURRENCY = 10
 _HEADERS_VARIABLE = "RAFTSCHED_HTTP_HEADERS"
 _URL_VARIABLE = "RAFTSCHED_HANDLER_URL"
@@ -58,7 +58,7 @@ _HTTP_TIMEOUT_MS = 600_000
     "timeout_ms",
     type=DURATION,
     metavar="DURATION",
-    help="Time to wait for an answer, for jobs without a run timeout.  [default: 10m]",
+    help="Time to wait for a response, for jobs without a run timeout.  [default: 10m]",
 )
 @node_option
 @click.option(
@@ -101,7 +101,7 @@ def worker(
     """Run a worker, until SIGTERM or Ctrl-C.
 
     MODULE is a module that can be imported from the current directory, and APP is a raftsched.client.Worker in it.
-    Options override the application's settings. After the first signal the worker takes no new work and lets its
+    Options override the application's settings. After the first signal the worker accepts no new work and lets its
     handlers finish. After a second signal it no longer waits. SIGHUP reloads the TLS files.
 
     With --shell the worker runs the handler shell.run. WHOEVER CAN REGISTER JOBS CAN THEN RUN ANY COMMAND HERE as the
@@ -109,12 +109,12 @@ def worker(
     users.
 
     A shell job's payload is {"command": "df -h", "stdin": "", "env": {}, "user": null}. The command runs with $SHELL -c
-    (or /bin/sh), in the user's home and with cron's small environment. Its output becomes the execution's result. A
+    (or /bin/sh), in the user's home and with cron's minimal environment. Its output becomes the execution's result. A
     non-zero exit status fails the attempt, with the end of the output as the error. A cancel, a timeout or a lost lease
     kills the command and its child processes.
 
-    With --http the worker posts each payload to URL. A 2xx answer completes the execution, a 5xx answer or none retries
-    it, and a 4xx answer fails it for good. See docs/http-handlers.md.
+    With --http the worker posts each payload to URL. A 2xx response completes the execution. A 5xx response, or no
+    response, causes a retry. Most 4xx responses fail it permanently. See docs/http-handlers.md.
 
     \b
     Examples:
@@ -125,7 +125,7 @@ def worker(
       raftsched worker --http http://localhost:8000/jobs --queue web
 
     \b
-    Exit codes: 0 stopped as told, 1 the cluster refused it or it failed, 2 wrong usage.
+    Exit codes: 0 stopped by a signal, 1 the cluster refused it or it failed, 2 wrong usage.
     """
     with surviving_sighup(), reported(as_json=False):
         if bool(application) + shell + (url is not None) != 1:
@@ -139,7 +139,7 @@ def worker(
             _module_and_attribute(application or "")
             sys.exit(run_reloading(own_command_without("--reload")))
         use_line_buffering()
-        # Before the import, so that the application can choose another level.
+        # The level is set before the application is imported, so that the application can override it.
         logging.root.setLevel(log_level.upper())
         if url is not None:
             app = _http_worker(connection, url, handlers, headers, timeout_ms)
@@ -209,7 +209,7 @@ def _load(application: str) -> Worker:
 
 
 def _shell_worker(connection: Connection) -> Worker:
-    # Commands are started by fork and exec at once; gRPC need not get ready for more, nor say that it cannot.
+    # Each fork is followed at once by exec, so gRPC's fork support is not needed, and would only log warnings.
     os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
     app = Worker(connection.addresses, concurrency=_SHELL_CONCURRENCY)
     app.handler(SHELL_HANDLER)(run_shell)
@@ -219,7 +219,7 @@ def _shell_worker(connection: Connection) -> Worker:
 def _http_worker(
     connection: Connection, url: str, handlers: tuple[str, ...], headers: tuple[str, ...], timeout_ms: int | None
 ) -> Worker:
-    # Other workers start faster without aiohttp.
+    # Imported here so that other workers start without loading aiohttp.
     from raftsched.cli.worker.http_worker import HttpWorker
 
     return HttpWorker(

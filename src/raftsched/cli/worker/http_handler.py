@@ -1,4 +1,4 @@
-"""The handler of `raftsched worker --http`: posts an execution to a URL, and turns the answer into its outcome."""
+"""The handler of `raftsched worker --http`: posts each execution to a URL, and maps the response to its outcome."""
 
 import asyncio
 import logging
@@ -19,14 +19,18 @@ from raftsched.version import VERSION
 
 log = logging.getLogger("raftsched.cli.http_handler")
 
-NO_ANSWER_CLASS = "http.NoAnswer"
-# Below the two seconds after which gunicorn closes an idle connection. A request that meets the close costs an attempt.
+NO_ANSWER_CLASS = "http.NoAnswer"  # released name
+# The keep-alive timeout is below gunicorn's two seconds. A request on a connection that the server is just closing
+# would fail, and use up an attempt.
 _KEEP_IDLE_S = 1.0
 _CONNECT_S = 10.0
 
 
 class HttpHandler:
-    """A handler while `connected` lasts. `timeout_s` bounds the attempts of jobs that have no run timeout."""
+    """A handler that posts the payload to `url`. It can be called only inside `connected`.
+
+    `timeout_s` limits the attempts of jobs that have no run timeout.
+    """
 
     def __init__(self, url: str, *, headers: Mapping[str, str], timeout_s: float) -> None:
         self._url = url
@@ -35,7 +39,10 @@ class HttpHandler:
 
     @asynccontextmanager
     async def connected(self) -> AsyncIterator[None]:
-        """Keeps a pool of connections, which the worker's concurrency bounds."""
+        """Opens the HTTP connection pool for the duration of the block.
+
+        Only the worker's concurrency limits its size.
+        """
         async with aiohttp.ClientSession(
             connector=aiohttp.TCPConnector(limit=0, keepalive_timeout=_KEEP_IDLE_S),
             cookie_jar=aiohttp.DummyCookieJar(),
@@ -48,25 +55,28 @@ class HttpHandler:
             yield
 
     async def __call__(self, context: Context, payload: bytes) -> bytes:
-        """Returns the body of a 2xx answer. A cancel leaves the request unfinished, which closes its connection."""
+        """Returns the body of a 2xx response, or raises ReportedFailure.
+
+        Cancellation closes the request's connection.
+        """
         request = self._session.post(self._url, data=payload, headers=_headers_of(context), allow_redirects=False)
         try:
             async with asyncio.timeout(None if context.deadline else self._timeout_s), request as response:
                 body = await _start_of_body(response)
         except aiohttp.ClientError as error:
-            raise ReportedFailure(Report(cut(f"no answer: {_cause(error)}"), classes=(NO_ANSWER_CLASS,))) from None
+            raise ReportedFailure(Report(cut(f"no response: {_cause(error)}"), classes=(NO_ANSWER_CLASS,))) from None
         except TimeoutError as error:
-            report = Report(f"no answer within {self._timeout_s:g} s", classes=(NO_ANSWER_CLASS,))
+            report = Report(f"no response within {self._timeout_s:g} s", classes=(NO_ANSWER_CLASS,))
             raise ReportedFailure(report) from error
         if not HTTPStatus.OK <= response.status < HTTPStatus.MULTIPLE_CHOICES:
             raise ReportedFailure(_report_of(response, body))
         if len(body) > MAX_RESULT_BYTES:
-            log.warning("the result keeps only the first %d bytes of the answer", MAX_RESULT_BYTES)
+            log.warning("the result keeps only the first %d bytes of the response", MAX_RESULT_BYTES)
         return body[:MAX_RESULT_BYTES]
 
 
 def _cause(error: aiohttp.ClientError) -> str:
-    """The error's text without the URL, which may hold a secret."""
+    """Returns the error's text without the URL, which may contain a secret."""
     text = error.message if isinstance(error, aiohttp.ClientResponseError) else str(error)
     return re.sub(r"https?://\S+", "the URL", text)
 
@@ -98,7 +108,10 @@ def _instant(moment: datetime) -> str:
 
 
 async def _start_of_body(response: aiohttp.ClientResponse) -> bytes:
-    """Keeps a little more than a result holds. The rest is read too: a server may stream while it still works."""
+    """Returns the body, truncated a little above MAX_RESULT_BYTES.
+
+    The rest is still read and discarded, because a server may stream its response while it is still working.
+    """
     body = bytearray()
     async for piece in response.content.iter_any():
         if len(body) <= MAX_RESULT_BYTES:

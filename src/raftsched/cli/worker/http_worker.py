@@ -1,4 +1,7 @@
-"""Builds the worker of `raftsched worker --http` from its options."""
+"""The Worker subclass of `raftsched worker --http`.
+
+It validates the URL and headers, and registers the HTTP handler.
+"""
 
 import re
 from collections.abc import Sequence
@@ -9,12 +12,15 @@ from raftsched.cli.printing.exit_codes import USAGE, Failure
 from raftsched.cli.worker.http_handler import HttpHandler
 from raftsched.client import Worker
 
-# A field's name and value, as in RFC 9110, 5.
+# Matches a header's name and value, as defined in RFC 9110, section 5.
 _HEADER = re.compile(r"([\w!#$%&'*+.^`|~-]+):[ \t]*([\t -~]*)", re.ASCII)
 
 
 class HttpWorker(Worker):
-    """Posts the executions of `handlers` to `url`, or those of any handler if none is named. Raises Failure."""
+    """A worker that posts the executions of `handlers` to `url`, or of all handlers if `handlers` is empty.
+
+    The constructor raises Failure for invalid options.
+    """
 
     def __init__(
         self, addresses: Sequence[str], url: str, *, handlers: Sequence[str], headers: Sequence[str], timeout_s: float
@@ -41,7 +47,7 @@ def _checked_url(text: str) -> URL:
     try:
         url = URL(text.strip())
     except ValueError:
-        # The parser's message may quote a password.
+        # The parser's own message is dropped, because it may quote a password.
         raise Failure(f"--http: {advice}", exit_code=USAGE) from None
     if url.scheme not in ("http", "https") or not url.host:
         raise Failure(f"--http: {advice}", exit_code=USAGE)
@@ -53,7 +59,7 @@ def _read_headers(values: Sequence[str]) -> dict[str, str]:
     lines = [line.strip() for value in values for line in value.splitlines() if line.strip()]
     for number, line in enumerate(lines, 1):
         if (match := _HEADER.fullmatch(line)) is None:
-            # The line itself may be a secret.
+            # The message gives only the header's number, because its text may be a secret.
             raise Failure(f"--http-header: header {number} is not 'Name: value' in ASCII", exit_code=USAGE)
         fields[match[1].title()] = match[2]
     return fields

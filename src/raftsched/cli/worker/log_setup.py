@@ -1,4 +1,4 @@
-"""Sets up logging for `raftsched worker` around the handlers and levels that the application has chosen."""
+"""Configures logging for `raftsched worker`, while respecting any configuration that the application has made."""
 
 import logging
 import sys
@@ -8,7 +8,10 @@ from raftsched.node.logs import event_formatter
 
 
 def add_worker_logging(log_format: str | None, level: str | None, worker: str) -> None:
-    """Makes sure that events reach the console, once. `log_format` and `level` are None unless the user gave them."""
+    """Makes sure that log records reach the console, without adding a second console handler.
+
+    `log_format` and `level` are None unless the user gave the options.
+    """
     root = logging.root
     consoles = [handler for handler in root.handlers if getattr(handler, "stream", None) in (sys.stderr, sys.stdout)]
     if not consoles:
@@ -19,13 +22,17 @@ def add_worker_logging(log_format: str | None, level: str | None, worker: str) -
             handler.setFormatter(event_formatter("json" if log_format == "json" else "text", worker=worker))
     if level is not None:
         root.setLevel(level.upper())
-    # By default `dictConfig` disables the loggers that exist, and raftsched is imported before the application.
+    # By default, `logging.config.dictConfig` disables all existing loggers. raftsched's loggers exist before the
+    # application is imported, so they are enabled again here.
     for logger in all_loggers():
         if logger.name.partition(".")[0] == "raftsched":
             logger.disabled = False
 
 
 def _has_own_format(handler: logging.Handler) -> bool:
-    """A bare `logging.basicConfig()` chooses no format; any call of `logging.info` implies one."""
+    """Whether the application chose the handler's format.
+
+    The default format of `logging.basicConfig()` does not count, since even a call of `logging.info` installs it.
+    """
     formatter = handler.formatter
     return formatter is not None and (type(formatter), formatter._fmt) != (logging.Formatter, logging.BASIC_FORMAT)

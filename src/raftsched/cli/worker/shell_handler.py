@@ -1,7 +1,7 @@
-"""The handler `shell.run`: takes a command from a job's payload and runs it on the worker's machine.
+"""The handler `shell.run`: runs the command in a job's payload on the worker's machine.
 
-The payload is a JSON object: `command` (required), and `stdin` (text), `env` (variables), `user` (null: whoever the
-worker runs as).
+The payload is a JSON object with the keys `command` (required), `stdin` (text), `env` (variables) and `user` (null
+means the worker's own user).
 """
 
 import codecs
@@ -29,7 +29,7 @@ class ShellPayload:
 
 
 def read_payload(payload: bytes) -> ShellPayload:
-    """Raises ValueError naming the field that is wrong."""
+    """Parses and validates a shell job's payload. Raises ValueError, naming the invalid field."""
     try:
         document = json.loads(payload)
     except ValueError as error:

@@ -1,6 +1,6 @@
-"""Runs one shell command the way cron does: as a given user, in that user's home, with cron's small environment.
+"""Runs one shell command the way cron does: as a given user, in that user's home, with cron's minimal environment.
 
-The command gets a session of its own, so that it can be killed together with everything it started.
+The command gets its own session and process group, so that it can be killed together with everything it started.
 """
 
 import asyncio
@@ -18,11 +18,11 @@ from raftsched.client.messages.results import MAX_RESULT_BYTES
 
 log = logging.getLogger("raftsched.cli.shell_command")
 
-# Errors and logs keep the end of the output, which usually gives the reason for a failure. An error holds 4 KiB.
+# Errors and logs include only the tail of the output, which usually explains a failure. An error may be at most 4 KiB.
 OUTPUT_TAIL_BYTES = 3_500
 # The time between SIGTERM and SIGKILL when a command must stop.
 STOP_GRACE_S = 5.0
-# How long output is waited for after the shell has ended: a daemon it left behind may hold the pipe open for ever.
+# How long to wait for more output after the shell has exited. A daemon that it started may keep the pipe open forever.
 _OUTPUT_GRACE_S = 1.0
 
 # The interval between checks whether the signalled processes have ended.
@@ -31,12 +31,12 @@ _LOOK_EVERY_S = 0.05
 _CHUNK_BYTES = 65_536
 
 _DEFAULT_SHELL = "/bin/sh"
-# Debian's cron passes this PATH on from systemd.
+# The PATH that Debian's cron inherits from systemd and passes to commands.
 DEFAULT_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
 
 class UserRefused(Exception):
-    """This process may not or cannot run commands as that user."""
+    """The requested user does not exist, or this process is not allowed to switch to it."""
 
 
 @dataclass(frozen=True)
@@ -51,7 +51,11 @@ class Account:
 
 @dataclass(frozen=True)
 class CommandEnd:
-    """How a command ended: its exit status, or minus the number of the signal that killed it."""
+    """The result of a command.
+
+    `status` is the exit status, or the negated number of the signal that killed it. `kept_output` is the last
+    MAX_RESULT_BYTES of the output, and `output_bytes` is its full length.
+    """
 
     status: int
     kept_output: bytes
@@ -63,15 +67,18 @@ class CommandEnd:
         return self.kept_output[-OUTPUT_TAIL_BYTES:]
 
     def result(self) -> bytes:
-        """Returns the output; if it is too long for a result, its end below a line that says so."""
+        """Returns the output as an execution's result.
+
+        If it is too long, returns its tail below a line that says so.
+        """
         if self.output_bytes == len(self.kept_output):
             return self.kept_output
         heading = f"[the end of {self.output_bytes:,} bytes of output]\n".encode()
-        # The cut may fall within a character: UTF-8's continuation bytes go too.
+        # The cut may fall inside a character, so leading UTF-8 continuation bytes are dropped too.
         return heading + self.kept_output[len(heading) :].lstrip(bytes(range(0x80, 0xC0)))
 
     def describe(self) -> str:
-        """In words, with the end of the output; up to about OUTPUT_TAIL_BYTES long."""
+        """Returns an error message with the exit status and up to OUTPUT_TAIL_BYTES of output."""
         text = f"killed by {_signal_name(-self.status)}" if self.status < 0 else f"exit status {self.status}"
         output = self.output_tail.decode(errors="replace").strip()
         if not output:
@@ -81,7 +88,7 @@ class CommandEnd:
 
 
 def own_account() -> Account:
-    """The user this process runs as."""
+    """Returns the account that this process runs as."""
     uid = os.geteuid()
     try:
         return _account(pwd.getpwuid(uid))
@@ -90,9 +97,9 @@ def own_account() -> Account:
 
 
 def account_for(user: str | None) -> Account:
-    """The account a job asks for; None: the one this process runs as.
+    """Returns the account of `user`, or this process's own account for None.
 
-    Only root can run commands as somebody else. Raises UserRefused, for other users and for unknown ones.
+    Raises UserRefused if the user is unknown, or if it is another user and this process is not root.
     """
     own = own_account()
     if user is None or user == own.name:
@@ -125,11 +132,11 @@ async def run_command(
     environment: Mapping[str, str] | None = None,
     on_output: Callable[[bytes], None] = lambda _chunk: None,
 ) -> CommandEnd:
-    """Runs `command` with `$SHELL -c` and waits for its end.
+    """Runs `command` with `$SHELL -c`, and waits for it to exit. Raises OSError if it cannot be started.
 
-    `environment` is laid over cron's own: SHELL, PATH, HOME may be changed, LOGNAME and USER may not. When the
-    calling task is cancelled the command's whole process group gets SIGTERM, then after STOP_GRACE_S SIGKILL.
-    `on_output` gets the output as it comes, and b"" at its end. Raises OSError when the command cannot be started.
+    `environment` is added to cron's defaults. It may override SHELL, PATH and HOME, but not LOGNAME and USER.
+    `on_output` is called with each chunk of output, and with b"" at the end. If the calling task is cancelled, the
+    command's process group gets SIGTERM, and SIGKILL after STOP_GRACE_S.
     """
     variables = {"SHELL": _DEFAULT_SHELL, "PATH": DEFAULT_PATH, "HOME": account.home}
     variables.update(environment or {})
@@ -155,7 +162,8 @@ async def run_command(
         )
         starting = asyncio.create_task(start)
         try:
-            # A cancelled start would kill only the shell, which may have started other processes by then.
+            # The start is shielded, because asyncio would kill only the shell on cancellation, and not the processes
+            # that it has already started.
             process = await asyncio.shield(starting)
             output.begin()
             status = await process.wait()
@@ -168,9 +176,10 @@ async def run_command(
 
 
 class _Output:
-    """A pipe that processes write to, and the last MAX_RESULT_BYTES of what came through it.
+    """A pipe that collects a command's output. `tail` keeps the last MAX_RESULT_BYTES, and `seen` counts all bytes.
 
-    Not asyncio's own pipe: with that, Process.wait returns only when the last writer, maybe a daemon, has closed it.
+    asyncio's own pipes are not used: with them, Process.wait returns only once every writer has closed the pipe, which
+    a daemon may never do.
     """
 
     def __init__(self, on_output: Callable[[bytes], None]) -> None:
@@ -186,11 +195,14 @@ class _Output:
         return self
 
     def __exit__(self, *_: object) -> None:
-        # The other end is read to its end, whoever writes: a daemon left behind would be killed by its next line.
+        # The read end stays open until all writers have closed it. Otherwise, a daemon that the command started would
+        # get SIGPIPE at its next write.
         self.begin()
 
     def begin(self) -> None:
-        """The processes have their copies of the writing end: closes this one."""
+        """Closes this process's copy of the write end, so that EOF arrives once the command's processes have closed
+        theirs.
+        """
         if self.write_end >= 0:
             os.close(self.write_end)
             self.write_end = -1
@@ -212,7 +224,7 @@ class _Output:
 
 @contextlib.contextmanager
 def _input_file(text: str) -> Iterator[IO[bytes]]:
-    # A file and not a pipe: nobody needs to wait until the command has read it.
+    # A file is used instead of a pipe, so that writing the input never blocks on a command that does not read it.
     with tempfile.TemporaryFile() as file:
         file.write(text.encode())
         file.seek(0)
@@ -221,7 +233,10 @@ def _input_file(text: str) -> Iterator[IO[bytes]]:
 
 @contextlib.contextmanager
 def _empty_directory(account: Account) -> Iterator[str]:
-    """Stands in for a missing home, as Debian's cron runs such jobs too. In /, relative paths could do harm."""
+    """Yields a temporary working directory for a user without a home, since Debian's cron runs such jobs too.
+
+    Running in / instead would make relative paths dangerous. The directory is removed afterwards if it is empty.
+    """
     directory = tempfile.mkdtemp(prefix="raftsched-shell-")
     try:
         os.chown(directory, account.uid, -1)
@@ -231,26 +246,28 @@ def _empty_directory(account: Account) -> Iterator[str]:
             os.rmdir(directory)
         except OSError as error:
             log.warning(
-                "the directory of a command without a home stays", extra={"folder": directory, "why": error.strerror}
+                "could not remove a command's temporary working directory",
+                extra={"folder": directory, "why": error.strerror},
             )
 
 
 async def _stop_group(process: asyncio.subprocess.Process) -> None:
-    # The group is named after its leader, and a group outlives its leader as long as any member lives.
+    # The process group's id is the shell's pid. It stays valid after the shell has exited, as long as any member lives.
     try:
         with contextlib.suppress(ProcessLookupError, TimeoutError):
             os.killpg(process.pid, signal.SIGTERM)
-            # A shell dies at once; its children may have to clean up.
+            # The shell dies at once, but its children may need time to clean up.
             await asyncio.wait_for(_group_ended(process), STOP_GRACE_S)
     finally:
-        # Also when cancelled again: a worker that ends does not wait for so long.
+        # SIGKILL is also sent if this task is cancelled again, because a stopping worker does not wait out the grace
+        # period.
         with contextlib.suppress(ProcessLookupError):
             os.killpg(process.pid, signal.SIGKILL)
     await process.wait()
 
 
 async def _group_ended(process: asyncio.subprocess.Process) -> None:
-    """Waits until the process group has no members. Raises ProcessLookupError then."""
+    """Polls until the process group is empty, and then raises ProcessLookupError."""
     while True:
         if process.returncode is not None:
             _reap(process.pid)
@@ -259,8 +276,8 @@ async def _group_ended(process: asyncio.subprocess.Process) -> None:
 
 
 def _reap(group: int) -> None:
-    # In a container this may be the first process, which inherits the shell's children. Dead children stay in the group
-    # until they are waited for.
+    # In a container, the worker may be PID 1 and inherit the shell's orphans. Their zombies keep the group alive until
+    # they are reaped.
     with contextlib.suppress(ChildProcessError):
         while os.waitid(os.P_PGID, group, os.WEXITED | os.WNOHANG):
             pass

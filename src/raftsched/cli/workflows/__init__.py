@@ -1,1 +1,1 @@
-"""`raftsched workflow`, and the reading of workflow files."""
+"""`raftsched workflow`, and the parser for workflow files."""

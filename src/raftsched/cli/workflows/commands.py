@@ -1,4 +1,6 @@
-"""`raftsched workflow`: registers jobs that depend on each other, and acts on them together."""
+"""The `raftsched workflow` commands that create or change a workflow: a graph of jobs, called steps,
+managed as a unit.
+"""
 
 from pathlib import Path
 
@@ -18,7 +20,7 @@ from raftsched.cli.workflows.file import BadField, parse_workflow
 from raftsched.cli.workflows.views import get, history, list_workflows
 from raftsched.client import Ensured, Workflow, WorkflowInfo, WorkflowSpec
 
-# A request holds 16 MiB; indentation and escapes make its JSON larger.
+# A request may be 16 MiB. The file may be larger, because of JSON's indentation and escapes.
 _MAX_FILE_MIB = 80
 
 
@@ -35,7 +37,7 @@ def workflow() -> None:
 @click.option(
     "--request-id", type=GIVEN, metavar="KEY", help="Idempotency key: repeated commands register one workflow."
 )
-@click.option("--name", type=GIVEN, help="Name the workflow, and update or replace an earlier one of that name.")
+@click.option("--name", type=GIVEN, help="Name the workflow, and update or replace an existing workflow of that name.")
 @namespace_option
 @wait_option
 @connects
@@ -98,7 +100,7 @@ def _print_created(created: Ensured | Workflow) -> None:
 def pause(connection: Connection, workflow_id: int | str, namespace: str, note: str, request_id: str | None) -> None:
     """Pause every step of a workflow.
 
-    Executions under way go on, but no further step starts.
+    Executions in progress continue, but no further step starts.
 
     \b
     Examples:
@@ -130,7 +132,7 @@ def resume(connection: Connection, workflow_id: int | str, namespace: str, reque
 def cancel(connection: Connection, workflow_id: int | str, namespace: str, request_id: str | None) -> None:
     """Cancel a workflow and its unfinished executions.
 
-    Running handlers are told to stop. The history stays.
+    Running handlers are asked to stop. The history is kept.
 
     \b
     Examples:
@@ -172,7 +174,7 @@ def trigger(
 ) -> None:
     """Start a run of a workflow now.
 
-    A recurring workflow runs beside its schedule. A one-off workflow runs now instead of later.
+    A recurring workflow runs in addition to its schedule. A one-off workflow runs now instead of later.
 
     \b
     Examples:

@@ -1,4 +1,4 @@
-"""Files that describe workflows: JSON, each job with the fields of the SDK's JobSpec."""
+"""Parses the JSON file of `workflow create` into steps. Each step's job has the fields of the SDK's JobSpec."""
 
 from typing import Any
 
@@ -11,16 +11,16 @@ from raftsched.cli.reading.values import parse_zone
 from raftsched.client import Node
 from raftsched.model.limits import WORKFLOW_MAX_NODES
 
-# Payloads may be nested deeply, but Python's JSON encoder is recursive.
+# The depth limit is generous, since payloads may be deeply nested, but it must protect Python's recursive JSON encoder.
 _MAX_DEPTH = 500
 
-# A job has the fields of a file for `apply`, with these differences.
+# A job has the same fields as in an `apply` file, with these differences.
 _JOB = table(
     JOB_FIELDS
     | {
         "name": TEXT,
         "namespace": TEXT,
-        # The payload's keys keep their order.
+        # Unlike in `apply`, the payload's keys are not sorted.
         "payload": Shape({}, lambda value, _: value),
         "labels": Shape({}, lambda value, place: JOB_FIELDS["labels"].convert(value or {}, place)),
         "time_zone": TEXT.then(lambda name: parse_zone(name) if name else None),
@@ -47,10 +47,10 @@ class BadField(ValueError):
 
 
 def parse_workflow(text: str | bytes) -> list[Node]:
-    """The steps of a file: {"nodes": [{"name": …, "depends_on": […], "rule": …, "job": {"handler": …, …}}]}.
+    """Parses a workflow file, and returns its steps. Raises ValueError, naming the line or field.
 
-    Durations are written as "5m", times in ISO 8601, as "now" or "in 5m", calendars as "NAME" or "NAME:next-open-day".
-    Raises ValueError, saying where.
+    The format is {"nodes": [{"name": …, "depends_on": […], "rule": …, "job": {"handler": …, …}}]}. Durations are
+    written as "5m", and calendars as "NAME" or "NAME:next-open-day". Times are ISO 8601, "now" or "in 5m".
     """
     try:
         if isinstance(text, bytes):

@@ -1,1 +1,0 @@
-"""`raftsched why`, `alert`, `audit` and `events`."""

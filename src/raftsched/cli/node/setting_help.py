@@ -1,0 +1,72 @@
+"""Describes the node settings that have no option, and so can be set only in the file or by a variable.
+
+docs/site/node_settings.py combines these texts with the options' help into the reference of all node settings.
+"""
+
+from typing import NamedTuple
+
+
+class SettingHelp(NamedTuple):
+    text: str
+    # The default as a TOML value; empty if the setting has none. A test compares it with the real default.
+    default: str = ""
+
+
+# By the setting's key, with its table before a dot.
+SETTINGS_WITHOUT_OPTION = {
+    "started_after": SettingHelp(
+        "How long a handler runs before its worker reports it. The execution is LEASED until then, and RUNNING after.",
+        '"500ms"',
+    ),
+    "drain_grace": SettingHelp(
+        "How long a stopping node waits for its workers to disconnect, and then again for calls in flight.", '"10s"'
+    ),
+    "log_keep_entries": SettingHelp(
+        "How many Raft log entries (at least 16, and at most 256 MiB of them) are kept for followers that lag. "
+        "A follower that needs older entries gets a snapshot.",
+        "10000",
+    ),
+    "disk_reserve": SettingHelp(
+        'Free disk space below which new work is refused, such as "4GiB". Without this setting, the reserve is 5 % of '
+        "the disk, but between 256 MiB and 2 GiB."
+    ),
+    "verify_every": SettingHelp('How often all nodes check their data for corruption; "0s" means never.', '"7d"'),
+    "routes": SettingHelp(
+        "Addresses at which this node reaches other nodes' peer ports, if they differ from the usual ones, as with a "
+        'forwarded port: 2 = "127.0.0.1:9102".'
+    ),
+    "upgrade.alarm_after": SettingHelp(
+        "How long an old or absent member may block an upgrade before the alarm NODE_BEHIND is raised.", '"1h"'
+    ),
+    "alerts.allow_emails": SettingHelp('Addresses to which alerts may be sent; "@example.com" allows a whole domain.'),
+    "alerts.authority": SettingHelp("PEM file with CAs to trust for alert delivery, in addition to the system's."),
+    "alerts.proxy": SettingHelp(
+        'URL of an HTTP proxy for webhooks, or "none". Without this setting, HTTP_PROXY and HTTPS_PROXY apply.'
+    ),
+    "alerts.queue_stalled_after": SettingHelp(
+        'How long ready work may wait in a queue before the queue counts as stalled; "0s" turns this alarm off.', '"5m"'
+    ),
+    "alerts.certificate_notice": SettingHelp("How long before a certificate expires its alarm is raised.", '"30d"'),
+    "alerts.smtp.server": SettingHelp("HOST:PORT of the mail server."),
+    "alerts.smtp.sender": SettingHelp("Sender address of alert e-mails."),
+    "alerts.smtp.security": SettingHelp('Encryption of the connection: "starttls", "tls" or "none".', '"starttls"'),
+    "alerts.smtp.user": SettingHelp("User name for the mail server."),
+    "alerts.smtp.password_file": SettingHelp("File with the password for the mail server."),
+    "retention.max_age": SettingHelp(
+        'How long finished executions are kept, for jobs without their own retention; "0s" means forever.', '"30d"'
+    ),
+    "retention.max_executions": SettingHelp(
+        "How many finished executions each job without its own retention keeps; 0 means no limit.", "0"
+    ),
+    "retention.request_ids": SettingHelp('How long request ids are remembered; "0s" means forever.', '"7d"'),
+    "retention.dead_letter_quota": SettingHelp(
+        "Number of dead letters above which an alarm is raised; 0 turns the alarm off. The quota removes nothing.",
+        "100000",
+    ),
+    "retention.audit_age": SettingHelp('How long audit records are kept; "0s" means forever.', '"365d"'),
+    "retention.audit_records": SettingHelp(
+        "How many audit records are kept; 0 means no limit. Creates of one-off jobs and all other changes each get "
+        "this many.",
+        "1000000",
+    ),
+}
