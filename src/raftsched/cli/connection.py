@@ -16,9 +16,9 @@ from typing import Any, TypeVar
 import click
 import grpc
 
+from raftsched.cli.parsing import scope
+from raftsched.cli.parsing.values import ADDRESS, DURATION, GIVEN, ListOption
 from raftsched.cli.printing.exit_codes import USAGE, Failure, reported
-from raftsched.cli.reading import scope
-from raftsched.cli.reading.values import ADDRESS, DURATION, GIVEN, ListOption
 from raftsched.client import SyncClient
 from raftsched.client.errors import InvalidField
 from raftsched.client.transport import channels

@@ -10,9 +10,9 @@ import click
 
 from raftsched.cli.connection import Connection, connection_options, tls_paths
 from raftsched.cli.help_sections import MainGroup
+from raftsched.cli.parsing.input_warnings import print_warnings
+from raftsched.cli.parsing.values import HomePath, Word
 from raftsched.cli.printing.exit_codes import EXIT_CODES_TABLE
-from raftsched.cli.reading.input_warnings import print_warnings
-from raftsched.cli.reading.values import HomePath, Word
 from raftsched.model.id_or_name import BY
 
 _PATH = HomePath(path_type=Path)

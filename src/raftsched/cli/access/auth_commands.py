@@ -9,10 +9,10 @@ import click
 
 from raftsched.cli.access.grant_options import grant_arguments, grant_options, grant_words
 from raftsched.cli.connection import Connection, connects
-from raftsched.cli.printing.answers import print_answer
+from raftsched.cli.parsing.values import GIVEN
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP
 from raftsched.cli.printing.output import harmless, print_table
-from raftsched.cli.reading.values import GIVEN
+from raftsched.cli.printing.responses import print_answer
 from raftsched.client import AccessMode, GrantKind, Refusal, SyncClient, errors
 
 _NODE_TIMEOUT_S = 3.0

@@ -9,7 +9,7 @@ from typing import Any
 import click
 
 from raftsched.cli.option_groups import option_group
-from raftsched.cli.reading.values import DURATION, GIVEN, WholeNumber, Word
+from raftsched.cli.parsing.values import DURATION, GIVEN, WholeNumber, Word
 from raftsched.client import Grant, Role
 
 COLUMNS = ("name", "kind", "role", "namespace", "queues", "expires", "note")

@@ -9,11 +9,11 @@ import click
 from raftsched.cli.access.grant_options import COLUMNS, grant_arguments, grant_options, grant_row, grant_words
 from raftsched.cli.connection import Connection, connects
 from raftsched.cli.node.http_options import read_token
-from raftsched.cli.printing.answers import print_answer, print_list, table
+from raftsched.cli.parsing.values import GIVEN, HomePath, WholeNumber
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP
 from raftsched.cli.printing.output import harmless
+from raftsched.cli.printing.responses import print_answer, print_list, table
 from raftsched.cli.printing.watching import connects_and_watches
-from raftsched.cli.reading.values import GIVEN, HomePath, WholeNumber
 from raftsched.client import Grant, GrantNotFound, NameTaken, SyncClient, Unauthenticated
 from raftsched.model import grants
 from raftsched.v1 import access_pb2

@@ -8,16 +8,16 @@ from pathlib import Path
 
 import click
 
-from raftsched.cli.apply.layout import json_schema
+from raftsched.cli.apply.file_schema import json_schema
+from raftsched.cli.apply.interpreted_times import understood
 from raftsched.cli.apply.manifest import Manifest
 from raftsched.cli.apply.report import print_results
-from raftsched.cli.apply.understood import understood
 from raftsched.cli.connection import Connection, connects
+from raftsched.cli.parsing.input_warnings import warn_about_weekdays
+from raftsched.cli.parsing.scope import OneValue
+from raftsched.cli.parsing.values import GIVEN
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP, USAGE, Failure, failure_of, reported
 from raftsched.cli.printing.output import print_json
-from raftsched.cli.reading.input_warnings import warn_about_weekdays
-from raftsched.cli.reading.scope import OneValue
-from raftsched.cli.reading.values import GIVEN
 from raftsched.client import JobSpec, RaftschedError, WorkflowSpec
 from raftsched.client.calls.ensure_calls import SLICE
 

@@ -8,7 +8,7 @@ from collections.abc import Collection
 from typing import Any
 
 from raftsched.cli.apply.outline import Place, path_of
-from raftsched.cli.reading.input_warnings import warn
+from raftsched.cli.parsing.input_warnings import warn
 from raftsched.model.job_settings import SETTINGS, JobKind
 
 SCHEDULES = ("cron", "every", "run_at", "delay", "depends_on")

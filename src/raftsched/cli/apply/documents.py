@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 
 from raftsched.cli.apply import json_reader, toml_reader, yaml_reader
 from raftsched.cli.apply.outline import Outline, Place, Unreadable, check_bounds, check_undecoded, line_of, refuse_fence
-from raftsched.cli.reading.text_files import decoded, has_undecoded, read_file, with_unix_line_ends, without_undecoded
+from raftsched.cli.parsing.text_files import decoded, has_undecoded, read_file, with_unix_line_ends, without_undecoded
 
 _MAX_FILE_MIB = 64
 _PASTED_BLANK = re.compile(r"(^|[:=]) *\u00a0|\u00a0=", re.MULTILINE)

@@ -10,7 +10,7 @@ from contextlib import suppress
 from typing import Any
 
 from raftsched.cli.apply.outline import Outline, Unreadable, with_lines
-from raftsched.cli.apply.written import Unquoted
+from raftsched.cli.apply.raw_values import Unquoted
 
 _STRING = r'"(?:[^"\\\n]++|\\.)*+"?'
 _COMMENTS = r"(?:(?:(?://|#)[^\n]*+|/\*(?:[^*]++|\*(?!/))*+\*?/?)\s*+)++"

@@ -9,9 +9,9 @@ from pathlib import Path
 from typing import Any
 
 from raftsched.cli.apply.documents import TOML, Document, read_documents
-from raftsched.cli.apply.layout import FILE
+from raftsched.cli.apply.file_schema import FILE
 from raftsched.cli.apply.outline import Place, Unreadable, path_of
-from raftsched.cli.apply.shapes import Misfit
+from raftsched.cli.apply.value_types import Misfit
 from raftsched.cli.printing.exit_codes import USAGE, Failure
 from raftsched.client import Calendar, JobSpec, LimitScope, LimitSpec, WorkflowSpec
 

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 
 import click
 
-from raftsched.cli.apply.understood import Understood
+from raftsched.cli.apply.interpreted_times import Understood
 from raftsched.cli.printing.output import harmless
 from raftsched.client import Ensured, EnsureOutcome
 

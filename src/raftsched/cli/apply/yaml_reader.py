@@ -12,8 +12,8 @@ from typing import Any
 import yaml
 
 from raftsched.cli.apply.outline import MAX_DEPTH, MAX_VALUES, Outline, PastBound, Place, Unreadable, path_of
-from raftsched.cli.apply.written import Absent, Shared, Unquoted
-from raftsched.cli.reading.input_warnings import warn
+from raftsched.cli.apply.raw_values import Absent, Shared, Unquoted
+from raftsched.cli.parsing.input_warnings import warn
 
 _QUOTES = "put a value in quotes if it begins with *, @, { or another sign, or holds ': '"
 _BLANK = "write a blank after the colon"

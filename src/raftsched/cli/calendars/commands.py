@@ -11,15 +11,15 @@ from zoneinfo import ZoneInfo
 
 import click
 
+from raftsched.cli.calendars.coverage import closed_share
 from raftsched.cli.calendars.file import read_calendar, text_options
-from raftsched.cli.calendars.share import closed_share
 from raftsched.cli.calendars.text import TextOptions
 from raftsched.cli.connection import Connection, connects, connects_to_read
-from raftsched.cli.printing.answers import print_answer, print_list, table
+from raftsched.cli.parsing.names import namespace_option
+from raftsched.cli.parsing.values import GIVEN, ZONE, WholeNumber
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP, failure_of
 from raftsched.cli.printing.output import print_facts, print_json
-from raftsched.cli.reading.names import namespace_option
-from raftsched.cli.reading.values import GIVEN, ZONE, WholeNumber
+from raftsched.cli.printing.responses import print_answer, print_list, table
 from raftsched.client import Calendar, JobState, SyncClient
 from raftsched.client.errors import RaftschedError
 

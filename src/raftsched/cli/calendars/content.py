@@ -3,7 +3,7 @@
 from dataclasses import dataclass, field
 from datetime import date, datetime
 
-from raftsched.cli.reading.periods import days_between
+from raftsched.cli.parsing.periods import days_between
 from raftsched.model.limits import CALENDAR_DATES_MAX, CALENDAR_WINDOWS_MAX
 
 # Entries may repeat and overlap, so the limits on a calendar's final size do not bound the parsing work. These limits

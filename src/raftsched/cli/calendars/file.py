@@ -7,14 +7,14 @@ from pathlib import Path
 import click
 
 from raftsched.cli.calendars.content import CalendarContent
-from raftsched.cli.calendars.share import share_warning
+from raftsched.cli.calendars.coverage import share_warning
 from raftsched.cli.calendars.table import parse_condition
 from raftsched.cli.calendars.text import TextOptions, read_text
 from raftsched.cli.option_groups import option_group
-from raftsched.cli.reading.dates import DATE_ORDERS
-from raftsched.cli.reading.input_warnings import warn
-from raftsched.cli.reading.text_files import decoded, read_file, with_unix_line_ends, without_undecoded
-from raftsched.cli.reading.values import Word, click_type
+from raftsched.cli.parsing.dates import DATE_ORDERS
+from raftsched.cli.parsing.input_warnings import warn
+from raftsched.cli.parsing.text_files import decoded, read_file, with_unix_line_ends, without_undecoded
+from raftsched.cli.parsing.values import Word, click_type
 
 # An exported calendar takes one or two KiB for each event.
 _MAX_FILE_MIB = 16

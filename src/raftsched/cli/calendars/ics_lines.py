@@ -6,7 +6,7 @@ Only the properties that identify events or determine their times are kept.
 import re
 from collections.abc import Iterator
 
-from raftsched.cli.reading.text_files import without_undecoded
+from raftsched.cli.parsing.text_files import without_undecoded
 
 # The icalendar library parses PT24H and P1D to the same timedelta, although they differ across a daylight saving
 # change. So the text of each DURATION is copied into this extra property.

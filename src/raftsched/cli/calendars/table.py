@@ -9,7 +9,7 @@ import unicodedata
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 
-from raftsched.cli.reading.dates import MONTH, STAMP, plain, why_no_date
+from raftsched.cli.parsing.dates import MONTH, STAMP, plain, why_no_date
 
 DELIMITERS = "\t;,|"
 # Matches a number other than a year. A heading may mention a year, but any other number may belong to a date in an

@@ -12,7 +12,7 @@ from dataclasses import dataclass, replace
 from datetime import date, tzinfo
 
 from raftsched.cli.calendars.content import CalendarContent
-from raftsched.cli.calendars.marks import doubts, is_region
+from raftsched.cli.calendars.status_columns import doubts, is_region
 from raftsched.cli.calendars.table import (
     DELIMITERS,
     NUMBER_BUT_YEAR,
@@ -28,9 +28,9 @@ from raftsched.cli.calendars.table import (
     table_without_header,
     title_of,
 )
-from raftsched.cli.reading.dates import MONTH, STAMP, Stamp, UnknownDateOrder, plain, read_stamp, why_no_date
-from raftsched.cli.reading.moments import is_relative
-from raftsched.cli.reading.periods import RANGE_SIGN, THROUGH, is_day, order_of, window_between
+from raftsched.cli.parsing.dates import MONTH, STAMP, Stamp, UnknownDateOrder, plain, read_stamp, why_no_date
+from raftsched.cli.parsing.periods import RANGE_SIGN, THROUGH, is_day, order_of, window_between
+from raftsched.cli.parsing.times import is_relative
 
 LINE_FORMS = "write a day as YYYY-MM-DD, a range of days as FIRST/LAST, or a window as START/END with times of day"
 

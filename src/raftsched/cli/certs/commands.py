@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from raftsched.cli.connection import chosen_connection
+from raftsched.cli.parsing.values import HomePath, WholeNumber
 from raftsched.cli.printing.exit_codes import Failure, reported
 from raftsched.cli.printing.output import print_json
-from raftsched.cli.reading.values import HomePath, WholeNumber
 
 if TYPE_CHECKING:
     from cryptography.x509 import Certificate

@@ -17,15 +17,15 @@ import click
 import grpc
 
 from raftsched.cli.cluster.backup_pipes import is_pipe, opened_pipe, pass_on
-from raftsched.cli.cluster.node_answers import ask_nodes
+from raftsched.cli.cluster.node_reports import ask_nodes
 from raftsched.cli.cluster.node_stubs import cluster_stub, first_answer, token_metadata
 from raftsched.cli.connection import Connection, chosen_connection, connects
 from raftsched.cli.node.data_directory import locked
-from raftsched.cli.printing.answers import print_answer
+from raftsched.cli.parsing.values import HomePath, WholeNumber
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP, UNAVAILABLE, USAGE, Failure, reported
 from raftsched.cli.printing.output import print_facts, print_json
 from raftsched.cli.printing.progress import Show, progress
-from raftsched.cli.reading.values import HomePath, WholeNumber
+from raftsched.cli.printing.responses import print_answer
 from raftsched.client import NodeHealth, SyncClient
 from raftsched.client.errors import RaftschedError as CallFailed
 from raftsched.model.errors import RaftschedError

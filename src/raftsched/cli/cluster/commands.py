@@ -12,7 +12,7 @@ from typing import Any
 import click
 import grpc
 
-from raftsched.cli.cluster.node_answers import NODE_TIMEOUT_S, NodeAnswer, ask_nodes
+from raftsched.cli.cluster.node_reports import NODE_TIMEOUT_S, NodeAnswer, ask_nodes
 from raftsched.cli.connection import Connection
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP, UNAVAILABLE
 from raftsched.cli.printing.output import document, local_time, print_facts, print_json, print_table

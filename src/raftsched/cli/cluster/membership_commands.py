@@ -5,10 +5,10 @@ from collections.abc import Sequence
 import click
 
 from raftsched.cli.connection import Connection, connects
-from raftsched.cli.printing.answers import print_answer
+from raftsched.cli.parsing.values import GIVEN, PEER, WholeNumber
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP
 from raftsched.cli.printing.output import document, print_json, print_table
-from raftsched.cli.reading.values import GIVEN, PEER, WholeNumber
+from raftsched.cli.printing.responses import print_answer
 from raftsched.client import NodeRole, NodeStatus
 
 _NODE_ID = WholeNumber(1, 65_535)

@@ -11,14 +11,14 @@ from typing import Any
 import click
 import grpc
 
-from raftsched.cli.cluster.node_answers import NodeAnswer, ask_nodes
+from raftsched.cli.cluster.node_reports import NodeAnswer, ask_nodes
 from raftsched.cli.cluster.node_stubs import cluster_stub, first_answer, token_metadata
 from raftsched.cli.connection import Connection, connects
-from raftsched.cli.printing.answers import print_answer
+from raftsched.cli.parsing.values import DURATION
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP
 from raftsched.cli.printing.output import print_table
 from raftsched.cli.printing.progress import Show, progress
-from raftsched.cli.reading.values import DURATION
+from raftsched.cli.printing.responses import print_answer
 from raftsched.client.errors import NodeNotReady, RaftschedError, Unavailable
 from raftsched.model.durations import format_duration
 from raftsched.v1 import cluster_pb2

@@ -26,13 +26,13 @@ from raftsched.cli.crontab.jobs import (
     plan,
 )
 from raftsched.cli.crontab.users import is_user, suspected_users, user_notes
-from raftsched.cli.printing.answers import print_answer
+from raftsched.cli.parsing.names import namespace_option
+from raftsched.cli.parsing.text_files import decoded, read_file
+from raftsched.cli.parsing.values import DURATION, ZONE, WholeNumber, Word, local_zone_name, wall_clock_ms
 from raftsched.cli.printing.exit_codes import ERROR, EXIT_CODES_HELP, USAGE, Failure, reported
 from raftsched.cli.printing.output import harmless, local_time, print_table, shortened
 from raftsched.cli.printing.progress import progress
-from raftsched.cli.reading.names import namespace_option
-from raftsched.cli.reading.text_files import decoded, read_file
-from raftsched.cli.reading.values import DURATION, ZONE, WholeNumber, Word, local_zone_name, wall_clock_ms
+from raftsched.cli.printing.responses import print_answer
 from raftsched.cli.worker.shell_handler import read_payload
 from raftsched.client import Job, JobState, OverlapPolicy, SyncClient
 from raftsched.client.errors import JobNotFound, JobRunning, NameTaken, UnknownName

@@ -8,7 +8,7 @@ import re
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 
-from raftsched.cli.reading.text_files import decoded, has_undecoded, without_undecoded
+from raftsched.cli.parsing.text_files import decoded, has_undecoded, without_undecoded
 from raftsched.model.cron_dialects import weekday_warning
 
 DIALECTS = ("debian", "cronie", "busybox")

@@ -10,15 +10,15 @@ from typing import Any
 
 import click
 
+from raftsched.cli.bulk.options import connects_in_bulk
 from raftsched.cli.connection import Connection, connects
 from raftsched.cli.jobs.waiting import Waiter
+from raftsched.cli.parsing.values import WholeNumber
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP
 from raftsched.cli.printing.output import harmless, local_time, print_facts, print_json, print_table, shortened
 from raftsched.cli.printing.progress import progress
 from raftsched.cli.printing.step_names import step_of
 from raftsched.cli.printing.watching import connects_and_watches
-from raftsched.cli.reading.values import WholeNumber
-from raftsched.cli.search.bulk_options import connects_in_bulk
 from raftsched.client import (
     Attempt,
     AttemptOutcome,

@@ -5,13 +5,13 @@ from typing import Any
 
 import click
 
+from raftsched.cli.bulk.options import connects_in_bulk
 from raftsched.cli.connection import Connection
 from raftsched.cli.jobs.waiting import conclude
-from raftsched.cli.printing.answers import print_answer
+from raftsched.cli.parsing.values import WholeNumber
 from raftsched.cli.printing.exit_codes import ERROR, EXIT_CODES_HELP
 from raftsched.cli.printing.output import print_table
-from raftsched.cli.reading.values import WholeNumber
-from raftsched.cli.search.bulk_options import connects_in_bulk
+from raftsched.cli.printing.responses import print_answer
 from raftsched.client import BulkKind, Execution, JobNotFound, JobState, RaftschedError, SyncClient
 from raftsched.client.calls.execution_calls import BATCH_REPLAYS
 

@@ -3,10 +3,10 @@
 import click
 
 from raftsched.cli.connection import Connection, connects
-from raftsched.cli.printing.answers import print_answer
+from raftsched.cli.parsing.names import chosen_job, job_argument, namespace_option
+from raftsched.cli.parsing.values import GIVEN, WholeNumber
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP
-from raftsched.cli.reading.names import chosen_job, job_argument, namespace_option
-from raftsched.cli.reading.values import GIVEN, WholeNumber
+from raftsched.cli.printing.responses import print_answer
 
 _request_id_option = click.option(
     "--request-id",

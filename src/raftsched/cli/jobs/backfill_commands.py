@@ -7,12 +7,12 @@ import click
 
 from raftsched.cli.connection import Connection, F, connects, connects_to_read
 from raftsched.cli.jobs.waiting import conclude, wait_option
-from raftsched.cli.printing.answers import print_answer, print_list, table
+from raftsched.cli.parsing.names import chosen_job, job_argument
+from raftsched.cli.parsing.values import DURATION, GIVEN, ZONE, WholeNumber
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP
 from raftsched.cli.printing.output import print_facts, print_json
+from raftsched.cli.printing.responses import print_answer, print_list, table
 from raftsched.cli.printing.watching import connects_and_watches
-from raftsched.cli.reading.names import chosen_job, job_argument
-from raftsched.cli.reading.values import DURATION, GIVEN, ZONE, WholeNumber
 from raftsched.cli.schedules.options import moment
 from raftsched.client import Backfill
 

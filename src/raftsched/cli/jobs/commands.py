@@ -6,6 +6,7 @@ from typing import Any
 
 import click
 
+from raftsched.cli.bulk.options import connects_in_bulk
 from raftsched.cli.connection import Connection, connects
 from raftsched.cli.executions.commands import newest_skipped, print_executions
 from raftsched.cli.help_sections import JobCommand
@@ -13,14 +14,13 @@ from raftsched.cli.jobs.settings import setting_facts, setting_options
 from raftsched.cli.jobs.several_jobs import change_each
 from raftsched.cli.jobs.spec import checked_first, job_spec, read_payload
 from raftsched.cli.jobs.waiting import conclude, wait_option
+from raftsched.cli.parsing.names import JOB, chosen_job, job_argument, jobs_argument, namespace_option
+from raftsched.cli.parsing.values import GIVEN, PAIR, WholeNumber, any_of
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP, failure_of
 from raftsched.cli.printing.output import local_time, print_facts, print_json, print_table
 from raftsched.cli.printing.step_names import step_of
 from raftsched.cli.printing.watching import connects_and_watches
-from raftsched.cli.reading.names import JOB, chosen_job, job_argument, jobs_argument, namespace_option
-from raftsched.cli.reading.values import GIVEN, PAIR, WholeNumber, any_of
 from raftsched.cli.schedules.options import schedule_facts, schedule_options, schedule_text
-from raftsched.cli.search.bulk_options import connects_in_bulk
 from raftsched.client import BulkKind, DependencyRule, Job, SkippedOccurrence, Unavailable
 
 

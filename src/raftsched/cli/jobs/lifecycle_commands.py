@@ -8,18 +8,18 @@ from zoneinfo import ZoneInfo
 
 import click
 
+from raftsched.cli.bulk.options import connects_in_bulk
 from raftsched.cli.connection import Connection, connects
 from raftsched.cli.jobs.several_jobs import change_each
 from raftsched.cli.jobs.spec import read_payload
 from raftsched.cli.jobs.waiting import conclude, wait_option
-from raftsched.cli.printing.answers import print_answer
+from raftsched.cli.parsing.input_warnings import print_warnings, warn
+from raftsched.cli.parsing.names import chosen_job, job_argument, jobs_argument, shown_job
+from raftsched.cli.parsing.values import GIVEN, ZONE
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP
 from raftsched.cli.printing.output import local_time
-from raftsched.cli.reading.input_warnings import print_warnings, warn
-from raftsched.cli.reading.names import chosen_job, job_argument, jobs_argument, shown_job
-from raftsched.cli.reading.values import GIVEN, ZONE
+from raftsched.cli.printing.responses import print_answer
 from raftsched.cli.schedules.options import moment
-from raftsched.cli.search.bulk_options import connects_in_bulk
 from raftsched.client import BulkKind, ExecutionState, Job, RaftschedError, SyncClient, Triggered
 
 # `job trigger` checks this many of the job's newest executions for unfinished ones.

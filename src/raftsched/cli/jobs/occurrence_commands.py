@@ -8,11 +8,11 @@ from zoneinfo import ZoneInfo
 import click
 
 from raftsched.cli.connection import Connection
+from raftsched.cli.parsing.names import chosen_job, job_argument
+from raftsched.cli.parsing.values import ZONE, WholeNumber
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP
 from raftsched.cli.printing.output import print_json, print_table
 from raftsched.cli.printing.watching import connects_and_watches
-from raftsched.cli.reading.names import chosen_job, job_argument
-from raftsched.cli.reading.values import ZONE, WholeNumber
 from raftsched.cli.schedules.options import moment
 from raftsched.client import Occurrence
 

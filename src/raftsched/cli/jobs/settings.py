@@ -15,8 +15,8 @@ from typing import Any, get_args, get_origin
 import click
 
 from raftsched.cli.help_sections import TopicOption
-from raftsched.cli.reading.input_warnings import Warn, warn
-from raftsched.cli.reading.values import DURATION, GIVEN, WholeNumber, any_of
+from raftsched.cli.parsing.input_warnings import Warn, warn
+from raftsched.cli.parsing.values import DURATION, GIVEN, WholeNumber, any_of
 from raftsched.client import Backoff, Job, JobSpec, Retention, RetryPolicy
 from raftsched.model.job_settings import SETTINGS, Setting
 

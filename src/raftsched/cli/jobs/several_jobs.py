@@ -6,10 +6,10 @@ from typing import Any, TypeVar
 import click
 
 from raftsched.cli.connection import Connection
-from raftsched.cli.jobs.ending_order import followers_first
+from raftsched.cli.jobs.cancel_order import followers_first
+from raftsched.cli.parsing.names import chosen_job
 from raftsched.cli.printing.exit_codes import ERROR, failure_of
 from raftsched.cli.printing.output import harmless, print_json
-from raftsched.cli.reading.names import chosen_job
 from raftsched.client import RaftschedError, SyncClient, Unavailable
 
 T = TypeVar("T")

@@ -14,11 +14,11 @@ from raftsched.cli.help_sections import JobCommand
 from raftsched.cli.jobs.commands import create, job_facts
 from raftsched.cli.jobs.settings import FIELDS, GROUPS, chosen
 from raftsched.cli.jobs.spec import checked_first, job_spec, read_payload
+from raftsched.cli.parsing.names import JOB, chosen_job
+from raftsched.cli.parsing.scope import OneValue
+from raftsched.cli.parsing.values import GIVEN, Word, parse_zone
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP
 from raftsched.cli.printing.output import cell, local_time, print_json, shortened
-from raftsched.cli.reading.names import JOB, chosen_job
-from raftsched.cli.reading.scope import OneValue
-from raftsched.cli.reading.values import GIVEN, Word, parse_zone
 from raftsched.client import EtagMismatch, Job, JobSpec, Retention, RetryPolicy, SyncClient
 from raftsched.client.messages.updates import ROUNDS
 

@@ -10,10 +10,10 @@ from typing import Any
 import click
 
 from raftsched.cli.connection import Connection
-from raftsched.cli.printing.answers import print_answer
 from raftsched.cli.printing.exit_codes import ERROR, INTERRUPTED, Failure, failure_of
 from raftsched.cli.printing.output import document, harmless, print_json
 from raftsched.cli.printing.progress import Show, progress
+from raftsched.cli.printing.responses import print_answer
 from raftsched.client import (
     Backfill,
     BackfillState,

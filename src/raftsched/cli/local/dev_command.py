@@ -10,8 +10,8 @@ import click
 
 from raftsched.cli.local.cluster import LocalCluster, OtherPorts, PortTaken, TooSlow
 from raftsched.cli.local.processes import ProcessEnded
+from raftsched.cli.parsing.values import HomePath, WholeNumber, Word
 from raftsched.cli.printing.exit_codes import USAGE, Failure, reported
-from raftsched.cli.reading.values import HomePath, WholeNumber, Word
 
 DEFAULT_BASE_PORT = 7101
 _START_WITHIN_S = 60.0

@@ -10,7 +10,7 @@ import click
 
 from raftsched.cli.node.http_options import read_token
 from raftsched.cli.option_groups import option_group
-from raftsched.cli.reading.values import HomePath
+from raftsched.cli.parsing.values import HomePath
 from raftsched.model.errors import InvalidField
 from raftsched.node.auth_settings import AuthSettings
 

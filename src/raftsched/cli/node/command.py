@@ -25,8 +25,8 @@ from raftsched.cli.node.settings import (
     read_settings_file,
 )
 from raftsched.cli.node.variables import option_variables, unknown_variables
+from raftsched.cli.parsing.values import ADDRESS, DURATION, PEER, HomePath, ListOption, Word
 from raftsched.cli.printing.exit_codes import USAGE, Failure, reported
-from raftsched.cli.reading.values import ADDRESS, DURATION, PEER, HomePath, ListOption, Word
 from raftsched.model.errors import ImpossibleState, OtherFormat, RaftschedError, StoreCorrupt
 from raftsched.node.config import NodeConfig
 from raftsched.node.logs import configure_logging

@@ -11,8 +11,8 @@ from typing import Any
 import click
 
 from raftsched.cli.option_groups import option_group
-from raftsched.cli.reading.text_files import decoded, read_file
-from raftsched.cli.reading.values import HomePath, parse_address
+from raftsched.cli.parsing.text_files import decoded, read_file
+from raftsched.cli.parsing.values import HomePath, parse_address
 from raftsched.model.errors import InvalidField
 from raftsched.node.http_settings import OFF, HttpSettings, origin_of
 

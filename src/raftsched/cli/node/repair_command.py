@@ -10,9 +10,9 @@ import click
 
 from raftsched.cli.connection import chosen_connection
 from raftsched.cli.node.data_directory import locked
+from raftsched.cli.parsing.values import HomePath
 from raftsched.cli.printing.exit_codes import Failure, reported
 from raftsched.cli.printing.output import print_json
-from raftsched.cli.reading.values import HomePath
 from raftsched.model.errors import OtherFormat
 from raftsched.node import identity
 

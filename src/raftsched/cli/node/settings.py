@@ -15,9 +15,9 @@ from typing import Any
 
 from raftsched.cli.node.auth_options import auth_settings
 from raftsched.cli.node.http_options import http_settings
-from raftsched.cli.reading.amounts import read_duration_ms
-from raftsched.cli.reading.text_files import decoded, has_undecoded, read_file, with_unix_line_ends
-from raftsched.cli.reading.values import home_path, parse_address, parse_size, usual_word
+from raftsched.cli.parsing.amounts import read_duration_ms
+from raftsched.cli.parsing.text_files import decoded, has_undecoded, read_file, with_unix_line_ends
+from raftsched.cli.parsing.values import home_path, parse_address, parse_size, usual_word
 from raftsched.client.transport.addresses import split_addresses
 from raftsched.model.errors import InvalidField
 from raftsched.model.retention import RetentionSettings

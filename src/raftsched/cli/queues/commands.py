@@ -5,12 +5,12 @@ from typing import Any
 import click
 
 from raftsched.cli.connection import Connection, connects, request_id_option
-from raftsched.cli.printing.answers import print_list, table
+from raftsched.cli.parsing.names import QUEUE
+from raftsched.cli.parsing.values import WholeNumber
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP
 from raftsched.cli.printing.output import duration_ms, print_facts, print_json, shortened
+from raftsched.cli.printing.responses import print_list, table
 from raftsched.cli.printing.watching import connects_and_watches
-from raftsched.cli.reading.names import QUEUE
-from raftsched.cli.reading.values import WholeNumber
 from raftsched.client import Queue, WorkerStatus
 from raftsched.model.phrases import rough_span
 

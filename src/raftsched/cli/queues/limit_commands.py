@@ -5,11 +5,11 @@ from typing import Any
 import click
 
 from raftsched.cli.connection import Connection, connects
-from raftsched.cli.printing.answers import print_answer, print_list, table
+from raftsched.cli.parsing.values import GIVEN, WholeNumber, Word
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP
 from raftsched.cli.printing.output import print_table
+from raftsched.cli.printing.responses import print_answer, print_list, table
 from raftsched.cli.printing.watching import connects_and_watches
-from raftsched.cli.reading.values import GIVEN, WholeNumber, Word
 from raftsched.client import Limit, LimitScope
 
 _SCOPE = Word([scope.lower() for scope in LimitScope if scope != LimitScope.UNSPECIFIED])

@@ -13,10 +13,10 @@ import click
 
 from raftsched.cli.calendars.file import read_calendar, text_options
 from raftsched.cli.calendars.text import TextOptions
+from raftsched.cli.parsing.times import parse_moment_ms
+from raftsched.cli.parsing.values import GIVEN, ZONE, WholeNumber, wall_clock_ms
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP, USAGE, Failure, reported
 from raftsched.cli.printing.output import print_json, print_table
-from raftsched.cli.reading.moments import parse_moment_ms
-from raftsched.cli.reading.values import GIVEN, ZONE, WholeNumber, wall_clock_ms
 from raftsched.cli.schedules.forecast_commands import clock_changes, compare, load
 from raftsched.cli.schedules.options import EXCLUDE, FOLD, GAP, calendar_option, checked_expressions
 from raftsched.cli.schedules.previews import local_plan, local_preview, preview_notes

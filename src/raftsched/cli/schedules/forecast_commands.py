@@ -11,11 +11,11 @@ from zoneinfo import ZoneInfo
 import click
 
 from raftsched.cli.connection import Connection, connects, connects_to_read
+from raftsched.cli.parsing.names import JOB, namespace_option
+from raftsched.cli.parsing.values import GIVEN, ZONE, WholeNumber
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP, USAGE, Failure, reported
 from raftsched.cli.printing.output import harmless, print_facts, print_json, print_table
 from raftsched.cli.printing.watching import connects_and_watches
-from raftsched.cli.reading.names import JOB, namespace_option
-from raftsched.cli.reading.values import GIVEN, ZONE, WholeNumber
 from raftsched.cli.schedules.options import moment
 from raftsched.cli.schedules.previews import instant, local_plan, local_preview, preview_notes
 from raftsched.client import ComparedTick, Job, JobSpec, ScheduleComparison

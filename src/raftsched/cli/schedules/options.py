@@ -7,10 +7,10 @@ from zoneinfo import ZoneInfo
 import click
 
 from raftsched.cli.option_groups import option_group
+from raftsched.cli.parsing.input_warnings import warn_about_weekdays
+from raftsched.cli.parsing.times import parse_moment_ms
+from raftsched.cli.parsing.values import DURATION, ZONE, Word, wall_clock_ms
 from raftsched.cli.printing.output import duration_ms
-from raftsched.cli.reading.input_warnings import warn_about_weekdays
-from raftsched.cli.reading.moments import parse_moment_ms
-from raftsched.cli.reading.values import DURATION, ZONE, Word, wall_clock_ms
 from raftsched.client import CalendarRule, CalendarUse, FoldPolicy, GapPolicy, Job
 from raftsched.model.durations import format_duration
 

@@ -11,11 +11,11 @@ from zoneinfo import ZoneInfo
 
 import click
 
+from raftsched.cli.parsing.names import JOB, QUEUE
+from raftsched.cli.parsing.scope import OneValue, required_labels
+from raftsched.cli.parsing.times import parse_past_ms
+from raftsched.cli.parsing.values import GIVEN, PAIR, ZONE, Word, any_of, local_zone_name, parse_zone, wall_clock_ms
 from raftsched.cli.printing.output import document
-from raftsched.cli.reading.moments import parse_past_ms
-from raftsched.cli.reading.names import JOB, QUEUE
-from raftsched.cli.reading.scope import OneValue, required_labels
-from raftsched.cli.reading.values import GIVEN, PAIR, ZONE, Word, any_of, local_zone_name, parse_zone, wall_clock_ms
 from raftsched.client import ExecutionState, JobState
 from raftsched.client.messages.fields import EPOCH
 

@@ -11,12 +11,12 @@ from typing import Any
 import click
 
 from raftsched.cli.connection import Connection
-from raftsched.cli.printing.answers import Show, print_list
+from raftsched.cli.parsing.values import WholeNumber, any_of
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP
 from raftsched.cli.printing.output import print_table, shortened
+from raftsched.cli.printing.responses import Show, print_list
 from raftsched.cli.printing.step_names import step_of
 from raftsched.cli.printing.watching import connects_and_watches
-from raftsched.cli.reading.values import WholeNumber, any_of
 from raftsched.cli.schedules.options import schedule_summary
 from raftsched.cli.search.filter_options import dead_letter_filter_options, execution_filter_options, job_list_options
 from raftsched.client import DeadLetter, Execution, ExecutionState, Job, JobOrder, RunOutcome

@@ -11,12 +11,12 @@ import click
 
 from raftsched.cli.connection import Connection, chosen_connection, node_option
 from raftsched.cli.node.settings import LOG_FORMATS, LOG_LEVELS
+from raftsched.cli.parsing.input_warnings import exposed_secret
+from raftsched.cli.parsing.values import DURATION, WholeNumber, Word
 from raftsched.cli.printing.exit_codes import USAGE, Failure, reported
-from raftsched.cli.reading.input_warnings import exposed_secret
-from raftsched.cli.reading.values import DURATION, WholeNumber, Word
-from raftsched.cli.reload import own_command_without, run_reloading
 from raftsched.cli.worker.bounded_exit import bounded_exit
 from raftsched.cli.worker.log_setup import add_worker_logging
+from raftsched.cli.worker.reload import own_command_without, run_reloading
 from raftsched.cli.worker.shell_handler import SHELL_HANDLER, run_shell
 from raftsched.cli.worker.shell_process import own_account
 from raftsched.client import Worker, enable_tracing

@@ -9,13 +9,13 @@ import click
 from raftsched.cli.apply.report import print_result
 from raftsched.cli.connection import Connection, connects, request_id_option
 from raftsched.cli.jobs.waiting import conclude, wait_option
-from raftsched.cli.printing.answers import print_answer
+from raftsched.cli.parsing.input_warnings import warn_about_weekdays
+from raftsched.cli.parsing.names import namespace_option, workflow_argument
+from raftsched.cli.parsing.text_files import read_file
+from raftsched.cli.parsing.values import GIVEN
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP, USAGE, Failure, report
 from raftsched.cli.printing.output import local_time
-from raftsched.cli.reading.input_warnings import warn_about_weekdays
-from raftsched.cli.reading.names import namespace_option, workflow_argument
-from raftsched.cli.reading.text_files import read_file
-from raftsched.cli.reading.values import GIVEN
+from raftsched.cli.printing.responses import print_answer
 from raftsched.cli.workflows.file import BadField, parse_workflow
 from raftsched.cli.workflows.views import get, history, list_workflows
 from raftsched.client import Ensured, Workflow, WorkflowInfo, WorkflowSpec

@@ -3,11 +3,11 @@
 from typing import Any
 
 from raftsched.cli.apply import json_reader
-from raftsched.cli.apply.layout import EDGES, JOB_FIELDS, job_spec
+from raftsched.cli.apply.file_schema import EDGES, JOB_FIELDS, job_spec
 from raftsched.cli.apply.outline import Outline, Place, Unreadable, check_bounds, check_undecoded, path_of, refuse_fence
-from raftsched.cli.apply.shapes import TEXT, Misfit, Shape, list_of, table
-from raftsched.cli.reading.text_files import decoded, has_undecoded, with_unix_line_ends
-from raftsched.cli.reading.values import parse_zone
+from raftsched.cli.apply.value_types import TEXT, Misfit, Shape, list_of, table
+from raftsched.cli.parsing.text_files import decoded, has_undecoded, with_unix_line_ends
+from raftsched.cli.parsing.values import parse_zone
 from raftsched.client import Node
 from raftsched.model.limits import WORKFLOW_MAX_NODES
 

@@ -11,12 +11,12 @@ from zoneinfo import ZoneInfo
 import click
 
 from raftsched.cli.connection import Connection
-from raftsched.cli.printing.answers import print_list, table
+from raftsched.cli.parsing.names import any_namespace, workflow_argument
+from raftsched.cli.parsing.values import GIVEN, ZONE, WholeNumber, any_of
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP
 from raftsched.cli.printing.output import cell, print_facts, print_json, print_table, shortened
+from raftsched.cli.printing.responses import print_list, table
 from raftsched.cli.printing.watching import connects_and_watches
-from raftsched.cli.reading.names import any_namespace, workflow_argument
-from raftsched.cli.reading.values import GIVEN, ZONE, WholeNumber, any_of
 from raftsched.cli.schedules.options import time_or_delay
 from raftsched.client import NodeRun, NodeState, NodeTooOld, WorkflowInfo, WorkflowRun, WorkflowState
 from raftsched.model.failure_groups import main_line

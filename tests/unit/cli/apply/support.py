@@ -8,8 +8,8 @@ import click
 import pytest
 
 from raftsched.cli.apply.manifest import Manifest
+from raftsched.cli.parsing import input_warnings
 from raftsched.cli.printing.exit_codes import Failure
-from raftsched.cli.reading import input_warnings
 
 JOB = "jobs:\n  a:\n    handler: h\n    every: 5m\n"
 

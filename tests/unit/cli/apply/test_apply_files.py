@@ -8,7 +8,7 @@ from pathlib import Path
 import jsonschema
 import pytest
 
-from raftsched.cli.apply import layout
+from raftsched.cli.apply import file_schema
 from raftsched.cli.apply.manifest import Manifest
 from raftsched.cli.printing.exit_codes import Failure
 from raftsched.client import JobSpec, Retention, RetryPolicy
@@ -81,14 +81,14 @@ def test_errors_name_file_line_and_key(tmp_path: Path, message: str) -> None:
 
 
 def test_files_know_every_setting() -> None:
-    assert {one.name for one in fields(JobSpec)} == {*layout.JOB_FIELDS, "name", "namespace", "depends_on", "rule"}
-    assert {one.name for one in fields(RetryPolicy)} == set(layout.JOB_FIELDS["retry"].schema["properties"])
-    assert {one.name for one in fields(Retention)} == set(layout.JOB_FIELDS["retention"].schema["properties"])
+    assert {one.name for one in fields(JobSpec)} == {*file_schema.JOB_FIELDS, "name", "namespace", "depends_on", "rule"}
+    assert {one.name for one in fields(RetryPolicy)} == set(file_schema.JOB_FIELDS["retry"].schema["properties"])
+    assert {one.name for one in fields(Retention)} == set(file_schema.JOB_FIELDS["retention"].schema["properties"])
 
 
 def test_the_published_schema_is_current_and_judges_files() -> None:
     schema = json.loads((ROOT / "docs" / "apply.schema.json").read_text())
-    assert schema == layout.json_schema(), "run: raftsched apply --schema > docs/apply.schema.json"
+    assert schema == file_schema.json_schema(), "run: raftsched apply --schema > docs/apply.schema.json"
     example = json.loads(json.dumps(tomllib.loads(TOML.read_text()), default=str))
     jsonschema.validate(example, schema)
     example["jobs"]["invoices"]["retry"]["attempts"] = 3

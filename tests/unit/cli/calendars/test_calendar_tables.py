@@ -8,8 +8,8 @@ import pytest
 from click.testing import CliRunner
 
 from raftsched.cli.calendars.content import CalendarContent
+from raftsched.cli.calendars.coverage import share_warning
 from raftsched.cli.calendars.file import parse_calendar
-from raftsched.cli.calendars.share import share_warning
 from raftsched.cli.calendars.table import parse_condition
 from raftsched.cli.calendars.text import TextOptions
 from raftsched.cli.main import main

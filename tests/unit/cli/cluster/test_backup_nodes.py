@@ -19,7 +19,7 @@ from raftsched.model.errors import DiskFull
 from raftsched.store.files.backup_file import backup_chunks, describe
 from raftsched.store.meta.meta_rows import StateRow
 from raftsched.v1 import cluster_pb2
-from tests.unit.cli.answering_node import AnsweringNode
+from tests.unit.cli.fake_node import AnsweringNode
 from tests.waiting import DEADLINE_S
 
 LEADER = 1

@@ -9,7 +9,7 @@ from click.testing import CliRunner
 
 from raftsched.cli.main import main
 from raftsched.v1 import cluster_pb2
-from tests.unit.cli.answering_node import AnsweringNode
+from tests.unit.cli.fake_node import AnsweringNode
 
 DEAD_LETTERS = cluster_pb2.Alarm(kind=cluster_pb2.ALARM_KIND_DEAD_LETTERS, message="many dead letters")
 

@@ -11,7 +11,7 @@ import pytest
 from raftsched.cli.cluster.node_stubs import cluster_stub, first_answer
 from raftsched.client.errors import DeadlineExceeded, NoQuorum, RaftschedError, Unavailable
 from raftsched.v1 import cluster_pb2
-from tests.unit.cli.answering_node import AnsweringNode
+from tests.unit.cli.fake_node import AnsweringNode
 
 # One way: half around the world.
 FAR_S = 0.15

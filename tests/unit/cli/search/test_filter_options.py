@@ -8,7 +8,7 @@ import pytest
 from click.testing import CliRunner
 
 from raftsched.cli.main import main
-from raftsched.cli.reading.moments import parse_past_ms
+from raftsched.cli.parsing.times import parse_past_ms
 from tests.unit.cli.conftest import CommandLine
 
 

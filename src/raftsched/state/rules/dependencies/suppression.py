@@ -8,7 +8,7 @@ held: only successes start it, and its rule is not given up.
 * A bulk action goes from the newest job to the oldest, so it meets followers first, except within a workflow. It holds
   the workflow that it is in the middle of.
 
-A command line that lists its jobs needs no hold: cli/jobs/ending_order.py ends the followers first.
+A command line that lists its jobs needs no hold: cli/jobs/cancel_order.py ends the followers first.
 
 The end of a run also starts the next tick of an heir's overlap queue (occurrences/predecessor_runs.py), so heirs end first. They
 are newer, which serves bulk actions and command lines. api/apply/stages.py orders the prunes of an apply.

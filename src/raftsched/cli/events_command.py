@@ -5,10 +5,10 @@ import json
 import click
 
 from raftsched.cli.connection import Connection, connects_to_read
+from raftsched.cli.parsing.names import JOB, QUEUE, any_namespace
+from raftsched.cli.parsing.values import GIVEN, WholeNumber, any_of
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP
 from raftsched.cli.printing.output import document, harmless
-from raftsched.cli.reading.names import JOB, QUEUE, any_namespace
-from raftsched.cli.reading.values import GIVEN, WholeNumber, any_of
 from raftsched.client import Event, EventType
 
 

@@ -5,11 +5,11 @@ from zoneinfo import ZoneInfo
 import click
 
 from raftsched.cli.connection import Connection
-from raftsched.cli.printing.answers import print_list, table
+from raftsched.cli.parsing.names import JOB, any_namespace
+from raftsched.cli.parsing.values import GIVEN, ZONE, WholeNumber
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP
+from raftsched.cli.printing.responses import print_list, table
 from raftsched.cli.printing.watching import connects_and_watches
-from raftsched.cli.reading.names import JOB, any_namespace
-from raftsched.cli.reading.values import GIVEN, ZONE, WholeNumber
 from raftsched.cli.search.filter_options import past_time
 from raftsched.client import AuditChange, AuditRecord
 

@@ -14,10 +14,10 @@ from enum import StrEnum
 from typing import Any
 
 from raftsched.cli.apply.outline import Place, path_of
-from raftsched.cli.apply.written import Absent, Shared, Unquoted
-from raftsched.cli.reading.amounts import read_count, read_duration_ms
-from raftsched.cli.reading.input_warnings import Warn, warn
-from raftsched.cli.reading.values import usual_word
+from raftsched.cli.apply.raw_values import Absent, Shared, Unquoted
+from raftsched.cli.parsing.amounts import read_count, read_duration_ms
+from raftsched.cli.parsing.input_warnings import Warn, warn
+from raftsched.cli.parsing.values import usual_word
 from raftsched.model.spelling import meant_keys
 
 _NULLS = ("~", "null", "Null", "NULL")

@@ -10,7 +10,7 @@ from click.testing import CliRunner
 
 from raftsched.cli.local.processes import free_ports
 from raftsched.cli.main import main
-from raftsched.cli.reading.names import IdOrName
+from raftsched.cli.parsing.names import IdOrName
 from tests.unit.cli.all_commands import COMMANDS
 from tests.unit.cli.conftest import CommandLine
 

@@ -10,11 +10,11 @@ import click
 from rich.console import Console
 
 from raftsched.cli.connection import Connection, connects
-from raftsched.cli.printing.answers import print_answer, print_list, table
+from raftsched.cli.parsing.values import WholeNumber
 from raftsched.cli.printing.exit_codes import ERROR, EXIT_CODES_HELP
 from raftsched.cli.printing.output import print_facts, print_json, print_table
+from raftsched.cli.printing.responses import print_answer, print_list, table
 from raftsched.cli.printing.watching import connects_and_watches
-from raftsched.cli.reading.values import WholeNumber
 from raftsched.client import BulkAction, BulkKind, BulkState, RaftschedError, SyncClient
 from raftsched.model.phrases import counted
 

@@ -7,14 +7,14 @@ import click
 from click.core import ParameterSource
 
 from raftsched.cli.connection import Connection, connects, connects_to_read
-from raftsched.cli.printing.answers import print_answer, print_list
+from raftsched.cli.parsing.input_warnings import exposed_secret, warn
+from raftsched.cli.parsing.names import JOB, any_namespace
+from raftsched.cli.parsing.scope import OneValue, required_labels
+from raftsched.cli.parsing.values import DURATION, GIVEN, PAIR, WholeNumber, Word, any_of
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP, Failure
 from raftsched.cli.printing.output import document, duration_ms, harmless, local_time, print_json, print_table
+from raftsched.cli.printing.responses import print_answer, print_list
 from raftsched.cli.printing.watching import connects_and_watches
-from raftsched.cli.reading.input_warnings import exposed_secret, warn
-from raftsched.cli.reading.names import JOB, any_namespace
-from raftsched.cli.reading.scope import OneValue, required_labels
-from raftsched.cli.reading.values import DURATION, GIVEN, PAIR, WholeNumber, Word, any_of
 from raftsched.client import (
     Alert,
     AlertChannel,

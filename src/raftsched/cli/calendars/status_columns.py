@@ -19,7 +19,7 @@ from datetime import date
 from itertools import islice, pairwise
 
 from raftsched.cli.calendars.table import Table, is_time, listed, title_of
-from raftsched.cli.reading.dates import MONTH, STAMP
+from raftsched.cli.parsing.dates import MONTH, STAMP
 
 _JUDGED_CELLS = 200_000
 _FEW_VALUES = 3

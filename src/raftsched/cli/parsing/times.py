@@ -5,8 +5,8 @@ from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from zoneinfo import ZoneInfo
 
-from raftsched.cli.reading.dates import MONTH, STAMP, Stamp, evident_order, plain, read_stamp, why_no_date
-from raftsched.cli.reading.input_warnings import Warn, warn
+from raftsched.cli.parsing.dates import MONTH, STAMP, Stamp, evident_order, plain, read_stamp, why_no_date
+from raftsched.cli.parsing.input_warnings import Warn, warn
 from raftsched.model.durations import month_warning, parse_duration_ms
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)

@@ -7,10 +7,10 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from raftsched.cli.parsing.amounts import read_count, read_duration_ms
+from raftsched.cli.parsing.periods import order_of, read_days, read_window
+from raftsched.cli.parsing.times import parse_moment_ms, parse_past_ms
 from raftsched.cli.printing.output import document
-from raftsched.cli.reading.amounts import read_count, read_duration_ms
-from raftsched.cli.reading.moments import parse_moment_ms, parse_past_ms
-from raftsched.cli.reading.periods import order_of, read_days, read_window
 from raftsched.model.durations import format_duration
 from raftsched.model.zones import zone
 

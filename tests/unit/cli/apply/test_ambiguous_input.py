@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from raftsched.api.jobs.convert import create_jobs_command
 from raftsched.cli.apply.documents import read_documents
-from raftsched.cli.apply.understood import understood
+from raftsched.cli.apply.interpreted_times import understood
 from raftsched.cli.jobs.settings import FIELDS, Field
 from raftsched.cli.workflows.file import parse_workflow
 from raftsched.client import InvalidField, JobSpec, RetryPolicy

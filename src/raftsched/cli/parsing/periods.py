@@ -4,9 +4,9 @@ import re
 from collections.abc import Iterable
 from datetime import date, datetime, time, timedelta, tzinfo
 
-from raftsched.cli.reading.dates import STAMP, Stamp, evident_order, plain, read_stamp, why_no_date
-from raftsched.cli.reading.input_warnings import Warn, warn
-from raftsched.cli.reading.moments import is_relative, read_fixed_time
+from raftsched.cli.parsing.dates import STAMP, Stamp, evident_order, plain, read_stamp, why_no_date
+from raftsched.cli.parsing.input_warnings import Warn, warn
+from raftsched.cli.parsing.times import is_relative, read_fixed_time
 from raftsched.model.limits import CALENDAR_DATES_MAX
 
 THROUGH = r"(?:/|--?|\.\.\.?|…|~|to|until|through|bis|au|al)"

@@ -11,9 +11,9 @@ import click
 from click.shell_completion import CompletionItem
 
 from raftsched.cli.connection import typed_connection, warnings_shown
+from raftsched.cli.parsing.scope import Digits, OneValue
+from raftsched.cli.parsing.values import GIVEN, WholeNumber
 from raftsched.cli.printing.exit_codes import Failure
-from raftsched.cli.reading.scope import Digits, OneValue
-from raftsched.cli.reading.values import GIVEN, WholeNumber
 from raftsched.client import RaftschedError, SyncClient
 from raftsched.client.messages.filters import ALL_NAMESPACES
 

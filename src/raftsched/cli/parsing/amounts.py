@@ -2,7 +2,7 @@
 
 import re
 
-from raftsched.cli.reading.input_warnings import Warn, warn
+from raftsched.cli.parsing.input_warnings import Warn, warn
 from raftsched.model.durations import month_warning, parse_duration_ms
 
 _COUNT = re.compile(r"[+-]?\d+(?:_\d+)*")

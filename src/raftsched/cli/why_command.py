@@ -9,11 +9,11 @@ from zoneinfo import ZoneInfo
 import click
 
 from raftsched.cli.connection import Connection
+from raftsched.cli.parsing.names import JOB, QUEUE, chosen_job, name_option, namespace_option
+from raftsched.cli.parsing.values import GIVEN, ZONE, WholeNumber
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP
 from raftsched.cli.printing.output import console, harmless, print_json
 from raftsched.cli.printing.watching import connects_and_watches
-from raftsched.cli.reading.names import JOB, QUEUE, chosen_job, name_option, namespace_option
-from raftsched.cli.reading.values import GIVEN, ZONE, WholeNumber
 from raftsched.cli.schedules.options import moment
 from raftsched.client import Explanation
 from raftsched.model.zones import zone

@@ -7,11 +7,11 @@ import grpc
 import pytest
 from click.testing import CliRunner
 
-from raftsched.cli.cluster import node_answers, verify_command
+from raftsched.cli.cluster import node_reports, verify_command
 from raftsched.cli.main import main
 from raftsched.v1 import cluster_pb2
 from tests.cluster.processes import free_ports
-from tests.unit.cli.answering_node import AnsweringNode
+from tests.unit.cli.fake_node import AnsweringNode
 
 
 class Forwarded(AnsweringNode):
@@ -39,7 +39,7 @@ class Forwarded(AnsweringNode):
 
 @pytest.fixture
 def node(monkeypatch: pytest.MonkeyPatch) -> Iterator[Forwarded]:
-    monkeypatch.setattr(node_answers, "NODE_TIMEOUT_S", 1.0)
+    monkeypatch.setattr(node_reports, "NODE_TIMEOUT_S", 1.0)
     monkeypatch.setattr(verify_command, "_SILENCE_S", 0.2)
     forwarded = Forwarded()
     yield forwarded

@@ -12,7 +12,8 @@ from zoneinfo import ZoneInfo
 
 from raftsched.cli.apply.defaults import SCHEDULES, applicable, has_expression
 from raftsched.cli.apply.outline import Place
-from raftsched.cli.apply.shapes import (
+from raftsched.cli.apply.raw_values import Shared
+from raftsched.cli.apply.value_types import (
     ANY_JSON,
     BOOLEAN,
     DURATION,
@@ -29,11 +30,10 @@ from raftsched.cli.apply.shapes import (
     warn_at,
     whole,
 )
-from raftsched.cli.apply.written import Shared
 from raftsched.cli.jobs.settings import FIELDS, GROUPS, Field
-from raftsched.cli.reading.moments import is_relative
-from raftsched.cli.reading.periods import order_of, read_days, read_window
-from raftsched.cli.reading.values import parse_zone
+from raftsched.cli.parsing.periods import order_of, read_days, read_window
+from raftsched.cli.parsing.times import is_relative
+from raftsched.cli.parsing.values import parse_zone
 from raftsched.cli.schedules.options import parse_time_or_delay, parse_use
 from raftsched.client import DependencyRule, FoldPolicy, GapPolicy, JobSpec, Node
 from raftsched.model import limits

@@ -12,13 +12,13 @@ from typing import Any
 
 import click
 
+from raftsched.cli.bulk.commands import WORDS, follow, report
 from raftsched.cli.connection import Connection, connects, request_id_option
+from raftsched.cli.parsing.input_warnings import print_warnings
+from raftsched.cli.parsing.scope import OneValue
+from raftsched.cli.parsing.values import WholeNumber
 from raftsched.cli.printing.exit_codes import USAGE, Failure
 from raftsched.cli.printing.output import print_json
-from raftsched.cli.reading.input_warnings import print_warnings
-from raftsched.cli.reading.scope import OneValue
-from raftsched.cli.reading.values import WholeNumber
-from raftsched.cli.search.bulk_commands import WORDS, follow, report
 from raftsched.cli.search.filter_options import (
     Command,
     dead_letter_filter_options,

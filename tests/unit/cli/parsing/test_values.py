@@ -8,8 +8,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from raftsched.cli.reading import values
-from raftsched.cli.reading.moments import parse_moment_ms
+from raftsched.cli.parsing import values
+from raftsched.cli.parsing.times import parse_moment_ms
 from raftsched.model.durations import format_duration, parse_duration_ms
 
 NOW_MS = 1_900_000_000_000

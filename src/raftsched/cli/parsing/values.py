@@ -15,7 +15,7 @@ from zoneinfo import ZoneInfo
 
 import click
 
-from raftsched.cli.reading.amounts import read_count, read_duration_ms
+from raftsched.cli.parsing.amounts import read_count, read_duration_ms
 from raftsched.client.transport.addresses import split_addresses
 from raftsched.model import zones
 from raftsched.model.errors import InvalidField
