@@ -10,10 +10,17 @@ from raftsched.cli.connection import Connection, connects, connects_to_read
 from raftsched.cli.parsing.input_warnings import exposed_secret, warn
 from raftsched.cli.parsing.names import JOB, any_namespace
 from raftsched.cli.parsing.scope import OneValue, required_labels
-from raftsched.cli.parsing.values import DURATION, GIVEN, PAIR, WholeNumber, Word, any_of
+from raftsched.cli.parsing.values import DURATION, NON_EMPTY, PAIR, Keyword, WholeNumber, enum_choice
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP, Failure
-from raftsched.cli.printing.output import document, duration_ms, harmless, local_time, print_json, print_table
-from raftsched.cli.printing.responses import print_answer, print_list
+from raftsched.cli.printing.output import (
+    duration_ms,
+    escape_controls,
+    local_time,
+    print_json,
+    print_table,
+    to_json_value,
+)
+from raftsched.cli.printing.responses import print_list, print_response
 from raftsched.cli.printing.watching import connects_and_watches
 from raftsched.client import (
     Alert,
@@ -30,12 +37,12 @@ from raftsched.client import (
 from raftsched.model import alerts
 from raftsched.model.durations import format_duration
 
-_KIND = Word([alerts.kind_name(kind).lower() for kind in sorted((*alerts.IMMEDIATE_KINDS, *alerts.TIMED_KINDS))])
+_KIND = Keyword([alerts.kind_name(kind).lower() for kind in sorted((*alerts.IMMEDIATE_KINDS, *alerts.TIMED_KINDS))])
 _limit_option = click.option(
     "--limit", type=WholeNumber(1), default=100, show_default=True, help="Maximum number of rows."
 )
 _namespace_option = click.option(
-    "--namespace", cls=OneValue, type=GIVEN, default="default", show_default=True, help="Namespace of the rule."
+    "--namespace", cls=OneValue, type=NON_EMPTY, default="default", show_default=True, help="Namespace of the rule."
 )
 _any_namespace_option = click.option(
     "--namespace", type=any_namespace, metavar="TEXT", help="Match this namespace.  [default: all]"
@@ -83,7 +90,7 @@ def list_alerts(
 
 
 @rule.command("put", epilog=EXIT_CODES_HELP)
-@click.argument("name", type=GIVEN)
+@click.argument("name", type=NON_EMPTY)
 @click.argument("kind", type=_KIND, metavar="KIND")
 @click.option("--job", cls=OneValue, type=JOB, metavar="JOB", help="Watch only the job with this id or name.")
 @click.option(
@@ -94,8 +101,8 @@ def list_alerts(
     metavar="KEY=VALUE",
     help="Watch only jobs with this label; repeat for several.",
 )
-@click.option("--queue", cls=OneValue, type=GIVEN, help="Watch only jobs of this queue.")
-@click.option("--handler", cls=OneValue, type=GIVEN, help="Watch only jobs of this handler.")
+@click.option("--queue", cls=OneValue, type=NON_EMPTY, help="Watch only jobs of this queue.")
+@click.option("--handler", cls=OneValue, type=NON_EMPTY, help="Watch only jobs of this handler.")
 @click.option(
     "--threshold", "threshold_ms", type=DURATION, metavar="DURATION", help="Threshold of a timed KIND, such as 10m."
 )
@@ -108,13 +115,18 @@ def list_alerts(
 @click.option(
     "--reason",
     "reasons",
-    type=any_of(SkipReason),
+    type=enum_choice(SkipReason),
     multiple=True,
     metavar="REASON",
     help="Skip reason to alert on; repeat for several.  [default: overlap, catch_up, start_deadline, upstream]",
 )
 @click.option(
-    "--channel", "channels", type=GIVEN, multiple=True, metavar="NAME", help="Channel to notify; repeat for several."
+    "--channel",
+    "channels",
+    type=NON_EMPTY,
+    multiple=True,
+    metavar="NAME",
+    help="Channel to notify; repeat for several.",
 )
 @_namespace_option
 @connects
@@ -164,7 +176,7 @@ def put_rule(
             skip_reasons=[SkipReason(reason.upper()) for reason in reasons],
             channels=channels,
         )
-    print_answer(connection, stored, lambda: _print_rules([stored]))
+    print_response(connection, stored, lambda: _print_rules([stored]))
 
 
 @rule.command("list", epilog=EXIT_CODES_HELP)
@@ -185,7 +197,7 @@ def list_rules(connection: Connection, namespace: str | None, limit: int) -> Non
 
 
 @rule.command("delete", epilog=EXIT_CODES_HELP)
-@click.argument("name", type=GIVEN)
+@click.argument("name", type=NON_EMPTY)
 @_namespace_option
 @connects
 def delete_rule(connection: Connection, name: str, namespace: str) -> None:
@@ -201,19 +213,22 @@ def delete_rule(connection: Connection, name: str, namespace: str) -> None:
 
 
 @channel.command("put", epilog=EXIT_CODES_HELP)
-@click.argument("name", type=GIVEN)
-@click.option("--url", type=GIVEN, metavar="URL", help="Webhook to post to.  [default: RAFTSCHED_WEBHOOK_URL]")
+@click.argument("name", type=NON_EMPTY)
+@click.option("--url", type=NON_EMPTY, metavar="URL", help="Webhook to post to.  [default: RAFTSCHED_WEBHOOK_URL]")
 @click.option(
     "--secret",
-    type=GIVEN,
+    type=NON_EMPTY,
     envvar="RAFTSCHED_WEBHOOK_SECRET",
     metavar="SECRET",
     help="Secret that signs the webhook's messages.  [default: RAFTSCHED_WEBHOOK_SECRET, else a new one, shown once]",
 )
 @click.option(
-    "--secret-file", type=GIVEN, metavar="NAME", help="File in the nodes' secrets_dir that holds the secret instead."
+    "--secret-file",
+    type=NON_EMPTY,
+    metavar="NAME",
+    help="File in the nodes' secrets_dir that holds the secret instead.",
 )
-@click.option("--email", type=GIVEN, metavar="ADDRESS", help="E-mail address to write to.")
+@click.option("--email", type=NON_EMPTY, metavar="ADDRESS", help="E-mail address to write to.")
 @click.option("--cluster-alarms", is_flag=True, help="Also deliver the cluster's alarms, such as a full disk.")
 @connects
 def put_channel(
@@ -255,7 +270,7 @@ def put_channel(
             cluster_alarms=cluster_alarms,
         )
     if connection.as_json:
-        print_json({**document(stored), "secret": made or None})
+        print_json({**to_json_value(stored), "secret": made or None})
         return
     _print_channels([stored])
     if made:
@@ -277,7 +292,7 @@ def list_channels(connection: Connection, limit: int) -> None:
 
 
 @channel.command("delete", epilog=EXIT_CODES_HELP)
-@click.argument("name", type=GIVEN)
+@click.argument("name", type=NON_EMPTY)
 @connects
 def delete_channel(connection: Connection, name: str) -> None:
     """Delete a channel that no rule uses.
@@ -292,7 +307,7 @@ def delete_channel(connection: Connection, name: str) -> None:
 
 
 @channel.command("test", epilog=EXIT_CODES_HELP)
-@click.argument("name", type=GIVEN)
+@click.argument("name", type=NON_EMPTY)
 @connects
 def send_test(connection: Connection, name: str) -> None:
     """Send a test message, and wait for the outcome.
@@ -307,12 +322,12 @@ def send_test(connection: Connection, name: str) -> None:
         delivery = client.test_alert_channel(name)
         attempt = delivery.attempts[-1]
         if delivery.state != DeliveryState.DELIVERED:
-            raise Failure(f"node {attempt.node} could not deliver the message: {harmless(attempt.error)}")
-    print_answer(connection, delivery, f"node {attempt.node} delivered the message {delivery.message_id}")
+            raise Failure(f"node {attempt.node} could not deliver the message: {escape_controls(attempt.error)}")
+    print_response(connection, delivery, f"node {attempt.node} delivered the message {delivery.message_id}")
 
 
 @channel.command("history", epilog=EXIT_CODES_HELP)
-@click.argument("name", type=GIVEN)
+@click.argument("name", type=NON_EMPTY)
 @_limit_option
 @connects_and_watches
 def history(connection: Connection, name: str, limit: int) -> None:
@@ -327,7 +342,7 @@ def history(connection: Connection, name: str, limit: int) -> None:
 
 
 def _print_deleted(connection: Connection, noun: str, name: str) -> None:
-    print_answer(connection, {"name": name, "deleted": True}, f"there is no {noun} {name} any more")
+    print_response(connection, {"name": name, "deleted": True}, f"there is no {noun} {name} any more")
 
 
 def _print_alerts(found: Sequence[Alert]) -> None:
@@ -337,7 +352,7 @@ def _print_alerts(found: Sequence[Alert]) -> None:
         outlook = f"Resolved at {local_time(one.resolve_time)}" if one.resolve_time else one.next_step
         head = f"alert {one.id}  {local_time(one.raise_time)}  {origin}"
         paragraphs.append("\n  ".join(filter(None, (head, one.message, one.error.partition("\n")[0], outlook))))
-    click.echo(harmless("\n\n".join(paragraphs)) or "there are no alerts")
+    click.echo(escape_controls("\n\n".join(paragraphs)) or "there are no alerts")
 
 
 def _print_rules(found: Sequence[AlertRule]) -> None:
@@ -372,7 +387,7 @@ def _print_channels(found: Sequence[AlertChannel]) -> None:
     print_table(("name", "address", "cluster alarms", "state"), rows, empty="there are no channels")
     for one in found:
         if one.health and one.health.error:
-            click.echo(harmless(_trouble(one.name, one.health)))
+            click.echo(escape_controls(_trouble(one.name, one.health)))
 
 
 def _trouble(name: str, health: ChannelHealth) -> str:

@@ -6,7 +6,7 @@ import click
 
 from raftsched.cli.connection import Connection
 from raftsched.cli.parsing.names import JOB, any_namespace
-from raftsched.cli.parsing.values import GIVEN, ZONE, WholeNumber
+from raftsched.cli.parsing.values import NON_EMPTY, ZONE, WholeNumber
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP
 from raftsched.cli.printing.responses import print_list, table
 from raftsched.cli.printing.watching import connects_and_watches
@@ -24,8 +24,10 @@ from raftsched.client import AuditChange, AuditRecord
     default="",
     help="Match this namespace.  [default: all; a job's name is looked up in the namespace default]",
 )
-@click.option("--caller", type=GIVEN, metavar="NAME", help="Match this caller; ann also finds ann@host and CN=ann.")
-@click.option("--action", type=GIVEN, metavar="NAME", help="Match an action such as job.pause, or a kind such as job.")
+@click.option("--caller", type=NON_EMPTY, metavar="NAME", help="Match this caller; ann also finds ann@host and CN=ann.")
+@click.option(
+    "--action", type=NON_EMPTY, metavar="NAME", help="Match an action such as job.pause, or a kind such as job."
+)
 @click.option("--since", metavar="TIME", help="Show changes from this time on: '12h', 'yesterday 22:00'.")
 @click.option("--until", metavar="TIME", help="Show only changes before this time.")
 @click.option("--tz", type=ZONE, metavar="ZONE", help="Time zone of times without an offset.")

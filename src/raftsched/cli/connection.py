@@ -17,8 +17,8 @@ import click
 import grpc
 
 from raftsched.cli.parsing import scope
-from raftsched.cli.parsing.values import ADDRESS, DURATION, GIVEN, ListOption
-from raftsched.cli.printing.exit_codes import USAGE, Failure, reported
+from raftsched.cli.parsing.values import ADDRESS, DURATION, NON_EMPTY, ListOption
+from raftsched.cli.printing.exit_codes import USAGE, Failure, exit_on_failure
 from raftsched.client import SyncClient
 from raftsched.client.errors import InvalidField
 from raftsched.client.transport import channels
@@ -30,7 +30,7 @@ DEFAULT_TIMEOUT_MS = 10_000
 F = TypeVar("F", bound=Callable[..., Any])
 
 request_id_option = click.option(
-    "--request-id", type=GIVEN, metavar="KEY", help="Idempotency key: repeated commands act once."
+    "--request-id", type=NON_EMPTY, metavar="KEY", help="Idempotency key: repeated commands act once."
 )
 
 
@@ -62,7 +62,7 @@ class Connection:
     def client(self, namespace: str = "") -> Iterator[SyncClient]:
         """Yields an SDK client. An SDK error or a Failure inside the block prints a message and exits the process."""
         with (
-            reported(as_json=self.as_json, nodes=self.addresses),
+            exit_on_failure(as_json=self.as_json, nodes=self.addresses),
             warnings_shown(as_json=self.as_json),
             SyncClient(
                 self.addresses,
@@ -175,9 +175,9 @@ def connects_to_read(function: Callable[..., None]) -> Callable[..., None]:
     @functools.wraps(function)
     def with_connection(*, nodes: tuple[str, ...], timeout_ms: int | None, as_json: bool, **options: Any) -> None:
         connection, context = chosen_connection(nodes, timeout_ms, as_json), click.get_current_context()
-        if scope.needs_settling(context):
+        if scope.needs_resolving(context):
             with connection.client(scope.given_namespace(context)) as client:
-                options |= scope.settled(client, context)
+                options |= scope.resolve_ids(client, context)
         function(connection, **options)
 
     return connection_options(with_connection)

@@ -6,9 +6,9 @@ import click
 
 from raftsched.cli.connection import Connection, connects_to_read
 from raftsched.cli.parsing.names import JOB, QUEUE, any_namespace
-from raftsched.cli.parsing.values import GIVEN, WholeNumber, any_of
+from raftsched.cli.parsing.values import NON_EMPTY, WholeNumber, enum_choice
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP
-from raftsched.cli.printing.output import document, harmless
+from raftsched.cli.printing.output import escape_controls, to_json_value
 from raftsched.client import Event, EventType
 
 
@@ -16,7 +16,7 @@ from raftsched.client import Event, EventType
 @click.option(
     "--type",
     "types",
-    type=any_of(EventType),
+    type=enum_choice(EventType),
     multiple=True,
     metavar="TYPE",
     help="Match events of this type, such as job_created or execution_dead_letter; repeat for several.",
@@ -31,7 +31,7 @@ from raftsched.client import Event, EventType
     help="Match this namespace.  [default: all, and the cluster's alarms]",
 )
 @click.option("--queue", type=QUEUE, help="Match this queue.")
-@click.option("--handler", type=GIVEN, help="Match this handler.")
+@click.option("--handler", type=NON_EMPTY, help="Match this handler.")
 @click.option("--after", type=WholeNumber(0), metavar="INDEX", help="Start after this log index.  [default: now]")
 @click.option("--from-oldest", is_flag=True, help="Start with the oldest retained event.")
 @click.option("--no-follow", is_flag=True, help="Print the retained events, and exit.")
@@ -70,7 +70,9 @@ def events(
             jobs=jobs,
         ):
             if batch:
-                click.echo("\n".join(json.dumps(document(one)) if connection.as_json else _line(one) for one in batch))
+                click.echo(
+                    "\n".join(json.dumps(to_json_value(one)) if connection.as_json else _line(one) for one in batch)
+                )
             if last_index is not None and batch.index >= last_index:
                 return
 
@@ -78,7 +80,7 @@ def events(
 def _line(event: Event) -> str:
     parts = [str(event.index), f"{event.time.astimezone():%m-%d %H:%M:%S}", event.type.lower()]
     if event.alert is not None:
-        return "  ".join([*parts, harmless(event.alert.message)])
+        return "  ".join([*parts, escape_controls(event.alert.message)])
     parts.append(f"{event.execution_id} of job {event.job_id}" if event.execution_id else str(event.job_id))
     parts.append(event.handler)
     if event.skip_reason is not None:

@@ -54,11 +54,11 @@ class _Commands(MutableMapping[str, click.Command]):
     def __init__(self) -> None:
         self._loaded: dict[str, click.Command] = {}
         # Maps a name to the command's "module:attribute", followed by those of subcommands defined in other modules.
-        self.places: dict[str, Sequence[str]] = {}
+        self.locations: dict[str, Sequence[str]] = {}
 
     def __getitem__(self, name: str) -> click.Command:
         if name not in self._loaded:
-            command, *subcommands = map(_load, self.places[name])
+            command, *subcommands = map(_load, self.locations[name])
             for subcommand in subcommands:
                 assert isinstance(command, click.Group)
                 command.add_command(subcommand)
@@ -66,21 +66,21 @@ class _Commands(MutableMapping[str, click.Command]):
         return self._loaded[name]
 
     def __setitem__(self, name: str, command: click.Command) -> None:
-        self.places[name], self._loaded[name] = (), command
+        self.locations[name], self._loaded[name] = (), command
 
     def __delitem__(self, name: str) -> None:
-        del self.places[name]
+        del self.locations[name]
         self._loaded.pop(name, None)
 
     def __iter__(self) -> Iterator[str]:
-        return iter(self.places)
+        return iter(self.locations)
 
     def __len__(self) -> int:
-        return len(self.places)
+        return len(self.locations)
 
 
-def _load(place: str) -> click.Command:
-    module, name = place.split(":")
+def _load(location: str) -> click.Command:
+    module, name = location.split(":")
     return cast("click.Command", getattr(import_module(f"raftsched.cli.{module}"), name))
 
 
@@ -107,7 +107,7 @@ class MainGroup(click.Group):
         """
         for own, *others in commands:
             name = own.partition(":")[2].replace("_", "-")
-            self._commands.places[name] = own, *others
+            self._commands.locations[name] = own, *others
             self._sections.setdefault(title, []).append(name)
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:  # noqa: ARG002

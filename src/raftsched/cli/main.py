@@ -11,7 +11,7 @@ import click
 from raftsched.cli.connection import Connection, connection_options, tls_paths
 from raftsched.cli.help_sections import MainGroup
 from raftsched.cli.parsing.input_warnings import print_warnings
-from raftsched.cli.parsing.values import HomePath, Word
+from raftsched.cli.parsing.values import HomePath, Keyword
 from raftsched.cli.printing.exit_codes import EXIT_CODES_TABLE
 from raftsched.model.id_or_name import BY
 
@@ -41,7 +41,7 @@ _PATH = HomePath(path_type=Path)
 )
 @click.option(
     "--by",
-    type=Word(BY),
+    type=Keyword(BY),
     envvar="RAFTSCHED_BY",
     help="Whether a job or workflow given as digits is an id or a name. Needed only when both exist.",
 )

@@ -10,11 +10,11 @@ import click
 
 from raftsched.cli.connection import Connection
 from raftsched.cli.parsing.names import JOB, QUEUE, chosen_job, name_option, namespace_option
-from raftsched.cli.parsing.values import GIVEN, ZONE, WholeNumber
+from raftsched.cli.parsing.values import NON_EMPTY, ZONE, WholeNumber
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP
-from raftsched.cli.printing.output import console, harmless, print_json
+from raftsched.cli.printing.output import console, escape_controls, print_json
 from raftsched.cli.printing.watching import connects_and_watches
-from raftsched.cli.schedules.options import moment
+from raftsched.cli.schedules.options import parse_time_option
 from raftsched.client import Explanation
 from raftsched.model.zones import zone
 
@@ -25,8 +25,8 @@ from raftsched.model.zones import zone
 @namespace_option
 @click.option("--execution", type=WholeNumber(1), metavar="ID", help="Explain this execution instead of a job.")
 @click.option("--queue", type=QUEUE, help="Explain this queue instead of a job.")
-@click.option("--on", "day", type=GIVEN, metavar="DAY", help="Ask about a day: sunday, yesterday or 2030-01-31.")
-@click.option("--at", type=GIVEN, metavar="TIME", help="Ask about one scheduled minute, such as 2030-01-31T02:00Z.")
+@click.option("--on", "day", type=NON_EMPTY, metavar="DAY", help="Ask about a day: sunday, yesterday or 2030-01-31.")
+@click.option("--at", type=NON_EMPTY, metavar="TIME", help="Ask about one scheduled minute, such as 2030-01-31T02:00Z.")
 @click.option("--tz", type=ZONE, metavar="ZONE", help="Time zone of --on, --at and the output.  [default: the job's]")
 @connects_and_watches
 def why(
@@ -59,21 +59,21 @@ def why(
     time_zone = tz.key if tz else ""
     with connection.client(namespace) as client:
         if execution is not None:
-            answer = client.explain_execution(execution, time_zone=time_zone)
+            response = client.explain_execution(execution, time_zone=time_zone)
         elif queue is not None:
-            answer = client.explain_queue(queue, time_zone=time_zone)
+            response = client.explain_queue(queue, time_zone=time_zone)
         else:
             subject = chosen_job(job, name)
             if at and tz is None:
                 found = client.get(subject)
                 tz = zone(found.time_zone) if found.time_zone else None
-            when = moment(at, tz, "--at") if at else day
-            answer = client.explain(subject, when=when, time_zone=time_zone)
+            when = parse_time_option(at, tz, "--at") if at else day
+            response = client.explain(subject, when=when, time_zone=time_zone)
     if connection.as_json:
-        print_json(answer)
+        print_json(response)
         return
-    _print(answer, "")
-    for other in answer.also:
+    _print(response, "")
+    for other in response.also:
         click.echo()
         _print(other, "Also: ")
 
@@ -84,7 +84,7 @@ def _print(explanation: Explanation, prefix: str) -> None:
     The suggested command stays on one line so that it can be copied.
     """
     output = console()
-    for text in filter(None, map(harmless, (prefix + explanation.summary, explanation.remedy))):
+    for text in filter(None, map(escape_controls, (prefix + explanation.summary, explanation.remedy))):
         click.echo(textwrap.fill(text, output.width, break_on_hyphens=False) if output.is_terminal else text)
     if explanation.command:
-        click.secho(f"  {harmless(explanation.command)}", bold=True)
+        click.secho(f"  {escape_controls(explanation.command)}", bold=True)

@@ -7,7 +7,7 @@ import grpc
 from raftsched.v1 import cluster_pb2_grpc
 
 
-class AnsweringNode(cluster_pb2_grpc.ClusterServiceServicer):
+class FakeNode(cluster_pb2_grpc.ClusterServiceServicer):
     """Serves from here on, until `stop`: what its methods need has to be there before."""
 
     def __init__(self) -> None:

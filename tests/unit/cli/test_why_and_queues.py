@@ -12,9 +12,9 @@ pytestmark = pytest.mark.cluster
 SHELL_JOB = ("job", "create", "shell.run", "--queue", SHELL_QUEUE, "--max-attempts", "1")
 
 
-def follow(cli: CommandLine, answer: str, *more: str) -> None:
+def follow(cli: CommandLine, response: str, *more: str) -> None:
     """Runs the command of an answer."""
-    cli.text(*shlex.split(answer.splitlines()[2])[1:], *more)
+    cli.text(*shlex.split(response.splitlines()[2])[1:], *more)
 
 
 def test_the_commands_of_the_answers_lead_from_a_pause_to_a_replay(cli: CommandLine) -> None:
@@ -26,15 +26,15 @@ def test_the_commands_of_the_answers_lead_from_a_pause_to_a_replay(cli: CommandL
         assert cli.document("queue", "get", SHELL_QUEUE)["oldest_ready_age_ms"] is not None
         assert "paused" in cli.text("queue", "list", "--busy", "--prefix", SHELL_QUEUE)
         assert cli.document("why", "--queue", SHELL_QUEUE)["reason"] == "QUEUE_PAUSED"
-        answer = cli.text("why", "why-me")
-        assert "disk\\u202e swap" in answer
-        follow(cli, answer)
+        response = cli.text("why", "why-me")
+        assert "disk\\u202e swap" in response
+        follow(cli, response)
         cli.wait_for_state(job, "DEAD_LETTER")
     finally:
         cli.text("queue", "resume", SHELL_QUEUE)
-    answer = cli.text("why", str(job))
-    assert "exit status 47, output: why-me." in answer
-    follow(cli, answer, "--yes")
+    response = cli.text("why", str(job))
+    assert "exit status 47, output: why-me." in response
+    follow(cli, response, "--yes")
     until(lambda: "replayed as" in cli.text("why", "--execution", execution), "the replay")
     cli.wait_for_state(job, "DEAD_LETTER")
     cli.text("job", "delete", str(job))
@@ -56,8 +56,8 @@ def test_a_job_is_explained_and_compared_in_its_own_zone(cli: CommandLine) -> No
 
 
 def test_two_expressions_are_compared_without_a_cluster(cli: CommandLine) -> None:
-    answer = cli.document("schedule", "compare", "@hourly", "@every 90m", "--after", "2030-01-01", "-n", "4")
-    assert [(tick["in_old"], tick["in_new"]) for tick in answer["ticks"]] == [(1, 0), (0, 1), (1, 0), (1, 1)]
+    response = cli.document("schedule", "compare", "@hourly", "@every 90m", "--after", "2030-01-01", "-n", "4")
+    assert [(tick["in_old"], tick["in_new"]) for tick in response["ticks"]] == [(1, 0), (0, 1), (1, 0), (1, 1)]
 
 
 @pytest.mark.parametrize(

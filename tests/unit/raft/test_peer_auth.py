@@ -114,8 +114,10 @@ async def test_a_clients_certificate_gets_no_answer_even_as_a_guest_on_a_nodes_h
     certs, addresses = Certs(tmp_path / "certs"), free_addresses(3)
     own, client, named = certs.node(), certs.issue("client"), certs.issue("named")
     # Other authorities put host names into clients' certificates too.
-    holder = signing.holder_of(directory._read(named.certificate)[0])
-    holder = signing.Holder(holder.subject, holder.public_key, [signing.host_name("127.0.0.1")], is_node=False)
+    holder = signing.request_of(directory._read(named.certificate)[0])
+    holder = signing.CertificateRequest(
+        holder.subject, holder.public_key, [signing.host_name("127.0.0.1")], is_node=False
+    )
     directory._write_certificates(
         named.certificate, [directory.CertificateDirectory(certs.directory)._authority().sign(holder, 1)]
     )

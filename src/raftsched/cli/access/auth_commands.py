@@ -7,16 +7,16 @@ from typing import Any
 
 import click
 
-from raftsched.cli.access.grant_options import grant_arguments, grant_options, grant_words
+from raftsched.cli.access.grant_options import describe_grant, grant_arguments, grant_options
 from raftsched.cli.connection import Connection, connects
-from raftsched.cli.parsing.values import GIVEN
+from raftsched.cli.parsing.values import NON_EMPTY
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP
-from raftsched.cli.printing.output import harmless, print_table
-from raftsched.cli.printing.responses import print_answer
+from raftsched.cli.printing.output import escape_controls, print_table
+from raftsched.cli.printing.responses import print_response
 from raftsched.client import AccessMode, GrantKind, Refusal, SyncClient, errors
 
 _NODE_TIMEOUT_S = 3.0
-_MODE_WORDS = {
+_MODE_DESCRIPTIONS = {
     AccessMode.OPEN: "the cluster is open: every caller may do everything",
     AccessMode.OBSERVE: "the cluster observes: every caller may do everything, and would-be refusals are only recorded",
     AccessMode.ENFORCE: "the cluster enforces roles: callers without one are refused",
@@ -52,7 +52,7 @@ def observe(connection: Connection) -> None:
         found, silent = _refusals(connection, list(dict.fromkeys([*connection.nodes, *addresses])))
 
     def show() -> None:
-        click.echo(_MODE_WORDS[mode])
+        click.echo(_MODE_DESCRIPTIONS[mode])
         rows = [
             (one.caller, one.caller.address, one.call, one.node, one.count, one.last_time, one.message) for one in found
         ]
@@ -62,7 +62,7 @@ def observe(connection: Connection) -> None:
         for address in silent:
             click.echo(f"the records of {address} are missing, because it does not respond")
 
-    print_answer(connection, {"mode": mode, "refusals": found, "silent_nodes": silent}, show)
+    print_response(connection, {"mode": mode, "refusals": found, "silent_nodes": silent}, show)
 
 
 def _refusals(connection: Connection, addresses: list[str]) -> tuple[list[Refusal], list[str]]:
@@ -72,11 +72,11 @@ def _refusals(connection: Connection, addresses: list[str]) -> tuple[list[Refusa
     with SyncClient(addresses, timeout_s=_NODE_TIMEOUT_S, credentials=connection.credentials()) as client:
         for address in addresses:
             try:
-                if noted := client.refusals(address):
-                    by_node[noted[0].node] = noted
+                if recorded := client.refusals(address):
+                    by_node[recorded[0].node] = recorded
             except (errors.Unavailable, errors.DeadlineExceeded):
                 silent.append(address)
-    found = [one for noted in by_node.values() for one in noted]
+    found = [one for recorded in by_node.values() for one in recorded]
     return sorted(found, key=lambda one: one.last_time, reverse=True), silent
 
 
@@ -111,12 +111,14 @@ def open_cluster(connection: Connection) -> None:
 def _switch(connection: Connection, mode: AccessMode) -> None:
     with connection.client() as client:
         client.set_access_mode(mode)
-    print_answer(connection, {"mode": mode}, _MODE_WORDS[mode])
+    print_response(connection, {"mode": mode}, _MODE_DESCRIPTIONS[mode])
 
 
 @auth.command("grant", epilog=EXIT_CODES_HELP)
-@click.option("--person", type=GIVEN, metavar="NAME", help="User name that a trusted proxy sends; '*' for everybody.")
-@click.option("--certificate", type=GIVEN, metavar="SUBJECT", help="The subject of a client certificate.")
+@click.option(
+    "--person", type=NON_EMPTY, metavar="NAME", help="User name that a trusted proxy sends; '*' for everybody."
+)
+@click.option("--certificate", type=NON_EMPTY, metavar="SUBJECT", help="The subject of a client certificate.")
 @grant_options
 @connects
 def grant(connection: Connection, person: str | None, certificate: str | None, **options: Any) -> None:
@@ -135,7 +137,7 @@ def grant(connection: Connection, person: str | None, certificate: str | None, *
     kind = GrantKind.PERSON if person else GrantKind.CERTIFICATE
     with connection.client() as client:
         given = client.grant_role(kind, person or certificate or "", **grant_arguments(options))
-    print_answer(connection, given, harmless(grant_words(given)))
+    print_response(connection, given, escape_controls(describe_grant(given)))
 
 
 @auth.command("whoami", epilog=EXIT_CODES_HELP)
@@ -149,5 +151,5 @@ def whoami(connection: Connection) -> None:
     """
     with connection.client() as client:
         found = client.who_am_i()
-    role = grant_words(found.grant) if found.grant else f"{found.caller} has no role"
-    print_answer(connection, found, f"{harmless(role)}\n{_MODE_WORDS[found.mode]}")
+    role = describe_grant(found.grant) if found.grant else f"{found.caller} has no role"
+    print_response(connection, found, f"{escape_controls(role)}\n{_MODE_DESCRIPTIONS[found.mode]}")

@@ -9,25 +9,29 @@ from typing import Any
 import click
 
 from raftsched.cli.option_groups import option_group
-from raftsched.cli.parsing.values import DURATION, GIVEN, WholeNumber, Word
+from raftsched.cli.parsing.values import DURATION, NON_EMPTY, Keyword, WholeNumber
 from raftsched.client import Grant, Role
 
 COLUMNS = ("name", "kind", "role", "namespace", "queues", "expires", "note")
 grant_options = option_group(
     click.option(
         "--role",
-        type=Word([role.lower() for role in Role if role != Role.UNSPECIFIED]),
+        type=Keyword([role.lower() for role in Role if role != Role.UNSPECIFIED]),
         required=True,
         help="The role to give.",
     ),
     # This option reads no environment variable: the scope of a grant must not depend on the shell that created it.
     click.option(
-        "--namespace", "only_in", type=GIVEN, metavar="NAME", help="Limit the role to this namespace.  [default: all]"
+        "--namespace",
+        "only_in",
+        type=NON_EMPTY,
+        metavar="NAME",
+        help="Limit the role to this namespace.  [default: all]",
     ),
     click.option(
         "--queue",
         "queues",
-        type=GIVEN,
+        type=NON_EMPTY,
         multiple=True,
         metavar="NAME",
         help="Queue that the caller may serve as a worker, or run jobs on; repeat for several, or give '*'.  [default: "
@@ -79,7 +83,7 @@ def grant_row(grant: Grant) -> tuple[Any, ...]:
     )
 
 
-def grant_words(grant: Grant) -> str:
+def describe_grant(grant: Grant) -> str:
     where = f"the namespace {grant.namespace}" if grant.namespace else "all namespaces"
     queues = "all queues" if "*" in grant.queues else f"the queues {', '.join(grant.queues)}"
     return f"{grant.name} has the role {grant.role.lower()} in {where}, on {queues}"

@@ -6,13 +6,13 @@ from typing import Any
 
 import click
 
-from raftsched.cli.access.grant_options import COLUMNS, grant_arguments, grant_options, grant_row, grant_words
+from raftsched.cli.access.grant_options import COLUMNS, describe_grant, grant_arguments, grant_options, grant_row
 from raftsched.cli.connection import Connection, connects
 from raftsched.cli.node.http_options import read_token
-from raftsched.cli.parsing.values import GIVEN, HomePath, WholeNumber
+from raftsched.cli.parsing.values import NON_EMPTY, HomePath, WholeNumber
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP
-from raftsched.cli.printing.output import harmless
-from raftsched.cli.printing.responses import print_answer, print_list, table
+from raftsched.cli.printing.output import escape_controls
+from raftsched.cli.printing.responses import print_list, print_response, table
 from raftsched.cli.printing.watching import connects_and_watches
 from raftsched.client import Grant, GrantNotFound, NameTaken, SyncClient, Unauthenticated
 from raftsched.model import grants
@@ -29,7 +29,7 @@ def token() -> None:
 
 
 @token.command("create", epilog=EXIT_CODES_HELP)
-@click.argument("name", type=GIVEN)
+@click.argument("name", type=NON_EMPTY)
 @grant_options
 @click.option(
     "--from-file", "file", type=HomePath(path_type=Path), help="Take the token from this file, and do not print it."
@@ -62,17 +62,17 @@ def create(connection: Connection, name: str, file: Path | None, replace: bool, 
         except NameTaken:
             if not replace:
                 raise
-            if given and (held := _grant_of(connection, given)) and _is_equal(held, name, arguments):
-                print_answer(connection, {"grant": held}, harmless(grant_words(held)))
+            if given and (existing := _grant_of(connection, given)) and _is_equal(existing, name, arguments):
+                print_response(connection, {"grant": existing}, escape_controls(describe_grant(existing)))
                 return
             with suppress(GrantNotFound):
                 client.revoke(name)
             created = client.create_token(name, token=given, **arguments)
-    words = harmless(grant_words(created.grant))
+    words = escape_controls(describe_grant(created.grant))
     if given:
-        print_answer(connection, {"grant": created.grant}, words)
+        print_response(connection, {"grant": created.grant}, words)
         return
-    print_answer(connection, created, created.token)
+    print_response(connection, created, created.token)
     if not connection.as_json:
         click.echo(f"{words}; the token cannot be shown again", err=True)
 
@@ -119,7 +119,7 @@ def list_tokens(connection: Connection, count: int) -> None:
 
 
 @token.command("revoke", epilog=EXIT_CODES_HELP)
-@click.argument("name", type=GIVEN)
+@click.argument("name", type=NON_EMPTY)
 @connects
 def revoke(connection: Connection, name: str) -> None:
     """Revoke a token, or the role of a certificate or a person.
@@ -132,4 +132,4 @@ def revoke(connection: Connection, name: str) -> None:
     """
     with connection.client() as client:
         client.revoke(name)
-    print_answer(connection, {"name": name, "revoked": True}, f"{harmless(name)} is revoked")
+    print_response(connection, {"name": name, "revoked": True}, f"{escape_controls(name)} is revoked")

@@ -9,14 +9,14 @@ from pathlib import Path
 import click
 
 from raftsched.cli.apply.file_schema import json_schema
-from raftsched.cli.apply.interpreted_times import understood
+from raftsched.cli.apply.interpreted_times import interpret_times
 from raftsched.cli.apply.manifest import Manifest
 from raftsched.cli.apply.report import print_results
 from raftsched.cli.connection import Connection, connects
 from raftsched.cli.parsing.input_warnings import warn_about_weekdays
 from raftsched.cli.parsing.scope import OneValue
-from raftsched.cli.parsing.values import GIVEN
-from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP, USAGE, Failure, failure_of, reported
+from raftsched.cli.parsing.values import NON_EMPTY
+from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP, USAGE, Failure, exit_on_failure, failure_of
 from raftsched.cli.printing.output import print_json
 from raftsched.client import JobSpec, RaftschedError, WorkflowSpec
 from raftsched.client.calls.ensure_calls import SLICE
@@ -40,9 +40,9 @@ def _print_schema(context: click.Context, _option: click.Parameter, is_wanted: b
 @click.option("--prune", is_flag=True, help="Remove the application's resources that are not in these files.")
 @click.option("--take-over", is_flag=True, help="Take ownership of resources that belong to another application.")
 @click.option(
-    "--namespace", cls=OneValue, type=GIVEN, help="Namespace to work in, instead of the one that the files name."
+    "--namespace", cls=OneValue, type=NON_EMPTY, help="Namespace to work in, instead of the one that the files name."
 )
-@click.option("--request-id", type=GIVEN, metavar="KEY", help="Idempotency key: each change is made once.")
+@click.option("--request-id", type=NON_EMPTY, metavar="KEY", help="Idempotency key: each change is made once.")
 @click.option(
     "--schema",
     is_flag=True,
@@ -80,9 +80,9 @@ def apply(
       raftsched apply shop.toml --dry-run
       raftsched apply schedules/*.yaml --prune
     """
-    with reported(as_json=connection.as_json):
+    with exit_on_failure(as_json=connection.as_json):
         manifest = Manifest(files)
-        application, resources = manifest.term("application"), manifest.resources
+        application, resources = manifest.top_level("application"), manifest.resources
         if (prune or take_over) and not application:
             message = f"{files[0]}: --prune and --take-over need the key `application` at the top of a file"
             raise Failure(message, exit_code=USAGE, reason="INVALID_FIELD", field="application")
@@ -91,7 +91,7 @@ def apply(
     warn_about_weekdays({text for job in jobs for text in (job.cron or "", *job.more_crons, *job.exclude)})
     if len(resources) > SLICE and not connection.as_json:
         click.echo(f"checking {len(resources):,} resources", err=True)
-    with connection.client(namespace or manifest.term("namespace")) as client:
+    with connection.client(namespace or manifest.top_level("namespace")) as client:
         try:
             results = client.apply(
                 resources,
@@ -103,8 +103,8 @@ def apply(
                 request_id=request_id,
             )
         except RaftschedError as error:
-            raise manifest.traced(failure_of(error, connection.addresses)) from error
-    read = understood(resources) if dry_run else {}
+            raise manifest.locate_failure(failure_of(error, connection.addresses)) from error
+    read = interpret_times(resources) if dry_run else {}
     if connection.as_json:
         shown = {"read": [{"kind": kind, "name": name, "values": read[kind, name]} for kind, name in read]}
         print_json({"application": application, "dry_run": dry_run, "results": results, **(shown if dry_run else {})})

@@ -7,16 +7,16 @@ A setting is inherited if the YAML merge key `<<` brought it in. For example, a 
 from collections.abc import Collection
 from typing import Any
 
-from raftsched.cli.apply.outline import Place, path_of
+from raftsched.cli.apply.outline import KeyPath, path_of
 from raftsched.cli.parsing.input_warnings import warn
 from raftsched.model.job_settings import SETTINGS, JobKind
 
 SCHEDULES = ("cron", "every", "run_at", "delay", "depends_on")
-_OF_CRON = ("more_crons", "exclude", "calendars", "gap", "fold")
-_OF_SERIES = ("start", "end")
+_CRON_ONLY = ("more_crons", "exclude", "calendars", "gap", "fold")
+_RECURRING_ONLY = ("start", "end")
 _NOT_FOR = {kind: [setting.name for setting in SETTINGS if kind in setting.not_for] for kind in JobKind}
 # These settings restrict when a job runs. Dropping one deserves a warning, since the job may then run unexpectedly.
-_HOLDING_BACK = ("exclude", "calendars", "start", "end")
+_RESTRICTING = ("exclude", "calendars", "start", "end")
 
 
 def has_expression(job: dict[str, Any]) -> bool:
@@ -24,7 +24,7 @@ def has_expression(job: dict[str, Any]) -> bool:
     return "cron" in job and not job["cron"][0].lstrip().lower().startswith(("@every", "rate"))
 
 
-def applicable(given: dict[str, Any], inherited: Collection[str], place: Place) -> dict[str, Any]:
+def applicable(given: dict[str, Any], inherited: Collection[str], key_path: KeyPath) -> dict[str, Any]:
     """Returns the settings in `given`, minus the `inherited` ones that the job's kind of schedule cannot have.
 
     A schedule that is written in the job itself replaces an inherited schedule.
@@ -32,16 +32,16 @@ def applicable(given: dict[str, Any], inherited: Collection[str], place: Place) 
     if any(given.get(key, []) != [] and key not in inherited for key in SCHEDULES):
         given = {key: value for key, value in given.items() if key not in SCHEDULES or key not in inherited}
     if given.get("depends_on"):
-        unfit = [*_OF_CRON, *_OF_SERIES, *_NOT_FOR[JobKind.DEPENDENT]]
+        inapplicable = [*_CRON_ONLY, *_RECURRING_ONLY, *_NOT_FOR[JobKind.DEPENDENT]]
     elif has_expression(given):
-        unfit = ["rule"]
+        inapplicable = ["rule"]
     elif "every" in given:
-        unfit = ["rule", *_OF_CRON]
+        inapplicable = ["rule", *_CRON_ONLY]
     else:
-        unfit = ["rule", *_OF_CRON, *_OF_SERIES, *(() if "cron" in given else _NOT_FOR[JobKind.ONE_OFF])]
-    left_out = [key for key in unfit if key in inherited]
+        inapplicable = ["rule", *_CRON_ONLY, *_RECURRING_ONLY, *(() if "cron" in given else _NOT_FOR[JobKind.ONE_OFF])]
+    dropped = [key for key in inapplicable if key in inherited]
     # A dependent step needs no warning: it runs on the schedule of the workflow's root steps, which keep these
     # settings.
-    if not given.get("depends_on") and (missed := [key for key in left_out if key in _HOLDING_BACK and given[key]]):
-        warn(f"{path_of(place)}: ignores the inherited {' and '.join(missed)}, which its schedule cannot have")
-    return {key: value for key, value in given.items() if key not in left_out}
+    if not given.get("depends_on") and (missed := [key for key in dropped if key in _RESTRICTING and given[key]]):
+        warn(f"{path_of(key_path)}: ignores the inherited {' and '.join(missed)}, which its schedule cannot have")
+    return {key: value for key, value in given.items() if key not in dropped}

@@ -8,8 +8,22 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from raftsched.cli.apply import json_reader, toml_reader, yaml_reader
-from raftsched.cli.apply.outline import Outline, Place, Unreadable, check_bounds, check_undecoded, line_of, refuse_fence
-from raftsched.cli.parsing.text_files import decoded, has_undecoded, read_file, with_unix_line_ends, without_undecoded
+from raftsched.cli.apply.outline import (
+    KeyPath,
+    Outline,
+    ParseError,
+    check_bounds,
+    check_undecoded,
+    line_of,
+    refuse_fence,
+)
+from raftsched.cli.parsing.text_files import (
+    decode_text,
+    has_undecoded,
+    read_file,
+    with_unix_line_ends,
+    without_undecoded,
+)
 
 _MAX_FILE_MIB = 64
 _PASTED_BLANK = re.compile(r"(^|[:=]) *\u00a0|\u00a0=", re.MULTILINE)
@@ -39,11 +53,11 @@ class Document:
     number: int
     content: Any
 
-    def locate(self, place: Place) -> str:
+    def locate(self, key_path: KeyPath) -> str:
         """Returns "file:line" for the value at `key_path`, or for its nearest enclosing table if the value
         is missing.
         """
-        line = line_of(self.format.outline(self.text), self.number, place)
+        line = line_of(self.format.outline(self.text), self.number, key_path)
         return f"{self.file}:{line}" if line else self.file
 
 
@@ -54,14 +68,14 @@ def read_documents(file: Path) -> list[Document]:
     """
     text = _text(file)
     try:
-        documents = _documents(file, _legible(text))
-    except Unreadable as error:
+        documents = _documents(file, _decode_comments(text))
+    except ParseError as error:
         if pasted := _PASTED_BLANK.search(text):
             line = text.count("\n", 0, pasted.start()) + 1
-            raise Unreadable(f"{error}. Line {line} has a no-break space; type a plain one", error.line) from None
+            raise ParseError(f"{error}. Line {line} has a no-break space; type a plain one", error.line) from None
         raise
     if not documents:
-        raise Unreadable("the file is empty")
+        raise ParseError("the file is empty")
     return documents
 
 
@@ -69,9 +83,9 @@ def _text(file: Path) -> str:
     try:
         content = read_file(file, _MAX_FILE_MIB)
     except ValueError as error:
-        raise Unreadable(str(error)) from None
+        raise ParseError(str(error)) from None
     check_undecoded(content, lambda text: check_bounds(_formats(file, text)[0].outline(text)))
-    return with_unix_line_ends(decoded(content))
+    return with_unix_line_ends(decode_text(content))
 
 
 def _formats(file: Path, text: str) -> list[Format]:
@@ -92,13 +106,13 @@ def _documents(file: Path, text: str) -> list[Document]:
     *guesses, last = _formats(file, text)
     for kind in guesses:
         check_bounds(kind.outline(text))
-        with suppress(Unreadable):
+        with suppress(ParseError):
             return parse(kind)
     check_bounds(last.outline(text))
     return parse(last)
 
 
-def _legible(text: str) -> str:
+def _decode_comments(text: str) -> str:
     """Decodes non-UTF-8 bytes in comments as Windows-1252. Raises ParseError if such bytes occur outside a comment."""
     if not has_undecoded(text):
         return text
@@ -107,5 +121,5 @@ def _legible(text: str) -> str:
         sign = max(line[1].rfind(" #"), line[1].rfind("\t#"))
         if not line[1].lstrip().startswith(("#", "//")) and (sign < 0 or re.search("[\"']", line[0][sign:])):
             number = text.count("\n", 0, line.start()) + 1
-            raise Unreadable("the line is not valid UTF-8; save the file as UTF-8", number)
+            raise ParseError("the line is not valid UTF-8; save the file as UTF-8", number)
     return without_undecoded(text)

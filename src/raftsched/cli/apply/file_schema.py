@@ -11,16 +11,16 @@ from typing import Any
 from zoneinfo import ZoneInfo
 
 from raftsched.cli.apply.defaults import SCHEDULES, applicable, has_expression
-from raftsched.cli.apply.outline import Place
-from raftsched.cli.apply.raw_values import Shared
+from raftsched.cli.apply.outline import KeyPath
+from raftsched.cli.apply.raw_values import SharedMapping
 from raftsched.cli.apply.value_types import (
     ANY_JSON,
     BOOLEAN,
     DURATION,
     SCALAR,
     TEXT,
-    Misfit,
-    Shape,
+    InvalidValue,
+    ValueType,
     by_name,
     choice,
     list_of,
@@ -28,13 +28,13 @@ from raftsched.cli.apply.value_types import (
     resources,
     table,
     warn_at,
-    whole,
+    whole_number,
 )
 from raftsched.cli.jobs.settings import FIELDS, GROUPS, Field
 from raftsched.cli.parsing.periods import order_of, read_days, read_window
 from raftsched.cli.parsing.times import is_relative
 from raftsched.cli.parsing.values import parse_zone
-from raftsched.cli.schedules.options import parse_time_or_delay, parse_use
+from raftsched.cli.schedules.options import parse_calendar_use, parse_time_or_delay
 from raftsched.client import DependencyRule, FoldPolicy, GapPolicy, JobSpec, Node
 from raftsched.model import limits
 
@@ -43,84 +43,87 @@ _ZONE = TEXT.then(parse_zone)
 _TEXTS = list_of(TEXT)
 
 
-def _setting(field: Field) -> Shape:
+def _setting(field: Field) -> ValueType:
     least, most = field.setting.written
-    shapes = {
-        int: whole(least, most),
+    value_types = {
+        int: whole_number(least, most),
         float: number(least),
         bool: BOOLEAN,
         str: TEXT,
         timedelta: DURATION,
         tuple: _TEXTS,
     }
-    shape = shapes.get(field.kind) or choice(field.kind)
+    value_type = value_types.get(field.kind) or choice(field.kind)
     description = re.sub(r"--([a-z-]+)", lambda flag: flag[1].replace("-", "_"), field.setting.help)
-    return Shape(shape.schema, lambda value, place: field.noted(shape.convert(value, place), warn_at(place))).about(
-        description
-    )
+    return ValueType(
+        value_type.schema,
+        lambda value, key_path: field.warn_if_zero(value_type.convert(value, key_path), warn_at(key_path)),
+    ).with_description(description)
 
 
-def _settings(group: str) -> dict[str, Shape]:
+def _settings(group: str) -> dict[str, ValueType]:
     """Returns the value types of the job settings in `group`, such as "retry". "" selects the top-level settings."""
     return {field.key: _setting(field) for field in FIELDS if field.group == group}
 
 
-def _crons(value: Any, place: Place) -> tuple[str, ...]:
+def _crons(value: Any, key_path: KeyPath) -> tuple[str, ...]:
     if value == []:
         raise ValueError("needs at least one expression")
-    return tuple(_TEXTS.convert(value, place)) if isinstance(value, list) else (TEXT.convert(value, place),)
+    return tuple(_TEXTS.convert(value, key_path)) if isinstance(value, list) else (TEXT.convert(value, key_path),)
 
 
-def _group(name: str) -> Shape:
+def _group(name: str) -> ValueType:
     return table(_settings(name)).then(lambda given: GROUPS[name](**given))
 
 
 JOB_FIELDS = {
-    "handler": TEXT.about("The name under which workers register the function."),
-    "payload": ANY_JSON.about("The handler's input. Text is passed unchanged, other values as JSON."),
-    "content_type": TEXT.about("The payload's media type."),
-    "cron": Shape({"anyOf": [TEXT.schema, _TEXTS.schema]}, _crons).about(
+    "handler": TEXT.with_description("The name under which workers register the function."),
+    "payload": ANY_JSON.with_description("The handler's input. Text is passed unchanged, other values as JSON."),
+    "content_type": TEXT.with_description("The payload's media type."),
+    "cron": ValueType({"anyOf": [TEXT.schema, _TEXTS.schema]}, _crons).with_description(
         "A cron expression, such as '0 2 * * *', or several."
     ),
-    "every": DURATION.about("An interval, such as '5m'."),
-    "run_at": SCALAR.about("The time of a single run: '2030-01-31T09:00:00Z', or 'now'."),
-    "delay": DURATION.about("The time from the first apply to a single run."),
-    "time_zone": _ZONE.about("The IANA zone of cron, and of times without an offset."),
-    "start": SCALAR.about("No tick comes before this time."),
-    "end": SCALAR.about("No tick comes at or after this time."),
-    "more_crons": list_of(TEXT).about("Further cron expressions."),
-    "exclude": list_of(TEXT).about("Cron expressions whose times are excluded."),
-    "calendars": list_of(TEXT.then(parse_use)).then(list).about("Calendars to avoid: 'NAME' or 'NAME:next-open-day'."),
-    "gap": choice(GapPolicy).about("The policy for a local time that a daylight saving change skips."),
-    "fold": choice(FoldPolicy).about("The policy for a local time that a daylight saving change repeats."),
-    "labels": by_name(TEXT).about("Key-value pairs to filter lists by."),
+    "every": DURATION.with_description("An interval, such as '5m'."),
+    "run_at": SCALAR.with_description("The time of a single run: '2030-01-31T09:00:00Z', or 'now'."),
+    "delay": DURATION.with_description("The time from the first apply to a single run."),
+    "time_zone": _ZONE.with_description("The IANA zone of cron, and of times without an offset."),
+    "start": SCALAR.with_description("No tick comes before this time."),
+    "end": SCALAR.with_description("No tick comes at or after this time."),
+    "more_crons": list_of(TEXT).with_description("Further cron expressions."),
+    "exclude": list_of(TEXT).with_description("Cron expressions whose times are excluded."),
+    "calendars": list_of(TEXT.then(parse_calendar_use))
+    .then(list)
+    .with_description("Calendars to avoid: 'NAME' or 'NAME:next-open-day'."),
+    "gap": choice(GapPolicy).with_description("The policy for a local time that a daylight saving change skips."),
+    "fold": choice(FoldPolicy).with_description("The policy for a local time that a daylight saving change repeats."),
+    "labels": by_name(TEXT).with_description("Key-value pairs to filter lists by."),
     **_settings(""),
     **{name: _group(name) for name in GROUPS},
 }
 # In the JSON Schema, jobs and workflow steps refer to one shared definition of each field.
-_SHARED = {key: replace(shape, schema={"$ref": f"#/definitions/{key}"}) for key, shape in JOB_FIELDS.items()}
+_SHARED = {key: replace(value_type, schema={"$ref": f"#/definitions/{key}"}) for key, value_type in JOB_FIELDS.items()}
 EDGES = {
-    "depends_on": list_of(TEXT).then(list).about("The upstream steps that this step waits for."),
-    "rule": choice(DependencyRule).about("The outcomes of the upstream steps that let this step run."),
+    "depends_on": list_of(TEXT).then(list).with_description("The upstream steps that this step waits for."),
+    "rule": choice(DependencyRule).with_description("The outcomes of the upstream steps that let this step run."),
 }
 _JOB = table(JOB_FIELDS, required=["handler"])
 _NODE = table(JOB_FIELDS | EDGES, required=["handler"])
 _WINDOW = table({"start": TEXT, "end": TEXT, "time_zone": _ZONE}, required=["start", "end"])
 
 
-def job_spec(given: dict[str, Any], place: Place, *, is_read_once: bool = False) -> JobSpec:
+def job_spec(given: dict[str, Any], key_path: KeyPath, *, is_read_once: bool = False) -> JobSpec:
     """Builds a JobSpec from the parsed fields in `given`, which it modifies.
 
     `is_read_once` is true for workflow files. Only they may contain times such as "tomorrow 9am", which would mean a
     different time at each `apply`.
     """
     zone = given.pop("time_zone", None)
-    times = {key: _time(given[key], zone, (*place, key), is_read_once=is_read_once) for key in TIMES if key in given}
+    times = {key: _time(given[key], zone, (*key_path, key), is_read_once=is_read_once) for key in TIMES if key in given}
     given.update(times)
     if zone is not None and has_expression(given):
         given["time_zone"] = zone.key
     elif zone is not None and not times:
-        warn_at((*place, "time_zone"))("has no effect without a cron expression, or a time to read in it")
+        warn_at((*key_path, "time_zone"))("has no effect without a cron expression, or a time to read in it")
     if "cron" in given:
         given["cron"], *more = given["cron"]
         given["more_crons"] = (*more, *given.get("more_crons", ()))
@@ -129,11 +132,11 @@ def job_spec(given: dict[str, Any], place: Place, *, is_read_once: bool = False)
     return JobSpec(**given)
 
 
-def _scheduled(shape: Shape, value: Any, place: Place) -> dict[str, Any]:
+def _scheduled(value_type: ValueType, value: Any, key_path: KeyPath) -> dict[str, Any]:
     """Parses the fields of a job or step, drops inherited ones that do not apply, and requires a schedule."""
-    given: dict[str, Any] = shape.convert(value, place)
-    if isinstance(value, Shared):
-        given = applicable(given, value.inherited, place)
+    given: dict[str, Any] = value_type.convert(value, key_path)
+    if isinstance(value, SharedMapping):
+        given = applicable(given, value.inherited, key_path)
         if "time_zone" in value.inherited and not has_expression(given) and given.keys().isdisjoint(TIMES):
             del given["time_zone"]
     # A job whose schedule was forgotten would otherwise run at once.
@@ -142,56 +145,58 @@ def _scheduled(shape: Shape, value: Any, place: Place) -> dict[str, Any]:
     return given
 
 
-def _job(value: Any, place: Place) -> JobSpec:
-    return job_spec({**_scheduled(_JOB, value, place), "name": place[-1]}, place)
+def _job(value: Any, key_path: KeyPath) -> JobSpec:
+    return job_spec({**_scheduled(_JOB, value, key_path), "name": key_path[-1]}, key_path)
 
 
-def _node(value: Any, place: Place) -> Node:
-    given = _scheduled(_NODE, value, place)
+def _node(value: Any, key_path: KeyPath) -> Node:
+    given = _scheduled(_NODE, value, key_path)
     edges = {key: given.pop(key) for key in EDGES if key in given}
-    return Node(str(place[-1]), job_spec(given, place), **edges)
+    return Node(str(key_path[-1]), job_spec(given, key_path), **edges)
 
 
-def _time(text: str, zone: ZoneInfo | None, place: Place, *, is_read_once: bool) -> datetime | timedelta:
+def _time(text: str, zone: ZoneInfo | None, key_path: KeyPath, *, is_read_once: bool) -> datetime | timedelta:
     try:
-        time = parse_time_or_delay(text, zone, '"time_zone"', past_is_now=is_read_once and place[-1] == "run_at")
+        time = parse_time_or_delay(text, zone, '"time_zone"', past_is_now=is_read_once and key_path[-1] == "run_at")
     except ValueError as error:
-        raise Misfit(place, str(error)) from None
+        raise InvalidValue(key_path, str(error)) from None
     if is_relative(text) and not is_read_once and not isinstance(time, timedelta):
-        raise Misfit(place, f"{text!r} would mean another time at each apply; write the date")
+        raise InvalidValue(key_path, f"{text!r} would mean another time at each apply; write the date")
     return time
 
 
-def _window(value: Any, place: Place) -> tuple[datetime, datetime]:
-    given = _WINDOW.convert(value, place)
-    return read_window(given["start"], given["end"], given.get("time_zone"), '"time_zone"', warn_at(place))
+def _window(value: Any, key_path: KeyPath) -> tuple[datetime, datetime]:
+    given = _WINDOW.convert(value, key_path)
+    return read_window(given["start"], given["end"], given.get("time_zone"), '"time_zone"', warn_at(key_path))
 
 
-def _days(value: Any, place: Place) -> Iterator[date]:
+def _days(value: Any, key_path: KeyPath) -> Iterator[date]:
     """Yields the days lazily, so that the caller can limit their total number before all ranges are expanded."""
-    texts = list_of(SCALAR).read(value, place)
+    texts = list_of(SCALAR).read(value, key_path)
     order = order_of(texts)
     days = SCALAR.then(lambda text: read_days(text, order))
     for position, text in enumerate(texts):
-        yield from days.read(text, (*place, position))
+        yield from days.read(text, (*key_path, position))
 
 
 _WORKFLOW = {
-    "nodes": resources(Shape(table(_SHARED | EDGES, required=["handler"]).schema, _node)),
-    "adopt_id": whole().about("The id of a workflow without a name that this workflow takes over."),
+    "nodes": resources(ValueType(table(_SHARED | EDGES, required=["handler"]).schema, _node)),
+    "adopt_id": whole_number().with_description("The id of a workflow without a name that this workflow takes over."),
 }
 _CALENDAR = {
-    "dates": Shape(_TEXTS.schema, _days).about("Closed days, or ranges such as '2030-12-24/2030-12-26'."),
-    "windows": list_of(Shape(_WINDOW.schema, _window)),
+    "dates": ValueType(_TEXTS.schema, _days).with_description(
+        "Closed days, or ranges such as '2030-12-24/2030-12-26'."
+    ),
+    "windows": list_of(ValueType(_WINDOW.schema, _window)),
 }
-_LIMIT = {"concurrency": whole(1), "rate_per_s": number(limits.RATE_PER_S_MIN), "burst": whole(1)}
-_SCOPES = {"queue": _LIMIT, "handler": _LIMIT, "tenant": {**_LIMIT, "weight": whole(1, limits.WEIGHT_MAX)}}
+_LIMIT = {"concurrency": whole_number(1), "rate_per_s": number(limits.RATE_PER_S_MIN), "burst": whole_number(1)}
+_SCOPES = {"queue": _LIMIT, "handler": _LIMIT, "tenant": {**_LIMIT, "weight": whole_number(1, limits.WEIGHT_MAX)}}
 FILE = table(
     {
         "$schema": TEXT,
-        "application": TEXT.about("The owner of these resources. --prune needs it."),
-        "namespace": TEXT.about("The namespace of the application and its resources."),
-        "jobs": resources(Shape(table(_SHARED, required=["handler"]).schema, _job)),
+        "application": TEXT.with_description("The owner of these resources. --prune needs it."),
+        "namespace": TEXT.with_description("The namespace of the application and its resources."),
+        "jobs": resources(ValueType(table(_SHARED, required=["handler"]).schema, _job)),
         "workflows": resources(table(_WORKFLOW, required=["nodes"])),
         "calendars": resources(table(_CALENDAR), can_run=False),
         "limits": table({scope: resources(table(fields), can_run=False) for scope, fields in _SCOPES.items()}),
@@ -208,5 +213,5 @@ def json_schema() -> dict[str, Any]:
         "$schema": "http://json-schema.org/draft-07/schema#",
         "title": "A file for raftsched apply",
         **FILE.schema,
-        "definitions": {key: shape.schema for key, shape in JOB_FIELDS.items()},
+        "definitions": {key: value_type.schema for key, value_type in JOB_FIELDS.items()},
     }

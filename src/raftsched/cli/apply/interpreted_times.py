@@ -11,20 +11,20 @@ from itertools import groupby
 from typing import Any
 
 from raftsched.cli.apply.manifest import Resource
-from raftsched.cli.apply.outline import Place, path_of
+from raftsched.cli.apply.outline import KeyPath, path_of
 from raftsched.cli.jobs.settings import GROUPS
 from raftsched.cli.printing.output import duration_ms
 from raftsched.client import Calendar, JobSpec, ResourceKind, WorkflowSpec
 from raftsched.model.durations import format_duration
 
 # Maps a resource's kind and name to the spelled-out value at each key path.
-Understood = dict[tuple[ResourceKind, str], dict[str, str]]
+InterpretedTimes = dict[tuple[ResourceKind, str], dict[str, str]]
 
 _UNITS = {"d": "day", "h": "hour", "m": "minute", "s": "second", "ms": "millisecond"}
 _MAX_RANGES = 50
 
 
-def understood(resources: Iterable[Resource]) -> Understood:
+def interpret_times(resources: Iterable[Resource]) -> InterpretedTimes:
     """Returns the spelled-out durations and dates of each resource that has any."""
     found = {}
     for one in resources:
@@ -38,16 +38,16 @@ def understood(resources: Iterable[Resource]) -> Understood:
     return {key: values for key, values in found.items() if values}
 
 
-def _times(settings: Any, place: Place) -> Iterator[tuple[str, str]]:
+def _times(settings: Any, key_path: KeyPath) -> Iterator[tuple[str, str]]:
     for field in fields(settings):
         value = getattr(settings, field.name)
         if field.name in GROUPS and value is not None:
-            yield from _times(value, (*place, field.name))
+            yield from _times(value, (*key_path, field.name))
         elif isinstance(value, datetime):
-            yield path_of((*place, field.name)), _moment(value)
+            yield path_of((*key_path, field.name)), _moment(value)
         elif isinstance(value, timedelta) and value is not field.default:
             is_time = field.name in ("start", "end")
-            yield path_of((*place, field.name)), _span(value) + " after the first apply" * is_time
+            yield path_of((*key_path, field.name)), _span(value) + " after the first apply" * is_time
 
 
 def _closed(calendar: Calendar) -> Iterator[tuple[str, str]]:

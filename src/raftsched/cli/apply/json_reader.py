@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import Any
 
-from raftsched.cli.apply.outline import Outline, Unreadable, with_lines
+from raftsched.cli.apply.outline import Outline, ParseError, with_lines
 from raftsched.cli.apply.raw_values import Unquoted
 
 _STRING = r'"(?:[^"\\\n]++|\\.)*+"?'
@@ -26,24 +26,24 @@ def looks_like_json(text: str) -> bool:
 
 def outline(text: str) -> Outline:
     """Yields the key path and line of each value, without parsing the values."""
-    place: list[str | int] = []
+    key_path: list[str | int] = []
     follows_key = False
     for token, line in with_lines(_TOKEN, text):
         if token.lastgroup == "comments":
             continue
         sign = text[token.start()]
         if sign in "]}":
-            del place[-1:]
-        elif token.lastgroup == "key" and place:
-            place[-1] = token["string"][1:-1]
-            yield place, line
+            del key_path[-1:]
+        elif token.lastgroup == "key" and key_path:
+            key_path[-1] = token["string"][1:-1]
+            yield key_path, line
         else:
-            if place and isinstance(place[-1], int):
-                place[-1] += 1
+            if key_path and isinstance(key_path[-1], int):
+                key_path[-1] += 1
             if not follows_key:
-                yield place, line
+                yield key_path, line
             if sign in "[{":
-                place.append(-1 if sign == "[" else "")
+                key_path.append(-1 if sign == "[" else "")
         follows_key = token.lastgroup == "key"
 
 
@@ -67,7 +67,9 @@ def parse(text: str, *, is_typed: bool) -> Any:
         for key, given in pairs:
             value = _WORDS[given] if not is_typed and (given is None or isinstance(given, bool)) else given
             if found.setdefault(key, value) is not value and found[key] != value:
-                raise Unreadable(f"the key {key[:60]!r} has two values in one object; remove one", _repeat(text, key))
+                raise ParseError(
+                    f"the key {key[:60]!r} has two values in one object; remove one", _duplicate_key_line(text, key)
+                )
         return found
 
     number = None if is_typed else Unquoted
@@ -78,7 +80,7 @@ def parse(text: str, *, is_typed: bool) -> Any:
         return decoder.decode(_EXTRAS.sub(_blank, text))
     except json.JSONDecodeError as error:
         advice = "; write keys and text in straight double quotes" if _lacks_quotes(error) else ""
-        raise Unreadable(f"not JSON: {error.msg.removesuffix(' at')}{advice}", error.lineno) from None
+        raise ParseError(f"not JSON: {error.msg.removesuffix(' at')}{advice}", error.lineno) from None
 
 
 def _blank(found: re.Match[str]) -> str:
@@ -91,15 +93,15 @@ def _lacks_quotes(error: json.JSONDecodeError) -> bool:
 
 
 def _refuse(constant: str) -> None:
-    raise Unreadable(f"not JSON: {constant} is not a JSON number")
+    raise ParseError(f"not JSON: {constant} is not a JSON number")
 
 
-def _repeat(text: str, key: str) -> int:
+def _duplicate_key_line(text: str, key: str) -> int:
     """Returns the first line on which `key` occurs for the second time in one object, or 0."""
     seen = set()
-    for place, line in outline(text):
-        if place and place[-1] == key:
-            if tuple(place) in seen:
+    for key_path, line in outline(text):
+        if key_path and key_path[-1] == key:
+            if tuple(key_path) in seen:
                 return line
-            seen.add(tuple(place))
+            seen.add(tuple(key_path))
     return 0

@@ -10,8 +10,8 @@ from typing import Any
 
 from raftsched.cli.apply.documents import TOML, Document, read_documents
 from raftsched.cli.apply.file_schema import FILE
-from raftsched.cli.apply.outline import Place, Unreadable, path_of
-from raftsched.cli.apply.value_types import Misfit
+from raftsched.cli.apply.outline import KeyPath, ParseError, path_of
+from raftsched.cli.apply.value_types import InvalidValue
 from raftsched.cli.printing.exit_codes import USAGE, Failure
 from raftsched.client import Calendar, JobSpec, LimitScope, LimitSpec, WorkflowSpec
 
@@ -29,7 +29,7 @@ _MAX_DAYS = 1_400_000
 class _Entry:
     resource: Resource
     document: Document
-    place: Place
+    key_path: KeyPath
 
 
 class Manifest:
@@ -37,63 +37,67 @@ class Manifest:
 
     def __init__(self, files: Sequence[Path]) -> None:
         # Maps "application" and "namespace" to the value, and to the first document that sets it.
-        self._terms: dict[str, tuple[str, Document]] = {}
-        self._entries: dict[Place, _Entry] = {}
+        self._top_level: dict[str, tuple[str, Document]] = {}
+        self._entries: dict[KeyPath, _Entry] = {}
         self._days = 0
         for file in dict.fromkeys(files):
             try:
                 documents = read_documents(file)
-            except Unreadable as error:
+            except ParseError as error:
                 where = f"{file}:{error.line}" if error.line else file
                 raise Failure(f"{where}: {error}", exit_code=USAGE, reason="INVALID_FIELD") from None
             for document in documents:
                 try:
                     self._add(document)
-                except Misfit as error:
+                except InvalidValue as error:
                     is_split = error.is_nested_name and document.format is TOML
                     message = "unknown key; a name with a dot needs quotes in TOML" if is_split else str(error)
                     failure = Failure(message, exit_code=USAGE, reason="INVALID_FIELD")
-                    raise _placed(failure, document, error.place) from None
+                    raise _with_location(failure, document, error.key_path) from None
 
     @property
     def resources(self) -> list[Resource]:
         return [entry.resource for entry in self._entries.values()]
 
-    def term(self, key: str) -> str:
+    def top_level(self, key: str) -> str:
         """Returns the files' top-level "application" or "namespace", or "" if no file sets it."""
-        return self._terms[key][0] if key in self._terms else ""
+        return self._top_level[key][0] if key in self._top_level else ""
 
-    def traced(self, failure: Failure) -> Failure:
+    def locate_failure(self, failure: Failure) -> Failure:
         """Returns the failure with its API field, such as "jobs[3].cron.expression", turned into file, line and key."""
-        if failure.field in self._terms:
-            return _placed(failure, self._terms[failure.field][1], (failure.field,))
+        if failure.field in self._top_level:
+            return _with_location(failure, self._top_level[failure.field][1], (failure.field,))
         found = re.fullmatch(r"(\w+)\[(\d+)\](?:\.nodes\[(\d+)\])?(.*)", failure.field, re.DOTALL)
         if found is None:
             return failure
-        entry = [entry for entry in self._entries.values() if entry.place[0] == found[1]][int(found[2])]
-        place = entry.place
+        entry = [entry for entry in self._entries.values() if entry.key_path[0] == found[1]][int(found[2])]
+        key_path = entry.key_path
         if found[3] and isinstance(entry.resource, WorkflowSpec):
-            place += ("nodes", entry.resource.nodes[int(found[3])].name)
+            key_path += ("nodes", entry.resource.nodes[int(found[3])].name)
         for part in re.findall(r"[^.[\]]+", re.sub(r"\.(cron|interval)\.", ".", found[4])):
             if part not in _WRAPPERS:
-                place += (int(part) if part.isdecimal() else _KEYS.get(part, part),)
-        return _placed(failure, entry.document, place)
+                key_path += (int(part) if part.isdecimal() else _KEYS.get(part, part),)
+        return _with_location(failure, entry.document, key_path)
 
     def _add(self, document: Document) -> None:
         content = FILE.read(document.content, ())
         for key in ("application", "namespace"):
             if key in content:
-                first, source = self._terms.setdefault(key, (content[key], document))
+                first, source = self._top_level.setdefault(key, (content[key], document))
                 if not content[key]:
-                    raise Misfit((key,), "is empty; give it a value, or remove the key")
+                    raise InvalidValue((key,), "is empty; give it a value, or remove the key")
                 if first != content[key]:
-                    raise Misfit((key,), f"differs from {first!r} in {source.locate((key,))}; apply the two separately")
-        for place, resource in self._resources(defaultdict(dict, content)):
-            if place in self._entries:
-                raise Misfit(place, f"is already defined in {self._entries[place].document.locate(place)}")
-            self._entries[place] = _Entry(resource, document, place)
+                    raise InvalidValue(
+                        (key,), f"differs from {first!r} in {source.locate((key,))}; apply the two separately"
+                    )
+        for key_path, resource in self._resources(defaultdict(dict, content)):
+            if key_path in self._entries:
+                raise InvalidValue(
+                    key_path, f"is already defined in {self._entries[key_path].document.locate(key_path)}"
+                )
+            self._entries[key_path] = _Entry(resource, document, key_path)
 
-    def _resources(self, content: dict[str, Any]) -> Iterator[tuple[Place, Resource]]:
+    def _resources(self, content: dict[str, Any]) -> Iterator[tuple[KeyPath, Resource]]:
         for name, job in content["jobs"].items():
             yield ("jobs", name), job
         for name, given in content["workflows"].items():
@@ -102,16 +106,18 @@ class Manifest:
             days = tuple(islice(given.get("dates", ()), _MAX_DAYS + 1 - self._days))
             self._days += len(days)
             if self._days > _MAX_DAYS:
-                raise Misfit(("calendars", name), f"the calendars have more than {_MAX_DAYS:,} days in all, the limit")
+                raise InvalidValue(
+                    ("calendars", name), f"the calendars have more than {_MAX_DAYS:,} days in all, the limit"
+                )
             yield ("calendars", name), Calendar(name, days, given.get("windows", ()))
         for scope, limits in content["limits"].items():
             for name, given in limits.items():
                 yield ("limits", scope, name), LimitSpec(LimitScope(scope.upper()), name, **given)
 
 
-def _placed(failure: Failure, document: Document, place: Place) -> Failure:
-    path = path_of(place)
+def _with_location(failure: Failure, document: Document, key_path: KeyPath) -> Failure:
+    path = path_of(key_path)
     message = ": ".join(
-        filter(None, (document.locate(place), path, failure.message.removeprefix(f"{failure.field}: ")))
+        filter(None, (document.locate(key_path), path, failure.message.removeprefix(f"{failure.field}: ")))
     )
     return Failure(message, exit_code=failure.exit_code, reason=failure.reason, field=path, advice=failure.advice)

@@ -10,7 +10,7 @@ import re
 from collections.abc import Callable, Iterator
 
 # The keys and list indexes that lead from a document's root to a value, such as ("jobs", "nightly", "exclude", 2).
-Place = tuple[str | int, ...]
+KeyPath = tuple[str | int, ...]
 # The key path and line of each value, in file order. An empty path starts a document. Readers mutate the same list
 # between items, so a consumer must copy a path to keep it.
 Outline = Iterator[tuple[list[str | int], int]]
@@ -25,7 +25,7 @@ _LARGE_BYTES = 8 << 20
 _TO_ASCII = bytes(range(128)) + b"x" * 128
 
 
-class Unreadable(ValueError):
+class ParseError(ValueError):
     """A file is malformed or exceeds a limit. `line` is 0 if the line is unknown."""
 
     def __init__(self, message: str, line: int = 0) -> None:
@@ -33,7 +33,7 @@ class Unreadable(ValueError):
         self.line = line
 
 
-class PastBound(Unreadable):
+class LimitExceeded(ParseError):
     """A file has too many values, or nests them too deeply."""
 
 
@@ -47,9 +47,9 @@ def check_undecoded(content: bytes, check: Callable[[str], object]) -> None:
         return
     try:
         check(content.removeprefix(codecs.BOM_UTF8).translate(_TO_ASCII).decode("ascii"))
-    except PastBound:
+    except LimitExceeded:
         raise
-    except Unreadable:
+    except ParseError:
         # Syntax errors are reported later, from the real text, so that their messages are accurate.
         return
 
@@ -57,34 +57,34 @@ def check_undecoded(content: bytes, check: Callable[[str], object]) -> None:
 def refuse_fence(text: str) -> None:
     """Raises ParseError if the text starts with a Markdown code fence, which was probably pasted with it."""
     if re.match(r"\s*+(```|~~~)", text):
-        raise Unreadable("the file begins with a Markdown code fence; remove that line and the closing one")
+        raise ParseError("the file begins with a Markdown code fence; remove that line and the closing one")
 
 
 def check_bounds(outline: Outline, max_depth: int = MAX_DEPTH) -> None:
     """Raises LimitExceeded at the first value that exceeds `max_depth`, MAX_ENTRIES or MAX_VALUES."""
     entries = [0] * (max_depth + 2)
-    for number, (place, line) in enumerate(outline):
-        depth = len(place)
+    for number, (key_path, line) in enumerate(outline):
+        depth = len(key_path)
         if depth > max_depth:
-            raise PastBound(f"values are nested more than {max_depth} deep, the limit", line)
+            raise LimitExceeded(f"values are nested more than {max_depth} deep, the limit", line)
         entries[depth] += 1
         entries[depth + 1] = 0
         if entries[depth] > MAX_ENTRIES:
-            raise PastBound(f"a list or table has more than {MAX_ENTRIES:,} entries, the limit", line)
+            raise LimitExceeded(f"a list or table has more than {MAX_ENTRIES:,} entries, the limit", line)
         if number >= MAX_VALUES:
-            raise PastBound(f"the file has more than {MAX_VALUES:,} values, the limit; split it", line)
+            raise LimitExceeded(f"the file has more than {MAX_VALUES:,} values, the limit; split it", line)
 
 
-def line_of(outline: Outline, document: int, wanted: Place) -> int:
+def line_of(outline: Outline, document: int, wanted: KeyPath) -> int:
     """Returns the line of the value at `wanted` in the document with index `document`.
 
     If the value is missing, returns the line of its nearest enclosing table, or 0 if there is none.
     """
     found, depth = 0, 0
-    for place, line in outline:
-        document -= not place
-        if document == -1 and depth < len(place) and tuple(place) == wanted[: len(place)]:
-            found, depth = line, len(place)
+    for key_path, line in outline:
+        document -= not key_path
+        if document == -1 and depth < len(key_path) and tuple(key_path) == wanted[: len(key_path)]:
+            found, depth = line, len(key_path)
         if document < -1 or depth == len(wanted):
             break
     return found
@@ -98,9 +98,9 @@ def with_lines(tokens: re.Pattern[str], text: str) -> Iterator[tuple[re.Match[st
         yield token, line
 
 
-def path_of(place: Place) -> str:
+def path_of(key_path: KeyPath) -> str:
     """Formats a key path for messages, such as `jobs."a.b".exclude[2]`."""
-    return "".join(map(_step, place)).removeprefix(".")
+    return "".join(map(_step, key_path)).removeprefix(".")
 
 
 def _step(key: str | int) -> str:

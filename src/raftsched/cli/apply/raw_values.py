@@ -18,13 +18,13 @@ class Unquoted(str):
 
 
 @dataclass(frozen=True, slots=True)
-class Absent:
+class MissingValue:
     """A YAML key or list item without a value. `advice` describes the typing mistake that probably caused it."""
 
     advice: str
 
 
-class Shared(dict[str, Any]):
+class SharedMapping(dict[str, Any]):
     """A YAML mapping that has or contains an anchor, or that merges other mappings with `<<`."""
 
     __slots__ = ("has_anchor", "holds_anchors", "inherited")

@@ -5,8 +5,8 @@ from collections.abc import Sequence
 
 import click
 
-from raftsched.cli.apply.interpreted_times import Understood
-from raftsched.cli.printing.output import harmless
+from raftsched.cli.apply.interpreted_times import InterpretedTimes
+from raftsched.cli.printing.output import escape_controls
 from raftsched.client import Ensured, EnsureOutcome
 
 _SIGNS = {
@@ -19,7 +19,7 @@ _SIGNS = {
 _NOTES = {EnsureOutcome.ALREADY_RAN: "already ran", EnsureOutcome.IN_USE: "kept for other jobs"}
 
 
-def print_results(results: Sequence[Ensured], *, dry_run: bool, read: Understood) -> None:
+def print_results(results: Sequence[Ensured], *, dry_run: bool, read: InterpretedTimes) -> None:
     """Prints each resource that is not simply unchanged, or that stays paused, and then the totals.
 
     In a dry run, `read` says how each resource's times were interpreted. These lines are printed below the resource.
@@ -51,4 +51,4 @@ def _words(result: Ensured, dry_run: bool) -> str:
 
 
 def _shown(text: str) -> str:
-    return harmless(text).replace("\n", "\\n") or "(none)"
+    return escape_controls(text).replace("\n", "\\n") or "(none)"

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from itertools import islice
 from typing import Any
 
-from raftsched.cli.apply.outline import MAX_DEPTH, Outline, PastBound, Unreadable, with_lines
+from raftsched.cli.apply.outline import MAX_DEPTH, LimitExceeded, Outline, ParseError, with_lines
 
 # tomllib needs almost a kilobyte for each table that a header or a dotted key names.
 MAX_TABLES = 500_000
@@ -36,48 +36,48 @@ def looks_like_toml(text: str) -> bool:
 
 def outline(text: str) -> Outline:
     """Yields the key path and line of each value. Raises LimitExceeded if there are more than MAX_TABLES tables."""
-    place: list[str | int] = []
+    key_path: list[str | int] = []
     # A stack of key path lengths: first that of the current [table] header, then one for each open bracket.
     depths = [0]
     tables, previous = 0, ""
-    yield place, 1
+    yield key_path, 1
     for token, line in with_lines(_TOKEN, text):
         if token.lastgroup == "comments":
             continue
         sign, is_header = text[token.start()], previous == "header"
         follows_key, previous = previous == "key", token.lastgroup or ""
         if sign in "]}":
-            del place[depths.pop() if len(depths) > 1 else len(place) :]
+            del key_path[depths.pop() if len(depths) > 1 else len(key_path) :]
         elif sign == "[" and len(depths) == 1 and not follows_key:
             previous = "header"
         elif token["word"] and (is_header or token["key"]):
             parts = [part[0].strip("\"'") for part in islice(_PART.finditer(token["word"]), MAX_DEPTH + 1)]
             if is_header:
                 depths = [len(parts)]
-            for rest in _steps(place, 0 if is_header else depths[-1], parts):
+            for rest in _enter_key(key_path, 0 if is_header else depths[-1], parts):
                 tables += is_header or rest > 0
-                yield place, line
+                yield key_path, line
             if tables > MAX_TABLES:
-                raise PastBound(f"the file names more than {MAX_TABLES:,} tables, the limit; split it", line)
+                raise LimitExceeded(f"the file names more than {MAX_TABLES:,} tables, the limit; split it", line)
         else:
-            if place and isinstance(place[-1], int):
-                place[-1] += 1
+            if key_path and isinstance(key_path[-1], int):
+                key_path[-1] += 1
             if not follows_key and len(depths) > 1:
-                yield place, line
+                yield key_path, line
             if sign in "[{":
-                depths.append(len(place))
-                place.append(-1 if sign == "[" else "")
+                depths.append(len(key_path))
+                key_path.append(-1 if sign == "[" else "")
 
 
-def _steps(place: list[str | int], depth: int, parts: list[str]) -> Iterator[int]:
+def _enter_key(key_path: list[str | int], depth: int, parts: list[str]) -> Iterator[int]:
     """Rewrites `key_path` from index `depth` on to the dotted key `parts`, one part at a time.
 
     After each part that changes the path, and after the last part, yields the number of parts that remain.
     """
     for number, part in enumerate(parts):
         rest = len(parts) - number - 1
-        if not rest or place[depth + number : depth + number + 1] != [part]:
-            place[depth + number :] = [part]
+        if not rest or key_path[depth + number : depth + number + 1] != [part]:
+            key_path[depth + number :] = [part]
             yield rest
 
 
@@ -88,4 +88,4 @@ def documents(text: str) -> Iterator[Any]:
     except ValueError as error:
         line = re.search(r"at line (\d+)", str(error))
         advice = next((f"; {words}" for cause, words in _ADVICE.items() if re.match(cause, str(error))), "")
-        raise Unreadable(f"not TOML: {error}{advice}", int(line[1]) if line else 0) from None
+        raise ParseError(f"not TOML: {error}{advice}", int(line[1]) if line else 0) from None

@@ -13,11 +13,11 @@ from datetime import date, time, timedelta
 from enum import StrEnum
 from typing import Any
 
-from raftsched.cli.apply.outline import Place, path_of
-from raftsched.cli.apply.raw_values import Absent, Shared, Unquoted
+from raftsched.cli.apply.outline import KeyPath, path_of
+from raftsched.cli.apply.raw_values import MissingValue, SharedMapping, Unquoted
 from raftsched.cli.parsing.amounts import read_count, read_duration_ms
 from raftsched.cli.parsing.input_warnings import Warn, warn
-from raftsched.cli.parsing.values import usual_word
+from raftsched.cli.parsing.values import normalize_keyword
 from raftsched.model.spelling import meant_keys
 
 _NULLS = ("~", "null", "Null", "NULL")
@@ -25,83 +25,83 @@ _BOOLEANS = ("true", "True", "TRUE", "false", "False", "FALSE")
 _JSON_NUMBER = re.compile(r"-?(0|[1-9]\d*)(\.\d+)?([eE][-+]?\d+)?", re.ASCII)
 
 
-class Misfit(Exception):
+class InvalidValue(Exception):
     """The value at `key_path` does not match its type.
 
     `is_nested_name` is true if an unknown key may be the second half of a dotted name. TOML reads `[jobs.mail.send]` as
     a job "mail" with a key "send".
     """
 
-    def __init__(self, place: Place, message: str, *, is_nested_name: bool = False) -> None:
+    def __init__(self, key_path: KeyPath, message: str, *, is_nested_name: bool = False) -> None:
         super().__init__(message)
-        self.place = place
+        self.key_path = key_path
         self.is_nested_name = is_nested_name
 
 
 @dataclass(frozen=True, slots=True)
-class Shape:
+class ValueType:
     """A JSON Schema, and the function that validates and converts a value of that schema.
 
     `convert` raises ValueError if the value itself is invalid, and InvalidValue if a nested value is.
     """
 
     schema: Mapping[str, Any]
-    convert: Callable[[Any, Place], Any]
+    convert: Callable[[Any, KeyPath], Any]
 
-    def read(self, value: Any, place: Place) -> Any:
+    def read(self, value: Any, key_path: KeyPath) -> Any:
         """Converts the value. Reports every error, and a missing or null value, as InvalidValue."""
-        _refuse_absent(value, place)
+        _refuse_absent(value, key_path)
         if isinstance(value, Unquoted) and value in _NULLS:
-            raise Misfit(place, "has no value; give it one, or remove the key")
+            raise InvalidValue(key_path, "has no value; give it one, or remove the key")
         try:
-            return self.convert(value, place)
+            return self.convert(value, key_path)
         except (ValueError, OverflowError) as error:
-            raise Misfit(place, str(error)) from None
+            raise InvalidValue(key_path, str(error)) from None
         except RecursionError:
-            raise Misfit(place, "is nested too deeply") from None
+            raise InvalidValue(key_path, "is nested too deeply") from None
 
-    def then(self, make: Callable[[Any], Any]) -> "Shape":
+    def then(self, make: Callable[[Any], Any]) -> "ValueType":
         """Returns a type with the same schema, which also passes each converted value through `make`."""
-        return Shape(self.schema, lambda value, place: make(self.convert(value, place)))
+        return ValueType(self.schema, lambda value, key_path: make(self.convert(value, key_path)))
 
-    def about(self, description: str) -> "Shape":
+    def with_description(self, description: str) -> "ValueType":
         return replace(self, schema={"description": description, **self.schema})
 
 
-def warn_at(place: Place) -> Warn:
+def warn_at(key_path: KeyPath) -> Warn:
     """Returns a function that issues warnings prefixed with the key path."""
-    return lambda message: warn(f"{path_of(place)}: {message}")
+    return lambda message: warn(f"{path_of(key_path)}: {message}")
 
 
-def table(fields: Mapping[str, Shape], *, required: Sequence[str] = ()) -> Shape:
+def table(fields: Mapping[str, ValueType], *, required: Sequence[str] = ()) -> ValueType:
     """Returns the type of a table with the given keys.
 
     Keys that begin with "x-" are ignored, so that users can define YAML anchors under them.
     """
 
-    def convert(value: Any, place: Place) -> dict[str, Any]:
+    def convert(value: Any, key_path: KeyPath) -> dict[str, Any]:
         given = {key: item for key, item in _entries(value).items() if not key.startswith("x-")}
         for key in given:
             if key not in fields:
-                _refuse_absent(given[key], (*place, key))
-                inner = {name: shape.schema.get("properties", ()) for name, shape in fields.items()}
-                raise Misfit(
-                    (*place, key),
+                _refuse_absent(given[key], (*key_path, key))
+                inner = {name: value_type.schema.get("properties", ()) for name, value_type in fields.items()}
+                raise InvalidValue(
+                    (*key_path, key),
                     f"unknown key; {_unknown_key_hint(key, inner, given)}",
-                    is_nested_name=len(place) > 1 and _holds(given[key], required or fields),
+                    is_nested_name=len(key_path) > 1 and _has_any_key(given[key], required or fields),
                 )
         for key in required:
             if key not in given:
-                raise Misfit((*place, key), "is missing")
-        return {key: fields[key].read(item, (*place, key)) for key, item in given.items()}
+                raise InvalidValue((*key_path, key), "is missing")
+        return {key: fields[key].read(item, (*key_path, key)) for key, item in given.items()}
 
     schema = {
         "type": "object",
-        "properties": {key: shape.schema for key, shape in fields.items()},
+        "properties": {key: value_type.schema for key, value_type in fields.items()},
         "patternProperties": {"^x-": {}},
         "additionalProperties": False,
     }
-    return Shape({**schema, "required": list(required)} if required else schema, convert)
+    return ValueType({**schema, "required": list(required)} if required else schema, convert)
 
 
 def _unknown_key_hint(key: str, known: Mapping[str, Collection[str]], given: Collection[str]) -> str:
@@ -116,15 +116,15 @@ def _unknown_key_hint(key: str, known: Mapping[str, Collection[str]], given: Col
     return f"the keys are {', '.join(sorted(known))}"
 
 
-def by_name(shape: Shape) -> Shape:
+def by_name(value_type: ValueType) -> ValueType:
     """Returns the type of a table with arbitrary keys, whose values all have one type."""
-    return Shape(
-        {"type": "object", "additionalProperties": shape.schema},
-        lambda value, place: {key: shape.read(item, (*place, key)) for key, item in _entries(value).items()},
+    return ValueType(
+        {"type": "object", "additionalProperties": value_type.schema},
+        lambda value, key_path: {key: value_type.read(item, (*key_path, key)) for key, item in _entries(value).items()},
     )
 
 
-def resources(shape: Shape, *, can_run: bool = True) -> Shape:
+def resources(value_type: ValueType, *, can_run: bool = True) -> ValueType:
     """Returns the type of a table that maps names to resources, such as `jobs`.
 
     An entry whose name begins with "x-" is ambiguous: it may be a YAML template, or a real resource such as a job named
@@ -134,92 +134,96 @@ def resources(shape: Shape, *, can_run: bool = True) -> Shape:
     Any other "x-" entry is rejected if the kind of resource `can_run` or if the entry contains anchors: ignoring it
     could prune a real job, and applying it could run a template. Otherwise it is applied with a warning.
     """
-    telling_keys = shape.schema.get("required") or shape.schema["properties"]
+    identifying_keys = value_type.schema.get("required") or value_type.schema["properties"]
 
-    def convert(value: Any, place: Place) -> dict[str, Any]:
+    def convert(value: Any, key_path: KeyPath) -> dict[str, Any]:
         found = {}
         for name, item in _entries(value).items():
-            here, has_anchor = (*place, name), isinstance(item, Shared) and item.has_anchor
-            holds_anchors = isinstance(item, Shared) and item.holds_anchors
+            here, has_anchor = (*key_path, name), isinstance(item, SharedMapping) and item.has_anchor
+            holds_anchors = isinstance(item, SharedMapping) and item.holds_anchors
             if not name.startswith("x-"):
-                found[name] = shape.read(item, here)
+                found[name] = value_type.read(item, here)
                 if name.startswith(("//", "#")) or (has_anchor and name.startswith((".", "_", "X-", "x_"))):
                     advice = "begin the name of a template with x-" if has_anchor else "quoted text is not a comment"
                     warn_at(here)(f"is applied under this name; {advice}")
             elif isinstance(item, dict) and item.get("name") == name:
-                found[name] = shape.read(_without(item, "name"), here)
-            elif not isinstance(item, dict) or has_anchor or (holds_anchors and item.keys().isdisjoint(telling_keys)):
+                found[name] = value_type.read(_without(item, "name"), here)
+            elif (
+                not isinstance(item, dict) or has_anchor or (holds_anchors and item.keys().isdisjoint(identifying_keys))
+            ):
                 continue
             elif can_run or holds_anchors:
                 advice = f"move a template to the top of the file; to apply it, add the key name with the value {name}"
-                raise Misfit(here, f"begins with x-, but has no YAML anchor of its own; {advice}")
+                raise InvalidValue(here, f"begins with x-, but has no YAML anchor of its own; {advice}")
             else:
-                found[name] = shape.read(item, here)
+                found[name] = value_type.read(item, here)
                 warn_at(here)("is applied under this name; move a template to the top of the file")
         return found
 
-    return Shape({**by_name(shape).schema, "patternProperties": {"^x-": {}}}, convert)
+    return ValueType({**by_name(value_type).schema, "patternProperties": {"^x-": {}}}, convert)
 
 
 def _without(entries: dict[str, Any], key: str) -> dict[str, Any]:
     rest = {name: item for name, item in entries.items() if name != key}
-    return Shared(rest, entries.inherited) if isinstance(entries, Shared) else rest
+    return SharedMapping(rest, entries.inherited) if isinstance(entries, SharedMapping) else rest
 
 
-def whole(least: int = 0, most: int | None = None) -> Shape:
+def whole_number(least: int = 0, most: int | None = None) -> ValueType:
     bounds = {"minimum": least} if most is None else {"minimum": least, "maximum": most}
-    return Shape({"type": "integer", **bounds}, lambda value, _: read_count(_scalar(value), least, most))
+    return ValueType({"type": "integer", **bounds}, lambda value, _: read_count(_scalar(value), least, most))
 
 
-def number(least: float = 0) -> Shape:
-    def convert(value: Any, _place: Place) -> float:
+def number(least: float = 0) -> ValueType:
+    def convert(value: Any, _place: KeyPath) -> float:
         if not re.fullmatch(r"\+?([0-9][0-9_]*+(\.[0-9]*+)?|\.[0-9]++)([eE][-+]?[0-9]+)?", _scalar(value)):
             raise ValueError("must be a number such as 2 or 0.5")
         if float(value) < least:
             raise ValueError(f"must be a number, {least:g} or more, not {float(value):g}")
         return float(value)
 
-    return Shape({"type": "number", "minimum": least}, convert)
+    return ValueType({"type": "number", "minimum": least}, convert)
 
 
-def list_of(shape: Shape) -> Shape:
-    def convert(value: Any, place: Place) -> tuple[Any, ...]:
+def list_of(value_type: ValueType) -> ValueType:
+    def convert(value: Any, key_path: KeyPath) -> tuple[Any, ...]:
         if not isinstance(value, list):
-            is_tight = isinstance(value, Unquoted) and value.startswith("-")
-            raise ValueError("must be a list" + ("; write a blank after each dash" if is_tight else ", as in [a, b]"))
-        return tuple(shape.read(item, (*place, position)) for position, item in enumerate(value))
+            lacks_space = isinstance(value, Unquoted) and value.startswith("-")
+            raise ValueError(
+                "must be a list" + ("; write a blank after each dash" if lacks_space else ", as in [a, b]")
+            )
+        return tuple(value_type.read(item, (*key_path, position)) for position, item in enumerate(value))
 
-    return Shape({"type": "array", "items": shape.schema}, convert)
+    return ValueType({"type": "array", "items": value_type.schema}, convert)
 
 
-def choice(kind: type[StrEnum]) -> Shape:
+def choice(kind: type[StrEnum]) -> ValueType:
     known = [member.lower() for member in kind if member != "UNSPECIFIED"]
 
-    def convert(value: Any, _place: Place) -> StrEnum:
-        if not isinstance(value, str) or usual_word(value) not in known:
+    def convert(value: Any, _place: KeyPath) -> StrEnum:
+        if not isinstance(value, str) or normalize_keyword(value) not in known:
             raise ValueError(f"must be one of {', '.join(known)}")
-        return kind(usual_word(value).upper())
+        return kind(normalize_keyword(value).upper())
 
-    return Shape({"enum": known}, convert)
-
-
-def _refuse_absent(value: Any, place: Place) -> None:
-    if isinstance(value, Absent):
-        raise Misfit(place, f"has no value; {value.advice}")
+    return ValueType({"enum": known}, convert)
 
 
-def _holds(value: Any, keys: Collection[str]) -> bool:
+def _refuse_absent(value: Any, key_path: KeyPath) -> None:
+    if isinstance(value, MissingValue):
+        raise InvalidValue(key_path, f"has no value; {value.advice}")
+
+
+def _has_any_key(value: Any, keys: Collection[str]) -> bool:
     """Whether the table has one of `keys`, either directly or along the chain of its first nested tables."""
     if not isinstance(value, dict) or not value:
         return False
-    return not value.keys().isdisjoint(keys) or _holds(next(iter(value.values())), keys)
+    return not value.keys().isdisjoint(keys) or _has_any_key(next(iter(value.values())), keys)
 
 
 def _entries(value: Any) -> dict[str, Any]:
     if not isinstance(value, dict):
-        is_tight = isinstance(value, Unquoted) and re.match(r"[^\W\d][\w-]*:\S", value)
+        lacks_space = isinstance(value, Unquoted) and re.match(r"[^\W\d][\w-]*:\S", value)
         found = "a list" if isinstance(value, list) else "one value"
-        advice = "; write a blank after each colon" if is_tight else ""
+        advice = "; write a blank after each colon" if lacks_space else ""
         raise ValueError(f"must be a table of names and values, not {found}{advice}")
     return value
 
@@ -232,45 +236,45 @@ def _scalar(value: Any) -> str:
     return value.isoformat() if isinstance(value, date | time) else str(value)
 
 
-def _text(value: Any, _place: Place) -> str:
+def _text(value: Any, _place: KeyPath) -> str:
     text = _scalar(value)
     if not isinstance(value, str | date | time):
         raise ValueError("must be a string; put it in quotes")
     return text
 
 
-def _duration(value: Any, place: Place) -> timedelta:
-    return timedelta(milliseconds=read_duration_ms(_scalar(value), warn_at(place)))
+def _duration(value: Any, key_path: KeyPath) -> timedelta:
+    return timedelta(milliseconds=read_duration_ms(_scalar(value), warn_at(key_path)))
 
 
-def _boolean(value: Any, _place: Place) -> bool:
+def _boolean(value: Any, _place: KeyPath) -> bool:
     if _scalar(value) not in _BOOLEANS:
         raise ValueError("must be true or false")
     return str(value).lower() == "true"
 
 
-def _json(value: Any, place: Place) -> Any:
+def _json(value: Any, key_path: KeyPath) -> Any:
     """Converts a payload to JSON values, with sorted keys so that reordering them does not count as a change.
 
     Unquoted YAML becomes a number only if JSON would spell it the same way, and a boolean or null only if it is one of
     _BOOLEANS or _NULLS. So `no` and `012` stay text.
     """
     if isinstance(value, dict):
-        return {key: _json(value[key], (*place, key)) for key in sorted(value)}
+        return {key: _json(value[key], (*key_path, key)) for key in sorted(value)}
     if isinstance(value, list):
-        return [_json(item, (*place, position)) for position, item in enumerate(value)]
-    _refuse_absent(value, place)
+        return [_json(item, (*key_path, position)) for position, item in enumerate(value)]
+    _refuse_absent(value, key_path)
     if isinstance(value, Unquoted):
         if value in _BOOLEANS or _JSON_NUMBER.fullmatch(value):
-            return _json(json.loads(value.lower()), place)
+            return _json(json.loads(value.lower()), key_path)
         return None if value in _NULLS else str(value)
     if isinstance(value, float) and not math.isfinite(value):
         raise ValueError("holds a number that JSON cannot express; put it in quotes")
     return value.isoformat() if isinstance(value, date | time) else value
 
 
-TEXT = Shape({"type": "string"}, _text)
-SCALAR = Shape({"type": "string"}, lambda value, _: _scalar(value))
-BOOLEAN = Shape({"type": "boolean"}, _boolean)
-DURATION = Shape({"type": "string"}, _duration)
-ANY_JSON = Shape({}, _json)
+TEXT = ValueType({"type": "string"}, _text)
+SCALAR = ValueType({"type": "string"}, lambda value, _: _scalar(value))
+BOOLEAN = ValueType({"type": "boolean"}, _boolean)
+DURATION = ValueType({"type": "string"}, _duration)
+ANY_JSON = ValueType({}, _json)

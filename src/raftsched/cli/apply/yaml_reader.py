@@ -11,18 +11,18 @@ from typing import Any
 
 import yaml
 
-from raftsched.cli.apply.outline import MAX_DEPTH, MAX_VALUES, Outline, PastBound, Place, Unreadable, path_of
-from raftsched.cli.apply.raw_values import Absent, Shared, Unquoted
+from raftsched.cli.apply.outline import MAX_DEPTH, MAX_VALUES, KeyPath, LimitExceeded, Outline, ParseError, path_of
+from raftsched.cli.apply.raw_values import MissingValue, SharedMapping, Unquoted
 from raftsched.cli.parsing.input_warnings import warn
 
 _QUOTES = "put a value in quotes if it begins with *, @, { or another sign, or holds ': '"
 _BLANK = "write a blank after the colon"
-_TIGHT_KEY = r"[^\W\d][\w-]*+:[^\s/\\]"
+_KEY_WITHOUT_SPACE = r"[^\W\d][\w-]*+:[^\s/\\]"
 # Maps patterns for a line that the parser rejects to a hint for the user.
 _ADVICE = {
     r"^ *\t": "indent with spaces, not with tabs",
     r"^ *(//|/\*|;)": "a comment begins with #",
-    rf"^ *{_TIGHT_KEY}": _BLANK,
+    rf"^ *{_KEY_WITHOUT_SPACE}": _BLANK,
     r'".*\\': "put text with a backslash in single quotes",
     r"[:,[-] *[*@%`&!|>?]|: +[^\s\"'[{].*:( |$)|\{\{": _QUOTES,
 }
@@ -30,8 +30,8 @@ _ADVICE = {
 # it.
 _CUT_OFF = re.compile(r" #(?:[^\s#]| \d+$).{0,30}", re.MULTILINE)
 _COMPLETE = re.compile(r"[\d.]+[a-z]*|true|false|null", re.IGNORECASE)
-_TIGHT_LINE = re.compile(rf"\n *+({_TIGHT_KEY})")
-_TIGHT_ITEM = re.compile(r"\n *+(-[^\s\d.-])")
+_LINE_WITHOUT_SPACE = re.compile(rf"\n *+({_KEY_WITHOUT_SPACE})")
+_ITEM_WITHOUT_SPACE = re.compile(r"\n *+(-[^\s\d.-])")
 _FOREIGN_COMMENT = re.compile(r"\s(?://|/\*)\s")
 # Matches a key that starts like a comment of another language. Glob patterns such as /* and /*.html do not match.
 _COMMENTED_KEY = re.compile(r"//|;|/\*+[\s\w]")
@@ -43,10 +43,10 @@ def _events(text: str) -> Iterator[Any]:
     except yaml.MarkedYAMLError as error:
         line = error.problem_mark.line + 1 if error.problem_mark else 0
         if "nesting depth" in str(error.problem):
-            raise PastBound(f"values are nested more than {MAX_DEPTH} deep, the limit", line) from None
-        raise Unreadable(f"not YAML: {error.problem}{_advice(text, line)}", line) from None
+            raise LimitExceeded(f"values are nested more than {MAX_DEPTH} deep, the limit", line) from None
+        raise ParseError(f"not YAML: {error.problem}{_advice(text, line)}", line) from None
     except yaml.YAMLError as error:
-        raise Unreadable(f"not YAML: {' '.join(str(error).split())}") from None
+        raise ParseError(f"not YAML: {' '.join(str(error).split())}") from None
 
 
 def _advice(text: str, line: int) -> str:
@@ -56,30 +56,30 @@ def _advice(text: str, line: int) -> str:
     """
     lines = [found[0][:200] for found in islice(re.finditer(r".*\n?", text), max(line - 2, 0), line)]
     for one in reversed(lines):
-        for slip, words in _ADVICE.items():
-            if re.search(slip, one):
+        for mistake, words in _ADVICE.items():
+            if re.search(mistake, one):
                 return f"; {words}"
     return ""
 
 
 def outline(text: str) -> Outline:
-    place: list[str | int] = []
+    key_path: list[str | int] = []
     follows_key = False
     for event in _events(text):
         if isinstance(event, yaml.CollectionEndEvent):
-            place.pop()
+            key_path.pop()
         elif isinstance(event, yaml.NodeEvent):
             if follows_key:
                 follows_key = False
             else:
-                if place and isinstance(place[-1], int):
-                    place[-1] += 1
-                elif place:
-                    place[-1] = getattr(event, "value", "")
+                if key_path and isinstance(key_path[-1], int):
+                    key_path[-1] += 1
+                elif key_path:
+                    key_path[-1] = getattr(event, "value", "")
                     follows_key = not isinstance(event, yaml.CollectionStartEvent)
-                yield place, event.start_mark.line + 1  # type: ignore[union-attr]  # The parser always sets marks.
+                yield key_path, event.start_mark.line + 1  # type: ignore[union-attr]  # The parser always sets marks.
             if isinstance(event, yaml.CollectionStartEvent):
-                place.append(-1 if isinstance(event, yaml.SequenceStartEvent) else "")
+                key_path.append(-1 if isinstance(event, yaml.SequenceStartEvent) else "")
 
 
 def documents(text: str) -> Iterator[Any]:
@@ -89,7 +89,7 @@ def documents(text: str) -> Iterator[Any]:
         if isinstance(event, yaml.DocumentStartEvent):
             builder.anchors.clear()
             content = builder.value(next(builder.events), (), event)
-            yield None if isinstance(content, Absent) else content
+            yield None if isinstance(content, MissingValue) else content
 
 
 class _Builder:
@@ -104,7 +104,7 @@ class _Builder:
         # The number of values so far, with aliases expanded. It is limited to stop a "billion laughs" file.
         self._weight = 0
 
-    def value(self, event: Any, place: Place, before: Any) -> Any:
+    def value(self, event: Any, key_path: KeyPath, before: Any) -> Any:
         """Builds the value that starts with `event`, and consumes its nested events.
 
         `before` is the event of the value's key, or of the start of its list or document. It is None if the value is
@@ -113,26 +113,26 @@ class _Builder:
         line, weight_before = event.start_mark.line + 1, self._weight
         if isinstance(event, yaml.AliasEvent):
             if event.anchor not in self.anchors:
-                raise Unreadable(f"no anchor &{event.anchor} comes before this alias; {_QUOTES}", line)
+                raise ParseError(f"no anchor &{event.anchor} comes before this alias; {_QUOTES}", line)
             value, weight = self.anchors[event.anchor]
             self._weight += weight
             if self._weight > MAX_VALUES:
-                raise Unreadable(f"the aliases expand to more than {MAX_VALUES:,} values, the limit", line)
+                raise ParseError(f"the aliases expand to more than {MAX_VALUES:,} values, the limit", line)
             return value
         if event.tag not in (None, "tag:yaml.org,2002:str"):
-            raise Unreadable(f"the tag {event.tag} is not supported; remove it, or put the value in quotes", line)
+            raise ParseError(f"the tag {event.tag} is not supported; remove it, or put the value in quotes", line)
         if isinstance(event, yaml.ScalarEvent):
-            value = event.value if event.style or event.tag else self._unquoted(event, place, before)
+            value = event.value if event.style or event.tag else self._unquoted(event, key_path, before)
             # A long string counts as one more value for every 32 characters.
             self._weight += len(event.value) // 32
         elif isinstance(event, yaml.SequenceStartEvent):
-            value = [self.value(item, (*place, number), event) for number, item in enumerate(self._children())]
+            value = [self.value(item, (*key_path, number), event) for number, item in enumerate(self._children())]
         else:
-            value = self._mapping(event, place)
+            value = self._mapping(event, key_path)
         self._weight += 1
         if event.anchor:
             # An alias copies the entries but not the anchor flags, since those would make it look like a template.
-            aliased = Shared(value, value.inherited) if isinstance(value, Shared) else value
+            aliased = SharedMapping(value, value.inherited) if isinstance(value, SharedMapping) else value
             self.anchors[event.anchor] = aliased, self._weight - weight_before
             self._anchors_seen += 1
         return value
@@ -141,45 +141,45 @@ class _Builder:
         while not isinstance(event := next(self.events), yaml.CollectionEndEvent):
             yield event
 
-    def _mapping(self, start: Any, place: Place) -> dict[str, Any]:
+    def _mapping(self, start: Any, key_path: KeyPath) -> dict[str, Any]:
         own: dict[str, Any] = {}
         lines: dict[str, int] = {}
         merged: dict[str, Any] = {}
         anchors_before = self._anchors_seen
         for event in self._children():
-            key, line = self._key(event, place), event.start_mark.line + 1
+            key, line = self._key(event, key_path), event.start_mark.line + 1
             if key in own:
-                raise Unreadable(f"the key {key[:60]!r} is already on line {lines[key]}; remove one", line)
-            value = self.value(next(self.events), (*place, key), event)
+                raise ParseError(f"the key {key[:60]!r} is already on line {lines[key]}; remove one", line)
+            value = self.value(next(self.events), (*key_path, key), event)
             if key != "<<" or not isinstance(key, Unquoted):
                 own[str(key)], lines[key] = value, line
                 continue
             for source in value if isinstance(value, list) else [value]:
                 if not isinstance(source, dict):
-                    raise Unreadable("<< merges mappings only", line)
+                    raise ParseError("<< merges mappings only", line)
                 merged = source | merged
         holds_anchors = self._anchors_seen > anchors_before
         if not (start.anchor or holds_anchors or merged):
             return own
         inherited = tuple(key for key in merged if key not in own)
-        return Shared(merged | own, inherited, has_anchor=bool(start.anchor), holds_anchors=holds_anchors)
+        return SharedMapping(merged | own, inherited, has_anchor=bool(start.anchor), holds_anchors=holds_anchors)
 
-    def _key(self, event: Any, place: Place) -> str:
-        key, line = self.value(event, place, None), event.start_mark.line + 1
+    def _key(self, event: Any, key_path: KeyPath) -> str:
+        key, line = self.value(event, key_path, None), event.start_mark.line + 1
         self._weight -= 1
         if not isinstance(key, str):
-            raise Unreadable(f"a key must be text; {_QUOTES}", line)
+            raise ParseError(f"a key must be text; {_QUOTES}", line)
         if isinstance(key, Unquoted) and _COMMENTED_KEY.match(key):
-            raise Unreadable(f"{key[:60]!r} is not a YAML comment; begin a comment with #, or quote the key", line)
+            raise ParseError(f"{key[:60]!r} is not a YAML comment; begin a comment with #, or quote the key", line)
         return key
 
-    def _unquoted(self, event: Any, place: Place, before: Any) -> Unquoted | Absent:
+    def _unquoted(self, event: Any, key_path: KeyPath, before: Any) -> Unquoted | MissingValue:
         if before is None:
             return Unquoted(event.value)
         if not event.value:
-            return Absent(self._why_absent(event, before))
-        if slip := self._slip(event, before):
-            warn(f"{path_of(place)}: is read as the text {event.value[:60]!r}; {slip}")
+            return MissingValue(self._why_absent(event, before))
+        if mistake := self._mistake_hint(event, before):
+            warn(f"{path_of(key_path)}: is read as the text {event.value[:60]!r}; {mistake}")
         return Unquoted(event.value)
 
     def _why_absent(self, event: Any, before: Any) -> str:
@@ -192,7 +192,7 @@ class _Builder:
             return "within braces, put text with a comma in quotes"
         return "give it one, or remove the key"
 
-    def _slip(self, event: Any, before: Any) -> str:
+    def _mistake_hint(self, event: Any, before: Any) -> str:
         """Returns a hint if an unquoted scalar may have been cut short by a #, or may include a comment, key or list.
 
         Returns "" if the scalar looks as intended.
@@ -204,8 +204,8 @@ class _Builder:
             return "begin a comment with #, or put the text in quotes"
         if hasattr(before, "value") and event.end_mark.line > before.end_mark.line:
             newline = text.rfind("\n", before.end_mark.index, start)
-            if _TIGHT_LINE.search(text, start if newline < 0 else newline, end):
+            if _LINE_WITHOUT_SPACE.search(text, start if newline < 0 else newline, end):
                 return f"for a key, {_BLANK}"
-            if newline >= 0 and _TIGHT_ITEM.match(text, newline):
+            if newline >= 0 and _ITEM_WITHOUT_SPACE.match(text, newline):
                 return "for a list, write a blank after each dash"
         return ""

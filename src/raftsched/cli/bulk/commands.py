@@ -13,7 +13,7 @@ from raftsched.cli.connection import Connection, connects
 from raftsched.cli.parsing.values import WholeNumber
 from raftsched.cli.printing.exit_codes import ERROR, EXIT_CODES_HELP
 from raftsched.cli.printing.output import print_facts, print_json, print_table
-from raftsched.cli.printing.responses import print_answer, print_list, table
+from raftsched.cli.printing.responses import print_list, print_response, table
 from raftsched.cli.printing.watching import connects_and_watches
 from raftsched.client import BulkAction, BulkKind, BulkState, RaftschedError, SyncClient
 from raftsched.model.phrases import counted
@@ -113,7 +113,7 @@ def cancel(connection: Connection, action_id: int) -> None:
     """
     with connection.client() as client:
         action = client.cancel_bulk_action(action_id)
-    print_answer(connection, action, _summary(action))
+    print_response(connection, action, _summary(action))
 
 
 def follow(connection: Connection, client: SyncClient, action: BulkAction) -> BulkAction:

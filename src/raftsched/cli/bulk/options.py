@@ -54,7 +54,7 @@ _OPTIONS = (
 
 
 @dataclass(frozen=True, slots=True)
-class _Manner:
+class _BulkOptions:
     """The values of the options in _OPTIONS, which control how a bulk action runs."""
 
     takes_all: bool = False
@@ -76,23 +76,23 @@ def connects_in_bulk(kind: BulkKind, *naming: str, lists_all: bool = False) -> C
     def decorate(function: Command) -> Command:
         @functools.wraps(function)
         def choose(connection: Connection, where: dict[str, Any], like: int | None = None, **named: Any) -> None:
-            manner = _Manner(**{field.name: named.pop(field.name) for field in fields(_Manner)})
+            mode = _BulkOptions(**{field.name: named.pop(field.name) for field in fields(_BulkOptions)})
             namespace = where.get("namespace", "")
             is_named = any(named[name] for name in naming)
             is_filtered = bool(where.keys() - {"namespace"} or like)
-            is_listed = lists_all and manner == _Manner(takes_all=True) and not is_filtered and namespace != "*"
-            if is_named == (is_filtered or manner.takes_all):
+            is_listed = lists_all and mode == _BulkOptions(takes_all=True) and not is_filtered and namespace != "*"
+            if is_named == (is_filtered or mode.takes_all):
                 raise click.UsageError(f"give {_NAMED_BY[noun]}, or --all, or a filter")
-            if is_named and manner.dry_run:
+            if is_named and mode.dry_run:
                 raise click.UsageError("--dry-run goes with a filter or --all")
             if is_named or is_listed:
-                offered = {"namespace": namespace, "request_id": manner.request_id, "wait": manner.wait}
+                offered = {"namespace": namespace, "request_id": mode.request_id, "wait": mode.wait}
                 taken = inspect.signature(function).parameters
                 function(connection, **named, **{name: value for name, value in offered.items() if name in taken})
                 return
             with connection.client() as client:
                 where = _similar(client, like, where) if like else where
-                _act(connection, client, kind, where, manner, named.get("note", ""))
+                _act(connection, client, kind, where, mode, named.get("note", ""))
 
         command = connects(choose)
         for option in reversed((_LIKE, *_OPTIONS) if noun == "dead letter" else _OPTIONS):
@@ -112,39 +112,39 @@ def _similar(client: SyncClient, execution_id: int, where: dict[str, Any]) -> di
 
 
 def _act(
-    connection: Connection, client: SyncClient, kind: BulkKind, where: dict[str, Any], manner: _Manner, note: str
+    connection: Connection, client: SyncClient, kind: BulkKind, where: dict[str, Any], mode: _BulkOptions, note: str
 ) -> None:
     verb, _, noun = WORDS[kind]
-    preview = client.preview_bulk_action(kind, all=manner.takes_all, **where)
+    preview = client.preview_bulk_action(kind, all=mode.takes_all, **where)
     change = f"{verb} {counted(preview.count, noun)}"
-    if manner.dry_run and connection.as_json:
+    if mode.dry_run and connection.as_json:
         print_json(preview)
-    elif not preview.count and (manner.dry_run or not (connection.as_json or manner.request_id)):
+    elif not preview.count and (mode.dry_run or not (connection.as_json or mode.request_id)):
         click.echo(f"there is no matching {noun} to {verb}")
-    elif manner.dry_run:
+    elif mode.dry_run:
         more = ["…"] if preview.count > len(preview.example_ids) else []
         click.echo(f"would {change}: {', '.join([*map(str, preview.example_ids), *more])}")
     else:
-        if preview.count and not manner.yes:
+        if preview.count and not mode.yes:
             _confirm(connection, change)
         action = client.create_bulk_action(
-            kind, all=manner.takes_all, preview=preview, note=note, request_id=manner.request_id, **where
+            kind, all=mode.takes_all, preview=preview, note=note, request_id=mode.request_id, **where
         )
-        if manner.wait:
+        if mode.wait:
             report(connection, follow(connection, client, action))
         else:
             report(connection, client.wait_bulk_action(action.id, timeout_s=SHORT_WAIT_S))
 
 
 def _confirm(connection: Connection, change: str) -> None:
-    unanswered = Failure(f"this would {change}", exit_code=USAGE, advice="Add --yes to go ahead.")
+    unconfirmed = Failure(f"this would {change}", exit_code=USAGE, advice="Add --yes to go ahead.")
     if connection.as_json:
-        raise unanswered
+        raise unconfirmed
     try:
         print_warnings()
         is_confirmed = click.confirm(f"{change.capitalize()}?", err=True)
     except click.Abort:
         click.echo(err=True)
-        raise unanswered from None
+        raise unconfirmed from None
     if not is_confirmed:
         raise Failure("nothing was changed")

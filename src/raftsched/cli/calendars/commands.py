@@ -11,15 +11,15 @@ from zoneinfo import ZoneInfo
 
 import click
 
-from raftsched.cli.calendars.coverage import closed_share
+from raftsched.cli.calendars.coverage import describe_coverage
 from raftsched.cli.calendars.file import read_calendar, text_options
 from raftsched.cli.calendars.text import TextOptions
 from raftsched.cli.connection import Connection, connects, connects_to_read
 from raftsched.cli.parsing.names import namespace_option
-from raftsched.cli.parsing.values import GIVEN, ZONE, WholeNumber
+from raftsched.cli.parsing.values import NON_EMPTY, ZONE, WholeNumber
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP, failure_of
 from raftsched.cli.printing.output import print_facts, print_json
-from raftsched.cli.printing.responses import print_answer, print_list, table
+from raftsched.cli.printing.responses import print_list, print_response, table
 from raftsched.client import Calendar, JobState, SyncClient
 from raftsched.client.errors import RaftschedError
 
@@ -34,7 +34,7 @@ def calendar() -> None:
 
 
 @calendar.command("put", epilog=EXIT_CODES_HELP)
-@click.argument("name", type=GIVEN)
+@click.argument("name", type=NON_EMPTY)
 @click.argument("file", type=click.Path(path_type=Path, dir_okay=False, exists=True, allow_dash=True))
 @click.option("--tz", type=ZONE, metavar="ZONE", help="Time zone of windows without an offset.")
 @namespace_option
@@ -65,11 +65,11 @@ def put(connection: Connection, name: str, file: Path, tz: ZoneInfo | None, name
         days, spans = _counted(len(stored.dates), "day"), _counted(len(stored.windows), "window")
         click.echo(f"calendar {stored.name} has {days} and {spans}")
         if len(stored.dates) > 1:
-            click.echo(f"it closes {closed_share(stored.dates)}")
+            click.echo(f"it closes {describe_coverage(stored.dates)}")
 
 
 @calendar.command("get", epilog=EXIT_CODES_HELP)
-@click.argument("name", type=GIVEN)
+@click.argument("name", type=NON_EMPTY)
 @namespace_option
 @connects_to_read
 def get(connection: Connection, name: str, namespace: str) -> None:
@@ -118,7 +118,7 @@ def _row(one: Calendar) -> tuple[object, ...]:
 
 
 @calendar.command("delete", epilog=EXIT_CODES_HELP)
-@click.argument("name", type=GIVEN)
+@click.argument("name", type=NON_EMPTY)
 @namespace_option
 @connects
 def delete(connection: Connection, name: str, namespace: str) -> None:
@@ -136,7 +136,7 @@ def delete(connection: Connection, name: str, namespace: str) -> None:
             if error.reason == "CALENDAR_IN_USE" and (users := _jobs_using(client, name, namespace)):
                 failure.advice = f"cancel or update the jobs that use the calendar, such as {', '.join(users)}"
             raise failure from error
-    print_answer(connection, {"name": name, "deleted": True}, f"calendar {name} is deleted")
+    print_response(connection, {"name": name, "deleted": True}, f"calendar {name} is deleted")
 
 
 def _counted(number: int, what: str) -> str:

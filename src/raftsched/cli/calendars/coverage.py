@@ -9,25 +9,25 @@ _YEAR_DAYS = 365
 # quarter of a year.
 _MOST_DAYS_A_YEAR = 183
 _LONGEST_BREAK_DAYS = 90
-_BREAK_SHARE = 0.7
+_BREAK_FRACTION = 0.7
 
 
-def closed_share(days: Collection[date]) -> str:
+def describe_coverage(days: Collection[date]) -> str:
     """Returns a phrase such as "120 of the 365 days from 2030-01-01 to 2030-12-31". `days` must not be empty."""
     return f"{len(days):,} of the {_span_days(days):,} days from {min(days)} to {max(days)}"
 
 
-def share_warning(days: Collection[date], windows: Collection[tuple[datetime, datetime]]) -> str | None:
+def coverage_warning(days: Collection[date], windows: Collection[tuple[datetime, datetime]]) -> str | None:
     """Returns a warning if the calendar closes more than holidays usually do."""
     ordered = sorted(days)
     numbers = [day.toordinal() for day in ordered]
     years = ((at, bisect_left(numbers, number + _YEAR_DAYS)) for at, number in enumerate(numbers))
     first, end = max(years, key=lambda year: year[1] - year[0], default=(0, 0))
     fullest = ordered[first:end]
-    is_long_break = len(fullest) >= _LONGEST_BREAK_DAYS and len(fullest) > _BREAK_SHARE * _span_days(fullest)
+    is_long_break = len(fullest) >= _LONGEST_BREAK_DAYS and len(fullest) > _BREAK_FRACTION * _span_days(fullest)
     if is_long_break or len(fullest) > _MOST_DAYS_A_YEAR:
         return (
-            f"the calendar closes {closed_share(fullest)}, which is unusually many; "
+            f"the calendar closes {describe_coverage(fullest)}, which is unusually many; "
             "check that it lists no open days, and the days of one region only"
         )
     for start, stop in sorted(windows):

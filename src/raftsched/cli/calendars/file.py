@@ -7,14 +7,14 @@ from pathlib import Path
 import click
 
 from raftsched.cli.calendars.content import CalendarContent
-from raftsched.cli.calendars.coverage import share_warning
+from raftsched.cli.calendars.coverage import coverage_warning
 from raftsched.cli.calendars.table import parse_condition
 from raftsched.cli.calendars.text import TextOptions, read_text
 from raftsched.cli.option_groups import option_group
 from raftsched.cli.parsing.dates import DATE_ORDERS
 from raftsched.cli.parsing.input_warnings import warn
-from raftsched.cli.parsing.text_files import decoded, read_file, with_unix_line_ends, without_undecoded
-from raftsched.cli.parsing.values import Word, click_type
+from raftsched.cli.parsing.text_files import decode_text, read_file, with_unix_line_ends, without_undecoded
+from raftsched.cli.parsing.values import Keyword, click_type
 
 # An exported calendar takes one or two KiB for each event.
 _MAX_FILE_MIB = 16
@@ -30,7 +30,7 @@ _OTHER_FORMATS = (
 text_options = option_group(
     click.option(
         "--date-order",
-        type=Word(DATE_ORDERS),
+        type=Keyword(DATE_ORDERS),
         help="Read a calendar file's dates such as 01/02/2030 with the day first (dmy) or the month first (mdy).",
     ),
     click.option("--date-column", metavar="COLUMN", help="Take the days from this column: a name, or a number from 1."),
@@ -59,14 +59,14 @@ def read_calendar(file: Path, options: TextOptions) -> CalendarContent:
     warnings = list(dict.fromkeys(content.warnings))
     if len(warnings) > _SHOWN_WARNINGS:
         warnings[_SHOWN_WARNINGS:] = [f"{len(warnings) - _SHOWN_WARNINGS} more warnings are not shown"]
-    for warning in filter(None, (*warnings, share_warning(content.days, content.windows))):
+    for warning in filter(None, (*warnings, coverage_warning(content.days, content.windows))):
         warn(f"{file}: {warning}")
     return content
 
 
 def parse_calendar(content: bytes, options: TextOptions) -> CalendarContent:
     """Reads the content of a calendar file. Raises ValueError, naming the line or the event."""
-    text = with_unix_line_ends(decoded(content))
+    text = with_unix_line_ends(decode_text(content))
     if not text or text.isspace():
         # An empty file usually means that the program which should have written it failed.
         raise ValueError("the file is empty; to make a calendar without days, give a file that holds only a comment")

@@ -22,7 +22,7 @@ _CALENDAR_UNITS = re.compile(r"([0-9]+)([WD])", re.IGNORECASE)
 # Every date falls on every weekday within this many years.
 _PROBED_YEARS = 40
 # The icalendar library raises any of these for malformed or repeated properties.
-_FAULTS = (ValueError, TypeError, OverflowError, AttributeError, LookupError)
+_LIBRARY_ERRORS = (ValueError, TypeError, OverflowError, AttributeError, LookupError)
 _STEPS_PER_ZONE_RULE = 1_000
 
 
@@ -56,7 +56,7 @@ def read_ics(text: str, zone: tzinfo | None, this_year: int) -> CalendarContent:
                 expander.spend(len(replaced))
                 for start, length in _occurrences(event, replaced, this_year, expander, content):
                     _add(event, start, length, default_zone, content)
-            except _FAULTS as error:
+            except _LIBRARY_ERRORS as error:
                 raise ValueError(f"event {_title(event)}: {str(error)[:200]}") from None
     if not content.days and not content.windows:
         raise ValueError("the iCalendar file has no event that covers a day or a span of time")
@@ -68,7 +68,7 @@ def _calendars(text: str, expander: Expander) -> list[icalendar.Component]:
     try:
         _check_zone_rules(lines, expander)
         return list(icalendar.Calendar.from_ical("\r\n".join(lines).encode(), multiple=True))
-    except _FAULTS as error:
+    except _LIBRARY_ERRORS as error:
         raise ValueError(f"the iCalendar file cannot be read: {str(error)[:200]}") from None
 
 
@@ -118,7 +118,7 @@ def _occurrences(
     `replaced` lists the occurrences that other events override through RECURRENCE-ID. They are excluded.
     """
     length = _length(event)
-    left_out = {_wall(one, event) if isinstance(one, datetime) else one for one in (*event.exdates, *replaced)}
+    excluded = {_wall(one, event) if isinstance(one, datetime) else one for one in (*event.exdates, *replaced)}
 
     def listed() -> Iterator[tuple[datetime, _Length]]:
         yield _wall(event.start, event), length
@@ -133,7 +133,7 @@ def _occurrences(
         for rule in event.rrules:
             yield from ((start, length) for start in _repetitions(event, rule, this_year, expander, content))
 
-    return (one for one in listed() if one[0] not in left_out and one[0].date() not in left_out)
+    return (one for one in listed() if one[0] not in excluded and one[0].date() not in excluded)
 
 
 def _length(event: icalendar.Event) -> _Length:

@@ -19,18 +19,18 @@ from datetime import date
 from itertools import islice, pairwise
 
 from raftsched.cli.calendars.table import Table, is_time, listed, title_of
-from raftsched.cli.parsing.dates import MONTH, STAMP
+from raftsched.cli.parsing.dates import DATE_PATTERN, MONTH
 
-_JUDGED_CELLS = 200_000
+_INSPECTED_CELLS = 200_000
 _FEW_VALUES = 3
 _SOME_VALUES = 6
 # A table lists "nearly every day" if it covers this fraction of its date range. Working days alone cover five of seven.
-_DAILY_SHARE = 0.6
+_DAILY_FRACTION = 0.6
 # No run of individually named holidays lasts longer than this. A longer dense table probably includes open days.
-_LONGEST_FEAST_DAYS = 13
+_LONGEST_HOLIDAY_DAYS = 13
 _LONGEST_VACATION_DAYS = 60
 # Values up to this length may be yes/no words, such as "nein", rather than holiday names.
-_ANSWER_BYTES = 4
+_YES_NO_BYTES = 4
 _PROSE_LENGTH = 25
 
 
@@ -47,7 +47,7 @@ _TEXT_TITLE = _words(
 )
 # A column with this title contains either holiday names or yes/no values.
 _HOLIDAY_TITLE = re.compile(r"(?:public |bank )?holidays?|feiertage?|ferien|feriado|festivo|festival|fête")
-_KIND_TITLE = _words(
+_CATEGORY_TITLE = _words(
     r"\w*typ \w*type tipo art kind \w*[ck]ategor\w+ soort rodzaj тип tür 種[類別] 类[型别] 類[型別] 구분 class "
     r"druh típus tyyppi tip jenis genre nature level group religion observed global national nationwide bundesweit"
 )
@@ -74,14 +74,14 @@ _FLAG_PAIRS = [
 
 
 @dataclass(frozen=True)
-class Doubt:
+class Ambiguity:
     """A sign that not every row is one closed day.
 
     If `is_fatal`, the file is rejected; otherwise the user is warned.
     """
 
     message: str
-    grave: bool
+    is_fatal: bool
 
 
 @dataclass(frozen=True)
@@ -109,7 +109,7 @@ class _Column:
         """Whether the title suggests that the column contains names or remarks."""
         if self.title.startswith("is "):
             return False
-        has_words = all(len(value.encode()) > _ANSWER_BYTES for value in self.days)
+        has_words = all(len(value.encode()) > _YES_NO_BYTES for value in self.days)
         return bool(_TEXT_TITLE.search(self.title) or (has_words and _HOLIDAY_TITLE.fullmatch(self.title)))
 
     @property
@@ -118,7 +118,7 @@ class _Column:
         return is_varied and "" not in self.days and not self.has_codes
 
 
-def doubts(table: Table, spans: dict[int, tuple[date, date]], *, has_ends: bool) -> list[Doubt]:
+def find_ambiguities(table: Table, spans: dict[int, tuple[date, date]], *, has_ends: bool) -> list[Ambiguity]:
     """Inspects the columns other than the dates, and returns an Ambiguity for each suspicious one.
 
     `spans` maps each row's line number to its first and last day. `has_ends` is true if the table has a column of end
@@ -126,24 +126,26 @@ def doubts(table: Table, spans: dict[int, tuple[date, date]], *, has_ends: bool)
     """
     found = [] if has_ends else list(_lengths(table))
     # The first rows of a long table are enough to show its structure.
-    spans = dict(islice(spans.items(), _JUDGED_CELLS // len(table.names)))
+    spans = dict(islice(spans.items(), _INSPECTED_CELLS // len(table.names)))
     columns = sorted(_columns(table, spans), key=lambda column: (len(column.days), "" in column.days))
     days = {first for first, _ in spans.values()}
     region = _region(columns, len(days))
-    daily_days = len(days) if len(days) > 2 and len(days) > _DAILY_SHARE * (max(days) - min(days)).days else 0
+    daily_days = len(days) if len(days) > 2 and len(days) > _DAILY_FRACTION * (max(days) - min(days)).days else 0
     for column in columns:
         where = "--where " + shlex.quote(f"{column.label}=VALUE")
         holds = f"the column {column.label!r} holds {listed(list(column.days))}"
-        beside_names = any(other.has_names for other in columns if other is not column)
-        if column is region or (not daily_days and _has_region_title(column, beside_names)):
-            found.append(Doubt(f"{holds}, and the days of all of them are closed; choose with {where}", grave=False))
-        elif _is_mark(column, beside_names, daily_days, table):
+        has_name_column = any(other.has_names for other in columns if other is not column)
+        if column is region or (not daily_days and _has_region_title(column, has_name_column)):
+            found.append(
+                Ambiguity(f"{holds}, and the days of all of them are closed; choose with {where}", is_fatal=False)
+            )
+        elif _is_status_column(column, has_name_column, daily_days, table):
             advice = f"give {where} with the value of the closed days, or --every-row to close all days"
             if "" in column.days:
                 advice = f"{advice}; --where {shlex.quote(f'{column.label}!=')} takes the rows with any value"
-            found.append(Doubt(f"{holds}, so perhaps only some rows are closed days: {advice}", grave=True))
-        elif table.delimited and _may_be_kind(column, beside_names):
-            found.append(Doubt(f"{holds}, and every row counts as closed; choose with {where}", grave=False))
+            found.append(Ambiguity(f"{holds}, so perhaps only some rows are closed days: {advice}", is_fatal=True))
+        elif table.delimited and _may_be_category(column, has_name_column):
+            found.append(Ambiguity(f"{holds}, and every row counts as closed; choose with {where}", is_fatal=False))
     return found
 
 
@@ -152,13 +154,13 @@ def is_region(table: Table, at: int) -> bool:
     return _REGION_TITLE.search(title_of(table.names[at])) is not None
 
 
-def _lengths(table: Table) -> Iterator[Doubt]:
+def _lengths(table: Table) -> Iterator[Ambiguity]:
     """Reports columns that give a duration in days, since only the first day of each row would be closed."""
     for at, name in enumerate(table.names):
-        is_long = (re.match(r"[2-9]|1\d", cell) and not STAMP.match(cell) for cell in table.cells(at))
+        is_long = (re.match(r"[2-9]|1\d", cell) and not DATE_PATTERN.match(cell) for cell in table.cells(at))
         if _LENGTH_TITLE.search(title_of(name)) and any(is_long):
             advice = "add a column named end, or give --every-row to take one day from every row"
-            yield Doubt(f"the column {table.label(at)!r} gives lengths: {advice}", grave=True)
+            yield Ambiguity(f"the column {table.label(at)!r} gives lengths: {advice}", is_fatal=True)
 
 
 def _columns(table: Table, spans: dict[int, tuple[date, date]]) -> Iterator[_Column]:
@@ -172,7 +174,9 @@ def _columns(table: Table, spans: dict[int, tuple[date, date]]) -> Iterator[_Col
         is_row_number = at == 0 and len(days) == len(spans) and all(map(str.isdecimal, days))
         if len(days) < 2 or is_row_number or all(lengths) or _LENGTH_TITLE.fullmatch(column.title):
             continue
-        if not all(STAMP.search(value) or is_time(value) for value in days if value) and not _follows_date(column):
+        if not all(DATE_PATTERN.search(value) or is_time(value) for value in days if value) and not _follows_date(
+            column
+        ):
             yield column
 
 
@@ -209,9 +213,9 @@ def _region(columns: Sequence[_Column], different_days: int) -> _Column | None:
     return None
 
 
-def _has_region_title(column: _Column, beside_names: bool) -> bool:
+def _has_region_title(column: _Column, has_name_column: bool) -> bool:
     # The title "state" is ambiguous: it may mean a region, or open versus closed. Short abbreviations suggest a region.
-    if column.title == "state" and column.has_few_values and not beside_names:
+    if column.title == "state" and column.has_few_values and not has_name_column:
         return all(len(value) <= 3 for value in column.days) and not column.has_codes and not _says_open(column)
     return bool(_REGION_TITLE.search(column.title)) and not _says_open(column)
 
@@ -226,7 +230,7 @@ def _says_open(column: _Column) -> bool:
     return any(map(_OPEN_DAY.fullmatch, column.days))
 
 
-def _is_mark(column: _Column, beside_names: bool, daily_days: int, table: Table) -> bool:
+def _is_status_column(column: _Column, has_name_column: bool, daily_days: int, table: Table) -> bool:
     """Whether the column probably says which rows are closed days.
 
     `has_name_column` is true if another column contains holiday names. `daily_days` is the number of days if the table
@@ -234,43 +238,43 @@ def _is_mark(column: _Column, beside_names: bool, daily_days: int, table: Table)
     """
     if _says_open(column):
         return True
-    if daily_days > (_LONGEST_FEAST_DAYS if table.delimited else _LONGEST_VACATION_DAYS):
+    if daily_days > (_LONGEST_HOLIDAY_DAYS if table.delimited else _LONGEST_VACATION_DAYS):
         commonest = max(column.days.values(), key=len)
-        if "" in column.days or (len(commonest) * 4 > column.rows and _stretches(commonest) > 1):
+        if "" in column.days or (len(commonest) * 4 > column.rows and _count_runs(commonest) > 1):
             return True
     if not column.has_few_values:
         # In a table of two or three rows, even the values of a status column need not repeat.
         is_flag = column.rows <= _FEW_VALUES and column.has_codes and "0" in column.days
-        return is_flag and table.delimited and not (column.is_text or beside_names)
+        return is_flag and table.delimited and not (column.is_text or has_name_column)
     if not table.delimited:
         return column.has_codes
     if _OTHER_FLAG_TITLE.search(column.title):
         return False
     if column.is_text:
-        return bool(daily_days) and "" in column.days and not beside_names
-    if column.has_codes or (_has_weekend_value(column) and not beside_names):
+        return bool(daily_days) and "" in column.days and not has_name_column
+    if column.has_codes or (_has_weekend_value(column) and not has_name_column):
         return True
     if _names_occasions(column) or all(len(value) > _PROSE_LENGTH for value in column.days if value):
         return False
-    if _KIND_TITLE.search(column.title):
-        return bool(daily_days) and not beside_names
-    return bool(column.title) or not beside_names
+    if _CATEGORY_TITLE.search(column.title):
+        return bool(daily_days) and not has_name_column
+    return bool(column.title) or not has_name_column
 
 
-def _may_be_kind(column: _Column, beside_names: bool) -> bool:
+def _may_be_category(column: _Column, has_name_column: bool) -> bool:
     """Whether a column that is not a status column still sorts the rows into a few categories, one of which may be
     open.
     """
-    if column.has_few_values and (_KIND_TITLE.search(column.title) or not column.title):
+    if column.has_few_values and (_CATEGORY_TITLE.search(column.title) or not column.title):
         return True
     if "" in column.days or _OTHER_FLAG_TITLE.search(column.title):
         return False
-    if beside_names:
+    if has_name_column:
         return len(column.days) <= min(_SOME_VALUES, column.rows / 2)
     return column.has_few_values and not column.is_text and not _comes_yearly(column)
 
 
-def _stretches(days: Iterable[date]) -> int:
+def _count_runs(days: Iterable[date]) -> int:
     """Counts the runs of consecutive days."""
     return 1 + sum((later - earlier).days > 1 for earlier, later in pairwise(sorted(days)))
 
@@ -292,7 +296,7 @@ def _names_occasions(column: _Column) -> bool:
 
 
 def _comes_yearly(column: _Column) -> bool:
-    return all(max(days).year > min(days).year and _stretches(days) > 1 for days in column.days.values())
+    return all(max(days).year > min(days).year and _count_runs(days) > 1 for days in column.days.values())
 
 
 def _is_one_season(days: Collection[date]) -> bool:

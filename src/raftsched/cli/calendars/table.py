@@ -9,7 +9,7 @@ import unicodedata
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 
-from raftsched.cli.parsing.dates import MONTH, STAMP, plain, why_no_date
+from raftsched.cli.parsing.dates import DATE_PATTERN, MONTH, normalize_text, unsupported_date_hint
 
 DELIMITERS = "\t;,|"
 # Matches a number other than a year. A heading may mention a year, but any other number may belong to a date in an
@@ -74,8 +74,8 @@ class Table:
         kept = set(self.rows)
         wanted: dict[int, set[int]] = {}
         for condition in conditions:
-            at, value = self.column(condition.column), _folded(plain(condition.value))
-            matching = {number for number, row in self.rows.items() if _holds(_folded(row[at]), value)}
+            at, value = self.column(condition.column), _folded(normalize_text(condition.value))
+            matching = {number for number, row in self.rows.items() if _matches(_folded(row[at]), value)}
             if not matching and value:
                 raise ValueError(
                     f"no row has {condition.value[:60]!r} in the column {self.label(at)!r}, "
@@ -105,7 +105,7 @@ def _folded(value: str) -> str:
     return folded.removesuffix(".") or folded
 
 
-def _holds(cell: str, value: str) -> bool:
+def _matches(cell: str, value: str) -> bool:
     """Whether the cell equals `value`, or is a list that contains it, such as "NSW|VIC" for two states."""
     return cell == value or bool(value and value in (item.strip(" '\"[]") for item in re.split("[,;|]", cell)))
 
@@ -119,7 +119,7 @@ def listed(values: Sequence[str]) -> str:
 
 def title_of(name: str) -> str:
     """Turns "StartDate" and "start_date" into "start date"."""
-    return plain(re.sub(r"(?<=[a-z])(?=[A-Z])|[_\"]", " ", name)).lower()
+    return normalize_text(re.sub(r"(?<=[a-z])(?=[A-Z])|[_\"]", " ", name)).lower()
 
 
 def is_blank(text: str) -> bool:
@@ -132,7 +132,7 @@ def is_time(cell: str) -> bool:
 
 
 def begins_with_date(text: str) -> bool:
-    return STAMP.match(text.lstrip(" \"'-*•|,;=")) is not None
+    return DATE_PATTERN.match(text.lstrip(" \"'-*•|,;=")) is not None
 
 
 def find_header(lines: Sequence[str], date_column: str | None) -> tuple[int, str] | None:
@@ -147,7 +147,7 @@ def find_header(lines: Sequence[str], date_column: str | None) -> tuple[int, str
         if is_blank(line) or (_is_comment(line) and not line.startswith(f"#{delimiter}")):
             continue
         titles = [title_of(cell) for cell in line.split(delimiter, _MAX_COLUMNS)]
-        if STAMP.search(plain(line)) or NUMBER_BUT_YEAR.match(line):
+        if DATE_PATTERN.search(normalize_text(line)) or NUMBER_BUT_YEAR.match(line):
             if not header and above and _fits(lines[above[0]], lines[index : index + _COMPARED_ROWS], above[1]):
                 return above
             if header or any(map(begins_with_date, titles)):
@@ -166,9 +166,9 @@ def find_header(lines: Sequence[str], date_column: str | None) -> tuple[int, str
 
 def _fits(header: str, lines: Sequence[str], delimiter: str) -> bool:
     """Whether `header` has as many cells as the data rows in `lines`, and the first row contains a date."""
-    rows = [_split(line, delimiter) for line in lines if STAMP.search(line) or line is lines[0]]
+    rows = [_split(line, delimiter) for line in lines if DATE_PATTERN.search(line) or line is lines[0]]
     width = len(_split(header, delimiter))
-    dates = sum(bool(STAMP.match(cell) or why_no_date(cell)) for cell in rows[0][:_MAX_COLUMNS])
+    dates = sum(bool(DATE_PATTERN.match(cell) or unsupported_date_hint(cell)) for cell in rows[0][:_MAX_COLUMNS])
     # Rows may omit empty trailing cells. A row of three or more dates and nothing else is a list of days, not a table.
     return max(map(len, rows)) == width and dates > 0 and not dates == width > 2
 
@@ -178,7 +178,7 @@ def _is_comment(line: str) -> bool:
 
 
 def _split(line: str, delimiter: str) -> list[str]:
-    return [plain(cell) for cell in next(csv.reader([line], delimiter=delimiter, skipinitialspace=True), [])]
+    return [normalize_text(cell) for cell in next(csv.reader([line], delimiter=delimiter, skipinitialspace=True), [])]
 
 
 def table_below(lines: Sequence[str], header: int, delimiter: str) -> Table:
@@ -193,15 +193,17 @@ def table_below(lines: Sequence[str], header: int, delimiter: str) -> Table:
 def table_without_header(lines: dict[int, str]) -> Table:
     """Builds a table from lines without a header, whose comments are already removed. Raises ValueError."""
     # The comma in "Dec 25, 2030" is not a delimiter.
-    lines = {number: STAMP.sub(lambda found: found[0].replace(",", ""), line) for number, line in lines.items()}
+    lines = {number: DATE_PATTERN.sub(lambda found: found[0].replace(",", ""), line) for number, line in lines.items()}
     counts = {delimiter: sum(delimiter in line for line in lines.values()) for delimiter in DELIMITERS}
     delimiter = max(counts, key=counts.__getitem__)
     width = max((line.count(delimiter) + 1 for line in lines.values()), default=0)
     if counts[delimiter] == len(lines) and 1 < width <= _MAX_COLUMNS:
         _check_size(width, list(lines.values()), delimiter)
         return Table([""] * width, {number: _padded(_split(line, delimiter), width) for number, line in lines.items()})
-    texts = {number: plain(line) for number, line in lines.items()}
-    rows = {number: [text, STAMP.sub("", text).strip(f"{DELIMITERS} \"'-*•:/.")] for number, text in texts.items()}
+    texts = {number: normalize_text(line) for number, line in lines.items()}
+    rows = {
+        number: [text, DATE_PATTERN.sub("", text).strip(f"{DELIMITERS} \"'-*•:/.")] for number, text in texts.items()
+    }
     return Table(["", ""], rows, delimited=False)
 
 
@@ -222,7 +224,7 @@ def _rows(lines: Sequence[str], header: int, delimiter: str) -> Iterator[tuple[i
     try:
         for row in reader:
             if not is_blank("".join(row)):
-                yield number, [plain(cell) for cell in row]
+                yield number, [normalize_text(cell) for cell in row]
             number = header + reader.line_num + 1
     except csv.Error as error:
         raise ValueError(f"line {number}: the row is not valid CSV ({error}); check its quotes") from None

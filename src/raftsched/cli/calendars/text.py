@@ -12,7 +12,7 @@ from dataclasses import dataclass, replace
 from datetime import date, tzinfo
 
 from raftsched.cli.calendars.content import CalendarContent
-from raftsched.cli.calendars.status_columns import doubts, is_region
+from raftsched.cli.calendars.status_columns import find_ambiguities, is_region
 from raftsched.cli.calendars.table import (
     DELIMITERS,
     NUMBER_BUT_YEAR,
@@ -28,7 +28,15 @@ from raftsched.cli.calendars.table import (
     table_without_header,
     title_of,
 )
-from raftsched.cli.parsing.dates import MONTH, STAMP, Stamp, UnknownDateOrder, plain, read_stamp, why_no_date
+from raftsched.cli.parsing.dates import (
+    DATE_PATTERN,
+    MONTH,
+    ParsedDate,
+    UnknownDateOrder,
+    normalize_text,
+    parse_date_match,
+    unsupported_date_hint,
+)
 from raftsched.cli.parsing.periods import RANGE_SIGN, THROUGH, is_day, order_of, window_between
 from raftsched.cli.parsing.times import is_relative
 
@@ -42,8 +50,8 @@ _MAX_LINE_LENGTH = 100_000
 _ORDINAL_NAME = r"[12](?:\.|st|nd)[ ]\w*(?:tag|dag|day)"
 # `_add_entry` replaces each recognized date in a line by this placeholder. The patterns below then search the rest for
 # leftovers that would change the meaning.
-_READ = "\0"
-_UNREAD = re.compile(
+_PARSED = "\0"
+_LEFTOVER = re.compile(
     rf"""
       \d[-./]\d\d?[-./]\d | \d:\d\d | \d[ ]?[ap]m\b | \b\d\d?\.\d\d\b       # another date, or a time of day
     | (?:\d(?:\.|st|nd|rd|th)?|\d[ ]{MONTH})[ ]?(?:{THROUGH}|&|\+|and)[ ]?\0   # 24-26 December 2030
@@ -93,13 +101,15 @@ def read_text(text: str, options: TextOptions) -> CalendarContent:
         if "" in whole.cells(at) and "" not in table.cells(at):
             label = table.label(at)
             content.warnings.append(f"rows without {label!r} are excluded; --where '{label}=' adds them")
-    is_settled = options.every_row or any(table.column(one.column) not in regions for one in options.where)
-    if entries and not is_settled:
-        for doubt in doubts(table, {number: spans[entry] for number, entry in entries.items()}, has_ends=has_ends):
+    has_chosen_rows = options.every_row or any(table.column(one.column) not in regions for one in options.where)
+    if entries and not has_chosen_rows:
+        for ambiguity in find_ambiguities(
+            table, {number: spans[entry] for number, entry in entries.items()}, has_ends=has_ends
+        ):
             # --date-column explicitly asks for one day from every row, so the error becomes a warning.
-            if doubt.grave and not options.date_column:
-                raise ValueError(doubt.message)
-            content.warnings.append(doubt.message)
+            if ambiguity.is_fatal and not options.date_column:
+                raise ValueError(ambiguity.message)
+            content.warnings.append(ambiguity.message)
     return content
 
 
@@ -126,7 +136,7 @@ def _at_line(number: int) -> Iterator[None]:
 
 
 def _without_comment(line: str) -> str:
-    text = plain(line.partition("#")[0])
+    text = normalize_text(line.partition("#")[0])
     return "" if text.startswith("//") else text
 
 
@@ -153,7 +163,7 @@ def _list_lines(lines: Sequence[str], content: CalendarContent) -> Iterator[tupl
             content.warnings.append(f"line {number} has no date and is skipped: {text[:60]}")
         elif dates_come_first and not begins_with_date(text):
             # A line such as "Exported on 2030-01-05" must not become a holiday.
-            advice = why_no_date(text) or "write YYYY-MM-DD first, or # before a comment"
+            advice = unsupported_date_hint(text) or "write YYYY-MM-DD first, or # before a comment"
             raise ValueError(f"line {number}: {text[:60]!r} does not begin with a date, as other lines do: {advice}")
         else:
             yield number, lines[number - 1].partition("#")[0]
@@ -177,7 +187,7 @@ def _entries(
     if not any(table.names) and not options.end_column:
         return {number: _without_comment(lines[number - 1]) for number in table.rows}, False
     titles = [title_of(name) for name in table.names]
-    dated = [at for at in range(len(titles)) if any(map(STAMP.match, table.cells(at)))]
+    dated = [at for at in range(len(titles)) if any(map(DATE_PATTERN.match, table.cells(at)))]
     starts, ends = _starts_and_ends(table, dated, options)
     if len(starts) == len(ends) == 1 and starts != ends:
         rows = table.rows.items()
@@ -225,35 +235,35 @@ def _span(titles: list[str], row: list[str], start: str, end: str, content: Cale
 
 def _add_entry(text: str, options: TextOptions, content: CalendarContent) -> tuple[date, date]:
     """Adds the days or the window of one line, and returns its first and its last day."""
-    found = list(STAMP.finditer(text))
-    stamps = [read_stamp(one, options.date_order) for one in found]
-    rest = STAMP.sub(_READ, text)
+    found = list(DATE_PATTERN.finditer(text))
+    dates = [parse_date_match(one, options.date_order) for one in found]
+    rest = DATE_PATTERN.sub(_PARSED, text)
     is_range = len(found) == 2 and RANGE_SIGN.fullmatch(text[found[0].end() : found[1].start()])
     if is_range:
-        rest = text[: found[0].start()] + _READ + text[found[1].end() :]
-    if not found or _UNREAD.search(rest):
+        rest = text[: found[0].start()] + _PARSED + text[found[1].end() :]
+    if not found or _LEFTOVER.search(rest):
         if relative := next(filter(is_relative, text.split("/", 1)), None):
             raise ValueError(f"{relative[:60]!r} depends on when the file is read: {LINE_FORMS}")
-        advice = why_no_date(rest) or f"{LINE_FORMS}; # begins a comment"
+        advice = unsupported_date_hint(rest) or f"{LINE_FORMS}; # begins a comment"
         raise ValueError(f"{text[:60]!r} cannot be read as a date: {advice}")
     if is_range:
-        if stamps[1].has_time and stamps[1].moment.tzinfo is None and _ZONE_ABBREVIATION.search(rest):
+        if dates[1].has_time and dates[1].moment.tzinfo is None and _ZONE_ABBREVIATION.search(rest):
             raise ValueError("abbreviations of time zones are ambiguous: write a UTC offset, or give --tz")
-        _add_range(stamps[0], stamps[1], options, content)
-    elif len(stamps) == 1 or (len(stamps) > 2 and not rest.strip(f"{_READ}{DELIMITERS} \"'")):
-        for stamp in stamps:
-            if not is_day(stamp):
-                raise ValueError(f"{stamp.text!r} is a single time: {LINE_FORMS}")
-            content.add_days(stamp.moment.date(), stamp.moment.date())
+        _add_range(dates[0], dates[1], options, content)
+    elif len(dates) == 1 or (len(dates) > 2 and not rest.strip(f"{_PARSED}{DELIMITERS} \"'")):
+        for parsed in dates:
+            if not is_day(parsed):
+                raise ValueError(f"{parsed.text!r} is a single time: {LINE_FORMS}")
+            content.add_days(parsed.moment.date(), parsed.moment.date())
     else:
         raise ValueError(
             f"{text[:60]!r} has several dates: write one day a line (YYYY-MM-DD) or a range as FIRST/LAST, "
             "or choose columns by their numbers with --date-column and --end-column"
         )
-    return stamps[0].moment.date(), stamps[-1].moment.date()
+    return dates[0].moment.date(), dates[-1].moment.date()
 
 
-def _add_range(start: Stamp, end: Stamp, options: TextOptions, content: CalendarContent) -> None:
+def _add_range(start: ParsedDate, end: ParsedDate, options: TextOptions, content: CalendarContent) -> None:
     if start.has_time or end.has_time:
         content.add_window(*window_between(start, end, options.zone, "--tz", content.warnings.append))
     else:

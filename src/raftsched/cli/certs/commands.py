@@ -10,7 +10,7 @@ import click
 
 from raftsched.cli.connection import chosen_connection
 from raftsched.cli.parsing.values import HomePath, WholeNumber
-from raftsched.cli.printing.exit_codes import Failure, reported
+from raftsched.cli.printing.exit_codes import Failure, exit_on_failure
 from raftsched.cli.printing.output import print_json
 
 if TYPE_CHECKING:
@@ -20,17 +20,17 @@ if TYPE_CHECKING:
 
     Written = dict[Path, Certificate]
 
-_MOST_DAYS = 36_500
+_MAX_DAYS = 36_500
 
 
 def _days_option(default: int) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
-    kind = WholeNumber(1, _MOST_DAYS)
+    kind = WholeNumber(1, _MAX_DAYS)
     return click.option(
         "--days", type=kind, default=default, show_default=True, help="Number of days until it expires."
     )
 
 
-def _writes(function: Callable[..., "Written"]) -> Callable[..., None]:
+def _writes_certificates(function: Callable[..., "Written"]) -> Callable[..., None]:
     """Decorates a command: adds --dir and --json, passes the CertificateDirectory, and prints the returned
     certificates.
     """
@@ -50,7 +50,7 @@ def _writes(function: Callable[..., "Written"]) -> Callable[..., None]:
         from raftsched.cli.certs.directory import CertificateDirectory
 
         as_json = chosen_connection(as_json=as_json).as_json
-        with reported(as_json=as_json):
+        with exit_on_failure(as_json=as_json):
             try:
                 written = function(CertificateDirectory(path), **options)
             except OSError as error:
@@ -87,7 +87,7 @@ def certs() -> None:
 @certs.command("init")
 @click.option("--next", "is_next", is_flag=True, help="Start a CA rotation: add a new CA to the directory.")
 @_days_option(3_650)
-@_writes
+@_writes_certificates
 def init(directory: "CertificateDirectory", is_next: bool, days: int) -> "Written":
     """Create a certificate authority (CA).
 
@@ -114,7 +114,7 @@ def init(directory: "CertificateDirectory", is_next: bool, days: int) -> "Writte
     help="Host name or IP address of the node; repeat for each. Makes the certificate valid for a node.",
 )
 @_days_option(365)
-@_writes
+@_writes_certificates
 def issue(directory: "CertificateDirectory", name: str, hosts: tuple[str, ...], days: int) -> "Written":
     """Issue a certificate and its key: NAME.pem and NAME.key.
 
@@ -138,7 +138,7 @@ def issue(directory: "CertificateDirectory", name: str, hosts: tuple[str, ...], 
 @certs.command("renew")
 @click.argument("names", nargs=-1, metavar="[NAME]...")
 @_days_option(365)
-@_writes
+@_writes_certificates
 def renew(directory: "CertificateDirectory", names: tuple[str, ...], days: int) -> "Written":
     """Renew the named certificates, or all in the directory.
 
@@ -154,7 +154,7 @@ def renew(directory: "CertificateDirectory", names: tuple[str, ...], days: int) 
 
 
 @certs.command("retire")
-@_writes
+@_writes_certificates
 def retire(directory: "CertificateDirectory") -> "Written":
     """Finish a CA rotation: stop trusting the old CAs.
 

@@ -23,7 +23,7 @@ from raftsched.cli.certs import signing
 from raftsched.cli.printing.exit_codes import USAGE, Failure
 from raftsched.store.files.durable import make_directory, sync_directory
 
-_AUTHORITY = "authority"
+_CA_NAME = "authority"
 _NAME = re.compile(r"\w[\w.@-]{0,63}", re.ASCII)
 
 
@@ -35,27 +35,27 @@ class CertificateDirectory:
 
     def __init__(self, path: Path) -> None:
         self._path = path
-        self._bundle_file, self._key_file = path / f"{_AUTHORITY}.pem", path / f"{_AUTHORITY}.key"
+        self._bundle_file, self._key_file = path / f"{_CA_NAME}.pem", path / f"{_CA_NAME}.key"
 
     def init(self, days: int, *, is_next: bool) -> dict[Path, x509.Certificate]:
         """Creates a CA. With `is_next`, the existing CAs stay in the bundle, which starts a rotation."""
         if not is_next and (self._bundle_file.exists() or self._key_file.exists()):
             raise Failure(f"{self._path} has a CA already", advice="to rotate it: raftsched certs init --next")
         earlier = self._bundle() if is_next else []
-        authority = signing.new_authority(days)
+        ca = signing.new_ca(days)
         make_directory(self._path)
         # The bundle is written before the key, so that it contains the key's certificate even after a crash.
-        _write_certificates(self._bundle_file, [authority.certificate, *earlier])
-        _write_key(self._key_file, authority.key)
-        return {self._bundle_file: authority.certificate}
+        _write_certificates(self._bundle_file, [ca.certificate, *earlier])
+        _write_key(self._key_file, ca.key)
+        return {self._bundle_file: ca.certificate}
 
     def issue(self, name: str, hosts: Sequence[x509.GeneralName], days: int) -> dict[Path, x509.Certificate]:
         file = self._file_of(name)
         if file.exists():
             raise Failure(f"{file} exists already", advice=f"raftsched certs renew {name}, or delete it for a new key")
         key = signing.new_key()
-        holder = signing.Holder(signing.subject(name), key.public_key(), hosts, is_node=bool(hosts))
-        certificate = self._authority().sign(holder, days)
+        request = signing.CertificateRequest(signing.subject(name), key.public_key(), hosts, is_node=bool(hosts))
+        certificate = self._current_ca().sign(request, days)
         _write_key(file.with_suffix(".key"), key)
         _write_certificates(file, [certificate])
         return {file: certificate}
@@ -65,19 +65,19 @@ class CertificateDirectory:
 
         The keys are reused, so that deploying a renewal replaces a single file.
         """
-        authority, bundle = self._authority(), self._bundle()
+        ca, bundle = self._current_ca(), self._bundle()
         present = {file: _read(file)[0] for file in map(self._file_of, names)} if names else self._signed_by(bundle)
         for file, certificate in present.items():
             if not signing.is_signed_by(certificate, bundle):
                 raise Failure(f"no CA in {self._bundle_file} signed {file}", advice="delete it, and issue it again")
-        renewed = {file: authority.sign(signing.holder_of(one), days) for file, one in present.items()}
+        renewed = {file: ca.sign(signing.request_of(one), days) for file, one in present.items()}
         for file, certificate in renewed.items():
             _write_certificates(file, [certificate])
         return renewed
 
     def retire(self) -> dict[Path, x509.Certificate]:
         """Removes all CAs but the current one from the bundle. Fails if a certificate still depends on an old CA."""
-        present = self._authority().certificate
+        present = self._current_ca().certificate
         if left := [
             file for file, one in self._signed_by(self._bundle()).items() if not signing.is_signed_by(one, [present])
         ]:
@@ -89,9 +89,9 @@ class CertificateDirectory:
         return {self._bundle_file: present}
 
     def _file_of(self, name: str) -> Path:
-        if not _NAME.fullmatch(name) or name.lower() == _AUTHORITY:
+        if not _NAME.fullmatch(name) or name.lower() == _CA_NAME:
             raise Failure(
-                f"NAME: {name!r} must be 1 to 64 letters, digits and . _ - @, such as node-1, and not {_AUTHORITY}",
+                f"NAME: {name!r} must be 1 to 64 letters, digits and . _ - @, such as node-1, and not {_CA_NAME}",
                 exit_code=USAGE,
             )
         return self._path / f"{name}.pem"
@@ -114,7 +114,7 @@ class CertificateDirectory:
             raise Failure(f"there is no {self._bundle_file}", advice="run raftsched certs init, or give --dir")
         return _read(self._bundle_file)
 
-    def _authority(self) -> signing.Authority:
+    def _current_ca(self) -> signing.SigningCa:
         bundle = self._bundle()
         try:
             key = serialization.load_pem_private_key(self._key_file.read_bytes(), None)
@@ -126,7 +126,7 @@ class CertificateDirectory:
         certificate = max(own, key=lambda one: one.not_valid_after_utc)
         if certificate.not_valid_after_utc <= datetime.now(UTC):
             raise Failure("the CA has expired", advice="rotate it: raftsched certs init --next")
-        return signing.Authority(certificate, cast("CertificateIssuerPrivateKeyTypes", key))
+        return signing.SigningCa(certificate, cast("CertificateIssuerPrivateKeyTypes", key))
 
 
 def _read(file: Path) -> list[x509.Certificate]:

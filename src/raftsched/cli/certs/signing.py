@@ -22,7 +22,7 @@ _HOST_NAME = re.compile(r"(?=.{1,253}$)(\*\.)?([\w-]{1,63}\.)*(?!\d+$)[\w-]{1,63
 
 
 @dataclass(frozen=True, slots=True)
-class Holder:
+class CertificateRequest:
     """The content of a certificate to sign.
 
     Only a certificate with `is_node` is valid for TLS server authentication.
@@ -35,18 +35,18 @@ class Holder:
 
 
 @dataclass(frozen=True, slots=True)
-class Authority:
+class SigningCa:
     certificate: x509.Certificate
     key: CertificateIssuerPrivateKeyTypes
 
-    def sign(self, holder: Holder, days: int) -> x509.Certificate:
+    def sign(self, request: CertificateRequest, days: int) -> x509.Certificate:
         """Returns a certificate that expires after `days`, or together with the CA if that is sooner."""
         now = datetime.now(UTC)
         end = min(now + timedelta(days=days), self.certificate.not_valid_after_utc)
         own_id = _extensions(self.certificate).get(x509.SubjectKeyIdentifier)
-        uses = [x509.OID_SERVER_AUTH, x509.OID_CLIENT_AUTH] if holder.is_node else [x509.OID_CLIENT_AUTH]
+        uses = [x509.OID_SERVER_AUTH, x509.OID_CLIENT_AUTH] if request.is_node else [x509.OID_CLIENT_AUTH]
         builder = (
-            _builder(self.certificate.subject, holder.subject, holder.public_key, now, end, is_authority=False)
+            _builder(self.certificate.subject, request.subject, request.public_key, now, end, is_ca=False)
             .add_extension(x509.ExtendedKeyUsage(uses), critical=False)
             .add_extension(
                 x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(own_id)
@@ -55,8 +55,8 @@ class Authority:
                 critical=False,
             )
         )
-        if holder.hosts:
-            builder = builder.add_extension(x509.SubjectAlternativeName(holder.hosts), critical=not holder.subject)
+        if request.hosts:
+            builder = builder.add_extension(x509.SubjectAlternativeName(request.hosts), critical=not request.subject)
         has_own_hash = isinstance(self.key, ed25519.Ed25519PrivateKey | ed448.Ed448PrivateKey)
         return builder.sign(self.key, None if has_own_hash else hashes.SHA256())
 
@@ -66,12 +66,12 @@ def new_key() -> ec.EllipticCurvePrivateKey:
     return ec.generate_private_key(ec.SECP256R1())
 
 
-def new_authority(days: int) -> Authority:
+def new_ca(days: int) -> SigningCa:
     key, now = new_key(), datetime.now(UTC)
     # gRPC looks up an issuer by name, so two CAs in one bundle need different names.
     name = subject(f"raftsched authority {secrets.token_hex(4)}")  # released name
-    builder = _builder(name, name, key.public_key(), now, now + timedelta(days=days), is_authority=True)
-    return Authority(builder.sign(key, hashes.SHA256()), key)
+    builder = _builder(name, name, key.public_key(), now, now + timedelta(days=days), is_ca=True)
+    return SigningCa(builder.sign(key, hashes.SHA256()), key)
 
 
 def subject(name: str) -> x509.Name:
@@ -90,18 +90,18 @@ def host_name(text: str) -> x509.GeneralName:
         return x509.DNSName(name)
 
 
-def holder_of(certificate: x509.Certificate) -> Holder:
+def request_of(certificate: x509.Certificate) -> CertificateRequest:
     extensions = _extensions(certificate)
     hosts, uses = extensions.get(x509.SubjectAlternativeName), extensions.get(x509.ExtendedKeyUsage)
     names = list(hosts) if isinstance(hosts, x509.SubjectAlternativeName) else []
     may_serve = not isinstance(uses, x509.ExtendedKeyUsage) or x509.OID_SERVER_AUTH in uses
-    return Holder(certificate.subject, certificate.public_key(), names, is_node=bool(names) and may_serve)
+    return CertificateRequest(certificate.subject, certificate.public_key(), names, is_node=bool(names) and may_serve)
 
 
-def is_signed_by(certificate: x509.Certificate, authorities: Sequence[x509.Certificate]) -> bool:
-    for authority in authorities:
+def is_signed_by(certificate: x509.Certificate, cas: Sequence[x509.Certificate]) -> bool:
+    for ca in cas:
         try:
-            certificate.verify_directly_issued_by(authority)
+            certificate.verify_directly_issued_by(ca)
         except (ValueError, TypeError, InvalidSignature):
             continue
         return True
@@ -119,13 +119,13 @@ def _builder(
     now: datetime,
     end: datetime,
     *,
-    is_authority: bool,
+    is_ca: bool,
 ) -> x509.CertificateBuilder:
     usage = x509.KeyUsage(
-        digital_signature=not is_authority,
+        digital_signature=not is_ca,
         key_encipherment=isinstance(key, rsa.RSAPublicKey),
-        key_cert_sign=is_authority,
-        crl_sign=is_authority,
+        key_cert_sign=is_ca,
+        crl_sign=is_ca,
         content_commitment=False,
         data_encipherment=False,
         key_agreement=False,
@@ -134,7 +134,7 @@ def _builder(
     )
     return (
         x509.CertificateBuilder(issuer, name, key, x509.random_serial_number(), now - _BACKDATED, end)
-        .add_extension(x509.BasicConstraints(is_authority, 0 if is_authority else None), critical=True)
+        .add_extension(x509.BasicConstraints(is_ca, 0 if is_ca else None), critical=True)
         .add_extension(usage, critical=True)
         .add_extension(x509.SubjectKeyIdentifier.from_public_key(key), critical=False)
     )

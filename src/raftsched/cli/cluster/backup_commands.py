@@ -16,16 +16,16 @@ from typing import NamedTuple
 import click
 import grpc
 
-from raftsched.cli.cluster.backup_pipes import is_pipe, opened_pipe, pass_on
+from raftsched.cli.cluster.backup_pipes import is_pipe, opened_pipe, tee
 from raftsched.cli.cluster.node_reports import ask_nodes
-from raftsched.cli.cluster.node_stubs import cluster_stub, first_answer, token_metadata
+from raftsched.cli.cluster.node_stubs import cluster_stub, first_response, token_metadata
 from raftsched.cli.connection import Connection, chosen_connection, connects
 from raftsched.cli.node.data_directory import locked
 from raftsched.cli.parsing.values import HomePath, WholeNumber
-from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP, UNAVAILABLE, USAGE, Failure, reported
+from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP, UNAVAILABLE, USAGE, Failure, exit_on_failure
 from raftsched.cli.printing.output import print_facts, print_json
 from raftsched.cli.printing.progress import Show, progress
-from raftsched.cli.printing.responses import print_answer
+from raftsched.cli.printing.responses import print_response
 from raftsched.client import NodeHealth, SyncClient
 from raftsched.client.errors import RaftschedError as CallFailed
 from raftsched.model.errors import RaftschedError
@@ -71,7 +71,7 @@ def backup(connection: Connection, file: Path, without_quorum: bool) -> None:
         raise click.UsageError(f"{file}: {error.strerror}") from error
     with connection.client() as client:
         try:
-            addresses = [_knows_most(connection, client)] if without_quorum else _order(connection, client)
+            addresses = [_most_up_to_date(connection, client)] if without_quorum else _backup_order(connection, client)
             request = cluster_pb2.BackupRequest(without_quorum=without_quorum)
             with progress(connection, "a node copies its data") as show:
                 write = _to_pipe if is_piped else _to_file
@@ -81,7 +81,7 @@ def backup(connection: Connection, file: Path, without_quorum: bool) -> None:
         except RaftschedError as error:
             raise Failure(f"the backup arrived incomplete or corrupt: {error.message}", reason=error.reason) from error
     with redirect_stdout(sys.stderr if is_piped else sys.stdout):
-        print_answer(
+        print_response(
             connection,
             {"file": str(file), "from": address, **asdict(header)},
             lambda: _print(header, [("file", file), ("from", f"node {header.node}, {address}")]),
@@ -117,8 +117,8 @@ def _to_file(source: _Source, addresses: Sequence[str], file: Path) -> tuple[str
             os.fsync(opened.fileno())
         return address
 
-    with _beside(file) as partial:
-        address = first_answer(addresses, ask)
+    with _temporary_file(file) as partial:
+        address = first_response(addresses, ask)
         source.show("checking the backup")
         header = read_backup(partial)
         if file.exists():
@@ -143,7 +143,7 @@ def _to_pipe(source: _Source, addresses: Sequence[str], file: Path) -> tuple[str
     def ask(address: str) -> tuple[str, BackupHeader]:
         try:
             with source.pieces(address) as pieces:
-                return address, read_backup_from(pass_on(pieces, send), file)
+                return address, read_backup_from(tee(pieces, send), file)
         except CallFailed as error:
             if has_sent:
                 raise Failure(
@@ -152,11 +152,11 @@ def _to_pipe(source: _Source, addresses: Sequence[str], file: Path) -> tuple[str
             raise
 
     with opened_pipe(file, "wb") as pipe:
-        return first_answer(addresses, ask)
+        return first_response(addresses, ask)
 
 
 @contextmanager
-def _beside(file: Path) -> Iterator[Path]:
+def _temporary_file(file: Path) -> Iterator[Path]:
     """Creates a temporary file next to `file`, and deletes it on exit unless it has been renamed.
 
     The name is unique. If two backups to one path shared a temporary file, the slower one would keep writing to it
@@ -172,7 +172,7 @@ def _beside(file: Path) -> Iterator[Path]:
             partial.unlink(missing_ok=True)
 
 
-def _order(connection: Connection, client: SyncClient) -> Sequence[str]:
+def _backup_order(connection: Connection, client: SyncClient) -> Sequence[str]:
     """Returns the addresses to try for a backup: those that the user gave, or else all members.
 
     The leader comes last, because it is the busiest node.
@@ -186,16 +186,18 @@ def _order(connection: Connection, client: SyncClient) -> Sequence[str]:
     return sorted(connection.nodes or addresses.values(), key=lambda address: address == leader)
 
 
-def _knows_most(connection: Connection, client: SyncClient) -> str:
+def _most_up_to_date(connection: Connection, client: SyncClient) -> str:
     """Returns the address of the node with the highest applied index, ignoring nodes that are down or diverged.
 
     If the user gave exactly one address, returns that address.
     """
     if len(connection.nodes) == 1:
         return connection.nodes[0]
-    answers = ask_nodes(client.status(), connection)
+    reports = ask_nodes(client.status(), connection)
     applied = {
-        one.way: one.status.applied_index for one in answers if one.status and one.status.health != NodeHealth.DIVERGED
+        one.dial_address: one.status.applied_index
+        for one in reports
+        if one.status and one.status.health != NodeHealth.DIVERGED
     }
     if not applied:
         raise Failure("no intact node responds", exit_code=UNAVAILABLE, advice="name a running node with --node")
@@ -243,7 +245,7 @@ def restore(file: Path, data_dir: Path, node_id: int, cluster_id: str, as_json: 
     # Imported here so that client commands start without loading the storage layer.
     from raftsched.node.restore import restore as restore_state
 
-    with reported(as_json=as_json):
+    with exit_on_failure(as_json=as_json):
         try:
             if not is_pipe(file):
                 # Verify a regular file first, so that a bad backup creates no directory. A pipe can be read only once.

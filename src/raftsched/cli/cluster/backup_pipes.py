@@ -30,12 +30,12 @@ def opened_pipe(file: Path, mode: Literal["rb", "wb"]) -> Iterator[IO[bytes]]:
     stream.buffer.flush()
 
 
-def pass_on(pieces: Iterator[bytes], send: Callable[[bytes], None]) -> IO[bytes]:
+def tee(pieces: Iterator[bytes], send: Callable[[bytes], None]) -> IO[bytes]:
     """Wraps `pieces` in a readable file that also passes each piece to `send` as it is read, like tee(1)."""
-    return io.BufferedReader(_PassedOn(pieces, send))
+    return io.BufferedReader(_TeeReader(pieces, send))
 
 
-class _PassedOn(io.RawIOBase):
+class _TeeReader(io.RawIOBase):
     def __init__(self, pieces: Iterator[bytes], send: Callable[[bytes], None]) -> None:
         self._pieces, self._send = filter(None, pieces), send
         self._piece = io.BytesIO()

@@ -12,10 +12,10 @@ from typing import Any
 import click
 import grpc
 
-from raftsched.cli.cluster.node_reports import NODE_TIMEOUT_S, NodeAnswer, ask_nodes
+from raftsched.cli.cluster.node_reports import NODE_TIMEOUT_S, NodeReport, ask_nodes
 from raftsched.cli.connection import Connection
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP, UNAVAILABLE
-from raftsched.cli.printing.output import document, local_time, print_facts, print_json, print_table
+from raftsched.cli.printing.output import local_time, print_facts, print_json, print_table, to_json_value
 from raftsched.cli.printing.watching import connects_and_watches
 from raftsched.client import (
     Alarm,
@@ -33,7 +33,7 @@ from raftsched.client import (
 from raftsched.client.errors import RaftschedError
 
 # These status fields describe the responding node rather than the cluster.
-_OF_ONE_NODE = {
+_NODE_FIELDS = {
     "node",
     "nodes",
     "health",
@@ -70,39 +70,43 @@ def status(connection: Connection) -> None:
     """
     with connection.client() as client:
         first = client.status()
-        answers = ask_nodes(first, connection)
+        reports = ask_nodes(first, connection)
     # Cluster-wide facts come from the best-informed node that responded.
-    best = max((one.status for one in answers if one.status), key=_knowledge, default=first)
-    best = _with_level_facts(best, answers)
-    unwell = [one.id for one in answers if one.is_unwell]
-    health = _health(answers, unwell, connection.credentials())
+    best = max((one.status for one in reports if one.status), key=_freshness, default=first)
+    best = _with_level_facts(best, reports)
+    unhealthy = [one.id for one in reports if one.is_unhealthy]
+    health = _health(reports, unhealthy, connection.credentials())
     if connection.as_json:
         of_cluster = _cluster_document(best) | {
-            "alarms": document(_alarms(best, answers)),
-            "warnings": _warnings(answers),
+            "alarms": to_json_value(_alarms(best, reports)),
+            "warnings": _warnings(reports),
             "verdict": health.verdict,
             "summary": health.summary,
-            "problems": document(health.problems),
+            "problems": to_json_value(health.problems),
         }
-        print_json({"cluster": of_cluster, "nodes": [_node_document(one) for one in answers]})
+        print_json({"cluster": of_cluster, "nodes": [_node_document(one) for one in reports]})
     else:
-        _print_status(best, answers, health)
+        _print_status(best, reports, health)
     if not best.has_quorum:
         raise SystemExit(UNAVAILABLE)
-    if unwell:
+    if unhealthy:
         raise SystemExit(1)
 
 
-def _health(answers: list[NodeAnswer], unwell: list[int], credentials: grpc.ChannelCredentials | None) -> ClusterHealth:
+def _health(
+    reports: list[NodeReport], unhealthy: list[int], credentials: grpc.ChannelCredentials | None
+) -> ClusterHealth:
     """Fetches the health verdict, preferring serving and well-informed nodes.
 
     That node may not have noticed yet that one of the nodes in `unhealthy` is down, so HEALTHY then becomes UNKNOWN.
     """
-    ranks = {one.way: (one.id not in unwell, _knowledge(one.status)) for one in answers if one.status is not None}
-    with SyncClient([one.way for one in answers], timeout_s=NODE_TIMEOUT_S, credentials=credentials) as client:
+    ranks = {
+        one.dial_address: (one.id not in unhealthy, _freshness(one.status)) for one in reports if one.status is not None
+    }
+    with SyncClient([one.dial_address for one in reports], timeout_s=NODE_TIMEOUT_S, credentials=credentials) as client:
         health = _first_verdict(client, sorted(ranks, key=ranks.__getitem__, reverse=True))
-    if unwell and health.verdict == Verdict.HEALTHY:
-        return replace(health, verdict=Verdict.UNKNOWN, summary=f"The jobs are healthy, but check node {unwell[0]}.")
+    if unhealthy and health.verdict == Verdict.HEALTHY:
+        return replace(health, verdict=Verdict.UNKNOWN, summary=f"The jobs are healthy, but check node {unhealthy[0]}.")
     return health
 
 
@@ -119,45 +123,45 @@ def _first_verdict(client: SyncClient, addresses: Sequence[str]) -> ClusterHealt
     return ClusterHealth(verdict=Verdict.UNKNOWN, summary=reason, problems=())
 
 
-def _knowledge(status: ClusterStatus) -> tuple[bool, bool, int]:
+def _freshness(status: ClusterStatus) -> tuple[bool, bool, int]:
     # This sort key prefers the leader, because only the leader knows the other nodes' replication progress.
     return status.has_quorum, status.leader == status.node, status.applied_index
 
 
-def _with_level_facts(best: ClusterStatus, answers: list[NodeAnswer]) -> ClusterStatus:
+def _with_level_facts(best: ClusterStatus, reports: list[NodeReport]) -> ClusterStatus:
     """Returns `best` with the cluster level, and what blocks its upgrade, as the nodes of the newest release report
     them.
 
     The level selects the cluster's replicated behaviour. During a rolling upgrade, the leader may be too old to report
     it.
     """
-    statuses = [best, *(one.status for one in answers if one.status and one.status.has_quorum)]
-    newest = max(statuses, key=lambda status: (status.level, status.highest_level, _knowledge(status)))
+    statuses = [best, *(one.status for one in reports if one.status and one.status.has_quorum)]
+    newest = max(statuses, key=lambda status: (status.level, status.highest_level, _freshness(status)))
     behind = (alarm for status in statuses for alarm in status.alarms if alarm.kind == AlarmKind.NODE_BEHIND)
     alarms = tuple(dict.fromkeys([*best.alarms, *behind]))
     return replace(best, level=newest.level, level_held_back_by=newest.level_held_back_by, alarms=alarms)
 
 
-def _alarms(best: ClusterStatus, answers: list[NodeAnswer]) -> list[Alarm]:
+def _alarms(best: ClusterStatus, reports: list[NodeReport]) -> list[Alarm]:
     """Returns the cluster-wide alarms once, followed by each node's own disk alarms."""
-    own = [alarm for one in answers if one.status for alarm in one.status.alarms if alarm.kind == AlarmKind.DISK]
+    own = [alarm for one in reports if one.status for alarm in one.status.alarms if alarm.kind == AlarmKind.DISK]
     return [*(alarm for alarm in best.alarms if alarm.kind != AlarmKind.DISK), *own]
 
 
-def _warnings(answers: list[NodeAnswer]) -> list[str]:
-    return [warning for one in answers if one.status for warning in one.status.warnings]
+def _warnings(reports: list[NodeReport]) -> list[str]:
+    return [warning for one in reports if one.status for warning in one.status.warnings]
 
 
 def _cluster_document(best: ClusterStatus) -> dict[str, Any]:
-    of_cluster: dict[str, Any] = document(best)
-    return {key: value for key, value in of_cluster.items() if key not in _OF_ONE_NODE}
+    of_cluster: dict[str, Any] = to_json_value(best)
+    return {key: value for key, value in of_cluster.items() if key not in _NODE_FIELDS}
 
 
-def _node_document(one: NodeAnswer) -> dict[str, Any]:
-    return {"id": one.id, "address": one.address, "error": one.error, "status": document(one.status)}
+def _node_document(one: NodeReport) -> dict[str, Any]:
+    return {"id": one.id, "address": one.address, "error": one.error, "status": to_json_value(one.status)}
 
 
-def _print_status(best: ClusterStatus, answers: list[NodeAnswer], health: ClusterHealth) -> None:
+def _print_status(best: ClusterStatus, reports: list[NodeReport], health: ClusterHealth) -> None:
     clock = best.replicated_clock
     due = best.oldest_due_time
     behind = clock - due if clock and due and due < clock else None
@@ -180,13 +184,13 @@ def _print_status(best: ClusterStatus, answers: list[NodeAnswer], health: Cluste
             ("clock set back by", best.clock_set_back_by),
             ("tz database", best.time_zone_database),
             ("other records", _kept_text(best.kept)),
-            *(("WARNING", warning) for warning in _warnings(answers)),
-            *(("ALARM", alarm.message) for alarm in _alarms(best, answers)),
+            *(("WARNING", warning) for warning in _warnings(reports)),
+            *(("ALARM", alarm.message) for alarm in _alarms(best, reports)),
         ]
     )
     print_table(
         ("node", "address", "role", "health", "applied", "committed", "log from", "digest", "version", "level"),
-        (_node_row(one) for one in answers),
+        (_node_row(one) for one in reports),
         empty="",
         title="\nnodes",
     )
@@ -244,7 +248,7 @@ def _kept_text(kept: Kept) -> str:
     )
 
 
-def _node_row(one: NodeAnswer) -> tuple[Any, ...]:
+def _node_row(one: NodeReport) -> tuple[Any, ...]:
     if one.status is None:
         return (one.id, one.address, None, one.error, None, None, None, None, None, None)
     own = one.status

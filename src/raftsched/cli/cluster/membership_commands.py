@@ -5,15 +5,15 @@ from collections.abc import Sequence
 import click
 
 from raftsched.cli.connection import Connection, connects
-from raftsched.cli.parsing.values import GIVEN, PEER, WholeNumber
+from raftsched.cli.parsing.values import NON_EMPTY, PEER, WholeNumber
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP
-from raftsched.cli.printing.output import document, print_json, print_table
-from raftsched.cli.printing.responses import print_answer
+from raftsched.cli.printing.output import print_json, print_table, to_json_value
+from raftsched.cli.printing.responses import print_response
 from raftsched.client import NodeRole, NodeStatus
 
 _NODE_ID = WholeNumber(1, 65_535)
 _request_id = click.option(
-    "--request-id", type=GIVEN, metavar="KEY", help="Idempotency key: repeated commands make the change once."
+    "--request-id", type=NON_EMPTY, metavar="KEY", help="Idempotency key: repeated commands make the change once."
 )
 
 
@@ -38,10 +38,10 @@ def add(connection: Connection, node: tuple[int, str], request_id: str | None) -
     with connection.client() as client:
         nodes = client.add_node(node_id, address, request_id=request_id)
     is_learner = any(one.id == node_id and one.role == NodeRole.LEARNER for one in nodes)
-    told = "is added; it votes once it has caught up" if is_learner else "is a member"
+    message = "is added; it votes once it has caught up" if is_learner else "is a member"
     if all(one.id != node_id for one in nodes):
-        told = "was added by this request, and has been removed since"
-    _answer(connection, nodes, f"node {node_id} {told}", "connected")
+        message = "was added by this request, and has been removed since"
+    _print_members(connection, nodes, f"node {node_id} {message}", "connected")
 
 
 @click.command("remove", epilog=EXIT_CODES_HELP)
@@ -62,10 +62,10 @@ def remove(connection: Connection, node_id: int, request_id: str | None) -> None
     with connection.client() as client:
         was_member = any(one.id == node_id for one in client.status(linearizable=True).nodes)
         nodes = client.remove_node(node_id, request_id=request_id)
-    told = "is no longer a member" if was_member else "is not a member"
+    message = "is no longer a member" if was_member else "is not a member"
     if any(one.id == node_id for one in nodes):
-        told = "was removed by this request, and has been added again since"
-    _answer(connection, nodes, f"node {node_id} {told}")
+        message = "was removed by this request, and has been added again since"
+    _print_members(connection, nodes, f"node {node_id} {message}")
 
 
 @click.command("transfer", epilog=EXIT_CODES_HELP)
@@ -83,15 +83,15 @@ def transfer(connection: Connection, to: int | None, request_id: str | None) -> 
     """
     with connection.client() as client:
         leader = client.transfer_leadership(to, request_id=request_id)
-    print_answer(connection, {"leader": leader}, f"node {leader} leads")
+    print_response(connection, {"leader": leader}, f"node {leader} leads")
 
 
-def _answer(connection: Connection, nodes: Sequence[NodeStatus], told: str, *more: str) -> None:
+def _print_members(connection: Connection, nodes: Sequence[NodeStatus], message: str, *more: str) -> None:
     """Prints a message and the table of members. `more` names extra NodeStatus fields to show as columns."""
     if connection.as_json:
-        print_json({"nodes": [document(one) for one in nodes]})
+        print_json({"nodes": [to_json_value(one) for one in nodes]})
         return
-    click.echo(told)
+    click.echo(message)
     # `remove` omits the "connected" column: the response may come from the removed node, which has no connections left.
     rows = ((one.id, one.address, str(one.role).lower(), *(getattr(one, name) for name in more)) for one in nodes)
     print_table(("node", "address", "role", *more), rows, empty="", title="\nnodes")

@@ -13,11 +13,11 @@ from raftsched.client.errors import RaftschedError, Unavailable
 
 # The timeout is short, so that one hung node does not keep an operator waiting.
 NODE_TIMEOUT_S = 3.0
-_SILENT = "does not respond"
+_NO_RESPONSE = "does not respond"
 
 
 @dataclass(frozen=True)
-class NodeAnswer:
+class NodeReport:
     """One member's status. If the member did not respond, `status` is None and `error` says why.
 
     `address` is the member's address in the cluster. `dial_address` is where this command reached it, or tried to.
@@ -25,19 +25,19 @@ class NodeAnswer:
 
     id: int
     address: str
-    way: str
+    dial_address: str
     status: ClusterStatus | None
     error: str = ""
     # True if no member is reachable at its cluster address from here, but a node that did respond is connected to this
     # one.
-    is_out_of_reach: bool = False
+    is_seen_by_peer: bool = False
 
     @property
-    def is_unwell(self) -> bool:
-        return self.status.health != NodeHealth.SERVING if self.status else not self.is_out_of_reach
+    def is_unhealthy(self) -> bool:
+        return self.status.health != NodeHealth.SERVING if self.status else not self.is_seen_by_peer
 
 
-def ask_nodes(known: ClusterStatus, connection: Connection) -> list[NodeAnswer]:
+def ask_nodes(known: ClusterStatus, connection: Connection) -> list[NodeReport]:
     """Requests the status of every member listed in `known`, in parallel. Returns the reports in order of node id."""
     members = sorted(known.nodes, key=lambda node: node.id)
     addresses = list(dict.fromkeys([*(node.address for node in members), *connection.nodes]))
@@ -47,28 +47,30 @@ def ask_nodes(known: ClusterStatus, connection: Connection) -> list[NodeAnswer]:
             try:
                 status = client.status(address)
             except RaftschedError as error:
-                return _SILENT if isinstance(error, Unavailable) else error.message
-            return status if status.cluster_id == known.cluster_id else _SILENT
+                return _NO_RESPONSE if isinstance(error, Unavailable) else error.message
+            return status if status.cluster_id == known.cluster_id else _NO_RESPONSE
 
         with ThreadPoolExecutor(len(addresses)) as threads:
-            said = dict(zip(addresses, threads.map(ask, addresses), strict=True))
-    answers = [_answer_of(node, said) for node in members]
-    heard = [(one, one.status) for one in answers if one.status]
-    if any(one.way == one.address for one, _ in heard):
-        return answers
-    witnesses = {node.id: one.id for one, status in heard for node in status.nodes if node.connected}
+            responses = dict(zip(addresses, threads.map(ask, addresses), strict=True))
+    reports = [_report_of(node, responses) for node in members]
+    responding = [(one, one.status) for one in reports if one.status]
+    if any(one.dial_address == one.address for one, _ in responding):
+        return reports
+    witnesses = {node.id: one.id for one, status in responding for node in status.nodes if node.connected}
     return [
-        NodeAnswer(one.id, one.address, one.way, None, f"connected to node {witnesses[one.id]}", is_out_of_reach=True)
-        if one.error == _SILENT and one.id in witnesses
+        NodeReport(
+            one.id, one.address, one.dial_address, None, f"connected to node {witnesses[one.id]}", is_seen_by_peer=True
+        )
+        if one.error == _NO_RESPONSE and one.id in witnesses
         else one
-        for one in answers
+        for one in reports
     ]
 
 
-def _answer_of(node: NodeStatus, said: dict[str, ClusterStatus | str]) -> NodeAnswer:
+def _report_of(node: NodeStatus, responses: dict[str, ClusterStatus | str]) -> NodeReport:
     """Finds the node's status among the responses by address, preferring the one from its cluster address."""
-    own = said[node.address]
-    for way, status in ((node.address, own), *said.items()):
+    own = responses[node.address]
+    for dial_address, status in ((node.address, own), *responses.items()):
         if not isinstance(status, str) and status.node == node.id:
-            return NodeAnswer(node.id, node.address, way, status)
-    return NodeAnswer(node.id, node.address, node.address, None, own if isinstance(own, str) else _SILENT)
+            return NodeReport(node.id, node.address, dial_address, status)
+    return NodeReport(node.id, node.address, node.address, None, own if isinstance(own, str) else _NO_RESPONSE)

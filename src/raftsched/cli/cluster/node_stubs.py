@@ -15,24 +15,24 @@ from raftsched.v1.cluster_pb2_grpc import ClusterServiceStub
 T = TypeVar("T")
 
 
-def first_answer(addresses: Sequence[str], ask: Callable[[str], T]) -> T:
+def first_response(addresses: Sequence[str], ask: Callable[[str], T]) -> T:
     """Calls `ask` with each address in turn, and returns the first result. `addresses` must not be empty.
 
     If every call raises a RaftschedError, raises the most informative one: a node's own failure, else a missing quorum,
     else an unreachable node.
     """
-    telling: RaftschedError | None = None
+    best_error: RaftschedError | None = None
     for address in addresses:
         try:
             return ask(address)
         except Unavailable as error:
-            if telling is None or isinstance(telling, Unavailable):
-                telling = more_telling(error, telling)
+            if best_error is None or isinstance(best_error, Unavailable):
+                best_error = more_telling(error, best_error)
         except RaftschedError as error:
             # The error may be local to this node, such as a full disk, so the next node may still succeed.
-            telling = error
-    assert telling is not None
-    raise telling
+            best_error = error
+    assert best_error is not None
+    raise best_error
 
 
 def token_metadata() -> tuple[tuple[str, str], ...]:

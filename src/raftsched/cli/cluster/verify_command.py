@@ -11,14 +11,14 @@ from typing import Any
 import click
 import grpc
 
-from raftsched.cli.cluster.node_reports import NodeAnswer, ask_nodes
-from raftsched.cli.cluster.node_stubs import cluster_stub, first_answer, token_metadata
+from raftsched.cli.cluster.node_reports import NodeReport, ask_nodes
+from raftsched.cli.cluster.node_stubs import cluster_stub, first_response, token_metadata
 from raftsched.cli.connection import Connection, connects
 from raftsched.cli.parsing.values import DURATION
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP
 from raftsched.cli.printing.output import print_table
 from raftsched.cli.printing.progress import Show, progress
-from raftsched.cli.printing.responses import print_answer
+from raftsched.cli.printing.responses import print_response
 from raftsched.client.errors import NodeNotReady, RaftschedError, Unavailable
 from raftsched.model.durations import format_duration
 from raftsched.v1 import cluster_pb2
@@ -29,8 +29,8 @@ _NODE_TIMEOUT_S = 3.0
 # learn each other's results.
 _SILENCE_S = 5.0
 _DIVERGED, _RESTARTED, _UNFINISHED = "DIVERGED", "RESTARTED", "UNFINISHED"
-_NO_ANSWER = "NO_ANSWER"  # released name
-_WHOLE = "SAME"
+_NO_RESPONSE = "NO_ANSWER"  # released name
+_INTACT = "SAME"
 
 
 @dataclass(slots=True)
@@ -50,13 +50,13 @@ class NodeVerdict:
     log_entries: int = 0
     duration_ms: int = 0
     problem: str = ""
-    heard_s: float = 0.0
+    last_response_s: float = 0.0
     # The address at which this command reaches the node. It is empty if only other nodes can reach the node.
-    way: str = ""
+    dial_address: str = ""
 
     @property
-    def is_whole(self) -> bool:
-        return self.verdict == _WHOLE
+    def is_intact(self) -> bool:
+        return self.verdict == _INTACT
 
 
 @click.command("verify", epilog=EXIT_CODES_HELP)
@@ -86,10 +86,12 @@ def verify(connection: Connection, wait_ms: int) -> None:
     with connection.client() as client, progress(connection, "verifying") as show:
         nodes = ask_nodes(client.status(), connection)
         credentials = connection.credentials()
-        index = _start(connection.nodes or [node.way for node in nodes], credentials)
-        verdicts = _follow(nodes, index, credentials, wait_s=wait_ms / 1000, show=show)
-    print_answer(connection, {"index": index, "nodes": [_document(one) for one in verdicts]}, lambda: _print(verdicts))
-    if not all(one.is_whole for one in verdicts):
+        index = _start(connection.nodes or [node.dial_address for node in nodes], credentials)
+        verdicts = _poll(nodes, index, credentials, wait_s=wait_ms / 1000, show=show)
+    print_response(
+        connection, {"index": index, "nodes": [_document(one) for one in verdicts]}, lambda: _print(verdicts)
+    )
+    if not all(one.is_intact for one in verdicts):
         raise SystemExit(1)
 
 
@@ -106,11 +108,11 @@ def _start(addresses: Sequence[str], credentials: grpc.ChannelCredentials | None
                 ).index
             )
 
-    return first_answer(addresses, ask)
+    return first_response(addresses, ask)
 
 
-def _follow(
-    nodes: Sequence[NodeAnswer],
+def _poll(
+    nodes: Sequence[NodeReport],
     index: int,
     credentials: grpc.ChannelCredentials | None,
     *,
@@ -121,7 +123,12 @@ def _follow(
     """Polls the nodes until each has finished or stopped responding, or until `wait_s` has passed."""
     begun_s = now()
     verdicts = [
-        NodeVerdict(node.id, node.address, heard_s=begun_s, way="" if node.is_out_of_reach else node.way)
+        NodeVerdict(
+            node.id,
+            node.address,
+            last_response_s=begun_s,
+            dial_address="" if node.is_seen_by_peer else node.dial_address,
+        )
         for node in nodes
     ]
     # The time at which all nodes had finished. Polling continues briefly, since a node may not have its peers' results
@@ -129,10 +136,10 @@ def _follow(
     finished_s: float | None = None
     while True:
         for one in verdicts:
-            if one.way:
+            if one.dial_address:
                 _ask(one, verdicts, index, credentials, now)
         now_s = now()
-        _give_up_untold(verdicts, now_s - begun_s)
+        _give_up_on_unreachable(verdicts, now_s - begun_s)
         show("; ".join(f"node {node.id}: {one.verdict}" for node, one in zip(nodes, verdicts, strict=True)))
         if any(one.verdict in {_UNFINISHED, "RUNNING"} for one in verdicts):
             finished_s = None
@@ -146,29 +153,29 @@ def _follow(
         time.sleep(ASK_EVERY_S)
 
 
-def _give_up_untold(verdicts: Sequence[NodeVerdict], waited_s: float) -> None:
+def _give_up_on_unreachable(verdicts: Sequence[NodeVerdict], waited_s: float) -> None:
     """Gives up on nodes that this command cannot reach and whose results no peer has relayed.
 
     A corrupt node sends its peers no result, so waiting could last forever. The timeout is three times the duration of
     the slowest reachable node, plus a margin.
     """
-    asked = [one for one in verdicts if one.way]
+    asked = [one for one in verdicts if one.dial_address]
     if any(one.verdict in {_UNFINISHED, "RUNNING"} for one in asked):
         return
     if waited_s >= 2 * _SILENCE_S + 3 * max((one.duration_ms for one in asked), default=0) / 1000:
         for one in verdicts:
             if one.verdict == _UNFINISHED:
-                one.verdict, one.problem = _NO_ANSWER, "It is unreachable, and has sent the other nodes no result."
+                one.verdict, one.problem = _NO_RESPONSE, "It is unreachable, and has sent the other nodes no result."
 
 
-def _take_told(verdicts: Sequence[NodeVerdict], answer: cluster_pb2.GetVerificationResponse) -> None:
+def _apply_peer_results(verdicts: Sequence[NodeVerdict], response: cluster_pb2.GetVerificationResponse) -> None:
     """Sets the verdicts of unreachable nodes from the response of a node that agrees with the majority."""
     for one in verdicts:
-        if not one.way and one.id in answer.same:
-            one.verdict, one.index, one.problem = _WHOLE, answer.index, ""
-            one.content_hash, one.state_rows = answer.content_hash, answer.state_rows
-        elif not one.way and one.id in answer.other:
-            one.verdict, one.index, one.problem = "DIFFERS", answer.index, ""
+        if not one.dial_address and one.id in response.same:
+            one.verdict, one.index, one.problem = _INTACT, response.index, ""
+            one.content_hash, one.state_rows = response.content_hash, response.state_rows
+        elif not one.dial_address and one.id in response.other:
+            one.verdict, one.index, one.problem = "DIFFERS", response.index, ""
 
 
 def _ask(
@@ -182,35 +189,35 @@ def _ask(
     if one.verdict in {_DIVERGED, _RESTARTED, "DAMAGED", "DIFFERS"}:
         return
     try:
-        with cluster_stub(one.way, credentials) as stub:
+        with cluster_stub(one.dial_address, credentials) as stub:
             # The status is fetched first. If the node has applied the entry but then knows of no verification, it must
             # have restarted.
             status = stub.GetStatus(cluster_pb2.GetStatusRequest(), timeout=_NODE_TIMEOUT_S, metadata=token_metadata())
             if status.health == cluster_pb2.NODE_HEALTH_STALLED:
                 raise NodeNotReady("Its disk or its core thread hangs.")
-            answer = stub.GetVerification(
+            response = stub.GetVerification(
                 cluster_pb2.GetVerificationRequest(), timeout=_NODE_TIMEOUT_S, metadata=token_metadata()
             )
     except RaftschedError as error:
-        if now() - one.heard_s >= _SILENCE_S:
-            one.verdict = _NO_ANSWER
+        if now() - one.last_response_s >= _SILENCE_S:
+            one.verdict = _NO_RESPONSE
             one.problem = "" if isinstance(error, Unavailable) else error.message
         return
-    one.heard_s = now()
-    if answer.index >= index and answer.state == cluster_pb2.VERIFICATION_STATE_SAME:
-        _take_told(verdicts, answer)
-    if answer.node not in (0, one.id):
+    one.last_response_s = now()
+    if response.index >= index and response.state == cluster_pb2.VERIFICATION_STATE_SAME:
+        _apply_peer_results(verdicts, response)
+    if response.node not in (0, one.id):
         # A load balancer routed this call to a different node.
         return
     has_stopped = status.health == cluster_pb2.NODE_HEALTH_DIVERGED
-    if answer.index < index and not has_stopped:
+    if response.index < index and not has_stopped:
         one.verdict = _RESTARTED if status.applied_index >= index else _UNFINISHED
         return
-    one.verdict = cluster_pb2.VerificationState.Name(answer.state).removeprefix("VERIFICATION_STATE_")
+    one.verdict = cluster_pb2.VerificationState.Name(response.state).removeprefix("VERIFICATION_STATE_")
     if has_stopped and one.verdict not in {"DAMAGED", "DIFFERS"}:
         one.verdict = _DIVERGED
-    one.index, one.content_hash, one.state_rows = answer.index, answer.content_hash, answer.state_rows
-    one.log_entries, one.duration_ms, one.problem = answer.log_entries, answer.duration_ms, answer.problem
+    one.index, one.content_hash, one.state_rows = response.index, response.content_hash, response.state_rows
+    one.log_entries, one.duration_ms, one.problem = response.log_entries, response.duration_ms, response.problem
 
 
 def _document(one: NodeVerdict) -> dict[str, Any]:
@@ -234,7 +241,7 @@ _MEANINGS = {
     "ALONE": "is intact, but no majority has the same state: verify again when all nodes run",
     "CANCELLED": "was interrupted: verify again",
     _RESTARTED: "was restarted meanwhile: verify again",
-    _NO_ANSWER: "does not respond, so its data were not checked",
+    _NO_RESPONSE: "does not respond, so its data were not checked",
     _UNFINISHED: "has not finished",
     "RUNNING": "has not finished",
 }
@@ -259,9 +266,9 @@ def _print(verdicts: Sequence[NodeVerdict]) -> None:
         empty="",
     )
     for one in verdicts:
-        if not one.is_whole:
+        if not one.is_intact:
             click.echo(f"node {one.id} {_MEANINGS.get(one.verdict, one.verdict)}")
             if one.problem:
                 click.echo(f"  {one.problem}")
-    if all(one.is_whole for one in verdicts):
+    if all(one.is_intact for one in verdicts):
         click.echo("all nodes have the same state, and it is intact")

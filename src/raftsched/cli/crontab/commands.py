@@ -27,12 +27,12 @@ from raftsched.cli.crontab.jobs import (
 )
 from raftsched.cli.crontab.users import is_user, suspected_users, user_notes
 from raftsched.cli.parsing.names import namespace_option
-from raftsched.cli.parsing.text_files import decoded, read_file
-from raftsched.cli.parsing.values import DURATION, ZONE, WholeNumber, Word, local_zone_name, wall_clock_ms
-from raftsched.cli.printing.exit_codes import ERROR, EXIT_CODES_HELP, USAGE, Failure, reported
-from raftsched.cli.printing.output import harmless, local_time, print_table, shortened
+from raftsched.cli.parsing.text_files import decode_text, read_file
+from raftsched.cli.parsing.values import DURATION, ZONE, Keyword, WholeNumber, local_zone_name, wall_clock_ms
+from raftsched.cli.printing.exit_codes import ERROR, EXIT_CODES_HELP, USAGE, Failure, exit_on_failure
+from raftsched.cli.printing.output import escape_controls, local_time, print_table, shortened
 from raftsched.cli.printing.progress import progress
-from raftsched.cli.printing.responses import print_answer
+from raftsched.cli.printing.responses import print_response
 from raftsched.cli.worker.shell_handler import read_payload
 from raftsched.client import Job, JobState, OverlapPolicy, SyncClient
 from raftsched.client.errors import JobNotFound, JobRunning, NameTaken, UnknownName
@@ -41,7 +41,7 @@ from raftsched.client.errors import JobNotFound, JobRunning, NameTaken, UnknownN
 _MAX_FILE_MIB = 1
 _SHOWN_RUNS = 3
 # A recurring job in one of these states may still run, so its name is still taken.
-_HOLDS_ITS_NAME = (JobState.SCHEDULED, JobState.PAUSED)
+_UNFINISHED_STATES = (JobState.SCHEDULED, JobState.PAUSED)
 
 
 @dataclass(frozen=True)
@@ -84,7 +84,7 @@ def crontab() -> None:
 @click.option("--tz", type=ZONE, metavar="ZONE", help="Time zone of lines without CRON_TZ.  [default: this machine's]")
 @click.option(
     "--dialect",
-    type=Word(DIALECTS),
+    type=Keyword(DIALECTS),
     help="Interpret CRON_TZ, backslashes and % as this cron does. Without a dialect, ambiguous lines get a note.",
 )
 @click.option(
@@ -95,7 +95,7 @@ def crontab() -> None:
 @click.option("--queue", default="", help="Queue of the jobs; a shell worker must serve it.  [default: default]")
 @click.option(
     "--overlap",
-    type=Word(("skip", "allow")),
+    type=Keyword(("skip", "allow")),
     default="skip",
     show_default=True,
     help="Policy for a tick while the line's previous run continues.",
@@ -147,13 +147,13 @@ def import_crontab(
       raftsched crontab import /etc/crontab --queue shell
       crontab -l | raftsched crontab import - --user "$USER" --source "$USER@$(hostname)" --sync
     """
-    with reported(as_json=connection.as_json):
+    with exit_on_failure(as_json=connection.as_json):
         try:
             content = read_file(file, _MAX_FILE_MIB)
             notes = name_notes(file, dialect)
         except ValueError as error:
             raise Failure(f"{file}: {error}", exit_code=USAGE) from error
-        if sync and not decoded(content).strip():
+        if sync and not decode_text(content).strip():
             # An empty file usually means that the program which should have written it failed.
             raise Failure(
                 f"{file} is empty, and --sync would cancel all jobs of its source",
@@ -188,7 +188,7 @@ def import_crontab(
     planned, not_allowed = plan(parsed, options)
     lines = [Line(one.line, "refused", one.text, reason=one.reason) for one in (*parsed.refused, *not_allowed)]
     # One mistake, such as a malformed setting, can make many lines fail. --sync must not cancel their jobs then.
-    is_spoiled = parsed.has_unreadable_setting or bool(lines and not planned)
+    is_broken = parsed.has_unreadable_setting or bool(lines and not planned)
     if dry_run:
         lines += [_line(one, "would register") for one in planned]
     else:
@@ -196,9 +196,9 @@ def import_crontab(
             for done, one in enumerate(planned):
                 show(f"imported {done:,} of {len(planned):,} lines")
                 lines.append(_register(client, one, sync=sync))
-            lines += _of_lines_that_went(client, {one.name for one in planned}, options, sync=sync and not is_spoiled)
+            lines += _handle_removed_lines(client, {one.name for one in planned}, options, sync=sync and not is_broken)
     lines.sort(key=lambda line: line.line or 1_000_000)
-    print_answer(
+    print_response(
         connection,
         {"source": name, "time_zone": options.time_zone, "lines": lines, "notes": notes},
         lambda: _print_lines(lines, notes, options),
@@ -224,7 +224,7 @@ def _register(client: SyncClient, planned: PlannedJob, *, sync: bool) -> Line:
         existing: Job | None = client.get_by_name(planned.name, linearizable=True)
     except (JobNotFound, UnknownName):
         existing = None
-    if existing is not None and existing.state in _HOLDS_ITS_NAME:
+    if existing is not None and existing.state in _UNFINISHED_STATES:
         compared = _compared(planned, existing)
         if compared.outcome == "unchanged" or not sync:
             return compared
@@ -279,7 +279,7 @@ def _command_of(job: Job) -> str | None:
         return None
 
 
-def _of_lines_that_went(client: SyncClient, names: set[str], options: ImportOptions, *, sync: bool) -> list[Line]:
+def _handle_removed_lines(client: SyncClient, names: set[str], options: ImportOptions, *, sync: bool) -> list[Line]:
     """Reports the jobs from this source whose lines are no longer in the file. With `sync`, also cancels them."""
     lines = []
     try:
@@ -287,7 +287,7 @@ def _of_lines_that_went(client: SyncClient, names: set[str], options: ImportOpti
     except UnknownName:
         # Nothing was ever registered in the namespace.
         found = []
-    for job in [job for job in found if job.state in _HOLDS_ITS_NAME and job.name not in names]:
+    for job in [job for job in found if job.state in _UNFINISHED_STATES and job.name not in names]:
         outcome, reason = "left", "no accepted line matches this job; --sync with a readable file cancels it"
         if sync:
             try:
@@ -321,10 +321,12 @@ def _print_lines(lines: Sequence[Line], notes: Sequence[Remark], options: Import
         if line.reason and line.outcome != "refused":
             click.echo(f"line {line.line}: {line.reason}" if line.line else f"job {line.job_id}: {line.reason}")
     for note in notes:
-        click.echo(harmless(f"line {note.line}: note: {note.reason}" if note.line else f"note: {note.reason}"))
+        click.echo(escape_controls(f"line {note.line}: note: {note.reason}" if note.line else f"note: {note.reason}"))
     for line in lines:
         if line.outcome == "refused":
-            click.echo(harmless(f"line {line.line} refused: {line.reason[:500]}\n    {line.text[:200]}"), err=True)
+            click.echo(
+                escape_controls(f"line {line.line} refused: {line.reason[:500]}\n    {line.text[:200]}"), err=True
+            )
 
 
 def _delta(milliseconds: int | None) -> timedelta | None:

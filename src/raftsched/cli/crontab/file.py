@@ -8,7 +8,7 @@ import re
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 
-from raftsched.cli.parsing.text_files import decoded, has_undecoded, without_undecoded
+from raftsched.cli.parsing.text_files import decode_text, has_undecoded, without_undecoded
 from raftsched.model.cron_dialects import weekday_warning
 
 DIALECTS = ("debian", "cronie", "busybox")
@@ -98,7 +98,7 @@ class Crontab:
     has_unreadable_setting: bool = False
 
 
-class _Unreadable(Exception):
+class _InvalidLine(Exception):
     """A line is invalid. The message says why."""
 
 
@@ -108,7 +108,7 @@ def parse_crontab(content: bytes, *, system: bool, dialect: str | None = None) -
     Invalid lines are collected in the result. Raises ValueError only if the file exceeds a size limit.
     """
     reader = _Reader(system, dialect)
-    whole = decoded(content)
+    whole = decode_text(content)
     lines = _LINE_END.split(whole) if "\n" in whole.rstrip() else re.split(r"\r\n?|\n", whole)
     texts = ((number, line.lstrip().rstrip(" \t\r")) for number, line in enumerate(lines, start=1))
     used = [(number, text) for number, text in texts if text and not text.startswith("#")]
@@ -135,7 +135,7 @@ class _Reader:
     def read(self, number: int, text: str, *, has_line_end: bool) -> None:
         try:
             notes = self._take(number, text)
-        except _Unreadable as error:
+        except _InvalidLine as error:
             self.crontab.refused.append(Remark(number, without_undecoded(text).replace("\0", "\\0"), str(error)))
             if (setting := _LIKE_A_SETTING.match(text)) and not _SETTING_BEFORE_SCHEDULE.match(text):
                 self._unreadable[setting[1] or setting[2]] = number
@@ -150,11 +150,11 @@ class _Reader:
     def _take(self, number: int, text: str) -> list[str]:
         """Records a setting or a schedule line, and returns the notes about it. Raises _InvalidLine."""
         if has_undecoded(text):
-            raise _Unreadable("the line is not valid UTF-8; convert the file, such as with iconv -f latin1 -t utf-8")
+            raise _InvalidLine("the line is not valid UTF-8; convert the file, such as with iconv -f latin1 -t utf-8")
         if "\0" in text:
-            raise _Unreadable("the line contains a NUL byte")
+            raise _InvalidLine("the line contains a NUL byte")
         if in_front := _SETTING_BEFORE_SCHEDULE.match(text):
-            raise _Unreadable(
+            raise _InvalidLine(
                 f"{in_front[1]} belongs on a line of its own, before the schedule; or quote the whole value"
             )
         if assignment := _parse_assignment(text):
@@ -163,7 +163,7 @@ class _Reader:
             self._unreadable.pop(name, None)
             return list(_setting_notes(name, value, self._dialect))
         if _LIKE_A_SETTING.match(text):
-            raise _Unreadable("write a setting as NAME=value, without export, and with letters, digits and _ in NAME")
+            raise _InvalidLine("write a setting as NAME=value, without export, and with letters, digits and _ in NAME")
         return self._take_entry(number, text)
 
     def _take_entry(self, number: int, text: str) -> list[str]:
@@ -173,17 +173,17 @@ class _Reader:
         if self._system:
             user, rest = _first_word(rest)
             if not USER_NAME.match(user):
-                raise _Unreadable(f"expected a user name after the schedule, found {user[:60]!r}")
+                raise _InvalidLine(f"expected a user name after the schedule, found {user[:60]!r}")
         if flags := _COMMAND_FLAGS.match(rest):
             notes.append(f"cron's option {flags[0].strip()} before the command is ignored")
             rest = rest[flags.end() :]
         if not rest:
-            raise _Unreadable("there is no command after the " + ("user name" if self._system else "schedule"))
+            raise _InvalidLine("there is no command after the " + ("user name" if self._system else "schedule"))
         command, stdin = split_percent(rest, self._dialect)
         if not command.strip():
-            raise _Unreadable("the command is empty before its first %")
+            raise _InvalidLine("the command is empty before its first %")
         for name, line in self._unreadable.items():
-            raise _Unreadable(
+            raise _InvalidLine(
                 f"the job would run without {name}, because line {line} cannot be read; correct that line"
             )
         self._copied_bytes += sum(len(name) + len(value) + _SETTING_BYTES for name, value in self._environment.items())
@@ -283,28 +283,28 @@ def _parse_assignment(text: str) -> tuple[str, str] | None:
         return name, value.rstrip()
     end = value.find(value[0], 1)
     if end < 0:
-        raise _Unreadable(f"the quote that begins the value of {name} is not closed")
+        raise _InvalidLine(f"the quote that begins the value of {name} is not closed")
     if value[end + 1 :].strip():
-        raise _Unreadable(f"there is text after the quoted value of {name}; a comment may not follow a setting")
+        raise _InvalidLine(f"there is text after the quoted value of {name}; a comment may not follow a setting")
     return name, value[1:end]
 
 
 def _split_schedule(text: str, *, system: bool) -> tuple[str, str]:
     """Splits a line into its five-field cron expression and the rest. Raises _InvalidLine."""
     if _ANACRON_LINE.match(text):
-        raise _Unreadable(
+        raise _InvalidLine(
             "the line has the form of an anacrontab (period, delay, name, command); write five fields, or @daily, "
             "@weekly or @monthly, and then the command. A missed run is caught up, as with anacron"
         )
     if text.startswith("@"):
         nickname, rest = _first_word(text)
         if nickname.lower() == "@reboot":
-            raise _Unreadable("@reboot: a cluster does not boot; run this from the machine's own init system")
+            raise _InvalidLine("@reboot: a cluster does not boot; run this from the machine's own init system")
         if nickname.lower() == "@every":
-            raise _Unreadable("a crontab has no intervals; use: raftsched job create shell.run --every DURATION")
+            raise _InvalidLine("a crontab has no intervals; use: raftsched job create shell.run --every DURATION")
         expression = _NICKNAMES.get(nickname.lower())
         if expression is None:
-            raise _Unreadable(f"unknown schedule {nickname}; known are {', '.join(_NICKNAMES)}")
+            raise _InvalidLine(f"unknown schedule {nickname}; known are {', '.join(_NICKNAMES)}")
         return expression, rest
     fields: list[str] = []
     rest = text
@@ -312,15 +312,15 @@ def _split_schedule(text: str, *, system: bool) -> tuple[str, str]:
         word, rest = _first_word(rest)
         fields.append(word)
     if not re.match(r"[0-9*~]|H\b", fields[0]):
-        raise _Unreadable(f"not a schedule, a setting or a comment: a line may not begin with {fields[0][:60]!r}")
+        raise _InvalidLine(f"not a schedule, a setting or a comment: a line may not begin with {fields[0][:60]!r}")
     if len(fields) < 5:
-        raise _Unreadable(f"a schedule has five fields, this line has {len(fields)}")
+        raise _InvalidLine(f"a schedule has five fields, this line has {len(fields)}")
     if any(one.endswith(",") for one in fields):
-        raise _Unreadable("a blank ends a field; write lists without blanks, such as 1,3")
+        raise _InvalidLine("a blank ends a field; write lists without blanks, such as 1,3")
     if (extra := _EXTRA_FIELDS.match(rest)) and not _begins_with_name(rest, system=system):
         six = " ".join((*fields, _first_word(rest)[0]))
         cause = "seven fields, with seconds and a year" if extra[1] else "six fields, with seconds first or a year last"
-        raise _Unreadable(
+        raise _InvalidLine(
             f"a crontab line has five fields, but this line has {cause}. Leave a year out; "
             f'for seconds use: raftsched job create shell.run --cron "{six}"'
         )

@@ -15,7 +15,7 @@ from raftsched.cli.connection import Connection, connects
 from raftsched.cli.jobs.waiting import Waiter
 from raftsched.cli.parsing.values import WholeNumber
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP
-from raftsched.cli.printing.output import harmless, local_time, print_facts, print_json, print_table, shortened
+from raftsched.cli.printing.output import escape_controls, local_time, print_facts, print_json, print_table, shortened
 from raftsched.cli.printing.progress import progress
 from raftsched.cli.printing.step_names import step_of
 from raftsched.cli.printing.watching import connects_and_watches
@@ -32,7 +32,7 @@ from raftsched.client import (
 from raftsched.model.failure_groups import main_line
 
 # `newest_skipped` scans at most this many occurrences.
-_LOOKED_AT = 10_000
+_SCAN_LIMIT = 10_000
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,7 +79,7 @@ def get(connection: Connection, execution_id: int) -> None:
         if attempt.output:
             click.echo(f"\noutput of attempt {attempt.number}")
             # The output is indented so that a handler's lines cannot be mistaken for this command's own.
-            click.echo(textwrap.indent(harmless(attempt.output).removesuffix("\n"), "  "))
+            click.echo(textwrap.indent(escape_controls(attempt.output).removesuffix("\n"), "  "))
 
 
 @execution.command("result", epilog=EXIT_CODES_HELP)
@@ -100,7 +100,7 @@ def result(connection: Connection, execution_id: int) -> None:
     if connection.as_json:
         print_json(_Result(execution_id, returned))
     elif sys.stdout.isatty():
-        click.echo(harmless(returned.decode(errors="backslashreplace")).removesuffix("\n"))
+        click.echo(escape_controls(returned.decode(errors="backslashreplace")).removesuffix("\n"))
     else:
         click.echo(returned, nl=False)
 
@@ -219,7 +219,7 @@ def newest_skipped(
     at the oldest one given so that both lists cover the same period.
     """
     start = min(one.scheduled_for for one in executions) if len(executions) == limit else None
-    found = islice(client.occurrences(job_id, start=start, page_size=1_000, linearizable=True), _LOOKED_AT)
+    found = islice(client.occurrences(job_id, start=start, page_size=1_000, linearizable=True), _SCAN_LIMIT)
     skipped = (
         SkippedOccurrence(
             scheduled_for=one.scheduled_for,

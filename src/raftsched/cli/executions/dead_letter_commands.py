@@ -7,11 +7,11 @@ import click
 
 from raftsched.cli.bulk.options import connects_in_bulk
 from raftsched.cli.connection import Connection
-from raftsched.cli.jobs.waiting import conclude
+from raftsched.cli.jobs.waiting import finish_command
 from raftsched.cli.parsing.values import WholeNumber
 from raftsched.cli.printing.exit_codes import ERROR, EXIT_CODES_HELP
 from raftsched.cli.printing.output import print_table
-from raftsched.cli.printing.responses import print_answer
+from raftsched.cli.printing.responses import print_response
 from raftsched.client import BulkKind, Execution, JobNotFound, JobState, RaftschedError, SyncClient
 from raftsched.client.calls.execution_calls import BATCH_REPLAYS
 
@@ -55,13 +55,13 @@ def replay(
     refused: dict[int, str] = {}
     with connection.client() as client:
         if not execution_ids:
-            letters = [one.execution for one in client.dead_letters(namespace=namespace, linearizable=True)]
-            pairs, refused = _replay_each(client, letters)
+            dead_letters = [one.execution for one in client.dead_letters(namespace=namespace, linearizable=True)]
+            pairs, refused = _replay_each(client, dead_letters)
         else:
             pairs = list(zip(execution_ids, client.replay(execution_ids, request_id=request_id), strict=True))
-    told: dict[str, Any] = {"replayed": [{"execution_id": before, "replayed_as": after} for before, after in pairs]}
+    document: dict[str, Any] = {"replayed": [{"execution_id": before, "replayed_as": after} for before, after in pairs]}
     if refused:
-        told["refused"] = [{"execution_id": number, "reason": reason} for number, reason in refused.items()]
+        document["refused"] = [{"execution_id": number, "reason": reason} for number, reason in refused.items()]
     if not connection.as_json:
         print_table(
             ("dead letter", "replayed as"),
@@ -70,18 +70,18 @@ def replay(
         )
         if refused:
             print_table(("dead letter", "not replayed"), refused.items(), empty="", title="\nrefused")
-    conclude(connection, told, lambda waiter: waiter.executions(new for _, new in pairs), wait=wait)
+    finish_command(connection, document, lambda waiter: waiter.executions(new for _, new in pairs), wait=wait)
     if refused:
         raise SystemExit(ERROR)
 
 
-def _replay_each(client: SyncClient, letters: Sequence[Execution]) -> tuple[list[tuple[int, int]], dict[int, str]]:
+def _replay_each(client: SyncClient, dead_letters: Sequence[Execution]) -> tuple[list[tuple[int, int]], dict[int, str]]:
     """Replays dead letters in batches. Returns the (old id, new id) pairs, and the reason for each refused id.
 
     The cluster replays a batch atomically, so one refusal fails the whole batch. The batch is then retried without the
     refused dead letter.
     """
-    jobs = {one.id: one.job_id for one in letters}
+    jobs = {one.id: one.job_id for one in dead_letters}
     pairs: list[tuple[int, int]] = []
     refused: dict[int, str] = {}
     waiting = list(jobs)
@@ -97,13 +97,13 @@ def _replay_each(client: SyncClient, letters: Sequence[Execution]) -> tuple[list
             reason = error.violations[0].description if error.violations else error.message
             # If the job is cancelled or deleted, all its dead letters are dropped at once, since there may be
             # thousands.
-            is_over = _is_over(client, jobs[number])
-            refused |= {one: reason for one in waiting if one == number or (is_over and jobs[one] == jobs[number])}
+            is_gone = _is_cancelled_or_deleted(client, jobs[number])
+            refused |= {one: reason for one in waiting if one == number or (is_gone and jobs[one] == jobs[number])}
             waiting = [one for one in waiting if one not in refused]
     return pairs, refused
 
 
-def _is_over(client: SyncClient, job_id: int) -> bool:
+def _is_cancelled_or_deleted(client: SyncClient, job_id: int) -> bool:
     try:
         return client.get(job_id, linearizable=True).state is JobState.CANCELLED
     except JobNotFound:
@@ -129,7 +129,7 @@ def discard(connection: Connection, execution_ids: tuple[int, ...], request_id: 
     """
     with connection.client() as client:
         client.discard(execution_ids, request_id=request_id)
-    print_answer(
+    print_response(
         connection,
         {"discarded": execution_ids},
         f"discarded {len(execution_ids)} dead letter{'s' if len(execution_ids) > 1 else ''}",

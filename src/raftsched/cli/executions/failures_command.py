@@ -8,7 +8,7 @@ from raftsched.cli.connection import Connection
 from raftsched.cli.parsing.names import JOB
 from raftsched.cli.parsing.values import WholeNumber
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP
-from raftsched.cli.printing.output import harmless, print_facts, print_json, print_table
+from raftsched.cli.printing.output import escape_controls, print_facts, print_json, print_table
 from raftsched.cli.printing.step_names import step_of
 from raftsched.cli.printing.watching import connects_and_watches
 from raftsched.cli.search.filter_options import as_options, dead_letter_filter_options
@@ -69,7 +69,7 @@ def failures(
     if latest is not None:
         _print_failure(latest)
     elif failed_job:
-        click.echo(harmless(f"no failed execution of job {failed_job} was found"))
+        click.echo(escape_controls(f"no failed execution of job {failed_job} was found"))
         click.echo(f"if it did not run at all, see: {_command(connection, 'why', str(failed_job), *_namespace(where))}")
         return
     _print_groups(found, limit, title="similar failures" if latest else "")
@@ -147,4 +147,4 @@ def _command(connection: Connection, *words: str) -> str:
     for part in ("certificate", "key", "authority"):  # released name
         if root.get_parameter_source(f"tls_{part}") is typed:
             options.append(f"--tls-{part}={root.params[f'tls_{part}']}")
-    return harmless(shlex.join(["raftsched", *options, *words]))
+    return escape_controls(shlex.join(["raftsched", *options, *words]))

@@ -4,13 +4,13 @@ import click
 
 from raftsched.cli.connection import Connection, connects
 from raftsched.cli.parsing.names import chosen_job, job_argument, namespace_option
-from raftsched.cli.parsing.values import GIVEN, WholeNumber
+from raftsched.cli.parsing.values import NON_EMPTY, WholeNumber
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP
-from raftsched.cli.printing.responses import print_answer
+from raftsched.cli.printing.responses import print_response
 
 _request_id_option = click.option(
     "--request-id",
-    type=GIVEN,
+    type=NON_EMPTY,
     metavar="KEY",
     help="Idempotency key: repeating the command does not affect a later retry.",
 )
@@ -33,7 +33,7 @@ def retry_execution(connection: Connection, execution_id: int, namespace: str, r
     """
     with connection.client(namespace) as client:
         found = client.retry_execution(execution_id, request_id=request_id)
-    print_answer(connection, found, _line(found.id))
+    print_response(connection, found, _line(found.id))
 
 
 @click.command("retry", epilog=EXIT_CODES_HELP)
@@ -55,7 +55,7 @@ def retry_job(
     """
     with connection.client(namespace) as client:
         retried = client.retry(chosen_job(job_id, name), request_id=request_id)
-    print_answer(connection, {"execution_ids": retried}, "\n".join(map(_line, retried)))
+    print_response(connection, {"execution_ids": retried}, "\n".join(map(_line, retried)))
 
 
 def _line(execution_id: int) -> str:

@@ -6,14 +6,14 @@ from zoneinfo import ZoneInfo
 import click
 
 from raftsched.cli.connection import Connection, F, connects, connects_to_read
-from raftsched.cli.jobs.waiting import conclude, wait_option
+from raftsched.cli.jobs.waiting import finish_command, wait_option
 from raftsched.cli.parsing.names import chosen_job, job_argument
-from raftsched.cli.parsing.values import DURATION, GIVEN, ZONE, WholeNumber
+from raftsched.cli.parsing.values import DURATION, NON_EMPTY, ZONE, WholeNumber
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP
 from raftsched.cli.printing.output import print_facts, print_json
-from raftsched.cli.printing.responses import print_answer, print_list, table
+from raftsched.cli.printing.responses import print_list, print_response, table
 from raftsched.cli.printing.watching import connects_and_watches
-from raftsched.cli.schedules.options import moment
+from raftsched.cli.schedules.options import parse_time_option
 from raftsched.client import Backfill
 
 
@@ -73,7 +73,9 @@ def preview(
 @click.option(
     "--priority", type=WholeNumber(0, 9), default=0, show_default=True, help="Priority of the backfill's executions."
 )
-@click.option("--request-id", type=GIVEN, metavar="KEY", help="Idempotency key: repeated commands create one backfill.")
+@click.option(
+    "--request-id", type=NON_EMPTY, metavar="KEY", help="Idempotency key: repeated commands create one backfill."
+)
 @wait_option
 @connects
 def create(
@@ -109,7 +111,7 @@ def create(
         )
     if not connection.as_json:
         click.echo(f"backfill {created.id} of job {created.job_id} runs: {created.total} scheduled times")
-    conclude(connection, created, lambda waiter: waiter.backfill(created), wait=wait)
+    finish_command(connection, created, lambda waiter: waiter.backfill(created), wait=wait)
 
 
 @backfill.command("get", epilog=EXIT_CODES_HELP)
@@ -177,11 +179,13 @@ def cancel(connection: Connection, backfill_id: int) -> None:
     """
     with connection.client() as client:
         found = client.cancel_backfill(backfill_id)
-    print_answer(connection, found, f"backfill {found.id} is {found.state}: {found.fired} of {found.total} have fired")
+    print_response(
+        connection, found, f"backfill {found.id} is {found.state}: {found.fired} of {found.total} have fired"
+    )
 
 
 def _range(start: str, end: str, tz: ZoneInfo | None) -> tuple[datetime, datetime]:
-    return moment(start, tz, "--start"), moment(end, tz, "--end")
+    return parse_time_option(start, tz, "--start"), parse_time_option(end, tz, "--end")
 
 
 def _row(one: Backfill) -> tuple[object, ...]:

@@ -25,133 +25,133 @@ from raftsched.client import (
 )
 
 # A job id or job name from the command line.
-Word = int | str
+JobRef = int | str
 
 _ENDED = (JobState.SUCCEEDED, JobState.DEAD_LETTER, JobState.CANCELLED)
 
 
-def followers_first(client: SyncClient, words: Sequence[Word]) -> Iterator[Word]:
+def downstreams_first(client: SyncClient, refs: Sequence[JobRef]) -> Iterator[JobRef]:
     """Yields `refs` in a safe order. The caller must cancel or delete each job before it takes the next item.
 
     If no order of the refs is safe, this generator cancels some of their jobs itself; see `_job_by_job`.
     """
-    reached = {word: jobs for word in words if (jobs := [*_reached(client, word)])}
+    jobs_by_ref = {ref: jobs for ref in refs if (jobs := [*_jobs_of(client, ref)])}
     # Unknown refs come last. The caller's cancel or delete reports them.
-    unknown = [word for word in words if word not in reached]
-    places = _places(client, [job for jobs in reached.values() for job in jobs])
-    order = sorted(reached, key=lambda word: places[reached[word][0].id], reverse=True)
-    if any(len(jobs) > 1 for jobs in reached.values()):
+    unknown = [ref for ref in refs if ref not in jobs_by_ref]
+    positions = _positions(client, [job for jobs in jobs_by_ref.values() for job in jobs])
+    order = sorted(jobs_by_ref, key=lambda ref: positions[jobs_by_ref[ref][0].id], reverse=True)
+    if any(len(jobs) > 1 for jobs in jobs_by_ref.values()):
         try:
-            order = _behind_followers(order, _followers(client, reached))
+            order = _after_downstreams(order, _downstreams(client, jobs_by_ref))
         except CycleError:
-            yield from _job_by_job(client, reached, places)
+            yield from _job_by_job(client, jobs_by_ref, positions)
             order = []
     yield from order + unknown
 
 
-def _reached(client: SyncClient, word: Word) -> Iterator[Job]:
+def _jobs_of(client: SyncClient, ref: JobRef) -> Iterator[Job]:
     """Yields the job that `ref` identifies and, for a name, its predecessors.
 
     Yields nothing if there is no such job.
     """
     with suppress(InvalidField, JobNotFound):
-        yield (job := client.get(word, linearizable=True))
+        yield (job := client.get(ref, linearizable=True))
         for number in job.earlier_ids:
-            yield from _reached(client, number)
+            yield from _jobs_of(client, number)
 
 
-def _places(client: SyncClient, jobs: Iterable[Job]) -> dict[int, tuple[int, int]]:
+def _positions(client: SyncClient, jobs: Iterable[Job]) -> dict[int, tuple[int, int]]:
     """Returns a sort key for each job id, such that a downstream job sorts after its upstreams.
 
     Workflow steps are sorted topologically. Outside a workflow the id suffices, since a job is newer than its
     upstreams.
     """
-    places: dict[int, tuple[int, int]] = {}
+    positions: dict[int, tuple[int, int]] = {}
     for job in jobs:
-        if (workflow := job.workflow_id) and job.id not in places:
+        if (workflow := job.workflow_id) and job.id not in positions:
             with suppress(WorkflowNotFound):
                 nodes = client.workflow(workflow, linearizable=True)
                 graph = {node.job.id: node.job.depends_on for node in nodes if node.job}
                 steps = (step for step in TopologicalSorter(graph).static_order() if step in graph)
-                places |= {int(step): (workflow, at) for at, step in enumerate(steps)}
-        places.setdefault(job.id, (job.id, 0))
-    return places
+                positions |= {int(step): (workflow, at) for at, step in enumerate(steps)}
+        positions.setdefault(job.id, (job.id, 0))
+    return positions
 
 
-def _followers(client: SyncClient, reached: Mapping[Word, Sequence[Job]]) -> dict[Word, list[Word]]:
+def _downstreams(client: SyncClient, jobs_by_ref: Mapping[JobRef, Sequence[Job]]) -> dict[JobRef, list[JobRef]]:
     """Returns, for each ref, the refs that must be cancelled before it: its downstreams and its waiting successors.
 
     The graph also includes unfinished upstreams that are not on the command line, because a cancellation can propagate
     through them.
     """
-    words: dict[Word, list[Word]] = defaultdict(list)
-    for word, jobs in reached.items():
+    refs: dict[JobRef, list[JobRef]] = defaultdict(list)
+    for ref, jobs in jobs_by_ref.items():
         for job in jobs:
-            words[job.id].append(word)
-    followers = _queued_behind(reached)
-    unread = [job for jobs in reached.values() for job in jobs]
+            refs[job.id].append(ref)
+    downstreams = _waiting_successors(jobs_by_ref)
+    unread = [job for jobs in jobs_by_ref.values() for job in jobs]
     while unread:
         job = unread.pop()
         for upstream in job.depends_on:
-            if upstream not in words:
-                words[upstream] = [upstream]
-                unread += [above for above in _reached(client, upstream) if above.state not in _ENDED]
-            for word in words[upstream]:
-                followers[word] += words[job.id]
-    return followers
+            if upstream not in refs:
+                refs[upstream] = [upstream]
+                unread += [above for above in _jobs_of(client, upstream) if above.state not in _ENDED]
+            for ref in refs[upstream]:
+                downstreams[ref] += refs[job.id]
+    return downstreams
 
 
-def _queued_behind(reached: Mapping[Word, Sequence[Job]]) -> defaultdict[Word, list[Word]]:
+def _waiting_successors(jobs_by_ref: Mapping[JobRef, Sequence[Job]]) -> defaultdict[JobRef, list[JobRef]]:
     """Maps each ref to the other refs that include a successor of one of its jobs with the overlap policy QUEUE.
 
     A successor is a newer job with the same name, or the same step of the same named workflow. Its queued ticks wait
     for the older job's executions.
     """
-    holders: dict[str | tuple[str, str], list[tuple[Word, Job]]] = defaultdict(list)
-    for word, jobs in reached.items():
+    jobs_by_name: dict[str | tuple[str, str], list[tuple[JobRef, Job]]] = defaultdict(list)
+    for ref, jobs in jobs_by_ref.items():
         for job in jobs:
             if job.name:
-                holders[job.name].append((word, job))
+                jobs_by_name[job.name].append((ref, job))
             if job.workflow_name:
-                holders[job.workflow_name, job.step].append((word, job))
-    behind: defaultdict[Word, list[Word]] = defaultdict(list)
-    for same in holders.values():
-        for (word, job), (other, heir) in permutations(same, 2):
-            if word != other and heir.id > job.id and heir.overlap == OverlapPolicy.QUEUE:
-                behind[word].append(other)
+                jobs_by_name[job.workflow_name, job.step].append((ref, job))
+    behind: defaultdict[JobRef, list[JobRef]] = defaultdict(list)
+    for same in jobs_by_name.values():
+        for (ref, job), (other, successor) in permutations(same, 2):
+            if ref != other and successor.id > job.id and successor.overlap == OverlapPolicy.QUEUE:
+                behind[ref].append(other)
     return behind
 
 
-def _behind_followers(order: Sequence[Word], followers: Mapping[Word, list[Word]]) -> list[Word]:
+def _after_downstreams(order: Sequence[JobRef], downstreams: Mapping[JobRef, list[JobRef]]) -> list[JobRef]:
     """Reorders the refs so that each comes after its downstreams, and otherwise keeps `order`.
 
     Raises CycleError if no such order exists, as when an old job a depended on b, and the new b depends on a.
     """
-    TopologicalSorter(followers).prepare()
-    ended: dict[Word, None] = {}
+    TopologicalSorter(downstreams).prepare()
+    ended: dict[JobRef, None] = {}
     waiting = [*reversed(order)]
     while waiting:
-        if first := [one for one in followers.get(waiting[-1], ()) if one not in ended]:
+        if first := [one for one in downstreams.get(waiting[-1], ()) if one not in ended]:
             waiting += first
         else:
             ended[waiting.pop()] = None
     listed = {*order}
-    return [word for word in ended if word in listed]
+    return [ref for ref in ended if ref in listed]
 
 
 def _job_by_job(
-    client: SyncClient, reached: Mapping[Word, Sequence[Job]], places: Mapping[int, tuple[int, int]]
-) -> Iterator[Word]:
+    client: SyncClient, jobs_by_ref: Mapping[JobRef, Sequence[Job]], positions: Mapping[int, tuple[int, int]]
+) -> Iterator[JobRef]:
     """Orders individual jobs instead of refs, for the case that the refs have no safe order.
 
     Each ref is yielded at the position of its last job. Its other jobs are cancelled here by id, each at its own
     position.
     """
-    last = {word: min(places[job.id] for job in jobs) for word, jobs in reached.items()}
-    turns = [(job.id, word) for word, jobs in reached.items() for job in jobs]
-    for number, word in sorted(turns, key=lambda turn: places[turn[0]], reverse=True):
-        if places[number] == last[word]:
-            yield word
+    last = {ref: min(positions[job.id] for job in jobs) for ref, jobs in jobs_by_ref.items()}
+    pairs = [(job.id, ref) for ref, jobs in jobs_by_ref.items() for job in jobs]
+    for number, ref in sorted(pairs, key=lambda pair: positions[pair[0]], reverse=True):
+        if positions[number] == last[ref]:
+            yield ref
         else:
             # Errors are ignored here. The caller meets and reports them when it cancels the name.
             with suppress(JobFinished, JobNotFound, JobRunning):

@@ -13,9 +13,9 @@ from raftsched.cli.help_sections import JobCommand
 from raftsched.cli.jobs.settings import setting_facts, setting_options
 from raftsched.cli.jobs.several_jobs import change_each
 from raftsched.cli.jobs.spec import checked_first, job_spec, read_payload
-from raftsched.cli.jobs.waiting import conclude, wait_option
+from raftsched.cli.jobs.waiting import finish_command, wait_option
 from raftsched.cli.parsing.names import JOB, chosen_job, job_argument, jobs_argument, namespace_option
-from raftsched.cli.parsing.values import GIVEN, PAIR, WholeNumber, any_of
+from raftsched.cli.parsing.values import NON_EMPTY, PAIR, WholeNumber, enum_choice
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP, failure_of
 from raftsched.cli.printing.output import local_time, print_facts, print_json, print_table
 from raftsched.cli.printing.step_names import step_of
@@ -48,7 +48,9 @@ def job() -> None:
     help="Run after the upstream job with this id or name has finished; repeat for several.",
 )
 @click.option(
-    "--rule", type=any_of(DependencyRule), help="Required outcome of the jobs in --depends-on.  [default: all_success]"
+    "--rule",
+    type=enum_choice(DependencyRule),
+    help="Required outcome of the jobs in --depends-on.  [default: all_success]",
 )
 @click.option("--payload", metavar="TEXT", help="Payload that the handler receives unchanged.")
 @click.option(
@@ -59,7 +61,7 @@ def job() -> None:
 )
 @click.option("--content-type", default="", metavar="TYPE", help="Media type of the payload.")
 @namespace_option
-@click.option("--name", type=GIVEN, help="Name of the job; unique among the unfinished jobs of its namespace.")
+@click.option("--name", type=NON_EMPTY, help="Name of the job; unique among the unfinished jobs of its namespace.")
 @click.option(
     "--label",
     "labels",
@@ -69,7 +71,9 @@ def job() -> None:
     help="Label for filtering lists; repeat for several.",
 )
 @setting_options
-@click.option("--request-id", type=GIVEN, metavar="KEY", help="Idempotency key: repeated commands register one job.")
+@click.option(
+    "--request-id", type=NON_EMPTY, metavar="KEY", help="Idempotency key: repeated commands register one job."
+)
 @wait_option
 @checked_first(lambda options: job_spec("", b"", options))
 @connects
@@ -108,7 +112,7 @@ def create(
         verb = "was registered before as" if created.existed else "registered as"
         click.echo(f"{verb} job {created.id}", nl=False)
         click.echo(f", next run {local_time(created.next_run_time)}" if created.next_run_time else "")
-    conclude(connection, created, lambda waiter: waiter.job(created.id), wait=wait)
+    finish_command(connection, created, lambda waiter: waiter.job(created.id), wait=wait)
 
 
 @job.command("get", epilog=EXIT_CODES_HELP)

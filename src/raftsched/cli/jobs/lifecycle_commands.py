@@ -12,18 +12,18 @@ from raftsched.cli.bulk.options import connects_in_bulk
 from raftsched.cli.connection import Connection, connects
 from raftsched.cli.jobs.several_jobs import change_each
 from raftsched.cli.jobs.spec import read_payload
-from raftsched.cli.jobs.waiting import conclude, wait_option
+from raftsched.cli.jobs.waiting import finish_command, wait_option
 from raftsched.cli.parsing.input_warnings import print_warnings, warn
 from raftsched.cli.parsing.names import chosen_job, job_argument, jobs_argument, shown_job
-from raftsched.cli.parsing.values import GIVEN, ZONE
+from raftsched.cli.parsing.values import NON_EMPTY, ZONE
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP
 from raftsched.cli.printing.output import local_time
-from raftsched.cli.printing.responses import print_answer
-from raftsched.cli.schedules.options import moment
+from raftsched.cli.printing.responses import print_response
+from raftsched.cli.schedules.options import parse_time_option
 from raftsched.client import BulkKind, ExecutionState, Job, RaftschedError, SyncClient, Triggered
 
 # `job trigger` checks this many of the job's newest executions for unfinished ones.
-_LOOKED_AT = 100
+_SCAN_LIMIT = 100
 _ENDED = (ExecutionState.SUCCEEDED, ExecutionState.DEAD_LETTER, ExecutionState.CANCELLED)
 
 
@@ -143,10 +143,10 @@ def reschedule(
       raftsched job reschedule 42 --run-at "in 1h"
       raftsched job reschedule launch --run-at 2027-01-01T09:00 --tz Europe/Berlin
     """
-    time = moment(run_at, tz, "--run-at")
+    time = parse_time_option(run_at, tz, "--run-at")
     with connection.client(namespace) as client:
         rescheduled = client.reschedule(chosen_job(job_id, name), time)
-    print_answer(connection, rescheduled, _line(rescheduled, "is rescheduled"))
+    print_response(connection, rescheduled, _line(rescheduled, "is rescheduled"))
 
 
 @click.command("trigger", epilog=EXIT_CODES_HELP)
@@ -163,7 +163,9 @@ def reschedule(
 @click.option(
     "--refuse-overlap", is_flag=True, help="Fail instead of recording a skip if the overlap policy forbids the run."
 )
-@click.option("--request-id", type=GIVEN, metavar="KEY", help="Idempotency key: repeated commands run the job once.")
+@click.option(
+    "--request-id", type=NON_EMPTY, metavar="KEY", help="Idempotency key: repeated commands run the job once."
+)
 @wait_option
 @connects
 def trigger(
@@ -203,8 +205,8 @@ def trigger(
         if not started.skipped:
             _warn_of_unfinished(connection, client, job, started)
     if not connection.as_json:
-        click.echo(f"job {job} {_fate(started)}")
-    conclude(connection, started, lambda waiter: waiter.trigger(job, started), wait=wait, namespace=namespace)
+        click.echo(f"job {job} {_describe_trigger(started)}")
+    finish_command(connection, started, lambda waiter: waiter.trigger(job, started), wait=wait, namespace=namespace)
 
 
 def _warn_of_unfinished(connection: Connection, client: SyncClient, job: int | str, started: Triggered) -> None:
@@ -213,7 +215,7 @@ def _warn_of_unfinished(connection: Connection, client: SyncClient, job: int | s
     An execution that waits for a retry is mentioned in preference to others.
     """
     try:
-        newest = list(islice(client.executions(job, page_size=_LOOKED_AT), _LOOKED_AT))
+        newest = list(islice(client.executions(job, page_size=_SCAN_LIMIT), _SCAN_LIMIT))
     except RaftschedError as error:
         # The trigger has succeeded, so the command must not fail.
         warn(f"the job's other executions could not be read: {error}")
@@ -231,7 +233,7 @@ def _warn_of_unfinished(connection: Connection, client: SyncClient, job: int | s
         print_warnings()
 
 
-def _fate(started: Triggered) -> str:
+def _describe_trigger(started: Triggered) -> str:
     if started.execution_id is not None:
         return f"runs as execution {started.execution_id}"
     if started.skipped:

@@ -13,7 +13,7 @@ from raftsched.cli.parsing.values import ZONE, WholeNumber
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP
 from raftsched.cli.printing.output import print_json, print_table
 from raftsched.cli.printing.watching import connects_and_watches
-from raftsched.cli.schedules.options import moment
+from raftsched.cli.schedules.options import parse_time_option
 from raftsched.client import Occurrence
 
 _MAX_SHOWN = 100_000
@@ -53,8 +53,8 @@ def occurrences(
         found = client.get(chosen, linearizable=True)
         listed = client.occurrences(
             chosen,
-            start=moment(start, tz, "--start") if start else None,
-            end=moment(end, tz, "--end") if end else None,
+            start=parse_time_option(start, tz, "--start") if start else None,
+            end=parse_time_option(end, tz, "--end") if end else None,
             linearizable=True,
         )
         shown = list(islice(listed, limit))

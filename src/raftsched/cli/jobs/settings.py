@@ -16,7 +16,7 @@ import click
 
 from raftsched.cli.help_sections import TopicOption
 from raftsched.cli.parsing.input_warnings import Warn, warn
-from raftsched.cli.parsing.values import DURATION, GIVEN, WholeNumber, any_of
+from raftsched.cli.parsing.values import DURATION, NON_EMPTY, WholeNumber, enum_choice
 from raftsched.client import Backoff, Job, JobSpec, Retention, RetryPolicy
 from raftsched.model.job_settings import SETTINGS, Setting
 
@@ -52,7 +52,7 @@ class Field:
     def parameter(self) -> str:
         return self.flag.removeprefix("--").replace("-", "_")
 
-    def noted(self, value: Any, warn: Warn) -> Any:
+    def warn_if_zero(self, value: Any, warn: Warn) -> Any:
         """Returns `value`, after warning if it is a 0 that selects the default instead of meaning zero."""
         if self.setting.zero and value == 0:
             warn(f"0 means {self.setting.zero}")
@@ -87,18 +87,18 @@ def setting_options(command: Callable[..., Any]) -> Callable[..., Any]:
 
 def _click_type(field: Field) -> Any:
     if issubclass(field.kind, StrEnum):
-        return any_of(field.kind)
+        return enum_choice(field.kind)
     least, most = field.setting.written
     kinds = {
         int: WholeNumber(least, most),
         timedelta: DURATION,
-        str: GIVEN if least else str,
+        str: NON_EMPTY if least else str,
         tuple: str,
     }
     return kinds.get(field.kind, field.kind)
 
 
-def chosen(options: dict[str, Any], group: str = "") -> dict[str, Any]:
+def given_settings(options: dict[str, Any], group: str = "") -> dict[str, Any]:
     """Returns the settings that the user gave, as keyword arguments for JobSpec, or for the class of `group`."""
     given = [(field, options[field.parameter]) for field in FIELDS if field.group == group]
     return {field.key: _value(field, value) for field, value in given if value not in (None, ())}
@@ -109,7 +109,7 @@ def _value(field: Field, given: Any) -> Any:
         return timedelta(milliseconds=given)
     if issubclass(field.kind, StrEnum):
         return field.kind(given.upper())
-    return field.noted(given, lambda message: warn(f"{field.flag}: {message}"))
+    return field.warn_if_zero(given, lambda message: warn(f"{field.flag}: {message}"))
 
 
 def setting_facts(job: Job) -> Iterator[tuple[str, Any]]:

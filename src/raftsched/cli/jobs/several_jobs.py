@@ -6,10 +6,10 @@ from typing import Any, TypeVar
 import click
 
 from raftsched.cli.connection import Connection
-from raftsched.cli.jobs.cancel_order import followers_first
+from raftsched.cli.jobs.cancel_order import downstreams_first
 from raftsched.cli.parsing.names import chosen_job
 from raftsched.cli.printing.exit_codes import ERROR, failure_of
-from raftsched.cli.printing.output import harmless, print_json
+from raftsched.cli.printing.output import escape_controls, print_json
 from raftsched.client import RaftschedError, SyncClient, Unavailable
 
 T = TypeVar("T")
@@ -36,7 +36,7 @@ def change_each(
     distinct = list(dict.fromkeys(jobs))
     try:
         with connection.client(namespace) as client:
-            for job in followers_first(client, distinct) if ends_jobs and len(distinct) > 1 else distinct:
+            for job in downstreams_first(client, distinct) if ends_jobs and len(distinct) > 1 else distinct:
                 try:
                     changed[job] = change(client, job)
                 except RaftschedError as error:
@@ -48,7 +48,7 @@ def change_each(
             if job in changed:
                 click.echo(describe(changed[job]))
             elif job in refused:
-                click.echo(harmless(f"error: job {job}: {refused[job]['message']}"), err=True)
+                click.echo(escape_controls(f"error: job {job}: {refused[job]['message']}"), err=True)
     if connection.as_json:
         done = [changed[job] for job in distinct if job in changed]
         failed = [refused[job] for job in distinct if job in refused]

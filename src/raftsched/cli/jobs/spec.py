@@ -10,7 +10,7 @@ from zoneinfo import ZoneInfo
 
 import click
 
-from raftsched.cli.jobs.settings import GROUPS, chosen
+from raftsched.cli.jobs.settings import GROUPS, given_settings
 from raftsched.cli.schedules.options import schedule_fields, time_or_delay
 from raftsched.client import DependencyRule, JobSpec
 
@@ -58,8 +58,8 @@ def job_spec(handler: str, payload: bytes, options: dict[str, Any]) -> JobSpec:
         namespace=options.get("namespace", ""),
         name=options["name"] or None,
         labels=dict(options["labels"]),
-        **chosen(options),
-        **{group: kind(**parts) for group, kind in GROUPS.items() if (parts := chosen(options, group))},
+        **given_settings(options),
+        **{group: kind(**parts) for group, kind in GROUPS.items() if (parts := given_settings(options, group))},
     )
 
 

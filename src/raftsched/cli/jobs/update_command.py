@@ -12,11 +12,11 @@ from click.core import ParameterSource
 from raftsched.cli.connection import Connection, connects
 from raftsched.cli.help_sections import JobCommand
 from raftsched.cli.jobs.commands import create, job_facts
-from raftsched.cli.jobs.settings import FIELDS, GROUPS, chosen
+from raftsched.cli.jobs.settings import FIELDS, GROUPS, given_settings
 from raftsched.cli.jobs.spec import checked_first, job_spec, read_payload
 from raftsched.cli.parsing.names import JOB, chosen_job
 from raftsched.cli.parsing.scope import OneValue
-from raftsched.cli.parsing.values import GIVEN, Word, parse_zone
+from raftsched.cli.parsing.values import NON_EMPTY, Keyword, parse_zone
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP
 from raftsched.cli.printing.output import cell, local_time, print_json, shortened
 from raftsched.client import EtagMismatch, Job, JobSpec, Retention, RetryPolicy, SyncClient
@@ -51,11 +51,11 @@ def _check(options: dict[str, Any]) -> None:
 @click.command("update", cls=JobCommand, epilog=EXIT_CODES_HELP)
 @click.argument("job_id", metavar="JOB", type=JOB, required=False)
 @click.option("--namespace", cls=OneValue, default="", help="Namespace of the job's name.")
-@click.option("--handler", type=GIVEN, help="Name of the handler that workers run for the job.")
+@click.option("--handler", type=NON_EMPTY, help="Name of the handler that workers run for the job.")
 @click.option("--etag", default="", help="Fail if the job has changed since `job get` showed this etag.")
 @click.option(
     "--unset",
-    type=Word(tuple(UNSETTABLE)),
+    type=Keyword(tuple(UNSETTABLE)),
     multiple=True,
     metavar="OPTION",
     help="Reset this option, such as start-deadline, to its default; repeat for several.",
@@ -142,7 +142,7 @@ def _changes(options: dict[str, Any], dropped: Sequence[str]) -> dict[str, Any]:
         changes[field] = _default_of(JobSpec, field)
     for group in GROUPS.keys() & changes:
         parts = [PART_OF_OPTION[name] for name in dropped if FIELD_OF_OPTION.get(name) == group]
-        changes[group] = {part: _default_of(GROUPS[group], part) for part in parts} | chosen(options, group)
+        changes[group] = {part: _default_of(GROUPS[group], part) for part in parts} | given_settings(options, group)
     return changes
 
 

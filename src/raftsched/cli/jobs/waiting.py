@@ -11,9 +11,9 @@ import click
 
 from raftsched.cli.connection import Connection
 from raftsched.cli.printing.exit_codes import ERROR, INTERRUPTED, Failure, failure_of
-from raftsched.cli.printing.output import document, harmless, print_json
+from raftsched.cli.printing.output import escape_controls, print_json, to_json_value
 from raftsched.cli.printing.progress import Show, progress
-from raftsched.cli.printing.responses import print_answer
+from raftsched.cli.printing.responses import print_response
 from raftsched.client import (
     Backfill,
     BackfillState,
@@ -29,8 +29,8 @@ from raftsched.client.calls.waiting import never_runs, pause_after_s
 from raftsched.model.failure_groups import main_line
 
 _ENDS = (ExecutionState.SUCCEEDED, ExecutionState.DEAD_LETTER, ExecutionState.CANCELLED)
-_UNDER_WAY = (RunState.WAITING, RunState.PENDING, RunState.RUNNING, RunState.RETRYING, RunState.PAUSED)
-_GOES_ON = "the work continues, so do not start it again; follow it with: raftsched execution list --watch"
+_IN_PROGRESS = (RunState.WAITING, RunState.PENDING, RunState.RUNNING, RunState.RETRYING, RunState.PAUSED)
+_INTERRUPTED_ADVICE = "the work continues, so do not start it again; follow it with: raftsched execution list --watch"
 
 wait_option = click.option("--wait", is_flag=True, help="Wait until the work has finished; exit with 1 if it fails.")
 
@@ -90,36 +90,36 @@ class Waiter:
 
     def workflow(self, workflow: int | str, scheduled_for: datetime | None = None) -> Outcome:
         workflow = self._client.get_workflow(workflow, linearizable=True).id
-        while (run := self._client.workflow_run(workflow, scheduled_for, linearizable=True)).state in _UNDER_WAY:
+        while (run := self._client.workflow_run(workflow, scheduled_for, linearizable=True)).state in _IN_PROGRESS:
             if run.state is RunState.RUNNING:
                 scheduled_for = run.scheduled_for
             self._pause(f"nodes: {_totals(run.counts.items())}")
         summary = f"the run is {run.state}; nodes: {_totals(run.counts.items())}"
         if run.state is RunState.SUCCEEDED:
             return Outcome(True, summary)
-        return Outcome(False, summary, f"raftsched workflow get {workflow} --at {document(run.scheduled_for)}")
+        return Outcome(False, summary, f"raftsched workflow get {workflow} --at {to_json_value(run.scheduled_for)}")
 
     def ended(self, run: Execution, prefix: str = "") -> Execution:
         while run.state not in _ENDS:
             run = self._client.get_execution(run.id, linearizable=True)
             if run.state not in _ENDS:
-                self._pause(prefix + _standing(run))
+                self._pause(prefix + _describe_state(run))
         return run
 
     def _outcome_of(self, runs: Sequence[Execution]) -> Outcome:
         ended = [self.ended(run, f"{done:,} of {len(runs):,} done; " if done else "") for done, run in enumerate(runs)]
         failed = next((run for run in ended if run.state is not ExecutionState.SUCCEEDED), None)
         totals = _totals(Counter(run.state for run in ended).items()) or "none"
-        summary = _standing(ended[0]) if len(ended) == 1 else f"executions: {totals}"
+        summary = _describe_state(ended[0]) if len(ended) == 1 else f"executions: {totals}"
         return Outcome(failed is None, summary, f"raftsched execution get {failed.id}" if failed else "")
 
-    def _pause(self, standing: str) -> None:
-        self._show(standing)
+    def _pause(self, message: str) -> None:
+        self._show(message)
         time.sleep(pause_after_s(time.monotonic() - self._began_s))
 
 
-def conclude(
-    connection: Connection, answer: Any, follow: Callable[[Waiter], Outcome], *, wait: bool, namespace: str = ""
+def finish_command(
+    connection: Connection, response: Any, follow: Callable[[Waiter], Outcome], *, wait: bool, namespace: str = ""
 ) -> None:
     """Finishes a command that has started work: prints `response` if --json is set, and implements --wait.
 
@@ -128,22 +128,22 @@ def conclude(
     """
     if not wait:
         if connection.as_json:
-            print_json(answer)
+            print_json(response)
         return
     with connection.client(namespace) as client, progress(connection, "waiting") as show:
         try:
             outcome = follow(Waiter(client, show))
         except KeyboardInterrupt:
-            raise Failure("the wait was interrupted", exit_code=INTERRUPTED, advice=_GOES_ON) from None
+            raise Failure("the wait was interrupted", exit_code=INTERRUPTED, advice=_INTERRUPTED_ADVICE) from None
         except RaftschedError as error:
             failure = failure_of(error, connection.addresses)
             failure.message = f"the work was started, but its outcome is unknown: {failure.message}"
             failure.advice = "check before you start it again: raftsched execution list"
             raise failure from error
-    print_answer(
+    print_response(
         connection,
-        {**document(answer), "waited": outcome},
-        harmless(outcome.summary) + (f"\n  {outcome.command}" if outcome.command else ""),
+        {**to_json_value(response), "waited": outcome},
+        escape_controls(outcome.summary) + (f"\n  {outcome.command}" if outcome.command else ""),
     )
     if not outcome.succeeded:
         raise SystemExit(ERROR)
@@ -154,7 +154,7 @@ def _belongs_to(run: Execution, backfill: Backfill) -> bool:
     return is_later and run.cause in (ExecutionCause.BACKFILL, ExecutionCause.REPLAY)
 
 
-def _standing(run: Execution) -> str:
+def _describe_state(run: Execution) -> str:
     detail = "" if run.state is ExecutionState.SUCCEEDED else run.wait_reason or main_line(run.error)
     return f"execution {run.id} is {run.state}" + (f": {detail}" if detail else "")
 

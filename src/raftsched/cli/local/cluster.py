@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Self, TypeVar
 
-from raftsched.cli.local.processes import Child, end_children, node_arguments, taken_port
+from raftsched.cli.local.processes import Child, node_arguments, stop_children, taken_port
 from raftsched.client import NO_TLS, ClusterStatus, NodeHealth, SyncClient
 from raftsched.client.errors import RaftschedError
 
@@ -19,7 +19,7 @@ _PROBE_TIMEOUT_S = 1.0
 STOP_GRACE_S = 20.0
 
 
-class TooSlow(Exception):
+class WaitTimedOut(Exception):
     """A wait timed out. The message says for what."""
 
 
@@ -27,7 +27,7 @@ class PortTaken(Exception):
     """A port that a node needs is in use. The message names the port."""
 
 
-class OtherPorts(Exception):
+class PortMismatch(Exception):
     """The directory contains a cluster that was created with different ports, given in `ports`."""
 
     def __init__(self, directory: Path, ports: Sequence[int]) -> None:
@@ -77,7 +77,7 @@ class LocalCluster:
         record = self.directory / "ports"
         begun_with = [int(port) for port in record.read_text().split()] if record.exists() else ports
         if begun_with != ports:
-            raise OtherPorts(self.directory, begun_with)
+            raise PortMismatch(self.directory, begun_with)
         for number, address in self.addresses.items():
             if (port := taken_port(address)) is not None:
                 raise PortTaken(f"node {number} cannot listen on 127.0.0.1:{port}: another process uses that port")
@@ -103,25 +103,25 @@ class LocalCluster:
         if not self.nodes[number].alive:
             return None
         try:
-            answer = self._probe.status(self.addresses[number])
+            response = self._probe.status(self.addresses[number])
         except RaftschedError:
             return None
         # A node of another cluster may have taken the port.
-        return answer if answer.cluster_id == self._cluster_id else None
+        return response if response.cluster_id == self._cluster_id else None
 
     def statuses(self) -> dict[int, ClusterStatus]:
         """Returns the status of each node that responds, by node id."""
-        answers = {number: self.status(number) for number in self.nodes}
-        return {number: answer for number, answer in answers.items() if answer is not None}
+        statuses = {number: self.status(number) for number in self.nodes}
+        return {number: response for number, response in statuses.items() if response is not None}
 
     def http_urls(self) -> list[str]:
         """Returns the URL of each node that responds and has an HTTP port."""
-        own = (node for number, answer in self.statuses().items() for node in answer.nodes if node.id == number)
+        own = (node for number, response in self.statuses().items() for node in response.nodes if node.id == number)
         return [node.http_url for node in own if node.http_url]
 
     def leader(self) -> int | None:
         """Returns the leader that a majority of all nodes agrees on, or None."""
-        named = [answer.leader for answer in self.statuses().values() if answer.has_quorum and answer.leader]
+        named = [response.leader for response in self.statuses().values() if response.has_quorum and response.leader]
         for number in set(named):
             if named.count(number) * 2 > len(self.nodes):
                 return number
@@ -129,14 +129,14 @@ class LocalCluster:
 
     def serving(self) -> bool:
         """Whether every node is SERVING and all agree on the leader."""
-        answers = self.statuses().values()
+        statuses = self.statuses().values()
         return (
-            len(answers) == len(self.nodes)
-            and all(answer.health == NodeHealth.SERVING for answer in answers)
-            and len({answer.leader for answer in answers}) == 1
+            len(statuses) == len(self.nodes)
+            and all(response.health == NodeHealth.SERVING for response in statuses)
+            and len({response.leader for response in statuses}) == 1
         )
 
-    def wait_for(self, question: Callable[[], T | None], within_s: float, what: str) -> T:
+    def wait_for(self, condition: Callable[[], T | None], within_s: float, what: str) -> T:
         """Polls `condition` until it returns a true value, and returns that value.
 
         Raises WaitTimedOut, with `what` in its message, after `within_s`. Raises ProcessEnded if a process dies
@@ -145,11 +145,13 @@ class LocalCluster:
         deadline_s = time.monotonic() + within_s
         while True:
             self.check()
-            answer = question()
-            if answer:
-                return answer
+            response = condition()
+            if response:
+                return response
             if time.monotonic() > deadline_s:
-                raise TooSlow(f"{what} took longer than {within_s:.0f} s; the logs are in {self.directory / 'logs'}")
+                raise WaitTimedOut(
+                    f"{what} took longer than {within_s:.0f} s; the logs are in {self.directory / 'logs'}"
+                )
             time.sleep(_POLL_S)
 
     def check(self) -> None:
@@ -159,8 +161,8 @@ class LocalCluster:
 
     def stop(self) -> list[str]:
         """Drains the workers, then the nodes. Returns a message for each process that did not exit cleanly."""
-        complaints = end_children([worker for worker in self.workers if worker.alive], STOP_GRACE_S)
-        return complaints + end_children([node for node in self.nodes.values() if node.alive], STOP_GRACE_S)
+        problems = stop_children([worker for worker in self.workers if worker.alive], STOP_GRACE_S)
+        return problems + stop_children([node for node in self.nodes.values() if node.alive], STOP_GRACE_S)
 
 
 def _cluster_id(directory: Path, name: str) -> str:

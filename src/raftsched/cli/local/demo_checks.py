@@ -39,10 +39,10 @@ class Check:
     what: str
     expected: str
     found: str
-    holds: bool
+    passed: bool
 
 
-def judge(client: SyncClient, registered: Registered, runs: Sequence[Run]) -> list[Check]:
+def check_jobs(client: SyncClient, registered: Registered, runs: Sequence[Run]) -> list[Check]:
     """Reads the demo's jobs, executions, skipped ticks and dead letters from the cluster, and checks them against
     `runs`.
     """
@@ -120,18 +120,20 @@ def flaky_checks(
     ]
 
 
-def dead_letter_check(ids: Sequence[int], letters: Sequence[DeadLetter]) -> Check:
+def dead_letter_check(ids: Sequence[int], dead_letters: Sequence[DeadLetter]) -> Check:
     """Checks that exactly the always-failing jobs became dead letters, after using all their attempts."""
     right = {
-        letter.execution.job_id
-        for letter in letters
-        if letter.handler == DOOMED_HANDLER and letter.execution.attempt == DOOMED_ATTEMPTS and letter.execution.error
+        dead_letter.execution.job_id
+        for dead_letter in dead_letters
+        if dead_letter.handler == DOOMED_HANDLER
+        and dead_letter.execution.attempt == DOOMED_ATTEMPTS
+        and dead_letter.execution.error
     }
     return Check(
         f"dead letters: jobs that always fail, after {DOOMED_ATTEMPTS} attempts",
         str(len(ids)),
-        str(len(letters)),
-        right == set(ids) and len(letters) == len(ids),
+        str(len(dead_letters)),
+        right == set(ids) and len(dead_letters) == len(ids),
     )
 
 
@@ -149,12 +151,12 @@ def tick_check(
     assert job.create_time is not None
     assert job.cancel_time is not None
     fired = Counter(_ms(one.scheduled_for) for one in executions)
-    left_out = Counter(
+    skipped_ticks = Counter(
         tick_ms
         for one in skipped
         for tick_ms in _ticks_ms(_ms(one.scheduled_for) - 1, _ms(one.last_scheduled_for), period_s)
     )
-    accounted = fired + left_out
+    accounted = fired + skipped_ticks
     must = set(_ticks_ms(_ms(job.create_time), _ms(job.cancel_time) - _CANCEL_EDGE_MS, period_s))
     may = set(_ticks_ms(_ms(job.create_time), _ms(job.cancel_time), period_s))
     written = {(run.job_id, run.scheduled_for_ms) for run in runs if run.handler == TICK_HANDLER}
@@ -177,7 +179,7 @@ def tick_check(
     return Check(
         f"ticks of */{period_s} * * * * *, each once",
         f"{len(must)} to {len(may)}" if len(must) < len(may) else str(len(may)),
-        ", ".join([f"{len(fired)} ran, {len(left_out)} recorded as skipped", *problems]),
+        ", ".join([f"{len(fired)} ran, {len(skipped_ticks)} recorded as skipped", *problems]),
         not problems,
     )
 

@@ -13,11 +13,11 @@ from types import FrameType
 import click
 
 from raftsched.cli.local import demo_record
-from raftsched.cli.local.cluster import LocalCluster, PortTaken, TooSlow
+from raftsched.cli.local.cluster import LocalCluster, PortTaken, WaitTimedOut
 from raftsched.cli.local.demo_checks import (
     Check,
     agreement_check,
-    judge,
+    check_jobs,
     repetition_check,
 )
 from raftsched.cli.local.demo_jobs import (
@@ -35,7 +35,7 @@ from raftsched.cli.local.demo_jobs import (
     register,
 )
 from raftsched.cli.local.processes import ProcessEnded, free_ports
-from raftsched.cli.printing.exit_codes import USAGE, Failure, reported
+from raftsched.cli.printing.exit_codes import USAGE, Failure, exit_on_failure
 from raftsched.cli.printing.output import print_table
 from raftsched.client import NO_TLS, JobState, SyncClient
 from raftsched.client.errors import JobRunning
@@ -77,26 +77,26 @@ def demo(directory: Path | None) -> None:
     """
     for number in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, _interrupt)
-    with reported(as_json=False):
+    with exit_on_failure(as_json=False):
         data = _prepare(directory)
         try:
-            checks = _Show(data).run()
-        except (PortTaken, ProcessEnded, TooSlow) as error:
+            checks = _Demo(data).run()
+        except (PortTaken, ProcessEnded, WaitTimedOut) as error:
             raise Failure(str(error)) from error
         print_table(
             ("", "check", "expected", "found"),
-            (("ok" if one.holds else "FAILED", one.what, one.expected, one.found) for one in checks),
+            (("ok" if one.passed else "FAILED", one.what, one.expected, one.found) for one in checks),
             empty="",
             title="\nverdict",
         )
-        if not all(one.holds for one in checks):
+        if not all(one.passed for one in checks):
             raise Failure("some checks failed", advice=f"read the logs in {data / 'logs'}")
         click.echo("\nNothing was lost.")
         if directory is None:
             shutil.rmtree(data)
 
 
-class _Show:
+class _Demo:
     """One run of the demo. `run` lists its steps in order."""
 
     def __init__(self, directory: Path) -> None:
@@ -104,7 +104,7 @@ class _Show:
         self._directory = directory
         self._cluster = LocalCluster(directory, free_ports(NODES), "demo")
         self._began_s = time.monotonic()
-        self._told_s = 0.0
+        self._printed_s = 0.0
 
     def run(self) -> list[Check]:
         """Runs the demo and returns its checks. All child processes have exited by then."""
@@ -117,47 +117,49 @@ class _Show:
             span = timedelta(seconds=JOBS_SPAN_S)
             registered = register(client, first_run, span)
             jobs_begin_s = time.monotonic() + _LEAD_S
-            self._tell(
+            self._print(
                 f"registered {ONCE_JOBS} one-off jobs over the next {JOBS_SPAN_S:.0f} s, {len(CRON_PERIODS_S)} cron "
                 f"jobs, {FLAKY_JOBS} jobs that fail at first, {DOOMED_JOBS} that always fail"
             )
             self._watch_until(jobs_begin_s + KILL_AFTER_S)
             killed = self._kill_leader()
             repeated = client.create_many(once_jobs(first_run, span), request_id="demo-once")
-            self._tell("sent the batch of one-off jobs again with the same request_id, which must create no duplicates")
+            self._print(
+                "sent the batch of one-off jobs again with the same request_id, which must create no duplicates"
+            )
             self._watch_until(jobs_begin_s + RESTART_AFTER_S)
-            self._bring_back(killed)
+            self._restart(killed)
             self._watch_until(jobs_begin_s + JOBS_SPAN_S)
             self._cancel_crons(client, registered)
-            self._settle(client)
-            checks = self._judge(client, registered)
+            self._wait_until_idle(client)
+            checks = self._run_checks(client, registered)
             checks.insert(0, repetition_check(registered, repeated))
-            self._tell("stopping workers and nodes with SIGTERM")
-            complaints = cluster.stop()
+            self._print("stopping workers and nodes with SIGTERM")
+            problems = cluster.stop()
         checks.append(
             Check(
                 "all processes drained and exited cleanly",
                 "exit status 0",
-                "; ".join(complaints) or "exit status 0",
-                not complaints,
+                "; ".join(problems) or "exit status 0",
+                not problems,
             )
         )
         return checks
 
     def _start(self) -> None:
         cluster = self._cluster
-        self._tell(f"data and logs are in {self._directory}")
+        self._print(f"data and logs are in {self._directory}")
         cluster.start_nodes()
         for number, address in cluster.addresses.items():
-            self._tell(f"node {number} started: {address}, process {cluster.nodes[number].pid}")
+            self._print(f"node {number} started: {address}, process {cluster.nodes[number].pid}")
         leader = cluster.wait_for(lambda: cluster.serving() and cluster.leader(), _WITHIN_S, "the first election")
-        self._tell(f"three nodes are up, node {leader} leads")
+        self._print(f"three nodes are up, node {leader} leads")
         for number in range(1, WORKERS + 1):
             arguments = ["raftsched.cli.local.demo_handlers:app", "--name", f"demo-worker-{number}"]
             worker = cluster.start_worker(
                 f"worker {number}", arguments, {demo_record.RECORD_VARIABLE: str(self._record)}
             )
-            self._tell(f"worker {number} started: process {worker.pid}")
+            self._print(f"worker {number} started: process {worker.pid}")
 
     def _kill_leader(self) -> int:
         cluster = self._cluster
@@ -165,30 +167,30 @@ class _Show:
         pid = cluster.nodes[killed].pid
         cluster.nodes[killed].kill()
         killed_s = time.monotonic()
-        self._tell(f"KILLED the leader: node {killed}, process {pid}, kill -9")
+        self._print(f"KILLED the leader: node {killed}, process {pid}, kill -9")
 
         def successor() -> int | None:
             leader = cluster.leader()
             return leader if leader != killed else None
 
         leader = cluster.wait_for(successor, _WITHIN_S, "the election of a new leader")
-        self._tell(f"node {leader} leads after {time.monotonic() - killed_s:.1f} s; two of three nodes continue")
+        self._print(f"node {leader} leads after {time.monotonic() - killed_s:.1f} s; two of three nodes continue")
         return killed
 
-    def _bring_back(self, number: int) -> None:
+    def _restart(self, number: int) -> None:
         cluster = self._cluster
         leader = cluster.wait_for(cluster.leader, _WITHIN_S, "finding the leader")
         before = cluster.wait_for(lambda: cluster.status(leader), _WITHIN_S, "asking the leader")
         cluster.nodes[number].start()
         started_s = time.monotonic()
-        self._tell(f"node {number} started again: process {cluster.nodes[number].pid}")
+        self._print(f"node {number} started again: process {cluster.nodes[number].pid}")
 
         def caught_up() -> bool:
             own = cluster.status(number)
             return own is not None and own.applied_index >= before.commit_index and cluster.serving()
 
         cluster.wait_for(caught_up, _WITHIN_S, f"the catch-up of node {number}")
-        self._tell(f"node {number} has caught up after {time.monotonic() - started_s:.1f} s: three nodes are up")
+        self._print(f"node {number} has caught up after {time.monotonic() - started_s:.1f} s: three nodes are up")
 
     def _cancel_crons(self, client: SyncClient, registered: Registered) -> None:
         for job_id in registered.ticking:
@@ -201,24 +203,24 @@ class _Show:
                 return True
 
             self._cluster.wait_for(cancelled, _WITHIN_S, "cancelling a cron between two runs of it")
-        self._tell("cancelled the crons")
+        self._print("cancelled the crons")
 
-    def _settle(self, client: SyncClient) -> None:
+    def _wait_until_idle(self, client: SyncClient) -> None:
         """Waits until no job is scheduled or active any more."""
 
-        def settled() -> bool:
+        def is_idle() -> bool:
             waiting = (client.list(state=state, page_size=1) for state in (JobState.SCHEDULED, JobState.ACTIVE))
             return not any(next(jobs, None) for jobs in waiting)
 
         try:
-            self._cluster.wait_for(settled, _WITHIN_S, "the end of all jobs")
-        except TooSlow as error:
+            self._cluster.wait_for(is_idle, _WITHIN_S, "the end of all jobs")
+        except WaitTimedOut as error:
             # The demo continues, so that the checks can name the unfinished jobs.
-            self._tell(str(error))
+            self._print(str(error))
         else:
-            self._tell("nothing waits or runs any more")
+            self._print("nothing waits or runs any more")
 
-    def _judge(self, client: SyncClient, registered: Registered) -> list[Check]:
+    def _run_checks(self, client: SyncClient, registered: Registered) -> list[Check]:
         cluster = self._cluster
         runs = demo_record.read(self._record)
 
@@ -227,30 +229,30 @@ class _Show:
             return len(statuses) == NODES and len({status.applied_index for status in statuses.values()}) == 1
 
         cluster.wait_for(one_state, _WITHIN_S, "equal log indexes on all nodes")
-        return [*judge(client, registered, runs), agreement_check(cluster.statuses(), NODES)]
+        return [*check_jobs(client, registered, runs), agreement_check(cluster.statuses(), NODES)]
 
     def _watch_until(self, moment_s: float) -> None:
         """Prints the jobs' progress, taken from the workers' log, until the monotonic time `moment_s`."""
 
         def over() -> bool:
-            if time.monotonic() - self._told_s >= _PROGRESS_EVERY_S:
-                self._tell_progress()
+            if time.monotonic() - self._printed_s >= _PROGRESS_EVERY_S:
+                self._print_progress()
             return time.monotonic() >= moment_s
 
         self._cluster.wait_for(over, moment_s - time.monotonic() + _WITHIN_S, "waiting")
 
-    def _tell_progress(self) -> None:
+    def _print_progress(self) -> None:
         runs = demo_record.read(self._record)
         once = len({run.job_id for run in runs if run.handler == ONCE_HANDLER})
         ticks = sum(run.handler == TICK_HANDLER for run in runs)
         attempts = sum(run.handler in {FLAKY_HANDLER, DOOMED_HANDLER} for run in runs)
-        self._tell(
+        self._print(
             f"ran so far: {once} of {ONCE_JOBS} one-offs, {ticks} cron ticks, {attempts} attempts of failing jobs"
         )
 
-    def _tell(self, text: str) -> None:
-        self._told_s = time.monotonic()
-        click.echo(f"{self._told_s - self._began_s:6.1f} s  {text}")
+    def _print(self, text: str) -> None:
+        self._printed_s = time.monotonic()
+        click.echo(f"{self._printed_s - self._began_s:6.1f} s  {text}")
 
 
 def _interrupt(_number: int, _frame: FrameType | None) -> None:

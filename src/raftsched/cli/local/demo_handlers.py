@@ -14,19 +14,19 @@ app = Worker(["127.0.0.1:7101"])
 @app.handler(ONCE_HANDLER)
 async def once(context: Context, _payload: bytes) -> None:
     """Handles a one-off job, and succeeds."""
-    _write_down(context)
+    _log_run(context)
 
 
 @app.handler(TICK_HANDLER)
 async def tick(context: Context, _payload: bytes) -> None:
     """Handles a tick of a cron job, and succeeds."""
-    _write_down(context)
+    _log_run(context)
 
 
 @app.handler(FLAKY_HANDLER)
 async def flaky(context: Context, _payload: bytes) -> None:
     """Fails the first FLAKY_FAILURES attempts, then succeeds."""
-    _write_down(context)
+    _log_run(context)
     if context.attempt <= FLAKY_FAILURES:
         raise RuntimeError(f"attempt {context.attempt} fails on purpose")
 
@@ -34,11 +34,11 @@ async def flaky(context: Context, _payload: bytes) -> None:
 @app.handler(DOOMED_HANDLER)
 async def doomed(context: Context, _payload: bytes) -> None:
     """Fails every attempt."""
-    _write_down(context)
+    _log_run(context)
     raise RuntimeError("this job always fails, on purpose")
 
 
-def _write_down(context: Context) -> None:
+def _log_run(context: Context) -> None:
     run = demo_record.Run(
         handler=context.handler,
         job_id=context.job_id,

@@ -8,14 +8,14 @@ from types import FrameType
 
 import click
 
-from raftsched.cli.local.cluster import LocalCluster, OtherPorts, PortTaken, TooSlow
+from raftsched.cli.local.cluster import LocalCluster, PortMismatch, PortTaken, WaitTimedOut
 from raftsched.cli.local.processes import ProcessEnded
-from raftsched.cli.parsing.values import HomePath, WholeNumber, Word
-from raftsched.cli.printing.exit_codes import USAGE, Failure, reported
+from raftsched.cli.parsing.values import HomePath, Keyword, WholeNumber
+from raftsched.cli.printing.exit_codes import USAGE, Failure, exit_on_failure
 
 DEFAULT_BASE_PORT = 7101
 _START_WITHIN_S = 60.0
-_LOOK_EVERY_S = 0.3
+_POLL_S = 0.3
 
 
 @click.command("dev")
@@ -27,7 +27,9 @@ _LOOK_EVERY_S = 0.3
     show_default=True,
     help="Directory for data and logs. A restart with the same directory, nodes and ports continues the cluster.",
 )
-@click.option("--nodes", "count", type=Word(("1", "3", "5")), default="3", show_default=True, help="Number of nodes.")
+@click.option(
+    "--nodes", "count", type=Keyword(("1", "3", "5")), default="3", show_default=True, help="Number of nodes."
+)
 @click.option(
     "--base-port",
     type=WholeNumber(1, 65_530),
@@ -68,7 +70,7 @@ def dev(
       tail -F raftsched-dev/logs/*.log         (this and the next in another terminal)
       raftsched cluster status
     """
-    with reported(as_json=False):
+    with exit_on_failure(as_json=False):
         if reload and not application:
             raise Failure("--reload goes with --worker MODULE:APP", exit_code=USAGE)
         if base_port + int(count) > 65_536:
@@ -99,8 +101,8 @@ def dev(
                 _start(cluster, application, reload, shell, stop)
                 while not stop:
                     cluster.check()
-                    time.sleep(_LOOK_EVERY_S)
-            except OtherPorts as error:
+                    time.sleep(_POLL_S)
+            except PortMismatch as error:
                 raise Failure(str(error), exit_code=USAGE, advice=_other_ports_advice(error.ports)) from error
             except PortTaken as error:
                 raise Failure(
@@ -108,13 +110,13 @@ def dev(
                     advice="stop that process (another raftsched dev?), or choose another --base-port and another "
                     "--data",
                 ) from error
-            except (ProcessEnded, TooSlow) as error:
+            except (ProcessEnded, WaitTimedOut) as error:
                 cluster.stop()
                 raise Failure(str(error), advice="read the log; the other processes have been stopped") from error
             click.echo("stopping the workers, then the nodes")
-            complaints = cluster.stop()
-        if complaints:
-            raise Failure("; ".join(complaints))
+            problems = cluster.stop()
+        if problems:
+            raise Failure("; ".join(problems))
         click.echo("all processes have exited cleanly")
 
 

@@ -92,12 +92,12 @@ class Child:
             return log.read().decode(errors="replace").strip()
 
 
-def end_children(children: Sequence[Child], grace_s: float) -> list[str]:
+def stop_children(children: Sequence[Child], grace_s: float) -> list[str]:
     """Sends SIGTERM to all children, and SIGKILL to any that still run after `grace_s`.
 
     Returns a message for each child that did not exit cleanly.
     """
-    complaints = []
+    problems = []
     deadline = time.monotonic() + grace_s
     for child in children:
         child.terminate()
@@ -105,12 +105,12 @@ def end_children(children: Sequence[Child], grace_s: float) -> list[str]:
         status = child.wait(deadline)
         if status is None:
             child.kill()
-            complaints.append(f"{child.name} did not drain within {grace_s:.0f} s and was killed; see {child.log_path}")
+            problems.append(f"{child.name} did not drain within {grace_s:.0f} s and was killed; see {child.log_path}")
         elif status not in (0, -signal.SIGTERM):
             # Death by SIGTERM counts as clean: the child had not installed its signal handler yet, so it had nothing to
             # drain.
-            complaints.append(f"{child.name} ended with {describe_status(status)}; see {child.log_path}")
-    return complaints
+            problems.append(f"{child.name} ended with {describe_status(status)}; see {child.log_path}")
+    return problems
 
 
 def describe_status(status: int) -> str:

@@ -15,7 +15,7 @@ import click
 from raftsched.cli.node.auth_options import auth_options
 from raftsched.cli.node.data_directory import claimed
 from raftsched.cli.node.http_options import http_options
-from raftsched.cli.node.repair_command import not_to_be_repaired
+from raftsched.cli.node.repair_command import other_format_failure
 from raftsched.cli.node.settings import (
     LOG_FORMATS,
     LOG_LEVELS,
@@ -25,8 +25,8 @@ from raftsched.cli.node.settings import (
     read_settings_file,
 )
 from raftsched.cli.node.variables import option_variables, unknown_variables
-from raftsched.cli.parsing.values import ADDRESS, DURATION, PEER, HomePath, ListOption, Word
-from raftsched.cli.printing.exit_codes import USAGE, Failure, reported
+from raftsched.cli.parsing.values import ADDRESS, DURATION, PEER, HomePath, Keyword, ListOption
+from raftsched.cli.printing.exit_codes import USAGE, Failure, exit_on_failure
 from raftsched.model.errors import ImpossibleState, OtherFormat, RaftschedError, StoreCorrupt
 from raftsched.node.config import NodeConfig
 from raftsched.node.logs import configure_logging
@@ -121,8 +121,8 @@ _PATH = HomePath(path_type=Path)
 )
 @http_options
 @auth_options
-@click.option("--log-format", type=Word(LOG_FORMATS), help="Format of log lines.  [default: text]")
-@click.option("--log-level", type=Word(LOG_LEVELS), help="Lowest level to log.  [default: info]")
+@click.option("--log-format", type=Keyword(LOG_FORMATS), help="Format of log lines.  [default: text]")
+@click.option("--log-level", type=Keyword(LOG_LEVELS), help="Lowest level to log.  [default: info]")
 @click.option(
     "--allow-webhook",
     "allow_webhooks",
@@ -174,7 +174,7 @@ def node(config_file: Path | None, peers: tuple[tuple[int, str], ...], **options
     \b
     Exit codes: 0 drained, 1 could not start or had to stop (the last lines of the log say why), 2 wrong settings.
     """
-    with reported(as_json=False):
+    with exit_on_failure(as_json=False):
         try:
             if len({number for number, _ in peers}) != len(peers):
                 raise SettingsError("--peer names the same node twice")
@@ -194,7 +194,7 @@ def node(config_file: Path | None, peers: tuple[tuple[int, str], ...], **options
             with claimed(config.data_dir, config.node_id, config.cluster_id):
                 _run(config)
         except OtherFormat as error:
-            raise not_to_be_repaired(error) from error
+            raise other_format_failure(error) from error
         except (StoreCorrupt, ImpossibleState) as error:
             advice = f"have the other nodes rebuild this one: raftsched repair --data {config.data_dir}, then start it "
             advice += "again (docs/operating/corruption.md)"

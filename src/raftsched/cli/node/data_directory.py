@@ -75,9 +75,9 @@ def _check_identity(directory: Path, node_id: int, cluster_id: str) -> None:
     file = directory / identity.NAME
     own = Identity(cluster_id, node_id)
     if not file.exists():
-        if held := [name for name in ("log", "state") if (directory / name).exists()]:
-            raise _nobodys(
-                f"the data directory {directory} holds a {held[0]}, but no {identity.NAME} that names its node", own
+        if existing := [name for name in ("log", "state") if (directory / name).exists()]:
+            raise _unknown_owner(
+                f"the data directory {directory} holds a {existing[0]}, but no {identity.NAME} that names its node", own
             )
         identity.write(directory, own)
         return
@@ -86,7 +86,7 @@ def _check_identity(directory: Path, node_id: int, cluster_id: str) -> None:
     except ValueError:
         found = None
     if not isinstance(found, dict):
-        raise _nobodys(f"{file} is corrupt", own)
+        raise _unknown_owner(f"{file} is corrupt", own)
     if found != asdict(own):
         raise Failure(
             f"the data directory {directory} belongs to node {found.get('node_id')} "
@@ -98,7 +98,7 @@ def _check_identity(directory: Path, node_id: int, cluster_id: str) -> None:
         )
 
 
-def _nobodys(problem: str, own: Identity) -> Failure:
+def _unknown_owner(problem: str, own: Identity) -> Failure:
     """Returns the failure for a directory whose identity file is missing or corrupt.
 
     The identity is never guessed, because the directory may contain another node's votes and log.

@@ -11,7 +11,7 @@ from typing import Any
 import click
 
 from raftsched.cli.option_groups import option_group
-from raftsched.cli.parsing.text_files import decoded, read_file
+from raftsched.cli.parsing.text_files import decode_text, read_file
 from raftsched.cli.parsing.values import HomePath, parse_address
 from raftsched.model.errors import InvalidField
 from raftsched.node.http_settings import OFF, HttpSettings, origin_of
@@ -96,7 +96,7 @@ def read_token(path: Path) -> str:
     Raises ValueError, whose message never contains the token.
     """
     try:
-        lines = [line.strip() for line in decoded(read_file(path, max_mib=1)).splitlines()]
+        lines = [line.strip() for line in decode_text(read_file(path, max_mib=1)).splitlines()]
     except ValueError as error:
         raise ValueError(f"{path}: {error}") from None
     token = "\n".join(line for line in lines if line and line.split()[0] != "#")

@@ -11,7 +11,7 @@ import click
 from raftsched.cli.connection import chosen_connection
 from raftsched.cli.node.data_directory import locked
 from raftsched.cli.parsing.values import HomePath
-from raftsched.cli.printing.exit_codes import Failure, reported
+from raftsched.cli.printing.exit_codes import Failure, exit_on_failure
 from raftsched.cli.printing.output import print_json
 from raftsched.model.errors import OtherFormat
 from raftsched.node import identity
@@ -55,22 +55,22 @@ def repair(data_dir: Path, everything: bool, check: bool, as_json: bool) -> None
     from raftsched.node.repair import examine, set_aside
 
     as_json = chosen_connection(as_json=as_json).as_json
-    with reported(as_json=as_json):
+    with exit_on_failure(as_json=as_json):
         try:
             if not (data_dir / identity.NAME).exists():
                 raise Failure(f"{data_dir} is not the data directory of a node: it has no {identity.NAME}")
             with locked(data_dir):
                 if check:
-                    _tell_findings(examine(data_dir), as_json)
+                    _print_findings(examine(data_dir), as_json)
                 else:
-                    _tell_repaired(set_aside(data_dir, everything=everything), as_json)
+                    _print_repaired(set_aside(data_dir, everything=everything), as_json)
         except OtherFormat as error:
-            raise not_to_be_repaired(error) from error
+            raise other_format_failure(error) from error
         except OSError as error:
             raise Failure(str(error)) from error
 
 
-def not_to_be_repaired(error: OtherFormat) -> Failure:
+def other_format_failure(error: OtherFormat) -> Failure:
     """Returns the failure for files in another release's format. They are intact, and a repair would discard them."""
     return Failure(
         error.message,
@@ -80,7 +80,7 @@ def not_to_be_repaired(error: OtherFormat) -> Failure:
     )
 
 
-def _tell_findings(findings: "Findings", as_json: bool) -> None:
+def _print_findings(findings: "Findings", as_json: bool) -> None:
     if as_json:
         print_json(findings)
     else:
@@ -90,7 +90,7 @@ def _tell_findings(findings: "Findings", as_json: bool) -> None:
         raise SystemExit(1)
 
 
-def _tell_repaired(repaired: "Repaired", as_json: bool) -> None:
+def _print_repaired(repaired: "Repaired", as_json: bool) -> None:
     if as_json:
         directory = str(repaired.directory) if repaired.directory else None
         print_json(

@@ -16,8 +16,8 @@ from typing import Any
 from raftsched.cli.node.auth_options import auth_settings
 from raftsched.cli.node.http_options import http_settings
 from raftsched.cli.parsing.amounts import read_duration_ms
-from raftsched.cli.parsing.text_files import decoded, has_undecoded, read_file, with_unix_line_ends
-from raftsched.cli.parsing.values import home_path, parse_address, parse_size, usual_word
+from raftsched.cli.parsing.text_files import decode_text, has_undecoded, read_file, with_unix_line_ends
+from raftsched.cli.parsing.values import home_path, normalize_keyword, parse_address, parse_size
 from raftsched.client.transport.addresses import split_addresses
 from raftsched.model.errors import InvalidField
 from raftsched.model.retention import RetentionSettings
@@ -71,7 +71,7 @@ def read_settings_file(path: Path | None, variables: Mapping[str, str] | None = 
 
 def _document(path: Path) -> dict[str, Any]:
     try:
-        return tomllib.loads(with_unix_line_ends(decoded(read_file(path, max_mib=1))))
+        return tomllib.loads(with_unix_line_ends(decode_text(read_file(path, max_mib=1))))
     except (tomllib.TOMLDecodeError, RecursionError) as error:
         raise SettingsError(f'{path}: not TOML: {error}; write key = "text", with straight quotes') from error
     except ValueError as error:
@@ -271,7 +271,7 @@ def _size(key: str, value: Any, directory: Path) -> dict[str, Any]:
 
 def _choice(*choices: str) -> _Reader:
     def read(key: str, value: Any, _directory: Path) -> dict[str, Any]:
-        word = usual_word(str(value))
+        word = normalize_keyword(str(value))
         if word not in choices:
             raise ValueError(f"{key} must be one of {', '.join(choices)}, not {value!r}")
         return {key: word}
@@ -313,7 +313,7 @@ def _alerts(key: str, value: Any, directory: Path) -> dict[str, Any]:
 
 
 def _read_password(name: str) -> str:
-    return decoded(read_file(Path(name), max_mib=1)).rstrip("\r\n")
+    return decode_text(read_file(Path(name), max_mib=1)).rstrip("\r\n")
 
 
 def _smtp(key: str, value: Any, directory: Path) -> dict[str, Any]:

@@ -9,9 +9,9 @@ import click
 from raftsched.cli.node.settings import VARIABLE_PREFIX, VARIABLES
 
 # Client commands and workers read these variables, and often share the node's environment.
-_OF_OTHER_PROGRAMS = ("NODES", "TOKEN", "TOKEN_FILE", "BY", "CALLER", "CERTS_DIR", "HTTP_HEADERS", "WEBHOOK_SECRET")
+_CLIENT_VARIABLES = ("NODES", "TOKEN", "TOKEN_FILE", "BY", "CALLER", "CERTS_DIR", "HTTP_HEADERS", "WEBHOOK_SECRET")
 # Kubernetes injects variables such as RAFTSCHED_SERVICE_HOST for each Service whose name begins with "raftsched".
-_OF_A_SERVICE = re.compile(
+_KUBERNETES_VARIABLE = re.compile(
     r"\w+_(SERVICE_HOST|SERVICE_PORT(_\w+)?|PORT_\d+_(TCP|UDP|SCTP)(_PROTO|_PORT|_ADDR)?)=.*|\w+_PORT=(tcp|udp|sctp)://.*"
 )
 
@@ -27,9 +27,9 @@ def option_variables(command: click.Command) -> set[str]:
 def unknown_variables(environment: Mapping[str, str], command: click.Command) -> Iterator[str]:
     """Yields a warning for each unknown RAFTSCHED_ variable. Values are omitted, since they may be secrets."""
     known = {name.removeprefix(VARIABLE_PREFIX) for name in (*VARIABLES, *option_variables(command))}
-    known.update(_OF_OTHER_PROGRAMS)
+    known.update(_CLIENT_VARIABLES)
     for name, value in sorted(environment.items()):
         own = name.removeprefix(VARIABLE_PREFIX)
-        if own != name and own not in known and not _OF_A_SERVICE.fullmatch(f"{name}={value}"):
+        if own != name and own not in known and not _KUBERNETES_VARIABLE.fullmatch(f"{name}={value}"):
             hints = (f"; did you mean {VARIABLE_PREFIX}{one}?" for one in get_close_matches(own, sorted(known), 1, 0.7))
             yield f"the variable {name} is not a setting, and is ignored{''.join(hints)}"

@@ -20,7 +20,7 @@ MONTH = (
     r"|oct(?:ober)?|nov(?:ember)?|dec(?:ember)?)"
 )
 _DAY = r"\d\d?(?:st|nd|rd|th|\.)?"
-STAMP = re.compile(
+DATE_PATTERN = re.compile(
     rf"""
     (?<![a-z0-9])
     (?:(?P<weekday>mon|tues?|wed(?:nes)?|thu(?:rs?)?|fri|sat(?:ur)?|sun)(?:day)?\.?,?[ ])?
@@ -51,7 +51,7 @@ STAMP = re.compile(
 _TIME_PARTS = re.compile(r"(\d\d?)(?:[:.hH]?(\d\d)(?:[:.]?(\d\d)(?:[.,](\d+))?)?)?")
 _OFFSET_PARTS = re.compile(r"([+-])(\d\d?):?(\d\d)?")
 # Patterns for common date formats that are not supported, each with an explanation for the user.
-_UNREAD_FORMS = (
+_UNSUPPORTED_FORMATS = (
     (
         rf"(?<![\d:./-])(?:\d\d?([-./])\d\d?\1|\d\d?[-/ ]{MONTH}[-/ ]|{MONTH}\.? \d\d?, )\d\d(?![\d:]|[-./]\d)",
         "the year has two digits and needs four",
@@ -81,7 +81,7 @@ class UnknownDateOrder(ValueError):
 
 
 @dataclass(frozen=True)
-class Stamp:
+class ParsedDate:
     """A parsed date and its original `text`. `moment` is naive unless the text has a UTC offset or a zone."""
 
     text: str
@@ -109,24 +109,24 @@ class Stamp:
         return first
 
 
-def plain(text: str) -> str:
+def normalize_text(text: str) -> str:
     """Normalizes typographic dashes and white space to the hyphens and single spaces that DATE_PATTERN expects."""
     return " ".join(text.translate(_DASHES).split())
 
 
-def why_no_date(text: str) -> str | None:
+def unsupported_date_hint(text: str) -> str | None:
     """Returns an explanation if the text contains a date in a known but unsupported format, and otherwise None."""
-    causes = (cause for pattern, cause in _UNREAD_FORMS if re.search(pattern, text[:1_000], re.IGNORECASE))
+    causes = (cause for pattern, cause in _UNSUPPORTED_FORMATS if re.search(pattern, text[:1_000], re.IGNORECASE))
     return next((f"{cause}, as in YYYY-MM-DD" for cause in causes), None)
 
 
-def evident_order(stamps: Iterable[re.Match[str]]) -> str | None:
+def infer_date_order(dates: Iterable[re.Match[str]]) -> str | None:
     """Infers "dmy" or "mdy" from dates such as 24/12/2030, where a number above 12 must be the day.
 
     Returns None if no date decides the order, or if the dates contradict each other.
     """
     orders = set()
-    for found in stamps:
+    for found in dates:
         if found["year_last"] and "." not in found["date"]:
             first, second, _ = map(int, re.split("[-/]", found["date"]))
             if max(first, second) > 12:
@@ -134,7 +134,7 @@ def evident_order(stamps: Iterable[re.Match[str]]) -> str | None:
     return orders.pop() if len(orders) == 1 else None
 
 
-def read_stamp(found: re.Match[str], order: str | None = None) -> Stamp:
+def parse_date_match(found: re.Match[str], order: str | None = None) -> ParsedDate:
     """Converts a match of DATE_PATTERN to a ParsedDate. Raises ValueError.
 
     `order` is one of DATE_ORDERS, and applies to dates that end with the year.
@@ -153,7 +153,7 @@ def read_stamp(found: re.Match[str], order: str | None = None) -> Stamp:
     weekday = _WEEKDAYS[day.weekday()]
     if not weekday.lower().startswith((found["weekday"] or "").lower()):
         raise ValueError(f"{found[0][:60]!r} contradicts itself: {day} is a {weekday}")
-    return Stamp(found[0], moment, bool(found["time"]))
+    return ParsedDate(found[0], moment, bool(found["time"]))
 
 
 def _depends_on_order(found: re.Match[str]) -> bool:

@@ -9,7 +9,7 @@ from itertools import islice
 
 import click
 
-from raftsched.cli.printing.output import harmless
+from raftsched.cli.printing.output import escape_controls
 from raftsched.client.messages import quartz
 from raftsched.model.cron_dialects import weekday_warning
 from raftsched.model.durations import month_warning
@@ -48,6 +48,6 @@ def print_warnings(*_result: object, **_options: object) -> None:
     """Prints the queued warnings and clears them. Call it after a command succeeds, or before a confirmation prompt."""
     messages = click.get_current_context().meta.pop(__name__, ())
     for message in islice(messages, _MAX_PRINTED):
-        click.echo(f"warning: {harmless(message)}", err=True)
+        click.echo(f"warning: {escape_controls(message)}", err=True)
     if len(messages) > _MAX_PRINTED:
         click.echo(f"warning: and {len(messages) - _MAX_PRINTED:,} more", err=True)

@@ -12,7 +12,7 @@ from click.shell_completion import CompletionItem
 
 from raftsched.cli.connection import typed_connection, warnings_shown
 from raftsched.cli.parsing.scope import Digits, OneValue
-from raftsched.cli.parsing.values import GIVEN, WholeNumber
+from raftsched.cli.parsing.values import NON_EMPTY, WholeNumber
 from raftsched.cli.printing.exit_codes import Failure
 from raftsched.client import RaftschedError, SyncClient
 from raftsched.client.messages.filters import ALL_NAMESPACES
@@ -21,7 +21,7 @@ Command = Callable[..., None]
 
 _ID = WholeNumber(1, 2**64 - 1)
 _COMPLETION_S = 2.0
-_MOST_COMPLETIONS = 1_000
+_MAX_COMPLETIONS = 1_000
 # Bash inserts a completion without quoting it, so names with shell metacharacters are not offered.
 _PLAIN_WORD = re.compile(r"\w[\w./@+-]*")
 
@@ -34,7 +34,7 @@ class Name(click.types.StringParamType):
         self._search = search
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
-        return GIVEN(super().convert(value, param, ctx))
+        return NON_EMPTY(super().convert(value, param, ctx))
 
     def shell_complete(self, ctx: click.Context, param: click.Parameter, incomplete: str) -> list[CompletionItem]:  # noqa: ARG002
         connection, names = typed_connection(ctx), set[str]()
@@ -47,7 +47,7 @@ class Name(click.types.StringParamType):
                 connection.addresses, namespace, timeout_s=_COMPLETION_S, credentials=connection.credentials()
             ) as client,
         ):
-            names.update(islice(filter(None, self._search(client, incomplete)), _MOST_COMPLETIONS))
+            names.update(islice(filter(None, self._search(client, incomplete)), _MAX_COMPLETIONS))
         usable = (name for name in names if _PLAIN_WORD.fullmatch(name) and not name.isdigit())
         return [CompletionItem(name) for name in sorted(usable) if name.startswith(incomplete)]
 
@@ -63,7 +63,7 @@ class IdOrName(Name):
         if isinstance(value, Digits):
             return value
         if by == "name" or not re.fullmatch(r"\s*[0-9]+\s*", str(value)):
-            return GIVEN(value)
+            return NON_EMPTY(value)
         return Digits(_ID.convert(value, param, ctx), str(value).strip())
 
 
@@ -78,7 +78,7 @@ def _job_names(client: SyncClient, text: str) -> Iterable[str | None]:
 
 
 def _workflow_names(client: SyncClient, text: str) -> Iterable[str]:
-    return (one.name for one in islice(client.workflows(namespace=client.namespace, search=text), _MOST_COMPLETIONS))
+    return (one.name for one in islice(client.workflows(namespace=client.namespace, search=text), _MAX_COMPLETIONS))
 
 
 JOB = IdOrName("job", _job_names)
@@ -89,7 +89,7 @@ namespace_option = click.option(
     "--namespace", cls=OneValue, default="", help="Namespace to work in.  [default: default]"
 )
 name_option = click.option(
-    "--name", cls=OneValue, type=GIVEN, help="Name of the job, in place of JOB; never treated as an id."
+    "--name", cls=OneValue, type=NON_EMPTY, help="Name of the job, in place of JOB; never treated as an id."
 )
 
 

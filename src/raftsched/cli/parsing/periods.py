@@ -4,7 +4,14 @@ import re
 from collections.abc import Iterable
 from datetime import date, datetime, time, timedelta, tzinfo
 
-from raftsched.cli.parsing.dates import STAMP, Stamp, evident_order, plain, read_stamp, why_no_date
+from raftsched.cli.parsing.dates import (
+    DATE_PATTERN,
+    ParsedDate,
+    infer_date_order,
+    normalize_text,
+    parse_date_match,
+    unsupported_date_hint,
+)
 from raftsched.cli.parsing.input_warnings import Warn, warn
 from raftsched.cli.parsing.times import is_relative, read_fixed_time
 from raftsched.model.limits import CALENDAR_DATES_MAX
@@ -17,26 +24,26 @@ _MAX_LENGTH = 200
 
 def order_of(texts: Iterable[str]) -> str | None:
     """Infers the order of day and month from a list of dates, for `read_days`. Returns None if it is undetermined."""
-    return evident_order(found for text in texts for found in STAMP.finditer(plain(text)))
+    return infer_date_order(found for text in texts for found in DATE_PATTERN.finditer(normalize_text(text)))
 
 
 def read_days(text: str, order: str | None = None) -> list[date]:
     """Reads a day, or a range that includes its first and its last day. Raises ValueError."""
-    words = plain(text)
-    found = list(STAMP.finditer(words)) if len(words) <= _MAX_LENGTH else []
+    words = normalize_text(text)
+    found = list(DATE_PATTERN.finditer(words)) if len(words) <= _MAX_LENGTH else []
     is_whole = found and found[0].start() == 0 and found[-1].end() == len(words)
     if not is_whole or (len(found) > 1 and not RANGE_SIGN.fullmatch(words[found[0].end() : found[-1].start()])):
-        raise ValueError(f"{text[:60]!r} is not a day: {why_no_date(words[:_MAX_LENGTH]) or _DAY_FORMS}")
-    stamps = [read_stamp(one, order or evident_order(found)) for one in found]
-    if not all(map(is_day, stamps)) or (len(stamps) > 1 and any(stamp.has_time for stamp in stamps)):
+        raise ValueError(f"{text[:60]!r} is not a day: {unsupported_date_hint(words[:_MAX_LENGTH]) or _DAY_FORMS}")
+    dates = [parse_date_match(one, order or infer_date_order(found)) for one in found]
+    if not all(map(is_day, dates)) or (len(dates) > 1 and any(parsed.has_time for parsed in dates)):
         raise ValueError(f"{text[:60]!r} has a time of day: {_DAY_FORMS}, or make it a window")
-    return days_between(stamps[0].moment.date(), stamps[-1].moment.date())
+    return days_between(dates[0].moment.date(), dates[-1].moment.date())
 
 
-def is_day(stamp: Stamp) -> bool:
+def is_day(parsed: ParsedDate) -> bool:
     """Whether the date denotes a whole day. A time of midnight counts, since spreadsheets and databases append it."""
     # "00:00-06:00" is more likely a window than midnight with a UTC offset.
-    return stamp.moment.time() == time() and not re.search(r" 0?0[:.]00 ?-|[ T]24[:.]00", stamp.text)
+    return parsed.moment.time() == time() and not re.search(r" 0?0[:.]00 ?-|[ T]24[:.]00", parsed.text)
 
 
 def days_between(first: date, last: date) -> list[date]:
@@ -60,7 +67,7 @@ def read_window(
 
 
 def window_between(
-    start: Stamp, end: Stamp, zone: tzinfo | None, zone_option: str, warn: Warn
+    start: ParsedDate, end: ParsedDate, zone: tzinfo | None, zone_option: str, warn: Warn
 ) -> tuple[datetime, datetime]:
     """Returns a window's start and end in UTC. Raises ValueError.
 

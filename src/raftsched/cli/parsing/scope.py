@@ -73,14 +73,14 @@ def given_namespace(context: click.Context) -> str:
     return "" if namespace == ALL_NAMESPACES else str(namespace)
 
 
-def needs_settling(context: click.Context) -> bool:
+def needs_resolving(context: click.Context) -> bool:
     """Whether an id on the command line has to be looked up before the command runs."""
     may_be_name = context.command.name not in _READS and not context.find_root().params.get("by")
     has_namespace = bool(context.params.get("namespace") and given_namespace(context))
     return any(has_namespace or (may_be_name and kind != "execution") for _, kind in _parameters_with_ids(context))
 
 
-def settled(client: SyncClient, context: click.Context) -> dict[str, Any]:
+def resolve_ids(client: SyncClient, context: click.Context) -> dict[str, Any]:
     """Returns new values for the parameters that contain ids, with each number resolved to an id or a name.
 
     `client` must use the command's namespace. Raises Failure if a number is ambiguous, or is an id in another
@@ -88,7 +88,7 @@ def settled(client: SyncClient, context: click.Context) -> dict[str, Any]:
     """
     namespace, by = given_namespace(context), context.find_root().params.get("by")
 
-    def settle(parameter: str, kind: str, given: Any) -> Any:
+    def resolve(parameter: str, kind: str, given: Any) -> Any:
         if not isinstance(given, int):
             return given
         word = given.word if isinstance(given, Digits) and not by else ""
@@ -109,7 +109,7 @@ def settled(client: SyncClient, context: click.Context) -> dict[str, Any]:
     for name, kind in _parameters_with_ids(context):
         given = context.params[name]
         is_many = isinstance(given, tuple)
-        values[name] = tuple(settle(name, kind, one) for one in given) if is_many else settle(name, kind, given)
+        values[name] = tuple(resolve(name, kind, one) for one in given) if is_many else resolve(name, kind, given)
     return values
 
 

@@ -7,7 +7,7 @@ from pathlib import Path
 import click
 
 # UTF-32 is tested first, because its little-endian byte order mark (BOM) begins with that of UTF-16.
-_MARKS = (
+_BOMS = (
     (codecs.BOM_UTF32_LE, "utf-32"),
     (codecs.BOM_UTF32_BE, "utf-32"),
     (codecs.BOM_UTF16_LE, "utf-16"),
@@ -16,7 +16,7 @@ _MARKS = (
 _UNDECODED = re.compile("[\udc80-\udcff]")
 _WINDOWS_1252 = {0xDC00 + byte: bytes([byte]).decode("cp1252", "replace") for byte in range(0x80, 0x100)}
 # Concatenated files have a BOM at the start of each part, and DOS ends a file with Ctrl-Z.
-_STRAY_MARKS = re.compile(r"^\ufeff+|\x1a\s*\Z", re.MULTILINE)
+_STRAY_BOMS = re.compile(r"^\ufeff+|\x1a\s*\Z", re.MULTILINE)
 
 
 def read_file(file: Path, max_mib: int) -> bytes:
@@ -31,7 +31,7 @@ def read_file(file: Path, max_mib: int) -> bytes:
     return content
 
 
-def decoded(content: bytes) -> str:
+def decode_text(content: bytes) -> str:
     """Decodes UTF-8, UTF-16 or UTF-32, and drops byte order marks.
 
     Invalid bytes become lone surrogates, as with "surrogateescape". A legacy encoding cannot be detected reliably, so
@@ -41,7 +41,7 @@ def decoded(content: bytes) -> str:
         text = content.decode(_encoding(content))
     except UnicodeDecodeError:
         text = content.decode(errors="surrogateescape")
-    return _STRAY_MARKS.sub("", text)
+    return _STRAY_BOMS.sub("", text)
 
 
 def has_undecoded(text: str) -> bool:
@@ -60,8 +60,8 @@ def with_unix_line_ends(text: str) -> str:
 
 
 def _encoding(content: bytes) -> str:
-    for mark, encoding in _MARKS:
-        if content.startswith(mark):
+    for bom, encoding in _BOMS:
+        if content.startswith(bom):
             return encoding
     # Without a BOM, the pattern of zero bytes around the first ASCII characters reveals the encoding.
     zeros = "".join("x" if byte else "0" for byte in content[:4])

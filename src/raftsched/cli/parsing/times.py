@@ -5,7 +5,15 @@ from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from zoneinfo import ZoneInfo
 
-from raftsched.cli.parsing.dates import MONTH, STAMP, Stamp, evident_order, plain, read_stamp, why_no_date
+from raftsched.cli.parsing.dates import (
+    DATE_PATTERN,
+    MONTH,
+    ParsedDate,
+    infer_date_order,
+    normalize_text,
+    parse_date_match,
+    unsupported_date_hint,
+)
 from raftsched.cli.parsing.input_warnings import Warn, warn
 from raftsched.model.durations import month_warning, parse_duration_ms
 
@@ -40,7 +48,7 @@ def parse_moment_ms(text: str, zone: ZoneInfo | None, now_ms: int, zone_option: 
     now = _EPOCH + timedelta(milliseconds=now_ms)
     ahead_ms = _ahead_ms(text)
     if ahead_ms is None:
-        moment = _stamp(text, zone, now).instant(zone, zone_option)
+        moment = _parse_date(text, zone, now).instant(zone, zone_option)
     else:
         if warning := month_warning(text):
             warn(warning)
@@ -53,7 +61,7 @@ def parse_moment_ms(text: str, zone: ZoneInfo | None, now_ms: int, zone_option: 
 
 def parse_past_ms(text: str, zone: ZoneInfo | None, now_ms: int) -> int:
     """Works like parse_moment_ms, but "12h" means 12 hours ago, and "22:00" means the last time it was 22:00."""
-    words = plain(text).lower()
+    words = normalize_text(text).lower()
     if _TIME_OF_DAY.fullmatch(words):
         today_ms = parse_moment_ms(f"today {words}", zone, now_ms)
         return today_ms if today_ms <= now_ms else parse_moment_ms(f"yesterday {words}", zone, now_ms)
@@ -75,7 +83,7 @@ def is_relative(text: str) -> bool:
 
 def _ahead_ms(text: str) -> int | None:
     """Returns the signed offset from now in a text such as "in 5m", or None for any other text. Raises ValueError."""
-    words = plain(text).lower()
+    words = normalize_text(text).lower()
     if words == "now":
         return 0
     for pattern, sign in ((_LATER, 1), (_EARLIER, -1)):
@@ -88,7 +96,7 @@ def _ahead_ms(text: str) -> int | None:
         return None
 
 
-def read_fixed_time(text: str, order: str | None = None) -> Stamp:
+def read_fixed_time(text: str, order: str | None = None) -> ParsedDate:
     """Parses an absolute date, with or without a time of day. Raises ValueError.
 
     `order` is the order of day and month to assume if the date itself does not determine it.
@@ -96,27 +104,29 @@ def read_fixed_time(text: str, order: str | None = None) -> Stamp:
     return _read(text, _respelled(text), order)
 
 
-def _stamp(text: str, zone: ZoneInfo | None, now: datetime) -> Stamp:
+def _parse_date(text: str, zone: ZoneInfo | None, now: datetime) -> ParsedDate:
     words = _respelled(text)
     day_word = _DAY_WORD.search(words)
     if not day_word:
         return _read(text, words)
     # A placeholder date is parsed first, because "today" depends on the time zone, which the text itself may specify.
-    stamp = _read(text, plain(f"2000-01-01 {_DAY_WORD.sub('', words, count=1)}"))
-    today = now.astimezone(stamp.moment.tzinfo or zone or UTC).date()
+    parsed = _read(text, normalize_text(f"2000-01-01 {_DAY_WORD.sub('', words, count=1)}"))
+    today = now.astimezone(parsed.moment.tzinfo or zone or UTC).date()
     days = (today - datetime(2000, 1, 1).date()).days + _DAYS_AHEAD[day_word[0].lower()]
-    return replace(stamp, moment=stamp.moment + timedelta(days=days))
+    return replace(parsed, moment=parsed.moment + timedelta(days=days))
 
 
 def _respelled(text: str) -> str:
-    words = plain(text)
+    words = normalize_text(text)
     for pattern, replacement in _RESPELLINGS:
         words = re.sub(pattern, replacement, words, flags=re.IGNORECASE)
     return words
 
 
-def _read(text: str, words: str, order: str | None = None) -> Stamp:
-    found = STAMP.fullmatch(words)
+def _read(text: str, words: str, order: str | None = None) -> ParsedDate:
+    found = DATE_PATTERN.fullmatch(words)
     if found is None:
-        raise ValueError(f"{text[:60]!r} is not a time: {(not words.isdigit() and why_no_date(words)) or _FORMS}")
-    return replace(read_stamp(found, evident_order([found]) or order), text=text)
+        raise ValueError(
+            f"{text[:60]!r} is not a time: {(not words.isdigit() and unsupported_date_hint(words)) or _FORMS}"
+        )
+    return replace(parse_date_match(found, infer_date_order([found]) or order), text=text)

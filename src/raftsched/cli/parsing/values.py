@@ -78,14 +78,14 @@ def parse_pair(text: str) -> tuple[str, str]:
     return key, value
 
 
-def parse_given(text: str) -> str:
+def parse_non_empty(text: str) -> str:
     """Refuses empty text, which usually comes from a shell variable that was not set. Raises ValueError."""
     if not text:
         raise ValueError("the value must not be empty; leave the option out instead")
     return text
 
 
-def usual_word(text: str) -> str:
+def normalize_keyword(text: str) -> str:
     """Normalizes a keyword: lower case, underscores for hyphens, and synonyms such as "warn" for "warning"."""
     word = text.strip().lower().replace("-", "_")
     return _SYNONYMS.get(word, word)
@@ -127,12 +127,12 @@ class WholeNumber(click.IntRange):
             self.fail(str(error), param, ctx)
 
 
-class Word(click.Choice):  # type: ignore[type-arg]  # Choice is not generic in click 8.1.
+class Keyword(click.Choice):  # type: ignore[type-arg]  # Choice is not generic in click 8.1.
     """A click choice that ignores case, and accepts hyphens and underscores interchangeably."""
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
         spellings = {choice.replace("-", "_"): choice for choice in self.choices}
-        return super().convert(spellings.get(usual_word(str(value)), value), param, ctx)
+        return super().convert(spellings.get(normalize_keyword(str(value)), value), param, ctx)
 
 
 class ListOption(click.Option):
@@ -142,9 +142,9 @@ class ListOption(click.Option):
         return split_addresses(self.resolve_envvar_value(ctx) or "") or None
 
 
-def any_of(kind: type[StrEnum]) -> Word:
+def enum_choice(kind: type[StrEnum]) -> Keyword:
     """Returns a choice of the enum's members in lower case, without UNSPECIFIED."""
-    return Word([member.lower() for member in kind if member != "UNSPECIFIED"])
+    return Keyword([member.lower() for member in kind if member != "UNSPECIFIED"])
 
 
 def click_type(parse: Callable[[str], T], name: str) -> Callable[[Any], T]:
@@ -162,7 +162,7 @@ def click_type(parse: Callable[[str], T], name: str) -> Callable[[Any], T]:
     return convert
 
 
-GIVEN = click_type(parse_given, "text")
+NON_EMPTY = click_type(parse_non_empty, "text")
 DURATION = click_type(read_duration_ms, "duration")
 ADDRESS = click_type(parse_address, "host:port")
 PEER = click_type(parse_peer, "id=host:port")

@@ -11,7 +11,7 @@ from typing import Any, NoReturn
 
 import click
 
-from raftsched.cli.printing.output import harmless
+from raftsched.cli.printing.output import escape_controls
 from raftsched.client import errors
 
 OK = 0
@@ -181,24 +181,24 @@ def as_document(failure: Failure) -> dict[str, Any]:
     return {"error": parts, "exit_code": failure.exit_code}
 
 
-def report(failure: Failure, *, as_json: bool) -> NoReturn:
+def print_and_exit(failure: Failure, *, as_json: bool) -> NoReturn:
     """Prints the failure on standard error and exits."""
     if as_json:
         click.echo(json.dumps(as_document(failure)), err=True)
     else:
-        click.echo(f"error: {harmless(failure.message)}", err=True)
+        click.echo(f"error: {escape_controls(failure.message)}", err=True)
         for label, text in (("field", failure.field), ("reason", failure.reason), ("what to do", failure.advice)):
             if text:
-                click.echo(f"  {label}: {harmless(text)}", err=True)
+                click.echo(f"  {label}: {escape_controls(text)}", err=True)
     raise SystemExit(failure.exit_code)
 
 
 @contextmanager
-def reported(*, as_json: bool, nodes: Sequence[str] = ()) -> Iterator[None]:
+def exit_on_failure(*, as_json: bool, nodes: Sequence[str] = ()) -> Iterator[None]:
     """Catches a Failure or an SDK error, prints it, and exits with its code. `nodes` are the addresses in use."""
     try:
         yield
     except errors.RaftschedError as error:
-        report(failure_of(error, nodes), as_json=as_json)
+        print_and_exit(failure_of(error, nodes), as_json=as_json)
     except Failure as failure:
-        report(failure, as_json=as_json)
+        print_and_exit(failure, as_json=as_json)

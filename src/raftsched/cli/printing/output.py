@@ -61,7 +61,7 @@ def _escaped(error: UnicodeError) -> tuple[str, int]:
     return json.dumps(error.object[error.start : error.end])[1:-1], error.end
 
 
-def document(value: Any) -> Any:
+def to_json_value(value: Any) -> Any:
     """Converts an SDK value to JSON-compatible types.
 
     Times and durations follow the module's conventions. A bytes field becomes two keys: its text, or null if it is not
@@ -77,7 +77,7 @@ def document(value: Any) -> Any:
             elif isinstance(item, timedelta) or (item is None and "timedelta" in str(field.type)):
                 result[f"{field.name}_ms"] = None if item is None else duration_ms(item)
             else:
-                result[field.name] = document(item)
+                result[field.name] = to_json_value(item)
         return result
     if isinstance(value, Enum):
         return value.value
@@ -86,19 +86,19 @@ def document(value: Any) -> Any:
     if isinstance(value, date):
         return value.isoformat()
     if isinstance(value, dict):
-        return {str(key): document(item) for key, item in value.items()}
+        return {str(key): to_json_value(item) for key, item in value.items()}
     if isinstance(value, list | tuple):
-        return [document(item) for item in value]
+        return [to_json_value(item) for item in value]
     return value
 
 
 def print_json(value: Any) -> None:
     """Prints `value` as one indented JSON document on standard output."""
-    text = json.dumps(document(value), indent=2, ensure_ascii=False)
+    text = json.dumps(to_json_value(value), indent=2, ensure_ascii=False)
     click.echo(_UNSAFE.sub(lambda found: f"\\u{ord(found[0]):04x}", text))
 
 
-def harmless(text: str) -> str:
+def escape_controls(text: str) -> str:
     """Replaces terminal control characters by visible escapes, such as \\x1b. Tabs and newlines are kept."""
     return _UNSAFE.sub(lambda found: ascii(found[0])[1:-1], text.replace("\r\n", "\n"))
 
@@ -147,7 +147,7 @@ def cell(value: Any) -> Text:
         return Text("-", style="dim")
     if isinstance(value, Enum):
         return Text(str(value.value), style=_STATE_STYLES.get(str(value.value), ""))
-    return Text(harmless(_plain_text(value)).expandtabs())
+    return Text(escape_controls(_plain_text(value)).expandtabs())
 
 
 def _short_cell(value: Any) -> Text:

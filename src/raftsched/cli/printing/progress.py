@@ -10,7 +10,7 @@ from rich.console import Console
 from rich.text import Text
 
 from raftsched.cli.connection import Connection
-from raftsched.cli.printing.output import harmless
+from raftsched.cli.printing.output import escape_controls
 
 LOG_EVERY_S = 10.0
 
@@ -26,7 +26,7 @@ def progress(connection: Connection, first: str) -> Iterator[Show]:
     """
     if sys.stderr.isatty() and not connection.as_json:
         with Console(stderr=True).status(Text(first)) as status:
-            yield lambda text: status.update(Text(harmless(text)))
+            yield lambda text: status.update(Text(escape_controls(text)))
         return
     logged, logged_s = "", time.monotonic()
 
@@ -34,6 +34,6 @@ def progress(connection: Connection, first: str) -> Iterator[Show]:
         nonlocal logged, logged_s
         if not connection.as_json and text != logged and time.monotonic() >= logged_s + LOG_EVERY_S:
             logged, logged_s = text, time.monotonic()
-            click.echo(harmless(text), err=True)
+            click.echo(escape_controls(text), err=True)
 
     yield log

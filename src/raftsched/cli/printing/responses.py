@@ -14,10 +14,10 @@ T = TypeVar("T")
 Show = Callable[[Sequence[T]], None]
 
 
-def print_answer(connection: Connection, answer: object, text: str | Callable[[], None]) -> None:
+def print_response(connection: Connection, response: object, text: str | Callable[[], None]) -> None:
     """Prints `response` as JSON if --json is set. Otherwise prints `text`, or calls it if it is a function."""
     if connection.as_json:
-        print_json(answer)
+        print_json(response)
     elif isinstance(text, str):
         click.echo(text)
     else:
@@ -30,7 +30,7 @@ def print_list(
     """Prints the first `limit` items, and says whether there are more. `key` names the list in the JSON document."""
     found = list(islice(items, min(limit + 1, sys.maxsize)))
     shown, more = found[:limit], len(found) > limit
-    print_answer(connection, {key: shown, "more": more}, lambda: show(shown))
+    print_response(connection, {key: shown, "more": more}, lambda: show(shown))
     if more and not connection.as_json:
         click.echo(f"there are more than {limit}: see {advice}")
 

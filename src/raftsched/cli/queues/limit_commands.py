@@ -5,14 +5,14 @@ from typing import Any
 import click
 
 from raftsched.cli.connection import Connection, connects
-from raftsched.cli.parsing.values import GIVEN, WholeNumber, Word
+from raftsched.cli.parsing.values import NON_EMPTY, Keyword, WholeNumber
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP
 from raftsched.cli.printing.output import print_table
-from raftsched.cli.printing.responses import print_answer, print_list, table
+from raftsched.cli.printing.responses import print_list, print_response, table
 from raftsched.cli.printing.watching import connects_and_watches
 from raftsched.client import Limit, LimitScope
 
-_SCOPE = Word([scope.lower() for scope in LimitScope if scope != LimitScope.UNSPECIFIED])
+_SCOPE = Keyword([scope.lower() for scope in LimitScope if scope != LimitScope.UNSPECIFIED])
 _COLUMNS = ("scope", "name", "concurrency", "rate per s", "burst", "weight", "leased now")
 
 
@@ -26,7 +26,7 @@ def limit() -> None:
 
 @limit.command("put", epilog=EXIT_CODES_HELP)
 @click.argument("scope", type=_SCOPE)
-@click.argument("name", type=GIVEN)
+@click.argument("name", type=NON_EMPTY)
 @click.option(
     "--concurrency",
     type=WholeNumber(1),
@@ -79,7 +79,7 @@ def put(
             burst=burst or 0,
             weight=weight or 0,
         )
-    print_answer(connection, stored, lambda: print_table(_COLUMNS, [_row(stored)], empty=""))
+    print_response(connection, stored, lambda: print_table(_COLUMNS, [_row(stored)], empty=""))
 
 
 @limit.command("list", epilog=EXIT_CODES_HELP)
@@ -100,7 +100,7 @@ def list_limits(connection: Connection, count: int) -> None:
 
 @limit.command("delete", epilog=EXIT_CODES_HELP)
 @click.argument("scope", type=_SCOPE)
-@click.argument("name", type=GIVEN)
+@click.argument("name", type=NON_EMPTY)
 @connects
 def delete(connection: Connection, scope: str, name: str) -> None:
     """Delete a limit.
@@ -113,7 +113,7 @@ def delete(connection: Connection, scope: str, name: str) -> None:
     """
     with connection.client() as client:
         client.delete_limit(LimitScope(scope.upper()), name)
-    print_answer(connection, {"scope": scope.upper(), "name": name, "deleted": True}, f"{scope} {name} has no limit")
+    print_response(connection, {"scope": scope.upper(), "name": name, "deleted": True}, f"{scope} {name} has no limit")
 
 
 def _row(found: Limit) -> tuple[Any, ...]:

@@ -14,8 +14,8 @@ import click
 from raftsched.cli.calendars.file import read_calendar, text_options
 from raftsched.cli.calendars.text import TextOptions
 from raftsched.cli.parsing.times import parse_moment_ms
-from raftsched.cli.parsing.values import GIVEN, ZONE, WholeNumber, wall_clock_ms
-from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP, USAGE, Failure, reported
+from raftsched.cli.parsing.values import NON_EMPTY, ZONE, WholeNumber, wall_clock_ms
+from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP, USAGE, Failure, exit_on_failure
 from raftsched.cli.printing.output import print_json, print_table
 from raftsched.cli.schedules.forecast_commands import clock_changes, compare, load
 from raftsched.cli.schedules.options import EXCLUDE, FOLD, GAP, calendar_option, checked_expressions
@@ -28,7 +28,7 @@ from raftsched.model.errors import RaftschedError
 from raftsched.model.recurrence import CronSchedule, Fold, Gap
 from raftsched.model.zones import zone as zone_of
 
-_MOST_TICKS = 10_000
+_MAX_TICKS = 10_000
 
 
 @dataclass(frozen=True)
@@ -57,13 +57,13 @@ for command in (compare, load, clock_changes):
 @click.option("--tz", "time_zone", type=ZONE, default="UTC", show_default=True, metavar="ZONE", help="IANA time zone.")
 @click.option(
     "--after",
-    type=GIVEN,
+    type=NON_EMPTY,
     default="now",
     metavar="LOCAL_TIME",
     help="Show the ticks after this time, read in --tz.  [default: now]",
 )
 @click.option(
-    "-n", "count", type=WholeNumber(1, _MOST_TICKS), default=5, show_default=True, help="Number of ticks to show."
+    "-n", "count", type=WholeNumber(1, _MAX_TICKS), default=5, show_default=True, help="Number of ticks to show."
 )
 @EXCLUDE
 @GAP
@@ -109,7 +109,7 @@ def next_ticks(
       raftsched schedule next "H 9 * * *" --name nightly --exclude "* * * * sat,sun"
     """
     as_json = as_json or bool(getattr(click.get_current_context().find_root().obj, "as_json", False))
-    with reported(as_json=as_json):
+    with exit_on_failure(as_json=as_json):
         flag = "--after"
         try:
             after_ms = parse_moment_ms(after, time_zone, wall_clock_ms())
@@ -136,7 +136,7 @@ def next_ticks(
             raise Failure(str(error), exit_code=USAGE, field=flag) from None
         ticks = [_described(tick_ms, wanted, time_zone) for tick_ms in ticks_ms]
     if as_json:
-        told = {
+        document = {
             "expression": wanted.expressions[0],
             "time_zone": time_zone.key,
             "ticks": ticks,
@@ -145,8 +145,8 @@ def next_ticks(
             "marks_incomplete": preview.marks_incomplete,
         }
         if len(wanted.expressions) > 1:
-            told["more_expressions"] = wanted.expressions[1:]
-        print_json(told)
+            document["more_expressions"] = wanted.expressions[1:]
+        print_json(document)
     else:
         print_table(("tick", "clock change"), ((tick.tick, tick.clock_change) for tick in ticks), empty="no ticks")
         click.echo(preview_notes(preview, "The schedule"), err=True)

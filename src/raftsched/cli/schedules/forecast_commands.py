@@ -12,11 +12,11 @@ import click
 
 from raftsched.cli.connection import Connection, connects, connects_to_read
 from raftsched.cli.parsing.names import JOB, namespace_option
-from raftsched.cli.parsing.values import GIVEN, ZONE, WholeNumber
-from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP, USAGE, Failure, reported
-from raftsched.cli.printing.output import harmless, print_facts, print_json, print_table
+from raftsched.cli.parsing.values import NON_EMPTY, ZONE, WholeNumber
+from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP, USAGE, Failure, exit_on_failure
+from raftsched.cli.printing.output import escape_controls, print_facts, print_json, print_table
 from raftsched.cli.printing.watching import connects_and_watches
-from raftsched.cli.schedules.options import moment
+from raftsched.cli.schedules.options import parse_time_option
 from raftsched.cli.schedules.previews import instant, local_plan, local_preview, preview_notes
 from raftsched.client import ComparedTick, Job, JobSpec, ScheduleComparison
 from raftsched.model.cron_input import resolved
@@ -33,12 +33,12 @@ _KEPT = ("exclude", "gap", "fold", "calendars", "start", "end")
 
 
 @click.command("compare", epilog=EXIT_CODES_HELP)
-@click.argument("expressions", nargs=-1, type=GIVEN, metavar="[OLD] NEW")
+@click.argument("expressions", nargs=-1, type=NON_EMPTY, metavar="[OLD] NEW")
 @click.option("--job", type=JOB, help="Id or name of a job whose schedule is used as OLD.")
 @namespace_option
 @click.option("--tz", type=ZONE, metavar="ZONE", help="Time zone of the expressions.  [default: the job's, or UTC]")
 @click.option("--old-tz", type=ZONE, metavar="ZONE", help="Time zone of OLD, if it differs.")
-@click.option("--after", type=GIVEN, default="now", metavar="TIME", help="Compare the ticks after this time.")
+@click.option("--after", type=NON_EMPTY, default="now", metavar="TIME", help="Compare the ticks after this time.")
 @click.option("-n", "count", type=WholeNumber(1, 1_000), default=20, show_default=True, help="Number of times to show.")
 @connects_to_read
 def compare(
@@ -67,17 +67,19 @@ def compare(
             found = client.get(job)
             tz = tz or zone(found.time_zone or "UTC")
             new = _with_expression(found, expressions[0], tz)
-            answer = client.compare_schedules(found.id, new, after=moment(after, tz, "--after"), count=count)
+            response = client.compare_schedules(
+                found.id, new, after=parse_time_option(after, tz, "--after"), count=count
+            )
     else:
         tz = tz or zone("UTC")
-        with reported(as_json=connection.as_json):
-            answer = _compare_here(expressions, (old_tz or tz, tz), moment(after, tz, "--after"), count)
+        with exit_on_failure(as_json=connection.as_json):
+            response = _compare_here(expressions, (old_tz or tz, tz), parse_time_option(after, tz, "--after"), count)
     if connection.as_json:
-        print_json(answer)
+        print_json(response)
         return
-    click.echo(preview_notes(answer.old, "The old schedule"))
-    click.echo(preview_notes(answer.new, "The new schedule") + "\n")
-    rows = ((f"{tick.time.astimezone(tz):%a %F %T %Z}", _CHANGES[tick.in_old, tick.in_new]) for tick in answer.ticks)
+    click.echo(preview_notes(response.old, "The old schedule"))
+    click.echo(preview_notes(response.new, "The new schedule") + "\n")
+    rows = ((f"{tick.time.astimezone(tz):%a %F %T %Z}", _CHANGES[tick.in_old, tick.in_new]) for tick in response.ticks)
     print_table(("tick", "change"), rows, empty="no ticks")
 
 
@@ -169,4 +171,4 @@ def clock_changes(connection: Connection, days: int) -> None:
         click.secho(f"{change.time_zone}, {counted(change.jobs, 'job')}: {change.note}", bold=True)
         for one in change.affected:
             effect = one.mark.note.removeprefix(change.note.removesuffix(".") + ", so ")
-            click.echo(harmless(f'  {counted(one.jobs, "job")} with "{one.expression}": {effect}'))
+            click.echo(escape_controls(f'  {counted(one.jobs, "job")} with "{one.expression}": {effect}'))

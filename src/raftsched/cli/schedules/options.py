@@ -9,7 +9,7 @@ import click
 from raftsched.cli.option_groups import option_group
 from raftsched.cli.parsing.input_warnings import warn_about_weekdays
 from raftsched.cli.parsing.times import parse_moment_ms
-from raftsched.cli.parsing.values import DURATION, ZONE, Word, wall_clock_ms
+from raftsched.cli.parsing.values import DURATION, ZONE, Keyword, wall_clock_ms
 from raftsched.cli.printing.output import duration_ms
 from raftsched.client import CalendarRule, CalendarUse, FoldPolicy, GapPolicy, Job
 from raftsched.model.durations import format_duration
@@ -33,10 +33,12 @@ EXCLUDE = click.option(
     help="Exclude the times of this cron expression; repeat for several.",
 )
 GAP = click.option(
-    "--gap", type=Word(GAPS), help="Policy for a fixed time that a daylight saving change skips.  [default: shift]"
+    "--gap", type=Keyword(GAPS), help="Policy for a fixed time that a daylight saving change skips.  [default: shift]"
 )
 FOLD = click.option(
-    "--fold", type=Word(FOLDS), help="Policy for a fixed time that a daylight saving change repeats.  [default: first]"
+    "--fold",
+    type=Keyword(FOLDS),
+    help="Policy for a fixed time that a daylight saving change repeats.  [default: first]",
 )
 
 # The options that `schedule_fields` reads.
@@ -104,7 +106,7 @@ def schedule_fields(options: dict[str, Any]) -> dict[str, Any]:
     }
 
 
-def moment(text: str, tz: ZoneInfo | None, flag: str) -> datetime:
+def parse_time_option(text: str, tz: ZoneInfo | None, flag: str) -> datetime:
     """Parses the value of the time option `flag` to a datetime in UTC. Raises BadParameter."""
     try:
         moment_ms = parse_moment_ms(text, tz, wall_clock_ms())
@@ -139,12 +141,12 @@ def parse_time_or_delay(
 def calendar_option(text: str) -> CalendarUse:
     """Parses the value of --calendar. Raises BadParameter."""
     try:
-        return parse_use(text)
+        return parse_calendar_use(text)
     except ValueError as error:
         raise click.BadParameter(str(error), param_hint="'--calendar'") from None
 
 
-def parse_use(text: str) -> CalendarUse:
+def parse_calendar_use(text: str) -> CalendarUse:
     """Parses a reference to a calendar, NAME[:RULE]. Raises ValueError."""
     name, colon, rule = text.rpartition(":")
     if not colon:

@@ -6,7 +6,7 @@
 from collections.abc import Sequence
 from datetime import UTC, datetime
 
-from raftsched.cli.printing.output import harmless
+from raftsched.cli.printing.output import escape_controls
 from raftsched.client import ScheduleMark, ScheduleMarkKind, SchedulePreview
 from raftsched.model.cron_input import every_ms
 from raftsched.model.plans import Plan
@@ -45,7 +45,7 @@ def preview_notes(preview: SchedulePreview, subject: str) -> str:
     """Returns the schedule's description, and a line for each annotation about a moved or excluded tick."""
     more = ["More ticks may be moved or excluded."] if preview.marks_incomplete else []
     lines = [f"{subject} runs {preview.description}.", *(mark.note for mark in preview.marks), *more]
-    return harmless("\n  ".join(lines))
+    return escape_controls("\n  ".join(lines))
 
 
 def instant(time_ms: int) -> datetime:

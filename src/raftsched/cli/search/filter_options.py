@@ -14,8 +14,17 @@ import click
 from raftsched.cli.parsing.names import JOB, QUEUE
 from raftsched.cli.parsing.scope import OneValue, required_labels
 from raftsched.cli.parsing.times import parse_past_ms
-from raftsched.cli.parsing.values import GIVEN, PAIR, ZONE, Word, any_of, local_zone_name, parse_zone, wall_clock_ms
-from raftsched.cli.printing.output import document
+from raftsched.cli.parsing.values import (
+    NON_EMPTY,
+    PAIR,
+    ZONE,
+    Keyword,
+    enum_choice,
+    local_zone_name,
+    parse_zone,
+    wall_clock_ms,
+)
+from raftsched.cli.printing.output import to_json_value
 from raftsched.client import ExecutionState, JobState
 from raftsched.client.messages.fields import EPOCH
 
@@ -28,12 +37,12 @@ _ALSO_MEANT = {"running": ("leased",), "failed": ("dead_letter",)}
 _STATES_HELP = "repeat for several. Running includes leased, and failed includes dead_letter."
 
 
-class _JobStateWord(Word):
+class _JobStateWord(Keyword):
     """A choice of job states. If it is given an execution state instead, its error suggests --last."""
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
         word = str(value).lower()
-        if word not in self.choices and word in any_of(ExecutionState).choices:
+        if word not in self.choices and word in enum_choice(ExecutionState).choices:
             self.fail(f"{word} is a state of runs; use --last {word} to match jobs by their last run", param, ctx)
         return super().convert(value, param, ctx)
 
@@ -43,7 +52,7 @@ def _option(flag: str, metavar: str | None, text: str, **settings: Any) -> tuple
         "cls": click.Option if settings.get("multiple") else OneValue,
         "metavar": metavar,
         "help": text,
-        "type": GIVEN,
+        "type": NON_EMPTY,
         **settings,
     }
 
@@ -62,13 +71,13 @@ _SHARED: Options = {
 }
 _JOBS: Options = {
     **_SHARED,
-    "state": _option("--state", None, "Match jobs in this state.", type=_JobStateWord(any_of(JobState).choices)),
+    "state": _option("--state", None, "Match jobs in this state.", type=_JobStateWord(enum_choice(JobState).choices)),
     "recurring": _switch("--recurring", "Match jobs with a cron or an interval, and their downstream jobs."),
     "last_outcome": _option(
         "--last",
         None,
         f"Match the state of the job's last run; {_STATES_HELP}",
-        type=any_of(ExecutionState),
+        type=enum_choice(ExecutionState),
         multiple=True,
     ),
 }
@@ -85,7 +94,9 @@ _DEAD_LETTERS: Options = {
     "failure_group": _option("--group", "ID", "Match a group of similar failures; see `raftsched failures`."),
 }
 _EXECUTIONS: Options = {
-    "state": _option("--state", None, f"Match this state; {_STATES_HELP}", type=any_of(ExecutionState), multiple=True),
+    "state": _option(
+        "--state", None, f"Match this state; {_STATES_HELP}", type=enum_choice(ExecutionState), multiple=True
+    ),
     **_DEAD_LETTERS,
 }
 
@@ -119,7 +130,7 @@ def as_options(where: Mapping[str, Any]) -> list[str]:
         if value is True:
             words.append(flag)
             continue
-        for text in map("=".join, value.items()) if name == "labels" else [str(document(value))]:
+        for text in map("=".join, value.items()) if name == "labels" else [str(to_json_value(value))]:
             words += (flag, text)
     return words
 

@@ -11,7 +11,7 @@ from typing import Any
 import click
 
 from raftsched.cli.connection import Connection
-from raftsched.cli.parsing.values import WholeNumber, any_of
+from raftsched.cli.parsing.values import WholeNumber, enum_choice
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP
 from raftsched.cli.printing.output import print_table, shortened
 from raftsched.cli.printing.responses import Show, print_list
@@ -25,7 +25,7 @@ from raftsched.model.failure_groups import main_line
 from raftsched.model.limits import PAGE_SIZE_MAX
 
 _HISTORY_LENGTH = 7
-_MARKS = {
+_SYMBOLS = {
     RunOutcome.SUCCEEDED: "+",
     RunOutcome.DEAD_LETTER: "X",
     RunOutcome.FAILED: "x",
@@ -43,7 +43,7 @@ _limit_option = click.option(
 
 @click.command("list", epilog=EXIT_CODES_HELP)
 @job_list_options
-@click.option("--sort", type=any_of(JobOrder), default="oldest", show_default=True, help="Order of the jobs.")
+@click.option("--sort", type=enum_choice(JobOrder), default="oldest", show_default=True, help="Order of the jobs.")
 @_limit_option
 @connects_and_watches
 def list_jobs(connection: Connection, where: JobFilter, sort: str, limit: int) -> None:
@@ -157,7 +157,7 @@ def _job_row(job: Job) -> dict[str, Any]:
         "state": job.state,
         "name": job.name or step_of(job) or None,
         "last outcome": last and last.outcome,
-        "history": "".join(_MARKS.get(run.outcome, ".") for run in reversed(job.recent_runs)) or None,
+        "history": "".join(_SYMBOLS.get(run.outcome, ".") for run in reversed(job.recent_runs)) or None,
         "last run": last and (last.start_time or last.scheduled_for),
         "next run": job.next_run_time,
         "handler": job.handler,

@@ -12,11 +12,11 @@ from collections.abc import Iterator
 
 logger = logging.getLogger("raftsched.cli.worker_exit")
 
-_LEAST_PATIENCE_S = 1.0
+_MIN_TIMEOUT_S = 1.0
 
 
 @contextlib.contextmanager
-def bounded_exit(patience_s: float) -> Iterator[None]:
+def bounded_exit(timeout_s: float) -> Iterator[None]:
     """After this block, the interpreter's exit waits at most `timeout_s` for threads, but at least a second.
 
     If threads still run then, the atexit handlers are called and the process exits without joining them.
@@ -31,13 +31,13 @@ def bounded_exit(patience_s: float) -> Iterator[None]:
         # and `joined` once all threads have exited.
         threading._register_atexit(joining.set)  # type: ignore[attr-defined]
         atexit.register(joined.set)
-        arguments = (joining, joined, max(patience_s, _LEAST_PATIENCE_S), exit_code)
+        arguments = (joining, joined, max(timeout_s, _MIN_TIMEOUT_S), exit_code)
         threading.Thread(target=_watch, args=arguments, name="raftsched-exit", daemon=True).start()
 
 
-def _watch(joining: threading.Event, joined: threading.Event, patience_s: float, exit_code: int) -> None:
+def _watch(joining: threading.Event, joined: threading.Event, timeout_s: float, exit_code: int) -> None:
     joining.wait()
-    if joined.wait(min(patience_s, threading.TIMEOUT_MAX)):
+    if joined.wait(min(timeout_s, threading.TIMEOUT_MAX)):
         return
     others = (thread.name for thread in threading.enumerate() if thread is not threading.main_thread())
     names = ", ".join(name for name in others if not name.startswith("raftsched-"))

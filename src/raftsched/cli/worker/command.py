@@ -12,8 +12,8 @@ import click
 from raftsched.cli.connection import Connection, chosen_connection, node_option
 from raftsched.cli.node.settings import LOG_FORMATS, LOG_LEVELS
 from raftsched.cli.parsing.input_warnings import exposed_secret
-from raftsched.cli.parsing.values import DURATION, WholeNumber, Word
-from raftsched.cli.printing.exit_codes import USAGE, Failure, reported
+from raftsched.cli.parsing.values import DURATION, Keyword, WholeNumber
+from raftsched.cli.printing.exit_codes import USAGE, Failure, exit_on_failure
 from raftsched.cli.worker.bounded_exit import bounded_exit
 from raftsched.cli.worker.log_setup import add_worker_logging
 from raftsched.cli.worker.reload import own_command_without, run_reloading
@@ -79,8 +79,8 @@ _HTTP_TIMEOUT_MS = 600_000
 )
 @click.option("--reload", is_flag=True, help="For development: restart when a Python file in this directory changes.")
 @click.option("--trace", is_flag=True, help="Export a span for each attempt; see docs/traces.md.")
-@click.option("--log-format", type=Word(LOG_FORMATS), default="text", show_default=True, help="Format of log lines.")
-@click.option("--log-level", type=Word(LOG_LEVELS), default="info", show_default=True, help="Lowest level to log.")
+@click.option("--log-format", type=Keyword(LOG_FORMATS), default="text", show_default=True, help="Format of log lines.")
+@click.option("--log-level", type=Keyword(LOG_LEVELS), default="info", show_default=True, help="Lowest level to log.")
 def worker(
     application: str | None,
     shell: bool,
@@ -127,7 +127,7 @@ def worker(
     \b
     Exit codes: 0 stopped by a signal, 1 the cluster refused it or it failed, 2 wrong usage.
     """
-    with surviving_sighup(), reported(as_json=False):
+    with surviving_sighup(), exit_on_failure(as_json=False):
         if bool(application) + shell + (url is not None) != 1:
             raise Failure("give either MODULE:APP or --shell or --http URL", exit_code=USAGE)
         if url is None and (handlers or headers or timeout_ms is not None):

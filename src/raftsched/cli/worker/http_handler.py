@@ -19,7 +19,7 @@ from raftsched.version import VERSION
 
 log = logging.getLogger("raftsched.cli.http_handler")
 
-NO_ANSWER_CLASS = "http.NoAnswer"  # released name
+NO_RESPONSE_CLASS = "http.NoAnswer"  # released name
 # The keep-alive timeout is below gunicorn's two seconds. A request on a connection that the server is just closing
 # would fail, and use up an attempt.
 _KEEP_IDLE_S = 1.0
@@ -64,9 +64,9 @@ class HttpHandler:
             async with asyncio.timeout(None if context.deadline else self._timeout_s), request as response:
                 body = await _start_of_body(response)
         except aiohttp.ClientError as error:
-            raise ReportedFailure(Report(cut(f"no response: {_cause(error)}"), classes=(NO_ANSWER_CLASS,))) from None
+            raise ReportedFailure(Report(cut(f"no response: {_cause(error)}"), classes=(NO_RESPONSE_CLASS,))) from None
         except TimeoutError as error:
-            report = Report(f"no response within {self._timeout_s:g} s", classes=(NO_ANSWER_CLASS,))
+            report = Report(f"no response within {self._timeout_s:g} s", classes=(NO_RESPONSE_CLASS,))
             raise ReportedFailure(report) from error
         if not HTTPStatus.OK <= response.status < HTTPStatus.MULTIPLE_CHOICES:
             raise ReportedFailure(_report_of(response, body))
@@ -126,10 +126,10 @@ def _report_of(response: aiohttp.ClientResponse, body: bytes) -> Report:
     if status < HTTPStatus.BAD_REQUEST and "Location" in response.headers:
         detail = f"redirects are not followed; this one leads to {response.headers['Location'].partition('?')[0]}"
     heading = f"HTTP {status} {response.reason or ''}".rstrip()
-    may_pass = status >= HTTPStatus.INTERNAL_SERVER_ERROR or status in NOT_NOW or "Retry-After" in response.headers
+    is_retryable = status >= HTTPStatus.INTERNAL_SERVER_ERROR or status in NOT_NOW or "Retry-After" in response.headers
     return Report(
         cut(f"{heading}: {detail}" if detail else heading),
-        permanent=not may_pass,
+        permanent=not is_retryable,
         classes=(f"http.Status{status}", f"http.Status{status // 100}xx"),
         retry_after_ms=delay_ms,
     )

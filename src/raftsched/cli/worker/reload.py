@@ -16,9 +16,9 @@ from types import FrameType
 import click
 
 # Changes are debounced for this long, since saving in an editor or a git checkout writes several times.
-_GATHER_MS = 400
+_DEBOUNCE_MS = 400
 # Before a restart, running handlers get this long to finish. The process then gets the same time again to exit.
-_PATIENCE_S = 5.0
+_STOP_TIMEOUT_S = 5.0
 
 
 def own_command_without(option: str) -> list[str]:
@@ -44,7 +44,7 @@ def run_reloading(command: Sequence[str]) -> int:
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, pass_on)
     changes = watch(
-        os.getcwd(), watch_filter=PythonFilter(), debounce=_GATHER_MS, stop_event=stop, ignore_permission_denied=True
+        os.getcwd(), watch_filter=PythonFilter(), debounce=_DEBOUNCE_MS, stop_event=stop, ignore_permission_denied=True
     )
     try:
         for changed in changes:
@@ -56,7 +56,7 @@ def run_reloading(command: Sequence[str]) -> int:
             if not stop.is_set():
                 child = _Child(command)
     finally:
-        if not child.was_told:
+        if not child.was_signalled:
             child.terminate()
     return child.exit_code()
 
@@ -67,21 +67,21 @@ class _Child:
     """
 
     def __init__(self, command: Sequence[str]) -> None:
-        self.was_told = False
+        self.was_signalled = False
         self._has_failed = False
         self._process = subprocess.Popen(command, start_new_session=True)
         self._waiter = threading.Thread(target=self._wait, daemon=True)
         self._waiter.start()
 
     def terminate(self) -> None:
-        self.was_told = True
+        self.was_signalled = True
         self._process.terminate()
 
     def end(self) -> None:
         """Stops the process: SIGTERM to drain it, a second SIGTERM to abandon running handlers, and finally SIGKILL."""
         for step in (self.terminate, self.terminate, self._process.kill):
             step()
-            self._waiter.join(_PATIENCE_S)
+            self._waiter.join(_STOP_TIMEOUT_S)
 
     def exit_code(self) -> int:
         """Waits for the process and returns its exit code, or 0 if it had already exited by itself, which was reported
@@ -93,7 +93,7 @@ class _Child:
 
     def _wait(self) -> None:
         code = self._process.wait()
-        if not self.was_told:
+        if not self.was_signalled:
             self._has_failed = True
             click.echo(f"the worker has ended with exit code {code}; it starts again when a file changes", err=True)
 

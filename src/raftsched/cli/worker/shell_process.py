@@ -26,7 +26,7 @@ STOP_GRACE_S = 5.0
 _OUTPUT_GRACE_S = 1.0
 
 # The interval between checks whether the signalled processes have ended.
-_LOOK_EVERY_S = 0.05
+_POLL_S = 0.05
 
 _CHUNK_BYTES = 65_536
 
@@ -50,7 +50,7 @@ class Account:
 
 
 @dataclass(frozen=True)
-class CommandEnd:
+class CommandResult:
     """The result of a command.
 
     `status` is the exit status, or the negated number of the signal that killed it. `kept_output` is the last
@@ -131,7 +131,7 @@ async def run_command(
     stdin: str = "",
     environment: Mapping[str, str] | None = None,
     on_output: Callable[[bytes], None] = lambda _chunk: None,
-) -> CommandEnd:
+) -> CommandResult:
     """Runs `command` with `$SHELL -c`, and waits for it to exit. Raises OSError if it cannot be started.
 
     `environment` is added to cron's defaults. It may override SHELL, PATH and HOME, but not LOGNAME and USER.
@@ -165,14 +165,14 @@ async def run_command(
             # The start is shielded, because asyncio would kill only the shell on cancellation, and not the processes
             # that it has already started.
             process = await asyncio.shield(starting)
-            output.begin()
+            output.close_write_end()
             status = await process.wait()
             with contextlib.suppress(TimeoutError):
                 await asyncio.wait_for(output.ended.wait(), _OUTPUT_GRACE_S)
         except asyncio.CancelledError:
             await _stop_group(await starting)
             raise
-    return CommandEnd(status, bytes(output.tail), output.seen)
+    return CommandResult(status, bytes(output.tail), output.seen)
 
 
 class _Output:
@@ -197,9 +197,9 @@ class _Output:
     def __exit__(self, *_: object) -> None:
         # The read end stays open until all writers have closed it. Otherwise, a daemon that the command started would
         # get SIGPIPE at its next write.
-        self.begin()
+        self.close_write_end()
 
-    def begin(self) -> None:
+    def close_write_end(self) -> None:
         """Closes this process's copy of the write end, so that EOF arrives once the command's processes have closed
         theirs.
         """
@@ -272,7 +272,7 @@ async def _group_ended(process: asyncio.subprocess.Process) -> None:
         if process.returncode is not None:
             _reap(process.pid)
         os.killpg(process.pid, 0)
-        await asyncio.sleep(_LOOK_EVERY_S)
+        await asyncio.sleep(_POLL_S)
 
 
 def _reap(group: int) -> None:

@@ -8,14 +8,14 @@ import click
 
 from raftsched.cli.apply.report import print_result
 from raftsched.cli.connection import Connection, connects, request_id_option
-from raftsched.cli.jobs.waiting import conclude, wait_option
+from raftsched.cli.jobs.waiting import finish_command, wait_option
 from raftsched.cli.parsing.input_warnings import warn_about_weekdays
 from raftsched.cli.parsing.names import namespace_option, workflow_argument
 from raftsched.cli.parsing.text_files import read_file
-from raftsched.cli.parsing.values import GIVEN
-from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP, USAGE, Failure, report
+from raftsched.cli.parsing.values import NON_EMPTY
+from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP, USAGE, Failure, print_and_exit
 from raftsched.cli.printing.output import local_time
-from raftsched.cli.printing.responses import print_answer
+from raftsched.cli.printing.responses import print_response
 from raftsched.cli.workflows.file import BadField, parse_workflow
 from raftsched.cli.workflows.views import get, history, list_workflows
 from raftsched.client import Ensured, Workflow, WorkflowInfo, WorkflowSpec
@@ -35,9 +35,11 @@ def workflow() -> None:
 @workflow.command("create", epilog=EXIT_CODES_HELP)
 @click.argument("file", type=click.Path(path_type=Path, dir_okay=False, allow_dash=True))
 @click.option(
-    "--request-id", type=GIVEN, metavar="KEY", help="Idempotency key: repeated commands register one workflow."
+    "--request-id", type=NON_EMPTY, metavar="KEY", help="Idempotency key: repeated commands register one workflow."
 )
-@click.option("--name", type=GIVEN, help="Name the workflow, and update or replace an existing workflow of that name.")
+@click.option(
+    "--name", type=NON_EMPTY, help="Name the workflow, and update or replace an existing workflow of that name."
+)
 @namespace_option
 @wait_option
 @connects
@@ -65,7 +67,7 @@ def create(
         nodes = parse_workflow(read_file(file, _MAX_FILE_MIB))
     except BadField as error:
         failure = Failure(f"{file}: {error}", exit_code=USAGE, reason="INVALID_FIELD", field=error.field)
-        report(failure, as_json=connection.as_json)
+        print_and_exit(failure, as_json=connection.as_json)
     except ValueError as error:
         raise click.BadParameter(f"{file}: {error}", param_hint="'FILE'") from None
     warn_about_weekdays(
@@ -79,7 +81,7 @@ def create(
         )
     if not connection.as_json:
         _print_created(created)
-    conclude(
+    finish_command(
         connection, created, lambda waiter: waiter.workflow(created.id or name or ""), wait=wait, namespace=namespace
     )
 
@@ -155,7 +157,7 @@ def delete(connection: Connection, workflow_id: int | str, namespace: str, reque
     """
     with connection.client(namespace) as client:
         client.delete_workflow(workflow_id, request_id=request_id)
-    print_answer(connection, {"workflow": workflow_id, "deleted": True}, f"workflow {workflow_id} is deleted")
+    print_response(connection, {"workflow": workflow_id, "deleted": True}, f"workflow {workflow_id} is deleted")
 
 
 @workflow.command("trigger", epilog=EXIT_CODES_HELP)
@@ -184,9 +186,11 @@ def trigger(
         time = client.trigger_workflow(workflow_id, ignore_overlap=ignore_overlap, request_id=request_id)
     if not connection.as_json:
         click.echo(f"workflow {workflow_id} runs for {local_time(time)}")
-    answer = {"workflow": workflow_id, "scheduled_for": time}
-    conclude(connection, answer, lambda waiter: waiter.workflow(workflow_id, time), wait=wait, namespace=namespace)
+    response = {"workflow": workflow_id, "scheduled_for": time}
+    finish_command(
+        connection, response, lambda waiter: waiter.workflow(workflow_id, time), wait=wait, namespace=namespace
+    )
 
 
 def _show(connection: Connection, info: WorkflowInfo) -> None:
-    print_answer(connection, info, f"workflow {info.id} is {info.state}")
+    print_response(connection, info, f"workflow {info.id} is {info.state}")

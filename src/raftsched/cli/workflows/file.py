@@ -4,9 +4,17 @@ from typing import Any
 
 from raftsched.cli.apply import json_reader
 from raftsched.cli.apply.file_schema import EDGES, JOB_FIELDS, job_spec
-from raftsched.cli.apply.outline import Outline, Place, Unreadable, check_bounds, check_undecoded, path_of, refuse_fence
-from raftsched.cli.apply.value_types import TEXT, Misfit, Shape, list_of, table
-from raftsched.cli.parsing.text_files import decoded, has_undecoded, with_unix_line_ends
+from raftsched.cli.apply.outline import (
+    KeyPath,
+    Outline,
+    ParseError,
+    check_bounds,
+    check_undecoded,
+    path_of,
+    refuse_fence,
+)
+from raftsched.cli.apply.value_types import TEXT, InvalidValue, ValueType, list_of, table
+from raftsched.cli.parsing.text_files import decode_text, has_undecoded, with_unix_line_ends
 from raftsched.cli.parsing.values import parse_zone
 from raftsched.client import Node
 from raftsched.model.limits import WORKFLOW_MAX_NODES
@@ -21,20 +29,22 @@ _JOB = table(
         "name": TEXT,
         "namespace": TEXT,
         # Unlike in `apply`, the payload's keys are not sorted.
-        "payload": Shape({}, lambda value, _: value),
-        "labels": Shape({}, lambda value, place: JOB_FIELDS["labels"].convert(value or {}, place)),
+        "payload": ValueType({}, lambda value, _: value),
+        "labels": ValueType({}, lambda value, key_path: JOB_FIELDS["labels"].convert(value or {}, key_path)),
         "time_zone": TEXT.then(lambda name: parse_zone(name) if name else None),
     },
     required=["handler"],
 )
 
 
-def _job(value: Any, place: Place) -> Any:
-    return job_spec(_JOB.convert(value, place), place, is_read_once=True)
+def _job(value: Any, key_path: KeyPath) -> Any:
+    return job_spec(_JOB.convert(value, key_path), key_path, is_read_once=True)
 
 
 _NODES = list_of(
-    table({"name": TEXT, "job": Shape({}, _job), **EDGES}, required=["name", "job"]).then(lambda given: Node(**given))
+    table({"name": TEXT, "job": ValueType({}, _job), **EDGES}, required=["name", "job"]).then(
+        lambda given: Node(**given)
+    )
 )
 
 
@@ -55,17 +65,17 @@ def parse_workflow(text: str | bytes) -> list[Node]:
     try:
         if isinstance(text, bytes):
             check_undecoded(text, _check_bounds)
-            text = with_unix_line_ends(decoded(text))
+            text = with_unix_line_ends(decode_text(text))
         document = _document(text)
-    except Unreadable as error:
+    except ParseError as error:
         raise ValueError(f"line {error.line}: {error}" if error.line else str(error)) from None
     nodes = document.get("nodes") if isinstance(document, dict) else None
     if not isinstance(nodes, list) or len(document) != 1:
         raise ValueError('must be an object with "nodes", a list, and nothing else')
     try:
         return list(_NODES.read(nodes, ("nodes",)))
-    except Misfit as error:
-        raise BadField(path_of(error.place), str(error)) from None
+    except InvalidValue as error:
+        raise BadField(path_of(error.key_path), str(error)) from None
 
 
 def _document(text: str) -> Any:
@@ -83,7 +93,7 @@ def _check_bounds(text: str) -> None:
 
 
 def _within_node_limit(outline: Outline) -> Outline:
-    for place, line in outline:
-        if place == ["nodes", WORKFLOW_MAX_NODES]:
+    for key_path, line in outline:
+        if key_path == ["nodes", WORKFLOW_MAX_NODES]:
             raise BadField("nodes", f"a workflow has at most {WORKFLOW_MAX_NODES:,} steps; split this one")
-        yield place, line
+        yield key_path, line

@@ -12,7 +12,7 @@ import click
 
 from raftsched.cli.connection import Connection
 from raftsched.cli.parsing.names import any_namespace, workflow_argument
-from raftsched.cli.parsing.values import GIVEN, ZONE, WholeNumber, any_of
+from raftsched.cli.parsing.values import NON_EMPTY, ZONE, WholeNumber, enum_choice
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP
 from raftsched.cli.printing.output import cell, print_facts, print_json, print_table, shortened
 from raftsched.cli.printing.responses import print_list, table
@@ -26,7 +26,7 @@ from raftsched.model.failure_groups import main_line
 @click.option(
     "--namespace", type=any_namespace, metavar="TEXT", default="", help="Match this namespace.  [default: all]"
 )
-@click.option("--state", type=any_of(WorkflowState), help="Match workflows in this state.")
+@click.option("--state", type=enum_choice(WorkflowState), help="Match workflows in this state.")
 @click.option("--search", default="", metavar="TEXT", help="Match a part of the workflow's name.")
 @click.option("--limit", type=WholeNumber(0), default=100, show_default=True, help="Maximum number of rows (0: all).")
 @connects_and_watches
@@ -56,7 +56,10 @@ def _workflow_row(one: WorkflowInfo) -> tuple[object, ...]:
 @click.command("get", epilog=EXIT_CODES_HELP)
 @workflow_argument
 @click.option(
-    "--at", type=GIVEN, metavar="TIME", help="Show the newest run at or before this time.  [default: the newest run]"
+    "--at",
+    type=NON_EMPTY,
+    metavar="TIME",
+    help="Show the newest run at or before this time.  [default: the newest run]",
 )
 @click.option("--tz", type=ZONE, metavar="ZONE", help="Time zone of --at, if it has no offset.")
 @connects_and_watches

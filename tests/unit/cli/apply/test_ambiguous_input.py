@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from raftsched.api.jobs.convert import create_jobs_command
 from raftsched.cli.apply.documents import read_documents
-from raftsched.cli.apply.interpreted_times import understood
+from raftsched.cli.apply.interpreted_times import interpret_times
 from raftsched.cli.jobs.settings import FIELDS, Field
 from raftsched.cli.workflows.file import parse_workflow
 from raftsched.client import InvalidField, JobSpec, RetryPolicy
@@ -120,7 +120,7 @@ def test_a_capital_m_gets_a_warning_and_is_shown_as_minutes() -> None:
     resources, (warning,) = read(JOB + "    retention: {max_age: 3M}\n    run_timeout: 1H30M\n")
     assert warning.startswith("jobs.a.retention.max_age: ")
     assert "months" in warning
-    (shown,) = understood(resources).values()
+    (shown,) = interpret_times(resources).values()
     assert shown == {"every": "5 minutes", "run_timeout": "1 hour 30 minutes", "retention.max_age": "3 minutes"}
 
 
@@ -130,7 +130,7 @@ def test_a_calendar_takes_the_dates_and_windows_of_calendar_files() -> None:
     resources, (warning,) = read(f"calendars: {{c: {{dates: {dates}, windows: [{window}]}}}}")
     assert warning.startswith("calendars.c.windows[0]: ")
     assert warning.endswith("add 24:00 to include that day")
-    (shown,) = understood(resources).values()
+    (shown,) = interpret_times(resources).values()
     assert shown == {
         "dates": "6 days: 2031-01-06, 2031-07-04, 2031-10-31, 2031-12-24 to 2031-12-26",
         "windows[0]": "2031-08-01 00:00:00 UTC to 2031-08-03 00:00:00 UTC, 2 days",
@@ -154,7 +154,7 @@ def test_the_words_of_a_dry_run_read_back_the_same(every_ms: int, start: datetim
         return json.dumps({"jobs": {"a": job}, "calendars": {"c": {"dates": [day]}}})
 
     resources = quietly(file(f"{every_ms}ms", f"{start.isoformat(timespec='milliseconds')}+02:00", day.isoformat()))
-    job, calendar = understood(resources).values()
+    job, calendar = interpret_times(resources).values()
     assert quietly(file(job["every"], job["start"], calendar["dates"].removeprefix("1 day: "))) == resources
 
 

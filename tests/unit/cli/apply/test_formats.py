@@ -86,8 +86,8 @@ def test_a_slip_of_yaml_is_named(lines: str, message: str) -> None:
     ],
 )
 def test_text_that_may_be_a_slip_gets_a_warning(payload: str, warning: str) -> None:
-    (told,) = read(f"{JOB}    payload:{payload}\n")[1]
-    assert warning in told
+    (reported,) = read(f"{JOB}    payload:{payload}\n")[1]
+    assert warning in reported
 
 
 def test_written_nulls_and_plain_comments_pass() -> None:
@@ -183,7 +183,7 @@ SCRAPS = st.sampled_from(
 @settings(max_examples=120)
 @given(st.lists(st.tuples(st.integers(0, 1_000), st.integers(0, 6), SCRAPS), min_size=1, max_size=3))
 def test_a_damaged_file_is_read_or_refused(edits: list[tuple[int, int, str]]) -> None:
-    def damaged(text: str) -> str:
+    def mutated(text: str) -> str:
         for share, length, scrap in edits:
             start = len(text) * share // 1_000
             text = text[:start] + scrap + text[start + length :]
@@ -191,6 +191,6 @@ def test_a_damaged_file_is_read_or_refused(edits: list[tuple[int, int, str]]) ->
 
     for suffix, text in SAMPLES.items():
         with suppress(Failure):
-            assert isinstance(read(damaged(text), suffix)[0], list)
+            assert isinstance(read(mutated(text), suffix)[0], list)
     with suppress(ValueError):
-        assert isinstance(parse_workflow(damaged(WORKFLOW)), list)
+        assert isinstance(parse_workflow(mutated(WORKFLOW)), list)

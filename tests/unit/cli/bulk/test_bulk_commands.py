@@ -22,8 +22,8 @@ def test_one_command_runs_similar_failures_again(cli: CommandLine) -> None:
 
     until(lambda: len(dead()) == 3, "all have failed")
     before = dead()
-    told = cli.text("dead-letter", "replay", "--like", str(before[0][1]), "--wait", given=b"y\n")
-    assert "is done: replayed 2 dead letters" in told
+    reported = cli.text("dead-letter", "replay", "--like", str(before[0][1]), "--wait", given=b"y\n")
+    assert "is done: replayed 2 dead letters" in reported
     until(lambda: len(dead()) == 3, "both have failed again")
     assert set(dead()) & set(before) == {before[2]}
     assert cli.document("dead-letter", "discard", "--all", *place, "--yes", "--wait")["changed"] == 3

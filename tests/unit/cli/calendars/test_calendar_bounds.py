@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from raftsched.cli.calendars import ics_rules
 from raftsched.cli.calendars.ics import read_ics
-from raftsched.cli.printing.output import document
+from raftsched.cli.printing.output import to_json_value
 from tests.unit.cli.calendars.samples import ics, read
 
 CELLS = (
@@ -52,7 +52,7 @@ def test_any_events_are_read_or_refused(events: list[str], start: str) -> None:
 @given(DAYS, STARTS)
 def test_a_printed_calendar_reads_back(days: set[date], starts: set[datetime]) -> None:
     windows = {(start, start + timedelta(hours=30)) for start in starts}
-    text = "\n".join([*map(document, days), *("/".join(document(window)) for window in windows)])
+    text = "\n".join([*map(to_json_value, days), *("/".join(to_json_value(window)) for window in windows)])
     events = [f"DTSTART;VALUE=DATE:{day:%Y%m%d}" for day in days]
     events += [f"DTSTART:{start:%Y%m%dT%H%M%SZ} DURATION:PT30H" for start in starts]
     for content in (read(text), read(ics(*events))):

@@ -8,17 +8,17 @@ import pytest
 from click.testing import CliRunner
 
 from raftsched.cli.calendars.content import CalendarContent
-from raftsched.cli.calendars.coverage import share_warning
+from raftsched.cli.calendars.coverage import coverage_warning
 from raftsched.cli.calendars.file import parse_calendar
 from raftsched.cli.calendars.table import parse_condition
 from raftsched.cli.calendars.text import TextOptions
 from raftsched.cli.main import main
 
 YEAR = [date(2031, 1, 1) + timedelta(number) for number in range(365)]
-FEASTS = {date(2031, 1, 1): "元旦", date(2031, 2, 28): "和平紀念日", date(2031, 10, 10): "國慶日"}
-DAYS_OFF = {day for day in YEAR if day.weekday() >= 5 or day in FEASTS}
+HOLIDAYS = {date(2031, 1, 1): "元旦", date(2031, 2, 28): "和平紀念日", date(2031, 10, 10): "國慶日"}
+DAYS_OFF = {day for day in YEAR if day.weekday() >= 5 or day in HOLIDAYS}
 OFFICE = "西元日期,星期,是否放假,備註\n" + "".join(
-    f"{day:%Y%m%d},{'一二三四五六日'[day.weekday()]},{2 * (day in DAYS_OFF)},{FEASTS.get(day, '')}\n" for day in YEAR
+    f"{day:%Y%m%d},{'一二三四五六日'[day.weekday()]},{2 * (day in DAYS_OFF)},{HOLIDAYS.get(day, '')}\n" for day in YEAR
 )
 RUN = ("2031-05-01", "2031-05-02", "2031-05-03")
 APART = ("2031-01-01", "2031-04-11", "2031-05-01", "2031-12-25")
@@ -74,7 +74,7 @@ def test_an_office_calendar_is_read_as_it_is(encoding: str) -> None:
         read(OFFICE, encoding=encoding)
     content = read(OFFICE, "3=2", encoding=encoding)
     assert (content.days, content.warnings) == (DAYS_OFF, [])
-    assert share_warning(content.days, ()) is None
+    assert coverage_warning(content.days, ()) is None
 
 
 @pytest.mark.parametrize(
@@ -188,8 +188,8 @@ def test_an_implausible_share_gets_a_warning(tmp_path: Path) -> None:
     assert "closes 365 of the 365 days from 2031-01-01 to 2031-12-31" in warnings("--every-row")
     assert "closes 258 of the 364 days" in warnings("--where", "是否放假=0")
     assert "warning" not in warnings("--where", "是否放假=2")
-    assert share_warning((), read("2031-01-01 00:00Z/2032-01-01 00:00Z").windows) is not None
-    assert share_warning(read("2031-07-01/2031-08-31").days, ()) is None
+    assert coverage_warning((), read("2031-01-01 00:00Z/2032-01-01 00:00Z").windows) is not None
+    assert coverage_warning(read("2031-07-01/2031-08-31").days, ()) is None
 
 
 @pytest.mark.parametrize("text", [table("date,off", RUN[:2], "2/0"), table("date,is_week_off", RUN, "ano/ne/ne")])

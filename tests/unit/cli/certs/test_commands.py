@@ -62,8 +62,8 @@ def test_certificates_pass_the_strict_checks_for_their_hosts_and_uses(certs: Cer
 def test_a_renewal_changes_only_the_named_certificate_and_ends_with_the_authority(certs: Certs) -> None:
     node, client = certs.node("node", "--days=1"), certs.issue("client")
     before = {file: file.read_bytes() for file in certs.directory.iterdir()}
-    (answer,) = json.loads(certs.do("renew", "node", "--days=9999", "--json"))["certificates"]
-    assert (answer["file"], answer["subject"]) == (str(node.certificate), "CN=node")
+    (response,) = json.loads(certs.do("renew", "node", "--days=9999", "--json"))["certificates"]
+    assert (response["file"], response["subject"]) == (str(node.certificate), "CN=node")
     assert [file for file, content in before.items() if file.read_bytes() != content] == [node.certificate]
     assert read(node.certificate).not_valid_after_utc == read(certs.authority).not_valid_after_utc
     shake_hands(node, client)

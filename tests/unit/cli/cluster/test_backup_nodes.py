@@ -19,20 +19,20 @@ from raftsched.model.errors import DiskFull
 from raftsched.store.files.backup_file import backup_chunks, describe
 from raftsched.store.meta.meta_rows import StateRow
 from raftsched.v1 import cluster_pb2
-from tests.unit.cli.fake_node import AnsweringNode
+from tests.unit.cli.fake_node import FakeNode
 from tests.waiting import DEADLINE_S
 
 LEADER = 1
 
 
-class Node(AnsweringNode):
+class Node(FakeNode):
     """Knows all `nodes`, and sends `backup`, unless its disk is full."""
 
     def __init__(self, backup: Path) -> None:
         self.nodes: list[Node] = []
         self.is_full = False
-        self.is_asked, self.may_answer = threading.Event(), threading.Event()
-        self.may_answer.set()
+        self.is_asked, self.may_respond = threading.Event(), threading.Event()
+        self.may_respond.set()
         self.applied_index = 0
         self._backup = backup
         super().__init__()
@@ -50,7 +50,7 @@ class Node(AnsweringNode):
         if self.is_full:
             context.abort_with_status(rpc_status.to_status(status_of(DiskFull())))
         self.is_asked.set()
-        assert self.may_answer.wait(DEADLINE_S)
+        assert self.may_respond.wait(DEADLINE_S)
         header = describe(StateRow(), size=self._backup.stat().st_size, cluster_id="c", node=1, version="0")
         for piece in backup_chunks(header, self._backup):
             yield cluster_pb2.BackupResponse(data=piece)
@@ -105,17 +105,17 @@ def test_a_backup_that_is_complete_stays_as_it_is_though_another_to_the_same_fil
     nodes: list[Node], tmp_path: Path
 ) -> None:
     file, slow = tmp_path / "b", nodes[1]
-    slow.may_answer.clear()
+    slow.may_respond.clear()
     command = [sys.executable, "-m", "raftsched.cli.main", "cluster", "backup", str(file), "--node", slow.address]
     with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as late:
         assert slow.is_asked.wait(DEADLINE_S)
         backup(file, nodes[2:])
         complete = file.stat()
-        slow.may_answer.set()
-        _, told = late.communicate(timeout=DEADLINE_S)
+        slow.may_respond.set()
+        _, reported = late.communicate(timeout=DEADLINE_S)
     assert (file.stat().st_ino, file.stat().st_mtime_ns) == (complete.st_ino, complete.st_mtime_ns)
     assert late.returncode == 1
-    assert "is left unchanged" in " ".join(told.split())
+    assert "is left unchanged" in " ".join(reported.split())
     assert file.stat().st_mode & 0o777 == 0o600
     assert {path.name for path in tmp_path.iterdir()} == {"b", "state"}
 

@@ -9,12 +9,12 @@ from click.testing import CliRunner
 
 from raftsched.cli.main import main
 from raftsched.v1 import cluster_pb2
-from tests.unit.cli.fake_node import AnsweringNode
+from tests.unit.cli.fake_node import FakeNode
 
 DEAD_LETTERS = cluster_pb2.Alarm(kind=cluster_pb2.ALARM_KIND_DEAD_LETTERS, message="many dead letters")
 
 
-class Node(AnsweringNode):
+class Node(FakeNode):
     """Has what all nodes have to complain of, and a disk that is nearly full."""
 
     def __init__(self, number: int, cluster: list["Node"]) -> None:
@@ -49,8 +49,8 @@ def address() -> Iterator[str]:
 def test_the_alarms_of_all_nodes_are_shown_and_what_they_share_once(address: str) -> None:
     arguments = ["cluster", "status", "--node", address]
     result = CliRunner().invoke(main, [*arguments, "--json"])
-    told = [alarm["message"] for alarm in json.loads(result.stdout)["cluster"]["alarms"]]
-    assert told == ["many dead letters", "disk of node 1", "disk of node 2"]
+    reported = [alarm["message"] for alarm in json.loads(result.stdout)["cluster"]["alarms"]]
+    assert reported == ["many dead letters", "disk of node 1", "disk of node 2"]
     assert CliRunner().invoke(main, arguments).stdout.count("ALARM") == 3
 
 
@@ -59,7 +59,7 @@ def test_nodes_of_an_earlier_release_give_no_verdict(address: str) -> None:
     assert (result.exit_code, "UNKNOWN: Only nodes of release 0.3.0" in result.stdout) == (0, True)
 
 
-class JudgingNode(Node):
+class NodeWithVerdict(Node):
     def GetHealth(
         self, _request: cluster_pb2.GetHealthRequest, _context: grpc.ServicerContext
     ) -> cluster_pb2.GetHealthResponse:
@@ -69,7 +69,7 @@ class JudgingNode(Node):
 
 def test_a_newer_follower_gives_the_verdict_and_failing_work_leaves_the_exit_code() -> None:
     nodes: list[Node] = []
-    nodes += [Node(1, nodes), JudgingNode(2, nodes)]
+    nodes += [Node(1, nodes), NodeWithVerdict(2, nodes)]
     arguments = ["cluster", "status", "--node", nodes[0].address]
     text, as_json = (CliRunner().invoke(main, [*arguments, *more]) for more in ([], ["--json"]))
     for node in nodes:

@@ -11,10 +11,10 @@ from raftsched.cli.cluster import node_reports, verify_command
 from raftsched.cli.main import main
 from raftsched.v1 import cluster_pb2
 from tests.cluster.processes import free_ports
-from tests.unit.cli.fake_node import AnsweringNode
+from tests.unit.cli.fake_node import FakeNode
 
 
-class Forwarded(AnsweringNode):
+class Forwarded(FakeNode):
     """Node 1 of three."""
 
     def __init__(self) -> None:
@@ -46,20 +46,20 @@ def node(monkeypatch: pytest.MonkeyPatch) -> Iterator[Forwarded]:
     forwarded.stop()
 
 
-def told(node: Forwarded, command: str, key: str) -> tuple[int, list[str]]:
+def reported(node: Forwarded, command: str, key: str) -> tuple[int, list[str]]:
     result = CliRunner().invoke(main, ["cluster", command, "--node", node.address, "--json"])
     return result.exit_code, [one[key] for one in json.loads(result.stdout)["nodes"]]
 
 
 def test_the_answering_node_tells_which_others_are_there(node: Forwarded) -> None:
-    assert told(node, "status", "error") == (0, ["", "connected to node 1", "connected to node 1"])
+    assert reported(node, "status", "error") == (0, ["", "connected to node 1", "connected to node 1"])
     node.connected = [2]
-    assert told(node, "status", "error") == (1, ["", "connected to node 1", "does not answer"])
+    assert reported(node, "status", "error") == (1, ["", "connected to node 1", "does not answer"])
 
 
 def test_the_answering_node_tells_the_results_of_the_others(node: Forwarded) -> None:
-    assert told(node, "verify", "verdict") == (0, ["SAME", "SAME", "SAME"])
+    assert reported(node, "verify", "verdict") == (0, ["SAME", "SAME", "SAME"])
     node.same = [1, 2]
-    assert told(node, "verify", "verdict") == (1, ["SAME", "SAME", "NO_ANSWER"])
+    assert reported(node, "verify", "verdict") == (1, ["SAME", "SAME", "NO_ANSWER"])
     node.other = [3]
-    assert told(node, "verify", "verdict") == (1, ["SAME", "SAME", "DIFFERS"])
+    assert reported(node, "verify", "verdict") == (1, ["SAME", "SAME", "DIFFERS"])

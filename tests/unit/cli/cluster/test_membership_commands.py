@@ -40,12 +40,12 @@ def test_what_is_refused_says_why_and_what_to_do(with_learner: CommandLine) -> N
 
 
 def test_a_node_that_is_no_member_is_removed_already(cli: CommandLine) -> None:
-    answer = cli.document("cluster", "remove", "7")
-    assert [node["id"] for node in answer["nodes"]] == [1]
-    told = cli.text("cluster", "remove", "7")
-    assert "node 7 is not a member" in told
+    response = cli.document("cluster", "remove", "7")
+    assert [node["id"] for node in response["nodes"]] == [1]
+    reported = cli.text("cluster", "remove", "7")
+    assert "node 7 is not a member" in reported
     # The node that was removed may answer, to which all others are out of reach.
-    assert "connected" not in told
+    assert "connected" not in reported
 
 
 def test_leadership_stays_where_it_is_asked_to_be(cli: CommandLine) -> None:

@@ -8,16 +8,16 @@ import time
 import grpc
 import pytest
 
-from raftsched.cli.cluster.node_stubs import cluster_stub, first_answer
+from raftsched.cli.cluster.node_stubs import cluster_stub, first_response
 from raftsched.client.errors import DeadlineExceeded, NoQuorum, RaftschedError, Unavailable
 from raftsched.v1 import cluster_pb2
-from tests.unit.cli.fake_node import AnsweringNode
+from tests.unit.cli.fake_node import FakeNode
 
 # One way: half around the world.
 FAR_S = 0.15
 
 
-class Node(AnsweringNode):
+class Node(FakeNode):
     def GetStatus(
         self, _request: cluster_pb2.GetStatusRequest, _context: grpc.ServicerContext
     ) -> cluster_pb2.GetStatusResponse:
@@ -33,41 +33,41 @@ def carry(source: socket.socket, target: socket.socket) -> None:
         target.shutdown(socket.SHUT_WR)
 
 
-def asked_of(answers: dict[str, str | RaftschedError], tried: list[str]) -> str:
+def first_of(responses: dict[str, str | RaftschedError], tried: list[str]) -> str:
     def ask(address: str) -> str:
         tried.append(address)
-        answer = answers[address]
-        if isinstance(answer, RaftschedError):
-            raise answer
-        return answer
+        response = responses[address]
+        if isinstance(response, RaftschedError):
+            raise response
+        return response
 
-    return first_answer(list(answers), ask)
+    return first_response(list(responses), ask)
 
 
 def test_the_first_node_that_answers_is_the_last_that_is_asked() -> None:
     tried: list[str] = []
-    assert asked_of({"a": Unavailable("down"), "b": "here", "c": "not asked"}, tried) == "here"
+    assert first_of({"a": Unavailable("down"), "b": "here", "c": "not asked"}, tried) == "here"
     assert tried == ["a", "b"]
 
 
 @pytest.mark.parametrize("order", [("a", "b", "c"), ("c", "a", "b"), ("b", "c", "a")])
 def test_a_node_without_a_quorum_tells_more_than_those_that_are_down(order: tuple[str, ...]) -> None:
-    answers = {"a": NoQuorum("no majority"), "b": Unavailable("down"), "c": DeadlineExceeded("silent")}
+    responses = {"a": NoQuorum("no majority"), "b": Unavailable("down"), "c": DeadlineExceeded("silent")}
     with pytest.raises(NoQuorum, match="no majority"):
-        asked_of({address: answers[address] for address in order}, [])
+        first_of({address: responses[address] for address in order}, [])
 
 
 @pytest.mark.parametrize("order", [("a", "b", "c"), ("c", "a", "b"), ("b", "c", "a")])
 def test_what_a_node_cannot_do_tells_more_than_who_is_not_there(order: tuple[str, ...]) -> None:
-    answers = {"a": RaftschedError("no room"), "b": Unavailable("down"), "c": NoQuorum("no majority")}
+    responses = {"a": RaftschedError("no room"), "b": Unavailable("down"), "c": NoQuorum("no majority")}
     tried: list[str] = []
     with pytest.raises(RaftschedError, match="no room"):
-        asked_of({address: answers[address] for address in order}, tried)
+        first_of({address: responses[address] for address in order}, tried)
     assert tried == list(order)
 
 
 def test_a_node_that_cannot_do_it_is_no_reason_not_to_ask_the_next() -> None:
-    assert asked_of({"a": RaftschedError("no room"), "b": "here"}, []) == "here"
+    assert first_of({"a": RaftschedError("no room"), "b": "here"}, []) == "here"
 
 
 def test_a_node_that_is_far_away_is_reached() -> None:

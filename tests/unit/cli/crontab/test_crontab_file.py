@@ -13,7 +13,7 @@ def read(text: str, *, system: bool = False) -> Crontab:
     return parse_crontab(text.encode(), system=system)
 
 
-def the_refusal(text: str, *, system: bool = False) -> str:
+def only_refusal(text: str, *, system: bool = False) -> str:
     crontab = read(text, system=system)
     assert crontab.entries == []
     assert len(crontab.refused) == 1
@@ -126,7 +126,7 @@ def test_percent_signs_split_off_the_input(written: str, command: str, stdin: st
     ],
 )
 def test_what_it_cannot_take_is_refused_with_the_reason(line: str, reason: str) -> None:
-    assert reason in the_refusal(line)
+    assert reason in only_refusal(line)
 
 
 @pytest.mark.parametrize(
@@ -137,7 +137,7 @@ def test_what_it_cannot_take_is_refused_with_the_reason(line: str, reason: str) 
     ],
 )
 def test_a_system_line_without_user_or_command_is_refused(line: str, reason: str) -> None:
-    assert reason in the_refusal(line, system=True)
+    assert reason in only_refusal(line, system=True)
 
 
 def test_a_refused_line_is_numbered_and_the_rest_goes_in() -> None:

@@ -99,8 +99,8 @@ def test_a_changed_file_leaves_the_old_jobs_until_sync_cancels_them(cli: Command
     file = written(tmp_path, "0 1 * * * a\n0 2 * * * b\n")
     kept, changed = imported(cli, file)["lines"]
     written(tmp_path, "0 1 * * * a\n0 3 * * * b\n")
-    told = imported(cli, file)
-    assert outcomes(told) == {1: "unchanged", 2: "registered", 0: "left"}
+    reported = imported(cli, file)
+    assert outcomes(reported) == {1: "unchanged", 2: "registered", 0: "left"}
     synced = imported(cli, file, "--sync")
     assert outcomes(synced) == {1: "unchanged", 2: "unchanged", 0: "cancelled"}
     assert cli.document("job", "get", str(changed["job_id"]))["state"] == "CANCELLED"

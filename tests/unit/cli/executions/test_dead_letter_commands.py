@@ -28,7 +28,7 @@ def test_dead_letters_of_a_cancelled_job_do_not_hold_up_the_others(cli: CommandL
 
     result = cli.run("--json", "dead-letter", "replay", "--all", "--namespace", "some-cancelled")
     assert result.exit_code == 1, result.output
-    told = json.loads(result.stdout)
-    assert [one["execution_id"] for one in told["replayed"]] == [other]
-    assert sorted(one["execution_id"] for one in told["refused"]) == sorted(stuck)
-    assert {one["reason"] for one in told["refused"]} == {"the job of this execution is cancelled or deleted"}
+    reported = json.loads(result.stdout)
+    assert [one["execution_id"] for one in reported["replayed"]] == [other]
+    assert sorted(one["execution_id"] for one in reported["refused"]) == sorted(stuck)
+    assert {one["reason"] for one in reported["refused"]} == {"the job of this execution is cancelled or deleted"}

@@ -31,8 +31,8 @@ def test_no_tick_starts_that_waits_behind_an_earlier_holder(tmp_path: Path, line
         client.apply([WorkflowSpec("w", [Node("root", job("b"))])])
         client.trigger("b")
         client.apply([WorkflowSpec("w", [Node("root", job("a"))]), job("b")])
-        for heir in ("a",) if line.startswith("workflow") else ("a", "b"):
-            client.trigger(heir)
+        for successor in ("a",) if line.startswith("workflow") else ("a", "b"):
+            client.trigger(successor)
         code, output = wire.run(line)
         wire.node.settle()
         assert code == 0, output

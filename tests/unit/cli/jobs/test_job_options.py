@@ -13,8 +13,8 @@ from raftsched.cli.main import main
 from raftsched.client import JobSpec, Retention, RetryPolicy
 from raftsched.client.transport import channels
 
-OF_UPDATE_ALONE = ("job_id", "etag", "unset")
-OF_CONNECTION = ("nodes", "timeout_ms", "as_json", "tls_authority", "tls_certificate", "tls_key")
+UPDATE_ONLY_OPTIONS = ("job_id", "etag", "unset")
+CONNECTION_OPTIONS = ("nodes", "timeout_ms", "as_json", "tls_authority", "tls_certificate", "tls_key")
 
 
 def refusal(*arguments: str) -> str:
@@ -26,7 +26,7 @@ def refusal(*arguments: str) -> str:
 
 def test_every_option_of_update_changes_a_field() -> None:
     fields = {field.name for field in dataclasses.fields(JobSpec)}
-    shared = {param.name for param in create.params} & {param.name for param in update.params} - {*OF_CONNECTION}
+    shared = {param.name for param in create.params} & {param.name for param in update.params} - {*CONNECTION_OPTIONS}
     assert {"keep_for", "keep_last", "max_attempts", "cron", "priority"} <= shared
     for name in shared:
         assert name is not None
@@ -53,8 +53,10 @@ def test_what_is_given_and_unset_at_once_is_refused() -> None:
 
 
 def test_help_of_update_tells_no_default_of_what_stays_as_it_is() -> None:
-    told = {option.name for option in update.params if isinstance(option, click.Option) and "[" in (option.help or "")}
-    assert told - {*OF_CONNECTION} == set()
+    reported = {
+        option.name for option in update.params if isinstance(option, click.Option) and "[" in (option.help or "")
+    }
+    assert reported - {*CONNECTION_OPTIONS} == set()
     priority = next(option for option in update.params if option.name == "priority")
     assert isinstance(priority, click.Option)
     assert not priority.show_default

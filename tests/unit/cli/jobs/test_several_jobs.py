@@ -35,8 +35,8 @@ def test_ending_several_jobs_starts_none_of_them(cli: CommandLine, command: str)
         outside = client.create("h", queue="several", depends_on=[last], rule=rule).id
         jobs = [last + 1, last, outside]
         with nothing_starts(client, "several"):
-            told = cli.text("job", command, *map(str, jobs))
-        assert [int(line.split()[1]) for line in told.splitlines()] == jobs
+            reported = cli.text("job", command, *map(str, jobs))
+        assert [int(line.split()[1]) for line in reported.splitlines()] == jobs
 
 
 @pytest.mark.parametrize("unlisted", [0, 2])

@@ -26,11 +26,11 @@ def shell_job(command: str) -> tuple[str, ...]:
 def waited(cli: CommandLine, code: int, *words: str, given: bytes | None = None) -> Any:
     result = cli.run(*words, *HERE, "--wait", "--json", given=given)
     assert (result.exit_code, result.stderr) == (code, ""), result.output
-    answer = json.loads(result.stdout)
-    assert answer["waited"]["succeeded"] is (code == 0)
-    if command := answer["waited"]["command"]:
+    response = json.loads(result.stdout)
+    assert response["waited"]["succeeded"] is (code == 0)
+    if command := response["waited"]["command"]:
         assert "exit" in cli.text(*command.split()[1:])
-    return answer
+    return response
 
 
 def test_a_create_and_a_replay_wait_for_their_run(cli: CommandLine, tmp_path: Path) -> None:

@@ -66,7 +66,7 @@ def run(handler: str, job_id: int, seconds: float = 0, attempt: int = 1) -> Run:
 
 
 def verdict(checks: list) -> list[bool]:  # type: ignore[type-arg]
-    return [check.holds for check in checks]
+    return [check.passed for check in checks]
 
 
 ONCE_RUNS = [run(ONCE_HANDLER, 1), run(ONCE_HANDLER, 2)]
@@ -106,7 +106,7 @@ def test_a_flaky_job_with_a_lost_or_an_additional_attempt_is_noticed() -> None:
     ]
 
 
-def letter(job_id: int, handler: str = DOOMED_HANDLER, attempt: int = 2) -> DeadLetter:
+def dead_letter(job_id: int, handler: str = DOOMED_HANDLER, attempt: int = 2) -> DeadLetter:
     dead = execution(job_id, state=ExecutionState.DEAD_LETTER, attempt=attempt, error="on purpose")
     return DeadLetter(execution=dead, namespace="demo", handler=handler, job_name="", dead_time=at(9))
 
@@ -114,16 +114,16 @@ def letter(job_id: int, handler: str = DOOMED_HANDLER, attempt: int = 2) -> Dead
 @pytest.mark.parametrize(
     ("letters", "holds"),
     [
-        ([letter(1), letter(2)], True),
-        ([letter(1)], False),
-        ([letter(1), letter(2), letter(3)], False),
-        ([letter(1), letter(2, attempt=1)], False),
-        ([letter(1), letter(2, handler=ONCE_HANDLER)], False),
-        ([letter(1), letter(1)], False),
+        ([dead_letter(1), dead_letter(2)], True),
+        ([dead_letter(1)], False),
+        ([dead_letter(1), dead_letter(2), dead_letter(3)], False),
+        ([dead_letter(1), dead_letter(2, attempt=1)], False),
+        ([dead_letter(1), dead_letter(2, handler=ONCE_HANDLER)], False),
+        ([dead_letter(1), dead_letter(1)], False),
     ],
 )
-def test_dead_letters_are_exactly_the_jobs_that_always_fail(letters: list[DeadLetter], holds: bool) -> None:
-    assert dead_letter_check([1, 2], letters).holds is holds
+def test_dead_letters_are_exactly_the_jobs_that_always_fail(letters: list[DeadLetter], passed: bool) -> None:
+    assert dead_letter_check([1, 2], letters).passed is passed
 
 
 TICKING = replace(job(7, JobState.CANCELLED), create_time=at(0.5), cancel_time=at(10.2))
@@ -146,13 +146,13 @@ def skipped(first_s: float, last_s: float, count: int) -> SkippedOccurrence:
 
 
 def test_ticks_hold_when_each_ran_or_is_recorded_as_skipped() -> None:
-    assert tick_check(TICKING, 2, ticks(*TICKS), [], tick_runs(*TICKS)).holds
-    assert tick_check(TICKING, 2, ticks(*TICKS, 10), [], tick_runs(*TICKS, 10)).holds
+    assert tick_check(TICKING, 2, ticks(*TICKS), [], tick_runs(*TICKS)).passed
+    assert tick_check(TICKING, 2, ticks(*TICKS, 10), [], tick_runs(*TICKS, 10)).passed
     check = tick_check(TICKING, 2, ticks(2, 8), [skipped(4, 6, 2)], tick_runs(2, 8))
-    assert check.holds
+    assert check.passed
     assert check.found == "2 ran, 2 recorded as skipped"
     cancelled = ticks(10, state=ExecutionState.CANCELLED)
-    assert tick_check(TICKING, 2, ticks(*TICKS) + cancelled, [], tick_runs(*TICKS)).holds
+    assert tick_check(TICKING, 2, ticks(*TICKS) + cancelled, [], tick_runs(*TICKS)).passed
 
 
 @pytest.mark.parametrize(
@@ -171,7 +171,7 @@ def test_a_wrong_tick_is_noticed(
     executions: list[Execution], left_out: list[SkippedOccurrence], runs: list[Run], problem: str
 ) -> None:
     check = tick_check(TICKING, 2, executions, left_out, runs)
-    assert not check.holds
+    assert not check.passed
     assert problem in check.found
 
 
@@ -205,7 +205,7 @@ def status(node: int, index: int, digest: str) -> ClusterStatus:
 
 def test_nodes_agree_only_with_one_digest_at_one_index_on_all() -> None:
     same = {node: status(node, 9, "aa") for node in (1, 2, 3)}
-    assert agreement_check(same, 3).holds
-    assert not agreement_check(same | {3: status(3, 9, "bb")}, 3).holds
-    assert not agreement_check(same | {3: status(3, 8, "aa")}, 3).holds
-    assert not agreement_check({1: same[1], 2: same[2]}, 3).holds
+    assert agreement_check(same, 3).passed
+    assert not agreement_check(same | {3: status(3, 9, "bb")}, 3).passed
+    assert not agreement_check(same | {3: status(3, 8, "aa")}, 3).passed
+    assert not agreement_check({1: same[1], 2: same[2]}, 3).passed

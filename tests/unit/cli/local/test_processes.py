@@ -1,16 +1,16 @@
 from pathlib import Path
 
-from raftsched.cli.local.processes import Child, end_children
+from raftsched.cli.local.processes import Child, stop_children
 
 
 def test_a_worker_that_is_ended_while_it_starts_has_ended_well(tmp_path: Path) -> None:
     worker = Child("worker", ["worker", "--shell", "--node", "127.0.0.1:1"], tmp_path / "worker.log")
     worker.start()
-    assert end_children([worker], grace_s=60.0) == []
+    assert stop_children([worker], grace_s=60.0) == []
 
 
 def test_a_process_that_fails_is_named_with_its_status_and_log(tmp_path: Path) -> None:
     worker = Child("worker", ["worker", "no module"], tmp_path / "worker.log")
     worker.start()
     worker.wait(float("inf"))
-    assert end_children([worker], grace_s=60.0) == [f"worker ended with exit status 2; see {worker.log_path}"]
+    assert stop_children([worker], grace_s=60.0) == [f"worker ended with exit status 2; see {worker.log_path}"]

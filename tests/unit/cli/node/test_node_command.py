@@ -25,7 +25,7 @@ FULL = lmdb.DiskError("mdb_txn_commit: No space left on device")
     ],
 )
 def test_a_full_disk_is_told_in_a_line_and_is_no_damage(
-    error: Exception, is_damage: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    error: Exception, is_corruption: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def stop(_node: Node) -> None:
         raise error
@@ -36,5 +36,5 @@ def test_a_full_disk_is_told_in_a_line_and_is_no_damage(
     command = ["node", "--id", "1", "--data", str(tmp_path), "--listen", "127.0.0.1:7101"]
     result = CliRunner().invoke(main, command)
     assert (result.exit_code, type(result.exception)) == (1, SystemExit)
-    assert ("raftsched repair" in result.stderr) == is_damage
-    assert ("MiB are free" in result.stderr) != is_damage
+    assert ("raftsched repair" in result.stderr) == is_corruption
+    assert ("MiB are free" in result.stderr) != is_corruption

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from raftsched.cli.parsing.amounts import read_count, read_duration_ms
 from raftsched.cli.parsing.periods import order_of, read_days, read_window
 from raftsched.cli.parsing.times import parse_moment_ms, parse_past_ms
-from raftsched.cli.printing.output import document
+from raftsched.cli.printing.output import to_json_value
 from raftsched.model.durations import format_duration
 from raftsched.model.zones import zone
 
@@ -109,7 +109,7 @@ def test_any_text_is_read_or_refused(text: str, other: str) -> None:
 @given(st.dates(), st.integers(0, 2**64), st.sets(MOMENTS, min_size=2, max_size=2))
 def test_printed_values_read_back(day: date, count: int, moments: set[datetime]) -> None:
     start, end = sorted(moments)
-    assert read_days(document(day)) == [day]
+    assert read_days(to_json_value(day)) == [day]
     assert read_count(str(count)) == count
-    assert read_window(document(start), end.isoformat(), None, warn=pytest.fail) == (start, end)
-    assert parse_moment_ms(document(start), None, NOW_MS) == round(start.timestamp() * 1000)
+    assert read_window(to_json_value(start), end.isoformat(), None, warn=pytest.fail) == (start, end)
+    assert parse_moment_ms(to_json_value(start), None, NOW_MS) == round(start.timestamp() * 1000)

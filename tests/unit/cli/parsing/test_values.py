@@ -218,4 +218,4 @@ def test_the_advice_for_an_unknown_zone_is_never_another_time(name: str, advice:
 
 
 def test_a_keyword_may_have_capitals_and_hyphens() -> None:
-    assert values.Word(["dead_letter"]).convert("Dead-Letter", None, None) == "dead_letter"
+    assert values.Keyword(["dead_letter"]).convert("Dead-Letter", None, None) == "dead_letter"

@@ -10,17 +10,17 @@ from click.testing import CliRunner, Result
 from raftsched.cli.main import main
 from raftsched.cli.printing.output import print_facts, print_json, print_table, shortened
 
-STEERING = "a\x1b[2K\x9b1A\r\u202eb"
+CONTROL_TEXT = "a\x1b[2K\x9b1A\r\u202eb"
 
 
 def test_control_characters_are_shown_as_escapes(capsys: pytest.CaptureFixture[str]) -> None:
-    print_table(["error", "labels"], [[STEERING, {"key": STEERING}]], empty="")
-    print_facts([("payload", STEERING.encode())])
+    print_table(["error", "labels"], [[CONTROL_TEXT, {"key": CONTROL_TEXT}]], empty="")
+    print_facts([("payload", CONTROL_TEXT.encode())])
     assert capsys.readouterr().out.count(r"a\x1b[2K\x9b1A\r\u202eb") == 3
-    print_json(STEERING)
+    print_json(CONTROL_TEXT)
     printed = capsys.readouterr().out
     assert printed.strip().isprintable()
-    assert json.loads(printed) == STEERING
+    assert json.loads(printed) == CONTROL_TEXT
 
 
 def test_a_pipe_gets_whole_rows_without_trailing_blanks(capsys: pytest.CaptureFixture[str]) -> None:
