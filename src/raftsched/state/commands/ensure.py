@@ -1,4 +1,9 @@
-"""Ensure: a change to a resource that is kept by name. It holds only for the state that it was planned from."""
+"""Applies the commands behind `apply` and the `ensure_*` calls: Ensure and HoldJobs.
+
+Ensure creates, updates, replaces or prunes one named resource. The API (api/apply/) plans the change from a read of the
+state, and sends a digest of that state as a guard. If the state has changed since, the command fails and the API plans
+again. The rules for replacing and pruning are in rules/replacement/.
+"""
 
 from collections.abc import Callable, Container, Sequence
 
@@ -27,7 +32,10 @@ _UPDATED = execution_pb2.SKIP_REASON_UPDATED
 
 
 def apply_ensure(context: ApplyContext, change: command_pb2.Ensure) -> Ensured:
-    """Raises EtagMismatch if the plan is out of date, and the errors of its parts, having written nothing."""
+    """Raises EtagMismatch if the plan is out of date, or an error of a nested command.
+
+    Writes nothing in either case.
+    """
     return ensure_with(context, change, _create, succession.prune)
 
 
@@ -37,7 +45,11 @@ def ensure_with(
     create: Callable[[ApplyContext, command_pb2.Ensure, range], Sequence[int]],
     prune: Callable[[ApplyContext, command_pb2.Declaration], object],
 ) -> Ensured:
-    """The last two arguments end the jobs that have had the name, which differs between levels."""
+    """Applies an Ensure with the rules of one level.
+
+    `create` creates the new jobs, retires the range of ids that they replace, and returns the new ids. `prune` retires
+    the declared jobs without a successor.
+    """
     _check(context, change)
     declared = change.declaration
     if guard(context.writer, declared) != change.guard or has_operation_in_progress(context.writer, declared.id):
@@ -73,6 +85,10 @@ def ensure_with(
 
 
 def _name_workflow(context: ApplyContext, declared: command_pb2.Declaration, *, is_created: bool) -> None:
+    """Records the workflow's name.
+
+    If an existing workflow is adopted under the name, also records when that happened.
+    """
     writer, table, key = context.writer, context.tables.declared, declared_keys.workflow_name(declared.id)
     if context.level >= levels.LEVEL_3 and not is_created and writer.get(table, key) is None:
         writer.put(table, declared_keys.adopted(declared.id), id_columns.pack_ids((context.state.jobs, context.token)))
@@ -81,7 +97,7 @@ def _name_workflow(context: ApplyContext, declared: command_pb2.Declaration, *, 
 
 
 def _clear_retirement_flag(context: ApplyContext, job: int) -> None:
-    """Takes the mark from a job that stays after all: a held follower, or a pruned one-off that has fired."""
+    """Clears the flag of a job that stays after all: a suppressed downstream, or a pruned one-off that has fired."""
     job_key = keys.pack_id(job)
     if mark := retirement_flags.flag_of(context.writer, job_key):
         context.writer.delete(context.tables.extras, keys.extra(job_key, keys.EXTRA_RETIREMENT))
@@ -109,15 +125,19 @@ def _check(context: ApplyContext, change: command_pb2.Ensure) -> None:
 
 
 def _create(context: ApplyContext, change: command_pb2.Ensure, replaced: range) -> Sequence[int]:
-    """Creates the jobs that take the name. Each tick belongs either to them or to their predecessors."""
+    """Creates the jobs that take the name, and retires their predecessors.
+
+    Each tick belongs to exactly one of the two.
+    """
     created = apply_create_jobs(context, change.create, replaced, change.removed_upstreams).job_ids
     _complete_ended(context, change, created)
     pause_new(context, change, created)
     ended = succession.replace(context, change.declaration, created)
-    # A new root that takes over no missed ticks begins now, even if every old root has passed its ticks on.
+    # If every old root has transferred its missed ticks, the new roots that received none start from now.
     settled_ms = max((one.had_ms for one in ended), default=0) or (context.now_ms if ended else 0)
     for one in ended:
-        # Another root has run a tick early, so the successors leave that tick out.
+        # Another old root has run a tick early because of jitter, and the successors start after that tick. This root
+        # will never run the tick, so it is recorded as skipped.
         if 0 < one.had_ms < settled_ms and one.job_row[rows.JOB_STATE] != rows.JOB_COMPLETED:
             skipped.record_between(context, one.job_key, one.job_row, _UPDATED, one.had_ms, settled_ms)
     takers = {keys.unpack_id(job_key) for one in ended for job_key in one.takers}
@@ -128,14 +148,17 @@ def _create(context: ApplyContext, change: command_pb2.Ensure, replaced: range) 
 def begin_after(
     context: ApplyContext, change: command_pb2.Ensure, created: Sequence[int], settled_ms: int, but: Container[int] = ()
 ) -> None:
-    """Has the new recurring jobs leave out the ticks that their predecessors have had."""
+    """Moves the new recurring jobs past `processed_ms`, up to which their predecessors have processed the ticks.
+
+    Does nothing if `processed_ms` is 0. The jobs in `but` have taken over missed ticks, and are not moved.
+    """
     for job, new in zip(created, change.create.jobs, strict=True):
         if settled_ms and new.schedule and job not in but and _state(context, job) != rows.JOB_COMPLETED:
             update.begin_after(context, keys.pack_id(job), change.create.schedules[new.schedule - 1], settled_ms)
 
 
 def pause_new(context: ApplyContext, change: command_pb2.Ensure, created: Sequence[int]) -> None:
-    """Pauses the new jobs that the plan names."""
+    """Pauses the new jobs that inherit a pause from their predecessors, as listed in the plan."""
     for paused in change.pauses:
         if _state(context, created[paused.job]) != rows.JOB_COMPLETED:
             pause.pause_job(context, command_pb2.PauseJob(job=created[paused.job], note=paused.note))
@@ -144,7 +167,11 @@ def pause_new(context: ApplyContext, change: command_pb2.Ensure, created: Sequen
 
 
 def _complete_ended(context: ApplyContext, change: command_pb2.Ensure, created: Sequence[int]) -> None:
-    """Completes the jobs of schedules that have ended. A cron tick may still be to come by the replicated clock."""
+    """Completes the new jobs whose schedule has already ended.
+
+    A cron job stays if it still has a tick by the replicated clock, which may lag behind the clock of the planning
+    node.
+    """
     for job, new in zip(created, change.create.jobs, strict=True):
         if new.schedule and change.create.schedules[new.schedule - 1].has_ended:
             job_key, job_row = job_lookup.find(context, job)

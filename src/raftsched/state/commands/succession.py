@@ -1,7 +1,10 @@
-"""The passing of a name from one job or workflow to the next, and HoldJobs. From level 3 on.
+"""Replaces a job or workflow with its newly created successor. From level 3 on.
 
-A pruned job starts nothing more. A replaced job hands the work that it has not begun to its successor, and records the
-rest as skipped. Both finish their runs under way, and a drain then cancels them (workflow_operations.py).
+The predecessor's schedule ends at once. Work that it has not begun moves to the successor where possible: missed ticks,
+the overlap queue of a paused job, and unstarted instances. The rest is recorded as skipped. Executions in flight and
+backfills continue, and retirement.py cancels the predecessor after them.
+
+A single job is treated as a workflow of one step. A *root* is a job without upstreams.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -34,17 +37,24 @@ _NOTE = "replaced or pruned"
 
 @dataclass(frozen=True, slots=True)
 class EndedSchedule:
-    """A recurring job that has left its schedule, with its row from before."""
+    """A recurring predecessor whose schedule a replacement has ended.
+
+    `job_row` is its row from before the replacement.
+    """
 
     job_key: bytes
     job_row: bytes
-    # The time up to which the job has had its ticks; 0 if successors have taken its missed ticks.
+    # The time up to which the job has processed its ticks, or 0 if successors have taken over its missed ticks.
     had_ms: int
+    # The keys of the successors that have taken over the job's missed ticks.
     takers: Sequence[bytes] = ()
 
 
 def apply_hold_jobs(context: ApplyContext, command: command_pb2.HoldJobs) -> Done:
-    """See rules/graphs/holds.py. Raises InvalidField."""
+    """Suppresses the jobs that an apply is about to replace or prune; see rules/dependencies/suppression.py.
+
+    Ignores missing jobs, and jobs that already have a retirement flag. Raises InvalidField.
+    """
     if len(command.jobs) > HOLD_MAX_JOBS:
         raise InvalidField(f"holds more than {HOLD_MAX_JOBS} jobs", field="jobs")
     for job_key, _ in context.writer.get_many(context.tables.jobs, [keys.pack_id(job) for job in command.jobs]):
@@ -54,25 +64,30 @@ def apply_hold_jobs(context: ApplyContext, command: command_pb2.HoldJobs) -> Don
 
 
 def prune(context: ApplyContext, declared: command_pb2.Declaration) -> None:
-    """Lets no further run of the name begin, neither of the declared jobs nor of the jobs that they have replaced."""
+    """Prunes the declared job or workflow, and all predecessors of its name that are still retiring."""
     is_single, name = declared.kind == apply_pb2.RESOURCE_KIND_JOB, declared_keys.key_of(declared)
     earlier = [first for first in retiring_ids(context.writer, name) if first != declared.id]
     if jobs := _jobs(context, declared.id, declared.count):
         workflow_operations.start_retirement(context, declared, drops_unbegun=_prune_jobs(context, declared, jobs))
         if not is_single:
             context.writer.put(context.tables.declared, declared_keys.pruned(name), keys.pack_id(declared.id))
-    # The end of a holder's run would start an occurrence that waits in a later holder's overlap queue.
+    # Newest first, because ending a predecessor's execution would start the next occurrence in its successor's queue.
     for first in reversed(earlier):
         holder = command_pb2.Declaration(kind=declared.kind, namespace=declared.namespace, name=declared.name, id=first)
         holder.count = 1 if is_single else workflow_size(context.writer, first) or 0
         jobs = _jobs(context, first, holder.count)
-        # The drain of a one-off workflow would wait for the executions that no worker has begun.
+        # The earlier retirement of a one-off workflow would keep waiting for its unstarted executions, so a second
+        # retirement is started that ignores them.
         if _prune_jobs(context, holder, jobs) and not any(map(_is_recurring, jobs.values())):
             workflow_operations.start_retirement(context, holder, drops_unbegun=True)
 
 
 def _prune_jobs(context: ApplyContext, declared: command_pb2.Declaration, jobs: Mapping[bytes, bytes]) -> bool:
-    """Prunes one holder of the name. Returns whether it is a workflow whose unbegun root executions may all go."""
+    """Prunes the jobs of one job or workflow declaration.
+
+    Returns true for a workflow in which no run that has begun needs an unstarted execution of a root. The retirement
+    then need not wait for such executions.
+    """
     is_single = declared.kind == apply_pb2.RESOURCE_KIND_JOB
     roots = {key: row for key, row in jobs.items() if not context.catalog.profile(row[rows.JOB_PROFILE]).depends}
     unbegun, has_others = ({}, True) if is_single else _unstarted_runs(context, roots)
@@ -81,7 +96,7 @@ def _prune_jobs(context: ApplyContext, declared: command_pb2.Declaration, jobs: 
             context, job_key, retirement_flags.PRUNED, retirement_flags.successor_of(context.writer, job_key)
         )
         retired.wake_retirement(context, job_key)
-        # The later steps of a workflow work for runs that are under way.
+        # Steps with upstreams keep their queues and backfills, because they serve runs that have already begun.
         if is_single or job_key in roots:
             backfills.cancel_running(context, job_key)
             overlap.skip_queued(context, job_key, job_row, _CANCELLED)
@@ -92,7 +107,7 @@ def _prune_jobs(context: ApplyContext, declared: command_pb2.Declaration, jobs: 
             update.end_schedule(context, job_key, job_row, _CANCELLED)
         else:
             stop_one_off(context, declared, job_key, job_row)
-    # A later step of a one-off workflow can fire before the roots, after the cancel of a step between them.
+    # A later step of a one-off workflow can fire before the roots have run, if a step between them was cancelled.
     has_later = any(row[rows.JOB_STATE] == rows.JOB_FIRED for key, row in jobs.items() if key not in roots)
     return not (has_others or has_later)
 
@@ -100,7 +115,11 @@ def _prune_jobs(context: ApplyContext, declared: command_pb2.Declaration, jobs: 
 def _unstarted_runs(
     context: ApplyContext, roots: Mapping[bytes, bytes]
 ) -> tuple[dict[bytes, list[unfinished.Execution]], bool]:
-    """By root, the executions of runs that no worker has begun. Also whether a run that has begun needs other ones."""
+    """Returns each root's unstarted executions that belong to a run that no root has begun.
+
+    A run is all executions of the workflow for one tick. The second result says whether there are further unstarted
+    executions, which must stay because another root has begun their run.
+    """
     recurs = any(job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE for job_row in roots.values())
 
     def run_of(execution_row: bytes) -> int:
@@ -122,7 +141,7 @@ def _unstarted_runs(
 
 
 def _history(context: ApplyContext, job_row: bytes, since_ms: int) -> Iterator[bytes]:
-    """The rows of a job's newest executions, back to the first tick before that time."""
+    """Yields the rows of the job's executions, newest first, until a scheduled execution is older than `since_ms`."""
     execution_key = job_row[rows.JOB_LAST_EXECUTION]
     for _ in range(unfinished.MAX_EXECUTIONS):
         if (execution_row := context.executions.get(execution_key)) is None:
@@ -135,7 +154,10 @@ def _history(context: ApplyContext, job_row: bytes, since_ms: int) -> Iterator[b
 
 
 def replace(context: ApplyContext, declared: command_pb2.Declaration, created: Sequence[int]) -> list[EndedSchedule]:
-    """Retires the declared jobs in favour of the created ones, which have their pauses already."""
+    """Retires the declared jobs in favour of the jobs with the ids `created`. Returns the schedules that this ended.
+
+    The caller has already paused the new jobs that inherit a pause.
+    """
     jobs = _jobs(context, declared.id, declared.count)
     is_single = declared.kind == apply_pb2.RESOURCE_KIND_JOB
     successors = _jobs_by_step_name(context, declared, created[0])
@@ -150,13 +172,15 @@ def replace(context: ApplyContext, declared: command_pb2.Declaration, created: S
         if retirement_flags.is_retired(context.writer, job_key):
             continue
         namesake = namesakes.get(job_key)
-        # A list can follow a step only by the name of its job.
+        # A job outside the workflow can depend on a step only through the step's job name, so an unnamed step needs no
+        # link to its successor.
         is_followed_on = is_single or job_row[rows.JOB_NAME_BYTES] != rows.NO_NAME
         retired.set_flag(context, job_key, retirement_flags.REPLACED, namesake if namesake and is_followed_on else b"")
         if not _is_recurring(job_row):
             stop_one_off(context, declared, job_key, job_row)
             continue
-        # A root without a predecessor follows the first old root, so that the roots share their ticks.
+        # A root's missed ticks go to its successor. New roots without a predecessor take those of the first old root,
+        # so that all roots run the same ticks.
         takers = [key for key in new_roots if key == namesake or not (ended or key in taken)]
         if job_row[rows.JOB_STATE] == rows.JOB_PAUSED:
             _transfer_queue(context, job_key, job_row, takers, namesake)
@@ -169,7 +193,7 @@ def replace(context: ApplyContext, declared: command_pb2.Declaration, created: S
     ]
     for name, job_key in successors.items() if earlier else ():
         predecessor_runs.link(context, job_key, [nodes[name] for nodes in earlier if name in nodes])
-        # A step may have passed its job's name to a step of another name.
+        # The job name may have belonged to a step with a different step name, which the link above misses.
         if job_name := rows.job_name(_row(context, job_key)):
             predecessor_runs.link_by_name(context, declared.namespace, job_name, job_key)
     for job_key, job_row in jobs.items() if is_single else ():
@@ -187,7 +211,7 @@ def _row(context: ApplyContext, job_key: bytes) -> bytes:
 
 
 def _jobs_by_step_name(context: ApplyContext, declared: command_pb2.Declaration, first: int) -> Mapping[bytes, bytes]:
-    """The keys of one holder's jobs, by their names in its workflow. A single job has the empty name."""
+    """Returns the job keys of the workflow `first` by step name. For a single job, the only step name is empty."""
     if declared.kind == apply_pb2.RESOURCE_KIND_JOB:
         return {b"": keys.pack_id(first)}
     return {name: keys.pack_id(job) for name, job in steps_of(context.writer, first).items()}
@@ -198,7 +222,10 @@ def _is_recurring(job_row: bytes) -> bool:
 
 
 def stop_one_off(context: ApplyContext, declared: command_pb2.Declaration, job_key: bytes, job_row: bytes) -> None:
-    """Pauses a job that waits for its time, or a single job that waits for others."""
+    """Keeps a retired job without a schedule from starting, by pausing it until the retirement cancels it.
+
+    A workflow's steps with upstreams are not paused, because they must finish the runs that have begun.
+    """
     state = job_row[rows.JOB_STATE]
     is_single = declared.kind == apply_pb2.RESOURCE_KIND_JOB
     if state == rows.JOB_WAITING or (is_single and pause.is_pausable(context, job_row)):
@@ -206,7 +233,10 @@ def stop_one_off(context: ApplyContext, declared: command_pb2.Declaration, job_k
 
 
 def _cancel_unstarted(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
-    """Cancels the executions that no worker has had, and the job if it has no others. Returns whether the job ended."""
+    """Cancels the job's unstarted executions. If it has some and no others, cancels the job too.
+
+    Returns whether the job was cancelled.
+    """
     under_way, has_older = unfinished.in_flight(context, job_key, job_row)
     is_unbegun = all(unfinished.is_unstarted(execution_row) for _, execution_row in under_way)
     if under_way and is_unbegun and not has_older and job_row[rows.JOB_STATE] != rows.JOB_CANCELLED:
@@ -223,7 +253,11 @@ def _revoke_unstarted(context: ApplyContext, under_way: Sequence[unfinished.Exec
 
 
 def _may_keep_pace(context: ApplyContext, jobs: Mapping[bytes, bytes], namesakes: Mapping[bytes, bytes | None]) -> bool:
-    """Whether all roots are at the same tick of a paced catch-up, and each has a successor that can go on with it."""
+    """Whether the successors can continue a paced catch-up (`catch_up_interval`), so that the missed ticks need not
+    fire now.
+
+    That requires all roots to be paced and at the same tick, each with a successor that has the same ticks.
+    """
     roots = {job_key: job_row for job_key, job_row in jobs.items() if _is_recurring(job_row)}
     return len({job_row[rows.JOB_SCHEDULED_FOR] for job_row in roots.values()}) == 1 and all(
         context.writer.get(context.tables.extras, keys.extra(job_key, keys.EXTRA_PACED)) is not None
@@ -236,7 +270,11 @@ def _may_keep_pace(context: ApplyContext, jobs: Mapping[bytes, bytes], namesakes
 def _end_recurring(
     context: ApplyContext, job_key: bytes, job_row: bytes, takers: Sequence[bytes], *, keeps_pace: bool
 ) -> EndedSchedule:
-    """Completes a recurring job after its due ticks. Takers with the same schedule get the ticks that are left."""
+    """Completes a recurring predecessor. Unless `keeps_pace` is set, first fires its due ticks.
+
+    Missed ticks that remain go to those `takers` (new roots) that have the same schedule. If there is none, the ticks
+    are recorded as skipped.
+    """
     before = job_row
     if not keeps_pace:
         job_row = update.fire_due_ticks(context, job_key, job_row)
@@ -252,13 +290,17 @@ def _end_recurring(
 def _transfer_queue(
     context: ApplyContext, job_key: bytes, job_row: bytes, takers: Sequence[bytes], namesake: bytes | None
 ) -> None:
-    """Moves a paused job's waiting occurrences to paused successors, since the old job is never resumed."""
+    """Moves a paused predecessor's overlap queue to the paused `takers` (new roots) that have the policy QUEUE.
+
+    The predecessor is never resumed, so occurrences that no taker accepts are recorded as skipped.
+    """
     waiting, passed = overlap_queue.of_job(context, job_key), set()
     for taker, taker_row in context.writer.get_many(context.tables.jobs, takers if waiting else ()):
         settings = context.catalog.profile(taker_row[rows.JOB_PROFILE])
         if settings.overlap != job_pb2.OVERLAP_POLICY_QUEUE or taker_row[rows.JOB_STATE] != rows.JOB_PAUSED:
             continue
-        # A trigger's payload is meant for one step. The profile beside it gives only its content type.
+        # A trigger with a payload goes only to the same step's successor. Its profile is kept just for the payload's
+        # content type.
         for one in (one for one in waiting if one.payload is None or taker == namesake):
             profile = one.profile if one.payload is not None else None
             if profile is not None:
@@ -272,7 +314,7 @@ def _transfer_queue(
 
 
 def _can_take_ticks(context: ApplyContext, job_key: bytes, job_row: bytes, taker_row: bytes) -> bool:
-    """Whether the old job has missed ticks, and the new job has the same ticks."""
+    """Whether the old job has missed ticks, and the new job's schedule has exactly the same ticks."""
     tick_ms, next_ms = (keys.unpack_id(row[rows.JOB_SCHEDULED_FOR]) for row in (job_row, taker_row))
     if job_row[rows.JOB_SCHEDULE] != taker_row[rows.JOB_SCHEDULE] or tick_ms > context.now_ms:
         return False
@@ -280,7 +322,7 @@ def _can_take_ticks(context: ApplyContext, job_key: bytes, job_row: bytes, taker
         return False
     schedule = context.catalog.schedule(job_row[rows.JOB_SCHEDULE])
     if (
-        context.writer.get(context.tables.starved, keys.awaiting_ticks(schedule.id, keys.unpack_id(job_key)))
+        context.writer.get(context.tables.awaiting_ticks, keys.awaiting_ticks(schedule.id, keys.unpack_id(job_key)))
         is not None
     ):
         return False
@@ -288,12 +330,15 @@ def _can_take_ticks(context: ApplyContext, job_key: bytes, job_row: bytes, taker
 
 
 def _transfer_missed_ticks(context: ApplyContext, job_key: bytes, job_row: bytes, taker: bytes) -> None:
-    """Has the new job wait for the old job's first missed tick. Its own catch-up policy then decides."""
+    """Moves the new job back to the old job's first missed tick.
+
+    The new job's catch-up policy then decides what runs.
+    """
     writer, tables, taker_row = context.writer, context.tables, _row(context, taker)
     waits = taker_row[rows.JOB_STATE] == rows.JOB_WAITING
     if waits:
         due_entry.remove(context, taker, taker_row)
-    writer.delete(tables.starved, job_row[rows.JOB_SCHEDULE] + taker)
+    writer.delete(tables.awaiting_ticks, job_row[rows.JOB_SCHEDULE] + taker)
     taker_row = rows.changed_job(taker_row, scheduled_for_ms=keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR]))
     writer.put(tables.jobs, taker, taker_row)
     catch_up.caught_up(context, taker, taker_row)

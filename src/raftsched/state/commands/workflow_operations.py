@@ -1,7 +1,11 @@
-"""Walks: one action for each job of a workflow, in bounded steps.
+"""Runs workflow operations: one action, such as a pause or a cancel, applied to each step of a workflow.
 
-A walk stands in the work list of graphs, which is served in order. No step hears of another step's end while the walk
-goes on, so cancelling a root never starts an `all_done` step.
+A workflow can have too many steps for one log entry, so the operation is an item of the dependency work queue, and
+`advance` continues it across entries. That queue is FIFO, so no step learns of another step's outcome until the
+operation is done. Cancelling a root therefore never starts an `all_done` step.
+
+rules/jobs/operation_queue.py starts operations. The action DRAIN is the retirement of a replaced or pruned job or
+workflow; its rules are in rules/replacement/retirement.py.
 """
 
 from itertools import islice
@@ -24,30 +28,36 @@ from raftsched.store.jobs.declarations import operation_actions, queued_dependen
 from raftsched.store.jobs.dependency_rows import Work, WorkKind
 from raftsched.v1 import execution_pb2, worker_pb2
 
-# A drain looks through so many rows of the work list. If there are more, it lets them go first.
+# The most items of the work queue that a retirement scans. If there are more, it requeues itself behind them.
 _MAX_WORK_SCANNED = 1_000
-# Reading so many rows counts as one step.
+# Reading this many items of the work queue counts as one step of work.
 _READS_PER_STEP = 4
-# A job whose upstreams have all been cancelled may still have instances to start.
+# The states in which a job may have instances to start. That includes a job whose upstreams are all cancelled.
 _WAITS = (rows.JOB_BLOCKED, rows.JOB_UPSTREAM_FAILED)
 _STOPPING = {command_pb2.WALK_ACTION_PAUSE, command_pb2.WALK_ACTION_CANCEL, command_pb2.WALK_ACTION_DELETE}
 _REPLAY = execution_pb2.EXECUTION_CAUSE_REPLAY
 
 
 def begin(context: ApplyContext, action: command_pb2.WalkAction, first: int, count: int, note: str = "") -> None:
-    """Starts a walk over `count` jobs from the id `first` on."""
+    """Starts an operation on the `count` jobs from the id `first` on, identified by the current command's token."""
     start(context, command_pb2.Walk(action=action, first=first, count=count, note=note, token=context.token))
 
 
 def start(context: ApplyContext, walk: command_pb2.Walk) -> None:
-    """Works like `begin`, also outside a command, where the context has no token."""
+    """Stores and queues the operation, unless it exists.
+
+    Unlike `begin`, this works outside a command, which has no token.
+    """
     if context.writer.get(context.tables.declared, _key(walk)) is None:
         _save(context, walk)
         _queue(context, walk)
 
 
 def start_retirement(context: ApplyContext, declared: command_pb2.Declaration, *, drops_unbegun: bool = False) -> None:
-    """Starts the drain of the declared jobs, which their name reaches until it ends. From level 3 on."""
+    """Starts the retirement of the declared jobs. Until it ends, commands that use their name also affect them.
+
+    With `drops_unbegun`, the retirement does not wait for the roots' unstarted executions. From level 3 on.
+    """
     walk = command_pb2.Walk(
         action=command_pb2.WALK_ACTION_DRAIN,
         first=declared.id,
@@ -63,7 +73,7 @@ def start_retirement(context: ApplyContext, declared: command_pb2.Declaration, *
 
 
 def advance(context: ApplyContext, work_key: bytes, work: Work, limit: int) -> int:
-    """Takes about `limit` steps of the walk at the head of the work list, and returns their number."""
+    """Continues the operation at the head of the work queue for about `limit` steps, and returns the steps taken."""
     writer, walk, steps = context.writer, _load(context, declared_keys.operation(work.job, work.execution)), 0
     while walk.position < walk.count:
         if steps >= limit:
@@ -92,10 +102,13 @@ def advance(context: ApplyContext, work_key: bytes, work: Work, limit: int) -> i
 
 
 def on_executions_ended(context: ApplyContext, ended: EndedExecutions, _status: ExecutionState) -> None:
-    """Wakes the heirs and drains that wait for these executions. Other profiles cost a seek for each profile."""
+    """Starts the successors' queued occurrences, and resumes the retirements, that waited for these executions.
+
+    Waiting retirements are indexed by profile, so unrelated executions cost only one seek per profile.
+    """
     for _, execution_row in ended.items if context.heirs else ():
         for heir in predecessor_runs.linked_successors(context, execution_row[rows.EXECUTION_JOB]):
-            # A walk that is about to pause or cancel the heir goes first.
+            # If an operation is about to pause, cancel or delete the successor, the occurrence must not start first.
             if _STOPPING.isdisjoint(operation_actions(context.writer, suppression.workflow_of(context, heir))):
                 overlap.start_next_queued(context, heir)
     writer, table, prefix = context.writer, context.tables.declared, declared_keys.AWAITED_EXECUTIONS
@@ -131,7 +144,10 @@ def _apply_action(context: ApplyContext, walk: command_pb2.Walk, job_key: bytes,
 
 
 def _cancel(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
-    """Cancels a job by force. A one-off that has fired keeps the state of its execution."""
+    """Cancels a job and its executions, even running ones.
+
+    A one-off that has fired takes its state from its execution.
+    """
     overlap.skip_queued(context, job_key, job_row, execution_pb2.SKIP_REASON_CANCELLED)
     under_way, has_older = unfinished.in_flight(context, job_key, job_row)
     for execution_key, execution_row in under_way:
@@ -143,7 +159,7 @@ def _cancel(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
 
 
 def _history_steps(context: ApplyContext, walk: command_pb2.Walk, job_key: bytes) -> int:
-    """The cost of searching a dependent job's history for unfinished executions."""
+    """Returns the cost, in steps, of searching a dependent job's history for unfinished executions."""
     if walk.action in (command_pb2.WALK_ACTION_PAUSE, command_pb2.WALK_ACTION_RESUME, command_pb2.WALK_ACTION_RELEASE):
         return 0
     history = with_prefix(context.writer, context.tables.extras, keys.extra(job_key, keys.EXTRA_OUT_OF_ORDER))
@@ -151,10 +167,15 @@ def _history_steps(context: ApplyContext, walk: command_pb2.Walk, job_key: bytes
 
 
 def _suspend_if_busy(context: ApplyContext, walk: command_pb2.Walk, job_key: bytes, job_row: bytes) -> bool:
-    """Sets a drain aside if the job has an unfinished execution, or owes further ones."""
+    """Suspends the retirement if the job has an unfinished execution or pending runs.
+
+    Returns whether the retirement must leave the work queue. `on_executions_ended` or `wake_retirement` queues it
+    again.
+    """
     under_way, _ = unfinished.in_flight(context, job_key, job_row)
     if walk.drops_unbegun and not context.catalog.profile(job_row[rows.JOB_PROFILE]).depends:
-        # The prune has dealt with earlier replays, so somebody has asked for this replay since.
+        # The prune has already handled earlier replays. This replay was requested since, so the retirement waits for
+        # it.
         under_way = [
             one for one in under_way if not unfinished.is_unstarted(one[1]) or rows.cause_of(one[1]) == _REPLAY
         ]
@@ -162,7 +183,7 @@ def _suspend_if_busy(context: ApplyContext, walk: command_pb2.Walk, job_key: byt
         return False
     place = _awaited_key(under_way[0][1]) if under_way else declared_keys.awaited_job(job_key)
     if context.writer.get(context.tables.declared, place) is not None:
-        # An earlier drain of the same jobs waits here, and will cancel them.
+        # An earlier retirement of the same jobs is suspended here and will cancel them, so this one is redundant.
         context.writer.delete(context.tables.declared, _key(walk))
         return True
     walk.has_waited = True
@@ -172,9 +193,10 @@ def _suspend_if_busy(context: ApplyContext, walk: command_pb2.Walk, job_key: byt
 
 
 def _has_pending_runs(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
-    """Whether a job awaits the end of a hold, or its turn behind an earlier holder's run.
+    """Whether a job without unfinished executions may still start one that the retirement must wait for.
 
-    A replaced job also finishes its backfills and its paused runs.
+    That is so if its overlap queue is stalled, or a bulk action suppresses it. A replaced job, unlike a pruned job,
+    also waits for its backfills, and for the runs that are stopped at a paused step.
     """
     if job_row[rows.JOB_STATE] not in rows.PAUSED_STATES and predecessor_runs.has_stalled_queue(context, job_key):
         return True
@@ -188,7 +210,10 @@ def _has_pending_runs(context: ApplyContext, job_key: bytes, job_row: bytes) -> 
 
 
 def _unblock_successors(context: ApplyContext, walk: command_pb2.Walk, job_key: bytes) -> None:
-    """Starts the occurrences that have waited for a job without unfinished executions."""
+    """Starts the successors' occurrences that were queued behind this job, which has no unfinished execution left.
+
+    In the final pass, which cancels the job, the links to the successors are removed too.
+    """
     for heir in predecessor_runs.linked_successors(context, job_key):
         if walk.action != command_pb2.WALK_ACTION_DRAIN:
             predecessor_runs.unlink(context, job_key, heir)
@@ -196,7 +221,11 @@ def _unblock_successors(context: ApplyContext, walk: command_pb2.Walk, job_key: 
 
 
 def _end_pass(context: ApplyContext, walk: command_pb2.Walk, work_key: bytes) -> int:
-    """Turns a drain into a cancel after a pass that found nothing under way. Otherwise it starts another pass."""
+    """Ends one pass of a retirement over its jobs, and returns the steps taken.
+
+    If the pass never waited and no queued work concerns these jobs, the retirement turns into a cancel. Otherwise it is
+    queued for another pass.
+    """
     is_quiet, looked_at, others = not walk.has_waited, 0, 0
     for work in queued_dependency_work(context.writer) if is_quiet and walk.count > 1 else ():
         looked_at += 1

@@ -1,4 +1,8 @@
-"""Ensure at level 2: replaced and pruned jobs drain without a name, and hand nothing to their successors."""
+"""Applies the Ensure command at level 2.
+
+Replaced and pruned jobs finish their executions and are then cancelled, as at level 3. But they lose their name at
+once, and transfer no work to their successors.
+"""
 
 from collections.abc import Sequence
 
@@ -24,7 +28,10 @@ def _create(context: ApplyContext, change: command_pb2.Ensure, replaced: range) 
 
 
 def _retire(context: ApplyContext, declared: command_pb2.Declaration) -> int:
-    """Stops the jobs' schedules, and drains them. Returns the time up to which they have had their ticks."""
+    """Ends the jobs' schedules, and starts their retirement.
+
+    Returns the time up to which they have processed their ticks.
+    """
     settled_ms = 0
     jobs = context.writer.get_many(context.tables.jobs, id_columns.pack_id_range(declared.id, declared.count))
     for job_key, job_row in jobs:

@@ -1,4 +1,8 @@
-"""Gives their names to the drains that level 2 has begun, so that commands by name reach these jobs at level 3."""
+"""Migrates the retirements that began at level 2, when the cluster reaches level 3.
+
+Level 2 did not record which name a replaced or pruned job had. Level 3 needs the name, so that commands by name also
+affect the retiring jobs.
+"""
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.state.context import ApplyContext
@@ -10,7 +14,7 @@ from raftsched.v1.apply_pb2 import RESOURCE_KIND_JOB
 
 
 def begin_level(context: ApplyContext) -> None:
-    """Call when the cluster reaches level 3. Only the deployments whose old runs are under way have a drain."""
+    """Records the name of each retirement in progress. There are few, so one command migrates them all."""
     writer, table = context.writer, context.tables.declared
     for walk_key, value in list(with_prefix(writer, table, declared_keys.OPERATIONS)):
         walk = command_pb2.Walk.FromString(value)
@@ -29,7 +33,9 @@ def begin_level(context: ApplyContext) -> None:
 
 
 def _retire_steps(context: ApplyContext, walk: command_pb2.Walk) -> None:
-    """The marks keep a resume by name from starting a root that the deployment has stopped."""
+    """Flags a retiring workflow's steps, which keeps a resume by name from restarting a root that the apply has
+    stopped.
+    """
     writer, is_pruned = context.writer, get_declaration(context.writer, walk.declaration) is None
     if is_pruned:
         writer.put(context.tables.declared, declared_keys.pruned(walk.declaration), keys.pack_id(walk.first))

@@ -1,1 +1,25 @@
-"""Rules that several commands share. They change the store through the context and import no command."""
+"""Rules that several commands share. They change the store through the ApplyContext, and import no command.
+
+Each part imports only the parts below it, which tests/unit/test_house.py checks against this list:
+
+* `audit`: the audit trail.
+* `alerts`: raising and resolving alerts.
+* `requests`: idempotency keys and request ids.
+* `creation`: validating and writing new jobs.
+* `retention`: deleting executions and jobs.
+* `replacement`: replacing and pruning jobs and workflows.
+* `stopping`: pausing a job, cancelling it, or ending its schedule.
+* `firing`: turning due jobs and backfills into executions.
+* `dependencies`: starting jobs when their upstreams finish.
+* `occurrences`: catch-up, overlap, start deadlines and skips.
+* `executions`: leases, attempts, retries and dead letters.
+* `jobs`: lookups, and records that many rules read.
+* `due_index`: the index of waiting jobs and retries.
+* `metrics`: counters and queue history.
+* `traces`: trace context.
+* `timed_keys`: expiry of idempotency and dedup keys.
+* `row_budget`: the bound on one command's work.
+
+An event reaches a higher part in one of two ways: as an item in the dependency work queue (`context.graph`), or through
+the listeners of `executions/completions.py`.
+"""

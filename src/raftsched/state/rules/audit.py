@@ -1,7 +1,10 @@
-"""Writes the audit trail, in the entry of each change, and removes its oldest records.
+"""Writes the audit trail, in the same log entry as each change, and deletes its oldest records.
 
-The proposer describes a call in Command.audit. A described command is recorded if it writes any row, so refusals and
-repetitions leave no record. The creation of jobs costs one row, however many they are.
+The node that proposes a command describes the API call in Command.audit. The command is recorded only if it writes a
+row, so rejected and duplicate calls leave no record. A create costs one record, however many jobs it has.
+
+A record is indexed under its *subjects*: the jobs, namespaces and names by which it can be searched. The subjects of a
+record are also stored in *sections* (bounded chunks), so that retention can find the record's index rows.
 """
 
 from collections.abc import Callable, Iterable, Sequence, Set
@@ -22,16 +25,17 @@ from raftsched.store.records import audit_rows
 from raftsched.v1 import audit_pb2
 
 _SECTION_SUBJECTS = 200
+# These actions give a name to a job or free it. Their records are indexed by name, to show the name's history.
 _ACTIONS_INDEXED_BY_NAME = ("job.create", "job.replace", "job.prune", "job.cancel", "job.delete")
 _ON_WORKFLOWS = (command_pb2.ChangeWorkflow, command_pb2.TriggerWorkflow)
-# These verbs reach the earlier holders of a name, even if the call gives the id of its present holder.
+# These actions also affect the retiring predecessors of a job or workflow, even if the call identifies it by id.
 _VERBS_FOR_PREDECESSORS = (".pause", ".resume", ".prune")
 
 
 def apply_recorded(
     command: command_pb2.Command, apply: Callable[[ApplyContext, Any], Result], context: ApplyContext, operation: Any
 ) -> Result:
-    """Applies the command's operation, and records it under the command's token."""
+    """Applies the command's operation, and records it. The record's id is the command's token."""
     record = command.audit
     is_create = isinstance(operation, command_pb2.CreateJobs | command_pb2.CreateEach)
     jobs = () if is_create else _jobs_of(context, operation)
@@ -56,7 +60,8 @@ def apply_recorded(
         return result
     subjects = [audit_rows.job_subject(job) for job in (*jobs, *earlier)]
     if command.request and not created and not command.HasField("once"):
-        # Without a request_id, the second copy of a proposal may write the same rows again.
+        # A proposal may be committed twice. Without a request_id the duplicate may write rows again, so the proposal's
+        # id is indexed to keep it from being recorded twice.
         subjects.append(audit_rows.proposal_subject(command.request))
         if _first_link(context, subjects[-1]) is not None:
             return result
@@ -69,12 +74,12 @@ def apply_recorded(
 
 
 def add(context: ApplyContext, record_id: int, record: audit_pb2.AuditRecord) -> None:
-    """Records a change that Raft has made."""
+    """Records an action of the Raft layer, such as a membership change, which is not applied as an audited command."""
     _put(context, context.tables.audit, record_id, record, 0)
 
 
 def link_jobs(context: ApplyContext, record_id: int, jobs: Iterable[int], namespaces: Set[str]) -> None:
-    """Lists an earlier record for more jobs and their namespaces, unless retention has removed it."""
+    """Indexes an existing record under further jobs and namespaces, unless retention has deleted it."""
     record_key, table = keys.pack_id(record_id), context.tables.audit_links
     if (row := context.writer.get(context.tables.audit, record_key)) is None:
         return
@@ -84,7 +89,10 @@ def link_jobs(context: ApplyContext, record_id: int, jobs: Iterable[int], namesp
 
 
 def namespaces_of(context: ApplyContext, jobs: Iterable[int]) -> set[str]:
-    """The namespaces of the jobs that exist. Records follow them from level 3 on, so the set is empty before."""
+    """Returns the namespaces of those jobs that exist.
+
+    Empty before level 3, when records were not indexed by namespace.
+    """
     if context.level < levels.LEVEL_3:
         return set()
     found = context.writer.get_many(context.tables.jobs, [keys.pack_id(job) for job in jobs])
@@ -93,13 +101,13 @@ def namespaces_of(context: ApplyContext, jobs: Iterable[int]) -> set[str]:
 
 
 def jobs_of_executions(context: ApplyContext, execution_keys: Sequence[bytes]) -> list[int]:
-    """The jobs of the executions that exist, ascending."""
+    """Returns the ascending job ids of those executions that exist."""
     found = context.executions.get_many(execution_keys)
     return sorted({keys.unpack_id(execution_row[rows.EXECUTION_JOB]) for _, execution_row in found})
 
 
 def _jobs_of(context: ApplyContext, operation: Any) -> Sequence[int]:
-    """The existing jobs that an operation is about."""
+    """Returns the ids of the jobs that the operation refers to, not counting jobs that it creates."""
     match operation:
         case command_pb2.CancelExecution() | command_pb2.RetryNow(job=0):
             return jobs_of_executions(context, [keys.pack_id(operation.execution)])
@@ -110,7 +118,7 @@ def _jobs_of(context: ApplyContext, operation: Any) -> Sequence[int]:
             try:
                 first = find_workflow(context.writer, operation.workflow)
             except WorkflowNotFound:
-                # The command itself tells a repetition from a mistake.
+                # The command decides whether this is a duplicate request or an error.
                 return []
             return range(first, first + (workflow_size(context.writer, first) or 0))
         case command_pb2.Ensure():
@@ -124,7 +132,7 @@ def _jobs_of(context: ApplyContext, operation: Any) -> Sequence[int]:
 
 
 def _affected_predecessors(context: ApplyContext, action: str, operation: Any, jobs: Sequence[int]) -> list[int]:
-    """The replaced and pruned jobs that an operation reaches through the name of its own jobs."""
+    """Returns the ids of the retiring jobs that the operation also affects, because they had the name of its target."""
     if not jobs or context.level < levels.LEVEL_3:
         return []
     writer, is_change = context.writer, isinstance(operation, command_pb2.ChangeWorkflow)
@@ -141,7 +149,7 @@ def _affected_predecessors(context: ApplyContext, action: str, operation: Any, j
 
 
 def _name_subject(context: ApplyContext, record: audit_pb2.AuditRecord, operation: Any, jobs: Sequence[int]) -> None:
-    """Adds the name of a job or a workflow that the call gave by its id."""
+    """Fills in the record's name and namespace, if the call identified its job or workflow by id."""
     if record.name or not jobs:
         return
     is_workflow = context.level >= levels.LEVEL_3 and isinstance(operation, _ON_WORKFLOWS)
@@ -155,7 +163,10 @@ def _name_subject(context: ApplyContext, record: audit_pb2.AuditRecord, operatio
 def _assign_namespace(
     context: ApplyContext, record: audit_pb2.AuditRecord, operation: Any, namespaces: Set[str]
 ) -> list[bytes]:
-    """Gives the record its namespace, if it has just one. Returns the subjects of its other namespaces."""
+    """Sets the record's namespace if it concerns exactly one.
+
+    Returns index subjects for the other namespaces concerned.
+    """
     if context.level >= levels.LEVEL_3 and isinstance(operation, command_pb2.CancelBulkAction):
         stored = bulk_actions.get_action(context.writer, operation.action)
         action = bulk_actions.with_progress(stored)
@@ -195,7 +206,11 @@ def has_old(context: ApplyContext, age_ms: int, most: int) -> bool:
 
 
 def forget_old(context: ApplyContext, age_ms: int, most: int, limit: int) -> int:
-    """Removes about `limit` rows of records that are too old or too many; returns their number. A bound of 0 is off."""
+    """Deletes about `limit` rows of expired records, and returns their number.
+
+    A record expires if it is older than `age_ms`, or its table has more than `most` records. A value of 0 disables that
+    limit.
+    """
     removed = 0
     for table in (context.tables.audit, context.tables.audit_creates):
         while removed < limit and (record_key := _expired(context, table, age_ms, most)):
@@ -211,12 +226,12 @@ def forget_old(context: ApplyContext, age_ms: int, most: int, limit: int) -> int
 
 
 def _expired(context: ApplyContext, table: Table, age_ms: int, most: int) -> bytes | None:
-    """The key of the table's oldest record, if that may go."""
+    """Returns the key of the table's oldest record if that record has expired, or else None."""
     cursor = context.writer.cursor(table)
     if not cursor.first():
         return None
     head = audit_rows.head_of(cursor.value())
-    # A record from a clock that ran ahead is at least as old as the rewind.
+    # A record from before a rewind may have a future timestamp. Its age counts from the rewind at the latest.
     time_ms = head.time_ms if head.epoch == context.rewind.epoch else min(head.time_ms, context.rewind.to_ms)
     is_over = 0 < age_ms <= context.now_ms - time_ms or 0 < most < context.writer.entries(table)
     return cursor.key() if is_over else None

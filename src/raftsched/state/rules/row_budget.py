@@ -1,17 +1,17 @@
-"""How much one command does at most, where an item of it may be little work or much.
+"""Limits the work of one command whose items vary widely in cost.
 
-Measured in rows written: a count that is the same on every replica, and near enough to the time that it takes. Reading
-very much counts as rows too. A later command does the work that is left when the budget is spent.
+The limit counts rows written, which is deterministic across replicas and roughly proportional to time. Code that reads
+many rows adds them to the count. When the budget is spent, a later command does the remaining work.
 """
 
 from raftsched.store.writer import Writer
 
-# Some 30 ms of a core.
+# About 30 ms of CPU time.
 MAX_ROWS = 3_000
 
 
 class Budget:
-    """The rows that may be written from now on."""
+    """An allowance of row writes, counted from the creation of the budget."""
 
     def __init__(self, writer: Writer, rows: int = MAX_ROWS) -> None:
         self._writer = writer

@@ -1,4 +1,8 @@
-"""Carries a caller's trace context from the command that makes work to the leases of that work."""
+"""Propagates W3C trace context from the call that creates or triggers a job to the workers that lease its executions.
+
+The context is stored per job or per triggered execution. It becomes the parent span of a trigger's execution and of a
+one-off's first execution. Other executions get it as a span link.
+"""
 
 from collections.abc import Sequence
 
@@ -13,7 +17,7 @@ from raftsched.v1 import worker_pb2
 
 
 def keep(context: ApplyContext, kind: bytes, new_keys: Sequence[bytes]) -> None:
-    """Stores the command's trace context, if it has one, for new jobs or executions in order of id."""
+    """Stores the command's trace context, if it has one, for new jobs or executions. `new_keys` must ascend."""
     if context.trace and context.level >= levels.LEVEL_2:
         context.writer.put_same(context.tables.traces, [kind + key for key in new_keys], context.trace.encode())
 
@@ -24,7 +28,9 @@ def forget(context: ApplyContext, kind: bytes, gone_keys: Sequence[bytes]) -> No
 
 
 def of_block(context: ApplyContext, leased: Sequence[Group]) -> list[worker_pb2.TraceContext]:
-    """Each trace context of these executions once."""
+    """Returns the distinct trace contexts of the leased executions, each with the ids of the executions that it applies
+    to.
+    """
     if not context.writer.has_rows(context.tables.traces):
         return []
     execution_keys = groups.numbers(leased)

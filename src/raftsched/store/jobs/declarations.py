@@ -1,6 +1,8 @@
-"""The reads of declarations and workflows that commands and queries share.
+"""Reads declarations and workflows, for both commands and queries.
 
-A declaration records the owner and the requested times of a resource that is kept by name.
+A declaration is the record that `apply` and the `ensure_*` calls keep for a named job, workflow, calendar or limit. It
+has the owning application, the id of the current job or workflow, and times as the caller requested them.
+declared_keys.py has the keys.
 """
 
 from __future__ import annotations
@@ -26,7 +28,10 @@ def get_declaration(reader: Reader, key: bytes) -> command_pb2.Declaration | Non
 
 
 def find_workflow(reader: Reader, key: command_pb2.WorkflowKey) -> int:
-    """The workflow's id. A name may outlive its workflow. Raises WorkflowNotFound."""
+    """Returns the id of the workflow with this id or name. Raises WorkflowNotFound.
+
+    A declaration can outlive its workflow, so a lookup by name may return the id of a deleted workflow.
+    """
     if not key.name:
         if workflow_size(reader, key.id) is None:
             raise WorkflowNotFound(workflow_id=str(key.id))
@@ -40,7 +45,7 @@ def find_workflow(reader: Reader, key: command_pb2.WorkflowKey) -> int:
 
 
 def retiring_ids(reader: View | Writer, key: bytes) -> list[int]:
-    """The ids of the replaced and pruned holders of a declaration's name that still have work, oldest first."""
+    """Returns the ids of the retiring jobs or workflows that had the declaration with this key, in ascending order."""
     prefix = declared_keys.RETIRING + key
     return [keys.unpack_id(row.removeprefix(prefix)) for row, _ in with_prefix(reader, reader.tables.declared, prefix)]
 
@@ -50,24 +55,27 @@ def is_any_retiring(reader: View | Writer) -> bool:
 
 
 def workflow_size(view: Reader, workflow: int) -> int | None:
-    """How many steps the workflow has; None when there is no such workflow."""
+    """Returns the number of steps that the workflow was created with, or None if there is no such workflow."""
     value = view.get(view.tables.workflows, keys.pack_id(workflow))
     return int(rows.WORKFLOW.unpack(value)[0]) if value is not None else None
 
 
 def owned_keys(view: View, owner: str) -> list[bytes]:
-    """The keys of all declarations of an owner."""
+    """Returns the keys of all declarations that this application owns."""
     prefix = declared_keys.owned_by(owner)
     return [key.removeprefix(prefix) for key, _ in with_prefix(view, view.tables.declared, prefix)]
 
 
 def limit_name(scope: int, name: str) -> str:
-    """The name under which a limit is declared, such as "queue/mail"."""
+    """Returns the name under which a limit is declared, such as "queue/mail"."""
     return f"{limit_pb2.LimitScope.Name(scope).removeprefix('LIMIT_SCOPE_').lower()}/{name}"
 
 
 def guard(reader: View | Writer, declared: command_pb2.Declaration) -> bytes:
-    """A digest of the state that a change is planned from. The firing of a recurring job does not alter it."""
+    """Returns a digest of the state from which an Ensure command is planned, for optimistic concurrency control.
+
+    The digest does not change when a recurring job fires.
+    """
     tables = reader.tables
     parts = [reader.get(tables.declared, declared_keys.key_of(declared)) or b""]
     if declared.kind == apply_pb2.RESOURCE_KIND_JOB:
@@ -81,23 +89,23 @@ def guard(reader: View | Writer, declared: command_pb2.Declaration) -> bytes:
 
 
 def has_operation_in_progress(reader: View | Writer, workflow: int) -> bool:
-    """Whether a pause, resume, cancel or delete has yet to reach some steps of the workflow."""
+    """Whether a workflow operation other than a retirement, such as a pause, has yet to reach some steps."""
     return any(action != command_pb2.WALK_ACTION_DRAIN for action in operation_actions(reader, workflow))
 
 
 def operation_actions(reader: View | Writer, workflow: int) -> Iterator[int]:
-    """The actions of the workflow's unfinished walks."""
+    """Yields the action of each unfinished operation on the workflow."""
     found = with_prefix(reader, reader.tables.declared, declared_keys.operations_of(workflow))
     return (command_pb2.Walk.FromString(value).action for _, value in found)
 
 
 def queued_dependency_work(reader: View | Writer) -> Iterator[Work]:
-    """The work list of graphs, oldest first."""
+    """Yields the items of the dependency work queue, oldest first."""
     return (work for _, row in with_prefix(reader, reader.tables.waits, keys.NO_JOB) for work in Work.unpack_all(row))
 
 
 def with_prefix(reader: View | Writer, table: lmdb._Database, prefix: bytes) -> Iterator[tuple[bytes, bytes]]:
-    """The rows whose keys begin with the prefix."""
+    """Yields the (key, value) of each row whose key starts with the prefix."""
     cursor = reader.cursor(table)
     if cursor.set_range(prefix):
         for key, value in cursor.iternext():

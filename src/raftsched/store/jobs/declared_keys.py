@@ -1,20 +1,26 @@
-"""The keys of the table `declared`: resources that are kept by name, their owners, and walks over workflows."""
+"""Builds the keys of the `declared` table: declarations, workflow operations, and the indexes for retiring jobs.
+
+A declaration is the record of a resource that `apply` manages by name. A workflow operation applies one action to each
+step of a workflow. A retirement is the operation that waits for a replaced or pruned job to finish its work, and then
+cancels it. The first byte of a key identifies the kind of row.
+"""
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.store import keys
 
-# (prefix, number u64) -> the key of a declaration whose jobs have run and are gone, oldest first.
+# (prefix, sequence number u64) -> the key of an unowned declaration whose one-off jobs have run and been deleted. The
+# oldest is evicted first.
 REMEMBERED = b"R"
-# (prefix, profile u32, job u64) -> the key of a walk that waits for an execution of that job and profile to end.
+# (prefix, profile u32, job u64) -> the key of a retirement that waits for an execution of that job and profile.
 AWAITED_EXECUTIONS = b"P"
-# (prefix, the key of a declaration, first job u64) -> empty, while these jobs are drained. From level 3 on.
+# (prefix, declaration key, first job u64) -> empty. Exists while these jobs are retiring. From level 3 on.
 RETIRING = b"L"
-# The prefix of all walks.
+# The prefix of all workflow operations, including retirements.
 OPERATIONS = b"W"
 
 
 def declaration(kind: int, namespace: str, name: str) -> bytes:
-    """-> internal.v1.Declaration."""
+    """Returns the key of a declaration. The value is an internal.v1.Declaration."""
     return b"D" + bytes((kind,)) + keys.job_name(namespace, name)
 
 
@@ -23,61 +29,82 @@ def key_of(declared: command_pb2.Declaration) -> bytes:
 
 
 def owned_by(owner: str) -> bytes:
-    """Followed by the key of a declaration -> empty."""
+    """Returns the prefix of an application's index.
+
+    Each row's key continues with a declaration key; its value is empty.
+    """
     return b"O" + keys.digest_key((owner.encode(),))
 
 
 def workflow_name(workflow: int) -> bytes:
-    """-> internal.v1.Declaration with only kind, namespace and name. The row stays as long as the workflow."""
+    """Returns the key of a workflow's name. The row stays for as long as the workflow, even after a replacement.
+
+    The value is an internal.v1.Declaration with only kind, namespace and name.
+    """
     return b"N" + keys.pack_id(workflow)
 
 
 def adopted(workflow: int) -> bytes:
-    """-> (the newest job u64, token u64) at the time when the workflow got its name. From level 3 on."""
+    """Returns the key that records when an existing workflow was adopted under a name. From level 3 on.
+
+    The value is (id of the newest job at that time u64, the command's token u64).
+    """
     return b"G" + keys.pack_id(workflow)
 
 
 def operations_of(first: int) -> bytes:
-    """The prefix of the walks over the jobs from this id on."""
+    """Returns the prefix of the operations on the workflow or job with the id `first`."""
     return OPERATIONS + keys.pack_id(first)
 
 
 def operation(first: int, token: int) -> bytes:
-    """-> internal.v1.Walk."""
+    """Returns the key of the operation that the command with this token started. The value is an internal.v1.Walk."""
     return operations_of(first) + keys.pack_id(token)
 
 
 def unpack_operation(key: bytes) -> tuple[int, int]:
-    """The first job and the token."""
+    """Returns the first job's id and the token from an operation's key."""
     return keys.unpack_pair(key.removeprefix(OPERATIONS))
 
 
 def awaited_job(job_key: bytes) -> bytes:
-    """-> the key of a drain that waits for the end of this job's pause or backfill. From level 3 on."""
+    """Returns the key under which a retirement waits for this job's pause, overlap queue or backfill. From level 3 on.
+
+    The value is the key of the retirement's operation.
+    """
     return b"A" + job_key
 
 
 def successors_of(job_key: bytes) -> bytes:
-    """Followed by the key of a job that counts this job's runs -> empty. From level 3 on."""
+    """Returns the prefix of the successors whose overlap policies count this job's executions. From level 3 on.
+
+    Each row's key continues with a successor's key; its value is empty.
+    """
     return b"H" + job_key
 
 
 def retired_steps(key: bytes) -> bytes:
-    """`key` is that of a job's declaration. From level 3 on.
+    """Returns the prefix of the retired steps that had a job name. `key` is the declaration key for that name.
 
-    Followed by the key of a replaced or pruned step of that name -> the DRAINING key of its workflow. The row stays as
-    long as the step.
+    Each row's key continues with a step's job key, and its value is the RETIRING key of the step's workflow. The row
+    stays for as long as the step. From level 3 on.
     """
     return b"S" + key
 
 
 def pruned(key: bytes) -> bytes:
-    """-> the id of the workflow that had this declaration until a prune, while it exists. From level 3 on."""
+    """Returns the key under which a pruned workflow can still be found by its declaration key. From level 3 on.
+
+    The value is the workflow's id. The row stays until the workflow is deleted or the name is used again.
+    """
     return b"F" + key
 
 
 def triggered(command: command_pb2.TriggerWorkflow) -> bytes:
-    """A key of `idempotency` -> (workflow u64, scheduled_for_ms u64, ignore_overlap u64)."""
+    """Returns the key, in the `idempotency` table, of a workflow trigger's request id.
+
+    The value is (workflow u64, scheduled_for_ms u64, ignore_overlap u64).
+    """
     workflow = command.workflow
     parts = ("workflow", str(workflow.id), workflow.namespace, workflow.name, command.key)
     return keys.digest_key(part.encode() for part in parts)

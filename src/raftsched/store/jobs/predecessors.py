@@ -1,4 +1,10 @@
-"""The replaced and pruned jobs and workflows of a name, found from the job that has taken their place."""
+"""Finds the predecessors of a job or workflow: the replaced or pruned ones that had the same name.
+
+A predecessor is *retiring* until it has finished its work and is cancelled. After that, only its history remains.
+Commands use this module to extend an action by name to retiring jobs, and queries use it to show a name's history.
+
+A step of a workflow has two kinds of names: its step name within the workflow, and optionally a job name.
+"""
 
 from itertools import islice, takewhile
 
@@ -11,32 +17,34 @@ from raftsched.store.meta import meta_keys
 from raftsched.store.writer import Writer
 from raftsched.v1 import apply_pb2
 
-# Bounds on the search for a workflow's history: the named workflows that are looked at, and the holders that count.
+# Bounds on the search for a workflow's history: the named workflows that are scanned, and the predecessors found.
 _MAX_NAMES_SEARCHED = 10_000
 _MAX_PREDECESSORS = 50
 
 
 def of_job(reader: View | Writer, namespace: str, name: str, job: int) -> list[int]:
-    """The other jobs of a name that are being drained, and the earlier steps of the job that has the name."""
+    """Returns the ids of the job's retiring predecessors, by job name or by step name, in ascending order."""
     return sorted({*of_name(reader, namespace, name), *of_step(reader, job)} - {job})
 
 
 def of_name(reader: View | Writer, namespace: str, name: str) -> list[int]:
-    """The single jobs and steps that had this job name, and are being drained."""
+    """Returns the ids of the retiring jobs and steps that had this job name."""
     singles = retiring_ids(reader, declared_keys.declaration(apply_pb2.RESOURCE_KIND_JOB, namespace, name))
     steps = retired_steps(reader, namespace, name)
     return [*singles, *(step for step, drain in steps.items() if reader.get(reader.tables.declared, drain) is not None)]
 
 
 def retired_steps(reader: View | Writer, namespace: str, name: str) -> dict[int, bytes]:
-    """The kept steps that were replaced or pruned with this job name, each with the key of its workflow's drain."""
+    """Returns the stored retired steps that had this job name, as step id -> the RETIRING key of the step's
+    workflow.
+    """
     prefix = declared_keys.retired_steps(declared_keys.declaration(apply_pb2.RESOURCE_KIND_JOB, namespace, name))
     found = with_prefix(reader, reader.tables.declared, prefix)
     return {keys.unpack_id(key.removeprefix(prefix)): drain for key, drain in found}
 
 
 def of_step(reader: View | Writer, job: int) -> list[int]:
-    """The steps of the same name in the earlier workflows. Empty for a job outside any workflow."""
+    """Returns the steps with the same step name in the retiring predecessors of the job's workflow, if it is in one."""
     workflow = int.from_bytes(
         reader.get(reader.tables.extras, keys.extra(keys.pack_id(job), keys.EXTRA_WORKFLOW)) or b""
     )
@@ -47,18 +55,18 @@ def of_step(reader: View | Writer, job: int) -> list[int]:
 
 
 def successors_of(reader: View | Writer, predecessor: bytes) -> list[bytes]:
-    """The keys of the later jobs whose overlap policies count this job's runs."""
+    """Returns the keys of the later jobs whose overlap policies count this job's executions."""
     prefix = declared_keys.successors_of(predecessor)
     return [key.removeprefix(prefix) for key, _ in with_prefix(reader, reader.tables.declared, prefix)]
 
 
 def predecessors_of(reader: View | Writer, job_key: bytes) -> list[bytes]:
-    """The keys of the earlier jobs whose runs this job's overlap policy counts, oldest first."""
+    """Returns the keys of the earlier jobs whose executions this job's overlap policy counts, oldest first."""
     return id_columns.split_ids(reader.get(reader.tables.meta, meta_keys.META_SUCCESSOR + job_key) or b"")
 
 
 def of_workflow(reader: View | Writer, workflow: int) -> list[int]:
-    """The workflows that had this one's name before it, and are being drained."""
+    """Returns the ids of the retiring workflows that had this workflow's name before it."""
     if (named := get_declaration(reader, declared_keys.workflow_name(workflow))) is None:
         return []
     place = _naming_order(reader, workflow)
@@ -68,12 +76,15 @@ def of_workflow(reader: View | Writer, workflow: int) -> list[int]:
 
 
 def _naming_order(reader: View | Writer, workflow: int) -> bytes:
-    """Sorts the holders of a name. An adopted workflow may be older than the holders before it."""
+    """Returns a sort key that orders workflows by the time at which they got their name.
+
+    The id alone does not suffice, because an adopted workflow may be older than its predecessors.
+    """
     return reader.get(reader.tables.declared, declared_keys.adopted(workflow)) or keys.pack_id(workflow)
 
 
 def kept_workflows(view: View, workflow: int) -> list[int]:
-    """The workflows that had this one's name before it, whether they have work or only history. Newest first."""
+    """Returns all stored workflows that had this workflow's name before it, retiring or not, newest first."""
     key = declared_keys.workflow_name(workflow)
     if (named := view.get(view.tables.declared, key)) is None:
         return []
@@ -85,7 +96,10 @@ def kept_workflows(view: View, workflow: int) -> list[int]:
 
 
 def kept_steps(view: View, job: int, job_name: str) -> list[int]:
-    """The job's steps in the kept workflows, as far as they had its name too. Empty for a job outside any workflow."""
+    """Returns the stored steps of the workflow's predecessors that have both this job's step name and `job_name`.
+
+    The result is empty if the job is in no workflow.
+    """
     workflow = int.from_bytes(view.get(view.tables.extras, keys.extra(keys.pack_id(job), keys.EXTRA_WORKFLOW)) or b"")
     if not workflow:
         return []
@@ -99,6 +113,6 @@ def kept_steps(view: View, job: int, job_name: str) -> list[int]:
 
 
 def steps_of(reader: View | Writer, workflow: int) -> dict[bytes, int]:
-    """The ids of a workflow's jobs, by their names in it."""
+    """Returns the ids of a workflow's jobs by step name."""
     places = {keys.workflow_node(workflow, at): workflow + at for at in range(workflow_size(reader, workflow) or 0)}
     return {name: places[place] for place, name in reader.get_many(reader.tables.workflows, places)}

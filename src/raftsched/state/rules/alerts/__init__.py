@@ -1,1 +1,5 @@
-"""The rules that raise, resolve and announce alerts."""
+"""Raises and resolves alerts, and queues their notifications for delivery.
+
+* `immediate` evaluates the alert rules that depend only on the events of the current log entry.
+* `lifecycle` writes an alert, its event and its deliveries. `channel_health` tracks failing channels.
+"""

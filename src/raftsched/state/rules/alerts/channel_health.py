@@ -1,4 +1,8 @@
-"""Keeps the health of each channel, which makes all its messages wait or stop together. From level 3 on."""
+"""Tracks the delivery health of each alert channel. From level 3 on.
+
+A channel that is throttled or stopped delays all of its messages, not only the message that failed.
+`commands/alerts.py` calls this module when a delivery attempt is recorded, and when a channel is put or deleted.
+"""
 
 from raftsched.internal.v1.alerting_pb2 import RecordDelivery
 from raftsched.model import alerts, levels
@@ -13,7 +17,11 @@ _MOST_FAILURES = (1 << 32) - 1
 
 
 def note_attempt(context: ApplyContext, record: RecordDelivery, delivery: AlertDelivery) -> None:
-    """Follows the delivery's last attempt. A stopped channel stays so until a message arrives."""
+    """Updates the channel's health from the delivery's latest attempt.
+
+    A stopped channel stays stopped until a delivery succeeds. An attempt that used an older configuration of the
+    channel does not change the health.
+    """
     if context.level < levels.LEVEL_3 or record.channel_state == alert_pb2.CHANNEL_STATE_UNTRIED:
         return
     before, attempt = _load(context, record.channel), delivery.attempts[-1]
@@ -38,7 +46,10 @@ def note_attempt(context: ApplyContext, record: RecordDelivery, delivery: AlertD
 
 
 def note_put(context: ApplyContext, name: str, *, has_changed: bool) -> None:
-    """A put ends a wait or a stop. A put that changes nothing does not hide that a channel fails."""
+    """Resets the health of a channel that was put, if its configuration changed or it was throttled or stopped.
+
+    A FAILING channel that is put without changes stays FAILING.
+    """
     if context.level < levels.LEVEL_3:
         return
     before = _load(context, name)
@@ -53,6 +64,7 @@ def forget(context: ApplyContext, name: str) -> None:
 
 
 def _send_again(context: ApplyContext, name: str, number: int) -> None:
+    """Makes the delivery with this number pending again, unless it is a test message or no longer stored."""
     if value := context.writer.get(context.tables.alerts, alert_rows.delivery(name, number)):
         delivery = AlertDelivery.FromString(value)
         if delivery.type != alerts.TEST:

@@ -1,7 +1,9 @@
-"""Raises and resolves the alerts that an entry's own changes decide: late starts, failures, dead letters and skips.
+"""Raises and resolves the alerts that follow from a log entry's events: late starts, failures, dead letters and skips.
 
-The changes come by the section, so a section that no rule watches costs a few lookups. Later commands of the entry may
-have removed a change's job, its execution and even its profile.
+The machine calls `raise_and_resolve` at the end of each entry. Events arrive as changes of the change feed. Each change
+covers many jobs or executions, so a change that no rule matches costs only a few lookups. A later command of the same
+entry may already have deleted the job, the execution or the profile (the interned job settings) that a change refers
+to, so this module tolerates missing rows.
 """
 
 from collections.abc import Iterator
@@ -48,7 +50,7 @@ _FIRES_NO_MORE = (rows.JOB_FIRED, rows.JOB_COMPLETED)
 
 
 def raise_and_resolve(context: ApplyContext) -> None:
-    """Runs once, at the end of an entry."""
+    """Evaluates the alert rules against the entry's events. Call once, at the end of the entry."""
     book = context.alerts
     if not book.rules:
         return
@@ -60,7 +62,10 @@ def raise_and_resolve(context: ApplyContext) -> None:
 
 
 def _pieces(change: Change) -> Iterator[tuple[Segment | None, list[bytes]]]:
-    """Each segment of a change with its jobs' keys. A change of jobs is one piece without a segment."""
+    """Yields each segment (a run of executions with consecutive ids) of the change, with the keys of its jobs.
+
+    For a change that concerns jobs instead of executions, the segment is None.
+    """
     if change.job_keys:
         yield None, change.job_keys
     for one in change.segments():
@@ -93,7 +98,10 @@ def _raise_breaches(context: ApplyContext, change: Change, groups: list[RuleGrou
 
 
 def _may_be_late(context: ApplyContext, one: Segment, groups: list[RuleGroup]) -> bool:
-    """A quick test for a whole segment. No execution was due before both its firing and its earliest jitter."""
+    """Whether any execution of the segment can have started late; a cheap filter before the check of each execution.
+
+    The earliest possible due time is the minimum of the fire time and the scheduled time less the largest early jitter.
+    """
     profile_keys = filter(context.catalog.has_profile, set(one.profile_keys()))
     early_ms = max((context.catalog.profile(key).early_ms for key in profile_keys), default=0)
     earliest_ms = min(min(scheduled_times_ms(one.heads)) - early_ms, int.from_bytes(one.state[columns.FIRED_MS]))
@@ -106,7 +114,7 @@ def _skip(rule: Rule, change: Change) -> Alert | None:
 
 
 def _breach(context: ApplyContext, rule: Rule, job_row: bytes, one: Segment, offset: int) -> Alert | None:
-    """The facts of the breach, if the execution's new state is one."""
+    """Returns the details for an alert if the execution's new state breaches the rule, or else None."""
     execution = _execution(one, offset)
     facts = Alert(execution_id=one.first + offset, error=execution.error[: alerts.ERROR_MAX_LENGTH])
     if rule.message.kind == ALERT_KIND_STARTS_LATE:
@@ -125,7 +133,10 @@ def _breach(context: ApplyContext, rule: Rule, job_row: bytes, one: Segment, off
 
 
 def _start_delay_ms(context: ApplyContext, job_row: bytes, one: Segment, offset: int) -> int | None:
-    """The time that a leased execution has waited. None after a failure, a snooze or a lost lease."""
+    """Returns how long a leased execution waited for its first attempt.
+
+    Returns None if this is not the first lease: after a failure, a snooze or a lost lease.
+    """
     execution = _execution(one, offset)
     if one.extra or execution.lost_leases or not context.catalog.has_profile(keys.pack_small_id(execution.profile)):
         return None
@@ -149,7 +160,7 @@ def _resolve_if_over(context: ApplyContext, alert: Alert, change: Change, one: S
     if rule is None or job_row is None or change.type in _JOB_ENDS:
         ledger.resolve(context, alert, ALERT_END_JOB_ENDED)
     elif one is None:
-        # An update may have taken the job out of the rule.
+        # After an update, the job may no longer match the rule.
         if rule not in rules_of_job(context.alerts.groups([alert.kind], change.source), alert.job_id, job_row):
             ledger.resolve(context, alert, ALERT_END_UNWATCHED)
     elif not _may_be_over(context, rule, alert, job_row, change, one, offset):
@@ -161,7 +172,10 @@ def _resolve_if_over(context: ApplyContext, alert: Alert, change: Change, one: S
 
 
 def _resolve_failures(context: ApplyContext, alert: Alert, job_row: bytes, ended: rows.ExecutionRow) -> None:
-    """A run has succeeded or was dealt with. Other runs of the job may keep the alert open."""
+    """Handles a failure alert after an execution has succeeded, or was replayed, discarded or cancelled.
+
+    The alert stays open if the job has another unresolved failure, and then refers to that execution.
+    """
     if ended.status == ExecutionState.SUCCEEDED and alert.kind == ALERT_KIND_REPEATED_FAILURES:
         ledger.resolve(context, alert)
     elif job_history.is_fresh_success(ended):

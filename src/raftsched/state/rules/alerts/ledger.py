@@ -1,4 +1,8 @@
-"""Raises and resolves alerts. Each step writes its row, its event and its messages together, so it happens once."""
+"""Opens and resolves alerts, and queues their notifications.
+
+An *alarm* is an alert about the cluster, and has no rule. A *breach* is an alert that a rule raises for a job. Each
+transition writes the alert's row, its event and its deliveries in one log entry, so it takes effect exactly once.
+"""
 
 from raftsched.model import alerts, levels
 from raftsched.state.context import ApplyContext
@@ -11,13 +15,16 @@ from raftsched.v1.alert_pb2 import Alert, AlertDelivery
 
 
 def raise_alarm(context: ApplyContext, alert: Alert) -> None:
-    """Does nothing if the alarm is open already."""
+    """Opens a cluster alarm, unless the same alarm is already open."""
     if alerts.subject_of(alert) not in context.alerts.alarms:
         _open(context, alert)
 
 
 def raise_breach(context: ApplyContext, rule: Rule, job: int, job_row: bytes, facts: Alert) -> None:
-    """Raises a job's alert with these facts, or the rule's summary if the rule is full, unless it is open already."""
+    """Opens an alert for the job, with the details in `facts`. Does nothing if that alert is open or the rule is muted.
+
+    If the rule has reached its limit of alerts, a summary alert without a job is opened instead.
+    """
     if job in rule.open or context.alerts.is_muted(rule, context.now_ms):
         return
     alert = Alert()
@@ -33,6 +40,7 @@ def raise_breach(context: ApplyContext, rule: Rule, job: int, job_row: bytes, fa
 
 
 def _count(context: ApplyContext, rule: Rule) -> None:
+    """Counts an alert against the rule's rate limit for the current window."""
     if not 0 <= context.now_ms - rule.window_ms < alerts.WINDOW_MS:
         rule.window_ms, rule.raised = context.now_ms, 0
     rule.raised += 1
@@ -53,14 +61,14 @@ def _open(context: ApplyContext, alert: Alert) -> None:
 
 
 def point_at(context: ApplyContext, alert: Alert, execution: int, error: str) -> None:
-    """Lets an open alert name another execution, without an event."""
+    """Changes the execution and the error that an open alert refers to. Emits no event."""
     alert.execution_id, alert.error = execution, error[: alerts.ERROR_MAX_LENGTH]
     key = alert_rows.open_alert(alert.id, is_alarm=False)
     context.writer.put(context.tables.alerts, key, alert.SerializeToString())
 
 
 def resolve(context: ApplyContext, alert: Alert, end: alert_pb2.AlertEnd = alert_pb2.ALERT_END_UNSPECIFIED) -> None:
-    """Moves an open alert to the history."""
+    """Resolves an open alert: moves it to the bounded history, and notifies its channels."""
     if context.level >= levels.LEVEL_3:
         alert.end = end
     writer, table = context.writer, context.tables.alerts
@@ -85,13 +93,16 @@ def _announce(context: ApplyContext, alert: Alert, event_type: int, message_type
 
 
 def post_alert(context: ApplyContext, channel: str, alert: Alert, message_type: str) -> None:
-    # The alert's times keep the id unique across clusters and restores.
+    # The id is a hash that covers the alert's timestamps, which keeps it unique across clusters and restores.
     message_id = alert_rows.message_id(channel, alert.SerializeToString())
     post(context, AlertDelivery(channel=channel, message_id=message_id, type=message_type, alert=alert))
 
 
 def post(context: ApplyContext, delivery: AlertDelivery) -> None:
-    """Adds a message to its channel's outbox. The oldest delivery makes room, even if it is still pending."""
+    """Appends a message to its channel's delivery queue.
+
+    A channel keeps DELIVERIES_KEPT deliveries. Beyond that the oldest is deleted, even if it is still pending.
+    """
     writer, table = context.writer, context.tables.alerts
     delivery.number = alert_rows.next_number(writer, alert_rows.deliveries_of(delivery.channel))
     delivery.state = alert_pb2.DELIVERY_STATE_PENDING
@@ -104,7 +115,7 @@ def post(context: ApplyContext, delivery: AlertDelivery) -> None:
 
 
 def save_delivery(context: ApplyContext, delivery: AlertDelivery) -> None:
-    """Writes a delivery, and keeps it in the outbox while it is pending."""
+    """Writes a delivery, and lists it in the delivery queue for as long as it is pending."""
     writer, table = context.writer, context.tables.alerts
     key = alert_rows.delivery(delivery.channel, delivery.number)
     writer.put(table, key, delivery.SerializeToString())

@@ -1,4 +1,4 @@
-"""Finds the failure that keeps a job's alert open after another has been dealt with. From level 3 on."""
+"""Finds an unresolved failure of a job."""
 
 from raftsched.model import alerts
 from raftsched.model.limits import REPLAY_MAX_EXECUTIONS
@@ -9,19 +9,24 @@ from raftsched.store.executions.table import Reads
 from raftsched.v1 import alert_pb2
 from raftsched.v1.alert_pb2 import Alert
 
-# The search passes more executions than one command can settle, and ends early after so many successes.
+# Bounds on the search for an unresolved failure. The search reads more executions than one command can replay or
+# discard, and stops early after MAX_SUCCESSES successes.
 MOST_EXAMINED = 2 * REPLAY_MAX_EXECUTIONS
 MOST_SUCCESSES = 16
 
 
 def standing_failure(reads: Reads, alert: Alert, job_row: bytes) -> tuple[int, rows.ExecutionRow] | None:
-    """Searches back from the job's newest execution, and then on from the alert's own, or from further back."""
+    """Returns the id and row of a failed execution that keeps the alert open, or None. From level 3 on.
+
+    Searches the job's history backwards, first from the newest execution. A second search starts at the alert's
+    execution, or where the first search stopped if that is older.
+    """
     raised_ms, successes = alerts.ms_of(alert.raise_time), 0
     below = keys.MAX_ID
     for newest in (rows.number_at(job_row, rows.JOB_LAST_EXECUTION), alert.execution_id):
         start = min(newest, below)
         for below, execution in job_history.newest_first(reads, keys.pack_id(alert.job_id), start, MOST_EXAMINED):
-            # A run may fail for good after a newer run has succeeded.
+            # A failure that is older than a success still counts if it became final after the alert was raised.
             if _stands(alert, execution) and (not successes or execution.changed_ms >= raised_ms):
                 return below, execution
             successes += job_history.is_fresh_success(execution)

@@ -1,4 +1,8 @@
-"""Checks of the jobs, profiles, schedules and ticks that a command carries. Nothing here writes."""
+"""Validates the jobs, schedules, ticks and profiles (interned job settings) of a command. Writes nothing.
+
+The API has validated the request already. The state machine checks again, because a malformed command in the log must
+be rejected identically on every replica instead of crashing them all.
+"""
 
 import math
 from collections.abc import Callable, Container, Iterable, Sequence
@@ -19,7 +23,7 @@ from raftsched.store.jobs import names as job_names
 from raftsched.store.jobs import retirement_flags
 from raftsched.v1 import job_pb2
 
-# Room above the latest time for jitter, so that no due time is out of range.
+# The latest accepted time. The margin below MAX_MS keeps due times in range after jitter is added.
 MAX_DUE_MS = keys.MAX_MS - limits.YEAR_MS
 _POLICIES = {
     "overlap": tuple(job_pb2.OverlapPolicy.values())[1:],
@@ -31,7 +35,11 @@ _Names = dict[job_names.Name, int]
 
 
 def check_profiles(command: command_pb2.CreateJobs) -> Profiles:
-    """Each profile without its tenant and concurrency key, shared with others who ask for it. Raises InvalidField."""
+    """Parses and validates the command's profiles. Raises InvalidField.
+
+    The returned messages lack the tenant and the concurrency key. They come from a cache, so callers must not modify
+    them.
+    """
     valid: list[command_pb2.Profile] = []
     try:
         for data in command.profiles:
@@ -42,10 +50,10 @@ def check_profiles(command: command_pb2.CreateJobs) -> Profiles:
     return valid
 
 
-# A few distinct values keep coming, and checking one costs as much as creating a job.
+# The same few profiles recur, and validating one costs as much as creating a job.
 @lru_cache(maxsize=32_768)
 def _valid_profile(data: bytes) -> command_pb2.Profile:
-    """Raises InvalidField, its field empty or with a dot before it."""
+    """Validates one serialized profile. Raises InvalidField, whose field is a suffix such as ".tenant", or empty."""
     try:
         profile = command_pb2.Profile.FromString(data)
     except DecodeError:
@@ -55,7 +63,7 @@ def _valid_profile(data: bytes) -> command_pb2.Profile:
     common = _valid_common(profile.SerializeToString())
     if len(tenant.encode()) > keys.MAX_INTERNED_BYTES:
         raise InvalidField("is too long", field=".tenant")
-    # Interned with the namespace, and a byte between them.
+    # The key is interned together with the namespace and one separator byte.
     if len(f"{profile.namespace}{key}".encode()) >= keys.MAX_INTERNED_BYTES:
         raise InvalidField("is too long", field=".concurrency_key")
     if bool(key) != bool(profile.concurrency_limit):
@@ -102,7 +110,7 @@ def _valid_common(data: bytes) -> command_pb2.Profile:
 
 
 def check_schedule(context: ApplyContext, number: int, new: command_pb2.NewSchedule) -> None:
-    """Raises InvalidField."""
+    """Validates the command's schedule at position `number`. Raises InvalidField."""
     field = f"schedules[{number}]"
     try:
         schedule = command_pb2.Schedule.FromString(new.schedule)
@@ -122,7 +130,7 @@ def check_schedule(context: ApplyContext, number: int, new: command_pb2.NewSched
 
 
 def check_ticks(ticks_ms: Sequence[int], field: str, *, after_ms: int) -> None:
-    """Raises InvalidField unless the ticks ascend, are later than `after_ms`, and are times."""
+    """Raises InvalidField unless the ticks ascend strictly, are later than `after_ms`, and are in range."""
     previous_ms = after_ms
     for tick_ms in ticks_ms:
         if not previous_ms < tick_ms < MAX_DUE_MS:
@@ -137,9 +145,10 @@ def check_jobs(
     profiles: Profiles,
     replaced: Container[int] = (),
 ) -> _Names:
-    """The names that are taken by this command, each with the number of its job in it.
+    """Validates the jobs, and returns the position of each named job by its (namespace, name).
 
-    Raises InvalidField and NameTaken.
+    `replaced` has the ids of jobs that the command replaces, whose names may be taken. Raises InvalidField or
+    NameTaken.
     """
     context.catalog.check_capacity(command.profiles, [new.schedule for new in command.schedules])
     ends_ms = [keys.MAX_MS, *map(_interval_end_ms, command.schedules)]
@@ -182,20 +191,25 @@ def _refuse_taken(
 
 
 def _check_each(column: Sequence[int], is_right: Callable[[int], bool], problem: str, field: str) -> None:
-    """Raises InvalidField. `is_right` holds for whatever lies between two values for which it holds."""
+    """Raises InvalidField for the first value that fails `is_right`.
+
+    The valid values must form an interval, because the usual case checks only the minimum and the maximum.
+    """
     if not (is_right(min(column)) and is_right(max(column))):
         number = next(number for number, value in enumerate(column) if not is_right(value))
         raise InvalidField(problem, field=f"jobs[{number}].{field}")
 
 
 def _interval_end_ms(new: command_pb2.NewSchedule) -> int:
-    """The time from which an interval does not tick. A cron schedule's ticks show its end."""
+    """Returns the end of an interval schedule, or MAX_MS. A cron schedule needs no check, since its ticks stop at its
+    end.
+    """
     schedule = command_pb2.Schedule.FromString(new.schedule)
     return schedule.end_ms if schedule.every_ms and schedule.end_ms else keys.MAX_MS
 
 
 def current_job_of_name(context: ApplyContext, namespace: str, name: str) -> int | None:
-    """The newest job of that name, unless it is cancelled, finished, replaced or pruned."""
+    """Returns the id of the name's current job, or None if that job is cancelled, finished, replaced or pruned."""
     holder = job_names.current_job(context.writer, namespace, name)
     if holder is None or retirement_flags.is_retired(context.writer, holder):
         return None

@@ -1,4 +1,7 @@
-"""Reads the jobs of a create command into lists. Reading a message's field costs more than the work done with it."""
+"""Unpacks the jobs of a create command into parallel lists.
+
+Reading a protobuf field costs more than processing its value, so each field is read only once.
+"""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -9,13 +12,17 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import InvalidField
 from raftsched.store import rows
 
-# Rows hold these lengths in one byte and in two.
+# A job's row stores the length of a label's key in one byte, and the length of its value in two.
 _LABEL_MAX_BYTES, _VALUE_MAX_BYTES = 0xFF, 0xFFFF
 
 
 @dataclass(frozen=True, slots=True)
 class JobColumns:
-    """Each list has an item for every job."""
+    """The jobs of a create command, as lists with one item per job.
+
+    `profiles` has zero-based positions in the command's profiles. `schedules` has one-based positions in the command's
+    schedules, and 0 for a job without a schedule.
+    """
 
     profiles: list[int]
     schedules: list[int]
@@ -24,11 +31,11 @@ class JobColumns:
     payloads: list[bytes]
     # Packed as in the job's row.
     labels: list[bytes]
-    # The numbers of the one-offs whose time is the end of a delay.
+    # The positions of the one-offs whose due time was given as a delay instead of an absolute time.
     delayed: frozenset[int]
 
     def some(self, numbers: Sequence[int]) -> "JobColumns":
-        """The jobs with these numbers, the first being 0."""
+        """Returns the jobs at these zero-based positions."""
         return JobColumns(
             profiles=[self.profiles[number] for number in numbers],
             schedules=[self.schedules[number] for number in numbers],

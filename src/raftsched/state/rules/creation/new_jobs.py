@@ -1,4 +1,8 @@
-"""Writes checked jobs: interns their profiles and schedules, and adds their rows in one pass."""
+"""Writes validated new jobs, and adds them to the due index.
+
+Profiles (job settings) and schedules are interned first: each distinct value is stored once, and job rows refer to it
+by id.
+"""
 
 from collections import Counter
 from dataclasses import dataclass
@@ -19,21 +23,21 @@ from raftsched.v1 import event_pb2
 
 @dataclass(slots=True)
 class InternedSchedule:
-    """A schedule of the request, interned, with the first tick of its jobs."""
+    """An interned schedule of the command, and the number of the command's jobs that use it."""
 
     schedule: Schedule
-    # The first tick of a cron schedule after now, if it is known already.
+    # The first tick of a cron schedule after now. None for an interval, or if the tick table does not reach that far.
     first_tick_ms: int | None
     jobs: int
 
 
 def tick_table(rules: command_pb2.TickRules, *, is_final: bool = False) -> meta_rows.TickTableRow:
-    """The stored form of a table's versions."""
+    """Builds a tick table's header row, which has the versions of the calendars and time zones behind its ticks."""
     return meta_rows.TickTableRow(is_final, rules.calendars_version, rules.time_zone_database)
 
 
 def intern_profiles(context: ApplyContext, jobs: JobColumns, command: command_pb2.CreateJobs) -> dict[int, Profile]:
-    """Interns the profiles that jobs use, and returns them by their numbers in the command."""
+    """Interns the profiles that the jobs use, and returns them by their position in the command."""
     used = sorted(set(jobs.profiles))
     serialized = [*map(command.profiles[:].__getitem__, used)]
     distinct = [*dict.fromkeys(serialized)]
@@ -44,7 +48,7 @@ def intern_profiles(context: ApplyContext, jobs: JobColumns, command: command_pb
 def intern_schedules(
     context: ApplyContext, command: command_pb2.CreateJobs, jobs: JobColumns
 ) -> list[InternedSchedule | None]:
-    """One for each schedule of the command; None where no job uses it."""
+    """Interns the command's schedules, and returns them in order. An item is None if no job uses that schedule."""
     counts = Counter(jobs.schedules)
     pending: list[InternedSchedule | None] = []
     for number, new in enumerate(command.schedules, 1):
@@ -69,11 +73,11 @@ def write_jobs(
     profiles: dict[int, Profile],
     schedules: list[InternedSchedule | None],
 ) -> int:
-    """Writes the rows of all jobs; the first one's id."""
+    """Writes the rows of all jobs, and returns the id of the first. The jobs get consecutive ids."""
     first = context.state.jobs + 1
     now_ms = context.now_ms
     job_rows = []
-    # (jobs, times) of one-offs, and of those with a schedule.
+    # The ids and due times of the one-offs, and of the recurring jobs.
     due_first: tuple[list[int], list[int]] = [], []
     due_tick: tuple[list[int], list[int]] = [], []
     starved: list[bytes] = []
@@ -114,7 +118,7 @@ def write_jobs(
             if stored_counts.PACKED_LABEL in labels:
                 stored_counts.update_job(context, job_key)
     if starved:
-        writer.put_same(tables.starved, sorted(starved), b"")
+        writer.put_same(tables.awaiting_ticks, sorted(starved), b"")
     if jobs.delayed and context.level >= levels.LEVEL_2:
         delayed = sorted(jobs.delayed)
         extra_keys = [keys.extra(job_keys[number], keys.EXTRA_DELAYED) for number in delayed]

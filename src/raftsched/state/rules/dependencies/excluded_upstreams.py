@@ -1,8 +1,10 @@
-"""Finds the upstreams that are left out of a tick, so that an instance does not wait for them. From level 3 on.
+"""Finds the upstreams that will not run for a tick, so that an instance does not wait for them. From level 3 on.
 
-A job with a schedule is left out if it has skipped the tick. A job that waits for others is left out if all its
-recurring upstreams are, or are cancelled. A skip begins no instance: it counts only where another upstream has had an
-execution.
+An instance is a dependent job's occurrence for one tick. A scheduled job is *excluded* from a tick if it has skipped
+that tick. A dependent job is excluded if all of its recurring upstreams are excluded or cancelled.
+
+An exclusion never creates an instance. For example, if `report` depends on `a` and `b`, and `a` skips 02:00, then `a`
+counts as skipped once `b` finishes 02:00. If `b` skips that tick too, `report` has no instance for it.
 """
 
 from collections.abc import Iterator
@@ -15,14 +17,14 @@ from raftsched.store.jobs.declarations import with_prefix
 from raftsched.store.jobs.dependency_rows import EDGES_RECURRING, Wait
 from raftsched.v1 import execution_pb2
 
-# The skipped triggers that may stand within a range.
+# The most skip records read backwards to find a range that covers a tick. Skipped triggers may lie within that range.
 _MAX_SKIP_ROWS_READ = 10
-# The jobs above a job that are searched for an instance.
+# The most transitive upstreams that are searched for an instance.
 _MAX_ANCESTORS = 1_000
 
 
 def is_tick_propagating(context: ApplyContext, job_key: bytes, instance: bytes) -> bool:
-    """Whether a job without this instance is yet to get it, since a follower above it has that instance."""
+    """Whether the tick may still reach the job, because the job or a transitive upstream has an instance for it."""
     writer, tables = context.writer, context.tables
     found, seen = [job_key], {job_key}
     while found and len(seen) <= _MAX_ANCESTORS:
@@ -39,13 +41,16 @@ def is_tick_propagating(context: ApplyContext, job_key: bytes, instance: bytes) 
 
 
 def is_cancelled(context: ApplyContext, job_key: bytes) -> bool:
-    """A deleted job counts too."""
+    """Whether the job is cancelled or deleted."""
     job_row = context.writer.get(context.tables.jobs, job_key)
     return job_row is None or job_row[rows.JOB_STATE] == rows.JOB_CANCELLED
 
 
 class ExclusionSearch:
-    """The answers for one scheduled time. Valid while nothing is skipped or started."""
+    """Finds the jobs that are excluded from one tick.
+
+    Caches results, so discard it once anything is skipped or started.
+    """
 
     def __init__(self, context: ApplyContext, instance_ms: int) -> None:
         self._context = context
@@ -54,12 +59,19 @@ class ExclusionSearch:
         self.looked_at = 0
 
     def among(self, wait: Wait) -> list[bytes]:
-        """The upstreams of a job that are left out. None is, if a backfill may bring the tick to all of them."""
+        """Returns the excluded upstreams of a dependent job.
+
+        Returns none if a root of the job's graph has backfilled the tick, since the backfill may reach the other roots
+        too.
+        """
         found = [upstream for upstream in self._recurring(wait) if self._is_left_out(upstream)]
         return found if found and not any(map(self._is_backfilled, self._roots(wait))) else []
 
     def _is_left_out(self, job_key: bytes) -> bool:
-        """Searches depth first. One root that has the tick settles every job on the path to it."""
+        """Whether the job is excluded, by a depth-first search of its upstreams.
+
+        As soon as one upstream turns out not to be excluded, the same is true of every job on the path to it.
+        """
         known, path = self._known, [job_key]
         waiting: dict[bytes, list[bytes]] = {}
         while job_key not in known:
@@ -85,7 +97,11 @@ class ExclusionSearch:
         return Wait.unpack(value) if value is not None else None
 
     def _recurring(self, wait: Wait) -> list[bytes]:
-        """The upstreams that may still bring ticks. An UPSTREAM_FAILED job counts as gone, but may have instances."""
+        """Returns the recurring upstreams that may still bring ticks.
+
+        An UPSTREAM_FAILED job is listed in `wait.gone` but may still have instances, so only cancelled jobs are
+        omitted.
+        """
         writer, edges = self._context.writer, self._context.tables.edges
         gone = [upstream for upstream in id_columns.split_ids(wait.gone) if is_cancelled(self._context, upstream)]
         return [
@@ -127,9 +143,10 @@ class ExclusionSearch:
         return False
 
     def _holds(self, job_key: bytes, job_row: bytes, first_ms: int, skip: rows.SkippedRow) -> bool:
-        """Whether the time is a tick of the range.
+        """Whether the tick belongs to the skipped range that starts at `first_ms`.
 
-        A missed deadline may have cancelled an execution, whose end begins instances. Followers hear of that end first.
+        A missed start deadline may have cancelled an execution, and that outcome does create instances. Such a skip is
+        ignored until the downstreams have counted the cancellation.
         """
         context, time_ms = self._context, self._instance_ms
         if skip.reason == execution_pb2.SKIP_REASON_START_DEADLINE and context.graph.is_skip_pending(job_key, time_ms):

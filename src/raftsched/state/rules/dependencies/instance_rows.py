@@ -1,4 +1,7 @@
-"""Reads and writes the rows of a dependent job and of its instances."""
+"""Reads and writes the rows of a dependent job and its instances, in the `waits` table.
+
+An instance is the job's occurrence for one tick of its upstreams, and is identified by that scheduled time.
+"""
 
 from dataclasses import dataclass
 from itertools import islice
@@ -17,7 +20,7 @@ FINAL_STATES = (ExecutionState.SUCCEEDED, ExecutionState.CANCELLED)
 
 @dataclass(slots=True)
 class DependentJob:
-    """A job that waits: its key, its row as it is now, its header."""
+    """A dependent job's key, its current row, and its Wait row, which has its rule and its upstreams."""
 
     job_key: bytes
     job_row: bytes
@@ -25,7 +28,7 @@ class DependentJob:
 
 
 def load(context: ApplyContext, job_key: bytes) -> DependentJob | None:
-    """None when the job is gone or cancelled."""
+    """Returns the dependent job, or None if it is deleted or cancelled, or has no upstreams."""
     value = context.writer.get(context.tables.waits, job_key)
     job_row = context.writer.get(context.tables.jobs, job_key)
     if value is None or job_row is None or job_row[rows.JOB_STATE] == rows.JOB_CANCELLED:
@@ -34,11 +37,13 @@ def load(context: ApplyContext, job_key: bytes) -> DependentJob | None:
 
 
 def counts_of(context: ApplyContext, waiting: DependentJob, instance: bytes) -> Instance:
+    """Returns the instance's row, or an empty Instance if there is none. `instance` is the packed scheduled time."""
     value = context.writer.get(context.tables.waits, waiting.job_key + instance)
     return Instance.unpack(value) if value is not None else Instance()
 
 
 def save(context: ApplyContext, waiting: DependentJob, instance_ms: int, state: Instance) -> None:
+    """Writes the instance's row, and updates its entry in the job's ASIDE or LATE list."""
     context.writer.put(context.tables.waits, waiting.job_key + keys.pack_id(instance_ms), state.pack())
     if state.place:
         unlist(context, waiting, instance_ms)
@@ -54,7 +59,7 @@ def unlist(context: ApplyContext, waiting: DependentJob, instance_ms: int) -> No
 
 
 def listed_times_ms(context: ApplyContext, job_key: bytes, place: Place, limit: int | None = None) -> list[int]:
-    """The scheduled times in the list of a place, oldest first."""
+    """Returns the scheduled times in the job's ASIDE or LATE list, oldest first."""
     found = with_prefix(context.writer, context.tables.waits, keys.instance_list(job_key, place))
     return [keys.unpack_id(key[-keys.ID_BYTES :]) for key, _ in islice(found, limit)]
 
@@ -62,7 +67,7 @@ def listed_times_ms(context: ApplyContext, job_key: bytes, place: Place, limit: 
 def kept_times_ms(
     context: ApplyContext, job_key: bytes, limit: int | None = None, after_ms: int = 0, until_ms: int = keys.MAX_MS
 ) -> list[int]:
-    """The scheduled times of the instances that are kept, oldest first, later than `after_ms` and up to `until_ms`."""
+    """Returns the scheduled times of the job's stored instances after `after_ms` and up to `until_ms`, oldest first."""
     found: list[int] = []
     cursor = context.writer.cursor(context.tables.waits)
     following = job_key + keys.pack_id(after_ms + 1)
@@ -76,19 +81,20 @@ def kept_times_ms(
 
 
 def propagate(context: ApplyContext, waiting: DependentJob, instance_ms: int, ended: Ended, opens_ms: int) -> None:
+    """Queues a notification to the job's downstreams, if it has any, of an outcome that has no execution."""
     if context.writer.get(context.tables.edges, keys.edges_of(waiting.job_key)) is not None:
         job = keys.unpack_id(waiting.job_key)
         context.graph.add(Work(WorkKind.NOTIFY, job, instance_ms, ended=ended, opens_ms=opens_ms))
 
 
 def record_skipped(context: ApplyContext, waiting: DependentJob, instance_ms: int, reason: int = UPSTREAM) -> bool:
-    """Whether that was not on record yet."""
+    """Records the instance's occurrence as skipped. Returns False if it was already recorded."""
     key = waiting.job_key + keys.pack_id(instance_ms)
     if context.writer.get(context.tables.skipped, key) is not None:
         return False
     context.writer.put(context.tables.skipped, key, rows.SkippedRow(reason, 1, instance_ms).pack())
     if counts_of(context, waiting, keys.pack_id(instance_ms)).revived:
-        # The metrics have counted this occurrence at its first skip.
+        # A revived instance was skipped once before, and the metrics counted it then.
         context.feed.skipped(waiting.job_key, reason)
     else:
         skipped.announce(context, waiting.job_key, reason)

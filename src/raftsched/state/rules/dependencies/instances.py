@@ -1,4 +1,13 @@
-"""One instance of a dependent job: counts each upstream once, and judges the counts by the job's rule."""
+"""Counts upstream outcomes in the instances of a dependent job, and acts on the job's dependency rule.
+
+An instance is the job's occurrence for one tick of its upstreams. Each upstream counts once per instance, and a one-off
+upstream counts in every instance. An instance starts as OPEN. It becomes FIRED (or first QUEUED, by the overlap policy)
+when the rule is met, and UNMET when the rule can no longer be met. A successful replay of an upstream's dead letter
+*revives* an UNMET instance.
+
+This is the reference path; `work_queue` calls it for one downstream at a time. Functions return the *steps* that they
+took, a measure of work by which `work_queue` bounds each log entry.
+"""
 
 from collections.abc import Sequence
 from dataclasses import replace
@@ -25,21 +34,21 @@ from raftsched.store import id_columns, keys, rows
 from raftsched.store.jobs.dependency_rows import Ended, Instance, InstanceState, Outcome, Place, Work, WorkKind
 from raftsched.v1 import event_pb2, execution_pb2
 
-# An instance that starts writes about so much more than one that is told something.
+# The approximate cost of starting an instance, in steps. Counting one outcome costs one step.
 _STEPS_TO_START = 5
-# From level 3 on, news for many of a job's instances reaches so many at a time.
+# From level 3 on, an event that affects many instances of a job is applied to this many at a time.
 INSTANCES_AT_ONCE = 200
 # Jobs in any other state are not started by their upstreams.
 _WAITS = (rows.JOB_BLOCKED, rows.JOB_UPSTREAM_FAILED)
 
-# The steps taken, and the value of Work.seen_ms with which to go on in the same job; 0 at the end.
+# The steps taken, and the Work.seen_ms at which to resume in the same job. The latter is 0 when the job is done.
 Progress = tuple[int, int]
 
 
 def notify(context: ApplyContext, downstream: bytes, work: Work, *, revived: bool = False) -> Progress:
-    """Counts how the upstream `work.job` ended, unless that has been counted, and acts on the verdict.
+    """Counts the outcome of the upstream `work.job` in the downstream's instance, and evaluates the rule.
 
-    An instance that begins here may begin as `revived`.
+    An outcome that is already counted is ignored. If this call creates the instance, `revived` is its initial flag.
     """
     waiting = load(context, downstream)
     if waiting is None:
@@ -52,7 +61,7 @@ def notify(context: ApplyContext, downstream: bytes, work: Work, *, revived: boo
     opened_ms = work.opens_ms if work.instance else 0
     counts = Instance.unpack(known) if known is not None else Instance(opened_ms=opened_ms, revived=revived)
     if counts.place == Place.ASIDE:
-        # This end may be the last that the instance has stayed for.
+        # This outcome may remove the last reason for keeping an instance that was set aside.
         context.graph.add(Work(WorkKind.CLOSE, keys.unpack_id(downstream), work.instance))
     outcome_key = downstream + instance + keys.pack_id(work.job)
     value = writer.get(table, outcome_key)
@@ -92,14 +101,16 @@ def notify(context: ApplyContext, downstream: bytes, work: Work, *, revived: boo
 def _next_times_ms(
     context: ApplyContext, waiting: DependentJob, after_ms: int, until_ms: int = keys.MAX_MS
 ) -> tuple[list[int], int]:
-    """The instances to see to next, and the time after which to go on; 0 if these are the last."""
+    """Returns the times of the next instances to process, and the time after which to resume (0 if these
+    are the last).
+    """
     limit = INSTANCES_AT_ONCE if context.level >= levels.LEVEL_3 else None
     found = kept_times_ms(context, waiting.job_key, limit, after_ms, until_ms)
     return found, found[-1] if len(found) == limit else 0
 
 
 def _evaluate_next(context: ApplyContext, waiting: DependentJob, after_ms: int) -> Progress:
-    """Acts on the end of a one-off upstream, which counts in every instance."""
+    """Evaluates the next batch of instances after a one-off upstream has finished, since its outcome counts in all."""
     found, seen_ms = _next_times_ms(context, waiting, after_ms)
     for time_ms in found:
         _evaluate_instance(context, waiting, time_ms)
@@ -107,7 +118,10 @@ def _evaluate_next(context: ApplyContext, waiting: DependentJob, after_ms: int) 
 
 
 def _supersedes(context: ApplyContext, work: Work, before: Outcome) -> bool:
-    """The newest execution of an upstream counts, but a cancelled replay does not take a dead letter's failure back."""
+    """Whether the new outcome replaces the upstream's counted outcome.
+
+    The newest execution wins, except that a cancelled replay does not turn a dead letter's failure into a skip.
+    """
     if not before.execution:
         return True
     is_given_up = (before.ended, work.ended) == (Ended.FAILED, Ended.SKIPPED) and context.level >= levels.LEVEL_3
@@ -115,7 +129,7 @@ def _supersedes(context: ApplyContext, work: Work, before: Outcome) -> bool:
 
 
 def upstream_excluded(context: ApplyContext, downstream: bytes, work: Work) -> Progress:
-    """Counts the upstreams that are left out of the job's instances between the times of the work."""
+    """Counts excluded upstreams in the downstream's instances from `work.instance` to `work.opens_ms`."""
     waiting = load(context, downstream)
     if waiting is None:
         return 1, 0
@@ -126,7 +140,10 @@ def upstream_excluded(context: ApplyContext, downstream: bytes, work: Work) -> P
 
 
 def opened(context: ApplyContext, job_key: bytes, instance_ms: int) -> int:
-    """Counts the upstreams that were left out before an instance began. Returns the steps taken."""
+    """Counts the upstreams that were excluded from the tick before its instance was created.
+
+    Returns the steps taken.
+    """
     waiting = load(context, job_key)
     return _count_excluded(context, waiting, instance_ms) if waiting is not None else 1
 
@@ -147,9 +164,9 @@ def _count_excluded(context: ApplyContext, waiting: DependentJob, instance_ms: i
 
 
 def upstream_gone(context: ApplyContext, downstream: bytes, work: Work) -> Progress:
-    """Counts a recurring upstream that will not run again as skipped in each instance that it has not ended in.
+    """Handles a recurring upstream that will never run again: counts it as skipped wherever it has no outcome yet.
 
-    Without any other that recurs no instance begins any more, so the job will not run either.
+    If it was the last recurring upstream, no new instance can arise, and the downstream becomes UPSTREAM_FAILED.
     """
     waiting = load(context, downstream)
     if waiting is None:
@@ -172,7 +189,7 @@ def upstream_gone(context: ApplyContext, downstream: bytes, work: Work) -> Progr
         return steps, seen_ms
     _end_if_none_recurs(context, waiting)
     if context.level >= levels.LEVEL_3:
-        # The job is now left out of the ticks that only this upstream could have brought.
+        # The downstream is now excluded from the ticks that only this upstream could have brought.
         context.graph.add_excluded(downstream, 1, keys.MAX_MS)
     return steps, 0
 
@@ -189,7 +206,10 @@ def _end_if_none_recurs(context: ApplyContext, waiting: DependentJob) -> None:
 def _count_as_skipped(
     context: ApplyContext, waiting: DependentJob, instance: bytes, counts: Instance, upstream: bytes
 ) -> int:
-    """How many upstreams were added to the counts of the instance: none where this one has ended, or may yet."""
+    """Counts the upstream as skipped in the instance, unless it has an outcome or may still get one.
+
+    Returns 1 if counted.
+    """
     writer, table = context.writer, context.tables.waits
     outcome = waiting.job_key + instance + upstream
     if writer.get(table, outcome) is not None or _may_still_report(context, upstream, instance):
@@ -200,7 +220,11 @@ def _count_as_skipped(
 
 
 def _may_still_report(context: ApplyContext, upstream: bytes, instance: bytes) -> bool:
-    """Whether an instance of an upstream that waits for others itself is open, under way, or ended but untold."""
+    """Whether the upstream may still report an outcome for this tick.
+
+    That is so if the upstream's instance is unstarted or running, its outcome is still in the work queue, or the tick
+    is propagating towards it.
+    """
     value = context.writer.get(context.tables.waits, upstream + instance)
     if value is None or load(context, upstream) is None:
         return context.level >= levels.LEVEL_3 and is_tick_propagating(context, upstream, instance)
@@ -213,8 +237,10 @@ def _may_still_report(context: ApplyContext, upstream: bytes, instance: bytes) -
 
 
 def evaluate(context: ApplyContext, job_key: bytes, after_ms: int, limit: int) -> tuple[int, int | None]:
-    """Sees which instances can start, about as many as take `limit` steps; the steps taken, and where to go on, None at
-    the end. `after_ms`: where the call before ended."""
+    """Evaluates the rule for the job's instances after `after_ms`, for about `limit` steps.
+
+    Returns the steps taken, and the `after_ms` for the next call, which is None when all instances are done.
+    """
     waiting = load(context, job_key)
     if waiting is None:
         return 1, None
@@ -225,13 +251,16 @@ def evaluate(context: ApplyContext, job_key: bytes, after_ms: int, limit: int) -
         _evaluate_instance(context, waiting, time_ms)
     if found:
         return _STEPS_TO_START * len(found), found[-1]
-    # The last recurring upstream may have gone during the pause.
+    # The last recurring upstream may have been cancelled while the job was paused.
     _end_if_none_recurs(context, waiting)
     return 1, None
 
 
 def left_queue(context: ApplyContext, job_key: bytes, instance_ms: int, execution: int) -> int:
-    """Notes that an instance's occurrence has left the overlap queue as `execution` (0: skipped); the steps taken."""
+    """Records that the instance's occurrence has left the overlap queue. Returns the steps taken.
+
+    `execution` is the id of the resulting execution, or 0 if the occurrence was skipped.
+    """
     waiting = load(context, job_key)
     value = context.writer.get(context.tables.waits, job_key + keys.pack_id(instance_ms))
     if waiting is None or value is None:
@@ -242,7 +271,7 @@ def left_queue(context: ApplyContext, job_key: bytes, instance_ms: int, executio
 
 
 def _evaluate_instance(context: ApplyContext, waiting: DependentJob, instance_ms: int) -> int:
-    """Acts on the counts of one instance. Outcomes that count in all instances are added to each."""
+    """Evaluates the rule for one instance, adding the outcomes of one-off upstreams to its counts."""
     common = counts_of(context, waiting, keys.NO_INSTANCE)
     if waiting.wait.recurring:
         counts = counts_of(context, waiting, keys.pack_id(instance_ms))
@@ -253,11 +282,14 @@ def _evaluate_instance(context: ApplyContext, waiting: DependentJob, instance_ms
 
 
 def _decide(context: ApplyContext, waiting: DependentJob, instance_ms: int, state: Instance, *counts: Instance) -> None:
-    """`state` is the instance's row; `counts` together are its upstreams that have ended."""
+    """Starts, fails or revives the instance according to the rule.
+
+    `state` is the instance's row. The sum of `counts` gives the upstream outcomes.
+    """
     if state.state == InstanceState.FIRED:
         kept_instances.close_if_complete(context, waiting, instance_ms, state)
         return
-    # A paused job starts nothing and gives nothing up, but it takes back a failure.
+    # A paused job neither starts an instance nor records an unmet rule, but its UNMET instances can be revived.
     is_held = waiting.job_row[rows.JOB_STATE] == rows.JOB_BLOCKED_PAUSED and context.level >= levels.LEVEL_3
     if state.state == InstanceState.QUEUED or not (is_held or waiting.job_row[rows.JOB_STATE] in _WAITS):
         return
@@ -285,11 +317,12 @@ def _decide(context: ApplyContext, waiting: DependentJob, instance_ms: int, stat
 
 
 def _is_suppressed(context: ApplyContext, waiting: DependentJob, counts: Sequence[Instance]) -> bool:
+    """Whether the job is suppressed (see suppression.py) and the verdict involves a failed or skipped upstream."""
     return any(part.skipped or part.failed for part in counts) and suppression.is_suppressed(context, waiting.job_key)
 
 
 def _start(context: ApplyContext, waiting: DependentJob, instance_ms: int, state: Instance) -> None:
-    """Once for an instance, since it is FIRED, or QUEUED, from then on."""
+    """Starts the instance's occurrence. This happens only once, because the instance is FIRED or QUEUED afterwards."""
     job_row, scheduled_for_ms = waiting.job_row, instance_ms
     if not waiting.wait.recurring:
         scheduled_for_ms = context.now_ms
@@ -308,21 +341,24 @@ def _start(context: ApplyContext, waiting: DependentJob, instance_ms: int, state
 def _note_start(
     context: ApplyContext, waiting: DependentJob, instance_ms: int, state: Instance, execution: int
 ) -> None:
-    """`execution`: 0 if the overlap policy had it skipped."""
+    """Records the instance as FIRED. `execution` is 0 if the occurrence was skipped, which the downstreams
+    then learn.
+    """
     state.state, state.execution = InstanceState.FIRED, execution
     save(context, waiting, instance_ms, state)
     if execution:
         return
     propagate(context, waiting, instance_ms, Ended.SKIPPED, state.opens_ms)
     if context.level >= levels.LEVEL_3:
-        # Until followers have heard of the skip, the instance shows that the tick is on its way. See excluded_upstreams.py.
+        # The instance stays until the downstreams have counted the skip, as evidence that the tick is still
+        # propagating. See excluded_upstreams.py.
         context.graph.add(Work(WorkKind.CLOSE, keys.unpack_id(waiting.job_key), instance_ms))
     else:
         kept_instances.close_if_complete(context, waiting, instance_ms, state)
 
 
 def _record_unmet(context: ApplyContext, waiting: DependentJob, instance_ms: int, state: Instance) -> None:
-    """The rule cannot be met: says so, to the jobs that wait for this one too."""
+    """Records that the instance's rule cannot be met, and propagates that to the downstreams as a failure."""
     if waiting.wait.recurring:
         record_skipped(context, waiting, instance_ms)
     else:
@@ -331,7 +367,7 @@ def _record_unmet(context: ApplyContext, waiting: DependentJob, instance_ms: int
 
 
 def _revive(context: ApplyContext, waiting: DependentJob, instance_ms: int) -> None:
-    """An upstream has succeeded after all: undoes _record_unmet."""
+    """Undoes `_record_unmet`, because an upstream has succeeded after all."""
     if waiting.wait.recurring:
         remove_skip_record(context, waiting, instance_ms)
     elif waiting.job_row[rows.JOB_STATE] != rows.JOB_BLOCKED_PAUSED:

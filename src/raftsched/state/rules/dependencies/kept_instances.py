@@ -1,7 +1,12 @@
-"""Bounds the instances of a recurring dependent job: drops the oldest, and forgets those that are complete.
+"""Bounds the number of stored instances of a recurring dependent job.
 
-From level 3 on, an old instance that may still run is set aside instead: it stays, and no longer counts. A job may have
-as many of these as there are dead letters, so no entry may go through all of its instances.
+An instance (the job's occurrence for one upstream tick) is *closed*, that is deleted, when it is complete. Incomplete
+instances accumulate, for example while an upstream keeps failing. Beyond KEPT_INSTANCES_MAX the oldest are *dropped*,
+and recorded as skipped if they were still open.
+
+From level 3 on, an old instance that may still run is *set aside* instead (Place.ASIDE): it stays, but does not count
+towards the bound. A job can have one such instance for every dead letter, so no log entry may iterate over all of a
+job's instances.
 """
 
 from raftsched.model import levels
@@ -35,18 +40,18 @@ from raftsched.store.jobs.dependency_rows import (
 )
 from raftsched.v1 import execution_pb2
 
-# Instances that are kept of one recurring job; those that are set aside come on top.
+# The most instances stored for one job, not counting those that are set aside.
 KEPT_INSTANCES_MAX = 1_000
-# The instances that are looked at for some to drop.
+# The most instances that one call examines for dropping.
 _DROP_CANDIDATES = 64
 
 
 def begin(context: ApplyContext, waiting: DependentJob, instance_ms: int, opens_ms: int) -> Place | None:
-    """Counts a new instance, and returns its place.
+    """Counts a new instance towards the bound, dropping old instances if necessary, and returns its Place.
 
-    None refuses an instance that may have been dropped already, whose execution might start twice. A tick that fired
-    after the drop may begin it all the same, such as a tick that is caught up with, unless another upstream's tick had
-    started it.
+    Returns None if the instance may have existed and been dropped, since creating it again could run its tick twice. An
+    old tick is still accepted if the upstream fired it (`opens_ms`) after the last drop, as in a catch-up, and the job
+    has no execution for it.
     """
     kept = _kept(context, waiting.job_key)
     if instance_ms <= kept.dropped_until_ms:
@@ -66,21 +71,24 @@ def begin(context: ApplyContext, waiting: DependentJob, instance_ms: int, opens_
 
 
 def _placed_until_ms(context: ApplyContext, job_key: bytes, kept: Kept) -> int:
-    """The time after which all instances are RECENT. Earlier levels have passed instances without placing them."""
+    """Returns the time after which all instances are RECENT.
+
+    Levels before 3 advanced `passed_ms` without assigning places. The result is 0 if the oldest instance is from then.
+    """
     oldest = kept_times_ms(context, job_key, 1) if kept.passed_ms else []
     found = context.writer.get_many(context.tables.waits, [job_key + keys.pack_id(time_ms) for time_ms in oldest])
     return kept.passed_ms if any(Instance.unpack(value).place for _, value in found) else 0
 
 
 def live_times_ms(context: ApplyContext, job_key: bytes) -> list[int]:
-    """The times of the instances that count or have yet to start, oldest first."""
+    """Returns the times of the instances that count towards the bound or are unstarted, oldest first."""
     after_ms = _placed_until_ms(context, job_key, _kept(context, job_key))
     old = listed_times_ms(context, job_key, Place.ASIDE) + listed_times_ms(context, job_key, Place.LATE)
     return sorted(old) + kept_times_ms(context, job_key, after_ms=after_ms)
 
 
 def _drop_oldest(context: ApplyContext, waiting: DependentJob, kept: Kept) -> None:
-    """Drops the oldest instances that need not stay until few enough are left, or many have been looked at."""
+    """Drops or sets aside the oldest instances until the bound is met, examining at most _DROP_CANDIDATES."""
     found = listed_times_ms(context, waiting.job_key, Place.LATE, _DROP_CANDIDATES)
     found += kept_times_ms(context, waiting.job_key, _DROP_CANDIDATES - len(found), kept.passed_ms)
     for time_ms in found:
@@ -115,9 +123,9 @@ def _drop(context: ApplyContext, waiting: DependentJob, kept: Kept, instance_ms:
 
 
 def release(context: ApplyContext, job_key: bytes, instance_ms: int) -> int:
-    """Drops an instance that was set aside, unless it must still stay. Returns the steps taken.
+    """Drops an instance that was set aside, unless it may still run. Returns the steps taken.
 
-    An instance that now merely waits counts again, and takes its turn to be dropped.
+    An OPEN instance is not dropped at once. It counts towards the bound again, and is dropped later like any other.
     """
     value = context.writer.get(context.tables.waits, job_key + keys.pack_id(instance_ms))
     state = Instance.unpack(value) if value is not None else Instance()
@@ -135,7 +143,9 @@ def release(context: ApplyContext, job_key: bytes, instance_ms: int) -> int:
 
 
 def discarded(context: ApplyContext, job_key: bytes, instance_ms: int) -> None:
-    """Lets go of the instances that were set aside for a dead letter, in its own job and in the jobs behind it."""
+    """Queues a new check of the instances that were set aside for a discarded dead letter, in its job and
+    downstream.
+    """
     if context.level < levels.LEVEL_3 or not context.graph.has_edges:
         return
     value = context.writer.get(context.tables.waits, job_key + keys.pack_id(instance_ms))
@@ -150,21 +160,21 @@ def _release_downstreams(context: ApplyContext, job_key: bytes, instance_ms: int
 
 
 def _skip_dropped(context: ApplyContext, waiting: DependentJob, instance_ms: int, opens_ms: int) -> None:
-    """An instance that is not kept does not run: says so, to the jobs that wait for this one too."""
+    """Records a dropped instance as skipped, and propagates the skip to the job's downstreams."""
     is_paused = waiting.job_row[rows.JOB_STATE] == rows.JOB_BLOCKED_PAUSED
     if record_skipped(context, waiting, instance_ms, execution_pb2.SKIP_REASON_PAUSED if is_paused else UPSTREAM):
         propagate(context, waiting, instance_ms, Ended.SKIPPED, opens_ms)
 
 
 def _has_started(context: ApplyContext, waiting: DependentJob, instance_ms: int) -> bool:
-    """Whether there is an execution of the job for that time."""
+    """Whether the job has an execution for this scheduled time."""
     prefix = keys.extra_out_of_order(waiting.job_key, instance_ms, b"")
     cursor = context.writer.cursor(context.tables.extras)
     return bool(cursor.set_range(prefix)) and cursor.key().startswith(prefix)
 
 
 def close(context: ApplyContext, job_key: bytes, instance_ms: int) -> int:
-    """Forgets an instance that is complete, or that was set aside and need not stay. Returns the steps taken."""
+    """Deletes the instance if it is complete, or was set aside and can no longer run. Returns the steps taken."""
     waiting = load(context, job_key)
     if waiting is None or not instance_ms:
         return 1
@@ -177,7 +187,11 @@ def close(context: ApplyContext, job_key: bytes, instance_ms: int) -> int:
 
 
 def close_if_complete(context: ApplyContext, waiting: DependentJob, instance_ms: int, state: Instance) -> int:
-    """Forgets an instance of which nothing more is to be counted and nothing can be replayed."""
+    """Deletes the instance if it is complete, and returns the steps taken.
+
+    An instance is complete when it has fired, all upstreams have an outcome, and its execution can no longer be
+    replayed.
+    """
     wait = waiting.wait
     if not instance_ms or state.state != InstanceState.FIRED:
         return 1
@@ -202,14 +216,18 @@ def close_if_complete(context: ApplyContext, waiting: DependentJob, instance_ms:
 
 
 def _lacks_an_upstream(context: ApplyContext, waiting: DependentJob, instance_ms: int) -> bool:
-    """Whether an upstream was left out. Its backfill must find the instance, or the job would run twice."""
+    """Whether an upstream was excluded from the tick.
+
+    The instance must then stay. Otherwise a backfill of that upstream would create it again, and the job would run
+    twice.
+    """
     prefix = waiting.job_key + keys.pack_id(instance_ms)
     outcomes = [prefix + upstream for upstream in id_columns.split_ids(waiting.wait.upstreams)]
     return Outcome(Ended.EXCLUDED, 0).pack() in context.writer.get_each(context.tables.waits, outcomes)
 
 
 def _has_ended_permanently(context: ApplyContext, execution_row: bytes) -> bool:
-    """Judges by the execution itself, or by its last replay."""
+    """Whether the execution, or the last of its replays, has succeeded, been cancelled or been deleted."""
     execution = rows.ExecutionRow.unpack(execution_row)
     while execution.replayed_as:
         found = context.executions.get(keys.pack_id(execution.replayed_as))
@@ -220,7 +238,7 @@ def _has_ended_permanently(context: ApplyContext, execution_row: bytes) -> bool:
 
 
 def _remove(context: ApplyContext, waiting: DependentJob, instance_ms: int, state: Instance) -> int:
-    """Removes an instance's rows; how many."""
+    """Deletes the instance's rows, and returns their number."""
     if state.place:
         unlist(context, waiting, instance_ms)
     prefix = waiting.job_key + keys.pack_id(instance_ms)

@@ -1,4 +1,8 @@
-"""The dependent jobs of a CreateJobs: checked before anything is written, then written."""
+"""Validates and writes the dependencies of the jobs in a CreateJobs command.
+
+`check` runs before the command writes anything, and returns a Plan. `write` stores the plan once the jobs have their
+ids. Upstreams that have already finished are counted immediately.
+"""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
@@ -32,10 +36,10 @@ OUTCOMES: dict[int, Ended] = {
 
 @dataclass(slots=True)
 class _Upstreams:
-    """The jobs outside of the command that jobs of it depend on."""
+    """What is known about the upstreams that existed before the command."""
 
     recurring: set[bytes] = field(default_factory=set)
-    # The upstreams among them that will not run again.
+    # The recurring upstreams that will never run again.
     gone: list[bytes] = field(default_factory=list)
     # The outcomes of the one-off upstreams that have ended.
     outcomes: dict[bytes, Outcome] = field(default_factory=dict)
@@ -43,10 +47,10 @@ class _Upstreams:
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """The writes for the dependent jobs, by their positions in the command."""
+    """The validated dependencies of the command's jobs. Jobs are identified by their position in the command."""
 
     rules: dict[int, int]
-    # Keys of jobs outside of the command, and positions in it.
+    # Each job's upstreams: the keys of existing jobs (`outside`), and the positions of the command's jobs (`inside`).
     outside: dict[int, list[bytes]]
     inside: dict[int, list[int]]
     recurring: set[int]
@@ -59,7 +63,11 @@ def check(
     profiles: Sequence[command_pb2.Profile],
     removed: Mapping[int, int] | None = None,
 ) -> Plan | None:
-    """None when no job depends on another. Raises InvalidField, DependencyCycle or JobNotFound."""
+    """Validates the dependencies, and returns their plan, or None if no job has any.
+
+    `removed` maps the ids of deleted one-offs that may serve as upstreams to their remembered execution state. Raises
+    InvalidField, DependencyCycle or JobNotFound.
+    """
     rules = {}
     of_profile = [profile.dependency_rule for profile in profiles]
     if not any(of_profile) and not any(job.upstreams or job.upstream_positions for job in command.jobs):
@@ -90,7 +98,10 @@ def check(
 
 
 def write(context: ApplyContext, plan: Plan, first: int) -> None:
-    """Writes edges, headers and the outcomes known already; `first` is the id of the command's first job."""
+    """Writes the edges, each job's Wait row, and the outcomes already known.
+
+    `first` is the id of the command's first job.
+    """
     writer, tables = context.writer, context.tables
     edges: list[bytes] = []
     waits: list[tuple[bytes, bytes]] = []
@@ -126,14 +137,14 @@ def write(context: ApplyContext, plan: Plan, first: int) -> None:
     for work in met:
         context.graph.add(work)
     for upstream in plan.upstreams.gone:
-        # Earlier dependents are told a second time, which does no harm.
+        # The upstream's existing downstreams are notified a second time, which is harmless.
         context.graph.add(Work(WorkKind.GONE, keys.unpack_id(upstream)))
 
 
 def _edges(
     command: command_pb2.CreateJobs, rules: dict[int, int]
 ) -> tuple[dict[int, list[bytes]], dict[int, list[int]]]:
-    """The upstreams of each job, outside and inside the command. Raises InvalidField."""
+    """Returns each job's upstreams, in the form of Plan.outside and Plan.inside. Raises InvalidField."""
     outside, inside, total, count = {}, {}, 0, len(command.jobs)
     for number in rules:
         job, where = command.jobs[number], f"jobs[{number}].dependencies"
@@ -199,7 +210,10 @@ def _find(context: ApplyContext, outside: dict[int, list[bytes]], removed: Mappi
 
 
 def _is_paused_unmet(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
-    """Whether a one-off was paused while it was UPSTREAM_FAILED. Its resume tells no follower of that again."""
+    """Whether a one-off was paused while it was UPSTREAM_FAILED.
+
+    Resuming it does not propagate that failure again, so a new downstream must count the failure now.
+    """
     if job_row[rows.JOB_STATE] != rows.JOB_BLOCKED_PAUSED or context.level < levels.LEVEL_3:
         return False
     value = context.writer.get(context.tables.waits, job_key + keys.NO_INSTANCE)
@@ -207,7 +221,7 @@ def _is_paused_unmet(context: ApplyContext, job_key: bytes, job_row: bytes) -> b
 
 
 def edge_kind_of(context: ApplyContext, job_key: bytes, job_row: bytes) -> bytes:
-    """Whether a job that nobody depended on so far runs once or by ticks."""
+    """Returns EDGES_RECURRING if the job has a schedule or a recurring upstream, and EDGES_ONCE otherwise."""
     if job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE:
         return EDGES_RECURRING
     if context.catalog.profile(job_row[rows.JOB_PROFILE]).depends:

@@ -1,7 +1,8 @@
-"""Follows up the successes of many jobs that run once, with the rows that instances.py would write. From level 2 on.
+"""Propagates the successes of many one-offs at once: a fast path that writes the same rows as instances.py.
 
-These jobs have one instance and no earlier run, so they need less care than those of recurring_successes.py. A
-success with an unusual downstream job is handed back. Its other downstream jobs are then told twice, and count it once.
+A one-off downstream has a single instance and no earlier execution, so this is simpler than recurring_successes.py. A
+success with a downstream that needs the reference path is returned to the work queue. The other downstreams of that
+success are then notified twice, but count it only once. From level 2 on.
 """
 
 from collections.abc import Sequence
@@ -27,12 +28,15 @@ from raftsched.store.jobs.dependency_rows import (
 )
 
 _OPEN, _FIRED, _SUCCEEDED = int(InstanceState.OPEN), int(InstanceState.FIRED), int(Ended.SUCCEEDED)
-# The beginning of a job's row.
+# The row prefix of a job that is BLOCKED and has no execution.
 _BLOCKED_AND_NEVER_RUN = bytes((rows.JOB_BLOCKED,)) + keys.NO_EXECUTION
 
 
 def notify(context: ApplyContext, batch: Sequence[Work]) -> tuple[list[Work], int]:
-    """Tells the downstream jobs, and starts those whose rules are met. Returns the work left and the edges read."""
+    """Counts the successes in their downstreams, and starts the jobs whose rules are met.
+
+    Returns the work items that remain, and the number of edges read.
+    """
     upstreams = id_columns.split_ids(id_columns.pack_ids([work.job for work in batch]))
     edges = downstreams_of(context, upstreams)
     usual = _eligible_downstreams(context, sorted({job_key for downstreams in edges for job_key in downstreams}))
@@ -56,7 +60,10 @@ def notify(context: ApplyContext, batch: Sequence[Work]) -> tuple[list[Work], in
 
 
 def _eligible_downstreams(context: ApplyContext, job_keys: Sequence[bytes]) -> dict[bytes, tuple[bytes, int, int]]:
-    """The jobs that nothing but successes has reached: each one's row, and its successes needed and counted."""
+    """Returns the downstreams that the fast path can handle: BLOCKED jobs that have counted only successes so far.
+
+    Maps each job key to (job row, successes needed, successes counted).
+    """
     cursor, usual = context.writer.cursor(context.tables.waits), {}
     is_free = cache(lambda profile_key: starts_freely(context.catalog.profile(profile_key)))
     for job_key, job_row in zip(job_keys, context.writer.get_each(context.tables.jobs, job_keys), strict=True):
@@ -76,7 +83,7 @@ def _eligible_downstreams(context: ApplyContext, job_keys: Sequence[bytes]) -> d
 def _start_met(
     context: ApplyContext, successes: dict[bytes, int], usual: dict[bytes, tuple[bytes, int, int]]
 ) -> dict[bytes, bytes]:
-    """Starts the jobs that have enough successes, and returns the rows of all these instances."""
+    """Starts the jobs that have enough successes. Returns the instance rows to write for all jobs in `successes`."""
     met, instances = [], {}
     for job_key, count in successes.items():
         job_row, needed, _ = usual[job_key]

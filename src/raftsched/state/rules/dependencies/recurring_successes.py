@@ -1,7 +1,7 @@
-"""Follows up many successes of recurring jobs, with the rows that instances.py would write. From level 2 on.
+"""Propagates the successes of many recurring jobs at once: a fast path that writes the same rows as instances.py.
 
-Only the usual case is done here: no upstream has failed, and no pause or overlap policy has a say. The other work is
-handed back. That changes no more than the order of successes that were reported together.
+It handles only the common case, in which no upstream has failed and no pause or overlap policy interferes. Other work
+items are returned to the work queue. That can only reorder successes that were reported together. From level 2 on.
 """
 
 from collections.abc import Iterable, Sequence
@@ -27,7 +27,7 @@ from raftsched.store.jobs.dependency_rows import (
     pack_outcome,
 )
 
-# Bounds on the edges that are followed here: those of one job, and those of all.
+# The most edges that the fast path follows for one upstream, and for one batch.
 MAX_FAN_OUT = 32
 MAX_EDGES = 2_000
 
@@ -35,25 +35,31 @@ _OPEN, _FIRED, _SUCCEEDED = int(InstanceState.OPEN), int(InstanceState.FIRED), i
 _FIRST_JOB = keys.pack_id(1)
 _UPSTREAM, _DOWNSTREAM = slice(keys.ID_BYTES), slice(keys.ID_BYTES, None)
 
-# A success, and the keys of the jobs that wait for it.
+# The work item of a success, and the keys of its job's downstreams.
 _Success = tuple[Work, list[bytes]]
 
 
 @dataclass(slots=True)
 class _Target:
-    """The instance of a downstream job. `counts` is None until it has a row."""
+    """A downstream's instance (its occurrence for one tick) that is being notified.
+
+    `counts` is None if it has no row yet.
+    """
 
     key: bytes
     instance_ms: int
     job_row: bytes
-    # The number of successes that meets its rule.
+    # The number of successes that meets the job's rule.
     needed: int
     upstreams: int
     counts: Instance | None = None
 
 
 def notify(context: ApplyContext, batch: Sequence[Work]) -> tuple[list[Work], int]:
-    """Tells the downstream jobs, and starts those whose rules are met. Returns the work left and the edges read."""
+    """Counts the successes in their downstreams, and starts the jobs whose rules are met.
+
+    Returns the work items that remain, and the number of edges read.
+    """
     successes = list(zip(batch, downstreams_of(context, [keys.pack_id(work.job) for work in batch]), strict=False))
     told, kept = _eligible_instances(context, successes)
     left: list[Work] = []
@@ -90,7 +96,10 @@ def notify(context: ApplyContext, batch: Sequence[Work]) -> tuple[list[Work], in
 
 
 def downstreams_of(context: ApplyContext, upstreams: Iterable[bytes]) -> list[list[bytes]]:
-    """The downstream jobs of the first upstreams, up to MAX_EDGES. A job with too many is given none."""
+    """Returns the downstream keys of each upstream, stopping after the upstream that reaches MAX_EDGES in total.
+
+    An upstream with more than MAX_FAN_OUT downstreams gets an empty list, which sends it to the reference path.
+    """
     cursor = context.writer.cursor(context.tables.edges)
     found, edges = [], 0
     for upstream in upstreams:
@@ -108,14 +117,16 @@ def downstreams_of(context: ApplyContext, upstreams: Iterable[bytes]) -> list[li
 
 
 def starts_freely(profile: Profile) -> bool:
-    """Whether a job without unfinished executions starts with no look at its overlap policy or deadline."""
+    """Whether an idle job with these settings can start without overlap tracking or a start deadline."""
     return not (profile.tracks_unfinished or profile.start_deadline_ms)
 
 
 def _eligible_instances(
     context: ApplyContext, successes: Sequence[_Success]
 ) -> tuple[dict[bytes, _Target], dict[bytes, Kept]]:
-    """The instances that can be told here, and the Kept of the new ones; both by the job's key."""
+    """Returns the instances that the fast path can handle, and the Kept rows of jobs with a new instance,
+    by job key.
+    """
     instances_ms: dict[bytes, int] = {}
     unusual: set[bytes] = set()
     leaving = _flagged_upstreams(context, successes)
@@ -145,13 +156,16 @@ def _eligible_instances(
         if its.count >= kept_instances.KEPT_INSTANCES_MAX or instances_ms[job_key] <= its.dropped_until_ms:
             del told[job_key]
         elif instances_ms[job_key] <= its.passed_ms and context.level >= levels.LEVEL_3:
-            # The instance would be LATE.
+            # The instance would get Place.LATE, which only the reference path maintains.
             del told[job_key]
     return told, kept
 
 
 def _flagged_upstreams(context: ApplyContext, successes: Sequence[_Success]) -> set[int]:
-    """The jobs that a deployment has marked. A replaced job's success also counts for its successor."""
+    """Returns the ids of the upstreams that have a retirement flag.
+
+    These need the reference path, because a replaced job's success also counts for its successor.
+    """
     if not context.writer.has_rows(context.tables.declared):
         return set()
     marks = {keys.extra(keys.pack_id(work.job), keys.EXTRA_RETIREMENT): work.job for work, _ in successes}
@@ -159,7 +173,9 @@ def _flagged_upstreams(context: ApplyContext, successes: Sequence[_Success]) -> 
 
 
 def _free_to_start(context: ApplyContext, job_keys: Sequence[bytes]) -> dict[bytes, bytes]:
-    """The rows of the jobs that wait, and that can start without a look at their overlap policy or deadline."""
+    """Returns the rows of those jobs that are BLOCKED and idle, and need no check of overlap policy or
+    start deadline.
+    """
     found = context.writer.get_many(context.tables.jobs, job_keys)
     profiles = {key: context.catalog.profile(key) for key in {job_row[rows.JOB_PROFILE] for _, job_row in found}}
     plain = {key for key, profile in profiles.items() if starts_freely(profile)}
@@ -182,7 +198,11 @@ def _free_to_start(context: ApplyContext, job_keys: Sequence[bytes]) -> dict[byt
 
 @lru_cache(maxsize=1_024)
 def needed_successes(head: bytes, wait_bytes: int, by_tick: bool) -> int:
-    """The successes that meet the rule of a Wait with this head and size. 0 if its upstreams are not all alike."""
+    """Returns how many successes meet the rule of a packed Wait, given its fixed-size head and its length.
+
+    `by_tick` says whether the caller handles recurring jobs. Returns 0 if the job is of the other kind, mixes recurring
+    and one-off upstreams, or has an upstream that is gone.
+    """
     wait = Wait.unpack(head.ljust(wait_bytes))
     if wait.recurring != by_tick or wait.gone or (by_tick and wait.once):
         return 0
@@ -190,7 +210,11 @@ def needed_successes(head: bytes, wait_bytes: int, by_tick: bool) -> int:
 
 
 def _load_counts(context: ApplyContext, told: dict[bytes, _Target], successes: Sequence[_Success]) -> None:
-    """Reads the instances' rows. Leaves out old ones, and any that has counted more than other upstreams' successes."""
+    """Loads the existing instance rows into `targets`, and removes the targets that need the reference path.
+
+    Those are instances that are not OPEN and RECENT, have counted a failure or a skip, or have already counted one of
+    these upstreams.
+    """
     writer, table = context.writer, context.tables.waits
     begun: dict[bytes, bytes] = {}
     for key, value in writer.get_many(table, [one.key for one in told.values()]):
@@ -211,7 +235,10 @@ def _load_counts(context: ApplyContext, told: dict[bytes, _Target], successes: S
 
 
 def close(context: ApplyContext, batch: Sequence[Work]) -> tuple[list[Work], int]:
-    """Forgets the complete instances whose executions have succeeded. Returns the work left and the rows removed."""
+    """Deletes the complete instances whose executions have succeeded.
+
+    Returns the remaining items and the rows deleted.
+    """
     writer, table = context.writer, context.tables.waits
     job_keys = [keys.pack_id(work.job) for work in batch]
     instance_keys = [job_key + keys.pack_id(work.instance) for job_key, work in zip(job_keys, batch, strict=True)]

@@ -1,11 +1,4 @@
-"""Decides whether an instance may still run, by itself or after a replay. From level 3 on.
-
-Only the instance's direct upstreams are looked at. The end of each reason to stay comes as work:
-
-* An execution's end is a TELL for the followers, and a CLOSE for its own instance.
-* A discard is a RELEASE and a CLOSE. The drop of an upstream's instance is a RELEASE.
-* An upstream's cancellation or deletion is a GONE.
-"""
+"""Decides whether an instance may still run."""
 
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.dependencies import result_readers
@@ -16,7 +9,15 @@ from raftsched.store.jobs.dependency_rows import EDGES_RECURRING, Ended, Instanc
 
 
 def must_stay(context: ApplyContext, waiting: DependentJob, instance_ms: int, state: Instance) -> bool:
-    """Whether the instance is under way, has a dead letter, or lacks an upstream that a replay may still bring."""
+    """Whether an old instance must be kept because it may still run. From level 3 on.
+
+    It may run if it is queued or running, has a dead letter, or lacks an upstream success that a replay may still
+    bring. Only direct upstreams are checked. When such a reason ends, the work queue causes a new check:
+
+    * A finished execution adds a NOTIFY for its downstreams, and a CLOSE for the instance that started it.
+    * A discarded dead letter adds a RELEASE and a CLOSE. A dropped upstream instance adds a RELEASE.
+    * A cancelled or deleted upstream adds a GONE.
+    """
     if state.state == InstanceState.QUEUED:
         return True
     if state.state == InstanceState.FIRED:
@@ -28,7 +29,10 @@ def must_stay(context: ApplyContext, waiting: DependentJob, instance_ms: int, st
 
 
 def _may_succeed(context: ApplyContext, waiting: DependentJob, instance_ms: int, upstream: bytes) -> bool:
-    """A one-off upstream does not count: its single dead letter would keep an instance of every tick to come."""
+    """Whether a recurring upstream that has not succeeded for this tick may still do so.
+
+    One-off upstreams are ignored, because a single dead letter would otherwise keep the instances of all future ticks.
+    """
     writer, tables, instance = context.writer, context.tables, keys.pack_id(instance_ms)
     value = writer.get(tables.waits, waiting.job_key + instance + upstream)
     outcome = Outcome.unpack(value) if value is not None else Outcome(Ended.NONE, 0)
@@ -45,7 +49,10 @@ def _may_succeed(context: ApplyContext, waiting: DependentJob, instance_ms: int,
 
 
 def _has_unfinished(context: ApplyContext, job_key: bytes, instance_ms: int, execution: int) -> bool:
-    """Looks at this execution, unless a predecessor of the job ran it, and at the job's replays for that time."""
+    """Whether the job has an execution for this tick that is unfinished or can be replayed.
+
+    Checks `execution`, unless it belongs to a predecessor of the job, and the job's replays for the tick.
+    """
     execution_row = context.executions.get(keys.pack_id(execution))
     if execution_row and execution_row[rows.EXECUTION_JOB] == job_key and not result_readers.is_finished(execution_row):
         return True

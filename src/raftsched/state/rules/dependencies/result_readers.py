@@ -1,6 +1,7 @@
-"""Finds the successes whose result a follower may still read: while it waits, runs or can be replayed.
+"""Keeps retention from deleting a successful execution whose result a downstream job may still read. From level 3 on.
 
-Retention keeps these from level 3 on.
+A handler can read the results of its upstreams. A result is therefore needed while the downstream's instance (its
+occurrence for the same tick) waits, runs, or can be revived by replaying a dead letter.
 """
 
 from collections.abc import Iterator
@@ -23,17 +24,17 @@ from raftsched.store.jobs.dependency_rows import (
     upstreams_of,
 )
 
-# A bound on one step of retention: the rows of failed graphs and of histories. Beyond it, a result stays until a later
-# pass.
+# The most rows that one retention step reads while it follows failed upstreams and histories. Beyond this bound a
+# result is assumed to be needed, and stays until a later pass.
 _MAX_ROWS = 20_000
 _DEAD_LETTER, _SUCCEEDED = int(ExecutionState.DEAD_LETTER), int(ExecutionState.SUCCEEDED)
 
-# The keys of a job and of one of its instances, and the execution that is known of that instance; 0 if none is.
+# One run of a job: (job key, packed instance time, id of its known execution or 0).
 _Run = tuple[bytes, bytes, int]
 
 
 def is_finished(execution_row: bytes) -> bool:
-    """Terminal, and no dead letter that waits to be replayed."""
+    """Whether the execution is terminal. A dead letter counts only after it has been replayed."""
     status = execution_row[rows.EXECUTION_STATUS]
     return status in IS_TERMINAL and (
         status != _DEAD_LETTER or rows.number_at(execution_row, rows.EXECUTION_REPLAYED_AS) != 0
@@ -41,7 +42,10 @@ def is_finished(execution_row: bytes) -> bool:
 
 
 def has_open_replay(context: ApplyContext, job_key: bytes, instance_ms: int) -> bool:
-    """Whether an instance may still run, after retention has removed the dead letter that it began with."""
+    """Whether the job has an execution for this tick that is unfinished or can be replayed.
+
+    Finds replays even after retention has deleted the original dead letter.
+    """
     if context.level < levels.LEVEL_3:
         return False
     beside = with_prefix(context.writer, context.tables.extras, keys.extra_out_of_order(job_key, instance_ms, b""))
@@ -50,7 +54,10 @@ def has_open_replay(context: ApplyContext, job_key: bytes, instance_ms: int) -> 
 
 
 class ResultReaders:
-    """Serves one step of retention. A search through more than `limit` followers goes on in the next step."""
+    """Decides for one retention step which results are still needed.
+
+    The step checks at most `limit` downstreams. An incomplete search stores its position, and the next step resumes it.
+    """
 
     def __init__(self, context: ApplyContext, limit: int) -> None:
         self._context = context
@@ -58,11 +65,11 @@ class ResultReaders:
         self._applies = context.level >= levels.LEVEL_3 and context.graph.has_edges
         self._needed: dict[bytes, bool] = {}
         self._open: dict[_Run, bool] = {}
-        # A search was cut short, so its execution must be looked at again.
+        # Whether a search ran out of budget. The next step must then check the same execution again.
         self.is_spent = False
 
     def need(self, execution_key: bytes, execution_row: bytes) -> bool:
-        """Whether the execution must stay for a follower; also True if the search was cut short."""
+        """Whether a downstream may still read this execution's result. Also true if the search ran out of budget."""
         if not self._applies or execution_row[rows.EXECUTION_STATUS] != _SUCCEEDED:
             return False
         if execution_key not in self._needed:
@@ -71,7 +78,7 @@ class ResultReaders:
         return self._needed[execution_key]
 
     def _with_successors(self, job_key: bytes) -> Iterator[bytes]:
-        """The last runs of a replaced job count as its successor's, so these have readers too."""
+        """Yields the job and its chain of successors, whose downstreams also read a replaced job's last results."""
         while job_key:
             yield job_key
             job_key = retirement_flags.successor_of(self._context.writer, job_key)
@@ -110,7 +117,11 @@ class ResultReaders:
             yield edge[keys.ID_BYTES :]
 
     def _is_open(self, run: _Run) -> bool:
-        """Whether an attempt may still come. An instance whose rule is unmet stays open with its failed upstreams."""
+        """Whether the run may still make an attempt.
+
+        A run whose dependency rule is unmet counts as open for as long as one of its unsuccessful upstream runs is
+        open.
+        """
         if run not in self._open:
             seen, waiting, is_open = {run}, [run], False
             while waiting and not is_open:
@@ -122,7 +133,7 @@ class ResultReaders:
         return self._open[run]
 
     def _causes(self, job_key: bytes, instance: bytes, execution: int) -> list[_Run] | None:
-        """None for an open run. Otherwise the runs of its upstreams whose success could open it again."""
+        """Returns None if the run itself is open. Otherwise returns the upstream runs whose success could revive it."""
         writer, tables = self._context.writer, self._context.tables
         job_row = writer.get(tables.jobs, job_key)
         if job_row is None or job_row[rows.JOB_STATE] == rows.JOB_CANCELLED:
@@ -131,7 +142,7 @@ class ResultReaders:
             return None
         if (wait := writer.get(tables.waits, job_key)) is not None:
             if wait[WAIT_RECURRING] and instance == keys.NO_INSTANCE:
-                # An upstream that runs once counts in all instances to come.
+                # The result is that of a one-off upstream, which every future instance of this recurring job may read.
                 return None
             known = writer.get(tables.waits, job_key + instance)
             state = Instance.unpack(known).state if known is not None else InstanceState.FIRED
@@ -147,12 +158,15 @@ class ResultReaders:
             for at in dict.fromkeys((instance, keys.NO_INSTANCE)):
                 value = self._context.writer.get(self._context.tables.waits, job_key + at + upstream)
                 outcome = Outcome.unpack(value) if value is not None else None
-                # A one-off's success is counted at once, but reaches the instances in steps.
+                # A one-off's success is stored at once, but the instances are re-evaluated in later steps.
                 if outcome and (outcome.ended != Ended.SUCCEEDED or self._context.graph.is_end_pending(upstream, at)):
                     yield upstream, at, outcome.execution
 
     def _has_unfinished(self, job_key: bytes, instance: bytes, execution: int) -> bool:
-        """Looks at this execution, and at those that dependencies, replays and triggers have started."""
+        """Whether the run has an execution that is unfinished or can be replayed.
+
+        Checks `execution`, and the executions that upstreams, replays and triggers have started for the same time.
+        """
         prefix = keys.extra(job_key, keys.EXTRA_OUT_OF_ORDER) + (b"" if instance == keys.NO_INSTANCE else instance)
         beside = list(islice(with_prefix(self._context.writer, self._context.tables.extras, prefix), _MAX_ROWS))
         self._rows_left -= max(0, len(beside) - 1)

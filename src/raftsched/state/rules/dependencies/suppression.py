@@ -1,17 +1,18 @@
-"""A command that ends several jobs starts none of them, even if it takes many entries. From level 3 on.
+"""Keeps a command that ends several jobs from starting any of them, even if it spans many log entries.
 
-An ended job counts as skipped, which may meet the rule of a follower whose own turn is still to come. That follower is
-held: only successes start it, and its rule is not given up.
+A cancelled upstream counts as skipped. That can meet the rule of a downstream, such as `all_done`, which the same
+command is about to end. Such a downstream is *suppressed*: only upstream successes start it, and an unmet rule is not
+recorded. From level 3 on.
 
-* An apply holds the followers that it will replace or prune, before its first change. If it is interrupted, the
-  next apply that lists such a follower replaces or releases it.
-* A bulk action goes from the newest job to the oldest, so it meets followers first, except within a workflow. It holds
-  the workflow that it is in the middle of.
+* An apply suppresses the downstreams that it will replace or prune, before its first change. If the apply is
+  interrupted, the next apply that lists such a job replaces or releases it.
+* A bulk action goes from the newest job to the oldest, so it reaches downstreams before their upstreams. Ids within a
+  workflow have no such order, so the action suppresses the workflow that it is working on.
+* A command line that lists its jobs needs no suppression, because cli/jobs/cancel_order.py ends downstreams first.
 
-A command line that lists its jobs needs no hold: cli/jobs/cancel_order.py ends the followers first.
-
-The end of a run also starts the next tick of an heir's overlap queue (occurrences/predecessor_runs.py), so heirs end first. They
-are newer, which serves bulk actions and command lines. api/apply/stages.py orders the prunes of an apply.
+Ending an execution can also start the next occurrence in a successor's overlap queue, so successors must end first too.
+They have higher ids, which orders them correctly for bulk actions and command lines. api/apply/stages.py orders the
+prunes of an apply.
 """
 
 from raftsched.model import levels
@@ -38,5 +39,5 @@ def is_suppressed_by_bulk_action(context: ApplyContext, job_key: bytes) -> bool:
 
 
 def workflow_of(context: ApplyContext, job_key: bytes) -> int:
-    """0 for a job outside any workflow."""
+    """Returns the id of the job's workflow, or 0 if it is in none."""
     return int.from_bytes(context.writer.get(context.tables.extras, keys.extra(job_key, keys.EXTRA_WORKFLOW)) or b"")

@@ -1,4 +1,8 @@
-"""The upstreams of leased executions: how each ended, and the execution whose result a handler may ask for."""
+"""Lists the upstreams of leased executions, for the message to the worker.
+
+For each upstream the worker gets the step name, the outcome, and the id of the execution whose result the handler may
+fetch.
+"""
 
 from collections.abc import Sequence
 
@@ -9,14 +13,15 @@ from raftsched.store.executions.groups import Group, count_by_profile, jobs, sch
 from raftsched.store.jobs.dependency_rows import WAIT_RECURRING, Ended, pack_outcome, unpack_outcome, upstreams_of
 from raftsched.v1 import worker_pb2
 
-# The most upstreams looked up for one lease: more would hold up the commands behind it.
+# The most upstreams that are looked up for one lease. More would delay the commands behind it.
 MAX_AT_ONCE = 5_000
 # The size of one upstream in a message to a worker, its name included.
 BYTES_EACH = 64
 
 _WORKFLOW = bytes((keys.EXTRA_WORKFLOW,))
 _UNFINISHED = pack_outcome(Ended.NONE, 0)
-# By the way in which an upstream ended: with an execution, or without one.
+# The state reported for each outcome. In _STATES_UNRUN, for upstreams without an execution, a failure means an unmet
+# rule.
 _STATES: dict[int, worker_pb2.UpstreamState] = {
     Ended.NONE: worker_pb2.UPSTREAM_STATE_UNFINISHED,
     Ended.SUCCEEDED: worker_pb2.UPSTREAM_STATE_SUCCEEDED,
@@ -28,19 +33,21 @@ _STATES_UNRUN = _STATES | {int(Ended.FAILED): worker_pb2.UPSTREAM_STATE_UPSTREAM
 
 
 def any_depends(context: ApplyContext, found: Sequence[Group]) -> bool:
-    """Whether any of these executions may follow others."""
+    """Whether any of these executions belongs to a job with upstreams."""
     return context.graph.has_edges and any(traits.depends for traits in context.catalog.traits(count_by_profile(found)))
 
 
 def count_each(context: ApplyContext, found: Sequence[Group]) -> list[int]:
-    """How many upstreams each of these executions has, or a little more."""
+    """Returns a close upper bound on the number of upstreams of each execution."""
     waits = context.writer.get_each(context.tables.waits, id_columns.split_ids(jobs(found)))
     return [len(wait) // keys.ID_BYTES if wait else 0 for wait in waits]
 
 
 def of_executions(context: ApplyContext, taken: Sequence[Group]) -> list[tuple[int, Sequence[Upstream]]]:
-    """(id, upstreams) of the executions that follow others, the upstreams in the order of the job's request."""
-    # A cursor finds a key next to its last one without a search from the root.
+    """Returns (execution id, upstreams) for each execution that has upstreams, listed in the order of the job's
+    request.
+    """
+    # Cursors are reused because LMDB finds a key near the cursor's last position without a search from the root.
     tables = context.tables
     wait_row, extra, name_of = (
         context.writer.cursor(table).get for table in (tables.waits, tables.extras, tables.workflows)
@@ -59,7 +66,7 @@ def of_executions(context: ApplyContext, taken: Sequence[Group]) -> list[tuple[i
                 outcome = wait_row(own + upstream) or wait_row(common + upstream) or _UNFINISHED
                 ended, execution = unpack_outcome(outcome)
                 job, state = int.from_bytes(upstream), (_STATES if execution else _STATES_UNRUN)[ended]
-                # A job of a workflow depends on jobs of that workflow only.
+                # A workflow's step depends only on steps of the same workflow.
                 name = name_of(keys.workflow_node(workflow, job - workflow)) if workflow else None
                 found.append(Upstream(name.decode() if name else "", job, execution, state))
             listed.append((one.ids[at], found))

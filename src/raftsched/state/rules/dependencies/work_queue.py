@@ -1,7 +1,9 @@
-"""Graphs: a job's dependents are told how it ended, in bounded steps from a work list in the store.
+"""Propagates job outcomes through dependency graphs, in bounded steps from a work queue in the store.
 
-Nothing is told within the command that ended the execution: it adds a row to the work list, and each entry carries out
-a bounded part of the list when its commands are done. While something is left, Tick has something to do.
+One outcome can affect any number of downstreams, so the command that finishes an execution only appends a Work item to
+the queue. At the end of each log entry, `advance` processes a bounded part of the queue in FIFO order. While items
+remain, the leader proposes Tick commands, whose entries continue the work. WorkKind (store/jobs/dependency_rows.py)
+lists the kinds of items.
 """
 
 from __future__ import annotations
@@ -41,9 +43,9 @@ from raftsched.store.jobs.dependency_rows import (
 )
 from raftsched.v1 import execution_pb2
 
-# Downstream jobs told, and rows removed, by one entry: more would hold up everything else that waits for its turn.
+# The most steps (downstreams notified, or rows deleted) in one entry. More would delay the commands behind it.
 MAX_STEPS = 1_000
-# Successes in one row of the work list, and how many of their edges count as a step.
+# The most successes in one row of the work queue, and how many of their edges count as one step on the fast paths.
 BATCH = 250
 _EDGES_PER_STEP = 2
 
@@ -51,7 +53,10 @@ _REPLAY = execution_pb2.EXECUTION_CAUSE_REPLAY
 
 
 def on_executions_ended(context: ApplyContext, ended: EndedExecutions, status: ExecutionState) -> None:
-    """Notes the ends of these executions for their dependents. Returns at once where no job depends on another."""
+    """Queues the work that follows from these finished executions.
+
+    Returns at once if the cluster has no dependencies.
+    """
     if not context.graph.has_edges:
         return
     job_keys = id_columns.split_ids(groups.jobs(ended.groups))
@@ -68,7 +73,10 @@ def on_executions_ended(context: ApplyContext, ended: EndedExecutions, status: E
 
 
 def _replaced_recurring(context: ApplyContext, job_keys: Sequence[bytes]) -> list[bytes]:
-    """The jobs whose ends count for a successor's followers, even if they have none of their own."""
+    """Returns those of the jobs that are recurring and have a successor.
+
+    Their outcomes count for the successor's downstreams, so they need a notification even without any downstream.
+    """
     places = {keys.extra(job_key, keys.EXTRA_RETIREMENT): job_key for job_key in job_keys}
     marked = [places[key] for key, _ in context.writer.get_many(context.tables.extras, places)]
     replaced = [job_key for job_key in marked if retirement_flags.successor_of(context.writer, job_key)]
@@ -85,7 +93,8 @@ def _add(context: ApplyContext, items: Sequence[Work], *, in_batches: bool) -> N
         return
     kinds = list(grouped([not work.instance for work in items], items))
     if context.level >= levels.LEVEL_3:
-        # One-offs go first: the replay of one takes back a failure for which a new tick would be skipped.
+        # One-offs go first, because a one-off's successful replay clears a failure that would make a new tick be
+        # skipped.
         kinds.sort(key=lambda kind: not kind[0])
     for _, alike in kinds:
         for first in range(0, len(alike), BATCH):
@@ -95,7 +104,7 @@ def _add(context: ApplyContext, items: Sequence[Work], *, in_batches: bool) -> N
 def _notifications(
     context: ApplyContext, ended: EndedExecutions, marks: Mapping[bytes, bytes], status: ExecutionState
 ) -> list[Work]:
-    """The work for the executions whose jobs have downstream jobs."""
+    """Builds the NOTIFY items for the executions of the jobs in `edge_kinds`."""
     items, kind, outcome = [], int(WorkKind.NOTIFY), int(new_edges.OUTCOMES[status])
     for one in ended.groups:
         times_ms, causes = groups.scheduled_times_ms(one.head_column), groups.causes([one])
@@ -105,7 +114,8 @@ def _notifications(
                 instance_ms = times_ms[at] if marks[job_key] == EDGES_RECURRING else 0
                 opens_ms = 0 if causes[at] & rows.CAUSE_BITS == _REPLAY else fired_ms[at]
                 items.append(Work(kind, int.from_bytes(job_key), instance_ms, ids[at], outcome, opens_ms))
-    # An instance's execution may have begun long after the tick that began the instance.
+    # For a dependent job, `opens_ms` is inherited from its instance, since the execution may have fired much later than
+    # the root's tick.
     own = [(id_columns.pack_ids((work.job, work.instance)), work) for work in items if work.instance and work.opens_ms]
     known = dict(context.writer.get_many(context.tables.waits, [key for key, _ in own]))
     for key, work in own:
@@ -118,7 +128,10 @@ def _notifications(
 
 
 def _is_dropped_by_prune(context: ApplyContext, work: Work) -> bool:
-    """Whether a cancelled execution is a pruned root's, and never had a worker. It then begins no run."""
+    """Whether a cancelled execution belongs to a pruned job without upstreams, and never had an attempt.
+
+    Its cancellation must not create instances in the downstreams.
+    """
     if retirement_flags.flag_of(context.writer, keys.pack_id(work.job)) != retirement_flags.PRUNED:
         return False
     execution_row = context.executions.get_all([keys.pack_id(work.execution)])[0]
@@ -127,7 +140,9 @@ def _is_dropped_by_prune(context: ApplyContext, work: Work) -> bool:
 
 
 def _closings(context: ApplyContext, ended: EndedExecutions, job_keys: Sequence[bytes]) -> list[Work]:
-    """The work that forgets the instances which started these executions, for the recurring ones of these jobs."""
+    """Builds the CLOSE items for the instances that started these executions, for the recurring jobs among
+    `job_keys`.
+    """
     depending = {key for key in ended.profiles if context.catalog.profile(key).depends}
     waits = context.writer.get_many(context.tables.waits, job_keys) if depending else ()
     recurring = {job_key for job_key, wait in waits if wait[WAIT_RECURRING]}
@@ -144,7 +159,10 @@ def _closings(context: ApplyContext, ended: EndedExecutions, job_keys: Sequence[
 
 
 def cancelled(context: ApplyContext, job_key: bytes, newest_execution: bytes) -> None:
-    """The job has become CANCELLED: to those that wait for a run of it that is to come it counts as skipped."""
+    """Queues the notification that the job was cancelled.
+
+    Downstreams that still wait for the job count it as skipped.
+    """
     if not context.graph.has_edges:
         return
     if context.writer.get(context.tables.edges, keys.edges_of(job_key)) == EDGES_ONCE:
@@ -155,10 +173,10 @@ def cancelled(context: ApplyContext, job_key: bytes, newest_execution: bytes) ->
 
 
 def removed(context: ApplyContext, job_key: bytes) -> None:
-    """Removes a deleted job's rows of the graph, in steps."""
+    """Queues the removal of a deleted job's edges and instances."""
     if not context.graph.has_edges:
         return
-    # A completed job was never cancelled, so its dependents have not been told yet.
+    # A COMPLETED job was never cancelled, so its downstreams do not know yet that it is gone.
     _will_not_run_again(context, job_key)
     context.graph.add(Work(WorkKind.FORGET, keys.unpack_id(job_key)))
 
@@ -169,9 +187,9 @@ def _will_not_run_again(context: ApplyContext, job_key: bytes) -> None:
 
 
 def advance(context: ApplyContext, commands: Mapping[int, Callable[[ApplyContext, bytes, Work, int], int]]) -> None:
-    """Carries out a bounded part of the work list, oldest first. Call at the end of each entry.
+    """Processes about MAX_STEPS steps of the work queue, oldest item first. Call at the end of each log entry.
 
-    `commands` has a function for each kind of work that changes jobs as a command does.
+    `commands` has the handlers for the kinds of work that `state/commands/` implements, by WorkKind.
     """
     left = MAX_STEPS
     while left > 0 and not context.graph.is_empty:
@@ -198,31 +216,35 @@ def advance(context: ApplyContext, commands: Mapping[int, Callable[[ApplyContext
         else:
             forget = _forget if work.kind == WorkKind.FORGET else _forget_workflow
             left -= forget(context, key, work, left)
-            # At once, since another command may come before the rest is removed.
+            # The cached flag `has_edges` is refreshed after every step, since commands may run before the removal
+            # finishes.
             context.graph.refresh_has_edges()
 
 
 def _evaluate(context: ApplyContext, key: bytes, work: Work, limit: int) -> int:
-    steps, seen_ms = instances.evaluate(context, keys.pack_id(work.job), work.told, limit)
+    steps, seen_ms = instances.evaluate(context, keys.pack_id(work.job), work.resume_after, limit)
     if seen_ms is None:
         context.graph.done(key)
     else:
-        context.graph.replace(key, dataclasses.replace(work, told=seen_ms))
+        context.graph.replace(key, dataclasses.replace(work, resume_after=seen_ms))
     return steps
 
 
 def _notify_downstreams(context: ApplyContext, key: bytes, work: Work, limit: int) -> int:
-    """Tells further downstream jobs, about `limit` at most; how much that was."""
+    """Applies the work item to the job's next downstreams, for about `limit` steps, and returns the steps taken.
+
+    If downstreams remain, the item stays at the head of the queue with its position saved.
+    """
     upstream = keys.pack_id(work.job)
-    downstreams = _edges_after(context, upstream, work.told, limit + 1)
+    downstreams = _edges_after(context, upstream, work.resume_after, limit + 1)
     steps = 0
-    if work.kind == WorkKind.EXCLUDED and not (work.told or work.seen_ms):
+    if work.kind == WorkKind.EXCLUDED and not (work.resume_after or work.seen_ms):
         context.graph.begin_excluded(work)
     told = 0
     while told < len(downstreams):
         if steps >= limit:
-            last = keys.unpack_id(downstreams[told - 1]) if told else work.told
-            context.graph.replace(key, dataclasses.replace(work, told=last))
+            last = keys.unpack_id(downstreams[told - 1]) if told else work.resume_after
+            context.graph.replace(key, dataclasses.replace(work, resume_after=last))
             return steps
         downstream = downstreams[told]
         if work.kind == WorkKind.NOTIFY:
@@ -243,19 +265,19 @@ def _notify_downstreams(context: ApplyContext, key: bytes, work: Work, limit: in
 
 
 def _forward_to_successor(context: ApplyContext, work: Work) -> None:
-    """The last runs of a replaced job count as its successor's, whose followers have replaced its own.
+    """Forwards a replaced job's outcome to its successor's downstreams, which have replaced the job's old downstreams.
 
-    A replaced workflow finishes its runs itself, so the new workflow's steps are passed over.
+    A replaced workflow finishes its runs with its old steps, so the steps of the new workflow are not notified.
     """
     successor = retirement_flags.successor_of(context.writer, keys.pack_id(work.job))
     if successor and context.writer.get(context.tables.edges, keys.edges_of(successor)) != EDGES_ONCE:
         workflow = suppression.workflow_of(context, successor)
         last_step = workflow + (workflow_size(context.writer, workflow) or 1) - 1 if workflow else 0
-        context.graph.add(dataclasses.replace(work, job=keys.unpack_id(successor), told=last_step))
+        context.graph.add(dataclasses.replace(work, job=keys.unpack_id(successor), resume_after=last_step))
 
 
 def _edges_after(context: ApplyContext, upstream: bytes, told: int, limit: int) -> list[bytes]:
-    """Keys of up to `limit` downstream jobs after `told`."""
+    """Returns the keys of up to `limit` downstreams whose ids are greater than `after_job`."""
     found: list[bytes] = []
     cursor = context.writer.cursor(context.tables.edges)
     if cursor.set_range(keys.edge(upstream, keys.pack_id(told + 1))):
@@ -267,13 +289,16 @@ def _edges_after(context: ApplyContext, upstream: bytes, told: int, limit: int) 
 
 
 def _forget(context: ApplyContext, key: bytes, work: Work, limit: int) -> int:
-    """Removes rows of a job that is gone; the last step removes the row of the work list."""
+    """Deletes about `limit` dependency rows of a deleted job, and returns the steps taken.
+
+    The last call ends the item.
+    """
     job_key = keys.pack_id(work.job)
     writer, tables = context.writer, context.tables
     value = writer.get(tables.waits, job_key)
     gone = _with_prefix(context, tables.waits, job_key, limit + 2)
     if value is not None and len(gone) > 1:
-        # The header comes last: it says which edges lead here.
+        # The job's Wait row is deleted last, because it lists the upstreams whose edges must be deleted too.
         gone = [wait_key for wait_key in gone if wait_key != job_key][: max(limit, 1)]
         writer.delete_many(tables.waits, gone)
         return len(gone)
@@ -298,7 +323,7 @@ def _forget(context: ApplyContext, key: bytes, work: Work, limit: int) -> int:
 
 
 def _forget_workflow(context: ApplyContext, key: bytes, work: Work, limit: int) -> int:
-    """Removes names of the steps of a workflow of which no job is left."""
+    """Deletes up to `limit` step names of a workflow whose jobs are all deleted, and returns their number."""
     gone = _with_prefix(context, context.tables.workflows, keys.pack_id(work.job), max(limit, 1))
     context.writer.delete_many(context.tables.workflows, gone)
     if len(gone) < max(limit, 1):

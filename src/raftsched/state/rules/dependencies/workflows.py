@@ -1,4 +1,7 @@
-"""Workflows: jobs that were created as the steps of one graph, found by its id and their names in it."""
+"""Stores workflows: dependency graphs whose jobs (the steps) were created together, each with a step name.
+
+The steps have consecutive ids, and the workflow's id is the id of its first step.
+"""
 
 from collections.abc import Sequence
 
@@ -13,7 +16,7 @@ _CAN_START = (rows.JOB_WAITING, rows.JOB_AWAITING_TICKS, rows.JOB_BLOCKED)
 
 
 def check(command: command_pb2.CreateJobs) -> None:
-    """Raises InvalidField unless there is no step, or one name for each job."""
+    """Raises InvalidField unless the command has no step names, or one valid and unique step name for each job."""
     if not command.nodes:
         return
     if len(command.nodes) != len(command.jobs):
@@ -26,7 +29,7 @@ def check(command: command_pb2.CreateJobs) -> None:
 
 
 def write(context: ApplyContext, nodes: Sequence[str], first: int) -> None:
-    """The jobs from `first` on are the workflow of that id."""
+    """Records the jobs from the id `first` on as a workflow, with the step names `nodes`."""
     writer, tables = context.writer, context.tables
     workflow = keys.pack_id(first)
     writer.put(tables.workflows, workflow, rows.WORKFLOW.pack(len(nodes), len(nodes)))
@@ -38,7 +41,7 @@ def write(context: ApplyContext, nodes: Sequence[str], first: int) -> None:
 
 
 def has_only_paused_steps(context: ApplyContext, workflow: int) -> bool:
-    """Steps that have ended do not count. The search stops at the first step that can start."""
+    """Whether the workflow has a paused step, and no step that can start. Finished and cancelled steps are ignored."""
     has_paused = False
     for job in range(workflow, workflow + (workflow_size(context.writer, workflow) or 0)):
         job_row = context.writer.get(context.tables.jobs, keys.pack_id(job))
@@ -49,13 +52,16 @@ def has_only_paused_steps(context: ApplyContext, workflow: int) -> bool:
 
 
 def job_removed(context: ApplyContext, job: int) -> int | None:
-    """Notes that a job is gone; the workflow that it was the last job of."""
+    """Counts a deleted job in its workflow, if it has one.
+
+    Returns the workflow's id if no step remains, or else None.
+    """
     table = context.tables.workflows
     cursor = context.writer.cursor(table)
     found = cursor.set_range(keys.pack_id(job + 1))
     if not (cursor.prev() if found else cursor.last()):
         return None
-    # The last row of the newest workflow that begins at or before this job.
+    # The cursor is on the last row of the newest workflow whose id is at most the job's id.
     key = cursor.key()[: keys.ID_BYTES]
     value = context.writer.get(table, key)
     workflow = keys.unpack_id(key)

@@ -1,9 +1,11 @@
-"""The time-bucketed index of waiting jobs and retries: oldest second first, whichever shards are asked for.
+"""Reads and writes the due index, which lists waiting jobs and retries by shard and due time.
 
-Each has a key (keys.due). Neighbours that wait for the same time share a row, which stands for their keys: of two
-million jobs that are due together, one row in 64 is written and read. Callers never see the sharing: removing one job
-from a shared row splits that row in two. From level 2 on, retries share rows too, where both their jobs and their
-executions are neighbours.
+Each job or retry has a logical key (keys.due). Up to 64 jobs with consecutive ids and the same due time share one
+stored row, which has the first job's key and a count. Firing two million jobs that are due together therefore reads
+only one row per 64 jobs. From level 2 on retries share rows too, if both their job ids and their execution ids are
+consecutive.
+
+Callers work with logical keys only. For example, removing a job from the middle of a shared row splits the row in two.
 """
 
 from __future__ import annotations
@@ -23,7 +25,8 @@ from raftsched.store.executions import columns
 from raftsched.store.executions.groups import Group, RowGroup
 from raftsched.store.id_ranges import consecutive_keys
 
-# Rows read at once: little when a shard has few in a bucket, more as it turns out to have many.
+# The number of rows read per shard in the first round of a merge, and the factor for later rounds. Most shards have few
+# due rows, so the first read is small.
 FIRST_CHUNK = 8
 CHUNK_GROWTH = 4
 _SHARD_NUMBER = keys.DUE_SHARD.stop - 1
@@ -31,7 +34,7 @@ _AFTER_SHARD = slice(keys.DUE_SHARD.stop, None)
 _AFTER_PLACE = slice(keys.DUE_PLACE.stop, None)
 _OF_ONE_JOB = frozenset((rows.DUE_FIRST, rows.DUE_TICK))
 
-# A key with its value: a kind and, for neighbours, their number.
+# A stored row as (key, value). The value is a kind byte, followed by a count if the row is shared.
 DueRow = tuple[bytes, bytes]
 
 
@@ -39,12 +42,12 @@ DueRow = tuple[bytes, bytes]
 class Taken:
     """The due jobs and retries that were taken from the index, in order."""
 
-    # Each job's key, and where it waited: shard and time, as in its due key.
+    # Each job's key, and the (shard, due time) prefix of its due key.
     jobs: list[bytes] = field(default_factory=list)
     places: list[bytes] = field(default_factory=list)
-    # The number of jobs from each row; their ids are consecutive.
+    # The number of jobs from each stored row. The jobs of one row have consecutive ids.
     counts: list[int] = field(default_factory=list)
-    # The executions whose backoff is over.
+    # The ids of the executions whose backoff has ended.
     retries: list[int] = field(default_factory=list)
 
     def __len__(self) -> int:
@@ -74,7 +77,10 @@ def put(context: ApplyContext, key: bytes, kind: bytes) -> None:
 
 
 def put_jobs(context: ApplyContext, jobs: Iterable[int], times_ms: Iterable[int], kind: bytes) -> None:
-    """Jobs that are not in the index, each due at its time; those in order of id can share rows."""
+    """Adds jobs that are not yet in the index, each at its time.
+
+    Pass ascending ids, so that the jobs can share rows.
+    """
     # The value of each row, by its key.
     found: dict[bytes, bytes] = {}
     shared = _values(kind)
@@ -96,8 +102,11 @@ def put_jobs(context: ApplyContext, jobs: Iterable[int], times_ms: Iterable[int]
 
 
 def put_retries(context: ApplyContext, failed: Iterable[Group]) -> None:
-    """Executions that are due at their `changed_ms`. Segments come in order of id. Needs level 2."""
-    # The first job, the job after the last, the time, and the distance from a job's id to its execution's.
+    """Adds failed executions, each due at its `changed_ms`. Needs level 2.
+
+    The segments (runs of executions with consecutive ids) in `failed` must be in id order.
+    """
+    # Each range is [first job id, end job id (exclusive), due time, execution id minus job id].
     ranges: list[list[int]] = []
     found: list[DueRow] = []
     for one in failed:
@@ -124,7 +133,7 @@ def put_retries(context: ApplyContext, failed: Iterable[Group]) -> None:
 
 
 def remove(context: ApplyContext, key: bytes) -> bool:
-    """Whether that was in the index."""
+    """Removes the key, and returns whether it was in the index."""
     return bool(remove_named(context, [key]))
 
 
@@ -154,21 +163,21 @@ def remove_named(context: ApplyContext, named: Iterable[bytes]) -> dict[bytes, b
 
 
 def contains(context: ApplyContext, key: bytes) -> bool:
-    """Whether that is in the index."""
+    """Whether the index contains this key."""
     return _row_of(context.writer.cursor(context.tables.due), key) is not None
 
 
 def next_due_ms(context: ApplyContext, shards: Sequence[int]) -> int | None:
-    """When the earliest row of these shards is due."""
+    """Returns the earliest due time in these shards, or None if they are empty."""
     cursor = context.writer.cursor(context.tables.due)
     heads = [due_ms for shard in shards if (due_ms := head_ms(cursor, shard)) is not None]
     return min(heads, default=None)
 
 
 def take(context: ApplyContext, shards: Sequence[int], limit: int) -> tuple[Taken, bool]:
-    """Takes up to `limit` keys that are due by the replicated clock, and tells whether more are due.
+    """Removes up to `limit` keys that are due by the replicated clock. Returns them, and whether more are due.
 
-    The shards advance side by side, so that one command, and one commit, changes neighbouring pages of jobs.
+    The shards are merged by time and job id, so that one command writes to adjacent pages of the jobs table.
     """
     found: list[DueRow] = []
     left = limit
@@ -190,7 +199,7 @@ def take(context: ApplyContext, shards: Sequence[int], limit: int) -> tuple[Take
 def _in_order(context: ApplyContext, shards: Sequence[int]) -> Iterator[list[DueRow]]:
     """Merges the shards' due rows by time and id, in batches."""
     cursor, size, passed = context.writer.cursor(context.tables.due), FIRST_CHUNK, b""
-    # The rows of each shard that were read, and come after `passed`.
+    # For each shard, the rows that were read but not yet yielded. They all sort after `passed`.
     waiting: dict[int, list[DueRow]] = {shard: [] for shard in shards}
     while True:
         for shard, read in waiting.items():
@@ -199,7 +208,7 @@ def _in_order(context: ApplyContext, shards: Sequence[int]) -> Iterator[list[Due
             read += takewhile(end.__gt__, islice(rows_beyond(cursor, last), size - len(read)))
         if not (waiting := {shard: read for shard, read in waiting.items() if read}):
             return
-        # No shard has an unread row up to here.
+        # Every shard has been read up to this position, so the rows up to it are safe to yield.
         passed = min((_order(read[-1]) for read in waiting.values() if len(read) == size), default=b"\xff")
         batch: list[DueRow] = []
         for read in waiting.values():
@@ -216,7 +225,10 @@ def _order(row: DueRow) -> bytes:
 
 
 def scan(context: ApplyContext, start: bytes, until_ms: int, limit: int) -> tuple[list[bytes], bytes | None]:
-    """Up to `limit` keys of the shard of `start`, from that key up to that time; and the shard's key after them."""
+    """Returns up to `limit` keys of one shard, from the key `start` up to the time `until_ms`, without removing them.
+
+    Also returns the shard's next key after them, or None if there is none.
+    """
     shard = start[keys.DUE_SHARD]
     end = keys.due_until(int.from_bytes(shard, "big"), until_ms)
     cursor = context.writer.cursor(context.tables.due)
@@ -225,7 +237,7 @@ def scan(context: ApplyContext, start: bytes, until_ms: int, limit: int) -> tupl
     if cursor.set_range(first[0] if first is not None else start):
         for row in cursor.iternext():
             together = keys_of_row(row)
-            # The first row may stand for keys before `start` too.
+            # The first row may be shared with keys before `start`.
             found += together if together[0] >= start else together[bisect_left(together, start) :]
             if len(found) > limit or found[-1] >= end:
                 break
@@ -235,7 +247,7 @@ def scan(context: ApplyContext, start: bytes, until_ms: int, limit: int) -> tupl
 
 
 def keys_of_row(row: DueRow) -> list[bytes]:
-    """The keys of all jobs that share this row."""
+    """Returns the logical keys that a stored row represents."""
     key, value = row
     if len(value) == 1:
         return [key]
@@ -245,20 +257,20 @@ def keys_of_row(row: DueRow) -> list[bytes]:
 
 
 def _key_at(first_key: bytes, place: int) -> bytes:
-    """The key so many places after the first of a row."""
+    """Returns the logical key at offset `place` in the row that starts at `first_key`."""
     execution, job = keys.unpack_pair(first_key[_AFTER_PLACE])
     return first_key[keys.DUE_PLACE] + keys.pack_id(execution and execution + place) + keys.pack_id(job + place)
 
 
 def _place_in(row: DueRow, key: bytes) -> int | None:
-    """The place of a key among those that the row stands for."""
+    """Returns the offset of the key within the row, or None if the row does not contain it."""
     first_key, value = row
     place = int.from_bytes(key[keys.DUE_JOB]) - int.from_bytes(first_key[keys.DUE_JOB])
     return place if 0 <= place < count_of(value) and _key_at(first_key, place) == key else None
 
 
 def _put_part(context: ApplyContext, row: DueRow, start: int, stop: int) -> None:
-    """Writes a row for these places of another row, if there are any."""
+    """Writes the offsets from `start` to `stop` (exclusive) of `row` as a new row, unless that range is empty."""
     if start < stop:
         key, value = row
         context.writer.put(context.tables.due, _key_at(key, start), _values(value[rows.DUE_KIND])[stop - start])
@@ -266,12 +278,12 @@ def _put_part(context: ApplyContext, row: DueRow, start: int, stop: int) -> None
 
 @cache
 def _values(kind: bytes) -> Sequence[bytes]:
-    """The value of a row, by the number of its keys."""
+    """Returns the row values of this kind, indexed by the number of keys in the row."""
     return [kind if count == 1 else kind + bytes((count,)) for count in range(keys.ADJACENT_IDS + 1)]
 
 
 def _row_of(cursor: lmdb.Cursor[bytes], key: bytes) -> DueRow | None:
-    """The row that stands for this key."""
+    """Returns the stored row that contains this logical key, or None."""
     if cursor.set_range(key):
         if cursor.key() == key:
             return cursor.item()
@@ -287,7 +299,7 @@ def count_of(value: bytes) -> int:
 
 
 def cut(context: ApplyContext, row: DueRow, surplus: int) -> DueRow:
-    """The row without its last jobs, which are due as before."""
+    """Returns the row without its last `surplus` keys, and writes those keys back to the index."""
     key, value = row
     count = value[rows.DUE_COUNT] - surplus
     _put_part(context, row, count, count + surplus)

@@ -1,4 +1,4 @@
-"""The place in the due index where a job waits for its next occurrence."""
+"""Finds, adds and removes the entry of the due index under which a job waits for its next occurrence."""
 
 from collections.abc import Sequence
 
@@ -11,7 +11,10 @@ _NAMED_IN_ERROR = 10
 
 
 def key_of(context: ApplyContext, job_key: bytes, job_row: bytes) -> bytes:
-    """The due key of a waiting job: at its scheduled time and jitter, unless catch-up has moved it."""
+    """Returns the due key of a waiting job.
+
+    The due time is the scheduled time plus jitter, or the later time that `catch_up_interval` has assigned to the job.
+    """
     job = keys.unpack_id(job_key)
     paced = context.writer.get(context.tables.extras, keys.extra(job_key, keys.EXTRA_PACED))
     if paced is not None:
@@ -21,7 +24,7 @@ def key_of(context: ApplyContext, job_key: bytes, job_row: bytes) -> bytes:
 
 
 def put(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
-    """Enters a job for the time in its row."""
+    """Adds the job to the due index for the scheduled time in its row."""
     kind = rows.DUE_TICK if job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE else rows.DUE_FIRST
     due.put(context, key_of(context, job_key, job_row), kind)
 
@@ -42,5 +45,5 @@ def remove_many(context: ApplyContext, jobs: Sequence[tuple[bytes, bytes]]) -> N
 
 
 def is_indexed(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
-    """Whether a waiting job is in the index. It is not while Fire works on it."""
+    """Whether a WAITING job is in the index. The job is absent while the Fire command is processing it."""
     return due.contains(context, key_of(context, job_key, job_row))

@@ -1,4 +1,7 @@
-"""Finds the lanes that due jobs will enter, for the pump that fires some jobs ahead of older rows."""
+"""Reports the lane (the FIFO subqueue of the ready queue) that each due job will enter when it fires.
+
+`dispatch/fire_ahead.py` uses this to fire jobs of lanes that are running dry before the older rows of other lanes.
+"""
 
 from dataclasses import dataclass
 from itertools import compress
@@ -10,7 +13,7 @@ from raftsched.store import keys, rows
 
 @dataclass(frozen=True, slots=True)
 class DueLanes:
-    """Keys in the due index that follow each other, the lane of each, and the shard's key after them."""
+    """Consecutive keys of the due index, the lane of each, and the shard's next key (None at the end of the shard)."""
 
     keys: list[bytes]
     lanes: list[bytes]
@@ -18,7 +21,7 @@ class DueLanes:
 
 
 def scan(context: ApplyContext, start: bytes, until_ms: int, limit: int) -> DueLanes:
-    """Up to `limit` keys of the shard of the key `start`, from there up to that time. Changes nothing."""
+    """Reads up to `limit` keys of one shard, from the key `start` up to the time `until_ms`. Writes nothing."""
     found, following = due.scan(context, start, until_ms, limit)
     job_rows = context.writer.get_each(context.tables.jobs, [key[keys.DUE_JOB] for key in found])
     # A deleted job may have left a retry behind.

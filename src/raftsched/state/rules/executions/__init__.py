@@ -1,5 +1,7 @@
-"""An execution from its lease to its end: attempts and their notes, failures, retries and cancels.
+"""Moves an execution from its lease to its completion: attempts, failures, retries and cancellation.
 
-* A retry or a dead letter: `failures`; for many at once, `failed_blocks`. The end of a backoff: `retries`.
-* The holder of a lease: `lease_blocks`, `own_leases`. Cancels: `revoke`. Every end passes through `endings`.
+* `lease_blocks` stores which session has leased which executions. `own_leases` checks a worker's reports against that.
+* `failures` chooses between a retry and a dead letter; `failed_blocks` is its fast path. `retries` ends a backoff.
+* `revoke` cancels an execution in any state. Every terminal transition is reported through `completions`.
+* `unfinished` finds a job's executions that are in flight. `gaps` keeps a job's history linked across deletions.
 """

@@ -1,6 +1,6 @@
-"""The attempts of an execution that did not simply succeed: who ran each, when, and how it ended.
+"""Records the unsuccessful attempts of an execution: the worker, the times and the outcome of each.
 
-A success is not written here: the execution's own row tells of its newest attempt.
+A successful attempt needs no record, because it is always the last attempt and the execution's row describes it.
 """
 
 from collections.abc import Sequence
@@ -26,9 +26,10 @@ def record(
     error: str = "",
     error_class: str = "",
 ) -> None:
-    """Keeps how the attempt of a leased or running execution ended, `execution_row` being its row until then.
+    """Records the outcome of the current attempt of a leased or running execution.
 
-    `outcome` is a value of raftsched.v1.AttemptOutcome. It replaces an earlier record of the same lease.
+    `execution_row` is the row from before the outcome is applied. `outcome` is a value of raftsched.v1.AttemptOutcome.
+    An earlier record under the same fencing token is overwritten.
     """
     event_counters.attempt_ended(context, execution_row, outcome, started_ms, ended_ms)
     session, token = keys.unpack_pair(execution_row[rows.EXECUTION_LEASE])
@@ -48,13 +49,14 @@ def record(
 
 
 def record_failed(context: ApplyContext, failed: Sequence[Group], outcome: int, error_class: str) -> None:
-    """Like `record`, for executions of one lease as their failures have left them."""
+    """Records the failed attempts of many executions of one lease. `failed` has their rows from after the failure."""
     event_counters.attempts_ended(context, failed, outcome)
     session, _ = keys.unpack_pair(failed[0].state[columns.LEASE])
     common = attempt_rows.AttemptRow(0, outcome, 0, 0, 0, _worker(context, session), error_class, "")
     shared, names = [], rows.pack_text(common.worker) + rows.pack_text(error_class)
     for one in failed:
-        # Newer attempts do not push shared ones out, so only the first few are shared.
+        # A segment's attempts can be stored in one shared row. Shared rows are never trimmed to MAX_ATTEMPTS, so only
+        # an execution's first attempts are stored that way.
         if isinstance(one, columns.Segment) and is_kept_in_columns(one) and one.failures <= MAX_ATTEMPTS:
             shared.append(one)
             continue
@@ -67,7 +69,7 @@ def record_failed(context: ApplyContext, failed: Sequence[Group], outcome: int, 
 
 
 def drop_oldest(context: ApplyContext, table: Table, execution_key: bytes, *, keep: int) -> None:
-    """Leaves an execution only its newest rows, in a table that has a row for each attempt."""
+    """Deletes all but the newest `keep` rows of the execution, in a table that has one row per attempt."""
     found = []
     cursor = context.writer.cursor(table)
     if cursor.set_range(execution_key):
@@ -80,7 +82,7 @@ def drop_oldest(context: ApplyContext, table: Table, execution_key: bytes, *, ke
 
 
 def _worker(context: ApplyContext, session: int) -> str:
-    """The worker's name, kept with the attempt since sessions are forgotten earlier."""
+    """Returns the name of the session's worker. Attempts store the name because they outlive their sessions."""
     row = context.sessions.get(session)
     if row is None:
         value = context.writer.get(context.tables.sessions, keys.pack_id(session))

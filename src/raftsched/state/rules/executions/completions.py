@@ -1,4 +1,8 @@
-"""The end of an execution: every way to end passes here, and the rules that wait for an end are told."""
+"""Reports finished executions to the rules that react to them.
+
+Every transition to SUCCEEDED, DEAD_LETTER or CANCELLED calls this module. The listeners are listed in
+`commands/table.py`; they notify downstream jobs, advance overlap queues and count metrics, among other things.
+"""
 
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
@@ -7,7 +11,10 @@ from raftsched.state.scheduler.queue_meters import Flow
 
 
 def ended(context: ApplyContext, executions: EndedExecutions, status: ExecutionState) -> None:
-    """These executions have just become `status`, a terminal one, and their rows are written."""
+    """Notifies the listeners that these executions have reached the terminal `status`.
+
+    Call after writing their rows.
+    """
     if status == ExecutionState.SUCCEEDED:
         context.queues.count_block(Flow.SUCCEEDED, executions.profile_counts)
     for follow in context.end_followers:

@@ -1,4 +1,8 @@
-"""Gives executions their job's present handler and queue, so that renaming either strands nothing. From level 2 on."""
+"""Moves executions to their job's current handler and queue. From level 2 on.
+
+An execution keeps the profile (the interned job settings) that it fired with. Without this module, renaming a job's
+handler or queue would strand its waiting executions and its replays, since no worker would serve them.
+"""
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
@@ -12,9 +16,10 @@ _WAITING = (ExecutionState.PENDING, ExecutionState.FAILED, ExecutionState.SNOOZE
 
 
 def profile_for(context: ApplyContext, job_row: bytes, execution_row: bytes, *, takes_payload: bool = False) -> Profile:
-    """The execution's profile with the job's handler and queue; its other settings stay.
+    """Returns the execution's profile with the job's current handler and queue, and all other settings unchanged.
 
-    An execution that takes the job's present payload takes its content type too, from level 3 on.
+    `takes_payload` says that the execution will run with the job's current payload. From level 3 on it then gets the
+    job's content type too.
     """
     profile_key = execution_row[rows.EXECUTION_PROFILE]
     own, present = context.catalog.profile(profile_key), context.catalog.profile(job_row[rows.JOB_PROFILE])
@@ -23,20 +28,21 @@ def profile_for(context: ApplyContext, job_row: bytes, execution_row: bytes, *, 
     is_moved = context.level >= levels.LEVEL_2 and (own.handler, own.queue) != (present.handler, present.queue)
     if not is_moved and not is_retyped:
         return own
-    # Appended fields replace earlier ones. A single field has one encoding, whatever library a replica runs.
+    # Appended fields override earlier values. Each is serialized separately, because a single field has the same
+    # encoding in every protobuf version.
     serialized = (
         context.writer.get_all(context.tables.profiles, [profile_key])[0][rows.PROFILE.size :]
         + command_pb2.Profile(handler=present.message.handler).SerializeToString()
         + command_pb2.Profile(queue=present.message.queue).SerializeToString()
         + command_pb2.Profile(content_type=content_type if is_retyped else "").SerializeToString()
     )
-    # The old profile may lose its last user, and the new one gets none if the caller refuses after all.
+    # The old profile may lose its last reference. The new profile gets none if the caller rejects the command.
     context.catalog.marks.note_reference_dropped()
     return context.catalog.intern_profile(serialized)
 
 
 def reroute_stranded(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
-    """Has the waiting executions of an updated job follow it, if no worker can run them as they are."""
+    """Gives the job's new handler and queue to its waiting executions that no connected worker could run otherwise."""
     if context.level < levels.LEVEL_2:
         return
     for execution_key, execution_row in unfinished.in_flight(context, job_key, job_row)[0]:

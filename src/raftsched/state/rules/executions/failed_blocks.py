@@ -1,6 +1,7 @@
-"""Ends the attempts of many executions that failed alike, with the outcome that failures.py gives each by itself.
+"""Fails many executions of one lease at once: the fast path of failures.py, which must give the same result.
 
-Neighbours with the same backoff stay in columns, so their next lease costs no more than their first.
+Executions with consecutive ids and the same backoff stay in one segment (a run of executions stored as columns), so
+leasing them again is as cheap as their first lease.
 """
 
 from bisect import bisect_left
@@ -23,12 +24,17 @@ from raftsched.store.executions.columns import Segment
 from raftsched.store.executions.groups import Group, RowGroup
 from raftsched.store.executions.similar_texts import Texts
 
-# Stand-ins for the time of the next attempt: there is none, it would begin too late, or it depends on the execution.
+# Sentinels for the time of the next attempt: there is no retry; the retry would exceed `max_elapsed`; the time differs
+# between executions because of jitter.
 _NEVER, _TOO_LATE, _VARIES = -1, -2, -3
 
 
 def fail_block(context: ApplyContext, block: command_pb2.FailedBlock) -> list[int]:
-    """Returns the positions of the executions that are left to failures.py: stale ones, and rare cases."""
+    """Fails the block's executions that the fast path can handle.
+
+    Returns the positions, within the block, of the executions that the caller must pass to failures.py: those with a
+    stale token, and rare cases such as a pending cancel request.
+    """
     asked = id_columns.unpack_ids(block.executions)
     held = _held(context, block, asked)
     failed = list(_failed(context, block, asked, held)) if held else []
@@ -41,7 +47,7 @@ def fail_block(context: ApplyContext, block: command_pb2.FailedBlock) -> list[in
 
 
 def _held(context: ApplyContext, block: command_pb2.FailedBlock, asked: Sequence[int]) -> list[Group]:
-    """The executions that run under the block's token, without the groups in which a cancel waits."""
+    """Returns the executions that are leased under the block's token, except groups with a pending cancel request."""
     if HANDLER_MISSING_CLASS in block.error_classes:
         return []
     token = keys.pack_id(block.token)
@@ -58,7 +64,7 @@ def _held(context: ApplyContext, block: command_pb2.FailedBlock, asked: Sequence
 def _failed(
     context: ApplyContext, block: command_pb2.FailedBlock, asked: Sequence[int], held: Sequence[Group]
 ) -> Iterator[Group]:
-    """The executions as their failures leave them."""
+    """Yields the executions in their state after the failure. Omits those that need failures.py."""
     leased_ms = keys.unpack_id(held[0].state[columns.LEASED_MS])
     times = run_times.bounded_column(context, leased_ms, id_columns.interleave(block.started_ms, block.ended_ms))
     if run_times.is_reported_late(context, min(id_columns.unpack_ids(times)[columns.ENDS])):
@@ -90,7 +96,7 @@ def _failed(
 
 
 class _Policy:
-    """Applies the retry policies to one kind of failure, and remembers the answers."""
+    """Computes the retry times for one FailedBlock, and caches them by profile (the interned job settings)."""
 
     def __init__(self, context: ApplyContext, block: command_pb2.FailedBlock) -> None:
         self._context = context
@@ -98,10 +104,12 @@ class _Policy:
         self._known: dict[tuple[bytes, int, int], int] = {}
 
     def by_retry_time(self, whole: Segment, first_began_ms: int) -> Iterator[tuple[Segment, int]]:
-        """The segment, or else each of its executions, with the time of the next attempt."""
+        """Yields the whole segment with its retry time if that time is uniform, or else each execution with
+        its time.
+        """
         failed = whole.failures + 1
         retry_ms, *others = {self._shared_ms(key, failed, first_began_ms) for key in set(whole.profile_keys())}
-        # Dead letters get rows of their own, since they are replayed and discarded one by one.
+        # Each dead letter gets a separate row, because dead letters are replayed and discarded individually.
         if not others and retry_ms not in (_NEVER, _VARIES):
             yield whole, retry_ms
             return
@@ -111,7 +119,10 @@ class _Policy:
             yield one, self._retry_ms(profile_key, failed, first_began_ms, execution)
 
     def heads_of_tails(self, group: RowGroup, leased_ms: int) -> list[bytes]:
-        """The numbers that begin each row's new tail; empty for an execution that is not tried again."""
+        """Returns each execution's packed EXECUTION_EXTRA fields, which precede the error text in its new row.
+
+        The item is empty for an execution that gets no retry.
+        """
         heads = []
         for execution, row, before in zip(group.ids, group.rows(), group.failure_counts(), strict=True):
             began_ms = rows.number_at(row, rows.EXECUTION_FIRST_BEGAN_MS) or leased_ms

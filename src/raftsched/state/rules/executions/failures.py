@@ -1,4 +1,7 @@
-"""A failed attempt, a snooze or a lost lease leads to another run of the execution, or to the dead letters."""
+"""Decides what follows a failed attempt, a snooze or a lost lease: another attempt, or a dead letter.
+
+This is the reference path, which handles one execution at a time. failed_blocks.py is the fast path for failures.
+"""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -30,8 +33,11 @@ _KILLS_WORKERS = (
 
 @dataclass(frozen=True, slots=True)
 class Failure:
-    """How an attempt ended without success. `classes` are those of its error, the nearest first; `retry_after_ms` not
-    0: the next attempt is due so long from now, whatever the job's policy says."""
+    """Describes an attempt that failed or was snoozed.
+
+    `classes` are the names of the error's class and its base classes, most specific first. A nonzero `retry_after_ms`
+    is the delay until the next attempt, and overrides the job's backoff.
+    """
 
     started_ms: int
     ended_ms: int
@@ -42,7 +48,7 @@ class Failure:
 
 
 def failed_already(execution_row: bytes) -> bool:
-    """Whether the attempt of the row's token has ended with a failure, or was put off."""
+    """Whether the attempt under the row's fencing token has already been recorded as failed or snoozed."""
     execution = rows.ExecutionRow.unpack(execution_row)
     if execution.status == _SNOOZED:
         return True
@@ -50,10 +56,10 @@ def failed_already(execution_row: bytes) -> bool:
 
 
 def fail(context: ApplyContext, execution_key: bytes, execution_row: bytes, failure: Failure) -> None:
-    """Ends the attempt of a leased or running execution whose lease block it has left.
+    """Fails the current attempt of a leased or running execution. The caller has removed it from its lease block.
 
-    It waits for its backoff, or becomes a dead letter: when the failure is permanent or of a class that is not
-    retried, was the last attempt allowed, or the next one would begin too late.
+    The execution waits for its backoff. It becomes a dead letter instead if the failure is permanent, the error class
+    is not retryable, no attempts remain, or the next attempt would exceed `max_elapsed`.
     """
     if execution_row[rows.EXECUTION_CAUSE] & rows.CANCEL_REQUESTED:
         _end_as_cancelled(context, execution_key, execution_row, failure)
@@ -84,7 +90,7 @@ def outcome_of(classes: Sequence[str]) -> int:
 
 
 def is_last(profile: Profile, failures: int, failure: Failure) -> bool:
-    """Whether no attempt follows this failure. `failures` includes it."""
+    """Whether this failure rules out a retry. `failures` counts the failed attempts, including this one."""
     settings = profile.message
     if failure.permanent or failures >= settings.max_attempts:
         return True
@@ -92,7 +98,7 @@ def is_last(profile: Profile, failures: int, failure: Failure) -> bool:
 
 
 def delay_ms(profile: Profile, execution: int, failures: int, failure: Failure) -> int:
-    """The time from this failure to the next attempt."""
+    """Returns the delay between this failure and the next attempt."""
     settings = profile.message
     return failure.retry_after_ms or backoff_ms(
         execution,
@@ -106,16 +112,17 @@ def delay_ms(profile: Profile, execution: int, failures: int, failure: Failure) 
 
 
 def snooze(context: ApplyContext, execution_key: bytes, execution_row: bytes, failure: Failure) -> None:
-    """Lets a leased or running execution, which has left its lease block, run again after `retry_after_ms`.
+    """Schedules a leased or running execution to run again after `retry_after_ms`.
 
-    That is no failure and uses no attempt; but after a failure a time that is too late for an attempt stays so.
+    The caller has removed the execution from its lease block. A snooze does not count as a failed attempt. But once an
+    attempt has failed, `max_elapsed` applies, and a snooze past that limit makes the execution a dead letter.
     """
     if execution_row[rows.EXECUTION_CAUSE] & rows.CANCEL_REQUESTED:
         _end_as_cancelled(context, execution_key, execution_row, failure)
         return
     profile = context.catalog.profile(execution_row[rows.EXECUTION_PROFILE])
     _record(context, execution_key, execution_row, execution_pb2.ATTEMPT_OUTCOME_SNOOZED, failure)
-    # The first attempt is still to come while no attempt has failed or been lost.
+    # This is 0 until an attempt has failed or lost its lease, so `max_elapsed` does not limit earlier snoozes.
     first_began_ms = rows.number_at(execution_row, rows.EXECUTION_FIRST_BEGAN_MS)
     retry_ms = context.now_ms + failure.retry_after_ms
     execution_row = rows.changed_execution(execution_row, started_ms=failure.started_ms, ended_ms=failure.ended_ms)
@@ -141,7 +148,7 @@ def snooze(context: ApplyContext, execution_key: bytes, execution_row: bytes, fa
 
 
 def may_end_by_timeout(context: ApplyContext, execution_row: bytes) -> bool:
-    """Whether a run timeout of the present attempt may make the execution a dead letter."""
+    """Whether a run timeout of the current attempt would rule out a retry."""
     profile = context.catalog.profile(execution_row[rows.EXECUTION_PROFILE])
     failures = rows.number_at(execution_row, rows.EXECUTION_FAILURES) + 1
     return is_last(profile, failures, Failure(0, 0, "", classes=(RUN_TIMEOUT_CLASS,)))
@@ -150,12 +157,13 @@ def may_end_by_timeout(context: ApplyContext, execution_row: bytes) -> bool:
 def lose(
     context: ApplyContext, execution_keys: Sequence[bytes], execution_rows: Sequence[bytes], crashed_with: int
 ) -> None:
-    """Makes the executions of a lease block that is gone PENDING again.
+    """Makes the executions of a lost lease PENDING again. The caller has removed their lease block.
 
-    `crashed_with` counts all that their worker held when it died; 0: the loss raises no suspicion. An execution becomes
-    a dead letter when its worker died of it alone, or when it has lost too many leases.
+    If the worker crashed, `crashed_with` is the number of executions that it had leased, and these become suspects of
+    causing the crash. It is 0 for any other loss. An execution becomes a dead letter if its worker crashed while
+    running it in isolation, or if it has lost MAX_LOST_LEASES leases.
     """
-    # By suspicion and lane.
+    # The ids of the executions to make ready, by suspicion and then by lane.
     ready: dict[int, dict[bytes, list[int]]] = {}
     written, values = [], []
     for execution_key, execution_row in zip(execution_keys, execution_rows, strict=True):
@@ -196,7 +204,11 @@ def lose(
 def without_late(
     context: ApplyContext, execution_keys: Sequence[bytes], execution_rows: Sequence[bytes]
 ) -> tuple[list[bytes], list[bytes]]:
-    """The taken PENDING executions that may still begin; the others become dead letters."""
+    """Filters the PENDING executions that were picked for a lease, and returns the keys and rows of those that may
+    start.
+
+    Executions past their `max_elapsed` become dead letters.
+    """
     kept_keys, kept = [], []
     for execution_key, execution_row in zip(execution_keys, execution_rows, strict=True):
         profile = context.catalog.profile(execution_row[rows.EXECUTION_PROFILE])
@@ -217,7 +229,7 @@ def without_late(
 
 
 def _end_as_cancelled(context: ApplyContext, execution_key: bytes, execution_row: bytes, failure: Failure) -> None:
-    """An execution that a caller wanted cancelled has ended without success: it is not tried again."""
+    """Ends an unsuccessful execution as CANCELLED, without a retry, because a cancel was requested while it ran."""
     _record(context, execution_key, execution_row, execution_pb2.ATTEMPT_OUTCOME_FAILED, failure)
     execution_row = rows.changed_execution(execution_row, started_ms=failure.started_ms)
     end_as_revoked(context, execution_key, execution_row, failure.ended_ms, error=failure.error)
@@ -237,18 +249,18 @@ def _record(context: ApplyContext, execution_key: bytes, execution_row: bytes, o
 
 
 def _first_began_ms(execution_row: bytes) -> int:
-    """The lease time of the first attempt, for an execution whose present attempt is over."""
+    """Returns the lease time of the first attempt. Call only when the current attempt has ended."""
     known_ms = rows.number_at(execution_row, rows.EXECUTION_FIRST_BEGAN_MS)
     return known_ms or rows.number_at(execution_row, rows.EXECUTION_LEASED_MS)
 
 
 def _error_of(execution_row: bytes) -> str:
-    """The error that a row keeps of an earlier attempt."""
+    """Returns the error of an earlier attempt that is stored in the row."""
     return execution_row[rows.EXECUTION_ERROR].decode(errors="replace")
 
 
 def is_too_late(profile: Profile, first_began_ms: int, begins_ms: int) -> bool:
-    """Whether the job's policy has no attempt begin then."""
+    """Whether an attempt that starts at `begins_ms` would exceed the job's `max_elapsed`."""
     limit_ms = profile.message.max_elapsed_ms
     return limit_ms > 0 and first_began_ms > 0 and begins_ms > first_began_ms + limit_ms
 
@@ -268,7 +280,10 @@ def _schedule_retry(
     first_began_ms: int,
     error: str,
 ) -> None:
-    """Writes a row that waits for `retry_ms`, and its entry in the due index. The attempt's end clears suspicion."""
+    """Writes the execution as waiting until `retry_ms`, and adds it to the due index.
+
+    The attempt ended without crashing its worker, so the execution is no longer a suspect.
+    """
     execution_row = rows.changed_execution(
         run_times.before_backoff(context, execution_row),
         status=status,
@@ -285,7 +300,7 @@ def _schedule_retry(
 def _make_dead_letter(
     context: ApplyContext, execution_key: bytes, execution_row: bytes, namespace: int, first_began_ms: int, error: str
 ) -> None:
-    """Writes a row that says DEAD_LETTER, and its entry in the dead letters."""
+    """Writes the execution as DEAD_LETTER, adds it to the dead-letter index, and reports its completion."""
     status = BURY[execution_row[_STATUS]]
     execution_row = rows.changed_execution(
         execution_row, status=status, changed_ms=context.now_ms, first_began_ms=first_began_ms, error=error

@@ -1,11 +1,15 @@
-"""Adds the executions of level 1 to the execution index, newest first and some with each Tick."""
+"""Migrates the executions that were written at level 1 into the execution index, which searches use.
+
+Each Tick command indexes a bounded part, newest first. The index is divided into sections, which are fixed ranges of
+execution ids.
+"""
 
 from raftsched.state.context import ApplyContext
 from raftsched.store import keys
 from raftsched.store.executions import index as execution_index
 from raftsched.store.executions.index import META_UNINDEXED, SECTION_BITS
 
-# The work of a section apart from its segments, counted in segments.
+# The fixed cost of indexing one section, in units of segments (runs of executions stored together).
 _SECTION_COST = 32
 
 

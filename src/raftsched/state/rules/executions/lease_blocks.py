@@ -1,6 +1,8 @@
-"""Lease blocks: which executions a session holds under which token, until they are settled or lost.
+"""Stores lease blocks. A block is the set of executions that one session has leased under one fencing token.
 
-A block tells how many of its executions have which profile: the count under each limit follows from the blocks.
+An execution stays in its block until the worker reports an outcome or the lease is lost. Each block also counts its
+executions by profile (the interned job settings), so that the usage of concurrency limits can be rebuilt from the
+blocks alone.
 """
 
 from collections.abc import Mapping, Sequence
@@ -14,7 +16,10 @@ from raftsched.store.executions.groups import Group, count_by_profile
 
 
 def add(context: ApplyContext, session: int, executions: bytes, profiles: Mapping[int, int]) -> None:
-    """A new block under the token of this command. `profiles` counts its executions by the id of their profile."""
+    """Creates a block under the current command's token, with a deadline for each distinct run timeout.
+
+    `executions` is a column of packed ids. `profiles` counts these executions by profile id.
+    """
     timeouts = tuple(sorted({traits.run_timeout_ms for traits in context.catalog.traits(profiles)} - {0}))
     block = rows.LeaseRow(context.now_ms, timeouts, executions, profiles)
     context.writer.put(context.tables.leases, keys.lease(session, context.token), block.pack())
@@ -23,17 +28,17 @@ def add(context: ApplyContext, session: int, executions: bytes, profiles: Mappin
         context.writer.put(context.tables.deadlines, key, keys.pack_id(timeout_ms))
     context.state.leased += len(executions) // keys.ID_BYTES
     context.queues.count_block(Flow.LEASED, profiles)
-    context.limits.began(profiles, context.now_ms)
+    context.limits.acquire(profiles, context.now_ms)
 
 
 def find(context: ApplyContext, key: bytes) -> rows.LeaseRow | None:
-    """The block of a (session, token) key."""
+    """Returns the block with this (session, token) key, or None."""
     value = context.writer.get(context.tables.leases, key)
     return rows.LeaseRow.unpack(value) if value is not None else None
 
 
 def of_session(context: ApplyContext, session: int) -> list[bytes]:
-    """The keys of all blocks of a session, oldest first."""
+    """Returns the keys of the session's blocks, oldest first."""
     prefix = keys.pack_id(session)
     found = []
     cursor = context.writer.cursor(context.tables.leases)
@@ -46,14 +51,16 @@ def of_session(context: ApplyContext, session: int) -> list[bytes]:
 
 
 def count_leased(context: ApplyContext, session: int) -> int:
-    """The executions in all blocks of a session."""
+    """Returns the number of executions in all of the session's blocks."""
     return sum(len(_existing(context, key).executions) for key in of_session(context, session)) // keys.ID_BYTES
 
 
 def remove(context: ApplyContext, key: bytes, executions: bytes, found: Sequence[Group] = ()) -> None:
-    """Takes executions (a column) out of a block that holds them; an empty block goes, with its deadlines.
+    """Removes `executions`, a column of packed ids, from their block. Deletes the block and its deadlines if it is
+    empty.
 
-    `found`, these executions, saves reading them when only a part of a block of several profiles goes.
+    The caller may pass the same executions as `found`. That saves a read if part of a block with several profiles is
+    removed.
     """
     block = _existing(context, key)
     left = _without(block.executions, executions)
@@ -64,9 +71,9 @@ def remove(context: ApplyContext, key: bytes, executions: bytes, found: Sequence
     session, token = keys.unpack_pair(key)
     if context.suspects.any_leased_by(session):
         (execution_row,) = context.executions.get_all([executions[: keys.ID_BYTES]])
-        context.suspects.hold(session, execution_row[rows.EXECUTION_SUSPICION], -(removed // keys.ID_BYTES))
+        context.suspects.count_leased(session, execution_row[rows.EXECUTION_SUSPICION], -(removed // keys.ID_BYTES))
     gone = _count_by_profile(context, block, executions, found) if left or found else block.profiles
-    context.limits_eased(context.limits.ended(gone))
+    context.limits_eased(context.limits.release(gone))
     if left:
         kept = dict(block.profiles)
         for number, count in gone.items():
@@ -85,7 +92,7 @@ def remove(context: ApplyContext, key: bytes, executions: bytes, found: Sequence
 
 
 def _existing(context: ApplyContext, key: bytes) -> rows.LeaseRow:
-    """Like `find`, for a block that an execution's row names and that must exist."""
+    """Returns a block that must exist, because an execution's row refers to it. Raises ImpossibleState otherwise."""
     block = find(context, key)
     if block is None:
         raise ImpossibleState("an execution is leased but its lease block is missing")
@@ -95,7 +102,7 @@ def _existing(context: ApplyContext, key: bytes) -> rows.LeaseRow:
 def _count_by_profile(
     context: ApplyContext, block: rows.LeaseRow, executions: bytes, found: Sequence[Group]
 ) -> Mapping[int, int]:
-    """How many of these executions of a block have which profile."""
+    """Counts these executions of the block by profile id."""
     if len(block.profiles) == 1:
         return dict.fromkeys(block.profiles, len(executions) // keys.ID_BYTES)
     found = found or context.executions.gather(id_columns.unpack_ids(executions))

@@ -1,4 +1,8 @@
-"""Learns which handlers a worker lacks that names none, as workers of 0.1.0 do. From level 2 on."""
+"""Learns which handlers a worker lacks, if the worker did not declare its handlers. From level 2 on.
+
+Workers of release 0.1.0 declare none, so they are offered every job of their queue. When such a worker reports a
+missing handler, its session is not offered that handler for a while.
+"""
 
 from collections.abc import Iterable
 
@@ -7,12 +11,15 @@ from raftsched.model.limits import SESSION_HANDLERS_MAX
 from raftsched.state.context import ApplyContext
 from raftsched.store.queues.handler_rows import HandlersRow
 
-# A worker may register a handler while it runs, so it is tried again after so long.
+# How long missing handlers are remembered. They expire because a running worker may register further handlers.
 REMEMBERED_MS = 300_000
 
 
 def remember(context: ApplyContext, session: int, names: Iterable[str]) -> bool:
-    """Whether the session is leased these handlers no more. False if it has named its handlers, or lacks too many."""
+    """Stops leasing these handlers to the session, and returns whether that worked.
+
+    Returns False if the session has declared its handlers, or would lack more than SESSION_HANDLERS_MAX.
+    """
     before = context.worker_groups.row_of(session)
     handlers = HandlerSet(before.handlers.names.union(names), all_but=True)
     if not before.handlers.all_but or len(handlers.names) > SESSION_HANDLERS_MAX:
@@ -24,6 +31,6 @@ def remember(context: ApplyContext, session: int, names: Iterable[str]) -> bool:
 
 def forget_if_old(context: ApplyContext, session: int) -> None:
     until_ms = context.worker_groups.row_of(session).until_ms
-    # A time too far ahead dates from before a rewind of the clock.
+    # An expiry that is too far in the future was set before a rewind of the clock.
     if until_ms and not 0 < until_ms - context.now_ms <= REMEMBERED_MS:
         context.worker_groups.change(session, None)

@@ -1,7 +1,8 @@
-"""Gives each namespace lanes of its own, so that a worker can be leased only its namespace's part of a queue.
+"""Splits lanes by namespace, so that a worker that is restricted to one namespace leases only from it.
 
-A cluster does so from the first session of such a worker on, and other clusters pay nothing. Executions that are ready
-then move to their new lanes in bounded steps. From level 3 on.
+A lane is a FIFO subqueue of ready executions, and by default mixes namespaces. The split starts when the first
+restricted worker opens a session, so other clusters pay nothing. Executions that are ready at that time move to their
+new lanes in bounded steps. From level 3 on.
 """
 
 from raftsched.state.context import ApplyContext
@@ -14,7 +15,7 @@ def begin(context: ApplyContext) -> None:
 
 
 def move_some(context: ApplyContext, limit: int) -> None:
-    """Moves at most `limit` executions. They keep their age."""
+    """Moves up to `limit` ready executions to the lanes of their namespaces, preserving when each became ready."""
     if not context.catalog.moves_lanes:
         return
     for ready in (context.ready, *context.suspects.all_ready()):
@@ -24,7 +25,7 @@ def move_some(context: ApplyContext, limit: int) -> None:
         alike: dict[tuple[bytes, int], list[int]] = {}
         for execution, execution_row in zip(executions, execution_rows, strict=True):
             lane = context.catalog.profile(execution_row[rows.EXECUTION_PROFILE]).lane
-            # Ranges of level 1 store no time.
+            # Ready rows written at level 1 store no time, so the fire time is used.
             since_ms = ready_ms[execution] or rows.number_at(execution_row, rows.EXECUTION_FIRED_MS)
             alike.setdefault((lane, since_ms), []).append(execution)
         for (lane, since_ms), moved in alike.items():

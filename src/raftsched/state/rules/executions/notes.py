@@ -1,4 +1,4 @@
-"""The output of each attempt, and the last progress of each execution."""
+"""Stores what a running handler reports: the output (log text) of each attempt, and the execution's latest progress."""
 
 from collections.abc import Sequence
 
@@ -13,20 +13,26 @@ from raftsched.v1 import worker_pb2
 
 
 def keep_output(context: ApplyContext, execution_key: bytes, execution_row: bytes, token: int, output: str) -> None:
-    """Takes the output of any attempt that the execution shows: a worker hears of a timeout only after it."""
+    """Stores the output of the current attempt or of a recorded earlier attempt, and ignores any other token.
+
+    Earlier attempts are accepted because a worker learns of a run timeout only after the cluster has ended the attempt.
+    """
     if rows.number_at(execution_row, rows.EXECUTION_TOKEN) != token:
         recorded = shared_attempts.newest_first(context.writer, keys.unpack_id(execution_key))
         if all(attempt.token != token for attempt in recorded):
             return
     context.writer.put(context.tables.outputs, keys.attempt(execution_key, token), output.encode())
-    # A success shows beside the recorded attempts.
+    # One extra output is kept for the successful attempt, which is not among the recorded attempts.
     drop_oldest(context, context.tables.outputs, execution_key, keep=MAX_ATTEMPTS + 1)
 
 
 def keep_progress(
     context: ApplyContext, execution_key: bytes, execution_row: bytes, token: int, report: worker_pb2.ProgressReport
 ) -> None:
-    """Takes progress only under the valid lease, so a run that was overtaken cannot mislead its successor."""
+    """Stores a progress report if it is the newest under the execution's current lease.
+
+    Reports under an old token are ignored, so a superseded attempt cannot overwrite the checkpoint of a later attempt.
+    """
     if rows.number_at(execution_row, rows.EXECUTION_TOKEN) != token or execution_row[rows.EXECUTION_STATUS] not in FAIL:
         return
     stored = context.writer.get(context.tables.progress, execution_key)
@@ -39,7 +45,7 @@ def keep_progress(
 
 
 def progress_of(context: ApplyContext, executions: Sequence[int]) -> dict[int, ProgressRow]:
-    """The progress of the executions that have any. A block of new executions costs one seek."""
+    """Returns the stored progress by execution id. Costs one seek if all the executions are new."""
     table = context.tables.progress
     if not context.writer.has_rows(table):
         return {}

@@ -1,4 +1,7 @@
-"""Keeps a worker's reports to the leases of its own session. Fencing tokens can be guessed. From level 3 on."""
+"""Restricts a worker's reports to the leases of its session. From level 3 on.
+
+The fencing token alone does not authorize a report, because tokens are sequential and easy to guess.
+"""
 
 from collections.abc import Callable, Iterator, Sequence
 from functools import cache
@@ -12,10 +15,14 @@ from raftsched.store import id_columns, keys, rows
 def apply_for_session(
     session: int, apply: Callable[[ApplyContext, Any], Result], context: ApplyContext, operation: Any
 ) -> Result:
-    """A report about another session's lease gets a token that nobody holds, and so is stale."""
+    """Applies the operation, treating any report about another session's lease as stale.
+
+    Such a report gets the current command's token, which belongs to no lease.
+    """
     holds = cache(lambda token: context.writer.get(context.tables.leases, keys.lease(session, token)) is not None)
     for report in _reports(operation):
-        # A repeated report names a lease that is over. Only then do the executions have to tell whose it was.
+        # A duplicate report refers to a lease that has ended. Only in that case are the executions read, to find out
+        # which session had the lease.
         if not holds(report.token):
             found = context.executions.get_many(_execution_keys(report))
             if any(rows.ExecutionRow.unpack(execution_row).session != session for _, execution_row in found):

@@ -1,16 +1,21 @@
-"""Gives an execution beside the schedule the settings that suit the payload that it runs with. From level 3 on."""
+"""Chooses the profile (the interned job settings) with which a triggered or backfilled occurrence starts.
+
+Such an occurrence may wait in the overlap queue while its job is updated. It then starts with the job's current
+settings, except that a trigger keeps the content type of its payload, and a backfill keeps its priority. From level 3
+on.
+"""
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.state.context import ApplyContext
 from raftsched.store import keys, rows
 from raftsched.v1 import execution_pb2
 
-# The library would leave a priority of 0 out, so this field is written by hand: its tag, then one byte.
+# The protobuf library would omit a priority of 0, so the field is encoded by hand: this tag, then one byte.
 _PRIORITY_TAG = command_pb2.Profile.PRIORITY_FIELD_NUMBER << 3
 
 
 def at_start(context: ApplyContext, job_row: bytes, cause: int, profile_key: bytes) -> bytes:
-    """The profile for an occurrence that came with `profile_key`. Its job may have been updated since."""
+    """Returns the profile key for an occurrence that starts now, and was requested with `profile_key`."""
     of_job = job_row[rows.JOB_PROFILE]
     if cause == execution_pb2.EXECUTION_CAUSE_TRIGGER:
         return retyped(context, of_job, context.catalog.profile(profile_key).message.content_type)
@@ -20,27 +25,31 @@ def at_start(context: ApplyContext, job_row: bytes, cause: int, profile_key: byt
 
 
 def _of_backfill(context: ApplyContext, of_job: bytes, profile_key: bytes) -> bytes:
-    """The job's present settings with the backfill's priority."""
+    """Returns the key of a profile with the job's current settings and the backfill's priority."""
     own = context.catalog.profile(profile_key).message
     serialized = _stored(context, of_job) + bytes((_PRIORITY_TAG, own.priority))
     return profile_key if command_pb2.Profile.FromString(serialized) == own else _interned(context, serialized)
 
 
 def retyped(context: ApplyContext, profile_key: bytes, content_type: str) -> bytes:
-    """The key of a profile that differs from this one only in its content type."""
+    """Returns the key of a profile that equals the given profile except for its content type."""
     if context.catalog.profile(profile_key).message.content_type == content_type:
         return profile_key
     return _interned(context, serialized_with(context, profile_key, content_type))
 
 
 def _interned(context: ApplyContext, serialized: bytes) -> bytes:
-    # The new profile gets no user if the occurrence is skipped.
+    # The new profile stays unreferenced if the occurrence is skipped, so the garbage-collecting sweep must run.
     context.catalog.marks.note_reference_dropped()
     return keys.pack_small_id(context.catalog.intern_profile(serialized).id)
 
 
 def serialized_with(context: ApplyContext, profile_key: bytes, content_type: str) -> bytes:
-    """An appended field replaces the earlier value, and has one encoding whatever library a replica runs."""
+    """Returns the serialized profile with another content type.
+
+    The field is appended, which overrides the earlier value. Serializing the whole message again could give different
+    bytes on replicas with different protobuf versions.
+    """
     return _stored(context, profile_key) + command_pb2.Profile(content_type=content_type).SerializeToString()
 
 

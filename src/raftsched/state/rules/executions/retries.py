@@ -11,14 +11,14 @@ from raftsched.store.executions import groups
 
 
 def leave_backoff(context: ApplyContext, execution_key: bytes, execution_row: bytes) -> None:
-    """Takes a FAILED or SNOOZED execution out of the due index before its time."""
+    """Removes a FAILED or SNOOZED execution from the due index before its backoff has ended."""
     execution, decoded = keys.unpack_id(execution_key), rows.ExecutionRow.unpack(execution_row)
     if not due.remove(context, keys.due(decoded.job, decoded.changed_ms, execution)):
         raise ImpossibleState(f"execution {execution} waits for its next attempt but has no due row")
 
 
 def make_retries_ready(context: ApplyContext, executions: Sequence[int]) -> None:
-    """The backoff of these executions is over: they are ready again."""
+    """Returns these executions to the ready queue, because their backoff has ended."""
     places = {execution: at for at, execution in enumerate(executions)}
     waiting = context.executions.gather(sorted(places))
     if groups.count(waiting) != len(places):

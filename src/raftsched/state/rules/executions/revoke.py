@@ -1,4 +1,4 @@
-"""Ends an execution as CANCELLED wherever it is: it leaves its queue or its backoff, or its worker loses the lease."""
+"""Cancels an execution in any unfinished state: ready, in backoff, leased or running."""
 
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
@@ -12,10 +12,10 @@ _STATUS = rows.EXECUTION_STATUS
 
 
 def revoke(context: ApplyContext, execution_key: bytes, execution_row: bytes, reason: int) -> None:
-    """Cancels an execution that is not finished, by force.
+    """Cancels an unfinished execution without waiting for its worker.
 
-    Nothing that its worker says under the old token counts any more; it is told so with `reason`, a value of
-    raftsched.v1.CancelReason.
+    If the execution is leased, later reports under its token are stale. The worker is notified with `reason`, a value
+    of raftsched.v1.CancelReason.
     """
     status = execution_row[_STATUS]
     execution = keys.unpack_id(execution_key)
@@ -47,10 +47,10 @@ def end_as_revoked(
     error: str = "",
     is_skipped: bool = False,
 ) -> None:
-    """Writes an execution that waits nowhere any more as CANCELLED.
+    """Writes the execution as CANCELLED. The caller has removed it from its queue, backoff or lease block.
 
-    `ended_ms` and `error`, if given, replace those of an earlier attempt. `is_skipped` says that the caller records the
-    occurrence as skipped.
+    `ended_ms` and `error`, if given, replace those of an earlier attempt. `is_skipped` means that the caller records
+    the occurrence as skipped, so that the metrics do not also count it as cancelled.
     """
     status = REVOKE[execution_row[_STATUS]]
     value = rows.changed_execution(execution_row, status=status, ended_ms=ended_ms, changed_ms=0, error=error or None)

@@ -1,6 +1,7 @@
-"""Keeps a worker's clock out of the records: from level 2 on, an attempt lies between its lease and its report.
+"""Clamps the start and end times that a worker reports, so that its clock skew does not enter the stored history.
 
-Times outside that span move into it together, so the attempt keeps the length that its worker measured.
+From level 2 on, a recorded attempt lies between the time of its lease and the time of its report. If it does not, start
+and end are shifted together, which preserves the duration that the worker measured.
 """
 
 import struct
@@ -9,19 +10,20 @@ from raftsched.model import levels
 from raftsched.state.context import ApplyContext
 from raftsched.store import id_columns, rows
 
-# Start and end.
+# The start and end time of one attempt.
 _RUN = struct.Struct(">QQ")
+# The number of attempts that `_distinct` compares in one operation.
 _STRETCH = 64
-# No smaller error of the clock leads to a rewind.
+# A report later than this may span a jump of the clock. Smaller clock errors never cause a rewind.
 _LATE_REPORT_MS = 30_000
 
 
 def bounded(context: ApplyContext, leased_ms: int, started_ms: int, ended_ms: int) -> tuple[int, int]:
-    """The start and the end to record. A start of 0 is unknown, and stays so."""
+    """Returns the clamped start and end. A start of 0 means unknown, and stays 0."""
     if context.level < levels.LEVEL_2:
         return started_ms, ended_ms
     now_ms = context.now_ms
-    # The lease is later than now just after a rewind.
+    # Just after a rewind of the clock, the lease time can be in the future.
     leased_ms = min(leased_ms, now_ms)
     length_ms = min(max(0, ended_ms - started_ms), now_ms - leased_ms) if started_ms else 0
     ended_ms = min(max(ended_ms, leased_ms + length_ms), now_ms)
@@ -29,15 +31,16 @@ def bounded(context: ApplyContext, leased_ms: int, started_ms: int, ended_ms: in
 
 
 def is_reported_late(context: ApplyContext, ended_ms: int) -> bool:
-    """Whether `before_backoff` moves an attempt that ended then."""
+    """Whether an attempt that ended at `ended_ms` is reported so late that `before_backoff` will shift it."""
     return context.level >= levels.LEVEL_2 and context.now_ms - ended_ms > _LATE_REPORT_MS
 
 
 def before_backoff(context: ApplyContext, execution_row: bytes) -> bytes:
-    """Moves a very late attempt up to now, when its backoff begins. The list of attempts keeps its times.
+    """Returns the row with the attempt shifted to end now, if it is reported very late. The attempt's record is
+    unchanged.
 
-    The clock may have jumped ahead since the attempt, and a rewind tells by the row's end which clock a backoff went
-    by.
+    The clock may have jumped ahead between the attempt and the start of its backoff. A later rewind uses the row's end
+    time to decide whether the backoff was computed by the wrong clock.
     """
     ended_ms = rows.number_at(execution_row, rows.EXECUTION_ENDED_MS)
     if not is_reported_late(context, ended_ms):
@@ -52,10 +55,10 @@ def before_backoff(context: ApplyContext, execution_row: bytes) -> bytes:
 
 
 def bounded_column(context: ApplyContext, leased_ms: int, column: bytes) -> bytes:
-    """Like `bounded`, for a column of starts and ends in turn."""
+    """Applies `bounded` to a packed column of (start, end) pairs."""
     if context.level < levels.LEVEL_2:
         return column
-    # Short runs share their times, so a thousand of them have only a few different ones.
+    # Short attempts often have equal times, so a thousand pairs contain only a few distinct values.
     runs, now_ms = set(map(_RUN.unpack, _distinct(column))), context.now_ms
     if all(leased_ms <= started_ms <= ended_ms <= now_ms for started_ms, ended_ms in runs):
         return column
@@ -64,7 +67,7 @@ def bounded_column(context: ApplyContext, leased_ms: int, column: bytes) -> byte
 
 
 def _distinct(column: bytes) -> set[bytes]:
-    """The different runs of a column. Stretches of equal runs are compared in one go."""
+    """Returns the distinct (start, end) pairs of a column. Skips quickly over stretches of equal pairs."""
     found: set[bytes] = set()
     for at in range(0, len(column), _STRETCH * _RUN.size):
         stretch, first = column[at : at + _STRETCH * _RUN.size], column[at : at + _RUN.size]

@@ -1,6 +1,7 @@
-"""The transition table of executions, arranged by what the state machine does: state before -> state after.
+"""Precomputes the execution state table of model/transitions.py for each action of the state machine.
 
-A state that a mapping lacks refuses that step.
+Each mapping, such as FAIL, gives the new status byte by the current state. A missing state means that the action is
+illegal in that state.
 """
 
 from raftsched.model.errors import IllegalTransition
@@ -18,7 +19,7 @@ from raftsched.model.transitions import (
 
 
 def _steps(*paths: tuple[Event, ...]) -> dict[int, bytes]:
-    """By state: the status byte after the first of these paths that the table allows from there."""
+    """Maps each state to the status byte after the first of these event sequences that is legal in that state."""
     steps = {}
     for state in ExecutionState:
         for path in paths:
@@ -42,11 +43,11 @@ START = _steps((Event.START,))
 SUCCEED = _steps(BEGAN_AND_SUCCEEDED, (Event.SUCCEED,))
 FAIL = _steps(BEGAN_AND_FAILED, (Event.FAIL,))
 SNOOZE = _steps(BEGAN_AND_SNOOZED, (Event.SNOOZE,))
-# An execution becomes a dead letter after its last attempt, or while it waits in the ready queue.
+# BURY makes a dead letter: after the last attempt, or while the execution waits in the ready queue.
 BURY = _steps(BEGAN_AND_FAILED_FOR_GOOD, FAILED_FOR_GOOD, (Event.BURY,))
 RETRY = _steps((Event.RETRY_DUE,))
 LOSE = _steps((Event.LEASE_LOST,))
 RELEASE = _steps((Event.RELEASE,))
 CANCEL = _steps((Event.CANCEL,))
-# Cancels an execution by force: wherever it waits, and from under its worker.
+# REVOKE cancels an execution in any unfinished state, even while a worker runs it.
 REVOKE = _steps((Event.REVOKE,), (Event.CANCEL,))

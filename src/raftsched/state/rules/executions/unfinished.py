@@ -1,7 +1,8 @@
-"""The unfinished executions of the jobs that need them tracked.
+"""Finds the unfinished executions of a job, and maintains the `unfinished` table that lists them for some jobs.
 
-A job needs that if its overlap policy asks at every occurrence (Profile.tracks_unfinished), or while it is in
-`context.tracked`. Any other job with the policy SKIP can have only its newest execution unfinished.
+A job is *tracked* in that table if its overlap policy needs a count at every occurrence (Profile.tracks_unfinished), or
+temporarily while it is in `context.tracked`. An untracked job with the policy SKIP can have only its newest execution
+unfinished. For any other untracked job, the history is searched.
 """
 
 from raftsched.model import levels, limits
@@ -12,26 +13,29 @@ from raftsched.store import keys, rows
 from raftsched.store.meta import meta_keys
 from raftsched.store.writer import has_at_least
 
-# Executions of one job that one command looks at. If a job has more, the others under way are
-# found when their turn comes.
+# The most executions of one job that one command reads. If a cancelled job has older unfinished executions, they are
+# cancelled when they come up for a lease.
 MAX_EXECUTIONS = limits.HISTORY_SEARCH_MAX
 
-# Key and row.
+# An execution's key and row.
 Execution = tuple[bytes, bytes]
 
 
 def in_flight(context: ApplyContext, job_key: bytes, job_row: bytes) -> tuple[list[Execution], bool]:
-    """The executions of a job, whose row this is, that are not finished; whether there may be more.
+    """Returns the job's unfinished executions, and whether there may be more beyond the search limit.
 
-    From level 3 on, the oldest comes first. A cancel ends them in this order, and the overlap policies of followers
-    need the oldest tick first.
+    From level 3 on the oldest comes first; before that, the newest. A cancel ends the executions in this order, and the
+    overlap policies of downstream jobs need to see the oldest tick first.
     """
     found, has_more = _newest_first(context, job_key, job_row)
     return found[::-1] if context.level >= levels.LEVEL_3 else found, has_more
 
 
 def _newest_first(context: ApplyContext, job_key: bytes, job_row: bytes) -> tuple[list[Execution], bool]:
-    """Only where any number may overlap, or might until the policy changed, the job's history has to be searched."""
+    """Works like `in_flight`.
+
+    Searches the history only if the job allows unlimited overlap, or did before an update.
+    """
     settings = context.catalog.profile(job_row[rows.JOB_PROFILE])
     if context.writer.get(context.tables.extras, keys.extra(job_key, keys.EXTRA_UNSEARCHED)) is not None:
         return _search(context, job_row[rows.JOB_LAST_EXECUTION], MAX_EXECUTIONS)
@@ -45,13 +49,16 @@ def _newest_first(context: ApplyContext, job_key: bytes, job_row: bytes) -> tupl
 
 
 def is_unstarted(execution_row: bytes) -> bool:
-    """Whether an execution waits for its first worker."""
+    """Whether the execution is PENDING and has had no attempt."""
     is_pending = execution_row[rows.EXECUTION_STATUS] == ExecutionState.PENDING
     return is_pending and not rows.ExecutionRow.unpack(execution_row).attempt
 
 
 def require_history_search(context: ApplyContext, job_key: bytes) -> None:
-    """More executions than were looked at may be under way of a job whose policy changes: `in_flight` searches."""
+    """Makes `in_flight` always search this job's history.
+
+    Call when the job's overlap policy changes while it may have more unfinished executions than one search can find.
+    """
     context.writer.put(context.tables.extras, keys.extra(job_key, keys.EXTRA_UNSEARCHED), b"")
 
 
@@ -63,7 +70,8 @@ def _search(context: ApplyContext, newest: bytes, limit: int) -> tuple[list[Exec
             break
         execution_row = context.executions.get(execution_key)
         if execution_row is None:
-            # Earlier executions are finished, and only their dead letters are kept.
+            # Retention has deleted this execution. All older executions are finished, and only dead letters remain of
+            # them.
             return found, False
         if execution_row[rows.EXECUTION_STATUS] not in IS_TERMINAL:
             found.append((execution_key, execution_row))
@@ -72,7 +80,7 @@ def _search(context: ApplyContext, newest: bytes, limit: int) -> tuple[list[Exec
 
 
 def of_job(context: ApplyContext, job_key: bytes, limit: int | None = None) -> list[bytes]:
-    """Keys of the unfinished executions of a job that is kept track of, oldest first, up to `limit`."""
+    """Returns the keys of up to `limit` unfinished executions of a tracked job, oldest first."""
     found: list[bytes] = []
     cursor = context.writer.cursor(context.tables.unfinished)
     if cursor.set_range(job_key):
@@ -83,8 +91,8 @@ def of_job(context: ApplyContext, job_key: bytes, limit: int | None = None) -> l
     return found
 
 
-def are_so_many(context: ApplyContext, job_key: bytes, count: int) -> bool:
-    """Whether so many executions of a job that is kept track of, or more, are unfinished."""
+def count_reaches(context: ApplyContext, job_key: bytes, count: int) -> bool:
+    """Whether a tracked job has at least `count` unfinished executions."""
     return has_at_least(context.writer, context.tables.unfinished, job_key, count)
 
 
@@ -93,12 +101,12 @@ def add(context: ApplyContext, job_key: bytes, execution_key: bytes) -> None:
 
 
 def remove(context: ApplyContext, job_key: bytes, execution_key: bytes) -> bool:
-    """Whether it stood there."""
+    """Removes the execution from the table, and returns whether it was listed."""
     return context.writer.delete(context.tables.unfinished, keys.unfinished(job_key, execution_key))
 
 
 def track(context: ApplyContext, job_key: bytes) -> None:
-    """Tracks this job, whatever its profile says, until none of its executions is unfinished."""
+    """Tracks the job, regardless of its overlap policy, until it has no unfinished execution."""
     if job_key not in context.tracked:
         context.writer.put(context.tables.meta, meta_keys.META_TRACKED + job_key, b"")
         context.tracked.add(job_key)
@@ -111,5 +119,5 @@ def untrack(context: ApplyContext, job_key: bytes) -> None:
 
 
 def any_tracked(context: ApplyContext) -> bool:
-    """Whether any execution of any job stands here; costs next to nothing."""
+    """Whether the table lists any execution of any job. This check is very cheap."""
     return context.writer.has_rows(context.tables.unfinished)

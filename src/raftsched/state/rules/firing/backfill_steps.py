@@ -1,4 +1,8 @@
-"""Tick's part of a backfill: finds the times that have run, then fires the others one by one."""
+"""Advances a backfill by one step each time the Tick command reaches its deadline.
+
+A backfill has two phases. The first searches the job's history, and excludes the ticks that already have an execution.
+The second fires the remaining ticks one at a time, `interval_ms` apart.
+"""
 
 from dataclasses import replace
 
@@ -15,16 +19,16 @@ from raftsched.store.jobs.backfill_rows import BackfillRow, backfill_key, ticks_
 from raftsched.store.jobs.declarations import get_declaration
 from raftsched.v1 import backfill_pb2, execution_pb2
 
-# Executions that one step of the search looks at.
+# The number of executions that one search step reads.
 SEARCH_AT_ONCE = 1_000
-# A backfill that has to wait looks no more often than this whether it may go on.
+# The shortest interval at which a blocked backfill checks whether it can continue.
 WAIT_MS = 1_000
 _FIRED_ALL = int(backfill_pb2.BACKFILL_STATE_DONE)
 _CANCELLED = int(backfill_pb2.BACKFILL_STATE_CANCELLED)
 
 
 def step(context: ApplyContext, deadline: bytes) -> None:
-    """One step of the backfill whose row in deadlines this is."""
+    """Runs one step of a backfill. `deadline` is the key of its row in the `deadlines` table."""
     number = keys.unpack_deadline(deadline)[2]
     (value,) = context.writer.get_all(context.tables.backfills, [backfill_key(number)])
     backfill = BackfillRow.unpack(value)
@@ -39,13 +43,16 @@ def step(context: ApplyContext, deadline: bytes) -> None:
 
 
 def _search(context: ApplyContext, number: int, backfill: BackfillRow, job_key: bytes) -> None:
-    """Passes over the times that have an execution. None fired before the first time, except by early jitter."""
+    """Reads part of the job's history, newest first, and excludes the ticks that have an execution.
+
+    The search ends at executions that fired before the backfill's start, allowing for the largest early jitter.
+    """
     ran: set[int] = set()
     execution, searched_ms, passed = backfill.search, backfill.searched_ms, 0
     for _ in range(SEARCH_AT_ONCE):
         execution_row = context.executions.get(keys.pack_id(execution))
         if execution_row is None or execution_row[rows.EXECUTION_JOB] != job_key:
-            # Earlier executions are no longer kept, so every time that was due until then counts as run.
+            # Retention has deleted the older executions, so every tick that was due by then is assumed to have run.
             early_ms = context.catalog.profile(keys.pack_small_id(backfill.profile)).early_by(backfill.job)
             passed += exclude_ticks_until(context, number, searched_ms + early_ms)
             execution = 0
@@ -59,7 +66,7 @@ def _search(context: ApplyContext, number: int, backfill: BackfillRow, job_key: 
         )
         if not execution:
             break
-    # Reading these executions is as much work as writing.
+    # These reads cost as much as writes, so they count against the command's row budget.
     context.writer.written_rows += len(ran)
     passed += exclude_ticks(context, number, ran)
     backfill = replace(backfill, search=execution, searched_ms=searched_ms, passed_over=backfill.passed_over + passed)
@@ -90,13 +97,21 @@ def _fire(context: ApplyContext, number: int, backfill: BackfillRow, job_key: by
 
 
 def _must_wait(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
-    """While the job is paused, or its overlap policy or that of its successor would skip, queue or replace anything."""
+    """Whether the backfill must not fire now.
+
+    It waits while the job is paused, and while the overlap policy of the job or of its successor would skip or queue
+    the occurrence, or cancel another execution for it.
+    """
     holders = [(job_key, job_row), *predecessor_runs.current_successors(context, job_key)]
     return _is_paused(context, job_key, job_row) or any(overlap.would_interfere(context, *one) for one in holders)
 
 
 def _is_paused(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
-    """For a COMPLETED job, a pause of its successor or its workflow counts too, even from before the job's end."""
+    """Whether the job is paused.
+
+    A COMPLETED job also counts as paused while its successor or its workflow is, even if that pause began before the
+    job completed.
+    """
     writer = context.writer
     if job_row[rows.JOB_STATE] != rows.JOB_COMPLETED or context.level < levels.LEVEL_3:
         return job_row[rows.JOB_STATE] == rows.JOB_PAUSED
@@ -113,7 +128,7 @@ def _is_paused(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
 
 
 def _plan(context: ApplyContext, number: int, backfill: BackfillRow, next_ms: int) -> None:
-    """Writes the row, with its next step at that time."""
+    """Writes the backfill's row, and schedules its next step for `next_ms`."""
     context.writer.delete(context.tables.deadlines, keys.deadline(keys.BACKFILL, backfill.next_ms, number))
     context.writer.put(context.tables.deadlines, keys.deadline(keys.BACKFILL, next_ms, number), b"")
     context.writer.put(context.tables.backfills, backfill_key(number), replace(backfill, next_ms=next_ms).pack())

@@ -1,4 +1,8 @@
-"""Changes to a stored backfill: passing over some of its times, ending it, and removing it with its job."""
+"""Modifies stored backfills: excludes ticks, ends a backfill, and deletes the backfills of a deleted job.
+
+A backfill's unfired ticks are stored in chunks: rows that each contain a packed column of times. `number` is the
+backfill's id throughout.
+"""
 
 from dataclasses import replace
 
@@ -22,7 +26,7 @@ _CANCELLED = int(backfill_pb2.BACKFILL_STATE_CANCELLED)
 
 
 def end(context: ApplyContext, number: int, row: BackfillRow, state: int) -> None:
-    """The backfill fires nothing more; its executions go on."""
+    """Ends a running backfill in `state`, and drops its unfired ticks. Executions that it has fired continue."""
     if row.state != _RUNNING:
         return
     left = chunks(context, number, keys.MAX_ID)
@@ -41,7 +45,7 @@ def cancel_running(context: ApplyContext, job_key: bytes) -> None:
 
 
 def forget_some(context: ApplyContext, job_key: bytes, limit: int) -> int:
-    """Removes up to `limit` backfills of a job that is deleted; how many."""
+    """Deletes up to `limit` backfills of a deleted job, and returns their number."""
     writer, table = context.writer, context.tables.backfills
     cursor = writer.cursor(table)
     found: list[bytes] = []
@@ -61,7 +65,7 @@ def forget_some(context: ApplyContext, job_key: bytes, limit: int) -> int:
 
 
 def chunks(context: ApplyContext, number: int, limit: int) -> list[tuple[bytes, bytes]]:
-    """Keys and columns of up to `limit` rows of a backfill's ticks, oldest first."""
+    """Returns up to `limit` chunks of the backfill's unfired ticks as (key, column of times), oldest first."""
     prefix = ticks_of(number)
     found: list[tuple[bytes, bytes]] = []
     cursor = context.writer.cursor(context.tables.backfills)
@@ -74,7 +78,7 @@ def chunks(context: ApplyContext, number: int, limit: int) -> list[tuple[bytes, 
 
 
 def exclude_ticks(context: ApplyContext, number: int, ticks_ms: set[int]) -> int:
-    """Takes these times out of a backfill's list, and returns how many were in it."""
+    """Removes these ticks from the backfill, and returns how many of them it contained."""
     writer, table = context.writer, context.tables.backfills
     prefix = ticks_of(number)
     gone = 0
@@ -92,14 +96,14 @@ def exclude_ticks(context: ApplyContext, number: int, ticks_ms: set[int]) -> int
         elif len(kept) < len(column):
             writer.put(table, key, id_columns.pack_ids(kept))
         gone += len(column) - len(kept)
-        # The times from this row on have been looked at.
+        # All times from this chunk's first time onwards have been handled.
         first_ms = keys.unpack_id(key[-keys.ID_BYTES :])
         left = {tick_ms for tick_ms in left if tick_ms < first_ms}
     return gone
 
 
 def exclude_ticks_until(context: ApplyContext, number: int, until_ms: int) -> int:
-    """Takes all times up to that one out of a backfill's list; how many there were."""
+    """Removes all ticks up to and including `until_ms` from the backfill, and returns their number."""
     writer, table = context.writer, context.tables.backfills
     gone = 0
     for key, column in chunks(context, number, keys.MAX_ID):

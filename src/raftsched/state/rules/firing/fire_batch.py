@@ -1,4 +1,8 @@
-"""Gathers the writes of one Fire, and gives its new executions their ids."""
+"""Collects the writes of one Fire command, and assigns ids to its new executions.
+
+This is the fast path of firing, for jobs whose policies need no decision. `commands/fire.py` fills a Batch, and then
+writes each table once.
+"""
 
 from collections.abc import Callable, Hashable, Iterable, Sequence
 from dataclasses import dataclass, field
@@ -15,10 +19,11 @@ from raftsched.store.executions.groups import Group, RowGroup, picked
 from raftsched.store.id_ranges import column_of
 
 L = TypeVar("L", bound=Hashable)
-# Makes new executions from the first id, the column of their jobs, their heads and their state.
+# Builds a group of new executions from the first id, the column of job ids, each execution's head (the leading fields
+# of its row, copied from the job) and their common state.
 Form = Callable[[int, bytes, Sequence[bytes], bytes], Group]
 _FIRED = bytes((rows.JOB_FIRED,))
-# Local names spare the loops below an attribute look-up for each row.
+# These aliases save an attribute lookup per row in the loops below.
 _LAST = rows.JOB_LAST_EXECUTION
 _AFTER_LAST = rows.JOB_AFTER_LAST_EXECUTION
 _AFTER_TICK = rows.JOB_AFTER_SCHEDULED_FOR
@@ -27,7 +32,9 @@ _EXECUTION_HEAD = rows.JOB_EXECUTION_HEAD
 
 @dataclass(slots=True)
 class DueJobs:
-    """Jobs that are due: where each waited (keys.DUE_PLACE), its key, its row and its lane."""
+    """Parallel columns that describe due jobs: the (shard, due time) prefix of the due key, the key, the row and the
+    lane.
+    """
 
     places: Sequence[bytes]
     keys: Sequence[bytes]
@@ -38,14 +45,14 @@ class DueJobs:
         return len(self.keys)
 
     def by(self, labels: Sequence[L]) -> Iterable[tuple[L, "DueJobs"]]:
-        """Groups the jobs by label, in order of first appearance. A single label stands for all."""
+        """Groups the jobs by label, in order of first appearance. A list with a single label applies to all jobs."""
         if labels.count(labels[0]) == len(labels):
             return ((labels[0], self),)
         numbers = range(len(labels))
         return [(label, self.some(chosen)) for label, chosen in grouped(labels, numbers)]
 
     def some(self, numbers: Sequence[int]) -> "DueJobs":
-        """The jobs with these numbers, the first being 0. Costs nothing for all jobs in their order."""
+        """Returns the jobs at these zero-based positions. Copies nothing if all jobs are selected in order."""
         if numbers == range(len(self)):
             return self
         if len(numbers) > 1:
@@ -57,39 +64,43 @@ class DueJobs:
 
 
 class _Part(NamedTuple):
-    """Jobs that get an execution each, and whose rows get the same state. See `segment` for `heads`."""
+    """Jobs that each get one execution, and the same new job state.
+
+    `heads` are the leading fields of the executions' rows.
+    """
 
     jobs: DueJobs
     heads: Sequence[bytes]
     state: bytes
-    # A column of the ticks that they wait for next; empty for one-offs.
+    # The packed next tick of each job; empty for one-offs.
     ticks: bytes
 
 
 @dataclass(slots=True)
 class Batch:
-    """The writes of one command, gathered so that each table is written once."""
+    """The writes of one Fire command, collected so that each table is written once."""
 
+    # The id that the next new execution gets.
     next_execution: int
     # The state of all new executions.
     new_state: bytes
     executions: list[Group] = field(default_factory=list)
     job_keys: list[bytes] = field(default_factory=list)
     job_values: list[bytes] = field(default_factory=list)
-    # Jobs that wait for another tick, and when they are due.
+    # The recurring jobs that return to the due index, and their new due times.
     due_jobs: list[int] = field(default_factory=list)
     due_ms: list[int] = field(default_factory=list)
     starved_keys: list[bytes] = field(default_factory=list)
     # The lane of each new execution.
     lanes: list[bytes] = field(default_factory=list)
-    # Jobs that are fired one by one, once all this is written: where each waited, its key and its row.
+    # The jobs to pass to fire_singly.py after the batch is written, as (due key prefix, job key, job row).
     singly: list[tuple[bytes, bytes, bytes]] = field(default_factory=list)
-    # Jobs with a start deadline or tracked executions, by key: the profile, and the time of the occurrence.
+    # The jobs whose new executions need a start deadline or overlap tracking: job key -> (profile, scheduled time).
     followed: dict[bytes, tuple[Profile, int]] = field(default_factory=dict)
     _parts: list[_Part] = field(default_factory=list)
 
     def add(self, jobs: DueJobs, heads: Sequence[bytes], state: bytes, ticks: bytes) -> None:
-        """Gives each job an execution, which gets its id in `finish`."""
+        """Adds one execution for each job. The executions get their ids in `finish`."""
         self._parts.append(_Part(jobs, heads, state, ticks))
 
     def add_one_offs(self, jobs: DueJobs) -> None:
@@ -100,7 +111,11 @@ class Batch:
         self.singly += zip(jobs.places, jobs.keys, jobs.rows, strict=True)
 
     def never_run(self, found: DueJobs, one_offs: Sequence[int]) -> Sequence[int]:
-        """The one-offs without an execution. The others were triggered, and fire singly: two runs may now overlap."""
+        """Returns the positions of the one-offs that have no execution yet.
+
+        The other one-offs were triggered before their time. They are set aside to fire singly, because their two
+        executions may overlap.
+        """
         has_run = [at for at in one_offs if found.rows[at][_LAST] != keys.NO_EXECUTION]
         if not has_run:
             return one_offs
@@ -108,7 +123,7 @@ class Batch:
         return [at for at in one_offs if found.rows[at][_LAST] == keys.NO_EXECUTION]
 
     def finish(self, context: ApplyContext) -> None:
-        """Gives the executions their ids, in one order for all."""
+        """Assigns ids to all added executions, in an order that suits the way they will be leased."""
         if not self._parts:
             return
         lanes = _joined([part.jobs.lanes for part in self._parts])
@@ -118,11 +133,11 @@ class Batch:
             self._number(lanes, fire_order.by_priority(lanes), RowGroup.new)
 
     def _number(self, lanes: Sequence[bytes], order: Sequence[int], form: Form = segment) -> None:
-        """Gives the next ids to the jobs of all parts. `order` lists their places."""
+        """Assigns the next ids to the added jobs. `order` lists the jobs' positions in the order of their new ids."""
         parts, self._parts = self._parts, []
         first, count = self.next_execution, len(lanes)
         job_keys, heads = _joined([part.jobs.keys for part in parts]), _joined([part.heads for part in parts])
-        # The jobs' rows are written as they come, since neighbours need no search.
+        # Job rows are written in their original order, because consecutive keys need no B-tree search.
         self.job_keys += job_keys
         if order == range(count):
             executions = column_of(first, count)
@@ -147,13 +162,13 @@ def _joined(parts: Sequence[Sequence[L]]) -> Sequence[L]:
 
 
 def _stamped(job_rows: Sequence[bytes], state: bytes, executions: bytes, ticks: bytes) -> list[bytes]:
-    """The rows in another state, each with its newest execution and, if given, the tick that it waits for."""
+    """Returns the job rows with the new state, the new last execution and, if `ticks` is not empty, the next tick."""
     width, count = rows.JOB.size, len(job_rows)
     stamps, size = (
         (id_columns.interleave(executions, ticks), 2 * keys.ID_BYTES) if ticks else (executions, keys.ID_BYTES)
     )
     if count == 1 or len(job_rows[0]) != width or len(joined := bytearray(b"".join(job_rows))) != width * count:
-        # Some jobs have names or labels, or the job is alone.
+        # The slow way, for a single job or for rows of varying length (jobs with names or labels).
         after, each = _AFTER_TICK if ticks else _AFTER_LAST, id_columns.split(stamps, size)
         return [state + stamp + job_row[after] for stamp, job_row in zip(each, job_rows, strict=True)]
     joined[::width] = state * count

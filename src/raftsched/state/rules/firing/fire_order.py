@@ -1,6 +1,7 @@
-"""Orders the jobs of one Fire so that executions that will be leased together get neighbouring ids.
+"""Orders the jobs of one Fire command so that executions that will be leased together get consecutive ids.
 
-Neighbours in one state are stored, leased and ended as one segment. Within a lane, the jobs keep their order.
+Consecutive executions in the same state are stored, leased and acknowledged as one segment, which is much cheaper than
+handling separate rows. Jobs keep their order within each lane (a FIFO subqueue of the ready queue).
 """
 
 from bisect import bisect_right
@@ -11,28 +12,31 @@ from raftsched.state.context import ApplyContext, grouped
 from raftsched.state.scheduler.selection import priority_of
 from raftsched.store.queues import lane_keys
 
-# A lease takes a long stretch of each of so few lanes, so they stay whole.
+# With at most this many lanes, a lease takes a long run from each lane, so the lanes are not interleaved.
 FEW_LANES = 8
-# A place is a number with three parts: the region, the round, and the lane's rank within a round.
+# A sort key packs three numbers: the region (see `_regions`), the round-robin round, and the lane's rank in the round.
 _REGION, _ROUND = 1 << 48, 1 << 14
 _tenant_queue_of = itemgetter(slice(lane_keys.TENANT_QUEUE_BYTES))
 
 
 def is_predictable(lanes: Collection[bytes]) -> bool:
-    """Whether `as_leased` keeps the executions of these different lanes together."""
+    """Whether the lease order of these distinct lanes can be predicted: they are few, or each has a separate tenant
+    queue.
+    """
     return len(lanes) <= FEW_LANES or len(set(map(_tenant_queue_of, lanes))) == len(lanes)
 
 
 def by_priority(lanes: Sequence[bytes]) -> Sequence[int]:
-    """Orders by queue and priority alone, so that each of these makes one range of the ready queue."""
+    """Returns the jobs' positions sorted by queue and priority only, so that each such pair gets one range of ids."""
     return _label_by_label(list(map(priority_of, lanes)))
 
 
 def as_leased(context: ApplyContext, lanes: Sequence[bytes]) -> Sequence[int]:
-    """The positions of the jobs in their new order, given the lane of each.
+    """Returns the jobs' positions in the predicted lease order, given the lane of each job.
 
-    Tenants take turns, so an execution with n others before it in its lane is leased in the n-th round from now. In the
-    order of rounds, a lease of any size takes one stretch of each region. A wrong forecast only costs time.
+    Tenants are served round-robin, so an execution with n others ahead of it in its lane is leased in round n. If ids
+    follow the rounds, a lease of any size takes one contiguous run from each region. A wrong prediction costs time but
+    does not affect correctness.
     """
     positions, distinct = range(len(lanes)), sorted(dict.fromkeys(lanes))
     if len(distinct) <= FEW_LANES:
@@ -53,9 +57,10 @@ def _label_by_label(labels: Sequence[bytes]) -> list[int]:
 
 
 def _regions(context: ApplyContext, lanes: Sequence[bytes]) -> Iterator[Sequence[bytes]]:
-    """Groups sorted lanes that advance at one pace, with the next in turn first.
+    """Groups sorted lanes into regions: lanes that are served at the same rate. The lane to be served next comes first.
 
-    They share queue, priority and handler. A tenant with a weight or a limit has a pace of its own.
+    The lanes of a region share queue, priority and handler. A lane whose tenant has a weight or a limit forms a
+    separate region.
     """
     if apart := {lane for lane in lanes if lane[lane_keys.LANE_TENANT] in context.limits.tenants}:
         yield from ([lane] for lane in lanes if lane in apart)

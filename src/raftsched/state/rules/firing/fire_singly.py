@@ -1,4 +1,8 @@
-"""Fires due jobs one by one: those whose policies ask for more than a batch can do, or that are late."""
+"""Fires due jobs one at a time, applying catch-up, overlap, start deadline and `max_runs`.
+
+This is the reference path of firing. `commands/fire.py` uses it for jobs that are late, or whose policies need a
+decision that the batch path cannot make. Both paths must give the same result.
+"""
 
 from collections.abc import Iterable
 
@@ -13,7 +17,7 @@ from raftsched.state.rules.row_budget import Budget
 from raftsched.store import keys, rows
 from raftsched.v1 import execution_pb2
 
-# An occurrence of the schedule, in an execution's row.
+# The cause that an execution's row stores for a scheduled occurrence.
 _OF_SCHEDULE = 0
 
 
@@ -23,12 +27,12 @@ def fire_job(context: ApplyContext, job_key: bytes) -> None:
 
 
 def fire_jobs(context: ApplyContext, job_keys: Iterable[bytes], budget: Budget) -> int:
-    """Fires waiting jobs whose due rows have been taken.
+    """Fires WAITING jobs that the caller has removed from the due index, and returns the number fired.
 
-    Stops when the budget is spent, after one job at least, and returns the number fired.
+    Stops when the budget is spent, but always fires at least one job.
     """
     fired = 0
-    # Shared, since finding where a long catch-up begins is the same for all jobs of a schedule.
+    # Jobs of one schedule share a timetable, which caches the search for the start of a long catch-up.
     timetables: dict[bytes, Timetable] = {}
     for job_key in job_keys:
         if fired and budget.is_spent:
@@ -50,10 +54,12 @@ def _fire_one_off(context: ApplyContext, profile: Profile, job_key: bytes, job_r
     scheduled_for_ms = keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR])
     job_row = rows.changed_job(job_row, state=rows.JOB_FIRED)
     if not start_deadline.has_passed(context, profile, scheduled_for_ms, _OF_SCHEDULE):
-        # Another execution, such as a trigger's, is no reason to skip a one-off's only time. A batch agrees.
+        # A one-off has only this occurrence, so it runs even while a triggered execution is unfinished. The batch path
+        # does the same.
         overlap.start(context, job_key, job_row, scheduled_for_ms, _OF_SCHEDULE, ignore_overlap=True)
         return
-    # A one-off's execution tells its outcome.
+    # A one-off's state derives from its execution, so even a skipped one-off gets an execution, which is cancelled at
+    # once.
     execution_key, job_row = spawn(context, job_key, job_row, scheduled_for_ms, _OF_SCHEDULE)
     execution_row = context.executions.get_all([execution_key])[0]
     leave_ready(context, execution_key, execution_row)
@@ -101,7 +107,10 @@ def _start(
     fire_ms: int,
     latest_ms: int,
 ) -> tuple[bytes, int]:
-    """Starts the occurrence of a tick, if it may; the job's row, and the last tick that this settles."""
+    """Starts the occurrence for the tick `fire_ms`, or records it as skipped.
+
+    Returns the job's row and the last tick that was handled, which may be as late as `latest_ms`, the latest due tick.
+    """
     if ran_ahead.has_run(context, job_key, fire_ms):
         return job_row, fire_ms
     if start_deadline.has_passed(context, profile, fire_ms, _OF_SCHEDULE):
@@ -109,7 +118,8 @@ def _start(
         return job_row, fire_ms
     started = overlap.start(context, job_key, job_row, fire_ms, _OF_SCHEDULE)
     if started.skipped and latest_ms > fire_ms and not profile.message.catch_up_interval_ms:
-        # Nothing ends before the others of this moment would have their turn; at a pace, each has its own moment.
+        # The remaining due ticks would fire in this same instant and overlap too, so they are skipped as one range.
+        # With `catch_up_interval`, each tick fires at a different time and is decided separately.
         first_ms = timetable.after(fire_ms)
         if first_ms is not None:
             _, _, more = timetable.latest(first_ms, latest_ms)
@@ -125,7 +135,7 @@ def _start(
 def _wait_for_ticks(
     context: ApplyContext, timetable: Timetable, job_key: bytes, job_row: bytes, plan: catch_up.Plan, tick_ms: int
 ) -> None:
-    """The first tick that is not settled is found again once the table goes on."""
+    """Makes the job wait for its tick table to be extended, positioned just before its first unhandled tick."""
     fire_ms = plan.fire_ms
     if fire_ms is None:
         after_ms = plan.latest_ms - 1 if timetable.holds(plan.latest_ms) else plan.latest_ms
@@ -145,7 +155,10 @@ def _schedule_next_tick(
     last_ms: int,
     jitter_ms: int,
 ) -> None:
-    """Puts the job where its next tick will find it: at its time, or later where catching up is paced."""
+    """Returns the job to the due index for its first tick after `last_ms`.
+
+    If the job is behind and has a `catch_up_interval`, it becomes due only after that interval.
+    """
     next_ms = timetable.after(last_ms)
     if next_ms is None:
         _set_awaiting_ticks(context, job_key, job_row, last_ms)
@@ -166,9 +179,10 @@ def _schedule_next_tick(
 
 
 def _set_awaiting_ticks(context: ApplyContext, job_key: bytes, job_row: bytes, last_ms: int) -> None:
+    """Makes the job wait until the leader has extended its schedule's tick table beyond `last_ms`."""
     job_row = rows.changed_job(job_row, state=rows.JOB_AWAITING_TICKS, scheduled_for_ms=last_ms)
     context.writer.put(context.tables.jobs, job_key, job_row)
-    context.writer.put(context.tables.starved, job_row[rows.JOB_SCHEDULE] + job_key, b"")
+    context.writer.put(context.tables.awaiting_ticks, job_row[rows.JOB_SCHEDULE] + job_key, b"")
 
 
 def _runs(context: ApplyContext, job_key: bytes) -> int:

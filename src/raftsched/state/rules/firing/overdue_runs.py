@@ -1,4 +1,8 @@
-"""Turns a job's overdue occurrences into executions, so that a command can treat them like those that had fired."""
+"""Fires a job's overdue occurrences on demand.
+
+A bulk cancel of executions (`commands/bulk.py`) also covers occurrences that are due but have not fired. It fires them
+through this module, and then cancels the resulting executions.
+"""
 
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.due_index import due_entry
@@ -6,15 +10,16 @@ from raftsched.state.rules.firing import fire_singly
 from raftsched.store import keys, rows
 from raftsched.v1 import execution_pb2
 
-# The occurrences of one job that one command fires, and the executions that it looks at.
+# The most occurrences of one job that one command fires. The command reads up to twice as many executions.
 AT_ONCE = 100
 _OF_SCHEDULE = (0, execution_pb2.EXECUTION_CAUSE_SCHEDULE)
 
 
 def fire(context: ApplyContext, job_key: bytes, due_ms: int, *, after_execution: int) -> list[int]:
-    """Fires the job while it is due by `due_ms`. Returns its executions for that time, newest first.
+    """Fires the job's occurrences that are due by `due_ms`, and returns the ids of their executions, newest first.
 
-    They include those that Fire has made after `after_execution`.
+    The result also includes such executions that a Fire command has already created, if their ids exceed
+    `after_execution`.
     """
     fired_before = context.state.executions
     job_row = context.writer.get(context.tables.jobs, job_key)

@@ -1,6 +1,7 @@
-"""Lets jobs with a start deadline or a tracking overlap policy fire in a batch, where the policy has nothing to decide.
+"""Admits jobs with a start deadline or an overlap limit to the batch path, if these policies have nothing to decide.
 
-From level 3 on. fire_singly.py is the reference, and gets all other such jobs.
+Such a job can fire in a batch if it is on time and has no unfinished or queued occurrence. Otherwise it takes the
+reference path, fire_singly.py. From level 3 on.
 """
 
 from raftsched.state.context import ApplyContext
@@ -10,12 +11,12 @@ from raftsched.state.rules.firing.fire_batch import Batch, DueJobs
 from raftsched.state.rules.occurrences import overlap_queue, start_deadline
 from raftsched.store import keys, rows
 
-# The cause in the row of an occurrence of the schedule.
+# The cause that an execution's row stores for a scheduled occurrence.
 _OF_SCHEDULE = 0
 
 
 def select_batchable(context: ApplyContext, jobs: DueJobs, batch: Batch) -> DueJobs:
-    """The jobs that the batch may fire. The others are left to fire singly."""
+    """Returns the jobs that the batch may fire, and sets the other jobs aside to fire singly."""
     free, hindered = [], []
     profiles = context.catalog.profiles([job_row[rows.JOB_PROFILE] for job_row in jobs.rows])
     for at, (job_key, job_row, profile) in enumerate(zip(jobs.keys, jobs.rows, profiles, strict=True)):
@@ -33,14 +34,16 @@ def needs_decision(context: ApplyContext, profile: Profile, job_key: bytes, tick
     if profile.message.max_runs or job_key in context.tracked or job_key in context.heirs:
         return True
     if profile.tracks_unfinished and (
-        unfinished.are_so_many(context, job_key, 1) or overlap_queue.holds(context, job_key, 1)
+        unfinished.count_reaches(context, job_key, 1) or overlap_queue.length_reaches(context, job_key, 1)
     ):
         return True
     return start_deadline.has_passed(context, profile, tick_ms, _OF_SCHEDULE)
 
 
 def track_new_executions(context: ApplyContext, batch: Batch) -> None:
-    """Tracks and watches the executions that the batch has given to `select_batchable` jobs."""
+    """Registers the batch's new executions for overlap tracking and start deadlines, for jobs from
+    `select_batchable`.
+    """
     for job_key, job_row in zip(batch.job_keys, batch.job_values, strict=True) if batch.followed else ():
         if job_key in batch.followed:
             (profile, tick_ms), execution_key = batch.followed[job_key], job_row[rows.JOB_LAST_EXECUTION]

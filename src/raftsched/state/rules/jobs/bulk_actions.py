@@ -1,4 +1,4 @@
-"""Reads the bulk actions that the cluster keeps, and says in which order they take their items."""
+"""Reads stored bulk actions, and defines the order in which an action processes its items."""
 
 from collections.abc import Iterator
 
@@ -12,7 +12,7 @@ from raftsched.v1 import bulk_pb2
 
 
 def get_action(reader: Reader, number: int) -> command_pb2.StoredBulkAction:
-    """Raises BulkActionNotFound."""
+    """Returns the stored action with this id. Raises BulkActionNotFound."""
     value = reader.get(reader.tables.bulk_actions, bulk_rows.action(number))
     if value is None:
         raise BulkActionNotFound(id=str(number))
@@ -20,7 +20,7 @@ def get_action(reader: Reader, number: int) -> command_pb2.StoredBulkAction:
 
 
 def with_progress(stored: command_pb2.StoredBulkAction) -> bulk_pb2.BulkAction:
-    """The action with its filter and its progress."""
+    """Builds the API message of a stored action: the original request, its status, and its progress from 0 to 1."""
     action = bulk_pb2.BulkAction.FromString(stored.asked)
     action.MergeFrom(stored.status)
     if action.state == bulk_pb2.BULK_STATE_DONE:
@@ -33,7 +33,10 @@ def with_progress(stored: command_pb2.StoredBulkAction) -> bulk_pb2.BulkAction:
 
 
 def action_of_request(reader: Reader, request_id: str, fingerprint: bytes) -> int | None:
-    """The action that this request has created before. Raises IdempotencyConflict."""
+    """Returns the id of the action that this request id has already created, or None.
+
+    Raises IdempotencyConflict if the request id was used with other parameters.
+    """
     known = reader.get(reader.tables.idempotency, bulk_rows.request(request_id))
     if known is None:
         return None
@@ -43,7 +46,7 @@ def action_of_request(reader: Reader, request_id: str, fingerprint: bytes) -> in
 
 
 def newest_first(view: View, below: int = keys.MAX_ID) -> Iterator[int]:
-    """The ids of the kept actions."""
+    """Yields the ids of the stored actions that are less than `below`, newest first."""
     cursor = view.cursor(view.tables.bulk_actions)
     if cursor.prev() if cursor.set_range(bulk_rows.action(below)) else cursor.last():
         yield from map(bulk_rows.id_of, cursor.iterprev(values=False))
@@ -56,9 +59,10 @@ def running(view: View) -> list[int]:
 
 
 def rank(action: bulk_pb2.BulkAction, item: int) -> int:
-    """The place of an id in the action's order, from 1 to `newest_id`. The function is its own inverse.
+    """Returns the position of the id `item` in the action's order, from 1 to `newest_id`. The function is its own
+    inverse.
 
-    Replays go oldest first, so that they run in their first order. All else goes newest first, so that a job is
-    cancelled before the end of its upstream could start it.
+    Replays take the oldest item first, to preserve the original order. Other actions take the newest first, so that a
+    downstream job is cancelled before the cancellation of its upstream could start it.
     """
     return item if action.kind == bulk_pb2.BULK_KIND_REPLAY_DEAD_LETTERS else action.newest_id + 1 - item

@@ -1,7 +1,8 @@
-"""The pause of a COMPLETED job, which has no state for it: a mark holds its overlap queue and its backfill.
+"""Stores the pause of a COMPLETED job as a flag, because the job's state cannot also be PAUSED. From level 3 on.
 
-The mark lasts until a resume, or until the last of these has gone. A job that is created COMPLETED in place of a paused
-job has the mark too, so that a new schedule finds it paused. From level 3 on.
+A job whose schedule has ended may still have queued occurrences or a running backfill, and the flag stops both. The
+flag is cleared by a resume, or when no such work remains. A job that is created COMPLETED to replace a paused job gets
+the flag too, so that it is still paused if it later gets a new schedule.
 """
 
 from raftsched.model import levels
@@ -12,7 +13,7 @@ from raftsched.store.writer import has_at_least
 
 
 def pause_if_work_pending(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
-    """Returns whether the job is COMPLETED and has work to hold."""
+    """Pauses the job if it is COMPLETED and has queued occurrences or a running backfill. Returns whether it did."""
     if (
         context.level < levels.LEVEL_3
         or job_row[rows.JOB_STATE] != rows.JOB_COMPLETED
@@ -34,12 +35,12 @@ def is_paused(context: ApplyContext, job_key: bytes) -> bool:
 
 
 def resume(context: ApplyContext, job_key: bytes) -> bool:
-    """Returns whether the job was held."""
+    """Clears the flag, and returns whether it was set."""
     return is_paused(context, job_key) and context.writer.delete(context.tables.extras, _key(job_key))
 
 
 def clear_if_idle(context: ApplyContext, job_key: bytes) -> None:
-    """Call when an occurrence has left the overlap queue, or a backfill has ended."""
+    """Clears the flag if no work remains. Call when an occurrence leaves the overlap queue, or a backfill ends."""
     if is_paused(context, job_key) and not _has_pending_work(context, job_key):
         resume(context, job_key)
 

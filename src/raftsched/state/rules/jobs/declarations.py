@@ -1,6 +1,8 @@
-"""Writes declarations, and removes them with their resources.
+"""Writes declarations, and removes them together with their resources.
 
-The declaration of a one-off that has run outlives the job, or the next deployment would run the job again.
+A declaration is the record that `apply` and the `ensure_*` calls keep for a named job, workflow, calendar or limit. It
+stores the owning application and the id of the current job or workflow. The declaration of a one-off that has run is
+*remembered* after retention deletes the job; otherwise the next deployment would create and run the job again.
 """
 
 from collections.abc import Mapping
@@ -13,7 +15,7 @@ from raftsched.store.jobs import declared_keys, predecessors
 from raftsched.store.jobs.declarations import get_declaration, with_prefix
 from raftsched.v1 import apply_pb2
 
-# Removed one-offs that are remembered without an owner. An owner's one-offs are remembered until it prunes them.
+# The most remembered one-offs without an owning application. Those with an owner stay until the owner prunes them.
 REMEMBERED_MAX = 1_000_000
 
 
@@ -29,7 +31,10 @@ def put(context: ApplyContext, declared: command_pb2.Declaration) -> None:
 
 
 def forget(context: ApplyContext, key: bytes, holder: int | None = None) -> None:
-    """Removes a declaration, unless it is about another job or workflow than `holder`."""
+    """Removes a declaration.
+
+    If `resource_id` is given, does so only if the declaration refers to that job or workflow.
+    """
     declared, table = get_declaration(context.writer, key), context.tables.declared
     if declared is None or holder not in (None, declared.id):
         return
@@ -41,14 +46,17 @@ def forget(context: ApplyContext, key: bytes, holder: int | None = None) -> None
 
 
 def forget_job(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
-    """Call before a job is deleted or renamed."""
+    """Removes the job's declaration and its entry among retired steps. Call before the job is deleted or renamed."""
     if job_row[rows.JOB_NAME_BYTES] != rows.NO_NAME:
         forget(context, _key_of_job(context, job_row), keys.unpack_id(job_key))
         _unindex_step(context, job_key, job_row)
 
 
 def index_retired_steps(context: ApplyContext, declared: command_pb2.Declaration, draining_key: bytes) -> None:
-    """Lets a job's name find the step of a replaced or pruned workflow, wherever the name goes next."""
+    """Indexes the steps of a replaced or pruned workflow by their job names.
+
+    The index lets a later job with such a name find the step, even if that job belongs to another workflow or to none.
+    """
     count = declared.count if declared.kind == apply_pb2.RESOURCE_KIND_WORKFLOW else 0
     for job_key, job_row in context.writer.get_many(context.tables.jobs, id_columns.pack_id_range(declared.id, count)):
         if job_row[rows.JOB_NAME_BYTES] != rows.NO_NAME:
@@ -56,14 +64,18 @@ def index_retired_steps(context: ApplyContext, declared: command_pb2.Declaration
 
 
 def of_workflow(context: ApplyContext, workflow: int) -> command_pb2.Declaration | None:
-    """The workflow's declaration, unless it has no name or has been replaced."""
+    """Returns the workflow's declaration, or None if the workflow has no name or has been replaced."""
     named = get_declaration(context.writer, declared_keys.workflow_name(workflow))
     declared = get_declaration(context.writer, declared_keys.key_of(named)) if named is not None else None
     return declared if declared is not None and declared.id == workflow else None
 
 
 def on_jobs_removed(context: ApplyContext, jobs: Mapping[bytes, bytes], last_rows: Mapping[bytes, bytes]) -> None:
-    """Call before jobs, given by key and row, are removed. `last_rows` has the executions that go with them."""
+    """Removes or remembers the declarations of jobs that are about to be deleted. `jobs` maps their keys to their rows.
+
+    `last_rows` has the rows of the executions that are deleted with the jobs, so that a one-off's outcome is
+    remembered.
+    """
     writer = context.writer
     if not writer.has_rows(context.tables.declared):
         return
@@ -88,7 +100,7 @@ def on_jobs_removed(context: ApplyContext, jobs: Mapping[bytes, bytes], last_row
 
 
 def on_workflow_removed(context: ApplyContext, workflow: int) -> None:
-    """Call when the last job of a workflow is gone."""
+    """Removes or remembers a workflow's declaration, and removes its name. Call when its last job has been deleted."""
     if (declared := of_workflow(context, workflow)) is not None:
         _keep_if_has_run(context, declared)
     if (named := get_declaration(context.writer, declared_keys.workflow_name(workflow))) is not None:
@@ -102,9 +114,10 @@ def on_workflow_removed(context: ApplyContext, workflow: int) -> None:
 
 
 def retiring_predecessors(context: ApplyContext, job_key: bytes, job_row: bytes) -> dict[bytes, bytes]:
-    """The keys and rows of the other jobs of this job's name that are being drained.
+    """Returns the rows, by key, of the retiring jobs that had this job's name.
 
-    The newest comes first, since the end of a job's run starts an occurrence that waits in its heir's overlap queue.
+    The newest comes first, and callers must end the jobs in that order: ending an older job's execution first would
+    start an occurrence from its successor's overlap queue.
     """
     if job_row[rows.JOB_NAME_BYTES] == rows.NO_NAME:
         return {}
@@ -114,7 +127,7 @@ def retiring_predecessors(context: ApplyContext, job_key: bytes, job_row: bytes)
 
 
 def _keep_if_has_run(context: ApplyContext, declared: command_pb2.Declaration) -> None:
-    """Keeps the declaration of a removed resource only if the resource has run."""
+    """Remembers the declaration of a deleted resource if the resource has run, and otherwise removes it."""
     if not declared.has_run:
         forget(context, declared_keys.key_of(declared))
         return
@@ -124,7 +137,10 @@ def _keep_if_has_run(context: ApplyContext, declared: command_pb2.Declaration) -
 
 
 def _next_number(context: ApplyContext) -> int:
-    """The place of one more remembered declaration. The oldest makes room for it if needed."""
+    """Returns the sequence number for a newly remembered declaration.
+
+    Evicts the oldest if REMEMBERED_MAX is reached.
+    """
     prefix = declared_keys.REMEMBERED
     first = next(with_prefix(context.writer, context.tables.declared, prefix), None)
     if first is None:

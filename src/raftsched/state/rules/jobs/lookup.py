@@ -1,4 +1,4 @@
-"""Finding the job that a command names."""
+"""Looks up the job that a command refers to by id."""
 
 from raftsched.model.errors import JobNotFound
 from raftsched.state.context import ApplyContext
@@ -6,7 +6,7 @@ from raftsched.store import keys
 
 
 def find(context: ApplyContext, job: int) -> tuple[bytes, bytes]:
-    """Key and row of a job. Raises JobNotFound."""
+    """Returns the job's key and row. Raises JobNotFound."""
     job_key = keys.pack_id(job)
     job_row = context.writer.get(context.tables.jobs, job_key)
     if job_row is None:

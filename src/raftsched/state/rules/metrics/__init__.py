@@ -1,1 +1,4 @@
-"""Records about the work: the audit trail, the figures for metrics, traces and the execution index."""
+"""Maintains the figures behind the metrics.
+
+`event_counters` counts in one node's memory. `stored_counts` and `queue_history` are replicated in the store.
+"""

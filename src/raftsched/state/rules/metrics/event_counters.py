@@ -1,4 +1,8 @@
-"""Counts events for the metrics. Only the node that proposed a command counts its events, so nodes add up."""
+"""Counts job events, such as leases, outcomes and skips, in the node's in-memory metrics.
+
+Every node applies every command, but only the node that proposed a command counts its events. The sum over all nodes is
+therefore the cluster's total.
+"""
 
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
@@ -19,12 +23,15 @@ from raftsched.v1 import execution_pb2
 
 
 def leased(context: ApplyContext, taken: Sequence[Group]) -> None:
-    """Call with the executions as they were before the lease. Only a first lease has a start delay."""
+    """Measures the start delay of executions that are leased for the first time.
+
+    Pass their rows from before the lease.
+    """
     fresh = [part for one in taken for part in one.never_leased()]
     for (queue, due_ms), count in _due_times(context, fresh).items():
         wait_ms = max(0, context.now_ms - due_ms)
-        context.tally.start_delays.of((queue,), context.now_ms).observe(wait_ms / 1000, count)
-        context.tally.timings.waits.observe(queue, context.now_ms, wait_ms, count)
+        context.job_metrics.start_delays.of((queue,), context.now_ms).observe(wait_ms / 1000, count)
+        context.job_metrics.timings.waits.observe(queue, context.now_ms, wait_ms, count)
 
 
 def _due_times(context: ApplyContext, fresh: Sequence[Group]) -> Mapping[tuple[str, int], int]:
@@ -57,7 +64,7 @@ def succeeded(context: ApplyContext, ended: Sequence[Group]) -> None:
 
 
 def attempts_ended(context: ApplyContext, ended: Sequence[Group], outcome: int) -> None:
-    """Like `attempt_ended`, for executions of one lease that have failed."""
+    """Counts the failed attempts of many executions of one lease."""
     word = execution_pb2.AttemptOutcome.Name(outcome).removeprefix("ATTEMPT_OUTCOME_").lower()
     _runs_ended(context, ended, word, keys.unpack_id(ended[0].state[columns.LEASED_MS]))
 
@@ -83,12 +90,12 @@ def _runs_ended(context: ApplyContext, ended: Sequence[Group], outcome: str, def
 
 
 def attempt_ended(context: ApplyContext, execution_row: bytes, outcome: int, started_ms: int, ended_ms: int) -> None:
-    """`outcome` is a value of raftsched.v1.AttemptOutcome other than success."""
+    """Counts one unsuccessful attempt. `outcome` is a value of raftsched.v1.AttemptOutcome."""
     if not context.is_own:
         return
     profile_key = execution_row[rows.EXECUTION_PROFILE]
     if outcome == execution_pb2.ATTEMPT_OUTCOME_LEASE_LOST:
-        context.tally.leases_lost.of((_namespace(context, profile_key),), context.now_ms).add()
+        context.job_metrics.leases_lost.of((_namespace(context, profile_key),), context.now_ms).add()
         return
     word = execution_pb2.AttemptOutcome.Name(outcome).removeprefix("ATTEMPT_OUTCOME_").lower()
     started_ms = started_ms or rows.number_at(execution_row, rows.EXECUTION_LEASED_MS)
@@ -98,34 +105,37 @@ def attempt_ended(context: ApplyContext, execution_row: bytes, outcome: int, sta
 def on_executions_ended(context: ApplyContext, ended: EndedExecutions, status: ExecutionState) -> None:
     if context.is_own and not ended.are_skipped:
         outcome = status.name.lower()
-        for traits, count in context.catalog.traits(ended.tally).items():
-            context.tally.occurrences.of((traits.source.namespace, outcome, ""), context.now_ms).add(count)
+        for traits, count in context.catalog.traits(ended.profile_counts).items():
+            context.job_metrics.occurrences.of((traits.source.namespace, outcome, ""), context.now_ms).add(count)
 
 
 def skipped(context: ApplyContext, job_key: bytes, reason: int, count: int) -> None:
     if context.is_own and (job_row := context.writer.get(context.tables.jobs, job_key)):
         word = execution_pb2.SkipReason.Name(reason).removeprefix("SKIP_REASON_").lower()
         labels = _namespace(context, job_row[rows.JOB_PROFILE]), "skipped", word
-        context.tally.occurrences.of(labels, context.now_ms).add(count)
+        context.job_metrics.occurrences.of(labels, context.now_ms).add(count)
 
 
 def stale(context: ApplyContext, execution_ids: Iterable[int]) -> None:
-    """Counts results that came under an old token. An execution that is gone has no namespace."""
+    """Counts reports that arrived under a stale fencing token.
+
+    Deleted executions count under the namespace label OTHER.
+    """
     if context.is_own and (wanted := sorted(set(execution_ids))):
         found = context.executions.find(columns.ranges(wanted))
         for traits, count in context.catalog.traits(groups.count_by_profile(found)).items():
-            context.tally.stale_results.of((traits.source.namespace,), context.now_ms).add(count)
+            context.job_metrics.stale_results.of((traits.source.namespace,), context.now_ms).add(count)
         if gone := len(wanted) - groups.count(found):
-            context.tally.stale_results.of((OTHER,), context.now_ms).add(gone)
+            context.job_metrics.stale_results.of((OTHER,), context.now_ms).add(gone)
 
 
 def _finished(context: ApplyContext, source: Source, outcome: str, length_ms: int, count: int) -> None:
     labels = source.handler, source.queue, outcome
-    context.tally.finished.of(labels, context.now_ms).add(count)
-    # A worker that does not tell the start sends 0, so the attempt seems to have begun in 1970.
+    context.job_metrics.finished.of(labels, context.now_ms).add(count)
+    # A worker that reports no start time sends 0. The duration then seems to reach back to 1970, and is ignored.
     if 0 <= length_ms < context.now_ms // 2:
-        context.tally.durations.of(labels, context.now_ms).observe(length_ms / 1000, count)
-        context.tally.timings.durations.observe(source.queue, context.now_ms, length_ms, count)
+        context.job_metrics.durations.of(labels, context.now_ms).observe(length_ms / 1000, count)
+        context.job_metrics.timings.durations.observe(source.queue, context.now_ms, length_ms, count)
 
 
 def _namespace(context: ApplyContext, profile_key: bytes) -> str:

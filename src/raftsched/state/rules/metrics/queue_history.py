@@ -1,7 +1,8 @@
-"""Keeps the history of queues. From level 3 on.
+"""Stores each queue's throughput and latency over time, in fixed time steps. From level 3 on.
 
-Every node counts successes and failures alike, once for each queue and entry, so these are exact. Waits and durations
-cost work for each execution. Only the proposing node measures them, and it brings them in with RecordTimings.
+Successes and failures are exact: every node counts them identically, with one write per queue and log entry. Measuring
+waits and durations costs work per execution, so only the node that proposed a command does it. That node replicates its
+measurements with the RecordTimings command.
 """
 
 from raftsched.state.context import ApplyContext
@@ -9,12 +10,12 @@ from raftsched.state.scheduler.queue_meters import Flow
 from raftsched.store.queues import history_rows
 from raftsched.store.queues.history_rows import Figures
 
-# Each new row removes up to so many old ones, so the table shrinks after a busy day.
+# Each new row deletes up to this many expired rows, so the table shrinks again after a busy day.
 _REMOVED_A_ROW = 8
 
 
 def count_outcomes(context: ApplyContext) -> None:
-    """Call at the end of an entry."""
+    """Adds the entry's successes and failures to the current time step. Call at the end of an entry."""
     step_ms = history_rows.step_of(context.now_ms)
     for queue, counts in context.queues.outcomes.items():
         add(context, step_ms, queue, Figures(counts[Flow.SUCCEEDED], counts[Flow.FAILED]))
@@ -30,7 +31,10 @@ def add(context: ApplyContext, step_ms: int, queue: str, figures: Figures) -> No
 
 
 def put_new(context: ApplyContext, key: bytes, value: bytes) -> None:
-    """Writes a row, and removes some that are too old or too many. A rewind of the clock leaves rows in the future."""
+    """Writes a new row, and deletes a few rows that are too old or exceed the table's size limit.
+
+    Rows in the future, which a rewind of the clock leaves behind, are deleted too.
+    """
     writer, table = context.writer, context.tables.queue_history
     kept, is_full = history_rows.kept_steps(context.now_ms), writer.entries(table) >= history_rows.MAX_ROWS
     for _ in range(_REMOVED_A_ROW):

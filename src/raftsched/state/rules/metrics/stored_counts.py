@@ -1,4 +1,9 @@
-"""Keeps the census: paused jobs and dead letters by namespace, and the jobs that have metrics of their own."""
+"""Maintains the stored counts behind the metrics: paused jobs and dead letters per namespace, and watched jobs.
+
+A *watched* job has opted into per-job metrics with a label. Its row stores the time of its last success, and the
+scheduled time for which a success is awaited. The counts exist from level 2 on; rows from level 1 are counted by a
+migration in bounded steps.
+"""
 
 from collections import Counter
 from collections.abc import Sequence
@@ -26,7 +31,7 @@ PACKED_LABEL = rows.pack_job_tail("", [(WATCH_LABEL, WATCH_VALUE)])
 
 
 def apply_changes(context: ApplyContext) -> None:
-    """Call at the end of an entry, while the feed still holds its changes."""
+    """Updates the counts from the entry's events. Call at the end of an entry, before the change feed is flushed."""
     for change in context.feed.changes:
         match change.type:
             case event_pb2.EVENT_TYPE_EXECUTION_SUCCEEDED if _watches_any(context):
@@ -36,7 +41,7 @@ def apply_changes(context: ApplyContext) -> None:
                 for job_key in _find(context, PAUSED, change.job_keys) | _find(context, WATCHED, change.job_keys):
                     update_job(context, job_key)
             case event_pb2.EVENT_TYPE_JOB_CREATED | event_pb2.EVENT_TYPE_JOB_SKIPPED:
-                # state/rules/creation/new_jobs.py reviews the few new jobs that matter.
+                # new_jobs.py registers new watched jobs directly, which is cheaper than reading every new job here.
                 pass
             case _:
                 for job_key in change.job_keys:
@@ -44,7 +49,7 @@ def apply_changes(context: ApplyContext) -> None:
 
 
 def update_job(context: ApplyContext, job_key: bytes, *, has_succeeded: bool = False) -> None:
-    """Makes the census agree with the job's row, or with its absence."""
+    """Updates the stored counts to match the job's current row, or its deletion."""
     if context.level >= levels.LEVEL_2:
         job_row = context.writer.get(context.tables.jobs, job_key)
         _update_pause_count(context, job_key, job_row)
@@ -52,30 +57,30 @@ def update_job(context: ApplyContext, job_key: bytes, *, has_succeeded: bool = F
 
 
 def _update_pause_count(context: ApplyContext, job_key: bytes, job_row: bytes | None) -> None:
-    counted_in = context.writer.get(context.tables.census, PAUSED + job_key)
+    counted_in = context.writer.get(context.tables.stored_counts, PAUSED + job_key)
     if job_row is not None and job_row[rows.JOB_STATE] in rows.PAUSED_STATES:
         if counted_in is None:
             namespace = context.catalog.profile(job_row[rows.JOB_PROFILE]).message.namespace.encode()
-            context.writer.put(context.tables.census, PAUSED + job_key, namespace)
+            context.writer.put(context.tables.stored_counts, PAUSED + job_key, namespace)
             _add(context, PAUSED_COUNT + namespace, 1)
     elif counted_in is not None:
-        context.writer.delete(context.tables.census, PAUSED + job_key)
+        context.writer.delete(context.tables.stored_counts, PAUSED + job_key)
         _add(context, PAUSED_COUNT + counted_in, -1)
 
 
 def _update_watch(context: ApplyContext, job_key: bytes, job_row: bytes | None, *, has_succeeded: bool) -> None:
-    before = context.writer.get(context.tables.census, WATCHED + job_key)
+    before = context.writer.get(context.tables.stored_counts, WATCHED + job_key)
     if job_row is None or not _is_watched(job_row):
         if before is not None:
-            context.writer.delete(context.tables.census, WATCHED + job_key)
+            context.writer.delete(context.tables.stored_counts, WATCHED + job_key)
         return
     success_ms, awaited_ms = keys.unpack_pair(before) if before is not None else (0, 0)
-    # Only a success makes up for a time that has passed.
+    # An awaited time that has passed stays until an execution succeeds, so that the job shows as overdue.
     if has_succeeded or not 0 < awaited_ms <= context.now_ms:
         has_time = job_row[rows.JOB_STATE] in (rows.JOB_WAITING, rows.JOB_PAUSED)
         awaited_ms = keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR]) if has_time else 0
     times = id_columns.pack_ids((context.now_ms if has_succeeded else success_ms, awaited_ms))
-    context.writer.put(context.tables.census, WATCHED + job_key, times)
+    context.writer.put(context.tables.stored_counts, WATCHED + job_key, times)
 
 
 def _is_watched(job_row: bytes) -> bool:
@@ -87,10 +92,10 @@ def _is_watched(job_row: bytes) -> bool:
 
 
 def count_dead_letter(context: ApplyContext, entry: bytes, change: int) -> None:
-    """Counts an entry that was added to `dead_letters` (1) or taken out (-1)."""
+    """Counts a row that was added to `dead_letters` (`change` is 1) or removed from it (-1)."""
     context.state.dead_letters += change
     if context.level >= levels.LEVEL_2 and entry > (
-        context.writer.get(context.tables.census, DEAD_LETTERS_LEFT) or b""
+        context.writer.get(context.tables.stored_counts, DEAD_LETTERS_LEFT) or b""
     ):
         _add_dead(context, keys.unpack_dead_letter(entry)[0], change)
 
@@ -98,16 +103,16 @@ def count_dead_letter(context: ApplyContext, entry: bytes, change: int) -> None:
 def begin_level(context: ApplyContext) -> None:
     for left, table in ((JOBS_LEFT, context.tables.jobs), (DEAD_LETTERS_LEFT, context.tables.dead_letters)):
         if (cursor := context.writer.cursor(table)).last():
-            context.writer.put(context.tables.census, left, cursor.key())
+            context.writer.put(context.tables.stored_counts, left, cursor.key())
 
 
 def is_migrating(context: ApplyContext) -> bool:
-    """Whether rows of level 1 are still to be counted. The two marks are the table's last keys."""
-    return context.writer.cursor(context.tables.census).set_range(JOBS_LEFT)
+    """Whether rows from level 1 remain to be counted. The migration's two cursors sort last in the table."""
+    return context.writer.cursor(context.tables.stored_counts).set_range(JOBS_LEFT)
 
 
 def count_some(context: ApplyContext, limit: int) -> None:
-    """Counts up to `limit` jobs of level 1, and as many dead letters."""
+    """Advances the migration by up to `limit` jobs and `limit` dead letters."""
     for job_key, job_row in _take(context, JOBS_LEFT, context.tables.jobs, limit):
         if job_row[rows.JOB_STATE] in rows.PAUSED_STATES or PACKED_LABEL in job_row:
             update_job(context, job_key)
@@ -117,25 +122,27 @@ def count_some(context: ApplyContext, limit: int) -> None:
 
 
 def _take(context: ApplyContext, left: bytes, table: lmdb._Database, limit: int) -> list[tuple[bytes, bytes]]:
-    """The next uncounted rows, highest first. Moves the mark `left` below them."""
-    if (highest := context.writer.get(context.tables.census, left)) is None:
+    """Returns the table's next uncounted rows, highest key first, and advances the migration cursor stored under
+    `left`.
+    """
+    if (highest := context.writer.get(context.tables.stored_counts, left)) is None:
         return []
     cursor = context.writer.cursor(table)
     found = list(islice(cursor.iterprev(), limit + 1)) if seek_back(cursor, highest) else []
     if len(found) > limit:
-        context.writer.put(context.tables.census, left, found.pop()[0])
+        context.writer.put(context.tables.stored_counts, left, found.pop()[0])
     else:
-        context.writer.delete(context.tables.census, left)
+        context.writer.delete(context.tables.stored_counts, left)
     return found
 
 
 def _watches_any(context: ApplyContext) -> bool:
-    cursor = context.writer.cursor(context.tables.census)
+    cursor = context.writer.cursor(context.tables.stored_counts)
     return cursor.set_range(WATCHED) and cursor.key().startswith(WATCHED)
 
 
 def _find(context: ApplyContext, kind: bytes, job_keys: Sequence[bytes]) -> dict[bytes, bytes]:
-    return find_among(context.writer.cursor(context.tables.census), kind, job_keys)
+    return find_among(context.writer.cursor(context.tables.stored_counts), kind, job_keys)
 
 
 def _add_dead(context: ApplyContext, namespace: int, change: int) -> None:
@@ -144,7 +151,7 @@ def _add_dead(context: ApplyContext, namespace: int, change: int) -> None:
 
 
 def _add(context: ApplyContext, key: bytes, change: int) -> None:
-    if count := int.from_bytes(context.writer.get(context.tables.census, key) or b"") + change:
-        context.writer.put(context.tables.census, key, keys.pack_id(count))
+    if count := int.from_bytes(context.writer.get(context.tables.stored_counts, key) or b"") + change:
+        context.writer.put(context.tables.stored_counts, key, keys.pack_id(count))
     else:
-        context.writer.delete(context.tables.census, key)
+        context.writer.delete(context.tables.stored_counts, key)

@@ -1,5 +1,7 @@
-"""The occurrences of a job that run, wait or are skipped: calendars, catching up, overlap and start deadlines.
+"""Decides whether each occurrence of a job runs, waits or is skipped.
 
-* The missed ticks that run or are skipped: `catch_up`. The record of a skipped occurrence: `skipped`.
-* The overlap policy: `overlap`, `overlap_queue`; across a replacement, `heirs`. Too late to start: `start_deadline`.
+* `catch_up` chooses which missed ticks run. `skipped` records the occurrences that do not.
+* `overlap` applies the overlap policy, with `overlap_queue` and `predecessor_runs`. `spawn` creates the execution.
+* `start_deadline` skips occurrences that no worker took in time.
+* `processed_ticks` and `ran_ahead` keep a tick from running twice after a schedule change or a rewind of the clock.
 """

@@ -1,4 +1,4 @@
-"""Stored calendars and schedules, turned into the values that ticks are computed from."""
+"""Converts stored schedules and calendars to the model's CronSchedule, from which ticks are computed."""
 
 from collections.abc import Callable
 from functools import lru_cache
@@ -16,12 +16,12 @@ from raftsched.store.environment import View
 from raftsched.store.jobs.calendar_rows import calendar_record
 from raftsched.v1 import job_pb2
 
-# (namespace, name) -> the calendar's row.
+# Returns the stored row of the calendar with this (namespace, name), or None.
 FindCalendar = Callable[[str, str], bytes | None]
 
 
 def check_calendars(context: ApplyContext, schedule: command_pb2.Schedule, field: str) -> None:
-    """Raises InvalidField unless all calendars that the schedule names are there."""
+    """Raises InvalidField unless every calendar that the schedule uses exists."""
     for number, use in enumerate(schedule.calendars):
         key = keys.calendar(use.namespace, use.calendar)
         if len(key) > keys.MAX_KEY_BYTES or context.writer.get(context.tables.calendars, key) is None:
@@ -29,9 +29,9 @@ def check_calendars(context: ApplyContext, schedule: command_pb2.Schedule, field
 
 
 def cron_schedule(schedule: command_pb2.Schedule, find: FindCalendar) -> tuple[CronSchedule, int]:
-    """A cron schedule as a value, and the version of its newest calendar (0: it has none).
+    """Returns the CronSchedule, and the highest version among its calendars (0 if it uses none).
 
-    Raises InvalidField, field "calendars[0].calendar"…, when there is no such calendar.
+    Raises InvalidField for a missing calendar, with a field such as "calendars[0].calendar".
     """
     uses = []
     version = 0
@@ -60,18 +60,18 @@ def cron_schedule(schedule: command_pb2.Schedule, find: FindCalendar) -> tuple[C
 
 
 def tick_rules(schedule: CronSchedule, calendars_version: int, zones: ZoneData = TZDATA) -> command_pb2.TickRules:
-    """The versions of zones and calendars that the schedule's ticks depend on if they are computed now."""
+    """Returns the versions of the time zone database and of the calendars that ticks computed now would depend on."""
     database = "" if schedule.time_zone == "UTC" else zones.version
     return command_pb2.TickRules(time_zone_database=database, calendars_version=calendars_version)
 
 
 def calendar_finder(view: View) -> FindCalendar:
-    """The calendars of a view."""
+    """Returns a function that looks calendars up in this read transaction."""
     return lambda namespace, name: view.get(view.tables.calendars, keys.calendar(namespace, name))
 
 
 def or_empty(find: FindCalendar) -> FindCalendar:
-    """A look-up that treats a missing calendar as an empty one."""
+    """Wraps a calendar lookup so that it returns an empty calendar in place of a missing one."""
     return lambda namespace, name: find(namespace, name) or rows.CALENDAR.pack(0)
 
 

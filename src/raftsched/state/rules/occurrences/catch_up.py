@@ -1,7 +1,10 @@
-"""Chooses which of a job's due ticks run and which are passed over, after pauses, outages and overload.
+"""Applies the catch-up policy: chooses which of a job's due ticks run after a pause, an outage or overload.
 
-An occurrence is missed when it fires more than a second after it was due. A job catches up with at most its latest
-10,000 ticks, whatever its policy: the work is bounded however long it stood still.
+An occurrence is *missed* if it fires more than a second after it was due. Under any policy a job catches up on at most
+its latest 10,000 ticks, which bounds the work however long the job was stopped.
+
+Cron ticks come from the schedule's tick table, a replicated list of precomputed ticks that is trimmed as time passes.
+Ticks have consecutive numbers, so trimmed ticks can still be counted. fire_singly.py executes the Plan.
 """
 
 from dataclasses import dataclass
@@ -18,25 +21,25 @@ from raftsched.v1 import job_pb2
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """How a job whose tick is due goes on."""
+    """The catch-up decision for a due job: the ticks to skip, and the tick to fire."""
 
-    # Ticks that are passed over, from the one that it waits for on: how many, and the last of them.
+    # The number of ticks to skip, starting at the tick that the job waits for, and the time of the last of them.
     passed: int
     passed_last_ms: int
-    # The number of the first passed tick, if the tick table no longer holds it and it had to be looked up.
+    # The saved number of the tick that the job waits for, if the tick table has trimmed that tick; otherwise None.
     number: int | None
     # The tick that runs; None if no due tick does.
     fire_ms: int | None
     # The latest due tick.
     latest_ms: int
-    # The table ends too early to tell which runs: it is decided once there are more ticks.
+    # Whether the tick table ends before now. The decision must then wait until the leader has extended the table.
     is_cut_off: bool
 
 
 def plan(
     context: ApplyContext, profile: Profile, timetable: Timetable, job_key: bytes, tick_ms: int, until_ms: int
 ) -> Plan:
-    """`tick_ms` is the tick that the job waits for, `until_ms` the latest time of one that is due."""
+    """Plans a job's catch-up. `tick_ms` is the tick that the job waits for, and ticks up to `until_ms` are due."""
     number = saved_tick_number(context, timetable, job_key, tick_ms)
     latest_ms, before_ms, missed = timetable.latest(tick_ms, until_ms, number=number)
     is_cut_off = timetable.is_cut_off(latest_ms, until_ms)
@@ -44,10 +47,11 @@ def plan(
     fire_ms: int | None = tick_ms if missed < kept else timetable.back(latest_ms, kept - 1)
     forgotten = timetable.forgotten_after(tick_ms, number) if fire_ms == tick_ms and number is not None else 0
     if forgotten:
-        # Later ticks could neither run nor be counted once this one has run.
+        # The table has trimmed the ticks that follow this one. Firing this tick would lose their count, so it is
+        # skipped with them.
         fire_ms = timetable.after(tick_ms)
         if fire_ms is not None and fire_ms > until_ms:
-            # The tick has come, but its jitter makes the job due later: until then the job waits for that tick.
+            # The next known tick is not due yet, because of the job's jitter. The job waits for it.
             return Plan(1 + forgotten, fire_ms - SECOND_MS, number, None, latest_ms, is_cut_off)
     oldest_ms = _oldest_ms(profile, until_ms)
     if latest_ms < oldest_ms or (_never_after_pause(profile) and _was_paused(context, profile, job_key, latest_ms)):
@@ -56,11 +60,11 @@ def plan(
         fire_ms = timetable.first_from(tick_ms, oldest_ms)
     passed, passed_last_ms = 0, tick_ms
     if fire_ms is None and is_cut_off and timetable.holds(latest_ms):
-        # The last known tick is passed over with the ticks after it. Its number counts them, wherever the table goes
-        # on.
+        # The table's last tick is not skipped yet. The job stays at that tick, whose number is needed to count the
+        # following ticks once the table is extended.
         passed, passed_last_ms = missed, before_ms
         if missed > 1 and before_ms == tick_ms:
-            # The table has forgotten all between.
+            # The table has trimmed all ticks in between, so the range ends one second before the latest tick.
             passed_last_ms = latest_ms - SECOND_MS
     elif fire_ms is None:
         passed, passed_last_ms = missed + 1, latest_ms
@@ -71,18 +75,19 @@ def plan(
             omitted = timetable.forgotten_after(tick_ms, number)
         passed = before + 1 + omitted
         if omitted:
-            # Ticks that a table leaves out are whole seconds, as all of cron.
+            # The times of omitted ticks are unknown. Cron ticks are whole seconds, so the last is at least a second
+            # earlier.
             passed_last_ms = fire_ms - SECOND_MS
     return Plan(passed, passed_last_ms, number, fire_ms, latest_ms, is_cut_off)
 
 
 def is_missed(due_ms: int, now_ms: int) -> bool:
-    """Whether an occurrence that was due then fires late."""
+    """Whether an occurrence that was due at `due_ms` counts as missed if it fires at `now_ms`."""
     return now_ms - due_ms > MISSED_AFTER_MS
 
 
 def keep_ticks(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
-    """From now on the schedule's table keeps the ticks that the job may have to catch up with, though they are over."""
+    """Stops the schedule's tick table from trimming past ticks that the job may need, until `caught_up` is called."""
     if _max_ticks_to_run(context.catalog.profile(job_row[rows.JOB_PROFILE])) == 1:
         return
     key = meta_keys.META_KEEP_TICKS + job_row[rows.JOB_SCHEDULE] + job_key
@@ -91,14 +96,14 @@ def keep_ticks(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
 
 
 def needs_old_ticks(context: ApplyContext, schedule: int) -> bool:
-    """Whether any job of the schedule is between keep_ticks and caught_up."""
+    """Whether any job of the schedule has called `keep_ticks` and not yet `caught_up`."""
     prefix = meta_keys.META_KEEP_TICKS + keys.pack_small_id(schedule)
     cursor = context.writer.cursor(context.tables.meta)
     return cursor.set_range(prefix) and cursor.key().startswith(prefix)
 
 
 def caught_up(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
-    """The job waits for a tick to come, or for none any more: nothing of the past is needed for it."""
+    """Releases the job's claim on past ticks. Call when the job waits for a future tick, or leaves its schedule."""
     context.writer.delete(context.tables.meta, meta_keys.META_KEEP_TICKS + job_row[rows.JOB_SCHEDULE] + job_key)
     context.writer.delete(context.tables.extras, keys.extra(job_key, keys.EXTRA_TICK_NUMBER))
 
@@ -110,6 +115,7 @@ def _max_ticks_to_run(profile: Profile) -> int:
 
 
 def _oldest_ms(profile: Profile, until_ms: int) -> int:
+    """Returns the oldest tick time inside the job's catch-up window, or 0 if it has no window."""
     window_ms = profile.message.catch_up_window_ms
     if not window_ms and profile.message.catch_up == job_pb2.CATCH_UP_POLICY_NONE:
         window_ms = CATCH_UP_NONE_WINDOW_MS
@@ -127,18 +133,18 @@ def _was_paused(context: ApplyContext, profile: Profile, job_key: bytes, tick_ms
         return False
     paused_ms, resumed_ms = keys.unpack_pair(pause[: rows.PAUSE.size])
     due_ms = profile.due_ms(keys.unpack_id(job_key), tick_ms)
-    # A batch fires a tick that is on time without a look at the pause, and both paths must agree.
+    # The batch path fires an on-time tick without reading the pause, and both paths must agree.
     is_on_time = context.level >= levels.LEVEL_3 and not is_missed(due_ms, context.now_ms)
     return paused_ms <= due_ms <= resumed_ms and not is_on_time
 
 
 def saved_tick_number(context: ApplyContext, timetable: Timetable, job_key: bytes, tick_ms: int) -> int | None:
-    """The number of a tick that the table has forgotten since the job was paused."""
+    """Returns the tick's number as saved when the job was paused, if the tick table has trimmed that tick since."""
     if timetable.is_interval or timetable.number(tick_ms) is not None:
         return None
     value = context.writer.get(context.tables.extras, keys.extra(job_key, keys.EXTRA_TICK_NUMBER))
     if value is None:
         return None
     number = keys.unpack_id(value)
-    # After a rewind the table may have begun anew, with lower numbers.
+    # A rewind of the clock may have restarted the table with lower numbers, which invalidates the saved number.
     return None if context.rewind.epoch and timetable.forgotten_after(tick_ms, number) < 0 else number

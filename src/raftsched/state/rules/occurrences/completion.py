@@ -1,4 +1,4 @@
-"""Completes a recurring job: it waits for nothing any more, and its name is free."""
+"""Marks a recurring job COMPLETED when its schedule has run out or it has reached `max_runs`, which frees its name."""
 
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.occurrences import catch_up
@@ -7,7 +7,7 @@ from raftsched.v1 import event_pb2
 
 
 def complete(context: ApplyContext, job_key: bytes, job_row: bytes) -> bytes:
-    """Completes a recurring job that stands in neither due nor starved, and returns its new row."""
+    """Completes the job, and returns its new row. The job must be neither in the due index nor awaiting ticks."""
     context.ticks.use(context.catalog.schedule(job_row[rows.JOB_SCHEDULE]), -1)
     catch_up.caught_up(context, job_key, job_row)
     job_row = rows.changed_job(job_row, state=rows.JOB_COMPLETED)

@@ -1,6 +1,8 @@
-"""Whether an occurrence may start while others of its job are not finished, and what becomes of it when it may not.
+"""Applies the overlap policy: starts, queues or skips an occurrence while the job has unfinished executions.
 
-A replay starts in any case, since a person asked for it; like everything else it counts as unfinished afterwards.
+Under the policy REPLACE, the occurrence cancels those executions instead. The executions of a job's retiring
+predecessors count too (predecessor_runs.py). A replay ignores the policy because a person asked for it, but counts as
+unfinished for later occurrences.
 """
 
 from dataclasses import dataclass
@@ -20,10 +22,11 @@ from raftsched.store import keys, rows
 from raftsched.store.jobs.dependency_rows import Work, WorkKind
 from raftsched.v1 import execution_pb2, job_pb2, worker_pb2
 
-# Unfinished executions of one job that one occurrence replaces; more can only come from replays and triggers that
-# were to ignore the policy, and the next occurrence goes on with them.
+# The most unfinished executions that one occurrence cancels under REPLACE. Only replays and triggers that ignored the
+# policy can exceed this, and the next occurrence cancels the rest.
 REPLACE_AT_ONCE = 1_000
-# Executions of other causes stand in an index, since their times need not ascend with their ids.
+# The causes of scheduled executions. Executions of other causes are indexed by scheduled time, because their times need
+# not ascend with their ids.
 _OF_SCHEDULE = (0, execution_pb2.EXECUTION_CAUSE_SCHEDULE)
 _SKIP = job_pb2.OVERLAP_POLICY_SKIP
 _ALLOW = job_pb2.OVERLAP_POLICY_ALLOW
@@ -33,7 +36,7 @@ _REPLACE = job_pb2.OVERLAP_POLICY_REPLACE
 
 @dataclass(frozen=True, slots=True)
 class Start:
-    """The fate of an occurrence; `job_row` is the job's row as it is now."""
+    """The result of `start`: the new execution's key if the occurrence started, and the job's current row."""
 
     execution_key: bytes | None
     # The occurrence waits in the job's overlap queue.
@@ -54,10 +57,10 @@ def start(
     payload: bytes | None = None,
     ignore_overlap: bool = False,
 ) -> Start:
-    """Starts an occurrence under the job's overlap policy; `job_row` is the job's row as it is now.
+    """Starts, queues or skips an occurrence according to the job's overlap policy. `job_row` must be current.
 
-    `cause` is a value of raftsched.v1.ExecutionCause, 0 for the schedule. `profile`, the key of one, stands in for the
-    job's own, with the same policy; `payload` stands in for the job's.
+    `cause` is a value of raftsched.v1.ExecutionCause, or 0 for a scheduled tick. `profile` (a profile key) and
+    `payload` override the job's settings and payload for this occurrence. The job's overlap policy applies in any case.
     """
     settings = context.catalog.profile(job_row[rows.JOB_PROFILE])
     if profile is not None:
@@ -72,36 +75,38 @@ def start(
             start_deadline.watch_queued(context, settings, job_key, place, scheduled_for_ms, cause)
             return Start(None, queued=True, skipped=False, job_row=job_row)
         if settings.overlap == _REPLACE and _replace(context, job_key):
-            # The cancelling may have changed the job.
+            # Cancelling the executions may have changed the job's row.
             job_row = context.writer.get_all(context.tables.jobs, [job_key])[0]
     execution_key, job_row = _spawn(context, settings, job_key, job_row, scheduled_for_ms, cause, profile, payload)
     return Start(execution_key, queued=False, skipped=False, job_row=job_row)
 
 
 def is_refused(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
-    """Whether an occurrence that came now would be skipped, since others of the job are not finished or wait."""
+    """Whether the policy would skip an occurrence now, because too many executions are unfinished or the
+    queue is full.
+    """
     settings = context.catalog.profile(job_row[rows.JOB_PROFILE])
     inherited = len(predecessor_runs.inherited_executions(context, job_key))
     if settings.overlap == _SKIP:
         return inherited > 0 or job_key in context.tracked or _is_unfinished(context, job_row[rows.JOB_LAST_EXECUTION])
     if settings.overlap == _ALLOW and settings.overlap_limit:
         room = settings.overlap_limit - inherited
-        return room <= 0 or unfinished.are_so_many(context, job_key, room)
+        return room <= 0 or unfinished.count_reaches(context, job_key, room)
     if settings.overlap == _QUEUE:
-        return overlap_queue.holds(context, job_key, settings.overlap_limit)
+        return overlap_queue.length_reaches(context, job_key, settings.overlap_limit)
     return False
 
 
 def would_interfere(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
-    """Whether the job's policy would skip or queue an occurrence that came now, or let it replace another."""
+    """Whether the policy would skip or queue an occurrence now, or cancel an execution for it."""
     policy = context.catalog.profile(job_row[rows.JOB_PROFILE]).overlap
     return is_refused(context, job_key, job_row) or (policy in (_QUEUE, _REPLACE) and _is_busy(context, job_key))
 
 
 def start_next_queued(context: ApplyContext, job_key: bytes) -> None:
-    """Starts the next occurrence of the job's overlap queue, if nothing of the job is unfinished and it is not paused.
+    """Starts the first occurrence of the job's overlap queue, unless the job is paused or has an unfinished execution.
 
-    Occurrences past their start deadline are recorded as skipped on the way.
+    Queued occurrences that have missed their start deadline are recorded as skipped, and the next is tried.
     """
     if _is_busy(context, job_key):
         return
@@ -130,14 +135,14 @@ def start_next_queued(context: ApplyContext, job_key: bytes) -> None:
 
 
 def resume_completed(context: ApplyContext, job_key: bytes) -> bool:
-    """Lets the held work of a COMPLETED job go on. Returns whether it was held."""
+    """Resumes a paused COMPLETED job and its overlap queue. Returns whether the job was paused."""
     if was_held := completed_pause.resume(context, job_key):
         start_next_queued(context, job_key)
     return was_held
 
 
 def skip_queued(context: ApplyContext, job_key: bytes, job_row: bytes, reason: int) -> None:
-    """Records the occurrences in the job's overlap queue as skipped for this reason."""
+    """Empties the job's overlap queue, and records each occurrence as skipped for this reason."""
     for occurrence in overlap_queue.of_job(context, job_key):
         overlap_queue.remove(context, job_key, occurrence.place)
         is_tick = not occurrence.cause
@@ -148,14 +153,21 @@ def skip_queued(context: ApplyContext, job_key: bytes, job_row: bytes, reason: i
 def _notify_instance(
     context: ApplyContext, job_key: bytes, occurrence: overlap_queue.QueuedOccurrence, execution: int
 ) -> None:
-    """Tells a dependent job which execution its queued occurrence became; 0 if it was skipped."""
+    """Reports to a dependent job's instance that its occurrence has left the queue.
+
+    `execution` is 0 if it was skipped.
+    """
     if occurrence.cause == execution_pb2.EXECUTION_CAUSE_DEPENDENCY:
         job = keys.unpack_id(job_key)
         context.graph.add(Work(WorkKind.LEFT_QUEUE, job, occurrence.scheduled_for_ms, execution))
 
 
 def policy_changed(context: ApplyContext, job_key: bytes, before: bytes, job_row: bytes) -> None:
-    """Call when a job's row, so far `before`, names another profile: the new policy counts unfinished executions."""
+    """Rebuilds the tracking of the job's unfinished executions for its new overlap policy.
+
+    Call when the job gets another profile. `before` and `job_row` are its old and new rows. The overlap queue is
+    skipped unless the new policy is QUEUE.
+    """
     settings = context.catalog.profile(job_row[rows.JOB_PROFILE])
     matters = settings.tracks_unfinished or settings.overlap == _SKIP
     found, has_more = unfinished.in_flight(context, job_key, before) if matters else ([], False)
@@ -183,7 +195,7 @@ def policy_changed(context: ApplyContext, job_key: bytes, before: bytes, job_row
 
 
 def on_executions_ended(context: ApplyContext, ended: EndedExecutions, _status: ExecutionState) -> None:
-    """Takes ended executions off the unfinished list, and starts the next occurrence of each overlap queue."""
+    """Stops tracking the finished executions, and starts the next queued occurrence of each job that is now idle."""
     if not unfinished.any_tracked(context):
         return
     profile, tracked = context.catalog.profile, context.tracked
@@ -203,11 +215,16 @@ def on_executions_ended(context: ApplyContext, ended: EndedExecutions, _status: 
 
 
 def _must_wait(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
-    """A job's pause holds the queues of its predecessors too, and these go on first."""
+    """Whether a new occurrence must be queued behind unfinished executions or queued occurrences.
+
+    A job's pause also stops its predecessors' queues. Those resume first, so a paused job queues behind them too.
+    """
     earlier = (
         predecessor_runs.linked_predecessors(context, job_key) if job_row[rows.JOB_STATE] == rows.JOB_PAUSED else []
     )
-    return _is_busy(context, job_key) or any(overlap_queue.holds(context, key, 1) for key in (job_key, *dict(earlier)))
+    return _is_busy(context, job_key) or any(
+        overlap_queue.length_reaches(context, key, 1) for key in (job_key, *dict(earlier))
+    )
 
 
 def _is_busy(context: ApplyContext, job_key: bytes) -> bool:
@@ -223,7 +240,7 @@ def _is_unfinished(context: ApplyContext, execution_key: bytes) -> bool:
 
 def _replace(context: ApplyContext, job_key: bytes) -> bool:
     """Cancels the unfinished executions of the job and its predecessors; returns whether there were any."""
-    # First of all, or the end of a predecessor's execution would start its next occurrence.
+    # The predecessors' queues are emptied first, or cancelling an execution would start their next occurrence.
     for earlier in predecessor_runs.linked_predecessors(context, job_key):
         skip_queued(context, *earlier, execution_pb2.SKIP_REASON_OVERLAP)
     execution_keys = unfinished.of_job(context, job_key, REPLACE_AT_ONCE)
@@ -256,7 +273,7 @@ def _spawn(
         if profile is not None and not context.catalog.profile(profile).tracks_unfinished:
             unfinished.track(context, job_key)
     elif was_unfinished:
-        # Two at once: from now on it is not enough to look at the newest.
+        # Two executions are now unfinished, so checking only the newest is no longer enough.
         unfinished.track(context, job_key)
         unfinished.add(context, job_key, before)
         unfinished.add(context, job_key, execution_key)
@@ -269,7 +286,10 @@ def _spawn(
 
 
 def set_own_payload(context: ApplyContext, execution_key: bytes, payload: bytes, *, is_old: bool = False) -> None:
-    """Gives an execution a payload of its own. `is_old` marks the job's payload from before an update."""
+    """Stores a payload for this execution alone, which it uses instead of the job's.
+
+    `is_old` means that the payload is a copy of the job's payload from before an update.
+    """
     flags = rows.OWN_PAYLOAD | (rows.OLD_PAYLOAD if is_old and context.level >= levels.LEVEL_3 else 0)
     execution_row = context.executions.get_all([execution_key])[0]
     value = rows.changed_execution(execution_row, add_flags=flags, payload_bytes=len(payload))

@@ -1,4 +1,7 @@
-"""The overlap queue of a job: occurrences that wait until those before them are finished, the first come first."""
+"""Stores a job's overlap queue: the FIFO of occurrences that wait for the job's unfinished executions.
+
+A queued occurrence has no execution yet. overlap.py decides when occurrences enter and leave the queue.
+"""
 
 from dataclasses import dataclass
 
@@ -11,13 +14,16 @@ from raftsched.store.writer import has_at_least
 
 @dataclass(frozen=True, slots=True)
 class QueuedOccurrence:
-    """An occurrence in the queue, with its place. `profile` is the key of one, if it does not run under the job's."""
+    """A queued occurrence.
+
+    `place` is its sequence number in the queue. `profile` is the key of a profile that overrides the job's, or None.
+    """
 
     place: int
     scheduled_for_ms: int
     cause: int
     profile: bytes | None
-    # None: the job's own.
+    # None if the occurrence uses the job's payload.
     payload: bytes | None
 
     @classmethod
@@ -30,7 +36,7 @@ class QueuedOccurrence:
 
 
 def of_job(context: ApplyContext, job_key: bytes, limit: int | None = None) -> list[QueuedOccurrence]:
-    """A job's queued occurrences in their order, up to `limit`."""
+    """Returns up to `limit` of the job's queued occurrences, oldest first."""
     prefix = keys.extra(job_key, keys.EXTRA_WAITING)
     found: list[QueuedOccurrence] = []
     cursor = context.writer.cursor(context.tables.extras)
@@ -42,8 +48,11 @@ def of_job(context: ApplyContext, job_key: bytes, limit: int | None = None) -> l
     return found
 
 
-def holds(context: ApplyContext, job_key: bytes, count: int) -> bool:
-    """Whether so many of a job wait, or more. Reads none of them: each may have a payload."""
+def length_reaches(context: ApplyContext, job_key: bytes, count: int) -> bool:
+    """Whether at least `count` occurrences of the job are queued.
+
+    Reads only keys, since values may contain payloads.
+    """
     return has_at_least(context.writer, context.tables.extras, keys.extra(job_key, keys.EXTRA_WAITING), count)
 
 
@@ -61,7 +70,7 @@ def add(
     profile: bytes | None,
     payload: bytes | None,
 ) -> int:
-    """Puts an occurrence at the end; its place."""
+    """Appends an occurrence to the queue, and returns its sequence number."""
     end = keys.after_prefix(keys.extra(job_key, keys.EXTRA_WAITING)) or b""
     cursor = context.writer.cursor(context.tables.extras)
     found = cursor.set_range(end)

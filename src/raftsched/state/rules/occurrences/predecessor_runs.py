@@ -1,6 +1,8 @@
-"""The overlap policy belongs to a name: an heir counts the runs that earlier holders of its name have under way.
+"""Finds the executions of a job's predecessors, which count against the job's overlap policy. From level 3 on.
 
-The link between the two lasts until the earlier job is cancelled. From level 3 on.
+When `apply` replaces a job, the new job (the successor) takes the name while the old job (the predecessor) finishes its
+executions. The two must not overlap any more than two executions of one job would. This module reads the links between
+such jobs; `replacement/overlap_links.py` writes them.
 """
 
 from collections.abc import Iterable
@@ -16,7 +18,10 @@ from raftsched.store.meta import meta_keys
 
 
 def link(context: ApplyContext, job_key: bytes, predecessors: Iterable[bytes]) -> None:
-    """Makes a new job the heir of jobs that are being drained, whatever its policy: an update may change that."""
+    """Links a new job to retiring predecessors.
+
+    The link is made under every overlap policy, because a later update may change the policy.
+    """
     if found := sorted(predecessors):
         context.writer.put_same(
             context.tables.declared, [declared_keys.successors_of(key) + job_key for key in found], b""
@@ -25,7 +30,7 @@ def link(context: ApplyContext, job_key: bytes, predecessors: Iterable[bytes]) -
 
 
 def link_by_name(context: ApplyContext, namespace: str, name: str, job_key: bytes) -> None:
-    """Links a new job to the earlier jobs and steps of its name."""
+    """Links a new job to the retiring jobs and workflow steps that had its name."""
     link(context, job_key, map(keys.pack_id, namesakes.of_name(context.writer, namespace, name)))
 
 
@@ -35,12 +40,12 @@ def unlink(context: ApplyContext, predecessor: bytes, job_key: bytes) -> None:
 
 
 def linked_successors(context: ApplyContext, predecessor: bytes) -> list[bytes]:
-    """The keys of a job's heirs."""
+    """Returns the keys of the jobs whose overlap policies count this job's executions."""
     return namesakes.successors_of(context.writer, predecessor) if context.heirs else []
 
 
 def current_successors(context: ApplyContext, predecessor: bytes) -> list[tuple[bytes, bytes]]:
-    """The keys and rows of a job's heirs that were not replaced or pruned in their turn."""
+    """Returns the keys and rows of the job's linked successors that have not been replaced or pruned themselves."""
     found = [
         key for key in linked_successors(context, predecessor) if not retirement_flags.is_retired(context.writer, key)
     ]
@@ -48,7 +53,7 @@ def current_successors(context: ApplyContext, predecessor: bytes) -> list[tuple[
 
 
 def inherited_executions(context: ApplyContext, job_key: bytes) -> list[unfinished.Execution]:
-    """The unfinished executions of the job's predecessors."""
+    """Returns the unfinished executions of the job's predecessors."""
     if job_key not in context.heirs:
         return []
     found = linked_predecessors(context, job_key)
@@ -56,16 +61,19 @@ def inherited_executions(context: ApplyContext, job_key: bytes) -> list[unfinish
 
 
 def linked_predecessors(context: ApplyContext, job_key: bytes) -> list[tuple[bytes, bytes]]:
-    """The keys and rows of the job's predecessors, oldest first."""
+    """Returns the keys and rows of the job's linked predecessors, oldest first."""
     if job_key not in context.heirs:
         return []
     return context.writer.get_many(context.tables.jobs, namesakes.predecessors_of(context.writer, job_key))
 
 
 def has_stalled_queue(context: ApplyContext, job_key: bytes) -> bool:
-    """Whether occurrences may wait without an execution of the job before them: those of an heir, or held ones."""
+    """Whether the job has queued occurrences that may be waiting for something other than the job's executions.
+
+    That is the case for a job with a linked predecessor, and for a paused COMPLETED job.
+    """
     may_wait = job_key in context.heirs or completed_pause.is_paused(context, job_key)
-    return may_wait and overlap_queue.holds(context, job_key, 1)
+    return may_wait and overlap_queue.length_reaches(context, job_key, 1)
 
 
 def _save(context: ApplyContext, job_key: bytes, predecessors: list[bytes]) -> None:

@@ -1,11 +1,15 @@
-"""Up to which time a job has had its ticks: also some that are still to come, if its jitter lies around them."""
+"""Computes the time up to which a job's ticks are processed: fired, queued or skipped.
+
+A new schedule or a successor job starts after this time, so that no tick runs twice. The time can lie in the future,
+because a negative jitter offset (`jitter_around`) fires a tick early.
+"""
 
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.occurrences import overlap_queue, ran_ahead
 from raftsched.store import keys, rows
 from raftsched.v1 import execution_pb2
 
-# Executions of one job looked at, newest first, for the last one that was a tick's.
+# The most executions that are read, newest first, to find the job's last scheduled execution.
 _MAX_EXECUTIONS = 100
 _NOT_OF_SCHEDULE = (
     execution_pb2.EXECUTION_CAUSE_TRIGGER,
@@ -15,26 +19,30 @@ _NOT_OF_SCHEDULE = (
 
 
 def processed_until_ms(context: ApplyContext, job_key: bytes, job_row: bytes) -> int:
-    """Now, or a later tick that the job (its key and row) has had already. The job's due ticks have been fired."""
+    """Returns now, or the time of a later tick that the job has already processed. Call after firing the due ticks."""
     now_ms = context.now_ms
     scheduled_for_ms = keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR])
     if job_row[rows.JOB_SCHEDULE] == rows.NO_SCHEDULE or scheduled_for_ms <= now_ms:
         return now_ms
     schedule = context.catalog.schedule(job_row[rows.JOB_SCHEDULE])
     is_starved = (
-        context.writer.get(context.tables.starved, keys.awaiting_ticks(schedule.id, keys.unpack_id(job_key)))
+        context.writer.get(context.tables.awaiting_ticks, keys.awaiting_ticks(schedule.id, keys.unpack_id(job_key)))
         is not None
     )
     if is_starved or job_row[rows.JOB_STATE] == rows.JOB_COMPLETED:
         return scheduled_for_ms
     until_ms = max(now_ms, last_processed_ms(context, job_key, job_row))
-    # An interval is exempt: its first tick may be of any time.
+    # Cron ticks before the job's next tick are processed. That is not true of an interval, whose first tick is
+    # arbitrary.
     before_ms = None if schedule.every_ms else context.ticks.timetable(schedule).before(scheduled_for_ms)
     return max(until_ms, before_ms or 0)
 
 
 def last_processed_ms(context: ApplyContext, job_key: bytes, job_row: bytes) -> int:
-    """The latest time up to which the job has had its ticks: created, given its schedule, queued, fired or skipped."""
+    """Returns the time of the job's latest queued, fired or skipped tick.
+
+    The result is at least the job's creation time, and the time at which its schedule took effect.
+    """
     since = context.writer.get(context.tables.extras, keys.extra(job_key, keys.EXTRA_SCHEDULED_SINCE))
     queued = [
         one.scheduled_for_ms
@@ -59,7 +67,7 @@ def last_processed_ms(context: ApplyContext, job_key: bytes, job_row: bytes) -> 
     cursor = context.writer.cursor(context.tables.skipped)
     end_ms = keys.MAX_ID
     if context.now_ms < context.rewind.from_ms:
-        # Later ranges are about ticks that came due while the clock was ahead.
+        # The clock was rewound. Later skip ranges were recorded while it was ahead, and are ignored.
         end_ms = context.now_ms + context.catalog.profile(job_row[rows.JOB_PROFILE]).early_ms + 1
     found_later = cursor.set_range(job_key + keys.pack_id(end_ms))
     if (cursor.prev() if found_later else cursor.last()) and cursor.key()[: keys.ID_BYTES] == job_key:
@@ -68,5 +76,5 @@ def last_processed_ms(context: ApplyContext, job_key: bytes, job_row: bytes) -> 
 
 
 def _advances_schedule(context: ApplyContext, job_key: bytes, cause: int, time_ms: int) -> bool:
-    """Whether an occurrence shows that the job has had all ticks up to its time."""
+    """Whether an occurrence with this cause and time implies that all earlier ticks of the job are processed."""
     return cause not in _NOT_OF_SCHEDULE and not ran_ahead.has_run(context, job_key, time_ms)

@@ -1,7 +1,8 @@
-"""Ticks that jobs have had while the replicated clock was ahead. They do not run again when their real time comes.
+"""Remembers the ticks that fired while the replicated clock was wrongly ahead, so that they do not run twice.
 
-Each has a mark, which outlives its execution. The execution is out of order among those of its job, so it is indexed
-like one that was started beside the schedule.
+When the clock is rewound, each such tick gets a flag, and firing passes over flagged ticks when their real time comes.
+The flag outlives the tick's execution. That execution is out of order in the job's history, so it is indexed by
+scheduled time, like a trigger's.
 """
 
 from itertools import islice, takewhile
@@ -11,12 +12,15 @@ from raftsched.state.context import ApplyContext
 from raftsched.store import keys
 from raftsched.store.meta import rewind_rows
 
-# A mark stays this long after its tick, for jobs that catch up after a pause.
+# How long a flag stays after its tick. A paused job may catch up on the tick much later.
 KEPT_MS = 30 * DAY_MS
 
 
 def note(context: ApplyContext, job_key: bytes, tick_ms: int, execution_key: bytes | None) -> None:
-    """Marks a tick, which has no execution while it waits in the overlap queue. The sweep stores `context.rewind`."""
+    """Flags a tick as having fired. `execution_key` is None while the tick waits in the overlap queue.
+
+    Also widens the range in `context.rewind`, which the rewind's repair pass (commands/rewind/) stores.
+    """
     rewind = context.rewind
     rewind.ran_from_ms = min(rewind.ran_from_ms or tick_ms, tick_ms)
     rewind.ran_until_ms = max(rewind.ran_until_ms, tick_ms)
@@ -32,7 +36,7 @@ def has_run(context: ApplyContext, job_key: bytes, tick_ms: int) -> bool:
 
 
 def any_has_run(context: ApplyContext, tick_ms: int) -> bool:
-    """Whether any job has had this tick."""
+    """Whether this tick is flagged for any job."""
     if not context.rewind.may_have_run(tick_ms):
         return False
     cursor, prefix = context.writer.cursor(context.tables.meta), rewind_rows.ran_ahead(tick_ms, b"")
@@ -40,7 +44,7 @@ def any_has_run(context: ApplyContext, tick_ms: int) -> bool:
 
 
 def forget_old(context: ApplyContext, limit: int) -> int:
-    """Removes up to `limit` marks whose time is over, and returns their number."""
+    """Deletes up to `limit` flags that are older than KEPT_MS, and returns their number."""
     cursor = context.writer.cursor(context.tables.meta)
     if not context.rewind.epoch or not cursor.set_range(rewind_rows.META_RAN_AHEAD):
         return 0

@@ -1,4 +1,8 @@
-"""Occurrences that did not run, recorded with the reason, neighbours as one range."""
+"""Records the occurrences that did not run, each with its reason.
+
+Consecutive ticks that were skipped for the same reason are stored as one range. A skip is also reported to the change
+feed, the metrics and the job's downstreams.
+"""
 
 from raftsched.model import levels
 from raftsched.state.context import ApplyContext
@@ -9,7 +13,7 @@ from raftsched.v1 import execution_pb2
 
 
 def announce(context: ApplyContext, job_key: bytes, reason: int, count: int = 1) -> None:
-    """Tells the change feed and the metrics of skipped occurrences."""
+    """Reports skipped occurrences to the change feed and the metrics."""
     context.feed.skipped(job_key, reason)
     event_counters.skipped(context, job_key, reason, count)
 
@@ -17,9 +21,9 @@ def announce(context: ApplyContext, job_key: bytes, reason: int, count: int = 1)
 def record(
     context: ApplyContext, timetable: Timetable, job_key: bytes, reason: int, first_ms: int, last_ms: int, count: int
 ) -> None:
-    """Records `count` occurrences of a job (its key) from `first_ms` to `last_ms`.
+    """Records the job's `count` ticks from `first_ms` to `last_ms` as skipped.
 
-    A range of the same reason that ends with the tick before `first_ms` is made longer.
+    If a range with the same reason ends at the tick just before `first_ms`, that range is extended.
     """
     announce(context, job_key, reason, count)
     _notify_downstreams(context, job_key, first_ms, last_ms)
@@ -30,7 +34,8 @@ def record(
     if (cursor.prev() if found else cursor.last()) and cursor.key()[: keys.ID_BYTES] == job_key:
         before = rows.SkippedRow.unpack(cursor.value())
         last_before_ms = before.last_scheduled_for_ms
-        # A time that the table does not hold may be an earlier schedule's: nobody can tell which ticks ran in between.
+        # If the tick table lacks the range's last time, that time may belong to an earlier schedule. Ticks may have run
+        # in between, so the ranges are not merged.
         is_next = (
             timetable.may_tick_at(last_before_ms)
             and timetable.holds(last_before_ms)
@@ -47,7 +52,10 @@ def _notify_downstreams(context: ApplyContext, job_key: bytes, first_ms: int, la
 
 
 def _scheduled_since_ms(context: ApplyContext, job_key: bytes) -> int:
-    """An earlier schedule's ticks, up to here, may be among those of this one; others of them ran."""
+    """Returns the time at which the job's current schedule took effect, or 0 if the schedule never changed.
+
+    Ranges up to this time belong to an earlier schedule, and must not be extended.
+    """
     since = context.writer.get(context.tables.extras, keys.extra(job_key, keys.EXTRA_SCHEDULED_SINCE))
     return keys.unpack_id(since) if since is not None else 0
 
@@ -55,13 +63,16 @@ def _scheduled_since_ms(context: ApplyContext, job_key: bytes) -> int:
 def record_one(
     context: ApplyContext, job_key: bytes, job_row: bytes, reason: int, scheduled_for_ms: int, *, is_tick: bool
 ) -> None:
-    """Records one occurrence; `job_row` is the job's row. `is_tick`: the time is one of its schedule."""
+    """Records one occurrence as skipped.
+
+    `is_tick` is true for a tick of the job's schedule, and false for a trigger, say.
+    """
     if is_tick and job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE:
         timetable = context.ticks.timetable(context.catalog.schedule(job_row[rows.JOB_SCHEDULE]))
         record(context, timetable, job_key, reason, scheduled_for_ms, scheduled_for_ms, 1)
         return
     key = job_key + keys.pack_id(scheduled_for_ms)
-    # A range that begins there says more.
+    # An existing range that starts at this time is kept, since it may cover more occurrences.
     if context.writer.get(context.tables.skipped, key) is None:
         context.writer.put(context.tables.skipped, key, rows.SkippedRow(reason, 1, scheduled_for_ms).pack())
     announce(context, job_key, reason)
@@ -72,7 +83,10 @@ def record_one(
 def record_between(
     context: ApplyContext, job_key: bytes, job_row: bytes, reason: int, after_ms: int, until_ms: int
 ) -> None:
-    """Records a recurring job's known ticks after `after_ms`, up to `until_ms`, from its scheduled time on."""
+    """Records the job's ticks after `after_ms` and up to `until_ms` as skipped.
+
+    Covers only ticks from the job's scheduled time on, and only those that the tick table contains.
+    """
     timetable = context.ticks.timetable(context.catalog.schedule(job_row[rows.JOB_SCHEDULE]))
     first_ms = timetable.first_from(keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR]), after_ms + 1)
     if first_ms is not None and first_ms <= until_ms:
@@ -91,16 +105,16 @@ def record_passed(
     number: int | None = None,
     jitter_ms: int,
 ) -> None:
-    """Records ticks that were passed over: those due in the job's last pause as paused, the others as not caught up.
+    """Records the ticks that catch-up has skipped: as PAUSED if due during the job's last pause, otherwise as CATCH_UP.
 
-    `number` is that of the first tick, where the schedule's table may not hold it any more; `jitter_ms` is how long
-    after its tick an occurrence of the job is due; less than 0: before it.
+    `number` is the first tick's number, needed if the tick table has trimmed that tick. `jitter_ms` is the job's offset
+    from a tick to its due time, and may be negative.
     """
     pause = context.writer.get(context.tables.extras, keys.extra(job_key, keys.EXTRA_PAUSE))
     paused_ms, resumed_ms = (
         (time_ms - jitter_ms for time_ms in keys.unpack_pair(pause[: rows.PAUSE.size])) if pause else (0, 0)
     )
-    # Where another reason begins: the first tick that is not before the pause, the first one after it.
+    # The range is split into up to three parts: before, during and after the pause.
     for until_ms, reason in (
         (paused_ms - 1, execution_pb2.SKIP_REASON_CATCH_UP),
         (resumed_ms, execution_pb2.SKIP_REASON_PAUSED),
@@ -114,7 +128,7 @@ def record_passed(
         latest_ms, _, missed = timetable.latest(first_ms, until_ms, number=number)
         following_ms = timetable.after(latest_ms)
         if following_ms is not None and _is_gap(timetable, first_ms, number, latest_ms, following_ms):
-            # When the ticks between were, nobody knows any more: all go with the reason of those that follow.
+            # The times of the trimmed ticks are unknown, so this whole part gets the reason of the next part.
             continue
         record(context, timetable, job_key, reason, first_ms, latest_ms, missed + 1)
         count -= missed + 1
@@ -124,7 +138,10 @@ def record_passed(
 
 
 def _is_gap(timetable: Timetable, first_ms: int, number: int | None, latest_ms: int, following_ms: int) -> bool:
-    """Whether the table does not hold all ticks between two, the first of which may be one that it does not hold."""
+    """Whether the tick table lacks ticks between `latest_ms` and `following_ms`.
+
+    If `latest_ms` is the trimmed tick `first_ms`, its number is taken from `number`.
+    """
     latest = timetable.number(latest_ms)
     if latest is None and latest_ms == first_ms:
         latest = number

@@ -1,4 +1,8 @@
-"""Starts executions beside their jobs' schedules: a replay, a trigger, a backfill, a dependency that is met."""
+"""Creates PENDING executions outside the batch path of the Fire command.
+
+`spawn` creates one execution of any cause, such as a late tick, a trigger, a backfill or a replay. It does not check
+the overlap policy; `overlap.start` does. `spawn_downstreams` is the fast path for jobs whose dependencies are met.
+"""
 
 from collections.abc import Iterable, Sequence
 
@@ -25,9 +29,9 @@ def spawn(
     *,
     profile: bytes | None = None,
 ) -> tuple[bytes, bytes]:
-    """A new PENDING execution, the newest of its job; its key, and the job's row as it was written.
+    """Creates a PENDING execution of the job. Returns the execution's key and the job's updated row.
 
-    `cause` is a value of raftsched.v1.ExecutionCause. `profile`, a profile's key, stands in for the job's own.
+    `cause` is a value of raftsched.v1.ExecutionCause. `profile` is the key of a profile to use instead of the job's.
     """
     context.state.executions += 1
     execution = context.state.executions
@@ -46,7 +50,7 @@ def spawn(
     rest = bytes(rows.EXECUTION_BYTES - rows.EXECUTION_STARTED_MS.start)
     context.executions.put(execution_key, head + unleased + _PENDING + rest)
     if not cause and ran_ahead.has_run(context, job_key, scheduled_for_ms):
-        # The tick has waited in the overlap queue since before a rewind.
+        # The tick was queued while the clock was ahead, and the clock has been rewound since.
         ran_ahead.note(context, job_key, scheduled_for_ms, execution_key)
     job_row = rows.changed_job(job_row, last_execution=execution_key)
     context.writer.put(context.tables.jobs, job_key, job_row)
@@ -55,9 +59,9 @@ def spawn(
 
 
 def spawn_downstreams(context: ApplyContext, met: Sequence[tuple[bytes, bytes, int]]) -> Iterable[tuple[bytes, int]]:
-    """Starts many jobs whose dependencies are met, and returns each job's key with its execution.
+    """Creates an execution for each job whose dependencies are met, and returns (job key, execution id) pairs.
 
-    `met` holds each job's key, its row and its tick, which is 0 for a job that runs once.
+    `met` has each job's key, row and tick. The tick is 0 for a one-off.
     """
     if not met:
         return ()

@@ -1,7 +1,8 @@
-"""Start deadlines: an occurrence that no worker has taken in time is recorded as skipped and never starts.
+"""Enforces start deadlines: an occurrence that no worker has leased in time is recorded as skipped and never runs.
 
-Only the first start counts: an execution that waits for a retry, or lost its lease, has started; one that a worker gave
-back has not. A replay, a backfill or a dependency that is met runs however long ago its scheduled time is.
+Only the first attempt has a deadline. An execution that awaits a retry or has lost its lease counts as started, but one
+that a worker released without running it does not. The deadline applies to scheduled ticks and triggers. Replays,
+backfills and occurrences started by upstreams run however old their scheduled time is.
 """
 
 from collections.abc import Sequence
@@ -20,13 +21,13 @@ _CAUSES = (0, execution_pb2.EXECUTION_CAUSE_SCHEDULE, execution_pb2.EXECUTION_CA
 
 
 def has_passed(context: ApplyContext, settings: Profile, scheduled_for_ms: int, cause: int) -> bool:
-    """Whether an occurrence that has not started must not start any more."""
+    """Whether the start deadline of an unstarted occurrence has passed."""
     deadline_ms = settings.start_deadline_ms
     return bool(deadline_ms) and cause in _CAUSES and context.now_ms >= scheduled_for_ms + deadline_ms
 
 
 def watch(context: ApplyContext, settings: Profile, execution_key: bytes, scheduled_for_ms: int, cause: int) -> None:
-    """Tick looks at the execution when its deadline is over."""
+    """Sets a timer, so that the Tick command calls `on_deadline` for the execution at its start deadline."""
     if settings.start_deadline_ms and cause in _CAUSES:
         deadline_ms = scheduled_for_ms + settings.start_deadline_ms
         key = keys.deadline(keys.START_DEADLINE, deadline_ms, keys.unpack_id(execution_key))
@@ -34,7 +35,10 @@ def watch(context: ApplyContext, settings: Profile, execution_key: bytes, schedu
 
 
 def watch_again(context: ApplyContext, given_back: Sequence[Segment]) -> None:
-    """Watches executions that a worker gave back unbegun: a deadline may have passed while it held them."""
+    """Sets the timers again for executions that a worker released unstarted.
+
+    A timer may have fired during the lease.
+    """
     if any(traits.start_deadline_ms for traits in context.catalog.traits(count_by_profile(given_back))):
         for execution_key, execution_row in [item for one in given_back for item in one.items()]:
             settings = context.catalog.profile(execution_row[rows.EXECUTION_PROFILE])
@@ -50,7 +54,9 @@ def watch_again(context: ApplyContext, given_back: Sequence[Segment]) -> None:
 def watch_queued(
     context: ApplyContext, settings: Profile, job_key: bytes, place: int, scheduled_for_ms: int, cause: int
 ) -> None:
-    """Tick looks at this place of the job's overlap queue when the deadline is over."""
+    """Sets a timer for the start deadline of the occurrence with the sequence number `place` in the job's overlap
+    queue.
+    """
     if settings.start_deadline_ms and cause in _CAUSES:
         deadline_ms = scheduled_for_ms + settings.start_deadline_ms
         key = keys.deadline(keys.START_DEADLINE, deadline_ms, keys.unpack_id(job_key), place)
@@ -58,7 +64,7 @@ def watch_queued(
 
 
 def record(context: ApplyContext, job_key: bytes, job_row: bytes, scheduled_for_ms: int, cause: int) -> None:
-    """Records the occurrence as skipped."""
+    """Records the occurrence as skipped because of its start deadline."""
     reason = execution_pb2.SKIP_REASON_START_DEADLINE
     skipped.record_one(context, job_key, job_row, reason, scheduled_for_ms, is_tick=not cause)
 
@@ -66,7 +72,10 @@ def record(context: ApplyContext, job_key: bytes, job_row: bytes, scheduled_for_
 def without_expired(
     context: ApplyContext, execution_keys: Sequence[bytes], execution_rows: Sequence[bytes]
 ) -> tuple[list[bytes], list[bytes]]:
-    """The executions taken for a lease that may still start; the others are ended."""
+    """Filters the executions that were picked for a lease, and returns the keys and rows of those that may start.
+
+    Executions past their start deadline are cancelled, and recorded as skipped.
+    """
     kept = []
     for execution_key, execution_row in zip(execution_keys, execution_rows, strict=True):
         if _has_expired(context, execution_row):
@@ -77,7 +86,7 @@ def without_expired(
 
 
 def on_deadline(context: ApplyContext, deadline: bytes) -> None:
-    """The time of a deadlines row of the kind START_DEADLINE has come; the row is removed."""
+    """Handles an expired START_DEADLINE timer: deletes it, and skips its occurrence if that is still unstarted."""
     _, _, number, place = keys.unpack_deadline(deadline)
     context.writer.delete(context.tables.deadlines, deadline)
     key = keys.pack_id(number)
@@ -100,7 +109,7 @@ def _skip_queued(context: ApplyContext, job_key: bytes, place: int) -> None:
     if occurrence is None or job_row is None:
         return
     settings = context.catalog.profile(job_row[rows.JOB_PROFILE])
-    # The place may be another occurrence's by now.
+    # Sequence numbers are reused, so this may be a later occurrence whose deadline has not passed.
     if has_passed(context, settings, occurrence.scheduled_for_ms, occurrence.cause):
         overlap_queue.remove(context, job_key, place)
         record(context, job_key, job_row, occurrence.scheduled_for_ms, occurrence.cause)
@@ -114,7 +123,7 @@ def _has_expired(context: ApplyContext, execution_row: bytes) -> bool:
 
 
 def skip(context: ApplyContext, execution_key: bytes, execution_row: bytes) -> None:
-    """Ends an execution that has left the ready queue, and records its occurrence as skipped."""
+    """Cancels an execution that the caller has removed from the ready queue, and records its occurrence as skipped."""
     end_as_revoked(context, execution_key, execution_row, is_skipped=True)
     job_key = execution_row[rows.EXECUTION_JOB]
     job_row = context.writer.get(context.tables.jobs, job_key)

@@ -1,4 +1,9 @@
-"""The instances that a dependent job has not started, when the job is replaced. From level 3 on."""
+"""Transfers a dependent job's unstarted instances to its successor when the job is replaced. From level 3 on.
+
+An instance is the job's occurrence for one tick of its upstreams, with the upstream outcomes counted so far. For
+example, `report` waits for `a` and `b`, and is replaced after `a` has finished 02:00. The new `report` inherits that
+outcome, and runs 02:00 when `b` finishes.
+"""
 
 from collections.abc import Mapping, Sequence
 from functools import cache
@@ -14,13 +19,13 @@ from raftsched.store.jobs.declarations import with_prefix
 from raftsched.store.jobs.dependency_rows import EDGES_RECURRING, Ended, Outcome, Wait, Work, WorkKind
 from raftsched.v1 import execution_pb2
 
-# The ends of upstreams that one successor is told of at once.
+# The most upstream outcomes that are replayed to one successor from instances, and again from new upstreams.
 _MAX_NOTIFICATIONS = 2_000
 _SKIPPED = Outcome(Ended.SKIPPED, 0)
 
 
 def has_unstarted(context: ApplyContext, job_key: bytes) -> bool:
-    """Whether an upstream's end has begun an instance that has yet to start."""
+    """Whether the job has an instance that an upstream's outcome has created, and that has not started."""
     if (wait := _wait(context, job_key)) is None:
         return False
     if wait.recurring:
@@ -29,10 +34,14 @@ def has_unstarted(context: ApplyContext, job_key: bytes) -> bool:
 
 
 def transfer_instances(context: ApplyContext, job_key: bytes, successor: bytes, newest_at_hold: bytes) -> None:
-    """Gives the successor each unstarted instance, and the ends of the upstreams that the same apply has created.
+    """Replays the outcomes in the job's unstarted instances to its successor.
 
-    A new recurring upstream may have ended for that time already, and would never be heard of. The instances are then
-    recorded as skipped. `newest_job_at_suppression` is empty unless an apply has held the job.
+    Also replays what the successors of replaced upstreams have finished since the apply began. These are the upstreams
+    with keys above `newest_job`, the newest job at the time when the apply suppressed this job. `newest_job` is empty
+    if the job was not suppressed.
+
+    If the successor has an additional recurring upstream, the instances are recorded as skipped instead. That upstream
+    may already have finished those ticks, so the successor would wait forever.
     """
     writer, tables = context.writer, context.tables
     old, new = _wait(context, job_key), _wait(context, successor)
@@ -59,7 +68,12 @@ def transfer_instances(context: ApplyContext, job_key: bytes, successor: bytes, 
 def _transfer_unstarted(
     context: ApplyContext, job_key: bytes, successor: bytes, known: Mapping[bytes, bytes], missed: Sequence[Work]
 ) -> None:
-    """`known` maps the successor's recurring upstreams to those of the job."""
+    """Notifies the successor of the outcomes in each unstarted instance. Instances beyond the limit are recorded as
+    skipped.
+
+    `old_upstream_of` maps each recurring upstream of the successor to the job's corresponding upstream. It is empty if
+    one of them has no counterpart. `missed` has the outcomes that the caller will replay afterwards.
+    """
 
     @cache
     def own_ticks(upstream: bytes) -> PendingTicks:
@@ -77,7 +91,8 @@ def _transfer_unstarted(
             value = context.writer.get(context.tables.waits, job_key + keys.pack_id(time_ms) + before)
             outcome = Outcome.unpack(value) if value else None
             if upstream != before and outcome in (None, _SKIPPED, Outcome(Ended.EXCLUDED, 0)):
-                # A replaced upstream counts as skipped, unless the tick is on its way to it or to its successor.
+                # A replaced upstream without a real outcome counts as skipped, unless it or its successor may still run
+                # the tick. In that case the instance waits.
                 outcome = None if own_ticks(upstream).has(time_ms) else outcome or _SKIPPED
             if outcome:
                 job = keys.unpack_id(upstream)

@@ -1,4 +1,7 @@
-"""Jobs that were replaced or pruned: they take no new work, and a drain waits for the work that they still owe."""
+"""Writes a job's retirement flag, which says that the job is replaced or pruned, or is about to be.
+
+store/jobs/retirement_flags.py defines the flag's values, and reads it.
+"""
 
 from collections.abc import Iterable
 
@@ -17,7 +20,10 @@ def set_flag(context: ApplyContext, job_key: bytes, value: bytes, successor: byt
 
 
 def relink_around(context: ApplyContext, job_keys: Iterable[bytes]) -> None:
-    """Call before jobs are removed. Links each job's predecessor to its successor, for which the last runs count."""
+    """Removes jobs from their chains of successors. Call before the jobs are deleted.
+
+    If A was replaced by B and B by C, deleting B links A to C, so A's last outcomes still reach the downstreams of C.
+    """
     writer = context.writer
     for job_key in job_keys:
         predecessor = writer.get(context.tables.extras, keys.extra(job_key, keys.EXTRA_PREDECESSOR))
@@ -37,7 +43,11 @@ def refuse_new_work(context: ApplyContext, job_key: bytes) -> None:
 
 
 def wake_retirement(context: ApplyContext, job_key: bytes) -> None:
-    """Call when a job's pause begins or ends, its hold or backfill ends, or an occurrence leaves its overlap queue."""
+    """Resumes the retirement that is suspended on this job, if there is one, so that it checks the job again.
+
+    Call whenever the job's pending work may have ended: the job is paused, resumed, cancelled or no longer suppressed,
+    a backfill ends, or an occurrence leaves its overlap queue.
+    """
     place = declared_keys.awaited_job(job_key)
     if (walk_key := context.writer.get(context.tables.declared, place)) is not None:
         context.writer.delete(context.tables.declared, place)

@@ -1,6 +1,7 @@
-"""The ends of an upstream's successor that a replaced follower has not heard of: past ones, and those to come.
+"""Finds the past and pending ticks of an upstream's successor, for instance_transfer.py. From level 3 on.
 
-An apply replaces upstreams before their followers, and an old follower hears only of the old upstream. From level 3 on.
+An apply replaces upstreams before their downstreams, in separate log entries. In between, the old downstream has edges
+only to the old upstream, so it misses whatever the new upstream does.
 """
 
 from dataclasses import dataclass, field
@@ -16,19 +17,22 @@ from raftsched.store.jobs import retirement_flags
 from raftsched.store.jobs.declarations import with_prefix
 from raftsched.store.jobs.dependency_rows import Ended, Instance, InstanceState, Work, WorkKind, upstreams_of
 
-# The jobs above an upstream that are searched for ticks.
+# The most transitive upstreams and predecessors that are searched for pending ticks.
 _MAX_ANCESTORS = 1_000
 
 
 def unstarted(context: ApplyContext, job_key: bytes) -> dict[int, Instance]:
-    """A recurring follower's instances that have yet to start, by scheduled time, oldest first."""
+    """Returns the unstarted instances of a recurring dependent job by scheduled time, oldest first."""
     times_ms = {job_key + keys.pack_id(time_ms): time_ms for time_ms in live_times_ms(context, job_key)}
     found = context.writer.get_many(context.tables.waits, times_ms)
     return {times_ms[key]: one for key, value in found if (one := Instance.unpack(value)).is_unstarted}
 
 
 def past_outcomes(context: ApplyContext, job_key: bytes, limit: int) -> list[Work]:
-    """The ends of a new recurring job: up to `limit` executions and as many skips, oldest tick first."""
+    """Returns NOTIFY items for what a new recurring job has finished so far, oldest tick first.
+
+    Covers up to `limit` executions and up to `limit` skips.
+    """
     writer, tables, job = context.writer, context.tables, keys.unpack_id(job_key)
     ends: list[Work] = []
     execution_key = writer.get_all(tables.jobs, [job_key])[0][rows.JOB_LAST_EXECUTION]
@@ -39,7 +43,7 @@ def past_outcomes(context: ApplyContext, job_key: bytes, limit: int) -> list[Wor
             time_ms = rows.number_at(execution_row, rows.EXECUTION_SCHEDULED_FOR)
             ends.append(Work(WorkKind.NOTIFY, job, time_ms, keys.unpack_id(execution_key), ended, context.now_ms))
         execution_key = execution_row[rows.EXECUTION_PREVIOUS]
-    # The skip of a job with a schedule begins no instance.
+    # Only a dependent job's skips are included, because a scheduled job's skip creates no instance downstream.
     skips = with_prefix(writer, tables.skipped, job_key) if writer.get(tables.waits, job_key) else ()
     for key, _ in islice(skips, limit):
         ends.append(Work(WorkKind.NOTIFY, job, keys.unpack_id(key[keys.ID_BYTES :]), 0, Ended.SKIPPED, context.now_ms))
@@ -54,7 +58,7 @@ def past_outcomes(context: ApplyContext, job_key: bytes, limit: int) -> list[Wor
 
 @dataclass(slots=True)
 class PendingTicks:
-    """Some scheduled times, and all from `from_ms` on."""
+    """A set of scheduled times: those in `times_ms`, and all from `from_ms` on."""
 
     times_ms: set[int] = field(default_factory=set)
     from_ms: int = keys.MAX_MS
@@ -64,7 +68,11 @@ class PendingTicks:
 
 
 def pending_ticks(context: ApplyContext, job_key: bytes) -> PendingTicks:
-    """The ticks that are under way or owed in a job, in the jobs above it, and in the jobs that these have replaced."""
+    """Returns the ticks for which the job may still report an outcome.
+
+    These are the ticks that are running, queued or yet to fire in the job, its transitive upstreams, or their
+    predecessors.
+    """
     writer, tables, found = context.writer, context.tables, PendingTicks()
     waiting, seen = [job_key], {job_key}
     while waiting and len(seen) <= _MAX_ANCESTORS:
@@ -78,14 +86,14 @@ def pending_ticks(context: ApplyContext, job_key: bytes) -> PendingTicks:
 
 
 def _add_ticks(context: ApplyContext, job_key: bytes, found: PendingTicks) -> list[bytes]:
-    """Adds the job's own ticks. Returns the upstreams that may bring it further ones."""
+    """Adds the job's pending ticks to `found`. Returns the upstreams that may bring it further ticks."""
     job_row = context.writer.get(context.tables.jobs, job_key)
     if job_row is None or job_row[rows.JOB_STATE] == rows.JOB_CANCELLED:
         return []
     under_way, _ = unfinished.in_flight(context, job_key, job_row)
     found.times_ms.update(rows.number_at(execution_row, rows.EXECUTION_SCHEDULED_FOR) for _, execution_row in under_way)
     found.times_ms.update(one.scheduled_for_ms for one in overlap_queue.of_job(context, job_key))
-    # The steps of a replaced workflow finish its runs. Any other replaced job starts nothing more.
+    # The steps of a replaced workflow still finish its runs. Any other retired job starts nothing new.
     if retirement_flags.is_retired(context.writer, job_key) and not suppression.workflow_of(context, job_key):
         return []
     if (wait := context.writer.get(context.tables.waits, job_key)) is not None:

@@ -1,4 +1,6 @@
-"""The admission of callers' commands, and the answer to a command that is repeated.
+"""Makes API calls safe to retry, and classifies them for admission control.
 
-`state/commands/create.py` answers a repeated create from `idempotency_keys`; `request_ids` covers the other calls.
+* `idempotency_keys` deduplicates creates, and `request_ids` deduplicates the other calls.
+* `pinned_names` keeps a retried call from acting on another job that has taken the name since.
+* `added_work` identifies the commands to reject when disks are nearly full.
 """

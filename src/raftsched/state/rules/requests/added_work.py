@@ -1,7 +1,7 @@
-"""The callers' commands that add to the nodes' data, and whether one only repeats an earlier command.
+"""Identifies the client commands that add data, which `api/core_gate.py` rejects while disks are nearly full.
 
-All other commands end, remove or change existing work. They go on when the disks are nearly full, and so do the
-commands of nodes and workers.
+All other client commands finish, delete or modify existing work, and stay allowed. So do the commands of nodes and
+workers, and retries of commands that were already applied.
 """
 
 from raftsched.internal.v1 import command_pb2
@@ -11,12 +11,12 @@ from raftsched.store.executions.table import ExecutionReader
 from raftsched.store.jobs import declared_keys
 from raftsched.v1 import bulk_pb2
 
-# Creates that travel together are looked at one by one, before they are joined to a CreateEach.
+# CreateEach is absent because concurrent creates are checked individually, before they are merged into that command.
 _ADD = frozenset({"create_jobs", "create_backfill", "trigger_job", "trigger_workflow", "replay_dead_letters"})
 
 
 def adds_work(command: command_pb2.Command) -> bool:
-    """Whether it does when it is carried out for the first time."""
+    """Whether the command adds data when it is applied for the first time."""
     if command.HasField("create_bulk_action"):
         action = bulk_pb2.BulkAction.FromString(command.create_bulk_action.action)
         return action.kind == bulk_pb2.BULK_KIND_REPLAY_DEAD_LETTERS
@@ -26,7 +26,7 @@ def adds_work(command: command_pb2.Command) -> bool:
 
 
 def is_repeated(view: View, command: command_pb2.Command) -> bool:
-    """Whether a command that adds work would only be answered, with its earlier result or a conflict."""
+    """Whether a command that adds work is a retry, which would only return its earlier result or a conflict."""
     if command.HasField("replay_dead_letters"):
         found = ExecutionReader(view)
         asked = id_columns.split_ids(command.replay_dead_letters.executions)
@@ -40,6 +40,6 @@ def is_repeated(view: View, command: command_pb2.Command) -> bool:
     elif command.HasField("trigger_workflow"):
         key = declared_keys.triggered(command.trigger_workflow)
     else:
-        # A repeated backfill or bulk action is answered before there is a command.
+        # The API detects a retried backfill or bulk action before it builds a command.
         return False
     return view.get(view.tables.idempotency, key) is not None

@@ -1,7 +1,7 @@
-"""Keeps a repeated request with the jobs that its names meant the first time.
+"""Pins a request to the job ids that its names resolved to when it was first applied.
 
-A name passes to another job when its holder is cancelled, deleted or renamed. A late copy of "cancel nightly" must not
-cancel that other job, so the ids are kept as long as the request_id.
+A name can pass to another job after a cancel, a delete or a rename. A late retry of "cancel nightly" must not cancel
+that other job, so the ids are stored for as long as the request_id.
 """
 
 from collections.abc import Callable
@@ -17,13 +17,17 @@ from raftsched.store.environment import Reader
 
 
 def pinned_ids(reader: Reader, request: bytes) -> bytes | None:
-    """The packed ids with which the request was carried out, if it was."""
+    """Returns the packed job ids with which the request was applied, or None if it has not been applied."""
     return reader.get(reader.tables.idempotency, _key(request))
 
 
 def apply_named(
     naming: command_pb2.Naming, apply: Callable[[ApplyContext, Any], Result], context: ApplyContext, operation: Any
 ) -> Result:
+    """Applies the operation, and pins its request to the ids in `naming`.
+
+    Raises OutcomeUnknown if a concurrent copy of the request has been applied with other ids.
+    """
     known = pinned_ids(context.writer, naming.request)
     if known not in (None, naming.jobs):
         raise OutcomeUnknown("Another copy of this request was carried out meanwhile; repeat it to get that answer.")

@@ -1,8 +1,10 @@
-"""Calls that are carried out once: a copy that comes later, whatever has happened since, changes nothing.
+"""Applies a call at most once per request_id, so that a late retry changes nothing.
 
-Most commands are harmless when they are repeated at once, but a pause that arrives again after the resume is not. A
-successful call is remembered by its request_id, beside the keys of jobs and for as long. A refused call is not: it may
-be tried again.
+Most commands are harmless if they are repeated immediately, but a pause that arrives again after the resume is not. A
+successful call's request_id is stored in the same table as the idempotency keys of creates, and for as long. A rejected
+call's is not stored, so that call can be retried.
+
+A request_id is scoped to `Once.about`, which identifies the call's target.
 """
 
 from collections.abc import Callable
@@ -33,7 +35,10 @@ def apply_once(
 
 
 def was_applied(reader: Reader, once: command_pb2.Once) -> bool:
-    """Raises IdempotencyConflict when the key named another request about the same thing."""
+    """Whether this request has been applied.
+
+    Raises IdempotencyConflict if a different request used its id and target.
+    """
     known = reader.get(reader.tables.idempotency, _key(once))
     if known is not None and known != once.fingerprint:
         raise IdempotencyConflict(field="request_id")
@@ -41,12 +46,12 @@ def was_applied(reader: Reader, once: command_pb2.Once) -> bool:
 
 
 def is_taken(reader: Reader, once: command_pb2.Once) -> bool:
-    """Whether any request about the same thing has used the key."""
+    """Whether any request has used this request_id for the same target."""
     return reader.get(reader.tables.idempotency, _key(once)) is not None
 
 
 def check(once: command_pb2.Once) -> None:
-    """Raises InvalidField."""
+    """Raises InvalidField if the request_id, the target or the fingerprint has an invalid length."""
     if not 1 <= len(once.key) <= REQUEST_ID_MAX_LENGTH:
         raise InvalidField(f"is not 1–{REQUEST_ID_MAX_LENGTH} characters long", field="request_id")
     if len(once.about.encode()) > MAX_ABOUT_BYTES:
@@ -56,10 +61,10 @@ def check(once: command_pb2.Once) -> None:
 
 
 def remember(context: ApplyContext, once: command_pb2.Once) -> None:
-    """The command has been carried out."""
+    """Records that the request has been applied."""
     idempotency_keys.put(context, _key(once), once.fingerprint)
 
 
 def _key(once: command_pb2.Once) -> bytes:
-    # Four parts, hence no key of a job, a trigger or a backfill.
+    # A key of four parts cannot collide with the key of a create, a trigger or a backfill.
     return keys.digest_key((b"once", b"", once.about.encode(), once.key.encode()))

@@ -1,22 +1,26 @@
-"""Gaps in a job's history: dead letters stay, later executions go, and the way back leads over the gap.
+"""Keeps a job's history traversable when retention deletes executions from the middle of it.
 
-An execution knows the one before. Where that is not kept any more but older ones are, a row of extras says which: the
-newest that is left when it is written. It may go later, and may then have such a row in turn.
+The history is a linked list: each execution points to the job's previous execution. Retention keeps old dead letters
+while it deletes newer successes, which breaks the list. A *gap row* (EXTRA_GAP) maps a deleted execution to the newest
+older execution that still existed when the row was written. That execution may be deleted later and get a gap row too,
+so gap rows can form chains.
+
+For example, if a job has the executions 1 (a dead letter), 2, 3 and 4, deleting 2 and 3 writes the gap row 3 -> 1.
 """
 
 from raftsched.state.context import ApplyContext
 from raftsched.store import keys, rows
 from raftsched.store.executions.table import beyond_gap
 
-# Rows of one gap that one look follows. Where there are more, as dead letters were replayed from the newest to the
-# oldest, the next look goes on.
+# The most gap rows that one lookup follows; the next lookup continues. Long chains arise when dead letters are replayed
+# from the newest to the oldest.
 _HOPS = 1_000
 
 
 def newest_left(context: ApplyContext, job_key: bytes, newest: bytes) -> bytes:
-    """The newest execution of a job that is kept, NO_EXECUTION if none is; `newest` is the one that its row names.
+    """Returns the key of the job's newest surviving execution, or NO_EXECUTION. `newest` is the key in the job's row.
 
-    The way there is removed: the row is to name the result.
+    Deletes the gap rows that it follows, so the caller must store the result in the job's row.
     """
     while newest != keys.NO_EXECUTION and context.executions.get(newest) is None:
         gone, newest = newest, beyond_gap(context.writer, job_key, newest)
@@ -25,24 +29,26 @@ def newest_left(context: ApplyContext, job_key: bytes, newest: bytes) -> bytes:
 
 
 class Gaps:
-    """The gaps that one command, which removes executions in order of id, leaves in the links to older ones."""
+    """Collects the gap rows for one command that deletes executions in ascending id order."""
 
     def __init__(self, context: ApplyContext) -> None:
         self._context = context
-        # The executions that the command removes, each with the one that is left before it.
+        # Maps each execution that the command deletes to the newest older execution that survives, or to NO_EXECUTION.
         self._gone: dict[bytes, bytes] = {}
+        # The keys of the gap rows to write, by deleted execution. A run of deleted executions needs a row only for its
+        # newest.
         self._open: dict[bytes, bytes] = {}
 
     def __contains__(self, execution_key: bytes) -> bool:
-        """Whether this command removes it."""
+        """Whether the command deletes this execution."""
         return execution_key in self._gone
 
     def is_any_left(self, job_key: bytes, gone: bytes) -> bool:
-        """Whether any is left of the executions of the job that are older than one that is gone already."""
+        """Whether the job has a surviving execution that is older than the deleted execution `gone`."""
         return self._left_before(job_key, gone) != keys.NO_EXECUTION
 
     def remove(self, execution_key: bytes, execution_row: bytes) -> None:
-        """This execution goes too."""
+        """Notes that the command deletes this execution."""
         job_key, before = execution_row[rows.EXECUTION_JOB], execution_row[rows.EXECUTION_PREVIOUS]
         left = before
         if before in self._gone:
@@ -57,12 +63,15 @@ class Gaps:
             self._open[execution_key] = keys.extra_gap(job_key, execution_key)
 
     def write(self) -> None:
-        """Writes all gaps at once."""
+        """Writes the collected gap rows."""
         for execution_key, key in self._open.items():
             self._context.writer.put(self._context.tables.extras, key, self._gone[execution_key])
 
     def _left_before(self, job_key: bytes, gone: bytes) -> bytes:
-        """Shortens the way to one row, or none, so that a gap is passed only once."""
+        """Returns the newest surviving execution before the deleted execution `gone`, or NO_EXECUTION.
+
+        Compresses the chain of gap rows to at most one row, so that no chain is followed twice.
+        """
         writer, tables = self._context.writer, self._context.tables
         first = at = beyond_gap(writer, job_key, gone)
         passed: list[bytes] = []

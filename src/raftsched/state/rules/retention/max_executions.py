@@ -1,7 +1,8 @@
-"""The oldest execution of a job that is kept, where its newest ones are kept by number.
+"""Finds the cutoff for a job that retains only its newest `max_executions` executions.
 
-Executions of a job know the one before, so finding it means going back from the newest. That is done once in a while,
-in bounded steps, and the result is stored with the job: until then up to a fourth more are kept.
+The cutoff is the id of the oldest execution to keep. A job's executions form a linked list, so finding the cutoff means
+counting back from the newest. The count runs in bounded steps, and its result is stored with the job. It is repeated
+only when the job has gained another 25 % of `max_executions`, so up to that many extra executions are kept.
 """
 
 import struct
@@ -9,31 +10,41 @@ import struct
 from raftsched.state.context import ApplyContext
 from raftsched.store import keys, rows
 
+# The stored state of a job's search:
+# * cutoff: the result of the last complete count; 0 keeps all executions.
+# * newest_seen: the job's newest execution when the row was last updated or the current count began.
+# * position: the execution that an incomplete count has reached; 0 if no count is in progress.
+# * counted: during a count, the executions passed so far; otherwise, the executions added since the last count.
+# * counted_for: the value of `max_executions` that the row is valid for.
 _ROW = struct.Struct(">QQQII")
 
 
 def stored_cutoff(context: ApplyContext, job_key: bytes) -> int:
-    """The job's oldest kept execution at the last look; 0: all are kept, or nobody has looked yet."""
+    """Returns the job's stored cutoff. 0 means that all executions are kept, or that no count has completed yet."""
     value = context.writer.get(context.tables.extras, keys.extra(job_key, keys.EXTRA_RETENTION))
     return keys.unpack_id(value[: keys.ID_BYTES]) if value is not None else 0
 
 
 class CutoffFinder:
-    """Finds jobs' oldest kept executions for one command, which may look at `steps` executions."""
+    """Finds the cutoffs of jobs for one command, which may read at most `steps` executions in total."""
 
     def __init__(self, context: ApplyContext, steps: int) -> None:
         self._context = context
         self._steps = steps
-        # By job; 0: all are kept.
+        # The cutoffs that this command has already found, by job key.
         self._known: dict[bytes, int] = {}
 
     @property
     def is_spent(self) -> bool:
-        """No step is left: the search goes on with the next command."""
+        """Whether the read budget is used up. The next command resumes the count."""
         return self._steps <= 0
 
     def of(self, job_key: bytes, newest: int, keep: int) -> int:
-        """The oldest execution of the job that is kept, as far as that is known, 0 for all."""
+        """Returns the id of the oldest execution to keep, or 0 to keep all. During a count, returns the previous
+        cutoff.
+
+        `newest` is the job's newest execution, and `keep` its `max_executions`.
+        """
         known = self._known.get(job_key)
         if known is None:
             known = self._known[job_key] = self._look(job_key, newest, keep)
@@ -43,7 +54,7 @@ class CutoffFinder:
         key = keys.extra(job_key, keys.EXTRA_RETENTION)
         value = self._context.writer.get(self._context.tables.extras, key)
         oldest, seen, position, counted, kept = (0,) * 5
-        # An earlier version's row lacks the last number, by which a change of the setting is noticed.
+        # A row from an older release lacks `counted_for`, which detects a changed setting. Such a row is ignored.
         if value is not None and len(value) == _ROW.size:
             oldest, seen, position, counted, kept = _ROW.unpack(value)
         if self.is_spent:
@@ -68,7 +79,7 @@ class CutoffFinder:
         return int(position)
 
     def _count_new(self, newest: int, seen: int, most: int) -> int | None:
-        """Executions of the job after `seen`; None: more than `most`, or than steps are left."""
+        """Counts the job's executions after `seen`. Returns None if they exceed `most` or the remaining read budget."""
         count = 0
         while newest > seen:
             if count >= most or self._steps <= 0:

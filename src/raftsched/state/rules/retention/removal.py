@@ -1,4 +1,4 @@
-"""Removes executions and jobs with all that belongs to them alone."""
+"""Deletes executions and jobs together with their dependent rows, such as attempts, payloads and index entries."""
 
 from collections.abc import Mapping, Sequence
 
@@ -17,17 +17,21 @@ from raftsched.store.meta import meta_keys
 from raftsched.store.records import trace_rows
 from raftsched.v1 import event_pb2
 
-# Backfills that go with their job; each is some hundred rows at most, and hardly any job has had more.
+# The most backfills that are deleted in the same command as their job. Each has up to a few hundred rows, and few jobs
+# have more backfills.
 BACKFILLS_AT_ONCE = 20
-# Kinds of extras that a job has few of: an EXTRA_OUT_OF_ORDER goes with its execution, an EXTRA_GAP with the way back.
+# A job's extras are its optional rows, by kind. These two kinds can be numerous, and are deleted with the executions
+# instead of with the job.
 _OF_EXECUTIONS = (keys.EXTRA_OUT_OF_ORDER, keys.EXTRA_GAP)
 _EXTRAS = tuple(bytes((kind,)) for kind in range(1, keys.EXTRA_LAST + 1) if kind not in _OF_EXECUTIONS)
 
 
 def remove_executions(context: ApplyContext, execution_keys: Sequence[bytes], execution_rows: Sequence[bytes]) -> None:
-    """Executions that have ended, in order of id, with their rows. Attempts, notes, results and own payloads go too.
+    """Deletes finished executions, given in ascending id order, with their attempts, output, progress, results and
+    payloads.
 
-    An execution that comes after one of them names it as the one before: there a history ends, or has a gap (gaps.py).
+    A later execution of the job may still point to a deleted one. The history then ends there, unless the caller writes
+    a gap row (executions/gaps.py).
     """
     context.catalog.marks.note_reference_dropped()
     context.executions.delete(execution_keys)
@@ -56,10 +60,10 @@ def remove_closed_job(context: ApplyContext, job_key: bytes, job_row: bytes) -> 
 
 
 def remove_closed_jobs(context: ApplyContext, jobs: Mapping[bytes, bytes], last_rows: Mapping[bytes, bytes]) -> None:
-    """Jobs, with their rows, that have run their only time or are cancelled, and have no executions any more.
+    """Deletes finished or cancelled jobs that have no executions left. `jobs` maps their keys to their rows.
 
-    Their skipped ranges go later, when a pass does not find their job. `last_rows` has the rows of the
-    executions that have just been removed, by key.
+    `last_rows` has the rows of the executions that were just deleted, by key. The jobs' skip records stay until a
+    retention pass finds that their job is gone.
     """
     job_keys = sorted(jobs)
     retired.relink_around(context, [key for key in job_keys if jobs[key][rows.JOB_NAME_BYTES] != rows.NO_NAME])
@@ -73,7 +77,7 @@ def remove_closed_jobs(context: ApplyContext, jobs: Mapping[bytes, bytes], last_
     if context.writer.has_rows(context.tables.backfills):
         for job_key in job_keys:
             if backfills.forget_some(context, job_key, BACKFILLS_AT_ONCE) == BACKFILLS_AT_ONCE:
-                # The remaining rows go like those of a deleted job.
+                # The remaining backfills are deleted in later steps, by the timer that also serves DeleteJob.
                 rest = keys.deadline(keys.DELETION, context.now_ms, keys.unpack_id(job_key))
                 context.writer.put(context.tables.deadlines, rest, keys.NO_EXECUTION)
     for job_key in job_keys:
@@ -93,7 +97,7 @@ def remove_closed_jobs(context: ApplyContext, jobs: Mapping[bytes, bytes], last_
 
 
 def forget_cancelling(context: ApplyContext, job_key: bytes) -> None:
-    """Call when a job that was cancelled has no execution any more that could be leased."""
+    """Clears the job's cancel-on-lease flag. Call when a cancelled job has no execution left that could be leased."""
     if job_key in context.cancelling:
         context.writer.delete(context.tables.meta, meta_keys.META_CANCELLING + job_key)
         context.cancelling.discard(job_key)
@@ -105,7 +109,7 @@ def free_name(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
 
 
 def _delete_ranges(context: ApplyContext, table: lmdb._Database, ascending: Sequence[bytes]) -> None:
-    """Deletes rows that must exist, whose keys ascend; those that have no other between them in one go."""
+    """Deletes existing rows by their ascending keys, with one operation for each run of adjacent rows."""
     ranges: list[list[bytes]] = []
     cursor = context.writer.cursor(table)
     following = b""
