@@ -83,7 +83,7 @@ def apply_put_channel(context: ApplyContext, command: alerting_pb2.PutAlertChann
     channel_health.note_put(context, channel.name, has_changed=has_changed)
     if channel.cluster_alarms and not (before and before.cluster_alarms):
         for alarm in context.alerts.alarms.values():
-            ledger.post_alert(context, channel.name, alarm, alerts.RAISED)
+            ledger.enqueue_alert(context, channel.name, alarm, alerts.RAISED)
     return Done()
 
 
@@ -107,7 +107,7 @@ def apply_delete_channel(context: ApplyContext, command: alerting_pb2.DeleteAler
 def apply_test_channel(context: ApplyContext, command: alerting_pb2.TestAlertChannel) -> Done:
     """Raises ChannelNotFound."""
     _require_channel(context, command.name, "name")
-    ledger.post(context, AlertDelivery(channel=command.name, message_id=command.message_id, type=alerts.TEST))
+    ledger.enqueue(context, AlertDelivery(channel=command.name, message_id=command.message_id, type=alerts.TEST))
     return Done()
 
 

@@ -76,7 +76,7 @@ def ensure_with(
         declarations.forget(context, declared_keys.key_of(declared))
         return Ensured(declared.id)
     if declared.kind == apply_pb2.RESOURCE_KIND_JOB:
-        _clear_retirement_flag(context, declared.id)
+        clear_flag(context, declared.id)
     declared.version = context.token
     declarations.put(context, declared)
     if declared.kind == apply_pb2.RESOURCE_KIND_WORKFLOW and workflow_size(context.writer, declared.id):
@@ -96,12 +96,12 @@ def _name_workflow(context: ApplyContext, declared: command_pb2.Declaration, *, 
     writer.put(table, key, named.SerializeToString())
 
 
-def _clear_retirement_flag(context: ApplyContext, job: int) -> None:
+def clear_flag(context: ApplyContext, job: int) -> None:
     """Clears the flag of a job that stays after all: a suppressed downstream, or a pruned one-off that has fired."""
     job_key = keys.pack_id(job)
-    if mark := retirement_flags.flag_of(context.writer, job_key):
+    if flag := retirement_flags.flag_of(context.writer, job_key):
         context.writer.delete(context.tables.extras, keys.extra(job_key, keys.EXTRA_RETIREMENT))
-    if mark == retirement_flags.SUPPRESSED:
+    if flag == retirement_flags.SUPPRESSED:
         context.graph.add(Work(WorkKind.EVALUATE, job))
 
 
@@ -134,27 +134,31 @@ def _create(context: ApplyContext, change: command_pb2.Ensure, replaced: range) 
     pause_new(context, change, created)
     ended = succession.replace(context, change.declaration, created)
     # If every old root has transferred its missed ticks, the new roots that received none start from now.
-    settled_ms = max((one.had_ms for one in ended), default=0) or (context.now_ms if ended else 0)
+    processed_ms = max((one.processed_ms for one in ended), default=0) or (context.now_ms if ended else 0)
     for one in ended:
         # Another old root has run a tick early because of jitter, and the successors start after that tick. This root
         # will never run the tick, so it is recorded as skipped.
-        if 0 < one.had_ms < settled_ms and one.job_row[rows.JOB_STATE] != rows.JOB_COMPLETED:
-            skipped.record_between(context, one.job_key, one.job_row, _UPDATED, one.had_ms, settled_ms)
+        if 0 < one.processed_ms < processed_ms and one.job_row[rows.JOB_STATE] != rows.JOB_COMPLETED:
+            skipped.record_between(context, one.job_key, one.job_row, _UPDATED, one.processed_ms, processed_ms)
     takers = {keys.unpack_id(job_key) for one in ended for job_key in one.takers}
-    begin_after(context, change, created, settled_ms, but=takers)
+    begin_after(context, change, created, processed_ms, but=takers)
     return created
 
 
 def begin_after(
-    context: ApplyContext, change: command_pb2.Ensure, created: Sequence[int], settled_ms: int, but: Container[int] = ()
+    context: ApplyContext,
+    change: command_pb2.Ensure,
+    created: Sequence[int],
+    processed_ms: int,
+    but: Container[int] = (),
 ) -> None:
     """Moves the new recurring jobs past `processed_ms`, up to which their predecessors have processed the ticks.
 
     Does nothing if `processed_ms` is 0. The jobs in `but` have taken over missed ticks, and are not moved.
     """
     for job, new in zip(created, change.create.jobs, strict=True):
-        if settled_ms and new.schedule and job not in but and _state(context, job) != rows.JOB_COMPLETED:
-            update.begin_after(context, keys.pack_id(job), change.create.schedules[new.schedule - 1], settled_ms)
+        if processed_ms and new.schedule and job not in but and _state(context, job) != rows.JOB_COMPLETED:
+            update.begin_after(context, keys.pack_id(job), change.create.schedules[new.schedule - 1], processed_ms)
 
 
 def pause_new(context: ApplyContext, change: command_pb2.Ensure, created: Sequence[int]) -> None:

@@ -45,7 +45,7 @@ class EndedSchedule:
     job_key: bytes
     job_row: bytes
     # The time up to which the job has processed its ticks, or 0 if successors have taken over its missed ticks.
-    had_ms: int
+    processed_ms: int
     # The keys of the successors that have taken over the job's missed ticks.
     takers: Sequence[bytes] = ()
 
@@ -67,19 +67,21 @@ def prune(context: ApplyContext, declared: command_pb2.Declaration) -> None:
     """Prunes the declared job or workflow, and all predecessors of its name that are still retiring."""
     is_single, name = declared.kind == apply_pb2.RESOURCE_KIND_JOB, declared_keys.key_of(declared)
     earlier = [first for first in retiring_ids(context.writer, name) if first != declared.id]
-    if jobs := _jobs(context, declared.id, declared.count):
+    if jobs := jobs_in_range(context, declared.id, declared.count):
         workflow_operations.start_retirement(context, declared, drops_unbegun=_prune_jobs(context, declared, jobs))
         if not is_single:
             context.writer.put(context.tables.declared, declared_keys.pruned(name), keys.pack_id(declared.id))
     # Newest first, because ending a predecessor's execution would start the next occurrence in its successor's queue.
     for first in reversed(earlier):
-        holder = command_pb2.Declaration(kind=declared.kind, namespace=declared.namespace, name=declared.name, id=first)
-        holder.count = 1 if is_single else workflow_size(context.writer, first) or 0
-        jobs = _jobs(context, first, holder.count)
+        predecessor = command_pb2.Declaration(
+            kind=declared.kind, namespace=declared.namespace, name=declared.name, id=first
+        )
+        predecessor.count = 1 if is_single else workflow_size(context.writer, first) or 0
+        jobs = jobs_in_range(context, first, predecessor.count)
         # The earlier retirement of a one-off workflow would keep waiting for its unstarted executions, so a second
         # retirement is started that ignores them.
-        if _prune_jobs(context, holder, jobs) and not any(map(_is_recurring, jobs.values())):
-            workflow_operations.start_retirement(context, holder, drops_unbegun=True)
+        if _prune_jobs(context, predecessor, jobs) and not any(map(is_recurring, jobs.values())):
+            workflow_operations.start_retirement(context, predecessor, drops_unbegun=True)
 
 
 def _prune_jobs(context: ApplyContext, declared: command_pb2.Declaration, jobs: Mapping[bytes, bytes]) -> bool:
@@ -90,7 +92,7 @@ def _prune_jobs(context: ApplyContext, declared: command_pb2.Declaration, jobs: 
     """
     is_single = declared.kind == apply_pb2.RESOURCE_KIND_JOB
     roots = {key: row for key, row in jobs.items() if not context.catalog.profile(row[rows.JOB_PROFILE]).depends}
-    unbegun, has_others = ({}, True) if is_single else _unstarted_runs(context, roots)
+    unstarted, has_others = ({}, True) if is_single else _unstarted_runs(context, roots)
     for job_key, job_row in jobs.items():
         retired.set_flag(
             context, job_key, retirement_flags.PRUNED, retirement_flags.successor_of(context.writer, job_key)
@@ -102,8 +104,8 @@ def _prune_jobs(context: ApplyContext, declared: command_pb2.Declaration, jobs: 
             overlap.skip_queued(context, job_key, job_row, _CANCELLED)
         if is_single and _cancel_unstarted(context, job_key, job_row):
             continue
-        if _is_recurring(job_row):
-            _revoke_unstarted(context, unbegun.get(job_key, ()))
+        if is_recurring(job_row):
+            _revoke_unstarted(context, unstarted.get(job_key, ()))
             update.end_schedule(context, job_key, job_row, _CANCELLED)
         else:
             stop_one_off(context, declared, job_key, job_row)
@@ -158,32 +160,34 @@ def replace(context: ApplyContext, declared: command_pb2.Declaration, created: S
 
     The caller has already paused the new jobs that inherit a pause.
     """
-    jobs = _jobs(context, declared.id, declared.count)
+    jobs = jobs_in_range(context, declared.id, declared.count)
     is_single = declared.kind == apply_pb2.RESOURCE_KIND_JOB
     successors = _jobs_by_step_name(context, declared, created[0])
-    namesakes = {key: successors.get(name) for name, key in _jobs_by_step_name(context, declared, declared.id).items()}
-    new_roots = [key for key in successors.values() if _is_recurring(_row(context, key))]
+    successor_of = {
+        key: successors.get(name) for name, key in _jobs_by_step_name(context, declared, declared.id).items()
+    }
+    new_roots = [key for key in successors.values() if is_recurring(_row(context, key))]
     ended: list[EndedSchedule] = []
-    taken = set(namesakes.values())
-    newest_at_hold = retirement_flags.newest_job_at_suppression(context.writer, keys.pack_id(declared.id))
-    keeps_pace = _may_keep_pace(context, jobs, namesakes)
+    taken = set(successor_of.values())
+    newest_job = retirement_flags.newest_job_at_suppression(context.writer, keys.pack_id(declared.id))
+    keeps_pace = _may_keep_pace(context, jobs, successor_of)
     context.writer.delete(context.tables.declared, declared_keys.pruned(declared_keys.key_of(declared)))
     for job_key, job_row in jobs.items():
         if retirement_flags.is_retired(context.writer, job_key):
             continue
-        namesake = namesakes.get(job_key)
+        successor = successor_of.get(job_key)
         # A job outside the workflow can depend on a step only through the step's job name, so an unnamed step needs no
         # link to its successor.
-        is_followed_on = is_single or job_row[rows.JOB_NAME_BYTES] != rows.NO_NAME
-        retired.set_flag(context, job_key, retirement_flags.REPLACED, namesake if namesake and is_followed_on else b"")
-        if not _is_recurring(job_row):
+        needs_link = is_single or job_row[rows.JOB_NAME_BYTES] != rows.NO_NAME
+        retired.set_flag(context, job_key, retirement_flags.REPLACED, successor if successor and needs_link else b"")
+        if not is_recurring(job_row):
             stop_one_off(context, declared, job_key, job_row)
             continue
         # A root's missed ticks go to its successor. New roots without a predecessor take those of the first old root,
         # so that all roots run the same ticks.
-        takers = [key for key in new_roots if key == namesake or not (ended or key in taken)]
+        takers = [key for key in new_roots if key == successor or not (ended or key in taken)]
         if job_row[rows.JOB_STATE] == rows.JOB_PAUSED:
-            _transfer_queue(context, job_key, job_row, takers, namesake)
+            _transfer_queue(context, job_key, job_row, takers, successor)
         ended.append(_end_recurring(context, job_key, job_row, takers, keeps_pace=keeps_pace))
     if jobs:
         workflow_operations.start_retirement(context, declared)
@@ -198,11 +202,11 @@ def replace(context: ApplyContext, declared: command_pb2.Declaration, created: S
             predecessor_runs.link_by_name(context, declared.namespace, job_name, job_key)
     for job_key, job_row in jobs.items() if is_single else ():
         if job_row[rows.JOB_STATE] != rows.JOB_CANCELLED:
-            instance_transfer.transfer_instances(context, job_key, keys.pack_id(created[0]), newest_at_hold)
+            instance_transfer.transfer_instances(context, job_key, keys.pack_id(created[0]), newest_job)
     return ended
 
 
-def _jobs(context: ApplyContext, first: int, count: int) -> dict[bytes, bytes]:
+def jobs_in_range(context: ApplyContext, first: int, count: int) -> dict[bytes, bytes]:
     return dict(context.writer.get_many(context.tables.jobs, id_columns.pack_id_range(first, count)))
 
 
@@ -217,7 +221,7 @@ def _jobs_by_step_name(context: ApplyContext, declared: command_pb2.Declaration,
     return {name: keys.pack_id(job) for name, job in steps_of(context.writer, first).items()}
 
 
-def _is_recurring(job_row: bytes) -> bool:
+def is_recurring(job_row: bytes) -> bool:
     return job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE and job_row[rows.JOB_STATE] != rows.JOB_CANCELLED
 
 
@@ -237,32 +241,34 @@ def _cancel_unstarted(context: ApplyContext, job_key: bytes, job_row: bytes) -> 
 
     Returns whether the job was cancelled.
     """
-    under_way, has_older = unfinished.in_flight(context, job_key, job_row)
-    is_unbegun = all(unfinished.is_unstarted(execution_row) for _, execution_row in under_way)
-    if under_way and is_unbegun and not has_older and job_row[rows.JOB_STATE] != rows.JOB_CANCELLED:
-        cancel.cancel_unended(context, cancel.Unended(job_key, job_row, under_way, has_older))
+    executions, has_older = unfinished.in_flight(context, job_key, job_row)
+    all_unstarted = all(unfinished.is_unstarted(execution_row) for _, execution_row in executions)
+    if executions and all_unstarted and not has_older and job_row[rows.JOB_STATE] != rows.JOB_CANCELLED:
+        cancel.cancel_unended(context, cancel.Unended(job_key, job_row, executions, has_older))
         return True
-    _revoke_unstarted(context, under_way)
+    _revoke_unstarted(context, executions)
     return False
 
 
-def _revoke_unstarted(context: ApplyContext, under_way: Sequence[unfinished.Execution]) -> None:
-    for execution_key, execution_row in under_way:
+def _revoke_unstarted(context: ApplyContext, executions: Sequence[unfinished.Execution]) -> None:
+    for execution_key, execution_row in executions:
         if unfinished.is_unstarted(execution_row):
             revoke(context, execution_key, execution_row, worker_pb2.CANCEL_REASON_REQUESTED)
 
 
-def _may_keep_pace(context: ApplyContext, jobs: Mapping[bytes, bytes], namesakes: Mapping[bytes, bytes | None]) -> bool:
+def _may_keep_pace(
+    context: ApplyContext, jobs: Mapping[bytes, bytes], successor_of: Mapping[bytes, bytes | None]
+) -> bool:
     """Whether the successors can continue a paced catch-up (`catch_up_interval`), so that the missed ticks need not
     fire now.
 
     That requires all roots to be paced and at the same tick, each with a successor that has the same ticks.
     """
-    roots = {job_key: job_row for job_key, job_row in jobs.items() if _is_recurring(job_row)}
+    roots = {job_key: job_row for job_key, job_row in jobs.items() if is_recurring(job_row)}
     return len({job_row[rows.JOB_SCHEDULED_FOR] for job_row in roots.values()}) == 1 and all(
         context.writer.get(context.tables.extras, keys.extra(job_key, keys.EXTRA_PACED)) is not None
-        and (namesake := namesakes.get(job_key)) is not None
-        and _can_take_ticks(context, job_key, job_row, _row(context, namesake))
+        and (successor := successor_of.get(job_key)) is not None
+        and _can_take_ticks(context, job_key, job_row, _row(context, successor))
         for job_key, job_row in roots.items()
     )
 
@@ -288,7 +294,7 @@ def _end_recurring(
 
 
 def _transfer_queue(
-    context: ApplyContext, job_key: bytes, job_row: bytes, takers: Sequence[bytes], namesake: bytes | None
+    context: ApplyContext, job_key: bytes, job_row: bytes, takers: Sequence[bytes], successor: bytes | None
 ) -> None:
     """Moves a paused predecessor's overlap queue to the paused `takers` (new roots) that have the policy QUEUE.
 
@@ -301,7 +307,7 @@ def _transfer_queue(
             continue
         # A trigger with a payload goes only to the same step's successor. Its profile is kept just for the payload's
         # content type.
-        for one in (one for one in waiting if one.payload is None or taker == namesake):
+        for one in (one for one in waiting if one.payload is None or taker == successor):
             profile = one.profile if one.payload is not None else None
             if profile is not None:
                 context.catalog.keep_profile(profile)

@@ -33,7 +33,7 @@ _MAX_WORK_SCANNED = 1_000
 # Reading this many items of the work queue counts as one step of work.
 _READS_PER_STEP = 4
 # The states in which a job may have instances to start. That includes a job whose upstreams are all cancelled.
-_WAITS = (rows.JOB_BLOCKED, rows.JOB_UPSTREAM_FAILED)
+WAITING_STATES = (rows.JOB_BLOCKED, rows.JOB_UPSTREAM_FAILED)
 _STOPPING = {command_pb2.WALK_ACTION_PAUSE, command_pb2.WALK_ACTION_CANCEL, command_pb2.WALK_ACTION_DELETE}
 _REPLAY = execution_pb2.EXECUTION_CAUSE_REPLAY
 
@@ -48,9 +48,9 @@ def start(context: ApplyContext, walk: command_pb2.Walk) -> None:
 
     Unlike `begin`, this works outside a command, which has no token.
     """
-    if context.writer.get(context.tables.declared, _key(walk)) is None:
-        _save(context, walk)
-        _queue(context, walk)
+    if context.writer.get(context.tables.declared, key_of(walk)) is None:
+        save(context, walk)
+        enqueue(context, walk)
 
 
 def start_retirement(context: ApplyContext, declared: command_pb2.Declaration, *, drops_unbegun: bool = False) -> None:
@@ -66,18 +66,18 @@ def start_retirement(context: ApplyContext, declared: command_pb2.Declaration, *
         declaration=declared_keys.key_of(declared),
         drops_unbegun=drops_unbegun,
     )
-    context.writer.put(context.tables.declared, _retiring_key(walk), b"")
-    declarations.index_retired_steps(context, declared, _retiring_key(walk))
-    _save(context, walk)
-    _queue(context, walk)
+    context.writer.put(context.tables.declared, retiring_key(walk), b"")
+    declarations.index_retired_steps(context, declared, retiring_key(walk))
+    save(context, walk)
+    enqueue(context, walk)
 
 
 def advance(context: ApplyContext, work_key: bytes, work: Work, limit: int) -> int:
     """Continues the operation at the head of the work queue for about `limit` steps, and returns the steps taken."""
-    writer, walk, steps = context.writer, _load(context, declared_keys.operation(work.job, work.execution)), 0
+    writer, walk, steps = context.writer, load(context, declared_keys.operation(work.job, work.execution)), 0
     while walk.position < walk.count:
         if steps >= limit:
-            _save(context, walk)
+            save(context, walk)
             return steps
         job_key, written_rows = keys.pack_id(walk.first + walk.position), writer.written_rows
         job_row = writer.get(context.tables.jobs, job_key)
@@ -85,18 +85,18 @@ def advance(context: ApplyContext, work_key: bytes, work: Work, limit: int) -> i
             steps += _history_steps(context, walk, job_key)
             if walk.action != command_pb2.WALK_ACTION_DRAIN:
                 _apply_action(context, walk, job_key, job_row)
-            elif _suspend_if_busy(context, walk, job_key, job_row):
+            elif suspend_if_busy(context, walk, job_key, job_row):
                 context.graph.done(work_key)
                 return steps
         if walk.declaration:
-            _unblock_successors(context, walk, job_key)
+            unblock_successors(context, walk, job_key)
         walk.position += 1
         steps += 1 + writer.written_rows - written_rows
     if walk.action == command_pb2.WALK_ACTION_DRAIN:
-        return steps + _end_pass(context, walk, work_key)
-    writer.delete(context.tables.declared, _key(walk))
+        return steps + end_pass(context, walk, work_key)
+    writer.delete(context.tables.declared, key_of(walk))
     if walk.declaration:
-        writer.delete(context.tables.declared, _retiring_key(walk))
+        writer.delete(context.tables.declared, retiring_key(walk))
     context.graph.done(work_key)
     return steps
 
@@ -107,10 +107,10 @@ def on_executions_ended(context: ApplyContext, ended: EndedExecutions, _status: 
     Waiting retirements are indexed by profile, so unrelated executions cost only one seek per profile.
     """
     for _, execution_row in ended.items if context.heirs else ():
-        for heir in predecessor_runs.linked_successors(context, execution_row[rows.EXECUTION_JOB]):
+        for successor in predecessor_runs.linked_successors(context, execution_row[rows.EXECUTION_JOB]):
             # If an operation is about to pause, cancel or delete the successor, the occurrence must not start first.
-            if _STOPPING.isdisjoint(operation_actions(context.writer, suppression.workflow_of(context, heir))):
-                overlap.start_next_queued(context, heir)
+            if _STOPPING.isdisjoint(operation_actions(context.writer, suppression.workflow_of(context, successor))):
+                overlap.start_next_queued(context, successor)
     writer, table, prefix = context.writer, context.tables.declared, declared_keys.AWAITED_EXECUTIONS
     if not any(with_prefix(writer, table, prefix)):
         return
@@ -118,7 +118,7 @@ def on_executions_ended(context: ApplyContext, ended: EndedExecutions, _status: 
         return
     for place, key in writer.get_many(table, {_awaited_key(execution_row): None for _, execution_row in ended.items}):
         writer.delete(table, place)
-        _queue(context, _load(context, key))
+        enqueue(context, load(context, key))
 
 
 def _apply_action(context: ApplyContext, walk: command_pb2.Walk, job_key: bytes, job_row: bytes) -> None:
@@ -134,7 +134,7 @@ def _apply_action(context: ApplyContext, walk: command_pb2.Walk, job_key: bytes,
             pause.resume_job(context, command_pb2.ResumeJob(job=job))
         overlap.resume_completed(context, job_key)
     elif walk.action == command_pb2.WALK_ACTION_RELEASE:
-        if state in _WAITS:
+        if state in WAITING_STATES:
             context.graph.add(Work(WorkKind.EVALUATE, job))
         retired.wake_retirement(context, job_key)
     else:
@@ -149,8 +149,8 @@ def _cancel(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
     A one-off that has fired takes its state from its execution.
     """
     overlap.skip_queued(context, job_key, job_row, execution_pb2.SKIP_REASON_CANCELLED)
-    under_way, has_older = unfinished.in_flight(context, job_key, job_row)
-    for execution_key, execution_row in under_way:
+    executions, has_older = unfinished.in_flight(context, job_key, job_row)
+    for execution_key, execution_row in executions:
         revoke(context, execution_key, execution_row, worker_pb2.CANCEL_REASON_REQUESTED)
     if job_row[rows.JOB_STATE] not in (rows.JOB_FIRED, rows.JOB_CANCELLED):
         if has_older:
@@ -166,29 +166,29 @@ def _history_steps(context: ApplyContext, walk: command_pb2.Walk, job_key: bytes
     return sum(1 for _ in islice(history, unfinished.MAX_EXECUTIONS))
 
 
-def _suspend_if_busy(context: ApplyContext, walk: command_pb2.Walk, job_key: bytes, job_row: bytes) -> bool:
+def suspend_if_busy(context: ApplyContext, walk: command_pb2.Walk, job_key: bytes, job_row: bytes) -> bool:
     """Suspends the retirement if the job has an unfinished execution or pending runs.
 
     Returns whether the retirement must leave the work queue. `on_executions_ended` or `wake_retirement` queues it
     again.
     """
-    under_way, _ = unfinished.in_flight(context, job_key, job_row)
+    executions, _ = unfinished.in_flight(context, job_key, job_row)
     if walk.drops_unbegun and not context.catalog.profile(job_row[rows.JOB_PROFILE]).depends:
         # The prune has already handled earlier replays. This replay was requested since, so the retirement waits for
         # it.
-        under_way = [
-            one for one in under_way if not unfinished.is_unstarted(one[1]) or rows.cause_of(one[1]) == _REPLAY
+        executions = [
+            one for one in executions if not unfinished.is_unstarted(one[1]) or rows.cause_of(one[1]) == _REPLAY
         ]
-    if not under_way and not _has_pending_runs(context, job_key, job_row):
+    if not executions and not _has_pending_runs(context, job_key, job_row):
         return False
-    place = _awaited_key(under_way[0][1]) if under_way else declared_keys.awaited_job(job_key)
+    place = _awaited_key(executions[0][1]) if executions else declared_keys.awaited_job(job_key)
     if context.writer.get(context.tables.declared, place) is not None:
         # An earlier retirement of the same jobs is suspended here and will cancel them, so this one is redundant.
-        context.writer.delete(context.tables.declared, _key(walk))
+        context.writer.delete(context.tables.declared, key_of(walk))
         return True
     walk.has_waited = True
-    _save(context, walk)
-    context.writer.put(context.tables.declared, place, _key(walk))
+    save(context, walk)
+    context.writer.put(context.tables.declared, place, key_of(walk))
     return True
 
 
@@ -200,7 +200,7 @@ def _has_pending_runs(context: ApplyContext, job_key: bytes, job_row: bytes) -> 
     """
     if job_row[rows.JOB_STATE] not in rows.PAUSED_STATES and predecessor_runs.has_stalled_queue(context, job_key):
         return True
-    if job_row[rows.JOB_STATE] in _WAITS and suppression.is_suppressed_by_bulk_action(context, job_key):
+    if job_row[rows.JOB_STATE] in WAITING_STATES and suppression.is_suppressed_by_bulk_action(context, job_key):
         return True
     if retirement_flags.flag_of(context.writer, job_key) != retirement_flags.REPLACED:
         return False
@@ -209,26 +209,26 @@ def _has_pending_runs(context: ApplyContext, job_key: bytes, job_row: bytes) -> 
     return job_row[rows.JOB_STATE] != rows.JOB_CANCELLED and bool(running_backfills(context.writer, job_key))
 
 
-def _unblock_successors(context: ApplyContext, walk: command_pb2.Walk, job_key: bytes) -> None:
+def unblock_successors(context: ApplyContext, walk: command_pb2.Walk, job_key: bytes) -> None:
     """Starts the successors' occurrences that were queued behind this job, which has no unfinished execution left.
 
     In the final pass, which cancels the job, the links to the successors are removed too.
     """
-    for heir in predecessor_runs.linked_successors(context, job_key):
+    for successor in predecessor_runs.linked_successors(context, job_key):
         if walk.action != command_pb2.WALK_ACTION_DRAIN:
-            predecessor_runs.unlink(context, job_key, heir)
-        overlap.start_next_queued(context, heir)
+            predecessor_runs.unlink(context, job_key, successor)
+        overlap.start_next_queued(context, successor)
 
 
-def _end_pass(context: ApplyContext, walk: command_pb2.Walk, work_key: bytes) -> int:
+def end_pass(context: ApplyContext, walk: command_pb2.Walk, work_key: bytes) -> int:
     """Ends one pass of a retirement over its jobs, and returns the steps taken.
 
     If the pass never waited and no queued work concerns these jobs, the retirement turns into a cancel. Otherwise it is
     queued for another pass.
     """
-    is_quiet, looked_at, others = not walk.has_waited, 0, 0
+    is_quiet, scanned, others = not walk.has_waited, 0, 0
     for work in queued_dependency_work(context.writer) if is_quiet and walk.count > 1 else ():
-        looked_at += 1
+        scanned += 1
         if work.kind != WorkKind.WORKFLOW_OPERATION:
             others += 1
             if others > _MAX_WORK_SCANNED or walk.first <= work.job < walk.first + walk.count:
@@ -239,30 +239,30 @@ def _end_pass(context: ApplyContext, walk: command_pb2.Walk, work_key: bytes) ->
         walk.action = command_pb2.WALK_ACTION_CANCEL
     else:
         context.graph.done(work_key)
-        _queue(context, walk)
-    _save(context, walk)
-    return looked_at // _READS_PER_STEP
+        enqueue(context, walk)
+    save(context, walk)
+    return scanned // _READS_PER_STEP
 
 
 def _awaited_key(execution_row: bytes) -> bytes:
     return declared_keys.AWAITED_EXECUTIONS + execution_row[rows.EXECUTION_PROFILE] + execution_row[rows.EXECUTION_JOB]
 
 
-def _queue(context: ApplyContext, walk: command_pb2.Walk) -> None:
+def enqueue(context: ApplyContext, walk: command_pb2.Walk) -> None:
     context.graph.add(Work(WorkKind.WORKFLOW_OPERATION, walk.first, execution=walk.token))
 
 
-def _retiring_key(walk: command_pb2.Walk) -> bytes:
+def retiring_key(walk: command_pb2.Walk) -> bytes:
     return declared_keys.RETIRING + walk.declaration + keys.pack_id(walk.first)
 
 
-def _key(walk: command_pb2.Walk) -> bytes:
+def key_of(walk: command_pb2.Walk) -> bytes:
     return declared_keys.operation(walk.first, walk.token)
 
 
-def _load(context: ApplyContext, key: bytes) -> command_pb2.Walk:
+def load(context: ApplyContext, key: bytes) -> command_pb2.Walk:
     return command_pb2.Walk.FromString(context.writer.get_all(context.tables.declared, [key])[0])
 
 
-def _save(context: ApplyContext, walk: command_pb2.Walk) -> None:
-    context.writer.put(context.tables.declared, _key(walk), walk.SerializeToString(deterministic=True))
+def save(context: ApplyContext, walk: command_pb2.Walk) -> None:
+    context.writer.put(context.tables.declared, key_of(walk), walk.SerializeToString(deterministic=True))

@@ -32,7 +32,7 @@ def _retire(context: ApplyContext, declared: command_pb2.Declaration) -> int:
 
     Returns the time up to which they have processed their ticks.
     """
-    settled_ms = 0
+    processed_ms = 0
     jobs = context.writer.get_many(context.tables.jobs, id_columns.pack_id_range(declared.id, declared.count))
     for job_key, job_row in jobs:
         state = job_row[rows.JOB_STATE]
@@ -42,9 +42,9 @@ def _retire(context: ApplyContext, declared: command_pb2.Declaration) -> int:
             removal.free_name(context, job_key, job_row)
         if job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE:
             fired_row = update.fire_due_ticks(context, job_key, job_row)
-            settled_ms = max(settled_ms, update.end_schedule(context, job_key, fired_row, SKIP_REASON_UPDATED))
+            processed_ms = max(processed_ms, update.end_schedule(context, job_key, fired_row, SKIP_REASON_UPDATED))
         else:
             succession.stop_one_off(context, declared, job_key, job_row)
     if jobs:
         workflow_operations.begin(context, command_pb2.WALK_ACTION_DRAIN, declared.id, declared.count)
-    return settled_ms
+    return processed_ms

@@ -16,28 +16,30 @@ from raftsched.v1.apply_pb2 import RESOURCE_KIND_JOB
 def begin_level(context: ApplyContext) -> None:
     """Records the name of each retirement in progress. There are few, so one command migrates them all."""
     writer, table = context.writer, context.tables.declared
-    for walk_key, value in list(with_prefix(writer, table, declared_keys.OPERATIONS)):
-        walk = command_pb2.Walk.FromString(value)
-        if walk.action != command_pb2.WALK_ACTION_DRAIN:
+    for operation_key, value in list(with_prefix(writer, table, declared_keys.OPERATIONS)):
+        operation = command_pb2.Walk.FromString(value)
+        if operation.action != command_pb2.WALK_ACTION_DRAIN:
             continue
-        if (named := get_declaration(writer, declared_keys.workflow_name(walk.first))) is not None:
-            walk.declaration = declared_keys.key_of(named)
-            _retire_steps(context, walk)
-        elif (job_row := writer.get(context.tables.jobs, keys.pack_id(walk.first))) is not None:
+        if (named := get_declaration(writer, declared_keys.workflow_name(operation.first))) is not None:
+            operation.declaration = declared_keys.key_of(named)
+            _retire_steps(context, operation)
+        elif (job_row := writer.get(context.tables.jobs, keys.pack_id(operation.first))) is not None:
             namespace = context.catalog.profile(job_row[rows.JOB_PROFILE]).message.namespace
-            walk.declaration = declared_keys.declaration(RESOURCE_KIND_JOB, namespace, rows.JobRow.unpack(job_row).name)
+            operation.declaration = declared_keys.declaration(
+                RESOURCE_KIND_JOB, namespace, rows.JobRow.unpack(job_row).name
+            )
         else:
             continue
-        writer.put(table, walk_key, walk.SerializeToString(deterministic=True))
-        writer.put(table, declared_keys.RETIRING + walk.declaration + keys.pack_id(walk.first), b"")
+        writer.put(table, operation_key, operation.SerializeToString(deterministic=True))
+        writer.put(table, declared_keys.RETIRING + operation.declaration + keys.pack_id(operation.first), b"")
 
 
-def _retire_steps(context: ApplyContext, walk: command_pb2.Walk) -> None:
+def _retire_steps(context: ApplyContext, operation: command_pb2.Walk) -> None:
     """Flags a retiring workflow's steps, which keeps a resume by name from restarting a root that the apply has
     stopped.
     """
-    writer, is_pruned = context.writer, get_declaration(context.writer, walk.declaration) is None
+    writer, is_pruned = context.writer, get_declaration(context.writer, operation.declaration) is None
     if is_pruned:
-        writer.put(context.tables.declared, declared_keys.pruned(walk.declaration), keys.pack_id(walk.first))
-    for job_key, _ in writer.get_many(context.tables.jobs, id_columns.pack_id_range(walk.first, walk.count)):
+        writer.put(context.tables.declared, declared_keys.pruned(operation.declaration), keys.pack_id(operation.first))
+    for job_key, _ in writer.get_many(context.tables.jobs, id_columns.pack_id_range(operation.first, operation.count)):
         retired.set_flag(context, job_key, retirement_flags.PRUNED if is_pruned else retirement_flags.REPLACED)

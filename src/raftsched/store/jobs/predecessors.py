@@ -31,7 +31,10 @@ def of_name(reader: View | Writer, namespace: str, name: str) -> list[int]:
     """Returns the ids of the retiring jobs and steps that had this job name."""
     singles = retiring_ids(reader, declared_keys.declaration(apply_pb2.RESOURCE_KIND_JOB, namespace, name))
     steps = retired_steps(reader, namespace, name)
-    return [*singles, *(step for step, drain in steps.items() if reader.get(reader.tables.declared, drain) is not None)]
+    return [
+        *singles,
+        *(step for step, retiring_key in steps.items() if reader.get(reader.tables.declared, retiring_key) is not None),
+    ]
 
 
 def retired_steps(reader: View | Writer, namespace: str, name: str) -> dict[int, bytes]:
@@ -40,7 +43,7 @@ def retired_steps(reader: View | Writer, namespace: str, name: str) -> dict[int,
     """
     prefix = declared_keys.retired_steps(declared_keys.declaration(apply_pb2.RESOURCE_KIND_JOB, namespace, name))
     found = with_prefix(reader, reader.tables.declared, prefix)
-    return {keys.unpack_id(key.removeprefix(prefix)): drain for key, drain in found}
+    return {keys.unpack_id(key.removeprefix(prefix)): retiring_key for key, retiring_key in found}
 
 
 def of_step(reader: View | Writer, job: int) -> list[int]:

@@ -12,8 +12,8 @@ from raftsched.store.records import alert_rows
 from raftsched.v1 import alert_pb2
 from raftsched.v1.alert_pb2 import AlertDelivery, ChannelHealth
 
-_HOLDING = (alert_pb2.CHANNEL_STATE_THROTTLED, alert_pb2.CHANNEL_STATE_STOPPED)
-_MOST_FAILURES = (1 << 32) - 1
+_BLOCKING_STATES = (alert_pb2.CHANNEL_STATE_THROTTLED, alert_pb2.CHANNEL_STATE_STOPPED)
+_MAX_FAILURES = (1 << 32) - 1
 
 
 def note_attempt(context: ApplyContext, record: RecordDelivery, delivery: AlertDelivery) -> None:
@@ -34,7 +34,7 @@ def note_attempt(context: ApplyContext, record: RecordDelivery, delivery: AlertD
     if not attempt.error:
         _send_again(context, record.channel, before.refused_number)
     else:
-        health.failures = min(before.failures + 1, _MOST_FAILURES)
+        health.failures = min(before.failures + 1, _MAX_FAILURES)
         health.since_time.CopyFrom(before.since_time if before.failures else attempt.time)
         if before.state == alert_pb2.CHANNEL_STATE_STOPPED:
             health.state, health.refused_number = before.state, before.refused_number
@@ -53,7 +53,7 @@ def note_put(context: ApplyContext, name: str, *, has_changed: bool) -> None:
     if context.level < levels.LEVEL_3:
         return
     before = _load(context, name)
-    if has_changed or before.state in _HOLDING:
+    if has_changed or before.state in _BLOCKING_STATES:
         _send_again(context, name, before.refused_number)
         _save(context, name, ChannelHealth(state=alert_pb2.CHANNEL_STATE_UNTRIED))
 

@@ -17,7 +17,7 @@ from raftsched.state.memory import job_history
 from raftsched.state.memory.alerts import Rule, RuleGroup, rules_of_job
 from raftsched.state.memory.feed import Change
 from raftsched.state.rules.alerts import ledger
-from raftsched.state.rules.alerts.standing import standing_failure
+from raftsched.state.rules.alerts.standing import _find_unresolved_failure
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.executions import columns
 from raftsched.store.executions.columns import Segment
@@ -44,9 +44,9 @@ _MAY_RAISE: dict[int, tuple[int, ...]] = {
 }
 _JOB_ENDS = (event_pb2.EVENT_TYPE_JOB_CANCELLED, event_pb2.EVENT_TYPE_JOB_DELETED)
 _RUN_ENDS = (_SUCCEEDED, event_pb2.EVENT_TYPE_EXECUTION_DEAD_LETTER, event_pb2.EVENT_TYPE_EXECUTION_CANCELLED)
-_DEALT_WITH = (event_pb2.EVENT_TYPE_EXECUTION_REPLAYED, event_pb2.EVENT_TYPE_EXECUTION_DISCARDED)
-_MAY_RESOLVE = frozenset({_LEASED, event_pb2.EVENT_TYPE_JOB_UPDATED, *_JOB_ENDS, *_RUN_ENDS, *_DEALT_WITH})
-_FIRES_NO_MORE = (rows.JOB_FIRED, rows.JOB_COMPLETED)
+_REPLAYED_OR_DISCARDED = (event_pb2.EVENT_TYPE_EXECUTION_REPLAYED, event_pb2.EVENT_TYPE_EXECUTION_DISCARDED)
+_MAY_RESOLVE = frozenset({_LEASED, event_pb2.EVENT_TYPE_JOB_UPDATED, *_JOB_ENDS, *_RUN_ENDS, *_REPLAYED_OR_DISCARDED})
+_FINAL_JOB_STATES = (rows.JOB_FIRED, rows.JOB_COMPLETED)
 
 
 def raise_and_resolve(context: ApplyContext) -> None:
@@ -56,12 +56,12 @@ def raise_and_resolve(context: ApplyContext) -> None:
         return
     for change in [part for whole in context.feed.changes for part in whole.by_source()]:
         if book.by_job and change.type in _MAY_RESOLVE:
-            _resolve_what_is_over(context, change)
+            _resolve_cleared_alerts(context, change)
         if groups := book.groups(_MAY_RAISE.get(change.type, ()), change.source):
             _raise_breaches(context, change, groups)
 
 
-def _pieces(change: Change) -> Iterator[tuple[Segment | None, list[bytes]]]:
+def _segments_with_jobs(change: Change) -> Iterator[tuple[Segment | None, list[bytes]]]:
     """Yields each segment (a run of executions with consecutive ids) of the change, with the keys of its jobs.
 
     For a change that concerns jobs instead of executions, the segment is None.
@@ -79,7 +79,7 @@ def _execution(one: Segment, offset: int) -> rows.ExecutionRow:
 
 def _raise_breaches(context: ApplyContext, change: Change, groups: list[RuleGroup]) -> None:
     book, now_ms = context.alerts, context.now_ms
-    for one, job_keys in _pieces(change):
+    for one, job_keys in _segments_with_jobs(change):
         if one is not None and change.type == _LEASED and not _may_be_late(context, one, groups):
             continue
         if all(book.is_muted(rule, now_ms) for group in groups for rule in group):
@@ -92,7 +92,7 @@ def _raise_breaches(context: ApplyContext, change: Change, groups: list[RuleGrou
             for rule in rules_of_job(groups, job, job_row):
                 if job in rule.open or book.is_muted(rule, now_ms):
                     continue
-                facts = _skip(rule, change) if one is None else _breach(context, rule, job_row, one, offset)
+                facts = _skip_breach(rule, change) if one is None else _breach(context, rule, job_row, one, offset)
                 if facts is not None:
                     ledger.raise_breach(context, rule, job, job_row, facts)
 
@@ -108,7 +108,7 @@ def _may_be_late(context: ApplyContext, one: Segment, groups: list[RuleGroup]) -
     return context.now_ms - earliest_ms > min(group.least_threshold_ms for group in groups)
 
 
-def _skip(rule: Rule, change: Change) -> Alert | None:
+def _skip_breach(rule: Rule, change: Change) -> Alert | None:
     reason = cast("execution_pb2.SkipReason", change.skip_reason)
     return Alert(skip_reason=reason) if reason in rule.message.skip_reasons else None
 
@@ -144,17 +144,17 @@ def _start_delay_ms(context: ApplyContext, job_row: bytes, one: Segment, offset:
     return context.now_ms - max(job_history.due_ms(context.catalog, execution), created_ms)
 
 
-def _resolve_what_is_over(context: ApplyContext, change: Change) -> None:
+def _resolve_cleared_alerts(context: ApplyContext, change: Change) -> None:
     by_job = context.alerts.by_job
-    for one, job_keys in _pieces(change):
+    for one, job_keys in _segments_with_jobs(change):
         if by_job.keys().isdisjoint(job_keys):
             continue
         for offset, job_key in enumerate(job_keys):
             for alert in list(by_job.get(job_key, {}).values()):
-                _resolve_if_over(context, alert, change, one, offset)
+                _resolve_if_cleared(context, alert, change, one, offset)
 
 
-def _resolve_if_over(context: ApplyContext, alert: Alert, change: Change, one: Segment | None, offset: int) -> None:
+def _resolve_if_cleared(context: ApplyContext, alert: Alert, change: Change, one: Segment | None, offset: int) -> None:
     rule = context.alerts.rule_of(alert)
     job_row = context.writer.get(context.tables.jobs, keys.pack_id(alert.job_id))
     if rule is None or job_row is None or change.type in _JOB_ENDS:
@@ -163,7 +163,7 @@ def _resolve_if_over(context: ApplyContext, alert: Alert, change: Change, one: S
         # After an update, the job may no longer match the rule.
         if rule not in rules_of_job(context.alerts.groups([alert.kind], change.source), alert.job_id, job_row):
             ledger.resolve(context, alert, ALERT_END_UNWATCHED)
-    elif not _may_be_over(context, rule, alert, job_row, change, one, offset):
+    elif not _may_have_cleared(context, rule, alert, job_row, change, one, offset):
         return
     elif context.level >= levels.LEVEL_3 and alert.kind in alerts.FAILURE_KINDS:
         _resolve_failures(context, alert, job_row, _execution(one, offset))
@@ -182,24 +182,26 @@ def _resolve_failures(context: ApplyContext, alert: Alert, job_row: bytes, ended
         ledger.resolve(context, alert, ALERT_END_JOB_SUCCEEDED)
     elif ended.status == ExecutionState.SUCCEEDED:
         return
-    elif found := standing_failure(context.writer, alert, job_row):
-        ledger.point_at(context, alert, found[0], found[1].error)
+    elif found := _find_unresolved_failure(context.writer, alert, job_row):
+        ledger.set_execution(context, alert, found[0], found[1].error)
     else:
         ledger.resolve(context, alert)
 
 
-def _may_be_over(
+def _may_have_cleared(
     context: ApplyContext, rule: Rule, alert: Alert, job_row: bytes, change: Change, one: Segment, offset: int
 ) -> bool:
-    was_last = job_row[rows.JOB_STATE] in _FIRES_NO_MORE
+    was_last = job_row[rows.JOB_STATE] in _FINAL_JOB_STATES
     if alert.kind == ALERT_KIND_STARTS_LATE and change.type == _LEASED:
         delay_ms = _start_delay_ms(context, job_row, one, offset)
         return delay_ms is not None and delay_ms <= rule.threshold_ms
     if alert.kind in (ALERT_KIND_STARTS_LATE, ALERT_KIND_SKIPPED):
         return (change.type == _LEASED and not one.extra) or (was_last and change.type in _RUN_ENDS)
     if alert.kind == ALERT_KIND_DEAD_LETTER:
-        return change.type == _SUCCEEDED or (change.type in _DEALT_WITH and one.first + offset == alert.execution_id)
+        return change.type == _SUCCEEDED or (
+            change.type in _REPLAYED_OR_DISCARDED and one.first + offset == alert.execution_id
+        )
     if alert.kind == ALERT_KIND_REPEATED_FAILURES:
-        given_up = (event_pb2.EVENT_TYPE_EXECUTION_DISCARDED, event_pb2.EVENT_TYPE_EXECUTION_CANCELLED)
-        return change.type == _SUCCEEDED or (was_last and change.type in given_up)
+        abandoned = (event_pb2.EVENT_TYPE_EXECUTION_DISCARDED, event_pb2.EVENT_TYPE_EXECUTION_CANCELLED)
+        return change.type == _SUCCEEDED or (was_last and change.type in abandoned)
     return False

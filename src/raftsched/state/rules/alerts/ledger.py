@@ -57,10 +57,10 @@ def _open(context: ApplyContext, alert: Alert) -> None:
     writer.put(table, alert_rows.RAISED, keys.pack_id(alert.id))
     writer.put(table, alert_rows.open_alert(alert.id, is_alarm=not alert.rule), alert.SerializeToString())
     context.alerts.add(alert)
-    _announce(context, alert, event_pb2.EVENT_TYPE_ALERT_RAISED, alerts.RAISED)
+    _notify(context, alert, event_pb2.EVENT_TYPE_ALERT_RAISED, alerts.RAISED)
 
 
-def point_at(context: ApplyContext, alert: Alert, execution: int, error: str) -> None:
+def set_execution(context: ApplyContext, alert: Alert, execution: int, error: str) -> None:
     """Changes the execution and the error that an open alert refers to. Emits no event."""
     alert.execution_id, alert.error = execution, error[: alerts.ERROR_MAX_LENGTH]
     key = alert_rows.open_alert(alert.id, is_alarm=False)
@@ -79,26 +79,26 @@ def resolve(context: ApplyContext, alert: Alert, end: alert_pb2.AlertEnd = alert
     writer.put(table, alert_rows.RESOLVED + keys.pack_id(number), alert.SerializeToString())
     if number > alerts.RESOLVED_KEPT:
         writer.delete(table, alert_rows.RESOLVED + keys.pack_id(number - alerts.RESOLVED_KEPT))
-    _announce(context, alert, event_pb2.EVENT_TYPE_ALERT_RESOLVED, alerts.RESOLVED)
+    _notify(context, alert, event_pb2.EVENT_TYPE_ALERT_RESOLVED, alerts.RESOLVED)
 
 
-def _announce(context: ApplyContext, alert: Alert, event_type: int, message_type: str) -> None:
+def _notify(context: ApplyContext, alert: Alert, event_type: int, message_type: str) -> None:
     context.feed.alert(event_type, alert)
     if rule := context.alerts.rule_of(alert):
         names = list(rule.message.channels)
     else:
         names = sorted(name for name, channel in context.alerts.channels.items() if channel.cluster_alarms)
     for name in names:
-        post_alert(context, name, alert, message_type)
+        enqueue_alert(context, name, alert, message_type)
 
 
-def post_alert(context: ApplyContext, channel: str, alert: Alert, message_type: str) -> None:
+def enqueue_alert(context: ApplyContext, channel: str, alert: Alert, message_type: str) -> None:
     # The id is a hash that covers the alert's timestamps, which keeps it unique across clusters and restores.
     message_id = alert_rows.message_id(channel, alert.SerializeToString())
-    post(context, AlertDelivery(channel=channel, message_id=message_id, type=message_type, alert=alert))
+    enqueue(context, AlertDelivery(channel=channel, message_id=message_id, type=message_type, alert=alert))
 
 
-def post(context: ApplyContext, delivery: AlertDelivery) -> None:
+def enqueue(context: ApplyContext, delivery: AlertDelivery) -> None:
     """Appends a message to its channel's delivery queue.
 
     A channel keeps DELIVERIES_KEPT deliveries. Beyond that the oldest is deleted, even if it is still pending.

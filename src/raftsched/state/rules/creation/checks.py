@@ -190,13 +190,13 @@ def _refuse_taken(
         seen.add((namespace, name))
 
 
-def _check_each(column: Sequence[int], is_right: Callable[[int], bool], problem: str, field: str) -> None:
-    """Raises InvalidField for the first value that fails `is_right`.
+def _check_each(column: Sequence[int], is_valid: Callable[[int], bool], problem: str, field: str) -> None:
+    """Raises InvalidField for the first value that fails `is_valid`.
 
     The valid values must form an interval, because the usual case checks only the minimum and the maximum.
     """
-    if not (is_right(min(column)) and is_right(max(column))):
-        number = next(number for number, value in enumerate(column) if not is_right(value))
+    if not (is_valid(min(column)) and is_valid(max(column))):
+        number = next(number for number, value in enumerate(column) if not is_valid(value))
         raise InvalidField(problem, field=f"jobs[{number}].{field}")
 
 

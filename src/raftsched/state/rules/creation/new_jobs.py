@@ -80,7 +80,7 @@ def write_jobs(
     # The ids and due times of the one-offs, and of the recurring jobs.
     due_first: tuple[list[int], list[int]] = [], []
     due_tick: tuple[list[int], list[int]] = [], []
-    starved: list[bytes] = []
+    awaiting_ticks: list[bytes] = []
     pack = rows.JOB.pack
     names = map(str.encode, jobs.names)
     fields = zip(jobs.profiles, jobs.schedules, jobs.due_ms, names, jobs.payloads, jobs.labels, strict=True)
@@ -91,7 +91,7 @@ def write_jobs(
         if pending is not None and not pending.schedule.every_ms:
             if pending.first_tick_ms is None:
                 scheduled_for_ms, state = now_ms, rows.JOB_AWAITING_TICKS
-                starved.append(keys.awaiting_ticks(pending.schedule.id, number))
+                awaiting_ticks.append(keys.awaiting_ticks(pending.schedule.id, number))
             else:
                 scheduled_for_ms = pending.first_tick_ms
         if profile.depends:
@@ -117,8 +117,8 @@ def write_jobs(
         for job_key, labels in zip(job_keys, jobs.labels, strict=True):
             if stored_counts.PACKED_LABEL in labels:
                 stored_counts.update_job(context, job_key)
-    if starved:
-        writer.put_same(tables.awaiting_ticks, sorted(starved), b"")
+    if awaiting_ticks:
+        writer.put_same(tables.awaiting_ticks, sorted(awaiting_ticks), b"")
     if jobs.delayed and context.level >= levels.LEVEL_2:
         delayed = sorted(jobs.delayed)
         extra_keys = [keys.extra(job_keys[number], keys.EXTRA_DELAYED) for number in delayed]

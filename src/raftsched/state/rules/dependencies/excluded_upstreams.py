@@ -64,10 +64,10 @@ class ExclusionSearch:
         Returns none if a root of the job's graph has backfilled the tick, since the backfill may reach the other roots
         too.
         """
-        found = [upstream for upstream in self._recurring(wait) if self._is_left_out(upstream)]
+        found = [upstream for upstream in self._recurring(wait) if self._is_excluded(upstream)]
         return found if found and not any(map(self._is_backfilled, self._roots(wait))) else []
 
-    def _is_left_out(self, job_key: bytes) -> bool:
+    def _is_excluded(self, job_key: bytes) -> bool:
         """Whether the job is excluded, by a depth-first search of its upstreams.
 
         As soon as one upstream turns out not to be excluded, the same is true of every job on the path to it.
@@ -137,12 +137,14 @@ class ExclusionSearch:
             skip = rows.SkippedRow.unpack(value)
             if skip.last_scheduled_for_ms >= time_ms:
                 job_row = context.writer.get(context.tables.jobs, job_key)
-                return job_row is not None and self._holds(job_key, job_row, keys.unpack_id(key[keys.ID_BYTES :]), skip)
+                return job_row is not None and self._range_covers(
+                    job_key, job_row, keys.unpack_id(key[keys.ID_BYTES :]), skip
+                )
             if skip.count > 1:
                 break
         return False
 
-    def _holds(self, job_key: bytes, job_row: bytes, first_ms: int, skip: rows.SkippedRow) -> bool:
+    def _range_covers(self, job_key: bytes, job_row: bytes, first_ms: int, skip: rows.SkippedRow) -> bool:
         """Whether the tick belongs to the skipped range that starts at `first_ms`.
 
         A missed start deadline may have cancelled an execution, and that outcome does create instances. Such a skip is
@@ -161,8 +163,8 @@ class ExclusionSearch:
 
     def _is_backfilled(self, job_key: bytes) -> bool:
         context, prefix = self._context, keys.extra_out_of_order(job_key, self._instance_ms, b"")
-        beside = [key[len(prefix) :] for key, _ in with_prefix(context.writer, context.tables.extras, prefix)]
+        execution_keys = [key[len(prefix) :] for key, _ in with_prefix(context.writer, context.tables.extras, prefix)]
         return any(
             rows.cause_of(execution_row) == execution_pb2.EXECUTION_CAUSE_BACKFILL
-            for _, execution_row in context.executions.get_many(beside)
+            for _, execution_row in context.executions.get_many(execution_keys)
         )

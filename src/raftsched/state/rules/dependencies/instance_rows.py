@@ -36,25 +36,25 @@ def load(context: ApplyContext, job_key: bytes) -> DependentJob | None:
     return DependentJob(job_key, job_row, Wait.unpack(value))
 
 
-def counts_of(context: ApplyContext, waiting: DependentJob, instance: bytes) -> Instance:
+def counts_of(context: ApplyContext, job: DependentJob, instance: bytes) -> Instance:
     """Returns the instance's row, or an empty Instance if there is none. `instance` is the packed scheduled time."""
-    value = context.writer.get(context.tables.waits, waiting.job_key + instance)
+    value = context.writer.get(context.tables.waits, job.job_key + instance)
     return Instance.unpack(value) if value is not None else Instance()
 
 
-def save(context: ApplyContext, waiting: DependentJob, instance_ms: int, state: Instance) -> None:
+def save(context: ApplyContext, job: DependentJob, instance_ms: int, state: Instance) -> None:
     """Writes the instance's row, and updates its entry in the job's ASIDE or LATE list."""
-    context.writer.put(context.tables.waits, waiting.job_key + keys.pack_id(instance_ms), state.pack())
+    context.writer.put(context.tables.waits, job.job_key + keys.pack_id(instance_ms), state.pack())
     if state.place:
-        unlist(context, waiting, instance_ms)
+        unlist(context, job, instance_ms)
         if state.place == Place.LATE or state.is_unstarted:
-            key = keys.instance_list(waiting.job_key, state.place) + keys.pack_id(instance_ms)
+            key = keys.instance_list(job.job_key, state.place) + keys.pack_id(instance_ms)
             context.writer.put(context.tables.waits, key, b"")
 
 
-def unlist(context: ApplyContext, waiting: DependentJob, instance_ms: int) -> None:
+def unlist(context: ApplyContext, job: DependentJob, instance_ms: int) -> None:
     for place in (Place.ASIDE, Place.LATE):
-        key = keys.instance_list(waiting.job_key, place) + keys.pack_id(instance_ms)
+        key = keys.instance_list(job.job_key, place) + keys.pack_id(instance_ms)
         context.writer.delete(context.tables.waits, key)
 
 
@@ -80,29 +80,29 @@ def kept_times_ms(
     return found
 
 
-def propagate(context: ApplyContext, waiting: DependentJob, instance_ms: int, ended: Ended, opens_ms: int) -> None:
+def propagate(context: ApplyContext, job: DependentJob, instance_ms: int, ended: Ended, opens_ms: int) -> None:
     """Queues a notification to the job's downstreams, if it has any, of an outcome that has no execution."""
-    if context.writer.get(context.tables.edges, keys.edges_of(waiting.job_key)) is not None:
-        job = keys.unpack_id(waiting.job_key)
-        context.graph.add(Work(WorkKind.NOTIFY, job, instance_ms, ended=ended, opens_ms=opens_ms))
+    if context.writer.get(context.tables.edges, keys.edges_of(job.job_key)) is not None:
+        job_id = keys.unpack_id(job.job_key)
+        context.graph.add(Work(WorkKind.NOTIFY, job_id, instance_ms, ended=ended, opens_ms=opens_ms))
 
 
-def record_skipped(context: ApplyContext, waiting: DependentJob, instance_ms: int, reason: int = UPSTREAM) -> bool:
+def record_skipped(context: ApplyContext, job: DependentJob, instance_ms: int, reason: int = UPSTREAM) -> bool:
     """Records the instance's occurrence as skipped. Returns False if it was already recorded."""
-    key = waiting.job_key + keys.pack_id(instance_ms)
+    key = job.job_key + keys.pack_id(instance_ms)
     if context.writer.get(context.tables.skipped, key) is not None:
         return False
     context.writer.put(context.tables.skipped, key, rows.SkippedRow(reason, 1, instance_ms).pack())
-    if counts_of(context, waiting, keys.pack_id(instance_ms)).revived:
+    if counts_of(context, job, keys.pack_id(instance_ms)).revived:
         # A revived instance was skipped once before, and the metrics counted it then.
-        context.feed.skipped(waiting.job_key, reason)
+        context.feed.skipped(job.job_key, reason)
     else:
-        skipped.announce(context, waiting.job_key, reason)
+        skipped.announce(context, job.job_key, reason)
     return True
 
 
-def remove_skip_record(context: ApplyContext, waiting: DependentJob, instance_ms: int) -> None:
-    key = waiting.job_key + keys.pack_id(instance_ms)
+def remove_skip_record(context: ApplyContext, job: DependentJob, instance_ms: int) -> None:
+    key = job.job_key + keys.pack_id(instance_ms)
     value = context.writer.get(context.tables.skipped, key)
     if value is not None and rows.SkippedRow.unpack(value).reason == UPSTREAM:
         context.writer.delete(context.tables.skipped, key)

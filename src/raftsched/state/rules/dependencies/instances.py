@@ -50,11 +50,11 @@ def notify(context: ApplyContext, downstream: bytes, work: Work, *, revived: boo
 
     An outcome that is already counted is ignored. If this call creates the instance, `revived` is its initial flag.
     """
-    waiting = load(context, downstream)
-    if waiting is None:
+    job = load(context, downstream)
+    if job is None:
         return 1, 0
     if work.seen_ms:
-        return _evaluate_next(context, waiting, work.seen_ms)
+        return _evaluate_next(context, job, work.seen_ms)
     table, writer = context.tables.waits, context.writer
     instance = keys.pack_id(work.instance)
     known = writer.get(table, downstream + instance)
@@ -73,14 +73,14 @@ def notify(context: ApplyContext, downstream: bytes, work: Work, *, revived: boo
         return 1, 0
     steps = 1
     if known is None and work.instance:
-        place = kept_instances.begin(context, waiting, work.instance, work.opens_ms) if work.opens_ms else None
+        place = kept_instances.begin(context, job, work.instance, work.opens_ms) if work.opens_ms else None
         if place is None:
             return 1, 0
         counts.place = place
         steps += 1
-        for gone in id_columns.split_ids(waiting.wait.gone):
+        for gone in id_columns.split_ids(job.wait.gone):
             if gone != keys.pack_id(work.job):
-                steps += _count_as_skipped(context, waiting, instance, counts, gone)
+                steps += _count_as_skipped(context, job, instance, counts, gone)
     if value is not None:
         counts.count(before.ended, -1)
     counts.count(work.ended, 1)
@@ -88,32 +88,32 @@ def notify(context: ApplyContext, downstream: bytes, work: Work, *, revived: boo
         writer.delete(table, outcome_key)
     else:
         writer.put(table, outcome_key, Outcome(work.ended, work.execution).pack())
-    save(context, waiting, work.instance, counts)
-    if not work.instance and waiting.wait.recurring:
-        judged, seen_ms = _evaluate_next(context, waiting, 0)
-        return steps + judged, seen_ms
-    steps += _evaluate_instance(context, waiting, work.instance)
-    if known is None and work.instance and counts.ended + waiting.wait.once < waiting.wait.total:
-        steps += _count_excluded(context, waiting, work.instance)
+    save(context, job, work.instance, counts)
+    if not work.instance and job.wait.recurring:
+        evaluated, seen_ms = _evaluate_next(context, job, 0)
+        return steps + evaluated, seen_ms
+    steps += _evaluate_instance(context, job, work.instance)
+    if known is None and work.instance and counts.ended + job.wait.once < job.wait.total:
+        steps += _count_excluded(context, job, work.instance)
     return steps, 0
 
 
 def _next_times_ms(
-    context: ApplyContext, waiting: DependentJob, after_ms: int, until_ms: int = keys.MAX_MS
+    context: ApplyContext, job: DependentJob, after_ms: int, until_ms: int = keys.MAX_MS
 ) -> tuple[list[int], int]:
     """Returns the times of the next instances to process, and the time after which to resume (0 if these
     are the last).
     """
     limit = INSTANCES_AT_ONCE if context.level >= levels.LEVEL_3 else None
-    found = kept_times_ms(context, waiting.job_key, limit, after_ms, until_ms)
+    found = kept_times_ms(context, job.job_key, limit, after_ms, until_ms)
     return found, found[-1] if len(found) == limit else 0
 
 
-def _evaluate_next(context: ApplyContext, waiting: DependentJob, after_ms: int) -> Progress:
+def _evaluate_next(context: ApplyContext, job: DependentJob, after_ms: int) -> Progress:
     """Evaluates the next batch of instances after a one-off upstream has finished, since its outcome counts in all."""
-    found, seen_ms = _next_times_ms(context, waiting, after_ms)
+    found, seen_ms = _next_times_ms(context, job, after_ms)
     for time_ms in found:
-        _evaluate_instance(context, waiting, time_ms)
+        _evaluate_instance(context, job, time_ms)
     return len(found), seen_ms
 
 
@@ -124,19 +124,22 @@ def _supersedes(context: ApplyContext, work: Work, before: Outcome) -> bool:
     """
     if not before.execution:
         return True
-    is_given_up = (before.ended, work.ended) == (Ended.FAILED, Ended.SKIPPED) and context.level >= levels.LEVEL_3
-    return work.execution > before.execution and not is_given_up
+    is_cancelled_replay = (before.ended, work.ended) == (
+        Ended.FAILED,
+        Ended.SKIPPED,
+    ) and context.level >= levels.LEVEL_3
+    return work.execution > before.execution and not is_cancelled_replay
 
 
 def upstream_excluded(context: ApplyContext, downstream: bytes, work: Work) -> Progress:
     """Counts excluded upstreams in the downstream's instances from `work.instance` to `work.opens_ms`."""
-    waiting = load(context, downstream)
-    if waiting is None:
+    job = load(context, downstream)
+    if job is None:
         return 1, 0
     first_ms, last_ms = work.instance, work.opens_ms
     context.graph.add_excluded(downstream, first_ms, last_ms)
-    found, seen_ms = _next_times_ms(context, waiting, work.seen_ms or first_ms - 1, last_ms)
-    return 1 + sum(max(1, _count_excluded(context, waiting, time_ms)) for time_ms in found), seen_ms
+    found, seen_ms = _next_times_ms(context, job, work.seen_ms or first_ms - 1, last_ms)
+    return 1 + sum(max(1, _count_excluded(context, job, time_ms)) for time_ms in found), seen_ms
 
 
 def opened(context: ApplyContext, job_key: bytes, instance_ms: int) -> int:
@@ -144,22 +147,22 @@ def opened(context: ApplyContext, job_key: bytes, instance_ms: int) -> int:
 
     Returns the steps taken.
     """
-    waiting = load(context, job_key)
-    return _count_excluded(context, waiting, instance_ms) if waiting is not None else 1
+    job = load(context, job_key)
+    return _count_excluded(context, job, instance_ms) if job is not None else 1
 
 
-def _count_excluded(context: ApplyContext, waiting: DependentJob, instance_ms: int) -> int:
+def _count_excluded(context: ApplyContext, job: DependentJob, instance_ms: int) -> int:
     if context.level < levels.LEVEL_3:
         return 0
     writer, table, instance = context.writer, context.tables.waits, keys.pack_id(instance_ms)
     search = ExclusionSearch(context, instance_ms)
-    outcomes = [waiting.job_key + instance + upstream for upstream in search.among(waiting.wait)]
+    outcomes = [job.job_key + instance + upstream for upstream in search.among(job.wait)]
     if new := [key for key in outcomes if writer.get(table, key) is None]:
         writer.put_same(table, sorted(new), Outcome(Ended.EXCLUDED, 0).pack())
-        counts = counts_of(context, waiting, instance)
+        counts = counts_of(context, job, instance)
         counts.count(Ended.EXCLUDED, len(new))
-        save(context, waiting, instance_ms, counts)
-        _evaluate_instance(context, waiting, instance_ms)
+        save(context, job, instance_ms, counts)
+        _evaluate_instance(context, job, instance_ms)
     return search.looked_at
 
 
@@ -168,50 +171,50 @@ def upstream_gone(context: ApplyContext, downstream: bytes, work: Work) -> Progr
 
     If it was the last recurring upstream, no new instance can arise, and the downstream becomes UPSTREAM_FAILED.
     """
-    waiting = load(context, downstream)
-    if waiting is None:
+    job = load(context, downstream)
+    if job is None:
         return 1, 0
-    wait, upstream = waiting.wait, keys.pack_id(work.job)
+    wait, upstream = job.wait, keys.pack_id(work.job)
     if upstream not in id_columns.split_ids(wait.gone):
-        wait = waiting.wait = replace(wait, gone=wait.gone + upstream)
+        wait = job.wait = replace(wait, gone=wait.gone + upstream)
         context.writer.put(context.tables.waits, downstream, wait.pack())
-    found, seen_ms = _next_times_ms(context, waiting, work.seen_ms)
+    found, seen_ms = _next_times_ms(context, job, work.seen_ms)
     steps = 1 + len(found)
     for time_ms in found:
         instance = keys.pack_id(time_ms)
-        counts = counts_of(context, waiting, instance)
-        if _count_as_skipped(context, waiting, instance, counts, upstream):
-            save(context, waiting, time_ms, counts)
-            _evaluate_instance(context, waiting, time_ms)
+        counts = counts_of(context, job, instance)
+        if _count_as_skipped(context, job, instance, counts, upstream):
+            save(context, job, time_ms, counts)
+            _evaluate_instance(context, job, time_ms)
         if counts.place == Place.ASIDE:
             steps += kept_instances.release(context, downstream, time_ms)
     if seen_ms:
         return steps, seen_ms
-    _end_if_none_recurs(context, waiting)
+    _end_if_none_recurs(context, job)
     if context.level >= levels.LEVEL_3:
         # The downstream is now excluded from the ticks that only this upstream could have brought.
         context.graph.add_excluded(downstream, 1, keys.MAX_MS)
     return steps, 0
 
 
-def _end_if_none_recurs(context: ApplyContext, waiting: DependentJob) -> None:
-    wait = waiting.wait
+def _end_if_none_recurs(context: ApplyContext, job: DependentJob) -> None:
+    wait = job.wait
     is_last = wait.recurring and len(wait.gone) // keys.ID_BYTES == wait.total - wait.once
-    if is_last and waiting.job_row[rows.JOB_STATE] == rows.JOB_BLOCKED:
-        _set_job_state(context, waiting, rows.JOB_UPSTREAM_FAILED)
-        if context.writer.get(context.tables.edges, keys.edges_of(waiting.job_key)) is not None:
-            context.graph.add(Work(WorkKind.GONE, keys.unpack_id(waiting.job_key)))
+    if is_last and job.job_row[rows.JOB_STATE] == rows.JOB_BLOCKED:
+        _set_job_state(context, job, rows.JOB_UPSTREAM_FAILED)
+        if context.writer.get(context.tables.edges, keys.edges_of(job.job_key)) is not None:
+            context.graph.add(Work(WorkKind.GONE, keys.unpack_id(job.job_key)))
 
 
 def _count_as_skipped(
-    context: ApplyContext, waiting: DependentJob, instance: bytes, counts: Instance, upstream: bytes
+    context: ApplyContext, job: DependentJob, instance: bytes, counts: Instance, upstream: bytes
 ) -> int:
     """Counts the upstream as skipped in the instance, unless it has an outcome or may still get one.
 
     Returns 1 if counted.
     """
     writer, table = context.writer, context.tables.waits
-    outcome = waiting.job_key + instance + upstream
+    outcome = job.job_key + instance + upstream
     if writer.get(table, outcome) is not None or _may_still_report(context, upstream, instance):
         return 0
     writer.put(table, outcome, Outcome(Ended.SKIPPED, 0).pack())
@@ -241,18 +244,18 @@ def evaluate(context: ApplyContext, job_key: bytes, after_ms: int, limit: int) -
 
     Returns the steps taken, and the `after_ms` for the next call, which is None when all instances are done.
     """
-    waiting = load(context, job_key)
-    if waiting is None:
+    job = load(context, job_key)
+    if job is None:
         return 1, None
-    if not waiting.wait.recurring:
-        return _evaluate_instance(context, waiting, 0), None
-    found = kept_times_ms(context, waiting.job_key, max(1, limit // _STEPS_TO_START), after_ms)
+    if not job.wait.recurring:
+        return _evaluate_instance(context, job, 0), None
+    found = kept_times_ms(context, job.job_key, max(1, limit // _STEPS_TO_START), after_ms)
     for time_ms in found:
-        _evaluate_instance(context, waiting, time_ms)
+        _evaluate_instance(context, job, time_ms)
     if found:
         return _STEPS_TO_START * len(found), found[-1]
     # The last recurring upstream may have been cancelled while the job was paused.
-    _end_if_none_recurs(context, waiting)
+    _end_if_none_recurs(context, job)
     return 1, None
 
 
@@ -261,124 +264,122 @@ def left_queue(context: ApplyContext, job_key: bytes, instance_ms: int, executio
 
     `execution` is the id of the resulting execution, or 0 if the occurrence was skipped.
     """
-    waiting = load(context, job_key)
+    job = load(context, job_key)
     value = context.writer.get(context.tables.waits, job_key + keys.pack_id(instance_ms))
-    if waiting is None or value is None:
+    if job is None or value is None:
         return 1
     state = Instance.unpack(value)
-    _note_start(context, waiting, instance_ms, state, execution)
+    _note_start(context, job, instance_ms, state, execution)
     return 1
 
 
-def _evaluate_instance(context: ApplyContext, waiting: DependentJob, instance_ms: int) -> int:
+def _evaluate_instance(context: ApplyContext, job: DependentJob, instance_ms: int) -> int:
     """Evaluates the rule for one instance, adding the outcomes of one-off upstreams to its counts."""
-    common = counts_of(context, waiting, keys.NO_INSTANCE)
-    if waiting.wait.recurring:
-        counts = counts_of(context, waiting, keys.pack_id(instance_ms))
-        _decide(context, waiting, instance_ms, counts, common, counts)
+    common = counts_of(context, job, keys.NO_INSTANCE)
+    if job.wait.recurring:
+        counts = counts_of(context, job, keys.pack_id(instance_ms))
+        _decide(context, job, instance_ms, counts, common, counts)
     else:
-        _decide(context, waiting, 0, common, common)
+        _decide(context, job, 0, common, common)
     return 1
 
 
-def _decide(context: ApplyContext, waiting: DependentJob, instance_ms: int, state: Instance, *counts: Instance) -> None:
+def _decide(context: ApplyContext, job: DependentJob, instance_ms: int, state: Instance, *counts: Instance) -> None:
     """Starts, fails or revives the instance according to the rule.
 
     `state` is the instance's row. The sum of `counts` gives the upstream outcomes.
     """
     if state.state == InstanceState.FIRED:
-        kept_instances.close_if_complete(context, waiting, instance_ms, state)
+        kept_instances.close_if_complete(context, job, instance_ms, state)
         return
     # A paused job neither starts an instance nor records an unmet rule, but its UNMET instances can be revived.
-    is_held = waiting.job_row[rows.JOB_STATE] == rows.JOB_BLOCKED_PAUSED and context.level >= levels.LEVEL_3
-    if state.state == InstanceState.QUEUED or not (is_held or waiting.job_row[rows.JOB_STATE] in _WAITS):
+    is_paused = job.job_row[rows.JOB_STATE] == rows.JOB_BLOCKED_PAUSED and context.level >= levels.LEVEL_3
+    if state.state == InstanceState.QUEUED or not (is_paused or job.job_row[rows.JOB_STATE] in _WAITS):
         return
     verdict = judge_rule(
-        Rule(waiting.wait.rule),
-        waiting.wait.total,
+        Rule(job.wait.rule),
+        job.wait.total,
         succeeded=sum(part.succeeded for part in counts),
         failed=sum(part.failed for part in counts),
         skipped=sum(part.skipped for part in counts),
     )
     if verdict is Verdict.NEVER:
-        is_resumed = not waiting.wait.recurring and waiting.job_row[rows.JOB_STATE] == rows.JOB_BLOCKED
-        is_news = state.state != InstanceState.UNMET or is_resumed
-        if is_news and not is_held and not _is_suppressed(context, waiting, counts):
+        is_resumed = not job.wait.recurring and job.job_row[rows.JOB_STATE] == rows.JOB_BLOCKED
+        is_change = state.state != InstanceState.UNMET or is_resumed
+        if is_change and not is_paused and not _is_suppressed(context, job, counts):
             state.state = InstanceState.UNMET
-            save(context, waiting, instance_ms, state)
-            _record_unmet(context, waiting, instance_ms, state)
+            save(context, job, instance_ms, state)
+            _record_unmet(context, job, instance_ms, state)
         return
     if state.state == InstanceState.UNMET:
         state.state, state.revived = InstanceState.OPEN, True
-        save(context, waiting, instance_ms, state)
-        _revive(context, waiting, instance_ms)
-    if verdict is Verdict.MET and not is_held and not _is_suppressed(context, waiting, counts):
-        _start(context, waiting, instance_ms, state)
+        save(context, job, instance_ms, state)
+        _revive(context, job, instance_ms)
+    if verdict is Verdict.MET and not is_paused and not _is_suppressed(context, job, counts):
+        _start(context, job, instance_ms, state)
 
 
-def _is_suppressed(context: ApplyContext, waiting: DependentJob, counts: Sequence[Instance]) -> bool:
+def _is_suppressed(context: ApplyContext, job: DependentJob, counts: Sequence[Instance]) -> bool:
     """Whether the job is suppressed (see suppression.py) and the verdict involves a failed or skipped upstream."""
-    return any(part.skipped or part.failed for part in counts) and suppression.is_suppressed(context, waiting.job_key)
+    return any(part.skipped or part.failed for part in counts) and suppression.is_suppressed(context, job.job_key)
 
 
-def _start(context: ApplyContext, waiting: DependentJob, instance_ms: int, state: Instance) -> None:
+def _start(context: ApplyContext, job: DependentJob, instance_ms: int, state: Instance) -> None:
     """Starts the instance's occurrence. This happens only once, because the instance is FIRED or QUEUED afterwards."""
-    job_row, scheduled_for_ms = waiting.job_row, instance_ms
-    if not waiting.wait.recurring:
+    job_row, scheduled_for_ms = job.job_row, instance_ms
+    if not job.wait.recurring:
         scheduled_for_ms = context.now_ms
         job_row = rows.changed_job(job_row, state=rows.JOB_FIRED, scheduled_for_ms=scheduled_for_ms)
     cause = execution_pb2.EXECUTION_CAUSE_DEPENDENCY
-    started = overlap.start(context, waiting.job_key, job_row, scheduled_for_ms, cause)
-    waiting.job_row = started.job_row
+    started = overlap.start(context, job.job_key, job_row, scheduled_for_ms, cause)
+    job.job_row = started.job_row
     if started.queued:
         state.state = InstanceState.QUEUED
-        save(context, waiting, instance_ms, state)
+        save(context, job, instance_ms, state)
         return
     execution = keys.unpack_id(started.execution_key) if started.execution_key is not None else 0
-    _note_start(context, waiting, instance_ms, state, execution)
+    _note_start(context, job, instance_ms, state, execution)
 
 
-def _note_start(
-    context: ApplyContext, waiting: DependentJob, instance_ms: int, state: Instance, execution: int
-) -> None:
+def _note_start(context: ApplyContext, job: DependentJob, instance_ms: int, state: Instance, execution: int) -> None:
     """Records the instance as FIRED. `execution` is 0 if the occurrence was skipped, which the downstreams
     then learn.
     """
     state.state, state.execution = InstanceState.FIRED, execution
-    save(context, waiting, instance_ms, state)
+    save(context, job, instance_ms, state)
     if execution:
         return
-    propagate(context, waiting, instance_ms, Ended.SKIPPED, state.opens_ms)
+    propagate(context, job, instance_ms, Ended.SKIPPED, state.opens_ms)
     if context.level >= levels.LEVEL_3:
         # The instance stays until the downstreams have counted the skip, as evidence that the tick is still
         # propagating. See excluded_upstreams.py.
-        context.graph.add(Work(WorkKind.CLOSE, keys.unpack_id(waiting.job_key), instance_ms))
+        context.graph.add(Work(WorkKind.CLOSE, keys.unpack_id(job.job_key), instance_ms))
     else:
-        kept_instances.close_if_complete(context, waiting, instance_ms, state)
+        kept_instances.close_if_complete(context, job, instance_ms, state)
 
 
-def _record_unmet(context: ApplyContext, waiting: DependentJob, instance_ms: int, state: Instance) -> None:
+def _record_unmet(context: ApplyContext, job: DependentJob, instance_ms: int, state: Instance) -> None:
     """Records that the instance's rule cannot be met, and propagates that to the downstreams as a failure."""
-    if waiting.wait.recurring:
-        record_skipped(context, waiting, instance_ms)
+    if job.wait.recurring:
+        record_skipped(context, job, instance_ms)
     else:
-        _set_job_state(context, waiting, rows.JOB_UPSTREAM_FAILED)
-    propagate(context, waiting, instance_ms, Ended.FAILED, state.opens_ms)
+        _set_job_state(context, job, rows.JOB_UPSTREAM_FAILED)
+    propagate(context, job, instance_ms, Ended.FAILED, state.opens_ms)
 
 
-def _revive(context: ApplyContext, waiting: DependentJob, instance_ms: int) -> None:
+def _revive(context: ApplyContext, job: DependentJob, instance_ms: int) -> None:
     """Undoes `_record_unmet`, because an upstream has succeeded after all."""
-    if waiting.wait.recurring:
-        remove_skip_record(context, waiting, instance_ms)
-    elif waiting.job_row[rows.JOB_STATE] != rows.JOB_BLOCKED_PAUSED:
-        _set_job_state(context, waiting, rows.JOB_BLOCKED)
-    propagate(context, waiting, instance_ms, Ended.NONE, 0)
+    if job.wait.recurring:
+        remove_skip_record(context, job, instance_ms)
+    elif job.job_row[rows.JOB_STATE] != rows.JOB_BLOCKED_PAUSED:
+        _set_job_state(context, job, rows.JOB_BLOCKED)
+    propagate(context, job, instance_ms, Ended.NONE, 0)
 
 
-def _set_job_state(context: ApplyContext, waiting: DependentJob, state: int) -> None:
-    if state == rows.JOB_UPSTREAM_FAILED != waiting.job_row[rows.JOB_STATE]:
-        context.feed.job(event_pb2.EVENT_TYPE_JOB_UPSTREAM_FAILED, waiting.job_key, waiting.job_row)
-    elif state == rows.JOB_BLOCKED != waiting.job_row[rows.JOB_STATE] and context.level >= levels.LEVEL_3:
-        context.feed.job(event_pb2.EVENT_TYPE_JOB_BLOCKED, waiting.job_key, waiting.job_row)
-    waiting.job_row = rows.changed_job(waiting.job_row, state=state)
-    context.writer.put(context.tables.jobs, waiting.job_key, waiting.job_row)
+def _set_job_state(context: ApplyContext, job: DependentJob, state: int) -> None:
+    if state == rows.JOB_UPSTREAM_FAILED != job.job_row[rows.JOB_STATE]:
+        context.feed.job(event_pb2.EVENT_TYPE_JOB_UPSTREAM_FAILED, job.job_key, job.job_row)
+    elif state == rows.JOB_BLOCKED != job.job_row[rows.JOB_STATE] and context.level >= levels.LEVEL_3:
+        context.feed.job(event_pb2.EVENT_TYPE_JOB_BLOCKED, job.job_key, job.job_row)
+    job.job_row = rows.changed_job(job.job_row, state=state)
+    context.writer.put(context.tables.jobs, job.job_key, job.job_row)

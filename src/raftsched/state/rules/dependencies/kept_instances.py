@@ -46,27 +46,27 @@ KEPT_INSTANCES_MAX = 1_000
 _DROP_CANDIDATES = 64
 
 
-def begin(context: ApplyContext, waiting: DependentJob, instance_ms: int, opens_ms: int) -> Place | None:
+def begin(context: ApplyContext, job: DependentJob, instance_ms: int, opens_ms: int) -> Place | None:
     """Counts a new instance towards the bound, dropping old instances if necessary, and returns its Place.
 
     Returns None if the instance may have existed and been dropped, since creating it again could run its tick twice. An
     old tick is still accepted if the upstream fired it (`opens_ms`) after the last drop, as in a catch-up, and the job
     has no execution for it.
     """
-    kept = _kept(context, waiting.job_key)
+    kept = _kept(context, job.job_key)
     if instance_ms <= kept.dropped_until_ms:
-        if _has_started(context, waiting, instance_ms):
+        if _has_started(context, job, instance_ms):
             return None
         if opens_ms <= kept.dropped_ms:
-            _skip_dropped(context, waiting, instance_ms, opens_ms)
+            _skip_dropped(context, job, instance_ms, opens_ms)
             return None
     kept.count += 1
     is_placed = context.level >= levels.LEVEL_3
     if is_placed and (kept.count > KEPT_INSTANCES_MAX or instance_ms <= kept.passed_ms):
-        kept.passed_ms = _placed_until_ms(context, waiting.job_key, kept)
+        kept.passed_ms = _placed_until_ms(context, job.job_key, kept)
     if kept.count > KEPT_INSTANCES_MAX:
-        _drop_oldest(context, waiting, kept)
-    _save_kept(context, waiting, kept)
+        _drop_oldest(context, job, kept)
+    _save_kept(context, job, kept)
     return Place.LATE if is_placed and instance_ms <= kept.passed_ms else Place.RECENT
 
 
@@ -87,23 +87,23 @@ def live_times_ms(context: ApplyContext, job_key: bytes) -> list[int]:
     return sorted(old) + kept_times_ms(context, job_key, after_ms=after_ms)
 
 
-def _drop_oldest(context: ApplyContext, waiting: DependentJob, kept: Kept) -> None:
+def _drop_oldest(context: ApplyContext, job: DependentJob, kept: Kept) -> None:
     """Drops or sets aside the oldest instances until the bound is met, examining at most _DROP_CANDIDATES."""
-    found = listed_times_ms(context, waiting.job_key, Place.LATE, _DROP_CANDIDATES)
-    found += kept_times_ms(context, waiting.job_key, _DROP_CANDIDATES - len(found), kept.passed_ms)
+    found = listed_times_ms(context, job.job_key, Place.LATE, _DROP_CANDIDATES)
+    found += kept_times_ms(context, job.job_key, _DROP_CANDIDATES - len(found), kept.passed_ms)
     for time_ms in found:
         if kept.count <= KEPT_INSTANCES_MAX:
             return
-        state = counts_of(context, waiting, keys.pack_id(time_ms))
+        state = counts_of(context, job, keys.pack_id(time_ms))
         if context.level < levels.LEVEL_3 and _is_in_flight(context, state):
             kept.passed_ms = time_ms
             continue
         kept.count -= 1
-        if context.level >= levels.LEVEL_3 and replayable.must_stay(context, waiting, time_ms, state):
+        if context.level >= levels.LEVEL_3 and replayable._may_still_run(context, job, time_ms, state):
             state.place, kept.passed_ms = Place.ASIDE, max(kept.passed_ms, time_ms)
-            save(context, waiting, time_ms, state)
+            save(context, job, time_ms, state)
         else:
-            _drop(context, waiting, kept, time_ms, state)
+            _drop(context, job, kept, time_ms, state)
     if len(found) < _DROP_CANDIDATES and context.level < levels.LEVEL_3:
         kept.passed_ms = 0
 
@@ -113,13 +113,13 @@ def _is_in_flight(context: ApplyContext, state: Instance) -> bool:
     return is_running or state.state == InstanceState.QUEUED
 
 
-def _drop(context: ApplyContext, waiting: DependentJob, kept: Kept, instance_ms: int, state: Instance) -> None:
+def _drop(context: ApplyContext, job: DependentJob, kept: Kept, instance_ms: int, state: Instance) -> None:
     if state.state == InstanceState.OPEN:
-        _skip_dropped(context, waiting, instance_ms, state.opens_ms)
-    _remove(context, waiting, instance_ms, state)
+        _skip_dropped(context, job, instance_ms, state.opens_ms)
+    _remove(context, job, instance_ms, state)
     kept.dropped_until_ms, kept.dropped_ms = max(kept.dropped_until_ms, instance_ms), context.now_ms
     if state.state != InstanceState.FIRED and context.level >= levels.LEVEL_3:
-        _release_downstreams(context, waiting.job_key, instance_ms)
+        _release_downstreams(context, job.job_key, instance_ms)
 
 
 def release(context: ApplyContext, job_key: bytes, instance_ms: int) -> int:
@@ -129,17 +129,17 @@ def release(context: ApplyContext, job_key: bytes, instance_ms: int) -> int:
     """
     value = context.writer.get(context.tables.waits, job_key + keys.pack_id(instance_ms))
     state = Instance.unpack(value) if value is not None else Instance()
-    if state.place != Place.ASIDE or (waiting := load(context, job_key)) is None:
+    if state.place != Place.ASIDE or (job := load(context, job_key)) is None:
         return 1
-    if not replayable.must_stay(context, waiting, instance_ms, state):
+    if not replayable._may_still_run(context, job, instance_ms, state):
         kept = _kept(context, job_key)
         if state.state == InstanceState.OPEN:
             state.place, kept.count = Place.LATE, kept.count + 1
-            save(context, waiting, instance_ms, state)
+            save(context, job, instance_ms, state)
         else:
-            _drop(context, waiting, kept, instance_ms, state)
-        _save_kept(context, waiting, kept)
-    return 1 + waiting.wait.total
+            _drop(context, job, kept, instance_ms, state)
+        _save_kept(context, job, kept)
+    return 1 + job.wait.total
 
 
 def discarded(context: ApplyContext, job_key: bytes, instance_ms: int) -> None:
@@ -159,70 +159,66 @@ def _release_downstreams(context: ApplyContext, job_key: bytes, instance_ms: int
         context.graph.add(Work(WorkKind.RELEASE, keys.unpack_id(job_key), instance_ms))
 
 
-def _skip_dropped(context: ApplyContext, waiting: DependentJob, instance_ms: int, opens_ms: int) -> None:
+def _skip_dropped(context: ApplyContext, job: DependentJob, instance_ms: int, opens_ms: int) -> None:
     """Records a dropped instance as skipped, and propagates the skip to the job's downstreams."""
-    is_paused = waiting.job_row[rows.JOB_STATE] == rows.JOB_BLOCKED_PAUSED
-    if record_skipped(context, waiting, instance_ms, execution_pb2.SKIP_REASON_PAUSED if is_paused else UPSTREAM):
-        propagate(context, waiting, instance_ms, Ended.SKIPPED, opens_ms)
+    is_paused = job.job_row[rows.JOB_STATE] == rows.JOB_BLOCKED_PAUSED
+    if record_skipped(context, job, instance_ms, execution_pb2.SKIP_REASON_PAUSED if is_paused else UPSTREAM):
+        propagate(context, job, instance_ms, Ended.SKIPPED, opens_ms)
 
 
-def _has_started(context: ApplyContext, waiting: DependentJob, instance_ms: int) -> bool:
+def _has_started(context: ApplyContext, job: DependentJob, instance_ms: int) -> bool:
     """Whether the job has an execution for this scheduled time."""
-    prefix = keys.extra_out_of_order(waiting.job_key, instance_ms, b"")
+    prefix = keys.extra_out_of_order(job.job_key, instance_ms, b"")
     cursor = context.writer.cursor(context.tables.extras)
     return bool(cursor.set_range(prefix)) and cursor.key().startswith(prefix)
 
 
 def close(context: ApplyContext, job_key: bytes, instance_ms: int) -> int:
     """Deletes the instance if it is complete, or was set aside and can no longer run. Returns the steps taken."""
-    waiting = load(context, job_key)
-    if waiting is None or not instance_ms:
+    job = load(context, job_key)
+    if job is None or not instance_ms:
         return 1
     value = context.writer.get(context.tables.waits, job_key + keys.pack_id(instance_ms))
     if value is None:
         return 1
     state = Instance.unpack(value)
-    steps = close_if_complete(context, waiting, instance_ms, state)
+    steps = close_if_complete(context, job, instance_ms, state)
     return steps + release(context, job_key, instance_ms) if state.place == Place.ASIDE else steps
 
 
-def close_if_complete(context: ApplyContext, waiting: DependentJob, instance_ms: int, state: Instance) -> int:
+def close_if_complete(context: ApplyContext, job: DependentJob, instance_ms: int, state: Instance) -> int:
     """Deletes the instance if it is complete, and returns the steps taken.
 
     An instance is complete when it has fired, all upstreams have an outcome, and its execution can no longer be
     replayed.
     """
-    wait = waiting.wait
+    wait = job.wait
     if not instance_ms or state.state != InstanceState.FIRED:
         return 1
-    if state.ended + wait.once < wait.total or counts_of(context, waiting, keys.NO_INSTANCE).ended < wait.once:
+    if state.ended + wait.once < wait.total or counts_of(context, job, keys.NO_INSTANCE).ended < wait.once:
         return 1
-    if state.skipped and _lacks_an_upstream(context, waiting, instance_ms):
+    if state.skipped and _lacks_an_upstream(context, job, instance_ms):
         return 1
     execution_row = context.executions.get(keys.pack_id(state.execution))
     if execution_row is not None and not _has_ended_permanently(context, execution_row):
         return 1
-    if (
-        execution_row is None
-        and state.execution
-        and result_readers.has_open_replay(context, waiting.job_key, instance_ms)
-    ):
+    if execution_row is None and state.execution and result_readers.has_open_replay(context, job.job_key, instance_ms):
         return 1
     if state.place != Place.ASIDE:
-        kept = _kept(context, waiting.job_key)
+        kept = _kept(context, job.job_key)
         kept.count -= 1
-        _save_kept(context, waiting, kept)
-    return _remove(context, waiting, instance_ms, state)
+        _save_kept(context, job, kept)
+    return _remove(context, job, instance_ms, state)
 
 
-def _lacks_an_upstream(context: ApplyContext, waiting: DependentJob, instance_ms: int) -> bool:
+def _lacks_an_upstream(context: ApplyContext, job: DependentJob, instance_ms: int) -> bool:
     """Whether an upstream was excluded from the tick.
 
     The instance must then stay. Otherwise a backfill of that upstream would create it again, and the job would run
     twice.
     """
-    prefix = waiting.job_key + keys.pack_id(instance_ms)
-    outcomes = [prefix + upstream for upstream in id_columns.split_ids(waiting.wait.upstreams)]
+    prefix = job.job_key + keys.pack_id(instance_ms)
+    outcomes = [prefix + upstream for upstream in id_columns.split_ids(job.wait.upstreams)]
     return Outcome(Ended.EXCLUDED, 0).pack() in context.writer.get_each(context.tables.waits, outcomes)
 
 
@@ -237,11 +233,11 @@ def _has_ended_permanently(context: ApplyContext, execution_row: bytes) -> bool:
     return execution.status in FINAL_STATES
 
 
-def _remove(context: ApplyContext, waiting: DependentJob, instance_ms: int, state: Instance) -> int:
+def _remove(context: ApplyContext, job: DependentJob, instance_ms: int, state: Instance) -> int:
     """Deletes the instance's rows, and returns their number."""
     if state.place:
-        unlist(context, waiting, instance_ms)
-    prefix = waiting.job_key + keys.pack_id(instance_ms)
+        unlist(context, job, instance_ms)
+    prefix = job.job_key + keys.pack_id(instance_ms)
     gone: list[bytes] = []
     cursor = context.writer.cursor(context.tables.waits)
     if cursor.set_range(prefix):
@@ -258,5 +254,5 @@ def _kept(context: ApplyContext, job_key: bytes) -> Kept:
     return Kept.unpack(value) if value is not None else Kept()
 
 
-def _save_kept(context: ApplyContext, waiting: DependentJob, kept: Kept) -> None:
-    context.writer.put(context.tables.waits, waiting.job_key + keys.LAST_ID, kept.pack())
+def _save_kept(context: ApplyContext, job: DependentJob, kept: Kept) -> None:
+    context.writer.put(context.tables.waits, job.job_key + keys.LAST_ID, kept.pack())

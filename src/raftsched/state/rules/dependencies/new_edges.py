@@ -130,9 +130,9 @@ def write(context: ApplyContext, plan: Plan, first: int) -> None:
     waits.sort()
     writer.put_many(tables.waits, [key for key, _ in waits], [value for _, value in waits])
     writer.put_same(tables.edges, sorted(edges), b"")
-    for mark, marked in ((EDGES_ONCE, once), (EDGES_RECURRING, recurring)):
-        if marked:
-            writer.put_same(tables.edges, [keys.edges_of(upstream) for upstream in sorted(marked)], mark)
+    for edge_kind, of_kind in ((EDGES_ONCE, once), (EDGES_RECURRING, recurring)):
+        if of_kind:
+            writer.put_same(tables.edges, [keys.edges_of(upstream) for upstream in sorted(of_kind)], edge_kind)
     context.graph.has_edges = True
     for work in met:
         context.graph.add(work)
@@ -187,11 +187,11 @@ def _find(context: ApplyContext, outside: dict[int, list[bytes]], removed: Mappi
                 raise JobNotFound(
                     field=f"jobs[{number}].dependencies.job_ids[{place}]", job_id=str(keys.unpack_id(job_key))
                 )
-    marks = dict(writer.get_many(tables.edges, [keys.edges_of(job_key) for job_key in wanted]))
+    edge_kinds = dict(writer.get_many(tables.edges, [keys.edges_of(job_key) for job_key in wanted]))
     fired: dict[bytes, bytes] = {}
     for job_key, job_row in found.items():
-        mark = marks.get(keys.edges_of(job_key)) or edge_kind_of(context, job_key, job_row)
-        if mark == EDGES_RECURRING:
+        edge_kind = edge_kinds.get(keys.edges_of(job_key)) or edge_kind_of(context, job_key, job_row)
+        if edge_kind == EDGES_RECURRING:
             upstreams.recurring.add(job_key)
             if job_row[rows.JOB_STATE] in (rows.JOB_CANCELLED, rows.JOB_UPSTREAM_FAILED):
                 upstreams.gone.append(job_key)

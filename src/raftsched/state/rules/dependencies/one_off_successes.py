@@ -39,23 +39,23 @@ def notify(context: ApplyContext, batch: Sequence[Work]) -> tuple[list[Work], in
     """
     upstreams = id_columns.split_ids(id_columns.pack_ids([work.job for work in batch]))
     edges = downstreams_of(context, upstreams)
-    usual = _eligible_downstreams(context, sorted({job_key for downstreams in edges for job_key in downstreams}))
+    eligible = _eligible_downstreams(context, sorted({job_key for downstreams in edges for job_key in downstreams}))
     is_stored = context.writer.cursor(context.tables.waits).set_key
     left: list[Work] = []
     successes: dict[bytes, int] = {}
     written: dict[bytes, bytes] = {}
     for work, upstream, downstreams in zip(batch, upstreams, edges, strict=False):
-        outcome, is_told = pack_outcome(_SUCCEEDED, work.execution), bool(downstreams)
+        outcome, is_handled = pack_outcome(_SUCCEEDED, work.execution), bool(downstreams)
         for job_key in downstreams:
             key = job_key + keys.NO_INSTANCE + upstream
-            _, needed, counted = usual.get(job_key, (b"", 0, 0))
+            _, needed, counted = eligible.get(job_key, (b"", 0, 0))
             if not needed or key in written or (counted and is_stored(key)):
-                is_told = False
+                is_handled = False
             else:
                 written[key], successes[job_key] = outcome, successes.get(job_key, counted) + 1
-        if not is_told:
+        if not is_handled:
             left.append(work)
-    put_waits(context, written | _start_met(context, successes, usual))
+    put_waits(context, written | _start_met(context, successes, eligible))
     return [*left, *batch[len(edges) :]], sum(map(len, edges))
 
 
@@ -64,7 +64,7 @@ def _eligible_downstreams(context: ApplyContext, job_keys: Sequence[bytes]) -> d
 
     Maps each job key to (job row, successes needed, successes counted).
     """
-    cursor, usual = context.writer.cursor(context.tables.waits), {}
+    cursor, eligible = context.writer.cursor(context.tables.waits), {}
     is_free = cache(lambda profile_key: starts_freely(context.catalog.profile(profile_key)))
     for job_key, job_row in zip(job_keys, context.writer.get_each(context.tables.jobs, job_keys), strict=True):
         if not (job_row and job_row.startswith(_BLOCKED_AND_NEVER_RUN) and is_free(job_row[rows.JOB_PROFILE])):
@@ -76,17 +76,17 @@ def _eligible_downstreams(context: ApplyContext, job_keys: Sequence[bytes]) -> d
             counts = Instance.unpack(cursor.value())
             if counts != Instance(succeeded=(counted := counts.succeeded)):
                 continue
-        usual[job_key] = job_row, needed_successes(wait[WAIT_HEAD], len(wait), False), counted
-    return usual
+        eligible[job_key] = job_row, needed_successes(wait[WAIT_HEAD], len(wait), False), counted
+    return eligible
 
 
 def _start_met(
-    context: ApplyContext, successes: dict[bytes, int], usual: dict[bytes, tuple[bytes, int, int]]
+    context: ApplyContext, successes: dict[bytes, int], eligible: dict[bytes, tuple[bytes, int, int]]
 ) -> dict[bytes, bytes]:
     """Starts the jobs that have enough successes. Returns the instance rows to write for all jobs in `successes`."""
     met, instances = [], {}
     for job_key, count in successes.items():
-        job_row, needed, _ = usual[job_key]
+        job_row, needed, _ = eligible[job_key]
         if count >= needed:
             met.append((job_key, job_row, 0))
         else:

@@ -61,17 +61,17 @@ def notify(context: ApplyContext, batch: Sequence[Work]) -> tuple[list[Work], in
     Returns the work items that remain, and the number of edges read.
     """
     successes = list(zip(batch, downstreams_of(context, [keys.pack_id(work.job) for work in batch]), strict=False))
-    told, kept = _eligible_instances(context, successes)
+    targets, kept = _eligible_instances(context, successes)
     left: list[Work] = []
     changed: dict[bytes, Instance] = {}
     written: dict[bytes, bytes] = {}
     for work, downstreams in successes:
-        if not downstreams or not all(map(told.__contains__, downstreams)):
+        if not downstreams or not all(map(targets.__contains__, downstreams)):
             left.append(work)
             continue
         upstream, outcome = keys.pack_id(work.job), pack_outcome(_SUCCEEDED, work.execution)
         for job_key in downstreams:
-            one = told[job_key]
+            one = targets[job_key]
             if one.counts is None:
                 one.counts = Instance(opened_ms=work.opens_ms)
                 kept[job_key].count += 1
@@ -82,16 +82,16 @@ def notify(context: ApplyContext, batch: Sequence[Work]) -> tuple[list[Work], in
     met = [
         (job_key, one.job_row, one.instance_ms)
         for job_key, counts in changed.items()
-        if counts.succeeded >= (one := told[job_key]).needed
+        if counts.succeeded >= (one := targets[job_key]).needed
     ]
     for job_key, execution in spawn_downstreams(context, met):
         changed[job_key].state, changed[job_key].execution = _FIRED, execution
-    written.update({told[job_key].key: counts.pack() for job_key, counts in changed.items()})
+    written.update({targets[job_key].key: counts.pack() for job_key, counts in changed.items()})
     put_waits(context, written)
     edges = sum([len(downstreams) for _, downstreams in successes])
     for job_key in kept if context.level >= levels.LEVEL_3 else ():
-        if job_key in changed and changed[job_key].succeeded < told[job_key].upstreams:
-            edges += instances.opened(context, job_key, told[job_key].instance_ms)
+        if job_key in changed and changed[job_key].succeeded < targets[job_key].upstreams:
+            edges += instances.opened(context, job_key, targets[job_key].instance_ms)
     return left + list(batch[len(successes) :]), edges
 
 
@@ -139,7 +139,7 @@ def _eligible_instances(
             if instances_ms.setdefault(job_key, work.instance) != work.instance:
                 unusual.add(job_key)
     job_rows = _free_to_start(context, [job_key for job_key in instances_ms if job_key not in unusual])
-    told = {
+    targets = {
         job_key: _Target(
             job_key + keys.pack_id(instances_ms[job_key]),
             instances_ms[job_key],
@@ -150,15 +150,15 @@ def _eligible_instances(
         for job_key, wait in context.writer.get_many(context.tables.waits, job_rows)
         if (needed := needed_successes(wait[WAIT_HEAD], len(wait), True))
     }
-    _load_counts(context, told, successes)
-    kept = _kept(context, [job_key for job_key, one in told.items() if one.counts is None])
-    for job_key, its in kept.items():
-        if its.count >= kept_instances.KEPT_INSTANCES_MAX or instances_ms[job_key] <= its.dropped_until_ms:
-            del told[job_key]
-        elif instances_ms[job_key] <= its.passed_ms and context.level >= levels.LEVEL_3:
+    _load_counts(context, targets, successes)
+    kept = _kept(context, [job_key for job_key, one in targets.items() if one.counts is None])
+    for job_key, bound in kept.items():
+        if bound.count >= kept_instances.KEPT_INSTANCES_MAX or instances_ms[job_key] <= bound.dropped_until_ms:
+            del targets[job_key]
+        elif instances_ms[job_key] <= bound.passed_ms and context.level >= levels.LEVEL_3:
             # The instance would get Place.LATE, which only the reference path maintains.
-            del told[job_key]
-    return told, kept
+            del targets[job_key]
+    return targets, kept
 
 
 def _flagged_upstreams(context: ApplyContext, successes: Sequence[_Success]) -> set[int]:
@@ -168,8 +168,8 @@ def _flagged_upstreams(context: ApplyContext, successes: Sequence[_Success]) -> 
     """
     if not context.writer.has_rows(context.tables.declared):
         return set()
-    marks = {keys.extra(keys.pack_id(work.job), keys.EXTRA_RETIREMENT): work.job for work, _ in successes}
-    return {marks[key] for key, _ in context.writer.get_many(context.tables.extras, marks)}
+    flag_keys = {keys.extra(keys.pack_id(work.job), keys.EXTRA_RETIREMENT): work.job for work, _ in successes}
+    return {flag_keys[key] for key, _ in context.writer.get_many(context.tables.extras, flag_keys)}
 
 
 def _free_to_start(context: ApplyContext, job_keys: Sequence[bytes]) -> dict[bytes, bytes]:
@@ -209,7 +209,7 @@ def needed_successes(head: bytes, wait_bytes: int, by_tick: bool) -> int:
     return 1 if judge(Rule(wait.rule), wait.total, succeeded=1, failed=0, skipped=0) is Verdict.MET else wait.total
 
 
-def _load_counts(context: ApplyContext, told: dict[bytes, _Target], successes: Sequence[_Success]) -> None:
+def _load_counts(context: ApplyContext, targets: dict[bytes, _Target], successes: Sequence[_Success]) -> None:
     """Loads the existing instance rows into `targets`, and removes the targets that need the reference path.
 
     Those are instances that are not OPEN and RECENT, have counted a failure or a skip, or have already counted one of
@@ -217,12 +217,12 @@ def _load_counts(context: ApplyContext, told: dict[bytes, _Target], successes: S
     """
     writer, table = context.writer, context.tables.waits
     begun: dict[bytes, bytes] = {}
-    for key, value in writer.get_many(table, [one.key for one in told.values()]):
+    for key, value in writer.get_many(table, [one.key for one in targets.values()]):
         job_key, counts = key[: keys.ID_BYTES], Instance.unpack(value)
         if counts.state != _OPEN or counts.failed or counts.skipped or counts.place:
-            del told[job_key]
+            del targets[job_key]
         else:
-            told[job_key].counts, begun[job_key] = counts, key
+            targets[job_key].counts, begun[job_key] = counts, key
     if begun:
         outcomes = [
             begun[job_key] + keys.pack_id(work.job)
@@ -231,7 +231,7 @@ def _load_counts(context: ApplyContext, told: dict[bytes, _Target], successes: S
             if job_key in begun
         ]
         for key, _ in writer.get_many(table, outcomes):
-            told.pop(key[: keys.ID_BYTES], None)
+            targets.pop(key[: keys.ID_BYTES], None)
 
 
 def close(context: ApplyContext, batch: Sequence[Work]) -> tuple[list[Work], int]:
@@ -260,7 +260,7 @@ def close(context: ApplyContext, batch: Sequence[Work]) -> tuple[list[Work], int
     kept = _kept(context, closed)
     for job_key in closed:
         kept[job_key].count -= 1
-    put_waits(context, {job_key + keys.LAST_ID: its.pack() for job_key, its in kept.items()})
+    put_waits(context, {job_key + keys.LAST_ID: bound.pack() for job_key, bound in kept.items()})
     return left, len(gone)
 
 

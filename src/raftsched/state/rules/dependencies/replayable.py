@@ -8,7 +8,7 @@ from raftsched.store import id_columns, keys, rows
 from raftsched.store.jobs.dependency_rows import EDGES_RECURRING, Ended, Instance, InstanceState, Outcome
 
 
-def must_stay(context: ApplyContext, waiting: DependentJob, instance_ms: int, state: Instance) -> bool:
+def _may_still_run(context: ApplyContext, job: DependentJob, instance_ms: int, state: Instance) -> bool:
     """Whether an old instance must be kept because it may still run. From level 3 on.
 
     It may run if it is queued or running, has a dead letter, or lacks an upstream success that a replay may still
@@ -21,20 +21,20 @@ def must_stay(context: ApplyContext, waiting: DependentJob, instance_ms: int, st
     if state.state == InstanceState.QUEUED:
         return True
     if state.state == InstanceState.FIRED:
-        return _has_unfinished(context, waiting.job_key, instance_ms, state.execution)
+        return _has_unfinished(context, job.job_key, instance_ms, state.execution)
     if state.state == InstanceState.OPEN and not state.revived:
         return False
-    upstreams = id_columns.split_ids(waiting.wait.upstreams)
-    return any(_may_succeed(context, waiting, instance_ms, upstream) for upstream in upstreams)
+    upstreams = id_columns.split_ids(job.wait.upstreams)
+    return any(_may_succeed(context, job, instance_ms, upstream) for upstream in upstreams)
 
 
-def _may_succeed(context: ApplyContext, waiting: DependentJob, instance_ms: int, upstream: bytes) -> bool:
+def _may_succeed(context: ApplyContext, job: DependentJob, instance_ms: int, upstream: bytes) -> bool:
     """Whether a recurring upstream that has not succeeded for this tick may still do so.
 
     One-off upstreams are ignored, because a single dead letter would otherwise keep the instances of all future ticks.
     """
     writer, tables, instance = context.writer, context.tables, keys.pack_id(instance_ms)
-    value = writer.get(tables.waits, waiting.job_key + instance + upstream)
+    value = writer.get(tables.waits, job.job_key + instance + upstream)
     outcome = Outcome.unpack(value) if value is not None else Outcome(Ended.NONE, 0)
     if outcome.ended == Ended.SUCCEEDED or is_cancelled(context, upstream):
         return False

@@ -48,8 +48,8 @@ def has_open_replay(context: ApplyContext, job_key: bytes, instance_ms: int) -> 
     """
     if context.level < levels.LEVEL_3:
         return False
-    beside = with_prefix(context.writer, context.tables.extras, keys.extra_out_of_order(job_key, instance_ms, b""))
-    found = context.executions.get_many([key[-keys.ID_BYTES :] for key, _ in beside])
+    indexed = with_prefix(context.writer, context.tables.extras, keys.extra_out_of_order(job_key, instance_ms, b""))
+    found = context.executions.get_many([key[-keys.ID_BYTES :] for key, _ in indexed])
     return not all(is_finished(execution_row) for _, execution_row in found)
 
 
@@ -61,7 +61,7 @@ class ResultReaders:
 
     def __init__(self, context: ApplyContext, limit: int) -> None:
         self._context = context
-        self._followers_left, self._rows_left = max(1, limit), _MAX_ROWS
+        self._downstreams_left, self._rows_left = max(1, limit), _MAX_ROWS
         self._applies = context.level >= levels.LEVEL_3 and context.graph.has_edges
         self._needed: dict[bytes, bool] = {}
         self._open: dict[_Run, bool] = {}
@@ -86,30 +86,30 @@ class ResultReaders:
     def _search(self, job_key: bytes, execution_key: bytes, execution_row: bytes) -> bool:
         writer, tables = self._context.writer, self._context.tables
         place = keys.extra(job_key, keys.EXTRA_READERS) + execution_key
-        mark = writer.get(tables.edges, keys.edges_of(job_key))
+        edge_kind = writer.get(tables.edges, keys.edges_of(job_key))
         if (first := writer.get(tables.extras, place)) is not None:
             writer.delete(tables.extras, place)
-        if mark is None:
+        if edge_kind is None:
             is_replaced = bool(retirement_flags.successor_of(writer, job_key))
             return is_replaced and self._context.graph.is_end_pending(
                 job_key, execution_row[rows.EXECUTION_SCHEDULED_FOR]
             )
-        instance = execution_row[rows.EXECUTION_SCHEDULED_FOR] if mark == EDGES_RECURRING else keys.NO_INSTANCE
+        instance = execution_row[rows.EXECUTION_SCHEDULED_FOR] if edge_kind == EDGES_RECURRING else keys.NO_INSTANCE
         if self._context.graph.is_end_pending(job_key, instance):
             return True
-        for follower in self._followers(job_key, first or keys.pack_id(1)):
-            if not self._followers_left:
-                writer.put(tables.extras, place, follower)
+        for downstream in self._downstreams(job_key, first or keys.pack_id(1)):
+            if not self._downstreams_left:
+                writer.put(tables.extras, place, downstream)
                 self.is_spent = True
                 return True
-            self._followers_left -= 1
-            outcome = writer.get(tables.waits, follower + instance + job_key)
+            self._downstreams_left -= 1
+            outcome = writer.get(tables.waits, downstream + instance + job_key)
             is_counted = outcome is not None and Outcome.unpack(outcome).execution == keys.unpack_id(execution_key)
-            if is_counted and self._is_open((follower, instance, 0)):
+            if is_counted and self._is_open((downstream, instance, 0)):
                 return True
         return False
 
-    def _followers(self, job_key: bytes, first: bytes) -> Iterator[bytes]:
+    def _downstreams(self, job_key: bytes, first: bytes) -> Iterator[bytes]:
         cursor = self._context.writer.cursor(self._context.tables.edges)
         for edge in cursor.iternext(values=False) if cursor.set_range(keys.edge(job_key, first)) else ():
             if not edge.startswith(job_key):
@@ -168,8 +168,8 @@ class ResultReaders:
         Checks `execution`, and the executions that upstreams, replays and triggers have started for the same time.
         """
         prefix = keys.extra(job_key, keys.EXTRA_OUT_OF_ORDER) + (b"" if instance == keys.NO_INSTANCE else instance)
-        beside = list(islice(with_prefix(self._context.writer, self._context.tables.extras, prefix), _MAX_ROWS))
-        self._rows_left -= max(0, len(beside) - 1)
-        wanted = [key[-keys.ID_BYTES :] for key, _ in beside] + [keys.pack_id(execution)]
+        indexed = list(islice(with_prefix(self._context.writer, self._context.tables.extras, prefix), _MAX_ROWS))
+        self._rows_left -= max(0, len(indexed) - 1)
+        wanted = [key[-keys.ID_BYTES :] for key, _ in indexed] + [keys.pack_id(execution)]
         found = self._context.executions.get_many(wanted)
-        return len(beside) == _MAX_ROWS or not all(is_finished(execution_row) for _, execution_row in found)
+        return len(indexed) == _MAX_ROWS or not all(is_finished(execution_row) for _, execution_row in found)

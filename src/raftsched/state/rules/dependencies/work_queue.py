@@ -61,14 +61,14 @@ def on_executions_ended(context: ApplyContext, ended: EndedExecutions, status: E
         return
     job_keys = id_columns.split_ids(groups.jobs(ended.groups))
     found = context.writer.get_each(context.tables.edges, [job_key + keys.NO_JOB for job_key in job_keys])
-    marks = {job_key: mark for job_key, mark in zip(job_keys, found, strict=True) if mark}
+    edge_kinds = {job_key: kind for job_key, kind in zip(job_keys, found, strict=True) if kind}
     if context.level >= levels.LEVEL_3 and is_any_retiring(context.writer):
-        marks |= dict.fromkeys(_replaced_recurring(context, job_keys), EDGES_RECURRING)
+        edge_kinds |= dict.fromkeys(_replaced_recurring(context, job_keys), EDGES_RECURRING)
     in_batches = status is ExecutionState.SUCCEEDED and context.level >= levels.LEVEL_2
-    if marks:
-        _add(context, _notifications(context, ended, marks, status), in_batches=in_batches)
+    if edge_kinds:
+        _add(context, _notifications(context, ended, edge_kinds, status), in_batches=in_batches)
     if status is not ExecutionState.DEAD_LETTER:
-        may_recur = [job_key for job_key in job_keys if marks.get(job_key) != EDGES_ONCE]
+        may_recur = [job_key for job_key in job_keys if edge_kinds.get(job_key) != EDGES_ONCE]
         _add(context, _closings(context, ended, may_recur), in_batches=in_batches)
 
 
@@ -78,8 +78,8 @@ def _replaced_recurring(context: ApplyContext, job_keys: Sequence[bytes]) -> lis
     Their outcomes count for the successor's downstreams, so they need a notification even without any downstream.
     """
     places = {keys.extra(job_key, keys.EXTRA_RETIREMENT): job_key for job_key in job_keys}
-    marked = [places[key] for key, _ in context.writer.get_many(context.tables.extras, places)]
-    replaced = [job_key for job_key in marked if retirement_flags.successor_of(context.writer, job_key)]
+    flagged = [places[key] for key, _ in context.writer.get_many(context.tables.extras, places)]
+    replaced = [job_key for job_key in flagged if retirement_flags.successor_of(context.writer, job_key)]
     found = context.writer.get_many(context.tables.jobs, replaced)
     return [
         job_key for job_key, job_row in found if new_edges.edge_kind_of(context, job_key, job_row) == EDGES_RECURRING
@@ -102,7 +102,7 @@ def _add(context: ApplyContext, items: Sequence[Work], *, in_batches: bool) -> N
 
 
 def _notifications(
-    context: ApplyContext, ended: EndedExecutions, marks: Mapping[bytes, bytes], status: ExecutionState
+    context: ApplyContext, ended: EndedExecutions, edge_kinds: Mapping[bytes, bytes], status: ExecutionState
 ) -> list[Work]:
     """Builds the NOTIFY items for the executions of the jobs in `edge_kinds`."""
     items, kind, outcome = [], int(WorkKind.NOTIFY), int(new_edges.OUTCOMES[status])
@@ -110,8 +110,8 @@ def _notifications(
         times_ms, causes = groups.scheduled_times_ms(one.head_column), groups.causes([one])
         ids, fired_ms = one.ids, one.fired_times_ms()
         for at, job_key in enumerate(id_columns.split_ids(one.jobs)):
-            if job_key in marks:
-                instance_ms = times_ms[at] if marks[job_key] == EDGES_RECURRING else 0
+            if job_key in edge_kinds:
+                instance_ms = times_ms[at] if edge_kinds[job_key] == EDGES_RECURRING else 0
                 opens_ms = 0 if causes[at] & rows.CAUSE_BITS == _REPLAY else fired_ms[at]
                 items.append(Work(kind, int.from_bytes(job_key), instance_ms, ids[at], outcome, opens_ms))
     # For a dependent job, `opens_ms` is inherited from its instance, since the execution may have fired much later than

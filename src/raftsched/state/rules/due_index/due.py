@@ -188,8 +188,8 @@ def take(context: ApplyContext, shards: Sequence[int], limit: int) -> tuple[Take
         if (left := left - totals[last]) <= 0:
             break
     due_keys = [key for key, _ in found]
-    for _, neighbours in grouped([key[_SHARD_NUMBER] for key in due_keys], due_keys):
-        context.writer.delete_adjacent(context.tables.due, neighbours)
+    for _, adjacent in grouped([key[_SHARD_NUMBER] for key in due_keys], due_keys):
+        context.writer.delete_adjacent(context.tables.due, adjacent)
     if left < 0:
         found[-1] = cut(context, found[-1], -left)
     next_ms = next_due_ms(context, shards) if left <= 0 else None

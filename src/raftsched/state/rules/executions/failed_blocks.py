@@ -36,8 +36,8 @@ def fail_block(context: ApplyContext, block: command_pb2.FailedBlock) -> list[in
     stale token, and rare cases such as a pending cancel request.
     """
     asked = id_columns.unpack_ids(block.executions)
-    held = _held(context, block, asked)
-    failed = list(_failed(context, block, asked, held)) if held else []
+    leased = _leased(context, block, asked)
+    failed = list(_failed(context, block, asked, leased)) if leased else []
     if failed:
         _write(context, failed, block.error_classes)
     if groups.count(failed) == len(asked):
@@ -46,7 +46,7 @@ def fail_block(context: ApplyContext, block: command_pb2.FailedBlock) -> list[in
     return [at for at, execution in enumerate(asked) if execution not in done]
 
 
-def _held(context: ApplyContext, block: command_pb2.FailedBlock, asked: Sequence[int]) -> list[Group]:
+def _leased(context: ApplyContext, block: command_pb2.FailedBlock, asked: Sequence[int]) -> list[Group]:
     """Returns the executions that are leased under the block's token, except groups with a pending cancel request."""
     if HANDLER_MISSING_CLASS in block.error_classes:
         return []
@@ -62,17 +62,17 @@ def _held(context: ApplyContext, block: command_pb2.FailedBlock, asked: Sequence
 
 
 def _failed(
-    context: ApplyContext, block: command_pb2.FailedBlock, asked: Sequence[int], held: Sequence[Group]
+    context: ApplyContext, block: command_pb2.FailedBlock, asked: Sequence[int], leased: Sequence[Group]
 ) -> Iterator[Group]:
     """Yields the executions in their state after the failure. Omits those that need failures.py."""
-    leased_ms = keys.unpack_id(held[0].state[columns.LEASED_MS])
+    leased_ms = keys.unpack_id(leased[0].state[columns.LEASED_MS])
     times = run_times.bounded_column(context, leased_ms, id_columns.interleave(block.started_ms, block.ended_ms))
     if run_times.is_reported_late(context, min(id_columns.unpack_ids(times)[columns.ENDS])):
         return
     errors, policy = Texts(block.errors), _Policy(context, block)
-    segments = [whole for whole in held if isinstance(whole, Segment)]
-    for group in [whole for whole in held if isinstance(whole, RowGroup)]:
-        heads = policy.heads_of_tails(group, leased_ms)
+    segments = [whole for whole in leased if isinstance(whole, Segment)]
+    for group in [whole for whole in leased if isinstance(whole, RowGroup)]:
+        heads = policy.packed_retry_fields(group, leased_ms)
         segments += [columns.of_row(group.ids[at], group.rows()[at]) for at, head in enumerate(heads) if not head]
         if any(heads):
             retried = group.some(list(compress(range(group.count), heads)))
@@ -118,7 +118,7 @@ class _Policy:
             (profile_key,) = one.profile_keys()
             yield one, self._retry_ms(profile_key, failed, first_began_ms, execution)
 
-    def heads_of_tails(self, group: RowGroup, leased_ms: int) -> list[bytes]:
+    def packed_retry_fields(self, group: RowGroup, leased_ms: int) -> list[bytes]:
         """Returns each execution's packed EXECUTION_EXTRA fields, which precede the error text in its new row.
 
         The item is empty for an execution that gets no retry.

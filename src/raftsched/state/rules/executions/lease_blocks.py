@@ -109,12 +109,12 @@ def _count_by_profile(
     return count_by_profile(found)
 
 
-def _without(held: bytes, gone: bytes) -> bytes:
-    if held == gone:
+def _without(column: bytes, gone: bytes) -> bytes:
+    if column == gone:
         return b""
-    at = held.find(gone)
+    at = column.find(gone)
     if at >= 0 and at % keys.ID_BYTES == 0:
-        return held[:at] + held[at + len(gone) :]
+        return column[:at] + column[at + len(gone) :]
     return id_columns.pack_ids(
-        [*filterfalse(set(id_columns.unpack_ids(gone)).__contains__, id_columns.unpack_ids(held))]
+        [*filterfalse(set(id_columns.unpack_ids(gone)).__contains__, id_columns.unpack_ids(column))]
     )

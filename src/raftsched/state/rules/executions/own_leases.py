@@ -19,11 +19,11 @@ def apply_for_session(
 
     Such a report gets the current command's token, which belongs to no lease.
     """
-    holds = cache(lambda token: context.writer.get(context.tables.leases, keys.lease(session, token)) is not None)
+    has_lease = cache(lambda token: context.writer.get(context.tables.leases, keys.lease(session, token)) is not None)
     for report in _reports(operation):
         # A duplicate report refers to a lease that has ended. Only in that case are the executions read, to find out
         # which session had the lease.
-        if not holds(report.token):
+        if not has_lease(report.token):
             found = context.executions.get_many(_execution_keys(report))
             if any(rows.ExecutionRow.unpack(execution_row).session != session for _, execution_row in found):
                 report.token = context.token

@@ -70,7 +70,7 @@ def _search(context: ApplyContext, number: int, backfill: BackfillRow, job_key: 
     context.writer.written_rows += len(ran)
     passed += exclude_ticks(context, number, ran)
     backfill = replace(backfill, search=execution, searched_ms=searched_ms, passed_over=backfill.passed_over + passed)
-    _plan(context, number, backfill, context.now_ms)
+    _schedule_step(context, number, backfill, context.now_ms)
 
 
 def _fire(context: ApplyContext, number: int, backfill: BackfillRow, job_key: bytes, job_row: bytes) -> None:
@@ -79,7 +79,7 @@ def _fire(context: ApplyContext, number: int, backfill: BackfillRow, job_key: by
         end(context, number, backfill, _FIRED_ALL)
         return
     if _must_wait(context, job_key, job_row):
-        _plan(context, number, backfill, context.now_ms + max(backfill.interval_ms, WAIT_MS))
+        _schedule_step(context, number, backfill, context.now_ms + max(backfill.interval_ms, WAIT_MS))
         return
     key, column = found[0]
     tick_ms = keys.unpack_id(column[: keys.ID_BYTES])
@@ -91,7 +91,7 @@ def _fire(context: ApplyContext, number: int, backfill: BackfillRow, job_key: by
     overlap.start(context, job_key, job_row, tick_ms, cause, profile=keys.pack_small_id(backfill.profile))
     backfill = replace(backfill, fired=backfill.fired + 1)
     if rest or chunks(context, number, 1):
-        _plan(context, number, backfill, context.now_ms + backfill.interval_ms)
+        _schedule_step(context, number, backfill, context.now_ms + backfill.interval_ms)
     else:
         end(context, number, backfill, _FIRED_ALL)
 
@@ -102,8 +102,8 @@ def _must_wait(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
     It waits while the job is paused, and while the overlap policy of the job or of its successor would skip or queue
     the occurrence, or cancel another execution for it.
     """
-    holders = [(job_key, job_row), *predecessor_runs.current_successors(context, job_key)]
-    return _is_paused(context, job_key, job_row) or any(overlap.would_interfere(context, *one) for one in holders)
+    jobs = [(job_key, job_row), *predecessor_runs.current_successors(context, job_key)]
+    return _is_paused(context, job_key, job_row) or any(overlap.would_interfere(context, *one) for one in jobs)
 
 
 def _is_paused(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
@@ -127,7 +127,7 @@ def _is_paused(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
     return workflows.has_only_paused_steps(context, declared.id if declared is not None else workflow)
 
 
-def _plan(context: ApplyContext, number: int, backfill: BackfillRow, next_ms: int) -> None:
+def _schedule_step(context: ApplyContext, number: int, backfill: BackfillRow, next_ms: int) -> None:
     """Writes the backfill's row, and schedules its next step for `next_ms`."""
     context.writer.delete(context.tables.deadlines, keys.deadline(keys.BACKFILL, backfill.next_ms, number))
     context.writer.put(context.tables.deadlines, keys.deadline(keys.BACKFILL, next_ms, number), b"")

@@ -21,7 +21,7 @@ from raftsched.store.id_ranges import column_of
 L = TypeVar("L", bound=Hashable)
 # Builds a group of new executions from the first id, the column of job ids, each execution's head (the leading fields
 # of its row, copied from the job) and their common state.
-Form = Callable[[int, bytes, Sequence[bytes], bytes], Group]
+GroupFactory = Callable[[int, bytes, Sequence[bytes], bytes], Group]
 _FIRED = bytes((rows.JOB_FIRED,))
 # These aliases save an attribute lookup per row in the loops below.
 _LAST = rows.JOB_LAST_EXECUTION
@@ -132,7 +132,7 @@ class Batch:
         else:
             self._number(lanes, fire_order.by_priority(lanes), RowGroup.new)
 
-    def _number(self, lanes: Sequence[bytes], order: Sequence[int], form: Form = segment) -> None:
+    def _number(self, lanes: Sequence[bytes], order: Sequence[int], form: GroupFactory = segment) -> None:
         """Assigns the next ids to the added jobs. `order` lists the jobs' positions in the order of their new ids."""
         parts, self._parts = self._parts, []
         first, count = self.next_execution, len(lanes)

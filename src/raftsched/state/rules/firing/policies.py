@@ -17,16 +17,16 @@ _OF_SCHEDULE = 0
 
 def select_batchable(context: ApplyContext, jobs: DueJobs, batch: Batch) -> DueJobs:
     """Returns the jobs that the batch may fire, and sets the other jobs aside to fire singly."""
-    free, hindered = [], []
+    free, singly = [], []
     profiles = context.catalog.profiles([job_row[rows.JOB_PROFILE] for job_row in jobs.rows])
     for at, (job_key, job_row, profile) in enumerate(zip(jobs.keys, jobs.rows, profiles, strict=True)):
         tick_ms = keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR])
         if needs_decision(context, profile, job_key, tick_ms):
-            hindered.append(at)
+            singly.append(at)
         else:
             free.append(at)
             batch.followed[job_key] = profile, tick_ms
-    batch.add_singly(jobs.some(hindered))
+    batch.add_singly(jobs.some(singly))
     return jobs.some(free)
 
 

@@ -30,13 +30,13 @@ def put(context: ApplyContext, declared: command_pb2.Declaration) -> None:
         context.writer.put(table, declared_keys.REMEMBERED + keys.pack_id(declared.remembered), key)
 
 
-def forget(context: ApplyContext, key: bytes, holder: int | None = None) -> None:
+def forget(context: ApplyContext, key: bytes, resource_id: int | None = None) -> None:
     """Removes a declaration.
 
     If `resource_id` is given, does so only if the declaration refers to that job or workflow.
     """
     declared, table = get_declaration(context.writer, key), context.tables.declared
-    if declared is None or holder not in (None, declared.id):
+    if declared is None or resource_id not in (None, declared.id):
         return
     context.writer.delete(table, key)
     if declared.owner:
@@ -52,7 +52,7 @@ def forget_job(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
         _unindex_step(context, job_key, job_row)
 
 
-def index_retired_steps(context: ApplyContext, declared: command_pb2.Declaration, draining_key: bytes) -> None:
+def index_retired_steps(context: ApplyContext, declared: command_pb2.Declaration, retiring_key: bytes) -> None:
     """Indexes the steps of a replaced or pruned workflow by their job names.
 
     The index lets a later job with such a name find the step, even if that job belongs to another workflow or to none.
@@ -60,7 +60,7 @@ def index_retired_steps(context: ApplyContext, declared: command_pb2.Declaration
     count = declared.count if declared.kind == apply_pb2.RESOURCE_KIND_WORKFLOW else 0
     for job_key, job_row in context.writer.get_many(context.tables.jobs, id_columns.pack_id_range(declared.id, count)):
         if job_row[rows.JOB_NAME_BYTES] != rows.NO_NAME:
-            context.writer.put(context.tables.declared, _key_of_step(context, job_key, job_row), draining_key)
+            context.writer.put(context.tables.declared, _key_of_step(context, job_key, job_row), retiring_key)
 
 
 def of_workflow(context: ApplyContext, workflow: int) -> command_pb2.Declaration | None:

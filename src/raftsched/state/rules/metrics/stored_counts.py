@@ -116,8 +116,8 @@ def count_some(context: ApplyContext, limit: int) -> None:
     for job_key, job_row in _take(context, JOBS_LEFT, context.tables.jobs, limit):
         if job_row[rows.JOB_STATE] in rows.PAUSED_STATES or PACKED_LABEL in job_row:
             update_job(context, job_key)
-    letters = _take(context, DEAD_LETTERS_LEFT, context.tables.dead_letters, limit)
-    for namespace, count in Counter(keys.unpack_dead_letter(entry)[0] for entry, _ in letters).items():
+    dead_letters = _take(context, DEAD_LETTERS_LEFT, context.tables.dead_letters, limit)
+    for namespace, count in Counter(keys.unpack_dead_letter(entry)[0] for entry, _ in dead_letters).items():
         _add_dead(context, namespace, count)
 
 

@@ -90,8 +90,8 @@ def is_refused(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
     if settings.overlap == _SKIP:
         return inherited > 0 or job_key in context.tracked or _is_unfinished(context, job_row[rows.JOB_LAST_EXECUTION])
     if settings.overlap == _ALLOW and settings.overlap_limit:
-        room = settings.overlap_limit - inherited
-        return room <= 0 or unfinished.count_reaches(context, job_key, room)
+        capacity = settings.overlap_limit - inherited
+        return capacity <= 0 or unfinished.count_reaches(context, job_key, capacity)
     if settings.overlap == _QUEUE:
         return overlap_queue.length_reaches(context, job_key, settings.overlap_limit)
     return False

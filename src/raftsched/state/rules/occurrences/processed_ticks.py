@@ -25,11 +25,11 @@ def processed_until_ms(context: ApplyContext, job_key: bytes, job_row: bytes) ->
     if job_row[rows.JOB_SCHEDULE] == rows.NO_SCHEDULE or scheduled_for_ms <= now_ms:
         return now_ms
     schedule = context.catalog.schedule(job_row[rows.JOB_SCHEDULE])
-    is_starved = (
+    is_awaiting_ticks = (
         context.writer.get(context.tables.awaiting_ticks, keys.awaiting_ticks(schedule.id, keys.unpack_id(job_key)))
         is not None
     )
-    if is_starved or job_row[rows.JOB_STATE] == rows.JOB_COMPLETED:
+    if is_awaiting_ticks or job_row[rows.JOB_STATE] == rows.JOB_COMPLETED:
         return scheduled_for_ms
     until_ms = max(now_ms, last_processed_ms(context, job_key, job_row))
     # Cron ticks before the job's next tick are processed. That is not true of an interval, whose first tick is
@@ -49,7 +49,7 @@ def last_processed_ms(context: ApplyContext, job_key: bytes, job_row: bytes) -> 
         for one in overlap_queue.of_job(context, job_key)
         if _advances_schedule(context, job_key, one.cause, one.scheduled_for_ms)
     ]
-    had_ms = max(
+    processed_ms = max(
         keys.unpack_id(job_row[rows.JOB_CREATED_MS]), keys.unpack_id(since) if since is not None else 0, *queued
     )
     execution_key = job_row[rows.JOB_LAST_EXECUTION]
@@ -61,7 +61,7 @@ def last_processed_ms(context: ApplyContext, job_key: bytes, job_row: bytes) -> 
             break
         tick_ms = keys.unpack_id(execution_row[rows.EXECUTION_SCHEDULED_FOR])
         if _advances_schedule(context, job_key, rows.cause_of(execution_row), tick_ms):
-            had_ms = max(had_ms, tick_ms)
+            processed_ms = max(processed_ms, tick_ms)
             break
         execution_key = execution_row[rows.EXECUTION_PREVIOUS]
     cursor = context.writer.cursor(context.tables.skipped)
@@ -71,8 +71,8 @@ def last_processed_ms(context: ApplyContext, job_key: bytes, job_row: bytes) -> 
         end_ms = context.now_ms + context.catalog.profile(job_row[rows.JOB_PROFILE]).early_ms + 1
     found_later = cursor.set_range(job_key + keys.pack_id(end_ms))
     if (cursor.prev() if found_later else cursor.last()) and cursor.key()[: keys.ID_BYTES] == job_key:
-        had_ms = max(had_ms, min(end_ms - 1, rows.SkippedRow.unpack(cursor.value()).last_scheduled_for_ms))
-    return had_ms
+        processed_ms = max(processed_ms, min(end_ms - 1, rows.SkippedRow.unpack(cursor.value()).last_scheduled_for_ms))
+    return processed_ms
 
 
 def _advances_schedule(context: ApplyContext, job_key: bytes, cause: int, time_ms: int) -> bool:

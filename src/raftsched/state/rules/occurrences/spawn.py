@@ -16,7 +16,7 @@ from raftsched.v1 import execution_pb2
 
 _PENDING = status(ExecutionState.PENDING)
 _JOB_FIRED = bytes((rows.JOB_FIRED,))
-_BESIDE = bytes((keys.EXTRA_OUT_OF_ORDER,))
+_OUT_OF_ORDER = bytes((keys.EXTRA_OUT_OF_ORDER,))
 _DEPENDENCY = bytes((execution_pb2.EXECUTION_CAUSE_DEPENDENCY,))
 
 
@@ -67,7 +67,7 @@ def spawn_downstreams(context: ApplyContext, met: Sequence[tuple[bytes, bytes, i
         return ()
     now, first, join = keys.pack_id(context.now_ms), context.state.executions + 1, b"".join
     job_keys: list[bytes] = []
-    job_rows, heads, beside, ranges = [], [], [], []
+    job_rows, heads, index_keys, ranges = [], [], [], []
     for profile, alike in grouped([job_row[rows.JOB_PROFILE] for _, job_row, _ in met], met):
         ranges.append((context.catalog.profile(profile).lane, first + len(job_keys), len(alike)))
         execution_keys = id_columns.pack_id_range(first + len(job_keys), len(alike))
@@ -81,11 +81,11 @@ def spawn_downstreams(context: ApplyContext, met: Sequence[tuple[bytes, bytes, i
             job_keys.append(job_key)
             previous, payload_bytes = job_row[rows.JOB_LAST_EXECUTION], job_row[rows.JOB_PAYLOAD_BYTES]
             heads.append(join((previous, time, _DEPENDENCY, payload_bytes, profile)))
-            beside.append(join((job_key, _BESIDE, time, execution_key)))
+            index_keys.append(join((job_key, _OUT_OF_ORDER, time, execution_key)))
     state = now + bytes(rows.EXECUTION_STATUS - rows.EXECUTION_FIRED_MS.stop) + _PENDING
     context.state.executions += len(met)
     context.executions.put_groups([segment(first, b"".join(job_keys), heads, state)])
     context.writer.put_many(context.tables.jobs, job_keys, job_rows)
-    context.writer.put_same(context.tables.extras, beside, b"")
+    context.writer.put_same(context.tables.extras, index_keys, b"")
     context.ready.add_ranges(ranges)
     return zip(job_keys, range(first, first + len(met)), strict=True)

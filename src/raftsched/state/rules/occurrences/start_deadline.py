@@ -34,13 +34,13 @@ def watch(context: ApplyContext, settings: Profile, execution_key: bytes, schedu
         context.writer.put(context.tables.deadlines, key, b"")
 
 
-def watch_again(context: ApplyContext, given_back: Sequence[Segment]) -> None:
+def watch_again(context: ApplyContext, released: Sequence[Segment]) -> None:
     """Sets the timers again for executions that a worker released unstarted.
 
     A timer may have fired during the lease.
     """
-    if any(traits.start_deadline_ms for traits in context.catalog.traits(count_by_profile(given_back))):
-        for execution_key, execution_row in [item for one in given_back for item in one.items()]:
+    if any(traits.start_deadline_ms for traits in context.catalog.traits(count_by_profile(released))):
+        for execution_key, execution_row in [item for one in released for item in one.items()]:
             settings = context.catalog.profile(execution_row[rows.EXECUTION_PROFILE])
             watch(
                 context,

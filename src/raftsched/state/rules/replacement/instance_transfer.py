@@ -33,7 +33,7 @@ def has_unstarted(context: ApplyContext, job_key: bytes) -> bool:
     return any(with_prefix(context.writer, context.tables.waits, job_key + keys.NO_INSTANCE))
 
 
-def transfer_instances(context: ApplyContext, job_key: bytes, successor: bytes, newest_at_hold: bytes) -> None:
+def transfer_instances(context: ApplyContext, job_key: bytes, successor: bytes, newest_job: bytes) -> None:
     """Replays the outcomes in the job's unstarted instances to its successor.
 
     Also replays what the successors of replaced upstreams have finished since the apply began. These are the upstreams
@@ -51,22 +51,26 @@ def transfer_instances(context: ApplyContext, job_key: bytes, successor: bytes, 
     counted |= {key: key for key in id_columns.split_ids(old.upstreams)}
     upstreams = id_columns.split_ids(new.upstreams) if new else []
     recurring = [key for key in upstreams if writer.get(tables.edges, keys.edges_of(key)) == EDGES_RECURRING]
-    known = {key: counted[key] for key in recurring} if all(key in counted for key in recurring) else {}
+    old_upstream_of = {key: counted[key] for key in recurring} if all(key in counted for key in recurring) else {}
     missed = [
         work
-        for key, before in known.items()
-        if newest_at_hold and key > newest_at_hold and key != before
-        for work in upstream_successors.past_outcomes(context, key, _MAX_NOTIFICATIONS // len(known))
+        for key, before in old_upstream_of.items()
+        if newest_job and key > newest_job and key != before
+        for work in upstream_successors.past_outcomes(context, key, _MAX_NOTIFICATIONS // len(old_upstream_of))
     ]
     for one in overlap_queue.of_job(context, job_key):
         overlap_queue.remove(context, job_key, one.place)
-    _transfer_unstarted(context, job_key, successor, known, missed)
+    _transfer_unstarted(context, job_key, successor, old_upstream_of, missed)
     for work in missed:
         instances.notify(context, successor, work)
 
 
 def _transfer_unstarted(
-    context: ApplyContext, job_key: bytes, successor: bytes, known: Mapping[bytes, bytes], missed: Sequence[Work]
+    context: ApplyContext,
+    job_key: bytes,
+    successor: bytes,
+    old_upstream_of: Mapping[bytes, bytes],
+    missed: Sequence[Work],
 ) -> None:
     """Notifies the successor of the outcomes in each unstarted instance. Instances beyond the limit are recorded as
     skipped.
@@ -76,24 +80,24 @@ def _transfer_unstarted(
     """
 
     @cache
-    def own_ticks(upstream: bytes) -> PendingTicks:
+    def pending_of(upstream: bytes) -> PendingTicks:
         found = upstream_successors.pending_ticks(context, upstream)
         found.times_ms.update(work.instance for work in missed if keys.pack_id(work.job) == upstream)
         return found
 
     job_row = context.writer.get_all(context.tables.jobs, [job_key])[0]
-    room = _MAX_NOTIFICATIONS // len(known) if known else 0
+    limit = _MAX_NOTIFICATIONS // len(old_upstream_of) if old_upstream_of else 0
     for number, (time_ms, instance) in enumerate(unstarted(context, job_key).items()):
-        if number >= room:
+        if number >= limit:
             skipped.record_one(context, job_key, job_row, execution_pb2.SKIP_REASON_UPDATED, time_ms, is_tick=False)
             continue
-        for upstream, before in known.items():
+        for upstream, before in old_upstream_of.items():
             value = context.writer.get(context.tables.waits, job_key + keys.pack_id(time_ms) + before)
             outcome = Outcome.unpack(value) if value else None
             if upstream != before and outcome in (None, _SKIPPED, Outcome(Ended.EXCLUDED, 0)):
                 # A replaced upstream without a real outcome counts as skipped, unless it or its successor may still run
                 # the tick. In that case the instance waits.
-                outcome = None if own_ticks(upstream).has(time_ms) else outcome or _SKIPPED
+                outcome = None if pending_of(upstream).has(time_ms) else outcome or _SKIPPED
             if outcome:
                 job = keys.unpack_id(upstream)
                 work = Work(WorkKind.NOTIFY, job, time_ms, outcome.execution, outcome.ended, instance.opened_ms)

@@ -49,7 +49,7 @@ def wake_retirement(context: ApplyContext, job_key: bytes) -> None:
     a backfill ends, or an occurrence leaves its overlap queue.
     """
     place = declared_keys.awaited_job(job_key)
-    if (walk_key := context.writer.get(context.tables.declared, place)) is not None:
+    if (operation_key := context.writer.get(context.tables.declared, place)) is not None:
         context.writer.delete(context.tables.declared, place)
-        first, token = declared_keys.unpack_operation(walk_key)
+        first, token = declared_keys.unpack_operation(operation_key)
         context.graph.add(Work(WorkKind.WORKFLOW_OPERATION, first, execution=token))

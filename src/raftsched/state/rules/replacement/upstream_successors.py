@@ -90,8 +90,10 @@ def _add_ticks(context: ApplyContext, job_key: bytes, found: PendingTicks) -> li
     job_row = context.writer.get(context.tables.jobs, job_key)
     if job_row is None or job_row[rows.JOB_STATE] == rows.JOB_CANCELLED:
         return []
-    under_way, _ = unfinished.in_flight(context, job_key, job_row)
-    found.times_ms.update(rows.number_at(execution_row, rows.EXECUTION_SCHEDULED_FOR) for _, execution_row in under_way)
+    executions, _ = unfinished.in_flight(context, job_key, job_row)
+    found.times_ms.update(
+        rows.number_at(execution_row, rows.EXECUTION_SCHEDULED_FOR) for _, execution_row in executions
+    )
     found.times_ms.update(one.scheduled_for_ms for one in overlap_queue.of_job(context, job_key))
     # The steps of a replaced workflow still finish its runs. Any other retired job starts nothing new.
     if retirement_flags.is_retired(context.writer, job_key) and not suppression.workflow_of(context, job_key):

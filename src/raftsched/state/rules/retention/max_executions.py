@@ -47,41 +47,41 @@ class CutoffFinder:
         """
         known = self._known.get(job_key)
         if known is None:
-            known = self._known[job_key] = self._look(job_key, newest, keep)
+            known = self._known[job_key] = self._find(job_key, newest, keep)
         return known
 
-    def _look(self, job_key: bytes, newest: int, keep: int) -> int:
+    def _find(self, job_key: bytes, newest: int, keep: int) -> int:
         key = keys.extra(job_key, keys.EXTRA_RETENTION)
         value = self._context.writer.get(self._context.tables.extras, key)
-        oldest, seen, position, counted, kept = (0,) * 5
+        cutoff, newest_seen, position, counted, counted_for = (0,) * 5
         # A row from an older release lacks `counted_for`, which detects a changed setting. Such a row is ignored.
         if value is not None and len(value) == _ROW.size:
-            oldest, seen, position, counted, kept = _ROW.unpack(value)
+            cutoff, newest_seen, position, counted, counted_for = _ROW.unpack(value)
         if self.is_spent:
-            return int(oldest)
-        if kept != keep:
-            seen = position = 0
+            return int(cutoff)
+        if counted_for != keep:
+            newest_seen = position = 0
         if not position:
-            new = self._count_new(newest, seen, keep // 4 - counted) if seen else None
+            new = self._count_new(newest, newest_seen, keep // 4 - counted) if newest_seen else None
             if new is not None:
                 if new:
-                    self._put(key, oldest, newest, 0, counted + new, keep)
-                return int(oldest)
-            seen, position, counted = newest, newest, 0
+                    self._put(key, cutoff, newest, 0, counted + new, keep)
+                return int(cutoff)
+            newest_seen, position, counted = newest, newest, 0
         while position and counted < keep - 1 and self._steps > 0:
             self._steps -= 1
             position = self._before(position)
             counted += 1
         if position and counted < keep - 1:
-            self._put(key, oldest, seen, position, counted, keep)
-            return int(oldest)
-        self._put(key, position, seen, 0, 0, keep)
+            self._put(key, cutoff, newest_seen, position, counted, keep)
+            return int(cutoff)
+        self._put(key, position, newest_seen, 0, 0, keep)
         return int(position)
 
-    def _count_new(self, newest: int, seen: int, most: int) -> int | None:
-        """Counts the job's executions after `seen`. Returns None if they exceed `most` or the remaining read budget."""
+    def _count_new(self, newest: int, newest_seen: int, most: int) -> int | None:
+        """Counts the job's executions after `newest_seen`. Returns None if they exceed `most` or the remaining read budget."""
         count = 0
-        while newest > seen:
+        while newest > newest_seen:
             if count >= most or self._steps <= 0:
                 return None
             self._steps -= 1

@@ -120,8 +120,8 @@ def _delete_ranges(context: ApplyContext, table: lmdb._Database, ascending: Sequ
             ranges.append([key])
             cursor.set_key(key)
         following = cursor.key() if cursor.next() else b""
-    for neighbours in ranges:
-        context.writer.delete_adjacent(table, neighbours)
+    for adjacent in ranges:
+        context.writer.delete_adjacent(table, adjacent)
 
 
 def _remove_prefixed(context: ApplyContext, table: lmdb._Database, prefixes: Sequence[bytes]) -> None:
