@@ -21,7 +21,7 @@ from bench.support.stages import (
 from bench.support.trend import growth_per_minute
 
 CORE = "Core._run (raftsched/node/core.py:229)"
-SETTLE = "apply_ack (raftsched/state/commands/settle.py:55)"
+SETTLE = "apply_ack (raftsched/state/commands/acknowledge.py:55)"
 GET_MANY = "Writer.get_many (raftsched/store/writer.py:47)"
 
 

@@ -20,7 +20,7 @@ from raftsched.model import levels
 from raftsched.model.errors import ClockUnsure, ImpossibleState, InvalidField, OtherFormat, RaftschedError, StoreCorrupt
 from raftsched.model.handler_sets import ANY_HANDLER, HandlerSet
 from raftsched.model.retention import RetentionSettings
-from raftsched.state.commands import announce, deadlines, earlier_pauses, retention, sweep, workflow_operations
+from raftsched.state.commands import announce, deadlines, pause_migration, retention, sweep, workflow_operations
 from raftsched.state.commands.leadership import apply_membership
 from raftsched.state.commands.lease import leasable_from_ms
 from raftsched.state.commands.rewind.steps import begin_rewind
@@ -53,7 +53,7 @@ TOKEN_POSITION_BITS = 16
 MAX_COMMANDS = 1 << TOKEN_POSITION_BITS
 _GRAPH_COMMANDS = {
     int(WorkKind.WORKFLOW_OPERATION): workflow_operations.advance,
-    int(WorkKind.EARLIER_PAUSES): earlier_pauses.go_on,
+    int(WorkKind.EARLIER_PAUSES): pause_migration.go_on,
 }
 _POSITION = struct.Struct(">QQ")
 

@@ -15,7 +15,7 @@ from raftsched.model.retention import RetentionSettings
 from raftsched.model.transitions import ExecutionState
 from raftsched.raft import log_records
 from raftsched.raft.log import RaftLog
-from raftsched.state.commands import cancel, dedup, retention, settle, table, update
+from raftsched.state.commands import acknowledge, cancel, dedup, retention, table, update
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import CancelNeedsWorker, JobCancelled
 from raftsched.state.rules.dependencies import new_edges
@@ -220,7 +220,7 @@ BUGS = (
     Bug(
         "no fencing",
         "a fencing check removed",
-        lambda: mock.patch.object(settle, "_settle", _settle_unfenced),
+        lambda: mock.patch.object(acknowledge, "_settle", _settle_unfenced),
         "under the made-up token",
         ("workers",),
     ),
@@ -302,7 +302,7 @@ BUGS = (
     Bug(
         "forgets results",
         "what handlers return is not kept",
-        lambda: mock.patch.object(settle, "_keep_results"),
+        lambda: mock.patch.object(acknowledge, "_keep_results"),
         ("has the result",),
         (),
         fault_s=20.0,

@@ -37,7 +37,7 @@ from raftsched.state.queries.executions import (
 )
 from raftsched.state.queries.jobs import JobRecord, get_job
 from raftsched.state.queries.occurrences import OccurrencePosition, list_occurrences
-from raftsched.state.queries.waiting import execution_wait_reason
+from raftsched.state.queries.wait_reasons import execution_wait_reason
 from raftsched.state.results import CancelNeedsWorker, Replayed, Retried
 from raftsched.store import id_columns, keys
 from raftsched.store.environment import View

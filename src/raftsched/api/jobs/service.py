@@ -35,8 +35,8 @@ from raftsched.model.errors import (
 )
 from raftsched.model.limits import BATCH_MAX_JOBS, BULK_MAX_REQUESTS
 from raftsched.state.queries.jobs import JobRecord, get_job
-from raftsched.state.queries.revival import awaits_replay
-from raftsched.state.queries.waiting import job_wait_reason
+from raftsched.state.queries.pending_replays import awaits_replay
+from raftsched.state.queries.wait_reasons import job_wait_reason
 from raftsched.state.results import CancelNeedsWorker, JobsCreated, KeyConflict, Rejected
 from raftsched.store import keys
 from raftsched.store.environment import View

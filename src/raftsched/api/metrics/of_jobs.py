@@ -9,7 +9,7 @@ from prometheus_client.core import Metric
 from raftsched.api.metrics.families import counters, gauge, gauges, histograms, largest
 from raftsched.model.meters import OTHER, Labels, Reader
 from raftsched.state.memory.job_metrics import JobMetrics
-from raftsched.state.queries import census, cluster
+from raftsched.state.queries import cluster, stored_counts
 from raftsched.state.queries.backlogs import QueueFigures
 from raftsched.state.scheduler.limits import Limits
 from raftsched.state.scheduler.queues import QueueStats
@@ -85,14 +85,14 @@ def stored(view: View, now_ms: int) -> Iterator[Metric]:
     yield gauge("jobs", "Registered jobs.", counts.jobs)
     yield gauge("executions_running", "Executions that workers hold.", view.state().leased)
     yield gauge("state_bytes", "The size of the stored state.", view.used_bytes)
-    dead = largest({"default": 0} | census.by_namespace(view, DEAD_COUNT), MOST_NAMESPACES, counts.dead_letters)
+    dead = largest({"default": 0} | stored_counts.by_namespace(view, DEAD_COUNT), MOST_NAMESPACES, counts.dead_letters)
     yield gauges("dead_letters", "Dead letters that are neither replayed nor discarded.", ["namespace"], dead)
-    paused = {"default": 0} | census.by_namespace(view, PAUSED_COUNT)
+    paused = {"default": 0} | stored_counts.by_namespace(view, PAUSED_COUNT)
     yield gauges("paused_jobs", "Paused jobs.", ["namespace"], largest(paused, MOST_NAMESPACES, sum(paused.values())))
 
 
 def watched(view: View, now_ms: int) -> Iterator[Metric]:
-    jobs = census.watched_jobs(view, overdue_before_ms=now_ms - _OVERDUE_AFTER_MS, limit=MOST_JOBS)
+    jobs = stored_counts.watched_jobs(view, overdue_before_ms=now_ms - _OVERDUE_AFTER_MS, limit=MOST_JOBS)
     for name, text, times_ms in (
         ("last_success", "The time of the job's last success.", [job.last_success_ms for job in jobs]),
         ("next_run", "The job's next scheduled time.", [job.next_run_ms for job in jobs]),

@@ -18,10 +18,10 @@ from raftsched.model import levels, limits
 from raftsched.model.errors import QueueNotFound
 from raftsched.state.queries.backlogs import queue_figures
 from raftsched.state.queries.cluster import get_worker
-from raftsched.state.queries.outlook import count_retrying, count_scheduled
 from raftsched.state.queries.pages import PAGE_MAX_BYTES
 from raftsched.state.queries.queue_history import queue_history
 from raftsched.state.queries.queues import list_queues
+from raftsched.state.queries.upcoming import count_retrying, count_scheduled
 from raftsched.state.scheduler.queue_meters import Flow
 from raftsched.state.scheduler.queues import QueueStats
 from raftsched.store.environment import View

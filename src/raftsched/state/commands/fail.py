@@ -6,7 +6,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels, limits
 from raftsched.model.errors import InvalidField
 from raftsched.model.handler_sets import HANDLER_MISSING_CLASS
-from raftsched.state.commands.settle import apply_release, check_total
+from raftsched.state.commands.acknowledge import apply_release, check_total
 from raftsched.state.context import ApplyContext, check_column, check_time, check_time_column
 from raftsched.state.results import Settled
 from raftsched.state.rules.executions import failures, lease_blocks, missing_handlers, run_times

@@ -21,6 +21,7 @@ from raftsched.state.commands import (
     workflow_operations,
     workflows,
 )
+from raftsched.state.commands.acknowledge import apply_ack, apply_release, apply_started
 from raftsched.state.commands.backfill import apply_cancel_backfill, apply_create_backfill
 from raftsched.state.commands.calendars import apply_delete_calendar, apply_put_calendar
 from raftsched.state.commands.cancel import apply_cancel_job
@@ -45,7 +46,6 @@ from raftsched.state.commands.retry_now import apply_retry_now
 from raftsched.state.commands.schedules import apply_extend_ticks
 from raftsched.state.commands.sessions import apply_close_session, apply_open_session, apply_renew
 from raftsched.state.commands.set_level import apply_set_level
-from raftsched.state.commands.settle import apply_ack, apply_release, apply_started
 from raftsched.state.commands.trigger import apply_trigger_job
 from raftsched.state.commands.update import apply_reschedule_job, apply_update_job
 from raftsched.state.commands.verify import apply_verify

@@ -23,10 +23,10 @@ from raftsched.store.queues.ready_rows import RANGE_COUNT, mixed_ranges
 from raftsched.store.writer import Writer
 from raftsched.v1 import job_pb2
 from tests.unit.levels import raise_level
-from tests.unit.state.support.census import check_census
 from tests.unit.state.support.interned import check_interned
 from tests.unit.state.support.queue_stats import check_queue_stats
 from tests.unit.state.support.searches import check_index
+from tests.unit.state.support.stored_counts import check_census
 
 START_MS = 1_800_000_000_000
 MINUTE_MS = 60_000

@@ -4,7 +4,7 @@ from collections import Counter
 
 from raftsched.state.machine import Machine
 from raftsched.state.memory.catalog import decode_profile
-from raftsched.state.queries import census
+from raftsched.state.queries import stored_counts
 from raftsched.store import keys, rows
 from raftsched.store.records.stored_count_rows import DEAD_COUNT, JOBS_LEFT, PAUSED_COUNT, WATCH_LABEL, WATCH_VALUE
 
@@ -15,16 +15,16 @@ def check_census(machine: Machine) -> None:
     if machine.level == 1 or view.cursor(tables.census).set_range(JOBS_LEFT):
         return
     jobs = {keys.unpack_id(key): rows.JobRow.unpack(row) for key, row in view.cursor(tables.jobs)}
-    assert census.by_namespace(view, PAUSED_COUNT) == Counter(
+    assert stored_counts.by_namespace(view, PAUSED_COUNT) == Counter(
         decode_profile(job.profile, view.get(tables.profiles, keys.pack_small_id(job.profile))).message.namespace
         for job in jobs.values()
         if job.state in rows.PAUSED_STATES
     )
-    assert census.by_namespace(view, DEAD_COUNT) == Counter(
+    assert stored_counts.by_namespace(view, DEAD_COUNT) == Counter(
         view.get(tables.interned, keys.interned_text(keys.NAMESPACE, keys.unpack_dead_letter(key)[0])).decode()
         for key, _ in view.cursor(tables.dead_letters)
     )
-    assert [job.id for job in census.watched_jobs(view, overdue_before_ms=0, limit=len(jobs) + 1)] == [
+    assert [job.id for job in stored_counts.watched_jobs(view, overdue_before_ms=0, limit=len(jobs) + 1)] == [
         number
         for number, job in jobs.items()
         if job.labels.get(WATCH_LABEL) == WATCH_VALUE and job.state != rows.JOB_CANCELLED
