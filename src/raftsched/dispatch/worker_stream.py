@@ -26,7 +26,7 @@ from raftsched.model import grants
 from raftsched.model.errors import Code, ProtocolViolation, RaftschedError, TooManyRequests, WrongCluster
 from raftsched.state.machine import Machine
 from raftsched.state.queries.executions import is_dead_letter_of
-from raftsched.state.results import Leased, Rejected, Renewed, Result, SessionOpened, Settled
+from raftsched.state.results import Acknowledged, Leased, Rejected, Renewed, Result, SessionOpened
 from raftsched.v1 import worker_pb2
 from raftsched.v1.access_pb2 import Grant
 
@@ -330,7 +330,7 @@ class WorkerStream:
         def on_result(result: Result) -> None:
             nonlocal waiting
             waiting -= 1
-            if isinstance(result, Settled):
+            if isinstance(result, Acknowledged):
                 confirm.stale_execution_ids.extend(result.stale)
             elif isinstance(result, Rejected) and not _may_be_repeated(result.error):
                 self._refuse(self._refusal or result.error)
@@ -412,7 +412,7 @@ class WorkerStream:
         token_of = {execution: lease.token for lease in started.leases for execution in lease.execution_ids}
 
         def on_result(result: Result) -> None:
-            if isinstance(result, Settled):
+            if isinstance(result, Acknowledged):
                 for execution in result.stale:
                     reason = worker_pb2.CANCEL_REASON_LEASE_LOST
                     self.send(cancel_message(execution, token_of.get(execution, 0), reason))

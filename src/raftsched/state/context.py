@@ -58,7 +58,7 @@ class ApplyContext:
         self.state = meta_rows.StateRow.unpack(value) if value is not None else meta_rows.StateRow()
         self.rewind = RewindRow.unpack(self.writer.get(self.tables.meta, META_REWIND))
         self.catalog = Catalog(self.writer, self.state)
-        self._take_level(level_of(self.writer))
+        self._use_level(level_of(self.writer))
         self.sessions = self._load_sessions()
         self.worker_groups = WorkerGroups(self.writer, self.sessions)
         self.limits = Limits(self.writer, self.catalog)
@@ -75,7 +75,7 @@ class ApplyContext:
         # Keys of jobs whose unfinished executions are kept track of for a while, see state/rules/executions/unfinished.py.
         self.tracked = self._load_jobs(meta_keys.META_TRACKED)
         # Keys of jobs that count the runs of earlier holders of their names, see predecessor_runs.py.
-        self.heirs = self._load_jobs(meta_keys.META_SUCCESSOR)
+        self.successors = self._load_jobs(meta_keys.META_SUCCESSOR)
         owners = self.writer.get(self.tables.meta, meta_keys.META_SHARD_OWNERS)
         self.shard_owners: tuple[int, ...] = meta_rows.SHARD_OWNERS.unpack(owners) if owners else (0,) * keys.SHARDS
         membership = self.writer.get(self.tables.meta, meta_keys.META_MEMBERSHIP)
@@ -94,15 +94,15 @@ class ApplyContext:
         # The caller of that command; empty for the commands of nodes and workers.
         self.caller = audit_pb2.Caller()
         # Told of executions that have ended, see completions.py.
-        self.end_followers: Sequence[Callable[[ApplyContext, EndedExecutions, ExecutionState], None]] = ()
+        self.completion_listeners: Sequence[Callable[[ApplyContext, EndedExecutions, ExecutionState], None]] = ()
 
     def rise_to(self, level: int) -> None:
         """Replaces `executions`, `feed` and `names`, so nothing else may keep these from one command to the next."""
         changes = self.feed.changes
-        self._take_level(level)
+        self._use_level(level)
         self.feed.changes = changes
 
-    def _take_level(self, level: int) -> None:
+    def _use_level(self, level: int) -> None:
         # Behaviour that is new at a level asks for it here; see model/levels.py.
         self.level = level
         executions, feed, names = _WRITERS_OF_LEVEL.get(level, (Executions, Feed, NameWriter))

@@ -24,7 +24,7 @@ from raftsched.state.commands import announce, deadlines, pause_migration, reten
 from raftsched.state.commands.leadership import apply_membership
 from raftsched.state.commands.lease import leasable_from_ms
 from raftsched.state.commands.rewind.steps import begin_rewind
-from raftsched.state.commands.table import DATED, END_FOLLOWERS, function_of
+from raftsched.state.commands.table import COMPLETION_LISTENERS, TIMESTAMPED, function_of
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.access import AccessState
 from raftsched.state.memory.catalog import decode_profile
@@ -51,9 +51,9 @@ _UNREADABLE = (struct.error, UnicodeDecodeError, DecodeError, LookupError)
 # A fencing token is the entry's index and, in its last bits, the command's position in the entry.
 TOKEN_POSITION_BITS = 16
 MAX_COMMANDS = 1 << TOKEN_POSITION_BITS
-_GRAPH_COMMANDS = {
+_DEPENDENCY_WORK_HANDLERS = {
     int(WorkKind.WORKFLOW_OPERATION): workflow_operations.advance,
-    int(WorkKind.EARLIER_PAUSES): pause_migration.go_on,
+    int(WorkKind.EARLIER_PAUSES): pause_migration.advance,
 }
 _POSITION = struct.Struct(">QQ")
 
@@ -104,12 +104,12 @@ class Machine:
         self.now_ms = state.now_ms
         self.digest = state.digest
         self.counters = state
-        self._show()
+        self._publish()
 
-    def _show(self) -> None:
+    def _publish(self) -> None:
         """Flushes the changes that are kept in memory, so that reads see them."""
         context = self._context
-        context.end_followers = END_FOLLOWERS
+        context.completion_listeners = COMPLETION_LISTENERS
         self.level = context.level
         self.rewind = context.rewind
         ready = context.ready.by_queue
@@ -123,8 +123,8 @@ class Machine:
         self.membership = context.membership
         if self.access_watchers and self.access is not context.access:
             self.access = context.access
-            for tell in tuple(self.access_watchers):
-                tell()
+            for notify in tuple(self.access_watchers):
+                notify()
         self.access = context.access
 
     # --- changing ---
@@ -144,7 +144,7 @@ class Machine:
             context.token = index << TOKEN_POSITION_BITS | position
             self._apply_command(command, effects)
         if not context.graph.is_empty:
-            self._advance_graphs()
+            self._advance_dependency_queue()
         if context.queues.outcomes:
             queue_history.count_outcomes(context)
         if context.feed.changes:
@@ -158,7 +158,7 @@ class Machine:
         self.applied_index, self.applied_term, self.now_ms, self.digest = index, term, state.now_ms, state.digest
         self.dirty_ops += writer.written_rows
         writer.written_rows = 0
-        self._show()
+        self._publish()
         return effects
 
     def _decode(self, entry: bytes) -> Sequence[bytes]:
@@ -200,7 +200,7 @@ class Machine:
             if name is None or (apply := function_of(name, context.level)) is None:
                 context.state.unintelligible += 1
                 raise InvalidField("names no operation of this level", field="op")
-            if name in DATED and command.clock_epoch < context.rewind.epoch:
+            if name in TIMESTAMPED and command.clock_epoch < context.rewind.epoch:
                 raise ClockUnsure("The cluster's clock was set back while the request was on its way; try again.")
             if command.audit.action and context.level >= levels.LEVEL_2:
                 apply = partial(audit.apply_recorded, command, apply)
@@ -225,9 +225,9 @@ class Machine:
         if context.is_own:
             effects.results.append((command.request, result))
 
-    def _advance_graphs(self) -> None:
+    def _advance_dependency_queue(self) -> None:
         try:
-            work_queue.advance(self._context, _GRAPH_COMMANDS)
+            work_queue.advance(self._context, _DEPENDENCY_WORK_HANDLERS)
         except CORRUPTION_ERRORS as error:
             raise StoreCorrupt(f"{self._store.path / 'data.mdb'} is damaged: {error} in a graph") from error
         except _UNREADABLE as error:

@@ -214,7 +214,7 @@ class KeysChanged:
 
 
 @dataclass(frozen=True, slots=True)
-class Settled:
+class Acknowledged:
     """Answer to Ack, Fail, Started and Release: the executions that were refused as stale."""
 
     stale: Sequence[int]
@@ -264,7 +264,7 @@ Result = (
     | KeyClaimed
     | KeysChanged
     | Reclaimed
-    | Settled
+    | Acknowledged
     | VerificationStarted
     | LimitStored
     | Done

@@ -6,7 +6,7 @@ from contextlib import contextmanager
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.state.context import ApplyContext
-from raftsched.state.queries.audit import Wanted, list_records
+from raftsched.state.queries.audit import RecordFilter, list_records
 from raftsched.store import keys
 from tests.sim.world.timeline import Violation
 
@@ -37,7 +37,7 @@ class AuditWatch:
         if context.writer.get(context.tables.jobs, keys.pack_id(job)) != job_row:
             changed.append(job)
         for one in changed:
-            found = list_records(context.writer.view(), Wanted(job=one), limit=1).records
+            found = list_records(context.writer.view(), RecordFilter(job=one), limit=1).records
             if [(record.time.ToMilliseconds(), record.caller.name) for record in found] != [(context.now_ms, CALLER)]:
                 raise Violation(f"{name} has changed job {one}, whose newest audit record is {found}")
 

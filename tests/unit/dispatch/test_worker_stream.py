@@ -14,7 +14,7 @@ from raftsched.model.errors import (
     TooManyRequests,
     WrongCluster,
 )
-from raftsched.state.results import Done, Leased, LeaseEnded, Rejected, Renewed, Settled
+from raftsched.state.results import Acknowledged, Done, Leased, LeaseEnded, Rejected, Renewed
 from raftsched.store.id_columns import pack_ids
 from raftsched.v1 import worker_pb2
 from raftsched.v1.worker_pb2 import ServerMessage, WorkerMessage
@@ -88,13 +88,13 @@ async def test_an_ack_is_confirmed_only_when_the_quorum_has_it(setup: Setup) -> 
     (block,) = setup.core.submitted.commands[0].ack.blocks
     assert block.executions == bytes(7) + b"\x05" + bytes(7) + b"\x06"
     assert setup.sent() == []
-    assert setup.answer(Settled([])) == [ServerMessage(confirm=worker_pb2.Confirm(sequence=3))]
+    assert setup.answer(Acknowledged([])) == [ServerMessage(confirm=worker_pb2.Confirm(sequence=3))]
 
 
 async def test_a_stale_ack_is_told_which_executions_were_refused(setup: Setup) -> None:
     await setup.stream.handle(ack(sequence=3))
     confirm = worker_pb2.Confirm(sequence=3, stale_execution_ids=[6])
-    assert setup.answer(Settled([6])) == [ServerMessage(confirm=confirm)]
+    assert setup.answer(Acknowledged([6])) == [ServerMessage(confirm=confirm)]
 
 
 async def test_an_ack_without_an_answer_in_time_is_to_be_sent_again(setup: Setup) -> None:
@@ -126,9 +126,9 @@ async def test_a_message_about_very_many_is_several_commands_and_one_confirmatio
     assert b"".join(block.started_ms for block in blocks[:2]) == pack_ids(range(2_500))
     assert blocks[3].results[-1] == b"2499"
     for stale in ([6], [], [5_001]):
-        assert setup.answer(Settled(stale)) == []
+        assert setup.answer(Acknowledged(stale)) == []
     confirm = worker_pb2.Confirm(sequence=3, stale_execution_ids=[6, 5_001, 7_000])
-    assert setup.answer(Settled([7_000])) == [ServerMessage(confirm=confirm)]
+    assert setup.answer(Acknowledged([7_000])) == [ServerMessage(confirm=confirm)]
 
 
 async def test_a_message_about_very_many_blocks_of_one_execution_is_a_few_commands(setup: Setup) -> None:
@@ -147,10 +147,10 @@ async def test_very_many_failures_are_to_be_sent_again_when_one_part_of_them_is_
     await setup.stream.handle(WorkerMessage(fail=worker_pb2.Fail(sequence=4, failures=failures)))
     parts = [[failure.execution for failure in command.fail.failures] for command in setup.core.submitted.commands]
     assert parts == [list(range(1, 1_001)), list(range(1_001, 2_001)), list(range(2_001, 2_501))]
-    assert setup.answer(Settled([1])) == []
+    assert setup.answer(Acknowledged([1])) == []
     assert setup.answer(Rejected(OutcomeUnknown())) == []
     confirm = worker_pb2.Confirm(sequence=4, retry=True)
-    assert setup.answer(Settled([])) == [ServerMessage(confirm=confirm)]
+    assert setup.answer(Acknowledged([])) == [ServerMessage(confirm=confirm)]
 
 
 async def test_a_message_that_the_state_machine_refuses_ends_the_stream_with_its_error(setup: Setup) -> None:
@@ -245,7 +245,7 @@ async def test_columns_that_say_nothing_stay_empty(setup: Setup) -> None:
 async def test_a_started_execution_that_is_not_the_workers_any_more_is_cancelled(setup: Setup) -> None:
     leases = [worker_pb2.LeasedExecutions(token=9, execution_ids=[5])]
     await setup.stream.handle(WorkerMessage(started=worker_pb2.Started(leases=leases, started_ms=1)))
-    (message,) = setup.answer(Settled([5]))
+    (message,) = setup.answer(Acknowledged([5]))
     assert message is not None
     assert message.cancel_execution == worker_pb2.CancelExecution(
         execution_id=5, token=9, reason="CANCEL_REASON_LEASE_LOST"
@@ -264,7 +264,7 @@ async def test_a_release_that_the_quorum_did_not_take_is_submitted_again(
     await later.wait()
     first, second = setup.core.submitted.commands
     assert first == second
-    setup.answer(Settled([]))
+    setup.answer(Acknowledged([]))
     await setup.stream.wait_until_idle()
     assert setup.core.submitted.waiting == []
 
@@ -320,7 +320,7 @@ async def test_a_stream_with_too_much_unanswered_is_not_read_until_there_is_room
     third = asyncio.create_task(setup.stream.handle(ack(3)))
     await asyncio.sleep(0)
     assert not third.done()
-    setup.answer(Settled([]))
+    setup.answer(Acknowledged([]))
     await third
     assert len(setup.core.submitted.commands) == 3
 
@@ -333,7 +333,7 @@ async def test_a_stream_is_not_read_while_most_parts_of_a_long_message_are_unans
     await setup.stream.handle(WorkerMessage(fail=worker_pb2.Fail(sequence=1, failures=failures)))
     following = asyncio.create_task(setup.stream.handle(ack(2)))
     for unanswered in (2, 1):
-        setup.answer(Settled([]))
+        setup.answer(Acknowledged([]))
         await asyncio.sleep(0)
         await asyncio.sleep(0)
         assert following.done() == (unanswered < 2)
@@ -361,7 +361,7 @@ async def test_all_answered_waits_for_the_quorum(setup: Setup) -> None:
     waiting = asyncio.create_task(setup.stream.wait_until_idle())
     await asyncio.sleep(0)
     assert not waiting.done()
-    setup.core.submitted.answer(Settled([]))
+    setup.core.submitted.answer(Acknowledged([]))
     await waiting
 
 

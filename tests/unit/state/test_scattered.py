@@ -13,7 +13,7 @@ import pytest
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.state.memory import catalog
-from raftsched.state.results import Leased, Settled
+from raftsched.state.results import Acknowledged, Leased
 from raftsched.state.rules.firing import fire_order
 from raftsched.store import id_columns, keys
 from raftsched.store.executions import table
@@ -68,8 +68,8 @@ def drain(node: Node, between: Callable[[int], object] = lambda _step: None) -> 
         if len(ids) > 4:
             assert node.fail(leased.token, ids[:2]) == node.release(leased.token, ids[2:4]) == []
             places = places[4:]
-        assert node.want(Settled, ack_of(node, leased, places[::2] * 2)).stale == []
-        assert node.want(Settled, ack_of(node, leased, places)).stale == []
+        assert node.want(Acknowledged, ack_of(node, leased, places[::2] * 2)).stale == []
+        assert node.want(Acknowledged, ack_of(node, leased, places)).stale == []
     node.check()
 
 
@@ -248,4 +248,4 @@ def test_equal_traits_stay_one_object_when_a_commit_trims_the_catalog(
     node.fire(50)
     leased = node.lease(session, 50)
     node.machine.commit()
-    assert node.want(Settled, ack_of(node, leased, list(range(50)))).stale == []
+    assert node.want(Acknowledged, ack_of(node, leased, list(range(50)))).stale == []

@@ -11,7 +11,7 @@ from raftsched.api.calls.validate import check_job_name, check_namespace, check_
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.search.paging import Listing, Paging
 from raftsched.model.errors import InvalidField, JobNotFound
-from raftsched.state.queries.audit import Wanted, holders_of, list_records
+from raftsched.state.queries.audit import RecordFilter, jobs_with_name, list_records
 from raftsched.state.queries.jobs import DEFAULT_NAME, find_job_by_name, jobs_of_name
 from raftsched.store import keys
 from raftsched.v1 import audit_pb2, audit_pb2_grpc
@@ -35,13 +35,15 @@ class AuditService(audit_pb2_grpc.AuditServiceServicer):
                 raise JobNotFound(field="filter.job_id", job_id=str(wanted.job))
             if wanted.name and not paging.pair and (named := find_job_by_name(view, wanted.namespace, wanted.name)):
                 job = named.id
-            job_ids = holders_of(view, wanted.namespace, wanted.name) if wanted.name else set()
+            job_ids = jobs_with_name(view, wanted.namespace, wanted.name) if wanted.name else set()
             job = job or max(job_ids, default=0)
             # A workflow's records do not carry the names of its steps.
             job_ids |= jobs_of_name(view, wanted.namespace, wanted.name) if wanted.name else set()
             if wanted.name and not job:
                 # The job is gone. The newest record with its name leads to its id, and so to all its records.
-                page = list_records(view, Wanted(namespace=wanted.namespace, name=wanted.name), below=below, limit=1)
+                page = list_records(
+                    view, RecordFilter(namespace=wanted.namespace, name=wanted.name), below=below, limit=1
+                )
                 job, below = page.records[0].job_id if page.records else 0, keys.MAX_ID
                 if not job and page.last is None:
                     message = f"There is no job named {wanted.name!r} in the namespace {wanted.namespace}."
@@ -58,7 +60,7 @@ class AuditService(audit_pb2_grpc.AuditServiceServicer):
             )
 
 
-def _wanted(given: audit_pb2.AuditFilter) -> Wanted:
+def _wanted(given: audit_pb2.AuditFilter) -> RecordFilter:
     if given.job_name:
         check_job_name(given.job_name, "filter.job_name")
         if given.job_id:
@@ -72,7 +74,7 @@ def _wanted(given: audit_pb2.AuditFilter) -> Wanted:
     if end_ms < start_ms:
         raise InvalidField("lies before the start", field="filter.end")
     namespace = given.namespace or (DEFAULT_NAME if given.job_name else "")
-    return Wanted(given.job_id, namespace, given.job_name, given.caller, given.action, start_ms, end_ms)
+    return RecordFilter(given.job_id, namespace, given.job_name, given.caller, given.action, start_ms, end_ms)
 
 
 def _check_action(action: str) -> None:

@@ -21,7 +21,7 @@ from raftsched.model.errors import (
     NoQuorum,
     TooManyRequests,
 )
-from raftsched.state.queries.feed import FeedFilter, check_position, read_batch, with_new_holders
+from raftsched.state.queries.feed import FeedFilter, check_position, read_batch, with_successors
 from raftsched.state.queries.jobs import jobs_of_name
 from raftsched.store.environment import View
 from raftsched.store.records.feed_rows import FeedHead
@@ -131,7 +131,7 @@ class _SharedReader:
     async def _read(self, position: int, wanted: FeedFilter) -> tuple[Batch, FeedFilter]:
         def read() -> tuple[Batch, FeedFilter]:
             with self._core.store.read() as view:
-                present = with_new_holders(view, wanted)
+                present = with_successors(view, wanted)
                 return read_batch(view, position, present), present
 
         async with self._turn:

@@ -4,7 +4,7 @@ from itertools import islice
 
 from raftsched.api.explain.scene import MOST_BLOCKING, Scene, say
 from raftsched.model.transitions import TERMINAL
-from raftsched.state.queries.backfills import next_owed_ms, running_backfill
+from raftsched.state.queries.backfills import next_pending_ms, running_backfill
 from raftsched.state.queries.jobs import JobRecord, get_job
 from raftsched.state.queries.search.executions import chain
 from raftsched.store import keys, rows
@@ -19,7 +19,7 @@ _RECENT = 200
 def explain_backfill(scene: Scene, job: JobRecord, start_ms: int = 0, end_ms: int = keys.MAX_MS) -> list[Explanation]:
     """The first run in this time that a backfill still owes."""
     backfill = running_backfill(scene.view, job.id) if job.row.state != rows.JOB_CANCELLED else None
-    if backfill is None or (tick_ms := next_owed_ms(scene.view, backfill.id, start_ms)) is None or tick_ms >= end_ms:
+    if backfill is None or (tick_ms := next_pending_ms(scene.view, backfill.id, start_ms)) is None or tick_ms >= end_ms:
         return []
     summary = f"backfill {backfill.id} of {scene.job(job.id)} has yet to start the run of {scene.at(tick_ms)}"
     present = [

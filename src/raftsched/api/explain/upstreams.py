@@ -8,7 +8,7 @@ from raftsched.api.explain.scene import MOST_BLOCKING, Scene, say
 from raftsched.model.dag import Rule
 from raftsched.model.phrases import listed
 from raftsched.model.transitions import TERMINAL
-from raftsched.state.queries.backfills import owed_among, running_backfill
+from raftsched.state.queries.backfills import pending_among, running_backfill
 from raftsched.state.queries.jobs import JobRecord, get_job
 from raftsched.state.queries.occurrences import OccurrencePosition, list_occurrences
 from raftsched.state.queries.search.executions import chain
@@ -147,7 +147,7 @@ def _absent_roots(scene: Scene, job: JobRecord, instance_ms: int) -> list[int]:
             return []
         if one.wait is None:
             is_to_fire = one.row.state in rows.TICKING_STATES and one.row.scheduled_for_ms <= instance_ms
-            if one.schedule is None or is_to_fire or owed_among(scene.view, one.id, [instance_ms]):
+            if one.schedule is None or is_to_fire or pending_among(scene.view, one.id, [instance_ms]):
                 return []
             absent.append(one.id)
             continue

@@ -10,7 +10,7 @@ from raftsched.model.errors import InvalidField
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext, check_column, check_time, check_time_column
 from raftsched.state.memory.ended_executions import EndedExecutions
-from raftsched.state.results import Settled
+from raftsched.state.results import Acknowledged
 from raftsched.state.rules.executions import completions, lease_blocks, run_times
 from raftsched.state.rules.executions.revoke import end_as_revoked
 from raftsched.state.rules.executions.transitions import RELEASE, START, SUCCEED
@@ -29,10 +29,10 @@ _STARTED_BEFORE = {int(ExecutionState.RUNNING), int(ExecutionState.SUCCEEDED)}
 _PENDING = int(ExecutionState.PENDING)
 
 # Settles executions of one state that hold the token; False: their status refuses it.
-Settle = Callable[[int, Sequence[Group]], bool]
+Transition = Callable[[int, Sequence[Group]], bool]
 
 
-def apply_ack(context: ApplyContext, command: command_pb2.Ack) -> Settled:
+def apply_ack(context: ApplyContext, command: command_pb2.Ack) -> Acknowledged:
     """Raises InvalidField, having written nothing."""
     for number, block in enumerate(command.blocks):
         field = f"blocks[{number}]"
@@ -45,68 +45,68 @@ def apply_ack(context: ApplyContext, command: command_pb2.Ack) -> Settled:
     check_total(sum(len(block.executions) for block in command.blocks) // keys.ID_BYTES)
     stale: list[int] = []
     for block in command.blocks:
-        places = _Places(block.executions)
+        positions = _BlockPositions(block.executions)
         times = id_columns.interleave(block.started_ms, block.ended_ms)
 
         def succeed(
             status: int,
-            held: Sequence[Group],
-            places: _Places = places,
+            leased: Sequence[Group],
+            positions: _BlockPositions = positions,
             times: bytes = times,
             results: Sequence[bytes] = block.results,
         ) -> bool:
             after = SUCCEED.get(status)
             if after is None:
                 return status == int(ExecutionState.SUCCEEDED)
-            leased_ms = keys.unpack_id(held[0].state[columns.LEASED_MS])
+            leased_ms = keys.unpack_id(leased[0].state[columns.LEASED_MS])
             recorded = run_times.bounded_column(context, leased_ms, times)
-            ended = [one.with_status(after, places.times_of(one, recorded)) for one in held]
+            ended = [one.with_status(after, positions.times_of(one, recorded)) for one in leased]
             context.executions.put_groups(ended, ended_by_ms=context.now_ms)
-            _end_lease(context, held)
+            _end_lease(context, leased)
             if results:
-                _keep_results(context, groups.numbers(held), places.pick(_ids(held), results[:]))
+                _store_results(context, groups.numbers(leased), positions.pick(_ids(leased), results[:]))
             event_counters.succeeded(context, ended)
             completions.ended(context, EndedExecutions(ended), ExecutionState.SUCCEEDED)
             return True
 
-        _settle(context, block.token, places, succeed, stale)
+        _apply_report(context, block.token, positions, succeed, stale)
     event_counters.stale(context, stale)
-    return Settled(stale)
+    return Acknowledged(stale)
 
 
-def apply_started(context: ApplyContext, command: command_pb2.Started) -> Settled:
+def apply_started(context: ApplyContext, command: command_pb2.Started) -> Acknowledged:
     """Raises InvalidField, having written nothing."""
     _check_blocks(command.blocks)
     check_time(command.started_ms, "started_ms")
 
-    def start(status: int, held: Sequence[Group]) -> bool:
+    def start(status: int, leased: Sequence[Group]) -> bool:
         after = START.get(status)
         if after is None:
             return status in _STARTED_BEFORE
-        leased_ms = keys.unpack_id(held[0].state[columns.LEASED_MS])
+        leased_ms = keys.unpack_id(leased[0].state[columns.LEASED_MS])
         started_ms, _ = run_times.bounded(context, leased_ms, command.started_ms, command.started_ms)
         times = id_columns.pack_ids((started_ms, 0))
-        context.executions.put_groups([one.with_status(after, times) for one in held])
+        context.executions.put_groups([one.with_status(after, times) for one in leased])
         return True
 
     stale: list[int] = []
     for block in command.blocks:
-        _settle(context, block.token, _Places(block.executions), start, stale)
-    return Settled(stale)
+        _apply_report(context, block.token, _BlockPositions(block.executions), start, stale)
+    return Acknowledged(stale)
 
 
-def apply_release(context: ApplyContext, command: command_pb2.Release) -> Settled:
+def apply_release(context: ApplyContext, command: command_pb2.Release) -> Acknowledged:
     """Raises InvalidField, having written nothing."""
     _check_blocks(command.blocks)
 
-    def release(status: int, held: Sequence[Group]) -> bool:
+    def release(status: int, leased: Sequence[Group]) -> bool:
         after = RELEASE.get(status)
         if after is None:
             return status == _PENDING
-        _end_lease(context, held)
-        wanted = groups.segments(held)
-        if any(cause & rows.CANCEL_REQUESTED for cause in groups.causes(held)):
-            wanted = _without_unwanted(context, held)
+        _end_lease(context, leased)
+        wanted = groups.segments(leased)
+        if any(cause & rows.CANCEL_REQUESTED for cause in groups.causes(leased)):
+            wanted = _without_cancel_requested(context, leased)
         context.executions.put_groups([one.released(after) for one in wanted])
         make_ready(context, wanted)
         start_deadline.watch_again(context, wanted)
@@ -114,14 +114,14 @@ def apply_release(context: ApplyContext, command: command_pb2.Release) -> Settle
 
     stale: list[int] = []
     for block in command.blocks:
-        _settle(context, block.token, _Places(block.executions), release, stale)
-    return Settled(stale)
+        _apply_report(context, block.token, _BlockPositions(block.executions), release, stale)
+    return Acknowledged(stale)
 
 
-def _without_unwanted(context: ApplyContext, held: Sequence[Group]) -> list[Segment]:
+def _without_cancel_requested(context: ApplyContext, leased: Sequence[Group]) -> list[Segment]:
     """Ends the executions that a caller wanted cancelled, and returns the others."""
     kept = []
-    for execution_key, execution_row in zip(groups.numbers(held), groups.rows_of(held), strict=True):
+    for execution_key, execution_row in zip(groups.numbers(leased), groups.rows_of(leased), strict=True):
         if execution_row[rows.EXECUTION_CAUSE] & rows.CANCEL_REQUESTED:
             end_as_revoked(context, execution_key, execution_row)
         else:
@@ -160,7 +160,7 @@ def _check_results(results: Sequence[bytes], field: str, count: int) -> None:
         )
 
 
-def _keep_results(context: ApplyContext, execution_keys: Sequence[bytes], results: Sequence[bytes]) -> None:
+def _store_results(context: ApplyContext, execution_keys: Sequence[bytes], results: Sequence[bytes]) -> None:
     if kept := list(filter(None, results)):
         context.writer.put_many(context.tables.results, list(compress(execution_keys, results)), kept)
 
@@ -170,7 +170,7 @@ def check_total(total: int) -> None:
         raise InvalidField(f"names {total} executions; at most {MAX_EXECUTIONS} fit in a command", field="blocks")
 
 
-class _Places:
+class _BlockPositions:
     """Maps each execution id of a block to its position. A repeated id keeps its first position."""
 
     def __init__(self, executions: bytes) -> None:
@@ -187,7 +187,7 @@ class _Places:
 
     def pick(self, ids: Sequence[int], values: Sequence[bytes]) -> Sequence[bytes]:
         """The values of these executions, from a list in the order of the block."""
-        return groups.picked(values, self._of(ids))
+        return groups.picked(values, self._positions_of(ids))
 
     def times_of(self, one: Group, times: bytes) -> bytes:
         """The start and end of each of these executions, from a column in the order of the block."""
@@ -195,35 +195,37 @@ class _Places:
         if isinstance(one, Segment) and not self._positions:
             start = one.first - self.ids[0]
             return times[start * width : (start + one.count) * width]
-        return b"".join([times[at * width : (at + 1) * width] for at in self._of(one.ids)])
+        return b"".join([times[at * width : (at + 1) * width] for at in self._positions_of(one.ids)])
 
-    def _of(self, ids: Sequence[int]) -> Sequence[int]:
+    def _positions_of(self, ids: Sequence[int]) -> Sequence[int]:
         return list(map(self._positions.__getitem__, ids) if self._positions else map(sub, ids, repeat(self.ids[0])))
 
 
-def _settle(context: ApplyContext, token: int, places: _Places, settle: Settle, stale: list[int]) -> None:
-    """Calls `settle` with the executions that hold this token, once for each status and session.
+def _apply_report(
+    context: ApplyContext, token: int, positions: _BlockPositions, transition: Transition, stale: list[int]
+) -> None:
+    """Calls `transition` with the executions that hold this token, once for each status and session.
 
     It says whether that status allows it; the executions it refuses, and all others, are added to `stale`.
     """
-    found = context.executions.gather(places.ids)
-    if groups.count(found) != len(places.ids):
+    found = context.executions.gather(positions.ids)
+    if groups.count(found) != len(positions.ids):
         known = set(_ids(found))
-        stale += [number for number in places.ids if number not in known]
+        stale += [number for number in positions.ids if number not in known]
     wanted = keys.pack_id(token)
     by_lease: dict[bytes, list[Group]] = {}
     for whole in found:
         for one in whole.by_lease():
             by_lease.setdefault(one.state[columns.LEASE_AND_STATUS], []).append(one)
-    for held in by_lease.values():
-        if held[0].state[columns.TOKEN] != wanted or not settle(held[0].status, held):
-            stale += _ids(held)
+    for leased in by_lease.values():
+        if leased[0].state[columns.TOKEN] != wanted or not transition(leased[0].status, leased):
+            stale += _ids(leased)
 
 
 def _ids(found: Iterable[Group]) -> list[int]:
     return list(chain.from_iterable([one.ids for one in found]))
 
 
-def _end_lease(context: ApplyContext, held: Sequence[Group]) -> None:
+def _end_lease(context: ApplyContext, leased: Sequence[Group]) -> None:
     """Takes executions out of their block."""
-    lease_blocks.remove(context, held[0].state[columns.LEASE], groups.ids(held), held)
+    lease_blocks.remove(context, leased[0].state[columns.LEASE], groups.ids(leased), leased)

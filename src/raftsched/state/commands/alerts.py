@@ -25,11 +25,11 @@ def apply_put_rule(context: ApplyContext, command: alerting_pb2.PutAlertRule) ->
     except DecodeError:
         raise InvalidField("cannot be read", field="rule") from None
     alerts.check_rule(message)
-    book, key = context.alerts, alert_rows.rule(message.namespace, message.name)
-    before = book.rules.get(key)
+    index, key = context.alerts, alert_rows.rule(message.namespace, message.name)
+    before = index.rules.get(key)
     if before is not None and before.message == message:
         return Done()
-    if before is None and len(book.rules) >= alerts.RULES_MAX:
+    if before is None and len(index.rules) >= alerts.RULES_MAX:
         raise InvalidField(f"there are {alerts.RULES_MAX:,} rules already; watch jobs by label instead", field="rule")
     for name in message.channels:
         _require_channel(context, name, "rule.channels")
@@ -42,7 +42,7 @@ def apply_put_rule(context: ApplyContext, command: alerting_pb2.PutAlertRule) ->
     else:
         if before is not None:
             _remove_rule(context, before)
-        book.add_rule(message)
+        index.add_rule(message)
     context.writer.put(context.tables.alerts, key, command.rule)
     return Done()
 
@@ -66,7 +66,7 @@ def _remove_rule(context: ApplyContext, rule: Rule) -> None:
     context.alerts.remove_rule(rule)
     context.writer.delete(context.tables.alerts, rule.key)
     context.writer.delete(context.tables.alerts, alert_rows.WINDOWS + rule.key)
-    _outdate_reports(context)
+    _invalidate_earlier_reports(context)
 
 
 def apply_put_channel(context: ApplyContext, command: alerting_pb2.PutAlertChannel) -> Done:
@@ -89,13 +89,13 @@ def apply_put_channel(context: ApplyContext, command: alerting_pb2.PutAlertChann
 
 def apply_delete_channel(context: ApplyContext, command: alerting_pb2.DeleteAlertChannel) -> Done:
     """Raises ChannelInUse."""
-    book, name = context.alerts, command.name
-    if name not in book.channels:
+    index, name = context.alerts, command.name
+    if name not in index.channels:
         return Done()
-    if users := [key for key, rule in book.rules.items() if name in rule.message.channels]:
-        user = book.rules[min(users)].message
+    if users := [key for key, rule in index.rules.items() if name in rule.message.channels]:
+        user = index.rules[min(users)].message
         raise ChannelInUse(f"The rule {user.name} in {user.namespace} uses the channel; change or delete it first.")
-    del book.channels[name]
+    del index.channels[name]
     channel_health.forget(context, name)
     context.writer.delete(context.tables.alerts, alert_rows.channel(name))
     for prefix in (alert_rows.deliveries_of(name), alert_rows.DELIVERY_QUEUE + alert_rows.deliveries_of(name)):
@@ -124,7 +124,7 @@ def apply_report(context: ApplyContext, command: alerting_pb2.ReportAlerts) -> D
     decided_index = int.from_bytes(context.writer.get(context.tables.alerts, alert_rows.DECIDED) or b"")
     if command.seen_index < decided_index or command.seen_term != context.state.applied_term:
         return Done()
-    _outdate_reports(context)
+    _invalidate_earlier_reports(context)
     for number in command.resolved:
         if number in context.alerts.open:
             ledger.resolve(context, context.alerts.open[number])
@@ -145,7 +145,7 @@ def _watched_job(context: ApplyContext, rule: Rule, job: int) -> bytes | None:
     return job_row if rule in rules_of_job(groups, job, job_row) else None
 
 
-def _outdate_reports(context: ApplyContext) -> None:
+def _invalidate_earlier_reports(context: ApplyContext) -> None:
     context.writer.put(context.tables.alerts, alert_rows.DECIDED, keys.pack_id(context.index))
 
 

@@ -19,7 +19,7 @@ from raftsched.store.records import audit_rows
 
 # Raft makes or refuses a change within seconds. Later announcements remove the ones that it has refused.
 KEPT_MS = limits.MINUTE_MS
-MOST_ANNOUNCED = 1_000
+MAX_ANNOUNCEMENTS = 1_000
 
 
 def apply_announce_member(context: ApplyContext, command: command_pb2.AnnounceMember) -> Done | Repeated:
@@ -29,11 +29,11 @@ def apply_announce_member(context: ApplyContext, command: command_pb2.AnnounceMe
         if request_ids.was_applied(context.writer, command.once):
             return Repeated()
     if _is_fulfilled(command, _membership(context) or command.known):
-        _remember(context, command)
+        _remember_request_id(context, command)
         return Done()
-    waiting = _waiting(context)
+    waiting = _pending_announcements(context)
     stale = [key for key, one in waiting if abs(context.now_ms - one.time_ms) > KEPT_MS]
-    if len(waiting) - len(stale) >= MOST_ANNOUNCED:
+    if len(waiting) - len(stale) >= MAX_ANNOUNCEMENTS:
         raise TooManyRequests()
     context.writer.delete_many(context.tables.meta, stale)
     command.time_ms = context.now_ms
@@ -51,11 +51,11 @@ def apply_note_transfer(context: ApplyContext, command: command_pb2.NoteTransfer
 def record_fulfilled(context: ApplyContext, record_id: int) -> None:
     """Records the announced change that the new membership makes. Raft changes one member at a time."""
     membership = _membership(context)
-    for key, command in _waiting(context):
+    for key, command in _pending_announcements(context):
         if membership is not None and _is_fulfilled(command, membership):
             context.writer.delete(context.tables.meta, key)
             audit.add(context, record_id, command.record)
-            _remember(context, command)
+            _remember_request_id(context, command)
 
 
 def _is_fulfilled(command: command_pb2.AnnounceMember, membership: command_pb2.Membership) -> bool:
@@ -72,12 +72,12 @@ def _membership(context: ApplyContext) -> command_pb2.Membership | None:
         return None
 
 
-def _remember(context: ApplyContext, command: command_pb2.AnnounceMember) -> None:
+def _remember_request_id(context: ApplyContext, command: command_pb2.AnnounceMember) -> None:
     if command.HasField("once") and not request_ids.is_taken(context.writer, command.once):
         request_ids.remember(context, command.once)
 
 
-def _waiting(context: ApplyContext) -> list[tuple[bytes, command_pb2.AnnounceMember]]:
+def _pending_announcements(context: ApplyContext) -> list[tuple[bytes, command_pb2.AnnounceMember]]:
     cursor = context.writer.cursor(context.tables.meta)
     if not cursor.set_range(audit_rows.META_ANNOUNCED):
         return []

@@ -34,7 +34,7 @@ from raftsched.v1 import backfill_pb2
 
 _RUNNING = int(backfill_pb2.BACKFILL_STATE_RUNNING)
 _CANCELLED = int(backfill_pb2.BACKFILL_STATE_CANCELLED)
-_NOT_IN = (rows.JOB_CANCELLED, rows.JOB_BLOCKED, rows.JOB_BLOCKED_PAUSED, rows.JOB_UPSTREAM_FAILED)
+_FORBIDDEN_STATES = (rows.JOB_CANCELLED, rows.JOB_BLOCKED, rows.JOB_BLOCKED_PAUSED, rows.JOB_UPSTREAM_FAILED)
 
 
 def apply_create_backfill(context: ApplyContext, command: command_pb2.CreateBackfill) -> BackfillChanged:
@@ -43,7 +43,7 @@ def apply_create_backfill(context: ApplyContext, command: command_pb2.CreateBack
     It has then written nothing.
     """
     ticks_ms = _check(command)
-    profile = _decoded(command.profile)
+    profile = _decode_profile(command.profile)
     job_key, job_row = job_lookup.find(context, command.job)
     before = find_repeated(context.writer, command, profile.priority)
     if before:
@@ -73,7 +73,9 @@ def apply_create_backfill(context: ApplyContext, command: command_pb2.CreateBack
     backfill = replace(backfill, passed_over=exclude_ticks(context, number, waiting))
     context.writer.put(context.tables.backfills, backfill_key(number), backfill.pack())
     if command.key:
-        idempotency_keys.put(context, _named(command), _fingerprint(command, profile.priority) + keys.pack_id(number))
+        idempotency_keys.put(
+            context, _idempotency_key(command), _fingerprint(command, profile.priority) + keys.pack_id(number)
+        )
     return BackfillChanged(number)
 
 
@@ -82,7 +84,7 @@ def find_repeated(reader: Reader, command: command_pb2.CreateBackfill, priority:
 
     Raises IdempotencyConflict when that was another request.
     """
-    known = reader.get(reader.tables.idempotency, _named(command)) if command.key else None
+    known = reader.get(reader.tables.idempotency, _idempotency_key(command)) if command.key else None
     if known is None:
         return 0
     if known[: idempotency_keys.FINGERPRINT_BYTES] != _fingerprint(command, priority):
@@ -125,7 +127,7 @@ def _check(command: command_pb2.CreateBackfill) -> tuple[int, ...]:
     return ticks_ms
 
 
-def _decoded(serialized: bytes) -> command_pb2.Profile:
+def _decode_profile(serialized: bytes) -> command_pb2.Profile:
     try:
         return command_pb2.Profile.FromString(serialized)
     except DecodeError:
@@ -141,14 +143,14 @@ def _check_job(
     last_ms: int,
 ) -> None:
     """`profile`, that of the executions, is the job's but for the priority."""
-    if job_row[rows.JOB_STATE] in _NOT_IN or job_row[rows.JOB_SCHEDULE] == rows.NO_SCHEDULE:
+    if job_row[rows.JOB_STATE] in _FORBIDDEN_STATES or job_row[rows.JOB_SCHEDULE] == rows.NO_SCHEDULE:
         raise JobStateForbids("only a recurring job that is not cancelled has a past to fill", job=str(command.job))
     retired.refuse_new_work(context, job_key)
     if job_row[rows.JOB_PROFILE] != keys.pack_small_id(command.job_profile) or job_row[
         rows.JOB_SCHEDULE
     ] != keys.pack_small_id(command.job_schedule):
         raise EtagMismatch(job=str(command.job))
-    running = _running(context, job_key)
+    running = _running_backfill(context, job_key)
     if running:
         raise JobStateForbids(
             f"backfill {running} of the job is not done; there is one at a time", job=str(command.job)
@@ -163,7 +165,7 @@ def _check_job(
     context.catalog.check_capacity([command.profile])
 
 
-def _running(context: ApplyContext, job_key: bytes) -> int:
+def _running_backfill(context: ApplyContext, job_key: bytes) -> int:
     """The backfill of the job that is not done, 0 for none: no other than the newest can be that."""
     cursor = context.writer.cursor(context.tables.backfills)
     found = cursor.set_range(of_job(job_key, keys.MAX_ID))
@@ -176,7 +178,7 @@ def _running(context: ApplyContext, job_key: bytes) -> int:
     return number if BackfillRow.unpack(value).state == _RUNNING else 0
 
 
-def _named(command: command_pb2.CreateBackfill) -> bytes:
+def _idempotency_key(command: command_pb2.CreateBackfill) -> bytes:
     return keys.digest_key((b"backfill", keys.pack_id(command.job), command.key.encode()))
 
 

@@ -32,8 +32,8 @@ from raftsched.store.jobs import bulk_rows
 from raftsched.store.jobs.declarations import workflow_size
 from raftsched.v1 import bulk_pb2
 
-MOST_RUNNING = 100
-MOST_KEPT = 1_000
+MAX_RUNNING = 100
+MAX_KEPT = 1_000
 REFUSALS_KEPT = 20
 # A step ends after so many items or written rows, which take some 5 to 10 ms.
 STEP_ITEMS = 100
@@ -42,20 +42,20 @@ STEP_ROWS = 600
 _LAST_SECOND = 253_402_300_800
 
 # The item has ended or gone since the leader found it, so it no longer matches.
-_OVERTAKEN = (errors.JobNotFound, errors.JobFinished, errors.ExecutionNotFound, errors.ExecutionFinished)
+_NO_LONGER_MATCHES = (errors.JobNotFound, errors.JobFinished, errors.ExecutionNotFound, errors.ExecutionFinished)
 _REFUSED = (errors.JobRunning, errors.JobStateForbids, errors.IllegalTransition, errors.NotDeadLetter)
 
 
 def apply_create_bulk_action(context: ApplyContext, command: command_pb2.CreateBulkAction) -> BulkActionCreated:
     """Raises InvalidField, IdempotencyConflict or TooManyBulkActions, having written nothing."""
-    asked = _checked(command)
+    asked = _decode_and_check(command)
     check_due_jobs(asked, context.state.jobs, context.level)
     view, table = context.writer.view(), context.tables.bulk_actions
     if known := bulk_actions.action_of_request(view, command.key, command.fingerprint):
         return BulkActionCreated(known)
     running = bulk_actions.running(view)
-    if len(running) >= MOST_RUNNING:
-        raise TooManyBulkActions(limit=str(MOST_RUNNING))
+    if len(running) >= MAX_RUNNING:
+        raise TooManyBulkActions(limit=str(MAX_RUNNING))
     newest = context.state.executions if asked.kind in ON_EXECUTIONS else context.state.jobs
     status = bulk_pb2.BulkAction(
         id=next(bulk_actions.newest_first(view), 0) + 1,
@@ -66,7 +66,7 @@ def apply_create_bulk_action(context: ApplyContext, command: command_pb2.CreateB
     status.create_time.FromMilliseconds(context.now_ms)
     _put(context, command_pb2.StoredBulkAction(asked=command.action, status=status, record=context.token))
     context.writer.put(table, bulk_rows.running(status.id), b"")
-    old = islice(bulk_actions.newest_first(view), MOST_KEPT, None)
+    old = islice(bulk_actions.newest_first(view), MAX_KEPT, None)
     context.writer.delete_many(table, [bulk_rows.action(number) for number in old if number not in running])
     idempotency_keys.put(context, bulk_rows.request(command.key), command.fingerprint + keys.pack_id(status.id))
     return BulkActionCreated(status.id)
@@ -107,7 +107,9 @@ def apply_bulk_step(context: ApplyContext, command: command_pb2.BulkStep) -> Don
                 namespaces |= reached
     else:
         stored.passed = max(stored.passed, command.passed_after)
-    _hold(context, stored, workflow if workflow and stored.passed < bulk_actions.rank(action, workflow) else 0)
+    _suppress_workflow(
+        context, stored, workflow if workflow and stored.passed < bulk_actions.rank(action, workflow) else 0
+    )
     status.changed += len(changed)
     if action.kind in ON_EXECUTIONS:
         changed = audit.jobs_of_executions(context, [*map(keys.pack_id, changed)])
@@ -148,7 +150,7 @@ def _end_step(context: ApplyContext, stored: command_pb2.StoredBulkAction, actio
     return Done()
 
 
-def _hold(context: ApplyContext, stored: command_pb2.StoredBulkAction, workflow: int) -> None:
+def _suppress_workflow(context: ApplyContext, stored: command_pb2.StoredBulkAction, workflow: int) -> None:
     """Holds this workflow, or none for 0, and releases the one before. See rules/graphs/holds.py."""
     if (before := stored.held_workflow) not in (0, workflow):
         workflow_operations.begin(
@@ -162,7 +164,7 @@ def _change(context: ApplyContext, action: bulk_pb2.BulkAction, status: bulk_pb2
     written = context.writer.written_rows
     try:
         _ACTIONS[action.kind](context, action, item)
-    except _OVERTAKEN:
+    except _NO_LONGER_MATCHES:
         return False
     except _REFUSED as error:
         status.refused += 1
@@ -216,7 +218,7 @@ _ACTIONS: dict[int, Callable[[ApplyContext, bulk_pb2.BulkAction, int], None]] = 
 }
 
 
-def _checked(command: command_pb2.CreateBulkAction) -> bulk_pb2.BulkAction:
+def _decode_and_check(command: command_pb2.CreateBulkAction) -> bulk_pb2.BulkAction:
     try:
         asked = bulk_pb2.BulkAction.FromString(command.action)
     except DecodeError:
@@ -244,7 +246,7 @@ def check_due_jobs(action: bulk_pb2.BulkAction, newest_job: int, level: int) -> 
 
 
 def _end(context: ApplyContext, stored: command_pb2.StoredBulkAction, state: bulk_pb2.BulkState) -> None:
-    _hold(context, stored, 0)
+    _suppress_workflow(context, stored, 0)
     stored.status.state = state
     stored.status.end_time.FromMilliseconds(context.now_ms)
     _put(context, stored)

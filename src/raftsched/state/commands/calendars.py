@@ -20,7 +20,7 @@ from raftsched.v1 import apply_pb2, calendar_pb2
 
 def apply_put_calendar(context: ApplyContext, command: command_pb2.PutCalendar) -> Done:
     """Raises InvalidField or CalendarChanged, having written nothing. Nothing if it is as it should be already."""
-    calendar = _checked(command.calendar)
+    calendar = _decode_and_check(command.calendar)
     key = keys.calendar(calendar.namespace, calendar.name)
     value = context.writer.get(context.tables.calendars, key)
     version, stored = unpack_calendar(value)
@@ -49,7 +49,7 @@ def apply_delete_calendar(context: ApplyContext, command: command_pb2.DeleteCale
     return Done()
 
 
-def _checked(serialized: bytes) -> calendar_pb2.Calendar:
+def _decode_and_check(serialized: bytes) -> calendar_pb2.Calendar:
     try:
         calendar = calendar_pb2.Calendar.FromString(serialized)
     except DecodeError:

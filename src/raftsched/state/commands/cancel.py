@@ -24,7 +24,7 @@ from raftsched.store.meta import meta_keys
 from raftsched.v1 import event_pb2, execution_pb2
 
 
-class Unended(NamedTuple):
+class CancellableJob(NamedTuple):
     """A job that a cancel would change, with the results of unfinished.in_flight."""
 
     job_key: bytes
@@ -46,7 +46,7 @@ def apply_cancel_job(context: ApplyContext, command: command_pb2.CancelJob) -> J
     named = {job_key: job_row} | (
         declarations.retiring_predecessors(context, job_key, job_row) if command.by_name else {}
     )
-    jobs = [one for one in (unended(context, *item) for item in named.items()) if one is not None]
+    jobs = [one for one in (find_cancellable(context, *item) for item in named.items()) if one is not None]
     if not jobs and job_row[rows.JOB_STATE] != rows.JOB_CANCELLED:
         raise JobFinished(job=str(command.job))
     under_way = sorted((execution for one in jobs for execution in one.under_way), reverse=True)
@@ -58,11 +58,11 @@ def apply_cancel_job(context: ApplyContext, command: command_pb2.CancelJob) -> J
         if execution_row[rows.EXECUTION_STATUS] == ExecutionState.LEASED and (execution_key, token) not in dropped:
             return CancelNeedsWorker(command.job, keys.unpack_id(execution_key), token, session)
     for one in jobs:
-        cancel_unended(context, one)
+        cancel_unstarted(context, one)
     return JobCancelled(command.job)
 
 
-def unended(context: ApplyContext, job_key: bytes, job_row: bytes) -> Unended | None:
+def find_cancellable(context: ApplyContext, job_key: bytes, job_row: bytes) -> CancellableJob | None:
     """None for a job that is cancelled, or has nothing left to run."""
     if job_row[rows.JOB_STATE] == rows.JOB_CANCELLED:
         return None
@@ -71,10 +71,10 @@ def unended(context: ApplyContext, job_key: bytes, job_row: bytes) -> Unended | 
     is_over = job_row[rows.JOB_STATE] in (rows.JOB_FIRED, rows.JOB_COMPLETED) and not has_work
     if is_over and not (context.level >= levels.LEVEL_3 and running_backfills(context.writer, job_key)):
         return None
-    return Unended(job_key, job_row, under_way, has_older)
+    return CancellableJob(job_key, job_row, under_way, has_older)
 
 
-def cancel_unended(context: ApplyContext, job: Unended) -> None:
+def cancel_unstarted(context: ApplyContext, job: CancellableJob) -> None:
     """Cancels a job none of whose executions has begun."""
     # First of all, or the end of the one before would start the next.
     overlap.skip_queued(context, job.job_key, job.job_row, execution_pb2.SKIP_REASON_CANCELLED)
@@ -82,10 +82,10 @@ def cancel_unended(context: ApplyContext, job: Unended) -> None:
         _cancel_execution(context, execution_key, execution_row)
     if job.has_older:
         cancel_when_leased(context, job.job_key)
-    mark_cancelled(context, job.job_key, job.job_row)
+    set_cancelled(context, job.job_key, job.job_row)
 
 
-def mark_cancelled(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
+def set_cancelled(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
     """Cancels a job whose executions have been dealt with."""
     number, job = keys.unpack_id(job_key), rows.JobRow.unpack(job_row)
     _stop_waiting(context, number, job_row, job)

@@ -60,7 +60,7 @@ def apply_create_jobs(
     interned = intern_profiles(context, jobs, command)
     schedules = intern_schedules(context, command, jobs)
     if any(profile.early_ms for profile in interned.values()):
-        _note_early(context, jobs, interned, schedules)
+        _record_early_jitter(context, jobs, interned, schedules)
     first = write_jobs(context, jobs, interned, schedules)
     if plan is not None:
         new_edges.write(context, plan, first)
@@ -85,7 +85,7 @@ def _jobs_of(context: ApplyContext, command: command_pb2.CreateJobs, profiles: P
     return packed_columns(command)
 
 
-def _note_early(
+def _record_early_jitter(
     context: ApplyContext,
     jobs: JobColumns,
     profiles: dict[int, Profile],

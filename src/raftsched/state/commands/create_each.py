@@ -31,12 +31,12 @@ def apply_create_each(context: ApplyContext, command: command_pb2.CreateEach) ->
     if new_edges.check(context, create, profiles) is not None:
         raise InvalidField("holds jobs that depend on others", field="create")
 
-    own = id_columns.split(command.keys, keys.IDEMPOTENCY_BYTES)
+    request_keys = id_columns.split(command.keys, keys.IDEMPOTENCY_BYTES)
     fingerprints = id_columns.split(command.fingerprints, idempotency_keys.FINGERPRINT_BYTES)
-    known = idempotency_keys.find_each(context, own)
+    known = idempotency_keys.find_each(context, request_keys)
     # The first create with a key makes the job. Later ones, which repeat or contradict it, find that job.
     new: dict[bytes, int] = {}
-    for number, key in enumerate(own):
+    for number, key in enumerate(request_keys):
         if key not in known:
             new.setdefault(key, number)
     if new:
@@ -55,6 +55,6 @@ def apply_create_each(context: ApplyContext, command: command_pb2.CreateEach) ->
             JobsCreated(known[key].job_ids, existed=new.get(key) != number)
             if known[key].fingerprint == fingerprint
             else KeyConflict(known[key].job_ids)
-            for number, (key, fingerprint) in enumerate(zip(own, fingerprints, strict=True))
+            for number, (key, fingerprint) in enumerate(zip(request_keys, fingerprints, strict=True))
         ]
     )

@@ -21,40 +21,40 @@ _MAY_BE_TRIGGERED = (execution_pb2.EXECUTION_CAUSE_TRIGGER, execution_pb2.EXECUT
 
 def apply_replay_dead_letters(context: ApplyContext, command: command_pb2.ReplayDeadLetters) -> Replayed:
     """Raises InvalidField, ExecutionNotFound, NotDeadLetter or IllegalTransition, having written nothing."""
-    asked = _asked(command.executions)
+    asked = _requested_keys(command.executions)
     found = dict(context.executions.get_many(asked))
     job_rows = dict(
         context.writer.get_many(
             context.tables.jobs, [execution_row[rows.EXECUTION_JOB] for execution_row in found.values()]
         )
     )
-    for place, execution_key in enumerate(asked):
-        _check(place, execution_key, found, job_rows)
-    successors: dict[bytes, int] = {}
+    for position, execution_key in enumerate(asked):
+        _check(position, execution_key, found, job_rows)
+    replays: dict[bytes, int] = {}
     for execution_key in dict.fromkeys(asked):
         old = rows.ExecutionRow.unpack(found[execution_key])
         if old.replayed_as:
-            successors[execution_key] = old.replayed_as
+            replays[execution_key] = old.replayed_as
             continue
-        successors[execution_key] = _start(context, execution_key, found[execution_key], old, job_rows)
-    return Replayed([successors[execution_key] for execution_key in asked])
+        replays[execution_key] = _start_replay(context, execution_key, found[execution_key], old, job_rows)
+    return Replayed([replays[execution_key] for execution_key in asked])
 
 
 def apply_discard_dead_letters(context: ApplyContext, command: command_pb2.DiscardDeadLetters) -> Done:
     """Raises InvalidField, ExecutionNotFound or NotDeadLetter, having written nothing."""
-    asked = _asked(command.executions)
+    asked = _requested_keys(command.executions)
     found = dict(context.executions.get_many(asked))
-    for place, execution_key in enumerate(asked):
-        _check_is_dead(place, execution_key, found)
+    for position, execution_key in enumerate(asked):
+        _check_is_dead(position, execution_key, found)
     for execution_key in dict.fromkeys(asked):
         old = rows.ExecutionRow.unpack(found[execution_key])
         if not old.replayed_as:
-            _settle(context, execution_key, found[execution_key], old, rows.DISCARDED)
+            _resolve(context, execution_key, found[execution_key], old, rows.DISCARDED)
             kept_instances.discarded(context, found[execution_key][rows.EXECUTION_JOB], old.scheduled_for_ms)
     return Done()
 
 
-def _asked(executions: bytes) -> list[bytes]:
+def _requested_keys(executions: bytes) -> list[bytes]:
     check_column(executions, "execution_ids")
     asked = id_columns.split_ids(executions)
     if not 1 <= len(asked) <= REPLAY_MAX_EXECUTIONS:
@@ -62,8 +62,8 @@ def _asked(executions: bytes) -> list[bytes]:
     return asked
 
 
-def _check_is_dead(place: int, execution_key: bytes, found: dict[bytes, bytes]) -> None:
-    field, execution = f"execution_ids[{place}]", str(keys.unpack_id(execution_key))
+def _check_is_dead(position: int, execution_key: bytes, found: dict[bytes, bytes]) -> None:
+    field, execution = f"execution_ids[{position}]", str(keys.unpack_id(execution_key))
     execution_row = found.get(execution_key)
     if execution_row is None:
         raise ExecutionNotFound(field=field, execution=execution)
@@ -71,10 +71,10 @@ def _check_is_dead(place: int, execution_key: bytes, found: dict[bytes, bytes]) 
         raise NotDeadLetter(field=field, execution=execution)
 
 
-def _check(place: int, execution_key: bytes, found: dict[bytes, bytes], job_rows: dict[bytes, bytes]) -> None:
-    _check_is_dead(place, execution_key, found)
+def _check(position: int, execution_key: bytes, found: dict[bytes, bytes], job_rows: dict[bytes, bytes]) -> None:
+    _check_is_dead(position, execution_key, found)
     field, execution, execution_row = (
-        f"execution_ids[{place}]",
+        f"execution_ids[{position}]",
         str(keys.unpack_id(execution_key)),
         found[execution_key],
     )
@@ -89,7 +89,7 @@ def _check(place: int, execution_key: bytes, found: dict[bytes, bytes], job_rows
         raise IllegalTransition("the job of this execution is cancelled or deleted", field=field, execution=execution)
 
 
-def _start(
+def _start_replay(
     context: ApplyContext,
     execution_key: bytes,
     execution_row: bytes,
@@ -114,7 +114,7 @@ def _start(
     )
     new_key, job_rows[job_key] = started.execution_key, started.job_row
     assert new_key is not None, "what ignores the overlap policy starts"
-    _settle(context, execution_key, execution_row, old, keys.unpack_id(new_key))
+    _resolve(context, execution_key, execution_row, old, keys.unpack_id(new_key))
     return keys.unpack_id(new_key)
 
 
@@ -128,7 +128,7 @@ def _keeps_payload(context: ApplyContext, execution_row: bytes) -> bool:
     return may_be_triggered and flags & (rows.OWN_PAYLOAD | rows.OLD_PAYLOAD) == rows.OWN_PAYLOAD
 
 
-def _settle(
+def _resolve(
     context: ApplyContext, execution_key: bytes, execution_row: bytes, old: rows.ExecutionRow, replayed_as: int
 ) -> None:
     """Marks the dead letter as no longer waiting."""

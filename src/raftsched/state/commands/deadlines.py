@@ -19,9 +19,9 @@ from raftsched.v1 import worker_pb2
 MAX_DEADLINES = 10_000
 # The rows that one command may write for the history of deleted jobs, and for the steps of backfills: a hundred light
 # items, or one or two heavy ones. Nobody waits for these, and there may be thousands.
-ROWS_ASIDE = 1_000
+BACKGROUND_ROWS = 1_000
 # A run timeout that waits for a sign of life from its worker is looked at again after so long.
-LOOK_AGAIN_MS = 500
+RECHECK_MS = 500
 
 
 def next_deadline_ms(context: ApplyContext) -> int | None:
@@ -42,7 +42,7 @@ def next_deadline_ms(context: ApplyContext) -> int | None:
         or schedules.has_stampable(context)
         or stored_counts.is_migrating(context)
         or indexing.is_in_progress(context)
-        or restamp.is_under_way(context)
+        or restamp.is_in_progress(context)
         or context.catalog.moves_lanes
         or not context.graph.is_empty
     ):
@@ -59,35 +59,35 @@ def apply_tick(context: ApplyContext, command: command_pb2.Tick) -> Done:
     limit = min(command.limit, MAX_DEADLINES)
     budget = Budget(context.writer)
     if context.now_ms >= context.state.session_floor_ms:
-        for key in _over(context, keys.SESSION_EXPIRY, limit):
+        for key in _expired(context, keys.SESSION_EXPIRY, limit):
             if budget.is_spent:
                 break
             sessions.end(context, keys.unpack_deadline(key)[2], budget)
             limit -= 1
-        for key in _over(context, keys.RUN_TIMEOUT, limit):
+        for key in _expired(context, keys.RUN_TIMEOUT, limit):
             if budget.is_spent:
                 break
-            _end_run(context, key)
-    for key in _over(context, keys.START_DEADLINE, limit):
+            _expire_run_timeout(context, key)
+    for key in _expired(context, keys.START_DEADLINE, limit):
         if budget.is_spent:
             break
         start_deadline.on_deadline(context, key)
-    for kind, go_on in ((keys.DELETION, delete.remove_more), (keys.BACKFILL, backfill_steps.step)):
-        budget = Budget(context.writer, ROWS_ASIDE)
-        for key in _over(context, kind, limit):
-            go_on(context, key)
+    for kind, advance in ((keys.DELETION, delete.remove_more), (keys.BACKFILL, backfill_steps.step)):
+        budget = Budget(context.writer, BACKGROUND_ROWS)
+        for key in _expired(context, kind, limit):
+            advance(context, key)
             if budget.is_spent:
                 break
     continue_rewind(context, min(command.limit, MAX_DEADLINES))
     schedules.stamp_some(context, min(command.limit, MAX_DEADLINES))
-    stored_counts.count_some(context, min(command.limit, ROWS_ASIDE))
-    indexing.index_some(context, min(command.limit, ROWS_ASIDE))
-    namespace_lanes.move_some(context, min(command.limit, ROWS_ASIDE))
+    stored_counts.count_some(context, min(command.limit, BACKGROUND_ROWS))
+    indexing.index_some(context, min(command.limit, BACKGROUND_ROWS))
+    namespace_lanes.move_some(context, min(command.limit, BACKGROUND_ROWS))
     restamp.restamp_some(context, min(command.limit, MAX_DEADLINES))
     return Done()
 
 
-def _end_run(context: ApplyContext, key: bytes) -> None:
+def _expire_run_timeout(context: ApplyContext, key: bytes) -> None:
     """Fails the remaining executions of a block whose run timeout is over."""
     _, _, session, token = keys.unpack_deadline(key)
     value = context.writer.get(context.tables.deadlines, key)
@@ -110,7 +110,7 @@ def _end_run(context: ApplyContext, key: bytes) -> None:
     is_silent = context.level >= levels.LEVEL_2 and context.sessions[session].renewed_ms < time_ms
     if is_silent and any(failures.may_end_by_timeout(context, execution_row) for _, execution_row in over):
         # Another job may have killed the worker. Its next heartbeat or the end of its session tells.
-        _look_again(context, session, token, value)
+        _defer_timeout(context, session, token, value)
         return
     lease_blocks.remove(context, lease, b"".join([execution_key for execution_key, _ in over]))
     error = f"run timeout of {timeout_ms} ms exceeded"
@@ -122,15 +122,15 @@ def _end_run(context: ApplyContext, key: bytes) -> None:
     context.effects.leases_ended.append(LeaseEnded(session, token, executions, worker_pb2.CANCEL_REASON_RUN_TIMEOUT))
 
 
-def _look_again(context: ApplyContext, session: int, token: int, timeout: bytes) -> None:
+def _defer_timeout(context: ApplyContext, session: int, token: int, timeout: bytes) -> None:
     """Puts a run timeout off, to a millisecond that no other timeout of the block has."""
-    again_ms, table = context.now_ms + LOOK_AGAIN_MS, context.tables.deadlines
+    again_ms, table = context.now_ms + RECHECK_MS, context.tables.deadlines
     while context.writer.get(table, key := keys.deadline(keys.RUN_TIMEOUT, again_ms, session, token)) is not None:
         again_ms += 1
     context.writer.put(table, key, timeout)
 
 
-def _over(context: ApplyContext, kind: int, limit: int) -> list[bytes]:
+def _expired(context: ApplyContext, kind: int, limit: int) -> list[bytes]:
     """Up to `limit` deadlines of a kind that have been reached, oldest first."""
     found: list[bytes] = []
     end = keys.deadline(kind, context.now_ms + 1, 0)

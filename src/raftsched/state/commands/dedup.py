@@ -20,7 +20,7 @@ from raftsched.store.executions import columns as execution_columns
 from raftsched.store.executions import dedup_rows
 from raftsched.store.executions.dedup_rows import DedupRow
 
-_HELD = {int(ExecutionState.LEASED), int(ExecutionState.RUNNING)}
+_LEASED_STATES = {int(ExecutionState.LEASED), int(ExecutionState.RUNNING)}
 _DONE = Done()
 
 
@@ -35,11 +35,11 @@ class _Changes:
     ) -> None:
         self._context = context
         self._tokens = _tokens(context, {claim.execution for claim in claims}) if claims else {}
-        self.places = dedup_rows.places_of(context.writer, context.level, [*completions, *claims])
-        self.stored = dedup_rows.read(context.writer, self.places)
+        self.row_keys = dedup_rows.places_of(context.writer, context.level, [*completions, *claims])
+        self.stored = dedup_rows.read(context.writer, self.row_keys)
         self.changed: dict[bytes, DedupRow] = {}
 
-    def claim(self, command: command_pb2.ClaimKey, place: bytes) -> KeyClaimed:
+    def claim(self, command: command_pb2.ClaimKey, row_key: bytes) -> KeyClaimed:
         context, execution, token, keep_ms = self._context, command.execution, command.token, command.keep_ms
         if not 1 <= len(command.key) <= limits.DEDUP_KEY_MAX_LENGTH:
             raise InvalidField("is empty or too long", field="key")
@@ -47,28 +47,32 @@ class _Changes:
             raise InvalidField("is out of range", field="keep")
         if self._tokens.get(execution) != token:
             raise LeaseOver(execution_id=str(execution))
-        found = self.changed.get(place) or self.stored.get(place)
-        if found and _is_kept(context, found) and (found.completed or _is_anothers(context, found, command)):
+        found = self.changed.get(row_key) or self.stored.get(row_key)
+        if (
+            found
+            and _is_in_force(context, found)
+            and (found.completed or _belongs_to_other_lease(context, found, command))
+        ):
             return KeyClaimed(False, found.completed, found.result, found.token, found.expiry_ms)
         expiry_ms = context.now_ms + keep_ms
-        self.changed[place] = DedupRow(expiry_ms, keep_ms, execution, token, False)
+        self.changed[row_key] = DedupRow(expiry_ms, keep_ms, execution, token, False)
         return _granted(token, expiry_ms)
 
-    def complete(self, command: command_pb2.CompleteKey, place: bytes) -> Done:
+    def complete(self, command: command_pb2.CompleteKey, row_key: bytes) -> Done:
         result = command.result
         if len(result) > limits.RESULT_MAX_BYTES:
             raise InvalidField(f"is larger than {limits.RESULT_MAX_BYTES} bytes", field="result")
-        found = self.changed.get(place) or self.stored.get(place)
-        if found is None or found.token != command.token or not _is_kept(self._context, found):
+        found = self.changed.get(row_key) or self.stored.get(row_key)
+        if found is None or found.token != command.token or not _is_in_force(self._context, found):
             raise KeyNotOwned(key=command.key)
         if not found.completed:
             expiry_ms = self._context.now_ms + found.keep_ms
-            self.changed[place] = DedupRow(expiry_ms, found.keep_ms, found.execution, found.token, True, result)
+            self.changed[row_key] = DedupRow(expiry_ms, found.keep_ms, found.execution, found.token, True, result)
         return _DONE
 
     def write_singly(self) -> None:
-        for place, claim in self.changed.items():
-            dedup_rows.write(self._context.writer, place, self.stored.get(place), claim)
+        for row_key, claim in self.changed.items():
+            dedup_rows.write(self._context.writer, row_key, self.stored.get(row_key), claim)
 
 
 @lru_cache(maxsize=4)
@@ -86,14 +90,14 @@ def apply_change_keys(context: ApplyContext, command: command_pb2.ChangeKeys) ->
     completions, claims = command.completions[:], command.claims[:]
     changes = _Changes(context, completions, claims)
     results: list[Done | KeyClaimed | Rejected] = []
-    for completion, place in zip(completions, changes.places, strict=False):
+    for completion, row_key in zip(completions, changes.row_keys, strict=False):
         try:
-            results.append(changes.complete(completion, place))
+            results.append(changes.complete(completion, row_key))
         except (InvalidField, KeyNotOwned) as error:
             results.append(Rejected(error))
-    for claim, place in zip(claims, changes.places[len(completions) :], strict=True):
+    for claim, row_key in zip(claims, changes.row_keys[len(completions) :], strict=True):
         try:
-            results.append(changes.claim(claim, place))
+            results.append(changes.claim(claim, row_key))
         except (InvalidField, LeaseOver) as error:
             results.append(Rejected(error))
     dedup_rows.write_many(context.writer, changes.stored, changes.changed)
@@ -103,7 +107,7 @@ def apply_change_keys(context: ApplyContext, command: command_pb2.ChangeKeys) ->
 def apply_claim_key(context: ApplyContext, command: command_pb2.ClaimKey) -> KeyClaimed:
     """Raises InvalidField, or LeaseOver when the execution is not leased under that token, having written nothing."""
     changes = _Changes(context, (), [command])
-    claimed = changes.claim(command, *changes.places)
+    claimed = changes.claim(command, *changes.row_keys)
     changes.write_singly()
     return claimed
 
@@ -114,7 +118,7 @@ def apply_complete_key(context: ApplyContext, command: command_pb2.CompleteKey) 
     Raises InvalidField, or KeyNotOwned, having written nothing.
     """
     changes = _Changes(context, [command], ())
-    changes.complete(command, *changes.places)
+    changes.complete(command, *changes.row_keys)
     changes.write_singly()
     return _DONE
 
@@ -125,7 +129,7 @@ def forget_expired(context: ApplyContext, limit: int) -> int:
     for expiry in timed_keys.find_before(context, table, dedup_rows.expiry_key(context.now_ms, b""), limit):
         key = expiry[keys.ID_BYTES :]
         claim = dedup_rows.read(context.writer, [key]).get(key)
-        if claim is not None and _is_under_way(context, claim):
+        if claim is not None and _is_in_progress(context, claim):
             dedup_rows.write(context.writer, key, claim, claim._replace(expiry_ms=context.now_ms + claim.keep_ms))
         else:
             gone.append(expiry)
@@ -138,23 +142,23 @@ def next_expiry_ms(context: ApplyContext) -> int | None:
     return timed_keys.oldest_ms(context, context.tables.dedup)
 
 
-def _is_kept(context: ApplyContext, claim: DedupRow) -> bool:
+def _is_in_force(context: ApplyContext, claim: DedupRow) -> bool:
     """Whether the key has not expired, or its owner still runs."""
-    return claim.expiry_ms > context.now_ms or _is_under_way(context, claim)
+    return claim.expiry_ms > context.now_ms or _is_in_progress(context, claim)
 
 
-def _is_anothers(context: ApplyContext, claim: DedupRow, command: command_pb2.ClaimKey) -> bool:
+def _belongs_to_other_lease(context: ApplyContext, claim: DedupRow, command: command_pb2.ClaimKey) -> bool:
     """Whether the claim is of another lease that is not over."""
     if (claim.execution, claim.token) == (command.execution, command.token):
         return False
-    return _is_held(context, claim.execution, claim.token)
+    return _is_leased(context, claim.execution, claim.token)
 
 
-def _is_under_way(context: ApplyContext, claim: DedupRow) -> bool:
-    return not claim.completed and _is_held(context, claim.execution, claim.token)
+def _is_in_progress(context: ApplyContext, claim: DedupRow) -> bool:
+    return not claim.completed and _is_leased(context, claim.execution, claim.token)
 
 
-def _is_held(context: ApplyContext, execution: int, token: int) -> bool:
+def _is_leased(context: ApplyContext, execution: int, token: int) -> bool:
     """Whether the execution is leased, or runs, under this token."""
     return _tokens(context, [execution]).get(execution) == token
 
@@ -165,6 +169,6 @@ def _tokens(context: ApplyContext, executions: Iterable[int]) -> dict[int, int]:
     # No execution has the largest id, and a range that held it would have no end.
     ranges = execution_columns.ranges(sorted(execution for execution in executions if execution < keys.MAX_ID))
     for one in context.executions.find(ranges):
-        if one.status in _HELD:
+        if one.status in _LEASED_STATES:
             tokens |= dict.fromkeys(range(one.first, one.end), keys.unpack_id(one.state[execution_columns.TOKEN]))
     return tokens

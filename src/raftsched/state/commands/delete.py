@@ -3,7 +3,7 @@
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import JobNotFound, JobStateForbids
 from raftsched.model.transitions import ExecutionState
-from raftsched.state.commands.cancel import apply_cancel_job, cancel_unended, cancel_when_leased, unended
+from raftsched.state.commands.cancel import apply_cancel_job, cancel_unstarted, cancel_when_leased, find_cancellable
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import JobChanged
 from raftsched.state.rules.executions import unfinished
@@ -20,9 +20,9 @@ from raftsched.v1 import worker_pb2
 # Executions, and skipped ranges, of one job that one step removes.
 STEP = 500
 # Executions that go with the job itself; an entry may delete thousands of jobs.
-AT_ONCE = 10
+FIRST_STEP = 10
 _STATUS = rows.EXECUTION_STATUS
-_HELD = (ExecutionState.LEASED, ExecutionState.RUNNING)
+_LEASED_STATES = (ExecutionState.LEASED, ExecutionState.RUNNING)
 
 
 def apply_delete_job(context: ApplyContext, command: command_pb2.DeleteJob) -> JobChanged:
@@ -35,19 +35,22 @@ def apply_delete_job(context: ApplyContext, command: command_pb2.DeleteJob) -> J
         return JobChanged(command.job)
     under_way, _ = unfinished.in_flight(context, job_key, job_row)
     named = declarations.retiring_predecessors(context, job_key, job_row) if command.by_name else {}
-    earlier = [one for one in (unended(context, *item) for item in named.items()) if one is not None]
-    for execution_key, execution_row in (*under_way, *(execution for one in earlier for execution in one.under_way)):
-        if execution_row[_STATUS] in _HELD:
+    predecessor_jobs = [one for one in (find_cancellable(context, *item) for item in named.items()) if one is not None]
+    for execution_key, execution_row in (
+        *under_way,
+        *(execution for one in predecessor_jobs for execution in one.under_way),
+    ):
+        if execution_row[_STATUS] in _LEASED_STATES:
             raise JobStateForbids(
                 "an execution of the job is leased or running",
                 job=str(command.job),
                 execution=str(keys.unpack_id(execution_key)),
             )
-    if unended(context, job_key, job_row) is not None:
+    if find_cancellable(context, job_key, job_row) is not None:
         apply_cancel_job(context, command_pb2.CancelJob(job=command.job))
         job_row = context.writer.get_all(context.tables.jobs, [job_key])[0]
-    for one in earlier:
-        cancel_unended(context, one)
+    for one in predecessor_jobs:
+        cancel_unstarted(context, one)
     remove_job(context, job_key, job_row)
     return JobChanged(command.job)
 
@@ -56,25 +59,25 @@ def remove_job(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
     """Removes a job that is cancelled or over, and starts the removal of its history."""
     declarations.forget_job(context, job_key, job_row)
     removal.remove_closed_job(context, job_key, job_row)
-    rest = keys.deadline(keys.DELETION, context.now_ms, keys.unpack_id(job_key))
-    context.writer.put(context.tables.deadlines, rest, job_row[rows.JOB_LAST_EXECUTION])
-    if not _remove_some(context, rest, AT_ONCE):
+    deletion_key = keys.deadline(keys.DELETION, context.now_ms, keys.unpack_id(job_key))
+    context.writer.put(context.tables.deadlines, deletion_key, job_row[rows.JOB_LAST_EXECUTION])
+    if not _remove_some(context, deletion_key, FIRST_STEP):
         # Executions behind those must not begin before they are removed: their payload is gone.
         cancel_when_leased(context, job_key)
 
 
-def remove_more(context: ApplyContext, rest: bytes) -> None:
+def remove_more(context: ApplyContext, deletion_key: bytes) -> None:
     """Goes on removing a deleted job's history, from its row in `deadlines`."""
-    _remove_some(context, rest, STEP)
+    _remove_some(context, deletion_key, STEP)
 
 
-def _remove_some(context: ApplyContext, rest: bytes, limit: int) -> bool:
+def _remove_some(context: ApplyContext, deletion_key: bytes, limit: int) -> bool:
     """Removes up to `limit` executions that a deleted job has left behind, then the rest; whether that was all.
 
-    The row `rest` of deadlines goes with the last.
+    The row `deletion_key` of deadlines goes with the last.
     """
-    job_key = keys.pack_id(keys.unpack_deadline(rest)[2])
-    newest = context.writer.get_all(context.tables.deadlines, [rest])[0]
+    job_key = keys.pack_id(keys.unpack_deadline(deletion_key)[2])
+    newest = context.writer.get_all(context.tables.deadlines, [deletion_key])[0]
     gone: dict[bytes, bytes] = {}
     execution_key = newest
     for _ in range(limit):
@@ -85,7 +88,7 @@ def _remove_some(context: ApplyContext, rest: bytes, limit: int) -> bool:
             before = beyond_gap(context.writer, job_key, execution_key)
             context.writer.delete(context.tables.extras, keys.extra_gap(job_key, execution_key))
         else:
-            gone[execution_key] = _ended(context, execution_key, execution_row)
+            gone[execution_key] = _detach_execution(context, execution_key, execution_row)
             before = execution_row[rows.EXECUTION_PREVIOUS]
         execution_key = before
     if gone:
@@ -95,15 +98,15 @@ def _remove_some(context: ApplyContext, rest: bytes, limit: int) -> bool:
         context.writer.written_rows += len(gone)
     is_last = execution_key == keys.NO_EXECUTION and _remove_skipped(context, job_key) < STEP
     if is_last and backfills.forget_some(context, job_key, removal.BACKFILLS_AT_ONCE) < removal.BACKFILLS_AT_ONCE:
-        context.writer.delete(context.tables.deadlines, rest)
+        context.writer.delete(context.tables.deadlines, deletion_key)
         removal.forget_cancelling(context, job_key)
         return True
     if execution_key != newest:
-        context.writer.put(context.tables.deadlines, rest, execution_key)
+        context.writer.put(context.tables.deadlines, deletion_key, execution_key)
     return False
 
 
-def _ended(context: ApplyContext, execution_key: bytes, execution_row: bytes) -> bytes:
+def _detach_execution(context: ApplyContext, execution_key: bytes, execution_row: bytes) -> bytes:
     """The execution's row, once it stands in no index any more."""
     if execution_row[_STATUS] not in IS_TERMINAL:
         # Behind more executions than were looked at.

@@ -8,7 +8,7 @@ from raftsched.model.errors import InvalidField
 from raftsched.model.handler_sets import HANDLER_MISSING_CLASS
 from raftsched.state.commands.acknowledge import apply_release, check_total
 from raftsched.state.context import ApplyContext, check_column, check_time, check_time_column
-from raftsched.state.results import Settled
+from raftsched.state.results import Acknowledged
 from raftsched.state.rules.executions import failures, lease_blocks, missing_handlers, run_times
 from raftsched.state.rules.executions.failed_blocks import fail_block
 from raftsched.state.rules.executions.transitions import FAIL, RELEASE
@@ -19,16 +19,16 @@ from raftsched.store.executions import similar_texts
 _STATUS = rows.EXECUTION_STATUS
 
 
-def apply_fail(context: ApplyContext, command: command_pb2.Fail) -> Settled:
+def apply_fail(context: ApplyContext, command: command_pb2.Fail) -> Acknowledged:
     """Raises InvalidField, having written nothing."""
     blocks = command.blocks if context.level >= levels.LEVEL_2 else ()
     check_total(len(command.failures) + sum(len(block.executions) for block in blocks) // keys.ID_BYTES)
-    for place, block in enumerate(blocks):
-        _check_block(block, f"blocks[{place}]")
-    for place, failure in enumerate(command.failures):
-        check_time(failure.started_ms, f"failures[{place}].started_ms")
-        check_time(failure.ended_ms, f"failures[{place}].ended_ms")
-        _check_failure(failure, f"failures[{place}]")
+    for position, block in enumerate(blocks):
+        _check_block(block, f"blocks[{position}]")
+    for position, failure in enumerate(command.failures):
+        check_time(failure.started_ms, f"failures[{position}].started_ms")
+        check_time(failure.ended_ms, f"failures[{position}].ended_ms")
+        _check_failure(failure, f"failures[{position}]")
     singly = list(command.failures)
     for block in blocks:
         if left := fail_block(context, block):
@@ -36,10 +36,10 @@ def apply_fail(context: ApplyContext, command: command_pb2.Fail) -> Settled:
     return _fail_singly(context, singly)
 
 
-def _failures_at(block: command_pb2.FailedBlock, places: Sequence[int]) -> Iterator[command_pb2.FailedExecution]:
+def _failures_at(block: command_pb2.FailedBlock, positions: Sequence[int]) -> Iterator[command_pb2.FailedExecution]:
     asked, started_ms, ended_ms = map(id_columns.unpack_ids, (block.executions, block.started_ms, block.ended_ms))
     errors = similar_texts.Texts(block.errors)
-    for at in places:
+    for at in positions:
         yield command_pb2.FailedExecution(
             token=block.token,
             execution=asked[at],
@@ -52,7 +52,7 @@ def _failures_at(block: command_pb2.FailedBlock, places: Sequence[int]) -> Itera
         )
 
 
-def _fail_singly(context: ApplyContext, reported: Sequence[command_pb2.FailedExecution]) -> Settled:
+def _fail_singly(context: ApplyContext, reported: Sequence[command_pb2.FailedExecution]) -> Acknowledged:
     asked = [keys.pack_id(failure.execution) for failure in reported]
     found = dict(context.executions.get_many(asked))
     # By lease block, so that each is rewritten once.
@@ -67,7 +67,7 @@ def _fail_singly(context: ApplyContext, reported: Sequence[command_pb2.FailedExe
         elif not failures.failed_already(execution_row):
             stale.append(failure.execution)
     for lease, of_block in accepted.items():
-        for execution_key in _release_refused(context, lease, of_block, found):
+        for execution_key in _release_missing_handlers(context, lease, of_block, found):
             del of_block[execution_key]
         if of_block:
             lease_blocks.remove(context, lease, b"".join(of_block))
@@ -83,10 +83,10 @@ def _fail_singly(context: ApplyContext, reported: Sequence[command_pb2.FailedExe
             end = failures.snooze if failure.snooze else failures.fail
             end(context, execution_key, found[execution_key], ended)
     event_counters.stale(context, stale)
-    return Settled(stale)
+    return Acknowledged(stale)
 
 
-def _release_refused(
+def _release_missing_handlers(
     context: ApplyContext, lease: bytes, failed: dict[bytes, command_pb2.FailedExecution], found: dict[bytes, bytes]
 ) -> list[bytes]:
     """Takes back, unrun, the executions that a worker of 0.1.0 failed for want of a handler. Returns their keys."""

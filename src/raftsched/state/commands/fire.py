@@ -175,9 +175,9 @@ def _fire_on_time(context: ApplyContext, profile: Profile, jobs: DueJobs, batch:
         return jobs
     cases = list(map(_case_of, jobs.rows))
     if cases.count(cases[0]) == len(cases):
-        next_ms = [_following_ms(context, profile, *cases[0])] * len(cases)
+        next_ms = [_next_tick_ms(context, profile, *cases[0])] * len(cases)
     else:
-        following = {case: _following_ms(context, profile, *case) for case in dict.fromkeys(cases)}
+        following = {case: _next_tick_ms(context, profile, *case) for case in dict.fromkeys(cases)}
         next_ms = list(map(following.__getitem__, cases))
     busy = _busy_executions(context, jobs) if profile.skips_overlap else frozenset()
     if busy or context.heirs:
@@ -192,7 +192,7 @@ def _fire_on_time(context: ApplyContext, profile: Profile, jobs: DueJobs, batch:
     return others
 
 
-def _following_ms(context: ApplyContext, profile: Profile, schedule: bytes, tick: bytes) -> int:
+def _next_tick_ms(context: ApplyContext, profile: Profile, schedule: bytes, tick: bytes) -> int:
     """The next tick, if this one fires and the next is known; else 0."""
     timetable, tick_ms = context.ticks.timetable(context.catalog.schedule(schedule)), keys.unpack_id(tick)
     if profile.fires_latest_only:
@@ -226,8 +226,14 @@ def fire_recurring(context: ApplyContext, profile: Profile, schedule: Schedule, 
                     skipped.record_passed(context, timetable, job_key, tick_ms, last_ms, count, jitter_ms=jitter_ms)
             is_busy = [job_row[_LAST] in busy for job_row in same_step.rows] if busy else []
             if any(is_busy):
-                _skip(context, timetable, step, same_step.some([at for at, held in enumerate(is_busy) if held]), batch)
-                free = same_step.some([at for at, held in enumerate(is_busy) if not held])
+                _skip(
+                    context,
+                    timetable,
+                    step,
+                    same_step.some([at for at, is_overlapping in enumerate(is_busy) if is_overlapping]),
+                    batch,
+                )
+                free = same_step.some([at for at, is_overlapping in enumerate(is_busy) if not is_overlapping])
             else:
                 free = same_step
             if free:
@@ -291,7 +297,7 @@ def _advance(step: _Step, jobs: DueJobs, batch: Batch) -> None:
     """Fires the jobs and lets each wait for its next tick."""
     tick = keys.pack_id(step.fire_ms)
     heads = [job_row[_LAST] + tick + job_row[_PAYLOAD_AND_PROFILE] for job_row in jobs.rows]
-    state, following = _stamp(step)
+    state, following = _next_state(step)
     batch.add(jobs, heads, state, following * len(jobs))
 
 
@@ -300,12 +306,12 @@ def _skip(context: ApplyContext, timetable: Timetable, step: _Step, jobs: DueJob
     reason = execution_pb2.SKIP_REASON_OVERLAP
     for job_key in jobs.keys:
         skipped.record(context, timetable, job_key, reason, step.fire_ms, step.fire_ms, 1)
-    state, following = _stamp(step)
+    state, following = _next_state(step)
     batch.job_keys += jobs.keys
     batch.job_values += [state + job_row[_LAST] + following + job_row[_AFTER_TICK] for job_row in jobs.rows]
 
 
-def _stamp(step: _Step) -> tuple[bytes, bytes]:
+def _next_state(step: _Step) -> tuple[bytes, bytes]:
     """State and scheduled_for_ms of a job's row after this step."""
     if step.next_ms is None:
         return _STARVED, keys.pack_id(step.fire_ms)

@@ -14,18 +14,18 @@ from raftsched.v1 import access_pb2
 
 def apply_put_grant(context: ApplyContext, command: grants_pb2.PutGrant) -> Done:
     """Raises InvalidField and NameTaken, having written nothing."""
-    book, grant = context.access, command.grant
+    access, grant = context.access, command.grant
     _check(command)
-    if grant.name in book.by_name:
+    if grant.name in access.by_name:
         raise NameTaken(f"A grant has the name {grant.name!r}; revoke it, or choose another name.", field="grant.name")
-    if command.token_sha256 in book.by_hash:
+    if command.token_sha256 in access.by_hash:
         raise InvalidField("is the hash of another grant's token; make a new token", field="token_sha256")
-    if len(book.by_name) >= grants.GRANTS_MAX:
+    if len(access.by_name) >= grants.GRANTS_MAX:
         raise InvalidField(f"there are {grants.GRANTS_MAX:,} grants already; revoke one first", field="grant")
     grant.create_time.FromMilliseconds(context.now_ms)
     row = command.SerializeToString(deterministic=True)
     context.writer.put(context.tables.meta, _key(grant.name), row)
-    context.access = replace(book, by_name={**book.by_name, grant.name: grants_pb2.PutGrant.FromString(row)})
+    context.access = replace(access, by_name={**access.by_name, grant.name: grants_pb2.PutGrant.FromString(row)})
     return Done()
 
 

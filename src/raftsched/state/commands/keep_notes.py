@@ -6,7 +6,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits
 from raftsched.model.errors import InvalidField
 from raftsched.state.context import ApplyContext
-from raftsched.state.results import Settled
+from raftsched.state.results import Acknowledged
 from raftsched.state.rules.executions import notes
 from raftsched.store import keys
 from raftsched.v1 import worker_pb2
@@ -15,12 +15,12 @@ from raftsched.v1 import worker_pb2
 MAX_NOTES = 200
 
 
-def apply_keep_notes(context: ApplyContext, command: command_pb2.KeepNotes) -> Settled:
+def apply_keep_notes(context: ApplyContext, command: command_pb2.KeepNotes) -> Acknowledged:
     """Raises InvalidField, having written nothing."""
     if len(command.notes) > MAX_NOTES:
         raise InvalidField(f"holds {len(command.notes)} notes; at most {MAX_NOTES} fit in a command", field="notes")
-    for place, note in enumerate(command.notes):
-        check_note(note, f"notes[{place}]")
+    for position, note in enumerate(command.notes):
+        check_note(note, f"notes[{position}]")
     asked = [keys.pack_id(note.execution_id) for note in command.notes]
     found = dict(context.executions.get_many(asked))
     for execution_key, note in zip(asked, command.notes, strict=True):
@@ -30,7 +30,7 @@ def apply_keep_notes(context: ApplyContext, command: command_pb2.KeepNotes) -> S
             notes.keep_output(context, execution_key, execution_row, note.token, note.output)
         if note.HasField("progress"):
             notes.keep_progress(context, execution_key, execution_row, note.token, note.progress)
-    return Settled(())
+    return Acknowledged(())
 
 
 def check_note(note: worker_pb2.Note, field: str) -> None:

@@ -44,9 +44,9 @@ def apply_lease(context: ApplyContext, command: command_pb2.Lease) -> Leased:
     budget = Budget(context.writer)
     context.executions.begin_lease()
     taken: list[Group] = []
-    for ready, room in _offers(context, command.session):
+    for ready, max_size in _sources(context, command.session):
         while not taken and not budget.is_spent:
-            found = _take(context, command, ready, asked, min(command.limit, room))
+            found = _take(context, command, ready, asked, min(command.limit, max_size))
             if not found:
                 break
             # If all taken executions were ended, the next ones are looked at: a limit may let through one at a time.
@@ -57,21 +57,21 @@ def apply_lease(context: ApplyContext, command: command_pb2.Lease) -> Leased:
     if not context.is_own:
         return nothing
     event_counters.leased(context, taken)
-    return _told(context, command.session, taken)
+    return _build_result(context, command.session, taken)
 
 
 def leasable_from_ms(context: ApplyContext, session: int, queue: str) -> int | None:
     """When a Lease should ask for a queue's executions for this session: 0 for now, None if no time is known."""
     if session not in context.sessions:
         return None
-    offered = [ready for ready, _ in _offers(context, session)]
+    offered = [ready for ready, _ in _sources(context, session)]
     if context.suspects.is_reserved_for_suspect(session, context.now_ms):
         offered = [ready for ready in offered if ready.suspicion == ALONE]
     times_ms = [ready.leasable_from_ms(queue, context.worker_groups.handlers_of(session)) for ready in offered]
     return min((time_ms for time_ms in times_ms if time_ms is not None), default=None)
 
 
-def _offers(context: ApplyContext, session: int) -> list[tuple[ReadyLanes, int]]:
+def _sources(context: ApplyContext, session: int) -> list[tuple[ReadyLanes, int]]:
     """The ready queues that a session may take a block from, with the block's greatest size. Suspects go first."""
     if context.suspects.runs_alone(session):
         return []
@@ -82,12 +82,12 @@ def _offers(context: ApplyContext, session: int) -> list[tuple[ReadyLanes, int]]
 def _startable(context: ApplyContext, taken: list[Group]) -> list[Group]:
     """The taken executions that may still be leased; the others are ended."""
     if context.cancelling:
-        taken = _checked(context, taken, _without_cancelled)
+        taken = _filter(context, taken, _without_cancelled)
     found = context.catalog.traits(groups.count_by_profile(taken))
     if any(traits.max_elapsed_ms for traits in found):
-        taken = _checked(context, taken, failures.without_late)
+        taken = _filter(context, taken, failures.without_late)
     if any(traits.start_deadline_ms for traits in found):
-        taken = _checked(context, taken, start_deadline.without_expired)
+        taken = _filter(context, taken, start_deadline.without_expired)
     return taken
 
 
@@ -98,12 +98,12 @@ def _take(
     handlers, payload_bytes_limit = context.worker_groups.handlers_of(command.session), command.payload_bytes_limit
     selection = ready.select(queues, limit, context.limits, context.now_ms, handlers)
     found = _fetch(context, selection.ids())
-    if _fitting(context, found, payload_bytes_limit) < groups.count(found):
+    if _count_fitting(context, found, payload_bytes_limit) < groups.count(found):
         # Counted in the order of turns: by age, who has the newest would wait until all others have nothing left.
-        fitting = _fitting(context, _fetch(context, selection.in_turn()), payload_bytes_limit)
+        fitting = _count_fitting(context, _fetch(context, selection.in_turn()), payload_bytes_limit)
         # The lease is dealt out anew, so that everybody has a share of the smaller block.
         selection = ready.select(queues, fitting, context.limits, context.now_ms, handlers)
-        selection.cut(_fitting(context, _fetch(context, selection.in_turn()), payload_bytes_limit))
+        selection.cut(_count_fitting(context, _fetch(context, selection.in_turn()), payload_bytes_limit))
         found = _fetch(context, selection.ids())
     ready.take(selection)
     return found
@@ -118,26 +118,26 @@ def _fetch(context: ApplyContext, selected: Sequence[int]) -> list[Group]:
     return found
 
 
-def _fitting(context: ApplyContext, found: Sequence[Group], payload_bytes_limit: int) -> int:
+def _count_fitting(context: ApplyContext, found: Sequence[Group], payload_bytes_limit: int) -> int:
     """How many leading executions have payloads and upstreams that fit within the limit together."""
     fitting = groups.count(found)
     counts = upstreams.count_each(context, found) if upstreams.any_depends(context, found) else []
     if counts:
-        fitting = _within(upstreams.MAX_AT_ONCE, counts)
+        fitting = _count_within(upstreams.MAX_AT_ONCE, counts)
     if payload_bytes_limit and (counts or groups.have_payloads(found)):
         sizes = groups.payload_sizes(found)
         if counts:
             sizes = [size + upstreams.BYTES_EACH * count for size, count in zip(sizes, counts, strict=True)]
-        fitting = min(fitting, _within(payload_bytes_limit, sizes))
+        fitting = min(fitting, _count_within(payload_bytes_limit, sizes))
     return fitting
 
 
-def _within(limit: int, sizes: Sequence[int]) -> int:
+def _count_within(limit: int, sizes: Sequence[int]) -> int:
     """How many leading executions fit within the limit. The first always counts, or it would never be leased."""
     return len(sizes) if sum(sizes) <= limit else bisect_right(list(accumulate(sizes)), limit) or 1
 
 
-def _checked(context: ApplyContext, taken: Sequence[Group], check: Check) -> list[Group]:
+def _filter(context: ApplyContext, taken: Sequence[Group], check: Check) -> list[Group]:
     execution_keys, execution_rows = groups.numbers(taken), groups.rows_of(taken)
     kept, _ = check(context, execution_keys, execution_rows)
     if len(kept) == len(execution_keys):
@@ -165,7 +165,7 @@ def _write(context: ApplyContext, session: int, taken: Sequence[Group]) -> None:
     context.suspects.hold(session, taken[0].suspicion, groups.count(taken))
 
 
-def _told(context: ApplyContext, session: int, taken: Sequence[Group]) -> Leased:
+def _build_result(context: ApplyContext, session: int, taken: Sequence[Group]) -> Leased:
     """The lease as the worker gets it."""
     heads = groups.head_column(taken)
     failure_counts = [*chain.from_iterable([one.failure_counts() for one in taken])]

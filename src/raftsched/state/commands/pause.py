@@ -28,7 +28,7 @@ _OVER = (rows.JOB_CANCELLED, rows.JOB_COMPLETED)
 def apply_pause_job(context: ApplyContext, command: command_pb2.PauseJob) -> JobChanged:
     """Works like pause_job. The pause of a step also holds the runs that its replaced workflows have left."""
     changed = pause_job(context, command)
-    for job_key, job_row in _earlier_steps(context, command.job):
+    for job_key, job_row in _predecessor_steps(context, command.job):
         if is_pausable(context, job_row):
             _pause(context, job_key, job_row, command.note)
     return changed
@@ -37,13 +37,13 @@ def apply_pause_job(context: ApplyContext, command: command_pb2.PauseJob) -> Job
 def apply_resume_job(context: ApplyContext, command: command_pb2.ResumeJob) -> JobChanged:
     """Works like resume_job. A step's pause has outlasted replacements, so it ends for the replaced steps too."""
     changed = resume_job(context, command)
-    for job_key, job_row in _earlier_steps(context, command.job):
+    for job_key, job_row in _predecessor_steps(context, command.job):
         if job_row[rows.JOB_STATE] == rows.JOB_BLOCKED_PAUSED:
             resume_job(context, command_pb2.ResumeJob(job=keys.unpack_id(job_key)))
     return changed
 
 
-def _earlier_steps(context: ApplyContext, job: int) -> list[tuple[bytes, bytes]]:
+def _predecessor_steps(context: ApplyContext, job: int) -> list[tuple[bytes, bytes]]:
     return context.writer.get_many(context.tables.jobs, [*map(keys.pack_id, predecessors.of_step(context.writer, job))])
 
 
@@ -57,27 +57,27 @@ def pause_job(context: ApplyContext, command: command_pb2.PauseJob) -> JobChange
     job_key, job_row = job_lookup.find(context, command.job)
     if job_row[rows.JOB_STATE] in rows.PAUSED_STATES:
         if command.note:
-            _note_again(context, job_key, command.note)
+            _replace_note(context, job_key, command.note)
         return JobChanged(command.job)
     if completed_pause.is_paused(context, job_key):
         return JobChanged(command.job)
-    if is_pausable(context, job_row) or _has_queue(context, job_key, job_row):
+    if is_pausable(context, job_row) or _has_queued_occurrences(context, job_key, job_row):
         _pause(context, job_key, job_row, command.note)
     elif not completed_pause.pause_if_work_pending(context, job_key, job_row):
         raise JobStateForbids("no occurrence of the job is to come that could be paused", job=str(command.job))
-    for earlier in _replaced_by(context, job_key):
+    for earlier in _paused_predecessors(context, job_key):
         completed_pause.pause_if_work_pending(context, *earlier)
     return JobChanged(command.job)
 
 
-def _replaced_by(context: ApplyContext, job_key: bytes) -> list[tuple[bytes, bytes]]:
+def _paused_predecessors(context: ApplyContext, job_key: bytes) -> list[tuple[bytes, bytes]]:
     """The jobs whose overlap queues and backfills stand still during this job's pause."""
     earlier = predecessor_runs.linked_predecessors(context, job_key)
     return earlier if earlier and not retirement_flags.is_retired(context.writer, job_key) else []
 
 
 def _release_replaced(context: ApplyContext, job_key: bytes) -> None:
-    for earlier, _ in _replaced_by(context, job_key):
+    for earlier, _ in _paused_predecessors(context, job_key):
         overlap.resume_completed(context, earlier)
 
 
@@ -87,7 +87,7 @@ def is_pausable(context: ApplyContext, job_row: bytes) -> bool:
     return state in _PAUSABLE or (state == rows.JOB_UPSTREAM_FAILED and context.level >= levels.LEVEL_3)
 
 
-def _has_queue(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
+def _has_queued_occurrences(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
     """Whether occurrences wait for their turn though the execution before them is gone."""
     return job_row[rows.JOB_STATE] == rows.JOB_UPSTREAM_FAILED and bool(overlap_queue.of_job(context, job_key, 1))
 
@@ -111,13 +111,13 @@ def resume_job(context: ApplyContext, command: command_pb2.ResumeJob) -> JobChan
     context.feed.job(event_pb2.EVENT_TYPE_JOB_RESUMED, job_key, job_row)
     _release_replaced(context, job_key)
     if job_row[rows.JOB_STATE] == rows.JOB_BLOCKED_PAUSED:
-        _let_go(context, job_key, job_row)
+        _resume_dependent(context, job_key, job_row)
         return JobChanged(command.job)
-    _note_resumption(context, job_key, job_row)
+    _record_resumption(context, job_key, job_row)
     starved = keys.awaiting_ticks(keys.unpack_small_id(job_row[rows.JOB_SCHEDULE]), command.job)
     if context.writer.get(context.tables.starved, starved) is not None:
         context.writer.put(context.tables.jobs, job_key, rows.changed_job(job_row, state=rows.JOB_AWAITING_TICKS))
-        schedules.look_at_starved(context, context.catalog.schedule(job_row[rows.JOB_SCHEDULE]))
+        schedules.request_stamping(context, context.catalog.schedule(job_row[rows.JOB_SCHEDULE]))
     else:
         job_row = rows.changed_job(job_row, state=rows.JOB_WAITING)
         context.writer.put(context.tables.jobs, job_key, job_row)
@@ -128,7 +128,7 @@ def resume_job(context: ApplyContext, command: command_pb2.ResumeJob) -> JobChan
     return JobChanged(command.job)
 
 
-def _let_go(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
+def _resume_dependent(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
     """Resumes a dependent job. If its upstreams' ends let it run, it starts with this entry or soon after."""
     context.writer.put(context.tables.jobs, job_key, rows.changed_job(job_row, state=rows.JOB_BLOCKED))
     for kind in (keys.EXTRA_PAUSE, keys.EXTRA_FAILURES_IN_A_ROW):
@@ -145,7 +145,7 @@ def _is_over(context: ApplyContext, job_row: bytes) -> bool:
     return execution_row is None or execution_row[rows.EXECUTION_STATUS] in IS_TERMINAL
 
 
-def follow_failures(context: ApplyContext, ended: EndedExecutions, status: ExecutionState) -> None:
+def pause_on_failures(context: ApplyContext, ended: EndedExecutions, status: ExecutionState) -> None:
     """Pauses jobs that ask for it once so many of their executions in a row have become dead letters."""
     if status == ExecutionState.CANCELLED:
         return
@@ -154,10 +154,10 @@ def follow_failures(context: ApplyContext, ended: EndedExecutions, status: Execu
     asking = {key for key in ended.profiles if context.catalog.profile(key).pause_after_failures}
     for _, execution_row in ended.items:
         if execution_row[rows.EXECUTION_PROFILE] in asking:
-            _count(context, execution_row[rows.EXECUTION_JOB], status)
+            _count_failure(context, execution_row[rows.EXECUTION_JOB], status)
 
 
-def _count(context: ApplyContext, job_key: bytes, status: ExecutionState) -> None:
+def _count_failure(context: ApplyContext, job_key: bytes, status: ExecutionState) -> None:
     counted = keys.extra(job_key, keys.EXTRA_FAILURES_IN_A_ROW)
     if status == ExecutionState.SUCCEEDED:
         context.writer.delete(context.tables.extras, counted)
@@ -173,7 +173,7 @@ def _count(context: ApplyContext, job_key: bytes, status: ExecutionState) -> Non
     allowed = context.catalog.profile(job_row[rows.JOB_PROFILE]).message.pause_after_failures
     if not allowed or failures < allowed:
         return
-    if not is_pausable(context, job_row) and not _has_queue(context, job_key, job_row):
+    if not is_pausable(context, job_row) and not _has_queued_occurrences(context, job_key, job_row):
         return
     if job_row[rows.JOB_STATE] != rows.JOB_WAITING or due_entry.is_indexed(context, job_key, job_row):
         _pause(context, job_key, job_row, f"{failures} executions in a row became dead letters")
@@ -197,7 +197,7 @@ def _pause(context: ApplyContext, job_key: bytes, job_row: bytes, note: str) -> 
     retired.wake_retirement(context, job_key)
 
 
-def _note_again(context: ApplyContext, job_key: bytes, note: str) -> None:
+def _replace_note(context: ApplyContext, job_key: bytes, note: str) -> None:
     key = keys.extra(job_key, keys.EXTRA_PAUSE)
     before = context.writer.get(context.tables.extras, key)
     if before is not None:
@@ -221,7 +221,7 @@ def remember_tick(context: ApplyContext, job_key: bytes, job_row: bytes, *, wait
         context.writer.put(context.tables.extras, extra, keys.pack_id(number))
 
 
-def _note_resumption(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
+def _record_resumption(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
     """Keeps the pause's times for as long as missed occurrences are judged by them."""
     extra = keys.extra(job_key, keys.EXTRA_PAUSE)
     early_ms = context.catalog.profile(job_row[rows.JOB_PROFILE]).early_by(keys.unpack_id(job_key))

@@ -16,7 +16,7 @@ def begin_level(context: ApplyContext) -> None:
         context.graph.add(Work(WorkKind.EARLIER_PAUSES, 0, told=context.state.jobs + 1))
 
 
-def go_on(context: ApplyContext, work_key: bytes, work: Work, limit: int) -> int:
+def advance(context: ApplyContext, work_key: bytes, work: Work, limit: int) -> int:
     """Looks at about `limit` jobs, newest first, and returns their number. Other work goes before the rest."""
     writer, workflow, steps = context.writer, work.told, 0
     context.graph.done(work_key)
@@ -28,10 +28,10 @@ def go_on(context: ApplyContext, work_key: bytes, work: Work, limit: int) -> int
         size = workflow_size(writer, workflow) or 0
         steps += 1 + size
         # A deployment pauses the roots that it stops, and a walk under way has the last word.
-        is_settled = not retirement_flags.is_retired(writer, keys.pack_id(workflow)) and not has_operation_in_progress(
+        is_idle = not retirement_flags.is_retired(writer, keys.pack_id(workflow)) and not has_operation_in_progress(
             writer, workflow
         )
-        if is_settled and workflows.has_only_paused_steps(context, workflow):
+        if is_idle and workflows.has_only_paused_steps(context, workflow):
             workflow_operations.start(
                 context, command_pb2.Walk(action=command_pb2.WALK_ACTION_PAUSE, first=workflow, count=size)
             )

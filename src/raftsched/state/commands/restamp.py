@@ -57,11 +57,11 @@ def apply_replace_ticks(context: ApplyContext, command: command_pb2.ReplaceTicks
     # Jobs that have not been looked at since an earlier change may wait for a tick that went with that one.
     writer.put(tables.meta, since, min(keys.pack_id(after_ms), writer.get(tables.meta, since) or keys.LAST_ID))
     writer.put(tables.meta, meta_keys.META_RESTAMPING, keys.pack_id(0))
-    schedules.look_at_starved(context, schedule)
+    schedules.request_stamping(context, schedule)
     return Done()
 
 
-def is_under_way(context: ApplyContext) -> bool:
+def is_in_progress(context: ApplyContext) -> bool:
     """Whether jobs remain to be looked at."""
     return context.writer.get(context.tables.meta, meta_keys.META_RESTAMPING) is not None
 
@@ -75,7 +75,7 @@ def restamp_some(context: ApplyContext, limit: int) -> None:
     cursor = writer.cursor(tables.jobs)
     found = list(islice(cursor.iternext(), limit + 1)) if cursor.set_range(place) else []
     following = found.pop()[0] if len(found) > limit else None
-    changed = _changed(context, [job_row[rows.JOB_SCHEDULE] for _, job_row in found])
+    changed = _change_cutoffs(context, [job_row[rows.JOB_SCHEDULE] for _, job_row in found])
     if following is None and _forget_changes(context, limit):
         writer.delete(tables.meta, meta_keys.META_RESTAMPING)
     else:
@@ -95,7 +95,7 @@ def restamp_some(context: ApplyContext, limit: int) -> None:
     due.put_jobs(context, moves.jobs, moves.due_ms, rows.DUE_TICK)
 
 
-def _changed(context: ApplyContext, schedules: Iterable[bytes]) -> dict[bytes, int]:
+def _change_cutoffs(context: ApplyContext, schedules: Iterable[bytes]) -> dict[bytes, int]:
     """The given schedules whose ticks have changed, and since when.
 
     A new release of the tz database may change a hundred thousand in all.
@@ -129,8 +129,8 @@ def _restamp(
         # The job has had that tick, and gets its next one with the other starved jobs.
         return
     # The job's own tick is the bound: a skipped trigger may be later.
-    had_ms = max(after_ms, min(last_processed_ms(context, job_key, job_row), waits_for_ms - 1))
-    next_ms = timetable.after(had_ms)
+    processed_ms = max(after_ms, min(last_processed_ms(context, job_key, job_row), waits_for_ms - 1))
+    next_ms = timetable.after(processed_ms)
     if next_ms == waits_for_ms:
         return
     if not is_paused:
@@ -146,7 +146,7 @@ def _restamp(
             moves.due_ms.append(context.catalog.profile(job_row[rows.JOB_PROFILE]).due_ms(job, next_ms))
         return
     job_row = rows.changed_job(
-        job_row, state=rows.JOB_PAUSED if is_paused else rows.JOB_AWAITING_TICKS, scheduled_for_ms=had_ms
+        job_row, state=rows.JOB_PAUSED if is_paused else rows.JOB_AWAITING_TICKS, scheduled_for_ms=processed_ms
     )
     context.writer.put(context.tables.jobs, job_key, job_row)
     context.writer.put(context.tables.starved, job_row[rows.JOB_SCHEDULE] + job_key, b"")

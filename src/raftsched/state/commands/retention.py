@@ -34,14 +34,14 @@ from raftsched.store.meta import meta_keys
 # Rows one command may look at: more would hold up everything else that waits for its turn.
 MAX_ROWS = 5_000
 # The part of those rows that goes to the other tables while a pass is at the executions.
-_ASIDE = 10
+_OTHER_TABLES_DIVISOR = 10
 _DEAD_LETTER = int(ExecutionState.DEAD_LETTER)
 # The states of dependent jobs, some of which run for each tick.
-_WAITS = (rows.JOB_BLOCKED, rows.JOB_BLOCKED_PAUSED, rows.JOB_UPSTREAM_FAILED)
+_DEPENDENT_STATES = (rows.JOB_BLOCKED, rows.JOB_BLOCKED_PAUSED, rows.JOB_UPSTREAM_FAILED)
 # Dead letters in a row that one look passes.
-_PASS_AT_MOST = 1_000
+_MAX_STEPPED_OVER = 1_000
 # A follower reads a skip only when another upstream ends for that tick (graphs/left_out.py), so skips stay this long.
-FOLLOWED_SKIPS_MS = 7 * DAY_MS
+UPSTREAM_SKIPS_KEPT_MS = 7 * DAY_MS
 
 
 class _Phase(IntEnum):
@@ -54,7 +54,7 @@ class _Phase(IntEnum):
 
 
 @dataclass(frozen=True, slots=True)
-class _Rules:
+class _Defaults:
     """The retention of jobs that have none of their own; 0: keep all."""
 
     age_ms: int
@@ -65,7 +65,7 @@ class _Rules:
 class _Step:
     """One command's work: rows looked at and removed, and the key to go on at, None at the end of the table."""
 
-    looked_at: int
+    scanned: int
     removed: int
     following: bytes | None
     # The last key looked at; b"" if there was none, or nobody asks.
@@ -78,7 +78,7 @@ def apply_reclaim(context: ApplyContext, command: command_pb2.Reclaim) -> Reclai
         if not 0 <= getattr(command, name) <= RETENTION_AGE_MAX_MS:
             raise InvalidField("is out of range", field=name)
     limit = min(command.limit, MAX_ROWS)
-    rules = _Rules(command.age_ms, command.executions)
+    defaults = _Defaults(command.age_ms, command.executions)
     removed = dedup.forget_expired(context, limit)
     if command.request_id_age_ms:
         before_ms = context.now_ms - command.request_id_age_ms
@@ -87,25 +87,25 @@ def apply_reclaim(context: ApplyContext, command: command_pb2.Reclaim) -> Reclai
     removed += audit.forget_old(context, command.audit_age_ms, command.audit_records, limit - removed)
     # The sweep after a rewind reads the histories, to find the ticks that have run.
     left = 0 if context.rewind.phase else limit - removed
-    if rules.age_ms and left > 0:
-        step = _remove_old(context, rules, left)
+    if defaults.age_ms and left > 0:
+        step = _remove_old(context, defaults, left)
         removed += step.removed
-        left -= step.looked_at if step.last else 0
+        left -= step.scanned if step.last else 0
     phase, start = _position(context, meta_keys.META_RECLAIM, _Phase.EXECUTIONS)
     if phase == _Phase.EXECUTIONS and (start or left <= 0) and not context.rewind.phase:
-        removed += _remove_aside(context, rules, max(1, limit // _ASIDE))
+        removed += _scan_other_tables(context, defaults, max(1, limit // _OTHER_TABLES_DIVISOR))
     while left > 0:
-        step = _WALKS[phase](context, rules, start, left)
+        step = _SCANS[phase](context, defaults, start, left)
         removed += step.removed
-        left -= step.looked_at
+        left -= step.scanned
         if step.following is not None:
-            _go_on_at(context, meta_keys.META_RECLAIM, phase, step.following)
+            _save_position(context, meta_keys.META_RECLAIM, phase, step.following)
             return Reclaimed(removed, done=False)
         if phase == _Phase.JOBS:
             context.writer.delete(context.tables.meta, meta_keys.META_RECLAIM)
             return Reclaimed(removed, done=True)
         phase, start = _Phase(phase + 1), b""
-    _go_on_at(context, meta_keys.META_RECLAIM, phase, start)
+    _save_position(context, meta_keys.META_RECLAIM, phase, start)
     return Reclaimed(removed, done=False)
 
 
@@ -122,13 +122,13 @@ def is_due(context: ApplyContext, settings: RetentionSettings, now_ms: int) -> b
         oldest_ms = idempotency_keys.oldest_ms(context)
         if oldest_ms is not None and oldest_ms < now_ms - settings.request_id_age_ms:
             return True
-    rules = _Rules(settings.age_ms, settings.executions)
+    defaults = _Defaults(settings.age_ms, settings.executions)
     oldest_key, oldest = next(context.executions.walk(), (b"", b""))
     if oldest and _corrected_ms(context, oldest_key, keys.unpack_id(oldest[_FIRED])) <= _horizon_ms(
-        context, rules, now_ms
+        context, defaults, now_ms
     ):
         return True
-    age_ms = _least_age_ms(context, rules)
+    age_ms = _least_age_ms(context, defaults)
     if age_ms and _old_cancelled(context, now_ms - age_ms, b"", 1):
         return True
     cursor = context.writer.cursor(context.tables.skipped)
@@ -143,40 +143,40 @@ def _position(context: ApplyContext, meta_key: bytes, first: _Phase) -> tuple[_P
     return (_Phase(value[rows.RECLAIM_PHASE]), value[rows.RECLAIM_KEY]) if value is not None else (first, b"")
 
 
-def _go_on_at(context: ApplyContext, meta_key: bytes, phase: _Phase, key: bytes) -> None:
+def _save_position(context: ApplyContext, meta_key: bytes, phase: _Phase, key: bytes) -> None:
     context.writer.put(context.tables.meta, meta_key, bytes((phase,)) + key)
 
 
-def _remove_aside(context: ApplyContext, rules: _Rules, limit: int) -> int:
+def _scan_other_tables(context: ApplyContext, defaults: _Defaults, limit: int) -> int:
     """Goes round and round through the tables other than executions; returns the number of rows removed.
 
     A pass that looks at young executions, for jobs with rules of their own, takes days, or never ends.
     """
     phase, start = _position(context, meta_keys.META_RECLAIM_ASIDE, _Phase.SKIPPED)
-    step = _WALKS[phase](context, rules, start, limit)
+    step = _SCANS[phase](context, defaults, start, limit)
     if step.following is None:
         phase = _Phase(phase + 1) if phase < _Phase.JOBS else _Phase.SKIPPED
-    _go_on_at(context, meta_keys.META_RECLAIM_ASIDE, phase, step.following or b"")
+    _save_position(context, meta_keys.META_RECLAIM_ASIDE, phase, step.following or b"")
     return step.removed
 
 
-def _least_age_ms(context: ApplyContext, rules: _Rules) -> int:
+def _least_age_ms(context: ApplyContext, defaults: _Defaults) -> int:
     """The age below which every job's history is kept; 0: no age matters."""
-    return min((age_ms for age_ms in (rules.age_ms, context.catalog.least_age_ms) if age_ms), default=0)
+    return min((age_ms for age_ms in (defaults.age_ms, context.catalog.least_age_ms) if age_ms), default=0)
 
 
-def _horizon_ms(context: ApplyContext, rules: _Rules, now_ms: int) -> int:
+def _horizon_ms(context: ApplyContext, defaults: _Defaults, now_ms: int) -> int:
     """No execution that fired after this is removed."""
-    if rules.executions or context.catalog.counts_executions:
+    if defaults.executions or context.catalog.counts_executions:
         return now_ms
-    age_ms = _least_age_ms(context, rules)
+    age_ms = _least_age_ms(context, defaults)
     return now_ms - age_ms if age_ms else -1
 
 
 # --- executions ---
 
 
-def _remove_old(context: ApplyContext, rules: _Rules, limit: int) -> _Step:
+def _remove_old(context: ApplyContext, defaults: _Defaults, limit: int) -> _Step:
     """Looks once at each execution that has come to the age by which most jobs go, wherever the pass is.
 
     For jobs with rules of their own a pass looks at younger ones too. Where more are fired meanwhile than it looks at,
@@ -184,18 +184,20 @@ def _remove_old(context: ApplyContext, rules: _Rules, limit: int) -> _Step:
     """
     value = context.writer.get(context.tables.meta, meta_keys.META_RECLAIMED_UNTIL)
     start = value or keys.NO_EXECUTION
-    step = _look_at_executions(context, rules, start, limit, context.now_ms - rules.age_ms)
+    step = _remove_expired_executions(context, defaults, start, limit, context.now_ms - defaults.age_ms)
     following = step.following or (keys.pack_id(keys.unpack_id(step.last) + 1) if step.last else start)
     if following != start:
         context.writer.put(context.tables.meta, meta_keys.META_RECLAIMED_UNTIL, following)
     return step
 
 
-def _walk_executions(context: ApplyContext, rules: _Rules, start: bytes, limit: int) -> _Step:
-    return _look_at_executions(context, rules, start, limit, _horizon_ms(context, rules, context.now_ms))
+def _scan_executions(context: ApplyContext, defaults: _Defaults, start: bytes, limit: int) -> _Step:
+    return _remove_expired_executions(context, defaults, start, limit, _horizon_ms(context, defaults, context.now_ms))
 
 
-def _look_at_executions(context: ApplyContext, rules: _Rules, start: bytes, limit: int, horizon_ms: int) -> _Step:
+def _remove_expired_executions(
+    context: ApplyContext, defaults: _Defaults, start: bytes, limit: int, horizon_ms: int
+) -> _Step:
     """Ids ascend with the time they were fired, so the walk ends at the first that is too young."""
     execution_keys: list[bytes] = []
     execution_rows: list[bytes] = []
@@ -222,8 +224,8 @@ def _look_at_executions(context: ApplyContext, rules: _Rules, start: bytes, limi
         if job_row is None:
             # The job's deletion goes through its history, and removes this as well.
             continue
-        if not is_finished(execution_row) or not _is_past(
-            context, rules, stored_cutoff, execution_key, execution_row, job_row
+        if not is_finished(execution_row) or not _is_expired(
+            context, defaults, stored_cutoff, execution_key, execution_row, job_row
         ):
             if stored_cutoff.is_spent:
                 # How many are kept of this job is found out with the next command.
@@ -250,9 +252,9 @@ def _look_at_executions(context: ApplyContext, rules: _Rules, start: bytes, limi
     return _Step(max(1, len(execution_keys)), len(gone), following, execution_keys[-1] if execution_keys else b"")
 
 
-def _is_past(
+def _is_expired(
     context: ApplyContext,
-    rules: _Rules,
+    defaults: _Defaults,
     stored_cutoff: CutoffFinder,
     execution_key: bytes,
     execution_row: bytes,
@@ -261,10 +263,10 @@ def _is_past(
     """Whether it is past its job's age, or not among the newest that are kept by number."""
     # The job's current retention counts, not the one that this execution was fired with.
     settings = context.catalog.profile(job_row[rows.JOB_PROFILE]).message
-    age_ms = settings.retention_age_ms or rules.age_ms
+    age_ms = settings.retention_age_ms or defaults.age_ms
     if age_ms and _end_ms(context, execution_key, execution_row) + age_ms <= context.now_ms:
         return True
-    keep = settings.retention_executions or rules.executions
+    keep = settings.retention_executions or defaults.executions
     if not keep:
         return False
     newest = keys.unpack_id(job_row[rows.JOB_LAST_EXECUTION])
@@ -307,11 +309,11 @@ def _must_wait(
     Removal passes dead letters, and results that followers need, if the job goes on. A job that runs once, or is
     closed, goes with its newest one, and is to be there as long as any other is, such as a dead letter.
     """
-    runs_again = job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE or job_row[rows.JOB_STATE] in _WAITS
+    runs_again = job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE or job_row[rows.JOB_STATE] in _DEPENDENT_STATES
     may_pass = runs_again and not _is_closed(job_row)
     passed = keys.extra(execution_row[rows.EXECUTION_JOB], keys.EXTRA_PASSED)
     before, is_passing = execution_row[rows.EXECUTION_PREVIOUS], False
-    for count in range(_PASS_AT_MOST):
+    for count in range(_MAX_STEPPED_OVER):
         if before == keys.NO_EXECUTION or before in gaps:
             return False
         earlier_row = context.executions.get(before)
@@ -326,13 +328,13 @@ def _must_wait(
         before = earlier_row[rows.EXECUTION_PREVIOUS]
         if not count:
             # This is read only now, since hardly any execution comes after a dead letter.
-            before = _passed_until(context, passed, execution_key) or before
+            before = _saved_position(context, passed, execution_key) or before
     # The next pass looks at the executions behind these.
     context.writer.put(context.tables.extras, passed, execution_key + before)
     return True
 
 
-def _passed_until(context: ApplyContext, passed: bytes, execution_key: bytes) -> bytes:
+def _saved_position(context: ApplyContext, passed: bytes, execution_key: bytes) -> bytes:
     """The key at which the last pass ended its search behind this execution; b"" if it made none."""
     value = context.writer.get(context.tables.extras, passed)
     return value[keys.ID_BYTES :] if value is not None and value.startswith(execution_key) else b""
@@ -341,32 +343,32 @@ def _passed_until(context: ApplyContext, passed: bytes, execution_key: bytes) ->
 # --- skipped ranges and sessions ---
 
 
-def _walk_skipped(context: ApplyContext, rules: _Rules, start: bytes, limit: int) -> _Step:
+def _scan_skipped(context: ApplyContext, defaults: _Defaults, start: bytes, limit: int) -> _Step:
     since: dict[bytes, int | None] = {}
     gone: list[bytes] = []
-    looked_at = 0
+    scanned = 0
     cursor = context.writer.cursor(context.tables.skipped)
     if cursor.set_range(start) if start else cursor.first():
         for key, value in cursor.iternext():
-            if looked_at == limit:
-                return _finish(context, looked_at, gone, key)
-            looked_at += 1
+            if scanned == limit:
+                return _delete_skipped(context, scanned, gone, key)
+            scanned += 1
             job_key = key[: keys.ID_BYTES]
             if job_key not in since:
-                since[job_key] = _skips_since_ms(context, rules, job_key)
+                since[job_key] = _skips_since_ms(context, defaults, job_key)
             since_ms = since[job_key]
             if since_ms is None or rows.SkippedRow.unpack(value).last_scheduled_for_ms < since_ms:
                 gone.append(key)
-    return _finish(context, looked_at, gone, None)
+    return _delete_skipped(context, scanned, gone, None)
 
 
-def _finish(context: ApplyContext, looked_at: int, gone: Sequence[bytes], following: bytes | None) -> _Step:
+def _delete_skipped(context: ApplyContext, scanned: int, gone: Sequence[bytes], following: bytes | None) -> _Step:
     if gone:
         context.writer.delete_many(context.tables.skipped, gone)
-    return _Step(max(1, looked_at), len(gone), following)
+    return _Step(max(1, scanned), len(gone), following)
 
 
-def _skips_since_ms(context: ApplyContext, rules: _Rules, job_key: bytes) -> int | None:
+def _skips_since_ms(context: ApplyContext, defaults: _Defaults, job_key: bytes) -> int | None:
     """Skipped ranges of the job that end before this go; None when it is gone, and all go.
 
     Where executions are kept by number, ranges are kept as far back as these reach.
@@ -375,34 +377,34 @@ def _skips_since_ms(context: ApplyContext, rules: _Rules, job_key: bytes) -> int
     if job_row is None:
         return None
     settings = context.catalog.profile(job_row[rows.JOB_PROFILE]).message
-    age_ms = settings.retention_age_ms or rules.age_ms
+    age_ms = settings.retention_age_ms or defaults.age_ms
     since_ms = context.now_ms - age_ms + 1 if age_ms else 0
-    if settings.retention_executions or rules.executions:
+    if settings.retention_executions or defaults.executions:
         oldest = context.executions.get(keys.pack_id(stored_cutoff(context, job_key)))
         if oldest is not None:
             since_ms = max(since_ms, keys.unpack_id(oldest[rows.EXECUTION_SCHEDULED_FOR]))
-    is_followed = context.writer.get(context.tables.edges, keys.edges_of(job_key)) == EDGES_RECURRING
-    if is_followed and job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE and context.level >= levels.LEVEL_3:
-        since_ms = min(since_ms, context.now_ms - FOLLOWED_SKIPS_MS)
+    has_downstreams = context.writer.get(context.tables.edges, keys.edges_of(job_key)) == EDGES_RECURRING
+    if has_downstreams and job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE and context.level >= levels.LEVEL_3:
+        since_ms = min(since_ms, context.now_ms - UPSTREAM_SKIPS_KEPT_MS)
     return since_ms
 
 
-def _walk_sessions(context: ApplyContext, rules: _Rules, start: bytes, limit: int) -> _Step:
+def _scan_sessions(context: ApplyContext, defaults: _Defaults, start: bytes, limit: int) -> _Step:
     gone: list[bytes] = []
-    looked_at = 0
+    scanned = 0
     following = None
     cursor = context.writer.cursor(context.tables.sessions)
-    if rules.age_ms and (cursor.set_range(start) if start else cursor.first()):
+    if defaults.age_ms and (cursor.set_range(start) if start else cursor.first()):
         for key, value in cursor.iternext():
-            if looked_at == limit:
+            if scanned == limit:
                 following = key
                 break
-            looked_at += 1
-            if _is_old_session(value, context.now_ms - rules.age_ms):
+            scanned += 1
+            if _is_old_session(value, context.now_ms - defaults.age_ms):
                 gone.append(key)
     if gone:
         context.writer.delete_many(context.tables.sessions, gone)
-    return _Step(max(1, looked_at), len(gone), following)
+    return _Step(max(1, scanned), len(gone), following)
 
 
 def _is_old_session(value: bytes, before_ms: int) -> bool:
@@ -413,8 +415,8 @@ def _is_old_session(value: bytes, before_ms: int) -> bool:
 # --- jobs that were cancelled, and have no executions to go with ---
 
 
-def _walk_jobs(context: ApplyContext, rules: _Rules, start: bytes, limit: int) -> _Step:
-    age_ms = _least_age_ms(context, rules)
+def _scan_jobs(context: ApplyContext, defaults: _Defaults, start: bytes, limit: int) -> _Step:
+    age_ms = _least_age_ms(context, defaults)
     found = _old_cancelled(context, context.now_ms - age_ms, start, limit + 1) if age_ms else []
     following = found.pop() if len(found) > limit else None
     cancelled_ms = {}
@@ -423,7 +425,7 @@ def _walk_jobs(context: ApplyContext, rules: _Rules, start: bytes, limit: int) -
         cancelled_ms[keys.pack_id(number)] = time_ms
     gone = {}
     for job_key, job_row in context.writer.get_many(context.tables.jobs, cancelled_ms):
-        own_ms = context.catalog.profile(job_row[rows.JOB_PROFILE]).message.retention_age_ms or rules.age_ms
+        own_ms = context.catalog.profile(job_row[rows.JOB_PROFILE]).message.retention_age_ms or defaults.age_ms
         if own_ms and cancelled_ms[job_key] + own_ms <= context.now_ms:
             gone[job_key] = job_row
     if gone:
@@ -444,9 +446,9 @@ def _old_cancelled(context: ApplyContext, before_ms: int, start: bytes, limit: i
     return found
 
 
-_WALKS = {
-    _Phase.EXECUTIONS: _walk_executions,
-    _Phase.SKIPPED: _walk_skipped,
-    _Phase.SESSIONS: _walk_sessions,
-    _Phase.JOBS: _walk_jobs,
+_SCANS = {
+    _Phase.EXECUTIONS: _scan_executions,
+    _Phase.SKIPPED: _scan_skipped,
+    _Phase.SESSIONS: _scan_sessions,
+    _Phase.JOBS: _scan_jobs,
 }

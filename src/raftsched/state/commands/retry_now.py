@@ -14,7 +14,7 @@ from raftsched.state.rules.jobs import lookup as job_lookup
 from raftsched.state.rules.requests import idempotency_keys
 from raftsched.store import id_columns, keys, rows
 
-_INSTEAD = {
+_NOT_WAITING_REASON = {
     ExecutionState.PENDING: "is ready already, and waits for a worker",
     ExecutionState.LEASED: "is with a worker already",
     ExecutionState.RUNNING: "is running already",
@@ -36,9 +36,9 @@ def apply_retry_now(context: ApplyContext, command: command_pb2.RetryNow) -> Ret
     if (known := context.writer.get(context.tables.idempotency, remembered)) is not None:
         return Retried(id_columns.unpack_ids(known))
     waiting = (
-        [_named(context, command.execution)]
+        [_waiting_execution(context, command.execution)]
         if command.execution
-        else _of_job(context, command.job, by_name=command.by_name)
+        else _waiting_executions_of_job(context, command.job, by_name=command.by_name)
     )
     for execution_key, execution_row in waiting:
         retries.leave_backoff(context, execution_key, execution_row)
@@ -49,18 +49,20 @@ def apply_retry_now(context: ApplyContext, command: command_pb2.RetryNow) -> Ret
     return Retried(executions)
 
 
-def _named(context: ApplyContext, execution: int) -> Execution:
+def _waiting_execution(context: ApplyContext, execution: int) -> Execution:
     execution_key = keys.pack_id(execution)
     execution_row = context.executions.get(execution_key)
     if execution_row is None:
         raise ExecutionNotFound(execution_id=str(execution))
     state = ExecutionState(execution_row[rows.EXECUTION_STATUS])
     if state not in RETRY:
-        raise NoRetryWaiting(f"Execution {execution} {_INSTEAD[state]}.", execution_id=str(execution), state=state.name)
+        raise NoRetryWaiting(
+            f"Execution {execution} {_NOT_WAITING_REASON[state]}.", execution_id=str(execution), state=state.name
+        )
     return execution_key, execution_row
 
 
-def _of_job(context: ApplyContext, job: int, *, by_name: bool) -> list[Execution]:
+def _waiting_executions_of_job(context: ApplyContext, job: int, *, by_name: bool) -> list[Execution]:
     named = job_lookup.find(context, job)
     found, has_more = unfinished.in_flight(context, *named)
     for earlier in declarations.retiring_predecessors(context, *named).items() if by_name else ():

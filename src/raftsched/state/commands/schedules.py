@@ -44,7 +44,7 @@ def apply_extend_ticks(context: ApplyContext, command: command_pb2.ExtendTicks) 
     if table.is_final or table != tick_table(command.rules) or context.ticks.last(schedule.id) != command.after_ms:
         return Done()
     context.ticks.append(schedule, list(command.ticks_ms), omitted=command.omitted, is_final=command.final)
-    look_at_starved(context, schedule)
+    request_stamping(context, schedule)
     _stamp(context, schedule, STAMP_AT_ONCE)
     if not context.rewind.phase:
         # Otherwise jobs that the sweep has yet to reach need the ticks since the rewind.
@@ -52,7 +52,7 @@ def apply_extend_ticks(context: ApplyContext, command: command_pb2.ExtendTicks) 
     return Done()
 
 
-def look_at_starved(context: ApplyContext, schedule: Schedule) -> None:
+def request_stamping(context: ApplyContext, schedule: Schedule) -> None:
     """Has stamp_some visit the schedule's starved jobs, which may have a next tick now, or will never have one."""
     context.writer.put(context.tables.meta, meta_keys.meta_stamping(schedule.id), keys.pack_id(0))
 

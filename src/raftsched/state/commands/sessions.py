@@ -72,8 +72,8 @@ def apply_renew(context: ApplyContext, command: command_pb2.Renew) -> Renewed:
         missing_handlers.forget_if_old(context, renewal.session)
         # A delayed heartbeat lists an old holding. Blocks that were granted since are not lost.
         if renewal.sequence >= row.heartbeat:
-            crashed_with = _crashed_with(context, renewal.session) if _was_frozen(context, row) else 0
-            _take_back(context, renewal, context.now_ms - command.grant_timeout_ms, budget, crashed_with)
+            crashed_with = _leases_at_crash(context, renewal.session) if _was_frozen(context, row) else 0
+            _revoke_unlisted(context, renewal, context.now_ms - command.grant_timeout_ms, budget, crashed_with)
     return Renewed(lost)
 
 
@@ -83,7 +83,7 @@ def end(context: ApplyContext, session: int, budget: Budget, *, crashed: bool = 
     If it holds more than the budget allows, some of it is lost now, and the session expires at once: Tick goes on.
     """
     lost: list[LeaseEnded] = []
-    crashed_with = _crashed_with(context, session) if crashed else 0
+    crashed_with = _leases_at_crash(context, session) if crashed else 0
     for key in lease_blocks.of_session(context, session):
         if budget.is_spent:
             # The worker may still renew the session.
@@ -99,7 +99,7 @@ def end(context: ApplyContext, session: int, budget: Budget, *, crashed: bool = 
     context.effects.sessions_ended.append(session)
 
 
-def _crashed_with(context: ApplyContext, session: int) -> int:
+def _leases_at_crash(context: ApplyContext, session: int) -> int:
     """See failures.lose. Level 1 knows no suspicion."""
     return lease_blocks.count_leased(context, session) if context.level >= levels.LEVEL_2 else 0
 
@@ -137,18 +137,18 @@ def _write(context: ApplyContext, session: int, before: rows.SessionRow, row: ro
     context.sessions[session] = row
 
 
-def _take_back(
+def _revoke_unlisted(
     context: ApplyContext, renewal: command_pb2.RenewSession, leased_before_ms: int, budget: Budget, crashed_with: int
 ) -> None:
     """Blocks that the worker does not list and that had time to reach it never did: others get them.
 
     The next heartbeat goes on where the budget ends.
     """
-    held = set(id_columns.split_ids(renewal.held_tokens))
+    listed = set(id_columns.split_ids(renewal.held_tokens))
     for key in lease_blocks.of_session(context, renewal.session):
         if budget.is_spent:
             return
-        if key[keys.ID_BYTES :] in held:
+        if key[keys.ID_BYTES :] in listed:
             continue
         block = lease_blocks.find(context, key)
         if block is not None and block.leased_ms < leased_before_ms:

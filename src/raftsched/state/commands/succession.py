@@ -244,7 +244,7 @@ def _cancel_unstarted(context: ApplyContext, job_key: bytes, job_row: bytes) -> 
     executions, has_older = unfinished.in_flight(context, job_key, job_row)
     all_unstarted = all(unfinished.is_unstarted(execution_row) for _, execution_row in executions)
     if executions and all_unstarted and not has_older and job_row[rows.JOB_STATE] != rows.JOB_CANCELLED:
-        cancel.cancel_unended(context, cancel.Unended(job_key, job_row, executions, has_older))
+        cancel.cancel_unstarted(context, cancel.CancellableJob(job_key, job_row, executions, has_older))
         return True
     _revoke_unstarted(context, executions)
     return False

@@ -105,7 +105,7 @@ def begin_level(context: ApplyContext) -> None:
 def _advance(context: ApplyContext, position: SweepRow, step: _Step) -> SweepRow | None:
     phase = _PHASES[position.phase]
     if phase.removes or not _is_all_marked(context):
-        found = _walk(context, getattr(context.tables, phase.table), position.first)
+        found = _scan(context, getattr(context.tables, phase.table), position.first)
         phase.visit(context, step.take(found, position.last, _REMOVAL if phase.removes else 1), step)
         if step.following is not None:
             return replace(position, first=step.following)
@@ -124,7 +124,7 @@ def _beginning(context: ApplyContext, number: int) -> SweepRow:
     return SweepRow(number, first, cursor.key() if has_rows else b"")
 
 
-def _walk(context: ApplyContext, table: lmdb._Database, first: bytes) -> Iterator[_Row]:
+def _scan(context: ApplyContext, table: lmdb._Database, first: bytes) -> Iterator[_Row]:
     if table is context.tables.executions:
         return context.executions.walk(first)
     cursor = context.writer.cursor(table)
@@ -199,7 +199,7 @@ def _remove_schedules(context: ApplyContext, found: list[_Row], step: _Step) -> 
 
 
 def _remove_names(context: ApplyContext, found: list[_Row], step: _Step) -> None:
-    retired, queues = [], []
+    removed_names, queues = [], []
     for key, value in found:
         kind, number = keys.unpack_interned_text(key)
         has_limit = kind in _LIMIT_SLOTS and context.limits.find(_LIMIT_SLOTS[kind](number)) is not None
@@ -209,19 +209,19 @@ def _remove_names(context: ApplyContext, found: list[_Row], step: _Step) -> None
         context.catalog.remove_name(kind, number, name)
         step.removed += 1
         if kind in _FILTER_KINDS:
-            retired.append(keys.interned(kind, name))
+            removed_names.append(keys.interned(kind, name))
         if kind == keys.QUEUE:
             queues.append(name)
     if queues:
         context.queues.forget(queues)
         context.ready.forget_queues(queues)
         context.suspects.forget_queues(queues)
-    if retired:
+    if removed_names:
         before = context.writer.get(context.tables.meta, sweep_rows.META_RETIRED)
-        context.writer.put(context.tables.meta, sweep_rows.META_RETIRED, sweep_rows.with_retired(before, retired))
+        context.writer.put(context.tables.meta, sweep_rows.META_RETIRED, sweep_rows.with_retired(before, removed_names))
 
 
-def _remove_turns(context: ApplyContext, found: list[_Row], step: _Step) -> None:
+def _remove_round_robin_cursors(context: ApplyContext, found: list[_Row], step: _Step) -> None:
     """Removes the turns of queues and tenants that are gone."""
     for key, _ in found:
         prefix = key.removeprefix(meta_keys.meta_cursor(b""))
@@ -243,5 +243,10 @@ _PHASES = (
     _Phase("profiles", _remove_profiles, removes=True),
     _Phase("schedules", _remove_schedules, removes=True),
     _Phase("interned", _remove_names, (keys.interned_text(0, 0), keys.LAST_ID), removes=True),
-    _Phase("meta", _remove_turns, (meta_keys.meta_cursor(b""), meta_keys.meta_cursor(keys.LAST_ID)), removes=True),
+    _Phase(
+        "meta",
+        _remove_round_robin_cursors,
+        (meta_keys.meta_cursor(b""), meta_keys.meta_cursor(keys.LAST_ID)),
+        removes=True,
+    ),
 )

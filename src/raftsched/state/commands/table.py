@@ -36,7 +36,7 @@ from raftsched.state.commands.keep_notes import apply_keep_notes
 from raftsched.state.commands.leadership import apply_assign_shards, apply_leader_started
 from raftsched.state.commands.lease import apply_lease
 from raftsched.state.commands.name_handlers import apply_name_handlers
-from raftsched.state.commands.pause import apply_pause_job, apply_resume_job, follow_failures
+from raftsched.state.commands.pause import apply_pause_job, apply_resume_job, pause_on_failures
 from raftsched.state.commands.pause_queue import apply_pause_queue, apply_resume_queue
 from raftsched.state.commands.put_limit import apply_delete_limit, apply_put_limit
 from raftsched.state.commands.record_timings import apply_record_timings
@@ -139,15 +139,15 @@ _APPLY_FROM_LEVEL: dict[int, dict[str, _Apply]] = {
     },
 }
 # Told of executions that have ended, in this order.
-END_FOLLOWERS: tuple[Callable[[ApplyContext, EndedExecutions, ExecutionState], None], ...] = (
-    follow_failures,
+COMPLETION_LISTENERS: tuple[Callable[[ApplyContext, EndedExecutions, ExecutionState], None], ...] = (
+    pause_on_failures,
     work_queue.on_executions_ended,
     overlap.on_executions_ended,
     event_counters.on_executions_ended,
     workflow_operations.on_executions_ended,
 )
 # Commands that hold times by their proposer's clock.
-DATED = frozenset(
+TIMESTAMPED = frozenset(
     {
         "create_jobs",
         "create_each",

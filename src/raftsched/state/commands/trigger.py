@@ -17,7 +17,7 @@ from raftsched.store.records import trace_rows
 from raftsched.v1 import execution_pb2
 
 # No execution of such a job is ever to begin, or only when those it depends on let it.
-_NOT_IN = (rows.JOB_CANCELLED, rows.JOB_BLOCKED, rows.JOB_BLOCKED_PAUSED, rows.JOB_UPSTREAM_FAILED)
+_FORBIDDEN_STATES = (rows.JOB_CANCELLED, rows.JOB_BLOCKED, rows.JOB_BLOCKED_PAUSED, rows.JOB_UPSTREAM_FAILED)
 _SECOND_MS = 1_000
 
 
@@ -39,7 +39,7 @@ def apply_trigger_job(context: ApplyContext, command: command_pb2.TriggerJob) ->
         if before != fingerprint:
             raise IdempotencyConflict(field="request_id", job=str(command.job), execution=str(execution))
         return Triggered(execution, scheduled_for_ms, skipped=bool(skipped))
-    if job_row[rows.JOB_STATE] in _NOT_IN:
+    if job_row[rows.JOB_STATE] in _FORBIDDEN_STATES:
         raise JobStateForbids("a job that is cancelled or waits for others cannot be triggered", job=str(command.job))
     retired.refuse_new_work(context, job_key)
     if command.refuse_overlap and not command.ignore_overlap and overlap.is_refused(context, job_key, job_row):

@@ -30,7 +30,7 @@ FIRE_AT_ONCE = 200
 # Executions under way that keep the payload they were fired with.
 KEEP_PAYLOADS = 100
 
-_NEVER_AGAIN = (rows.JOB_CANCELLED,)
+_FINAL_STATES = (rows.JOB_CANCELLED,)
 _NO_SCHEDULE = (rows.JOB_FIRED, rows.JOB_BLOCKED, rows.JOB_BLOCKED_PAUSED, rows.JOB_UPSTREAM_FAILED)
 
 
@@ -46,41 +46,41 @@ def apply_update_job(context: ApplyContext, command: command_pb2.UpdateJob) -> J
     profile = context.catalog.intern_profile(settings.profiles[0])
     context.catalog.marks.note_reference_dropped()
     was_completed = job_row[rows.JOB_STATE] == rows.JOB_COMPLETED
-    stays_paused = was_completed and changes_schedule and _is_held_by_pause(context, job_key)
+    stays_paused = was_completed and changes_schedule and _is_paused_while_completed(context, job_key)
     # A time that moves is another thing: a job that runs once, and has not yet, just waits for the other one.
     if changes_schedule and (settings.schedules or job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE):
         job_row = fire_due_ticks(context, job_key, job_row)
         _skip_what_is_due(context, job_key, job_row, execution_pb2.SKIP_REASON_UPDATED)
-    settled_ms = processed_until_ms(context, job_key, job_row) if changes_schedule else 0
+    processed_ms = processed_until_ms(context, job_key, job_row) if changes_schedule else 0
     if changes_schedule:
         _leave_schedule(context, job_key, job_row)
         if not settings.schedules and context.level >= levels.LEVEL_3:
             backfills.cancel_running(context, job_key)
     # The executions that have just fired came due before the change.
-    for execution_key in _with_its_payload(context, job_key, job_row) if command.changes_payload else ():
+    for execution_key in _executions_using_job_payload(context, job_key, job_row) if command.changes_payload else ():
         overlap.set_own_payload(context, execution_key, _payload(context, job_key, job_row), is_old=True)
     if command.changes_payload:
         job_row = _change_payload(context, job_key, job_row, new.payload)
     job_row = _change_profile(context, job_key, job_row, profile, is_rescheduled=changes_schedule)
-    job_row = _change_tail(context, command, job_key, job_row, profile)
+    job_row = _change_name_and_labels(context, command, job_key, job_row, profile)
     context.writer.put(context.tables.jobs, job_key, job_row)
     context.feed.job(event_pb2.EVENT_TYPE_JOB_UPDATED, job_key, job_row)
     current_handler.reroute_stranded(context, job_key, job_row)
     if changes_schedule:
-        _change_schedule(context, settings, job_key, job_row, profile, after_ms=settled_ms)
+        _change_schedule(context, settings, job_key, job_row, profile, after_ms=processed_ms)
         since = keys.extra(job_key, keys.EXTRA_SCHEDULED_SINCE)
-        context.writer.put(context.tables.extras, since, keys.pack_id(settled_ms))
+        context.writer.put(context.tables.extras, since, keys.pack_id(processed_ms))
     if was_completed and changes_schedule:
         # The count begins anew.
         context.writer.delete(context.tables.extras, keys.extra(job_key, keys.EXTRA_RUNS))
         _take_name(context, job_key, job_row, profile.message.namespace)
         if stays_paused:
             completed_pause.resume(context, job_key)
-            _pause_anew(context, job_key)
+            _pause_again(context, job_key)
     return JobChanged(command.job)
 
 
-def _is_held_by_pause(context: ApplyContext, job_key: bytes) -> bool:
+def _is_paused_while_completed(context: ApplyContext, job_key: bytes) -> bool:
     """Whether a COMPLETED job, which has no state for a pause, is paused itself or with its workflow."""
     if context.level < levels.LEVEL_3:
         return False
@@ -90,7 +90,7 @@ def _is_held_by_pause(context: ApplyContext, job_key: bytes) -> bool:
     )
 
 
-def _pause_anew(context: ApplyContext, job_key: bytes) -> None:
+def _pause_again(context: ApplyContext, job_key: bytes) -> None:
     """A new schedule without a tick has completed the job again, and then only its queue and backfill can be held."""
     job_row = context.writer.get_all(context.tables.jobs, [job_key])[0]
     if pause.is_pausable(context, job_row):
@@ -108,7 +108,7 @@ def check_update(context: ApplyContext, command: command_pb2.UpdateJob) -> None:
         return
     _check(context, command, job_key, job_row)
     if command.changes_payload:
-        check_payloads_kept(command.job, len(_with_its_payload(context, job_key, job_row)))
+        check_payloads_kept(command.job, len(_executions_using_job_payload(context, job_key, job_row)))
 
 
 def check_payloads_kept(job: int, count: int) -> None:
@@ -122,9 +122,9 @@ def check_payloads_kept(job: int, count: int) -> None:
 def end_schedule(context: ApplyContext, job_key: bytes, job_row: bytes, reason: int) -> int:
     """Completes a recurring job, and skips its due ticks. Returns the time up to which it has had its ticks."""
     _skip_what_is_due(context, job_key, job_row, reason)
-    settled_ms = processed_until_ms(context, job_key, job_row)
+    processed_ms = processed_until_ms(context, job_key, job_row)
     complete_now(context, job_key, job_row)
-    return settled_ms
+    return processed_ms
 
 
 def complete_now(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
@@ -135,17 +135,17 @@ def complete_now(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
         context.feed.job(event_pb2.EVENT_TYPE_JOB_COMPLETED, job_key, job_row)
 
 
-def begin_after(context: ApplyContext, job_key: bytes, schedule: command_pb2.NewSchedule, settled_ms: int) -> None:
+def begin_after(context: ApplyContext, job_key: bytes, schedule: command_pb2.NewSchedule, processed_ms: int) -> None:
     """Moves a new recurring job past the ticks that its predecessor has had."""
     job_row = context.writer.get_all(context.tables.jobs, [job_key])[0]
     tick_ms = keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR])
-    if tick_ms <= settled_ms:
+    if tick_ms <= processed_ms:
         settings = command_pb2.CreateJobs(jobs=[command_pb2.NewJob(schedule=1, due_ms=tick_ms)], schedules=[schedule])
         profile = context.catalog.profile(job_row[rows.JOB_PROFILE])
         _leave_schedule(context, job_key, job_row)
-        _change_schedule(context, settings, job_key, job_row, profile, after_ms=settled_ms)
+        _change_schedule(context, settings, job_key, job_row, profile, after_ms=processed_ms)
         since = keys.extra(job_key, keys.EXTRA_SCHEDULED_SINCE)
-        context.writer.put(context.tables.extras, since, keys.pack_id(settled_ms))
+        context.writer.put(context.tables.extras, since, keys.pack_id(processed_ms))
 
 
 def apply_reschedule_job(context: ApplyContext, command: command_pb2.RescheduleJob) -> JobChanged:
@@ -178,14 +178,14 @@ def _check(context: ApplyContext, command: command_pb2.UpdateJob, job_key: bytes
         job_checks.check_schedule(context, number, new)
     job_checks.check_jobs(context, job_columns.columns(settings), settings, [message])
     state = job_row[rows.JOB_STATE]
-    if state in _NEVER_AGAIN:
+    if state in _FINAL_STATES:
         raise JobStateForbids("the job is cancelled", job=str(command.job))
     if command.changes_schedule or command.changes_name:
         retired.refuse_new_work(context, job_key)
     if command.changes_schedule and state in _NO_SCHEDULE:
         raise JobStateForbids("the job has no schedule that could be changed", job=str(command.job))
     is_once = job_row[rows.JOB_SCHEDULE] == rows.NO_SCHEDULE
-    if command.changes_schedule and is_once == bool(settings.schedules) and _has_dependents(context, job_key):
+    if command.changes_schedule and is_once == bool(settings.schedules) and _has_downstreams(context, job_key):
         raise JobStateForbids(
             f"others depend on the job as {'one that runs once' if is_once else 'a recurring one'}; delete these first,"
             " or create another job",
@@ -199,7 +199,7 @@ def _check(context: ApplyContext, command: command_pb2.UpdateJob, job_key: bytes
         _check_name_is_free(context, job_row, before.namespace)
 
 
-def _has_dependents(context: ApplyContext, job_key: bytes) -> bool:
+def _has_downstreams(context: ApplyContext, job_key: bytes) -> bool:
     return context.writer.get(context.tables.edges, keys.edges_of(job_key)) is not None
 
 
@@ -235,7 +235,7 @@ def _every_ms(context: ApplyContext, job_row: bytes) -> int:
     return context.catalog.schedule(schedule).every_ms if schedule != rows.NO_SCHEDULE else 0
 
 
-def _with_its_payload(context: ApplyContext, job_key: bytes, job_row: bytes) -> list[bytes]:
+def _executions_using_job_payload(context: ApplyContext, job_key: bytes, job_row: bytes) -> list[bytes]:
     """The executions of a job that are not finished and have its payload."""
     found, _ = unfinished.in_flight(context, job_key, job_row)
     return [
@@ -269,8 +269,8 @@ def _skip_what_is_due(context: ApplyContext, job_key: bytes, job_row: bytes, rea
     ):
         _record_passed(context, job_key, job_row, reason)
     elif is_starved and context.level >= levels.LEVEL_3:
-        had_ms = keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR])
-        skipped.record_between(context, job_key, job_row, reason, had_ms, context.now_ms)
+        processed_ms = keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR])
+        skipped.record_between(context, job_key, job_row, reason, processed_ms, context.now_ms)
 
 
 def _is_due(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
@@ -340,7 +340,7 @@ def _jitter(profile: Profile) -> tuple[int, int]:
     return profile.early_ms, profile.jitter_ms
 
 
-def _change_tail(
+def _change_name_and_labels(
     context: ApplyContext, command: command_pb2.UpdateJob, job_key: bytes, job_row: bytes, profile: Profile
 ) -> bytes:
     """Name and labels."""
@@ -393,7 +393,7 @@ def _change_schedule(
     context.writer.put(context.tables.jobs, job_key, changed)
     if state == rows.JOB_AWAITING_TICKS:
         context.writer.put(context.tables.starved, new_schedule + job_key, b"")
-        schedules.look_at_starved(context, context.catalog.schedule(new_schedule))
+        schedules.request_stamping(context, context.catalog.schedule(new_schedule))
     elif not is_paused:
         due_entry.put(context, job_key, changed)
     if is_paused:

@@ -155,7 +155,7 @@ def _cancel(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
     if job_row[rows.JOB_STATE] not in (rows.JOB_FIRED, rows.JOB_CANCELLED):
         if has_older:
             cancel.cancel_when_leased(context, job_key)
-        cancel.mark_cancelled(context, job_key, job_row)
+        cancel.set_cancelled(context, job_key, job_row)
 
 
 def _history_steps(context: ApplyContext, walk: command_pb2.Walk, job_key: bytes) -> int:

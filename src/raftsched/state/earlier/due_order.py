@@ -37,10 +37,10 @@ def take(context: ApplyContext, shards: Sequence[int], limit: int) -> tuple[Take
         left -= count
         if following_ms is not None and following_ms <= now_ms:
             heapq.heappush(heads, (following_ms // 1000, shard, following_ms))
-    for neighbours in found:
-        context.writer.delete_adjacent(context.tables.due, [key for key, _ in neighbours])
-        if left < 0 and neighbours is found[-1]:
-            neighbours[-1] = due.cut(context, neighbours[-1], -left)
+    for adjacent_rows in found:
+        context.writer.delete_adjacent(context.tables.due, [key for key, _ in adjacent_rows])
+        if left < 0 and adjacent_rows is found[-1]:
+            adjacent_rows[-1] = due.cut(context, adjacent_rows[-1], -left)
     return Taken.of(chain.from_iterable(found)), left < 0 or bool(heads)
 
 

@@ -22,7 +22,7 @@ class ExecutionsOfLevel2(Executions):
     def index(self, changed: Sequence[Group], ended_by_ms: int = 0) -> None:
         kinds: dict[int, dict[int, int]] = {}
         times_ms: dict[int, list[int]] = {}
-        for alike in _alike(groups.segments(changed), any_times=bool(ended_by_ms)):
+        for alike in _group_by_summary(groups.segments(changed), any_times=bool(ended_by_ms)):
             kind, span = execution_index.summary(alike[0], ended_by_ms)
             for section, bits in execution_index.bits_of([(one.first, one.end) for one in alike]).items():
                 by_kind = kinds.setdefault(section, {})
@@ -41,7 +41,7 @@ class ExecutionsOfLevel1(ExecutionsOfLevel2):
         pass
 
 
-def _alike(segments: Iterable[Segment], *, any_times: bool) -> Iterable[list[Segment]]:
+def _group_by_summary(segments: Iterable[Segment], *, any_times: bool) -> Iterable[list[Segment]]:
     """Groups segments that have the same summary."""
     found: dict[tuple[bytes, bytes, bytes], list[Segment]] = {}
     for one in segments:

@@ -20,14 +20,14 @@ _LEASED_TOGETHER = 1_000
 
 
 def apply_fire_at_level_1(context: ApplyContext, command: command_pb2.Fire) -> Fired:
-    return fire.fire_with(context, command, due_order.take, _NumberedAsTheyCome, _fire_by_profile)
+    return fire.fire_with(context, command, due_order.take, _EagerlyNumberedBatch, _fire_by_profile)
 
 
 def apply_fire_at_level_2(context: ApplyContext, command: command_pb2.Fire) -> Fired:
-    return fire.fire_with(context, command, due.take, _NumberedAsTheyCome, _fire_by_rules)
+    return fire.fire_with(context, command, due.take, _EagerlyNumberedBatch, _fire_by_rules)
 
 
-class _NumberedAsTheyCome(Batch):
+class _EagerlyNumberedBatch(Batch):
     """Gives each group of jobs its ids at once."""
 
     # The places of the next group's jobs in the order of their ids; empty: as they come.
@@ -39,7 +39,7 @@ class _NumberedAsTheyCome(Batch):
         self.order = ()
 
 
-def _fire_by_rules(context: ApplyContext, taken: Taken, batch: _NumberedAsTheyCome) -> None:
+def _fire_by_rules(context: ApplyContext, taken: Taken, batch: _EagerlyNumberedBatch) -> None:
     """Level 2 orders each schedule and set of rules by itself."""
     found, profiles, any_has_run = fire.read_jobs(context, taken)
     kinds = [(one.firing, job_row[rows.JOB_SCHEDULE]) for one, job_row in zip(profiles, found.rows, strict=False)]
@@ -64,7 +64,7 @@ def _fire_by_profile(context: ApplyContext, taken: Taken, batch: Batch) -> None:
 
     def fire_one_offs() -> None:
         if one_offs:
-            batch.add_one_offs(found.some(_of_level_1(one_offs)))
+            batch.add_one_offs(found.some(_interleave_lanes(one_offs)))
             one_offs.clear()
 
     kinds = [(job_row[rows.JOB_PROFILE], job_row[rows.JOB_SCHEDULE]) for job_row in found.rows]
@@ -83,7 +83,7 @@ def _fire_by_profile(context: ApplyContext, taken: Taken, batch: Batch) -> None:
     fire_one_offs()
 
 
-def _of_level_1(groups: Sequence[tuple[bytes, Sequence[int]]]) -> Sequence[int]:
+def _interleave_lanes(groups: Sequence[tuple[bytes, Sequence[int]]]) -> Sequence[int]:
     """The new order of jobs, given each lane with its positions. Lanes take turns of their share of one lease."""
     if len(groups) == 1:
         ((_, jobs),) = groups

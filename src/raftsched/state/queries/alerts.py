@@ -74,7 +74,7 @@ class Due(NamedTuple):
     retry_ms: int | None
     health: ChannelHealth
     # The whole channel waits or is stopped, so only tests are due.
-    is_held: bool
+    is_suspended: bool
 
 
 def due_deliveries(view: View, channel: str, now_ms: int, limit: int) -> Due:
@@ -87,12 +87,12 @@ def due_deliveries(view: View, channel: str, now_ms: int, limit: int) -> Due:
 
     health = channel_health(view, channel)
     retries_ms = [ms_of(health.retry_time)] if waits(ms_of(health.attempt_time), ms_of(health.retry_time)) else []
-    is_held = bool(retries_ms) or health.state == alert_pb2.CHANNEL_STATE_STOPPED
+    is_suspended = bool(retries_ms) or health.state == alert_pb2.CHANNEL_STATE_STOPPED
     due: list[AlertDelivery] = []
     subjects: set[bytes] = set()
     for key, value in alert_rows.scan(view, alert_rows.DELIVERY_QUEUE + alert_rows.deliveries_of(channel)):
         subject, tried_ms, retry_ms = alert_rows.WAITING.unpack(value)
-        if subject in subjects or (is_held and subject != _SUBJECT_OF_TESTS):
+        if subject in subjects or (is_suspended and subject != _SUBJECT_OF_TESTS):
             continue
         subjects.add(subject)
         if waits(tried_ms, retry_ms):
@@ -101,4 +101,4 @@ def due_deliveries(view: View, channel: str, now_ms: int, limit: int) -> Due:
             due.append(decode_delivery(row))
             if len(due) == limit:
                 break
-    return Due(due, min(retries_ms, default=None), health, is_held)
+    return Due(due, min(retries_ms, default=None), health, is_suspended)

@@ -26,7 +26,7 @@ _Rows = Iterator[tuple[bytes, bytes]]
 
 
 @dataclass(frozen=True, slots=True)
-class Wanted:
+class RecordFilter:
     """See raftsched.v1.AuditFilter. `name` is matched with the name in a record."""
 
     job: int = 0
@@ -59,21 +59,21 @@ class AuditPage:
     last: audit_pb2.AuditRecord | None
 
 
-def list_records(view: View, wanted: Wanted, *, below: int = keys.MAX_ID, limit: int) -> AuditPage:
+def list_records(view: View, wanted: RecordFilter, *, below: int = keys.MAX_ID, limit: int) -> AuditPage:
     """Up to `limit` matching records with ids under `below`."""
     tables = (view.tables.audit, view.tables.audit_creates)
     if wanted.job:
         jobs = {wanted.job, *wanted.other_jobs}
-        walks = [_linked(view, audit_rows.job_subject(job), below) for job in jobs]
-        walks += [_creation(view, table, job, below) for job in jobs for table in tables]
+        scans = [_linked(view, audit_rows.job_subject(job), below) for job in jobs]
+        scans += [_creation(view, table, job, below) for job in jobs for table in tables]
     else:
-        walks = [_in_time(view, table, wanted, below) for table in tables]
+        scans = [_in_time(view, table, wanted, below) for table in tables]
     # A row without these bytes need not be decoded.
     needle = (wanted.name or wanted.caller or wanted.action or wanted.namespace).encode()
     records: list[audit_pb2.AuditRecord] = []
     cost = size_bytes = 0
-    walk = (item for item, _ in groupby(heapq.merge(*walks, reverse=True)))
-    for key, row in walk:
+    records_back = (item for item, _ in groupby(heapq.merge(*scans, reverse=True)))
+    for key, row in records_back:
         cost += 1
         is_shared = bool(wanted.namespace) and is_shared_with(view, keys.unpack_id(key), wanted.namespace)
         if (is_shared or needle in row) and wanted.start_ms <= audit_rows.head_of(row).time_ms < wanted.end_ms:
@@ -83,7 +83,7 @@ def list_records(view: View, wanted: Wanted, *, below: int = keys.MAX_ID, limit:
                 records.append(record)
                 size_bytes += len(row)
         if len(records) == limit or cost >= MAX_COST or size_bytes >= PAGE_MAX_BYTES:
-            return AuditPage(records, audit_rows.unpack(key, row) if next(walk, None) else None)
+            return AuditPage(records, audit_rows.unpack(key, row) if next(records_back, None) else None)
     return AuditPage(records, None)
 
 
@@ -94,7 +94,7 @@ def is_shared_with(view: View, record: int, namespace: str) -> bool:
 
 def last_pause(view: View, job: int, paused_ms: int) -> audit_pb2.AuditRecord | None:
     """The record of the call that paused a job at that time. None if the job paused itself, or the record is gone."""
-    for record in list_records(view, Wanted(job=job, end_ms=paused_ms + 1), limit=100).records:
+    for record in list_records(view, RecordFilter(job=job, end_ms=paused_ms + 1), limit=100).records:
         verb = record.action.partition(".")[2]
         if verb.startswith(("pause", "resume")):
             return record if verb.startswith("pause") else None
@@ -111,16 +111,16 @@ def retirement(view: View, job: int) -> audit_pb2.AuditRecord | None:
     return ends[-1] if ends and ends[-1].action in _RETIRING else None
 
 
-def holders_of(view: View, namespace: str, name: str) -> set[int]:
+def jobs_with_name(view: View, namespace: str, name: str) -> set[int]:
     """The jobs that have had a name, by its latest records from level 3 on."""
     found = islice(_linked(view, audit_rows.name_subject(namespace, name), keys.MAX_ID), _NAME_RECORDS)
-    holders = set()
+    job_ids = set()
     for key, row in found:
         record, head = audit_rows.unpack(key, row), audit_rows.head_of(row)
         if (record.namespace, record.name) == (namespace, name):
             # The record of a replacement or a revival has the id of the old job.
-            holders |= {record.job_id, head.jobs} if head.created == 1 else {record.job_id}
-    return holders
+            job_ids |= {record.job_id, head.jobs} if head.created == 1 else {record.job_id}
+    return job_ids
 
 
 def _linked(view: View, subject: bytes, below: int) -> _Rows:
@@ -137,15 +137,15 @@ def _creation(view: View, table: Table, job: int, below: int) -> _Rows:
             yield cursor.item()
 
 
-def _in_time(view: View, table: Table, wanted: Wanted, below: int) -> _Rows:
+def _in_time(view: View, table: Table, wanted: RecordFilter, below: int) -> _Rows:
     """Jumps over the records outside the range. After a rewind of the clock, the range may have come twice."""
-    walk = _backwards(view, table, keys.pack_id(below))
-    while item := next(walk, None):
+    records_back = _backwards(view, table, keys.pack_id(below))
+    while item := next(records_back, None):
         head = audit_rows.head_of(item[1])
         if wanted.start_ms <= head.time_ms < wanted.end_ms:
             yield item
         else:
-            walk = _before(view, table, head.epoch, wanted.end_ms if head.time_ms >= wanted.end_ms else 0)
+            records_back = _before(view, table, head.epoch, wanted.end_ms if head.time_ms >= wanted.end_ms else 0)
 
 
 def _before(view: View, table: Table, epoch: int, time_ms: int) -> _Rows:

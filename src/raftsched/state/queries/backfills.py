@@ -33,8 +33,8 @@ def get_backfill(view: View, backfill: int) -> BackfillRecord | None:
 
 def list_backfills(view: View, jobs: Iterable[int], *, before: int | None, limit: int) -> Page[BackfillRecord, int]:
     """Backfills of some jobs below the id `before` (None: all), newest first."""
-    walks = [_newest_first(view, job, keys.MAX_ID if before is None else before) for job in jobs]
-    found = list(islice(heapq.merge(*walks, key=lambda one: -one.id), limit + 1))
+    scans = [_newest_first(view, job, keys.MAX_ID if before is None else before) for job in jobs]
+    found = list(islice(heapq.merge(*scans, key=lambda one: -one.id), limit + 1))
     items = found[:limit]
     return Page(items, items[-1].id if len(found) > limit else None, len(items), 0)
 
@@ -57,19 +57,19 @@ def running_backfill(view: View, job: int) -> BackfillRecord | None:
     return newest if newest is not None and newest.row.state == backfill_pb2.BACKFILL_STATE_RUNNING else None
 
 
-def next_owed_ms(view: View, backfill: int, from_ms: int) -> int | None:
+def next_pending_ms(view: View, backfill: int, from_ms: int) -> int | None:
     """The first scheduled time from `from_ms` on that a backfill has yet to run."""
-    columns = _owed(view, backfill)
+    columns = _pending_ticks(view, backfill)
     return next((column[bisect_left(column, from_ms)] for column in columns if column[-1] >= from_ms), None)
 
 
-def owed_among(view: View, job: int, times_ms: Iterable[int]) -> set[int]:
+def pending_among(view: View, job: int, times_ms: Iterable[int]) -> set[int]:
     """The times among these that the job's backfill has yet to run."""
     backfill = running_backfill(view, job)
-    return set(times_ms).intersection(chain.from_iterable(_owed(view, backfill.id))) if backfill else set()
+    return set(times_ms).intersection(chain.from_iterable(_pending_ticks(view, backfill.id))) if backfill else set()
 
 
-def _owed(view: View, backfill: int) -> Iterator[Sequence[int]]:
+def _pending_ticks(view: View, backfill: int) -> Iterator[Sequence[int]]:
     return (id_columns.unpack_ids(value) for _, value in with_prefix(view, view.tables.backfills, ticks_of(backfill)))
 
 

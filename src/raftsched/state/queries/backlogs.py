@@ -62,7 +62,7 @@ def queue_figures(view: View, live: Queues, now_ms: int, *, afresh: bool = False
         return QueueFigures(live, {}, now_ms)
     valid_ms, backlogs = live.latest_count
     if afresh or now_ms not in valid_ms:
-        count = _Count(view, now_ms)
+        count = _UnfiredEstimate(view, now_ms)
         backlogs = {
             name: Backlog(live.stats(name, now_ms).ready + round(jobs), count.since_ms[name])
             for name, jobs in count.unfired.items()
@@ -84,7 +84,7 @@ def due_rows(view: View, now_ms: int) -> tuple[list[tuple[bytes, bytes]], int]:
     return found, shards
 
 
-class _Count:
+class _UnfiredEstimate:
     """Counts the due rows, and reads two samples of their jobs."""
 
     def __init__(self, view: View, now_ms: int) -> None:

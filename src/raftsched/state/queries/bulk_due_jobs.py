@@ -55,7 +55,9 @@ def newest_first(view: View, action: bulk_pb2.BulkAction, newest_job: int) -> It
             yield Step(job, cost)
         elif matcher.is_timed and not _is_in_time(view, matcher, job, job_row):
             yield Step(job, cost + 2 * LOOKUP_COST)
-        elif rows.number_at(job_row, rows.JOB_LAST_EXECUTION) > action.newest_id and _is_under_way(view, job_row):
+        elif rows.number_at(job_row, rows.JOB_LAST_EXECUTION) > action.newest_id and _has_unfinished_execution(
+            view, job_row
+        ):
             yield Step(job, cost + DECODE_COST, found)
         else:
             waits = job_row[rows.JOB_STATE] == rows.JOB_WAITING
@@ -78,6 +80,6 @@ def _due_ms(view: View, job: int, job_row: bytes) -> int:
     )
 
 
-def _is_under_way(view: View, job_row: bytes) -> bool:
+def _has_unfinished_execution(view: View, job_row: bytes) -> bool:
     execution_row = last_execution_row(view, job_row)
     return execution_row is not None and execution_row[rows.EXECUTION_STATUS] not in TERMINAL

@@ -26,7 +26,7 @@ STATES: dict[int, frozenset[int]] = {
     bulk_pb2.BULK_KIND_REPLAY_DEAD_LETTERS: frozenset({ExecutionState.DEAD_LETTER}),
     bulk_pb2.BULK_KIND_DISCARD_DEAD_LETTERS: frozenset({ExecutionState.DEAD_LETTER}),
     bulk_pb2.BULK_KIND_CANCEL_EXECUTIONS: frozenset(ExecutionState).difference(TERMINAL),
-    # These three take a COMPLETED job only while it has work for them; see _takes_completed.
+    # These three take a COMPLETED job only while it has work for them; see _applies_to_completed.
     bulk_pb2.BULK_KIND_PAUSE_JOBS: frozenset({*_WAITING, job_pb2.JOB_STATE_COMPLETED}),
     bulk_pb2.BULK_KIND_RESUME_JOBS: frozenset({job_pb2.JOB_STATE_PAUSED, job_pb2.JOB_STATE_COMPLETED}),
     bulk_pb2.BULK_KIND_CANCEL_JOBS: frozenset(
@@ -56,7 +56,7 @@ def newest_first(view: View, action: bulk_pb2.BulkAction, newest_id: int) -> Ite
         job, job_row = found or (position, None)
         is_taken = job_row is not None and derived_state(view, job_row) in states
         if job_row and is_taken and job_row[rows.JOB_STATE] == rows.JOB_COMPLETED:
-            is_taken, read = _takes_completed(view, action.kind, job, job_row)
+            is_taken, read = _applies_to_completed(view, action.kind, job, job_row)
             cost += read * LOOKUP_COST
         if is_taken:
             yield Step(job, cost + LOOKUP_COST, found)
@@ -64,17 +64,17 @@ def newest_first(view: View, action: bulk_pb2.BulkAction, newest_id: int) -> Ite
             yield Step(job - 1, cost + LOOKUP_COST)
 
 
-def _takes_completed(view: View, kind: int, job: int, job_row: bytes) -> tuple[bool, int]:
+def _applies_to_completed(view: View, kind: int, job: int, job_row: bytes) -> tuple[bool, int]:
     """Whether the action can change a COMPLETED job. Also returns the number of executions read."""
     if kind == bulk_pb2.BULK_KIND_DELETE_JOBS:
         return True, 0
     if kind == bulk_pb2.BULK_KIND_CANCEL_JOBS:
         return _has_unfinished(view, job, job_row)
-    is_held = view.get(view.tables.extras, keys.extra(keys.pack_id(job), keys.EXTRA_COMPLETED_PAUSE)) is not None
-    return is_held if kind == bulk_pb2.BULK_KIND_RESUME_JOBS else not is_held and _owes_runs(view, job), 0
+    is_paused = view.get(view.tables.extras, keys.extra(keys.pack_id(job), keys.EXTRA_COMPLETED_PAUSE)) is not None
+    return is_paused if kind == bulk_pb2.BULK_KIND_RESUME_JOBS else not is_paused and _has_pending_runs(view, job), 0
 
 
-def _owes_runs(view: View, job: int) -> bool:
+def _has_pending_runs(view: View, job: int) -> bool:
     """Whether the job has a queued occurrence or a backfill."""
     if any(with_prefix(view, view.tables.extras, keys.extra(keys.pack_id(job), keys.EXTRA_WAITING))):
         return True
@@ -84,7 +84,7 @@ def _owes_runs(view: View, job: int) -> bool:
 def _has_unfinished(view: View, job: int, job_row: bytes) -> tuple[bool, int]:
     """Looks as far as a cancel does. Also returns the number of executions read."""
     job_key = keys.pack_id(job)
-    if any(with_prefix(view, view.tables.unfinished, job_key)) or _owes_runs(view, job):
+    if any(with_prefix(view, view.tables.unfinished, job_key)) or _has_pending_runs(view, job):
         return True, 0
     overlaps = get_profile(view, job_row[rows.JOB_PROFILE]).overlap == job_pb2.OVERLAP_POLICY_ALLOW
     is_searched = overlaps or view.get(view.tables.extras, keys.extra(job_key, keys.EXTRA_UNSEARCHED)) is not None
@@ -106,10 +106,10 @@ def find_items(
         due_jobs = bulk_due_jobs.newest_first(view, action, due_job_rank(action, passed + 1))
         page = take(due_jobs, limit=limit, max_cost=max_cost)
         return dict(page.items), due_job_rank(action, page.next or action.due_jobs.first_job_id - 1) - 1
-    walk = newest_first(view, action, action.newest_id - passed)
+    scan = newest_first(view, action, action.newest_id - passed)
     if action.kind in ENDS_JOBS:
-        walk = (_with_history(view, step) for step in walk)
-    page = take(walk, limit=limit, max_cost=max_cost)
+        scan = (_with_history(view, step) for step in scan)
+    page = take(scan, limit=limit, max_cost=max_cost)
     return dict(page.items), action.newest_id - (page.next or 0)
 
 
@@ -131,9 +131,9 @@ def _oldest_first(
     width = limit
     while passed < action.newest_id and len(items) < limit and max_cost > 0:
         end = min(passed + width, action.newest_id)
-        walk = _window(view, action, passed, end)
+        scan = _window(view, action, passed, end)
         # The first window is read whole, so that every step gets further.
-        page = take(walk, limit=limit - len(items), max_cost=max_cost if width > limit else sys.maxsize)
+        page = take(scan, limit=limit - len(items), max_cost=max_cost if width > limit else sys.maxsize)
         if page.next is not None and width > limit:
             break
         items.update(reversed(page.items))

@@ -20,9 +20,9 @@ def get_calendar(view: View, namespace: str, name: str) -> CalendarRecord | None
 
 def count_users(view: View, namespace: str, *, without: Iterable[int]) -> Counter[str]:
     """By calendar, the jobs that would keep it from being deleted once some jobs are gone. Reads every schedule."""
-    leaving = view.get_many(view.tables.jobs, [*map(keys.pack_id, set(without))])
+    ignored = view.get_many(view.tables.jobs, [*map(keys.pack_id, set(without))])
     ended = (rows.JOB_CANCELLED, rows.JOB_COMPLETED)
-    left = Counter(job_row[rows.JOB_SCHEDULE] for _, job_row in leaving if job_row[rows.JOB_STATE] not in ended)
+    left = Counter(job_row[rows.JOB_SCHEDULE] for _, job_row in ignored if job_row[rows.JOB_STATE] not in ended)
     users: Counter[str] = Counter()
     for key, value in view.cursor(view.tables.schedules):
         if jobs := rows.SCHEDULE.unpack_from(value)[0] - left[key]:

@@ -56,7 +56,7 @@ class Streak(NamedTuple):
 
 
 def failing_jobs(view: View, now_ms: int) -> Failing:
-    dead, waiting, under_way = (
+    dead, waiting, in_flight = (
         take(newest_first(view, wanted, view.state().executions, only_failed=True), limit=MAX_FOUND, max_cost=MAX_WORK)
         for wanted in (
             ExecutionFilter(states=["EXECUTION_STATE_DEAD_LETTER"], unresolved=True),
@@ -64,7 +64,7 @@ def failing_jobs(view: View, now_ms: int) -> Failing:
             ExecutionFilter(states=[f"EXECUTION_STATE_{state}" for state in ("PENDING", "LEASED", "RUNNING")]),
         )
     )
-    found = sorted(dead.items + waiting.items + under_way.items, reverse=True)
+    found = sorted(dead.items + waiting.items + in_flight.items, reverse=True)
     jobs: dict[int, FailingJob | None] = {}
     for execution, execution_row in filter(lambda one: _has_failed(one[1]), found):
         job = rows.number_at(execution_row, rows.EXECUTION_JOB)
@@ -73,8 +73,8 @@ def failing_jobs(view: View, now_ms: int) -> Failing:
         elif job not in jobs or not _is_dead(execution_row):
             jobs[job] = _if_failing(view, job, (execution, execution_row), now_ms)
     # A large backlog ends the third search early, with or without failures. A retry that fails shows in the second.
-    is_partial = dead.next is not None or waiting.next is not None or len(under_way.items) == MAX_FOUND
-    work = dead.examined + waiting.examined + under_way.examined + _FOUND_WORK * len(found)
+    is_partial = dead.next is not None or waiting.next is not None or len(in_flight.items) == MAX_FOUND
+    work = dead.examined + waiting.examined + in_flight.examined + _FOUND_WORK * len(found)
     return Failing([job for job in jobs.values() if job is not None], is_partial, work)
 
 

@@ -40,7 +40,7 @@ class FeedFilter:
         )
 
 
-def with_new_holders(view: View, wanted: FeedFilter) -> FeedFilter:
+def with_successors(view: View, wanted: FeedFilter) -> FeedFilter:
     """Adds the jobs of each name that has a new holder. Jobs stay in the filter, so their deletion is told too."""
     namespace, joining = wanted.namespace or DEFAULT_NAME, set[int]()
     for name in wanted.names:
@@ -72,12 +72,12 @@ def check_position(view: View, index: int) -> None:
 def read_batch(view: View, after_index: int, wanted: FeedFilter) -> event_pb2.WatchEventsResponse:
     """The next events of a committed view, and the index that they reach. Raises FeedPositionLost."""
     batch = event_pb2.WatchEventsResponse(index=max(after_index, view.state().applied_index))
-    room_bytes = BATCH_BYTES
+    budget_bytes = BATCH_BYTES
     for index, row in rows_after(view, after_index):
         for section in filter(wanted.matches, feed_rows.sections_of(row)):
             _add_event(batch, index, feed_rows.time_of(row), section, wanted)
-        room_bytes -= len(row)
-        if room_bytes <= 0:
+        budget_bytes -= len(row)
+        if budget_bytes <= 0:
             batch.index = index
             break
     return batch

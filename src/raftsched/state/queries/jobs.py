@@ -8,7 +8,7 @@ from raftsched.model import levels
 from raftsched.model.errors import StoreCorrupt, UnknownName
 from raftsched.model.jitter import job_jitter_ms
 from raftsched.model.transitions import ExecutionState
-from raftsched.state.queries.audit import holders_of
+from raftsched.state.queries.audit import jobs_with_name
 from raftsched.store import keys, rows
 from raftsched.store.environment import View, level_of
 from raftsched.store.executions.table import ExecutionReader
@@ -84,7 +84,9 @@ def jobs_of_name(view: View, namespace: str, name: str) -> set[int]:
     """The newest job that took this name, and the replaced and pruned jobs of the name that are still kept."""
     namespace = namespace or DEFAULT_NAME
     newest = int.from_bytes(job_names.current_job(view, namespace, name) or b"")
-    retired = (job for job in holders_of(view, namespace, name) if retirement_flags.is_retired(view, keys.pack_id(job)))
+    retired = (
+        job for job in jobs_with_name(view, namespace, name) if retirement_flags.is_retired(view, keys.pack_id(job))
+    )
     steps = predecessors.kept_steps(view, newest, name) if level_of(view) >= levels.LEVEL_3 else ()
     moved = predecessors.retired_steps(view, namespace, name)
     return {newest, *retired, *steps, *moved, *predecessors.of_job(view, namespace, name, newest)} - {0}
@@ -164,7 +166,7 @@ def job_record(view: View, job: int, job_row: bytes) -> JobRecord:
         wait,
         keys.unpack_id(workflow) if workflow is not None else 0,
         step=step_name(view, job) if workflow is not None else None,
-        held_ms=_held_ms(view, job) if row.state == rows.JOB_COMPLETED else 0,
+        held_ms=_completed_paused_ms(view, job) if row.state == rows.JOB_COMPLETED else 0,
         last_execution_row=last_execution_row(view, job_row),
         etag=etag_of(job_row, payload, schedule.every_ms if schedule is not None else 0),
         size_bytes=len(job_row) + len(payload) + shared_bytes + (len(wait.upstreams) if wait is not None else 0),
@@ -187,7 +189,7 @@ def _pause(view: View, job: int) -> tuple[int, str]:
     return rows.PAUSE.unpack_from(value)[0], value[rows.PAUSE.size :].decode()
 
 
-def _held_ms(view: View, job: int) -> int:
+def _completed_paused_ms(view: View, job: int) -> int:
     return int.from_bytes(
         view.get(view.tables.extras, keys.extra(keys.pack_id(job), keys.EXTRA_COMPLETED_PAUSE)) or b""
     )

@@ -27,7 +27,7 @@ from raftsched.v1 import execution_pb2
 # Rows one page looks at; it may then be empty and still say where the next one begins.
 MAX_EXAMINED = 2_500
 # Single skips that may stand within a range.
-_LOOKED_BACK = 100
+_MAX_INNER_SKIPS = 100
 
 # Executions of other causes stand in an index beside the schedule's chain.
 _OF_SCHEDULE = (0, execution_pb2.EXECUTION_CAUSE_SCHEDULE)
@@ -70,22 +70,22 @@ def list_occurrences(
     A skipped range that begins before `start_ms` and reaches beyond it is among them. A range still counts the ticks
     that a backfill has run since, so an execution may follow with the same time.
     """
-    walk = _Walk(view, keys.pack_id(job), start_ms, position)
+    scan = _OccurrenceScan(view, keys.pack_id(job), start_ms, position)
     items: list[OccurrenceRecord] = []
     workers: dict[int, str] = {}
     size_bytes = 0
     before_ms = position.before_ms
-    for time_ms, found in walk.by_time():
+    for time_ms, found in scan.by_time():
         if len(items) == limit or size_bytes > PAGE_MAX_BYTES:
-            return OccurrencePage(items, OccurrencePosition(before_ms, walk.chain_from))
-        item = _what_happened(view, time_ms, found, workers)
+            return OccurrencePage(items, OccurrencePosition(before_ms, scan.chain_from))
+        item = _merge_records(view, time_ms, found, workers)
         if item is not None:
             items.append(item)
             size_bytes += 200 + (len(item.execution.row.error) if item.execution is not None else 0)
         before_ms = time_ms
-        walk.settled(time_ms)
-    if walk.stopped:
-        return OccurrencePage(items, OccurrencePosition(min(before_ms, walk.reached_ms), walk.chain_from))
+        scan.consume(time_ms)
+    if scan.stopped:
+        return OccurrencePage(items, OccurrencePosition(min(before_ms, scan.reached_ms), scan.chain_from))
     return OccurrencePage(items, None)
 
 
@@ -93,7 +93,7 @@ def list_occurrences(
 _Found = tuple[int, int, bytes]
 
 
-class _Walk:
+class _OccurrenceScan:
     """Goes back in time through all that is known of a job's occurrences."""
 
     def __init__(self, view: View, job_key: bytes, start_ms: int, position: OccurrencePosition) -> None:
@@ -111,7 +111,9 @@ class _Walk:
 
     def by_time(self) -> Iterator[tuple[int, list[_Found]]]:
         """Each time with everything that happened to it, newest first."""
-        merged = heapq.merge(self._chain(), self._beside(), self._skips(), self._queue(), key=lambda found: -found[0])
+        merged = heapq.merge(
+            self._chain(), self._out_of_order(), self._skips(), self._queue(), key=lambda found: -found[0]
+        )
         group: list[_Found] = []
         time_ms = -1
         for found_ms, kind, execution, value in merged:
@@ -125,7 +127,7 @@ class _Walk:
         if group:
             yield time_ms, group
 
-    def settled(self, time_ms: int) -> None:
+    def consume(self, time_ms: int) -> None:
         """Everything at that time has been told."""
         while self._links and self._links[0][0] >= time_ms:
             self.chain_from = self._links.pop(0)[1]
@@ -174,7 +176,7 @@ class _Walk:
         else:
             self.chain_from = previous
 
-    def _beside(self) -> Iterator[tuple[int, int, int, bytes]]:
+    def _out_of_order(self) -> Iterator[tuple[int, int, int, bytes]]:
         prefix = keys.extra(self._job_key, keys.EXTRA_OUT_OF_ORDER)
         cursor = self._view.cursor(self._view.tables.extras)
         found = cursor.set_range(prefix + keys.pack_id(self._before_ms))
@@ -196,11 +198,11 @@ class _Walk:
             if time_ms < from_ms:
                 return
             # A range makes room for the backfill of its first tick: it is listed just after that time.
-            is_backfilled = row.count > 1 and self._has_beside(time_ms)
+            is_backfilled = row.count > 1 and self._has_out_of_order(time_ms)
             if row.last_scheduled_for_ms >= self._start_ms and time_ms + is_backfilled < self._before_ms:
                 yield time_ms + is_backfilled, _SKIPPED, time_ms, value
 
-    def _has_beside(self, time_ms: int) -> bool:
+    def _has_out_of_order(self, time_ms: int) -> bool:
         prefix = keys.extra_out_of_order(self._job_key, time_ms, b"")
         return any(with_prefix(self._view, self._view.tables.extras, prefix))
 
@@ -220,7 +222,7 @@ def skips_before(view: View, job_key: bytes, time_ms: int) -> Iterator[tuple[int
 
 def range_over(view: View, job_key: bytes, time_ms: int) -> OccurrenceRecord | None:
     """The skipped range that begins before `time_ms` and tells of that too; None when none does."""
-    for first_ms, value in islice(skips_before(view, job_key, time_ms), _LOOKED_BACK):
+    for first_ms, value in islice(skips_before(view, job_key, time_ms), _MAX_INNER_SKIPS):
         row = rows.SkippedRow.unpack(value)
         if row.last_scheduled_for_ms >= time_ms:
             return OccurrenceRecord(first_ms, row.last_scheduled_for_ms, row.count, skipped=row.reason)
@@ -255,7 +257,7 @@ def queued_ms(view: View, job_key: bytes) -> list[int]:
     return waiting
 
 
-def _what_happened(view: View, time_ms: int, found: list[_Found], workers: dict[int, str]) -> OccurrenceRecord | None:
+def _merge_records(view: View, time_ms: int, found: list[_Found], workers: dict[int, str]) -> OccurrenceRecord | None:
     """The newest execution counts. If it never started, the record of the reason counts instead."""
     executions = [(number, value) for kind, number, value in found if kind == _EXECUTION]
     skips = [rows.SkippedRow.unpack(value) for kind, _, value in found if kind == _SKIPPED]

@@ -17,15 +17,15 @@ from raftsched.store.jobs.dependency_rows import Wait
 from raftsched.v1 import alert_pb2, execution_pb2
 
 # The search goes back this far at most. For unfinished executions, it ends after so many finished ones in a row.
-MOST_EXAMINED = 500
+MAX_EXAMINED = 500
 FINISHED_IN_A_ROW = 16
 # The jobs before a dependent job that are looked at.
-MOST_ANCESTORS = 64
-_MOST_IN_ALL = 4 * MOST_EXAMINED
-_HELD = (ExecutionState.LEASED, ExecutionState.RUNNING)
+MAX_ANCESTORS = 64
+_MAX_EXAMINED_IN_TOTAL = 4 * MAX_EXAMINED
+_LEASED_STATES = (ExecutionState.LEASED, ExecutionState.RUNNING)
 _NEVER_DUE = (execution_pb2.SKIP_REASON_CALENDAR, execution_pb2.SKIP_REASON_UPDATED)
-_OWED = frozenset(execution_pb2.SkipReason.values()).difference(_NEVER_DUE)
-_NO_TURN = frozenset({execution_pb2.SKIP_REASON_START_DEADLINE, execution_pb2.SKIP_REASON_UPSTREAM})
+_MISSED_REASONS = frozenset(execution_pb2.SkipReason.values()).difference(_NEVER_DUE)
+_NOT_STARTED_REASONS = frozenset({execution_pb2.SKIP_REASON_START_DEADLINE, execution_pb2.SKIP_REASON_UPSTREAM})
 _TICKS = (0, execution_pb2.EXECUTION_CAUSE_SCHEDULE, execution_pb2.EXECUTION_CAUSE_TRIGGER)
 
 
@@ -36,7 +36,7 @@ class Since(NamedTuple):
     execution: int = 0
 
 
-class _Mark(NamedTuple):
+class _HistoryPosition(NamedTuple):
     """A place in a job's history. Only later executions and later skips count."""
 
     execution: int = 0
@@ -47,7 +47,7 @@ class OverdueSearch:
     """Looks at one job, and at those that it waits for. `examined` counts the rows that it has read."""
 
     def __init__(
-        self, view: View, catalog: Catalog, job_key: bytes, job_row: bytes, asker: "OverdueSearch | None" = None
+        self, view: View, catalog: Catalog, job_key: bytes, job_row: bytes, downstream: "OverdueSearch | None" = None
     ) -> None:
         self._view = view
         self._catalog = catalog
@@ -57,7 +57,7 @@ class OverdueSearch:
         self._jitter_ms = profile.jitter_of(keys.unpack_id(job_key))
         wait = view.get(view.tables.waits, job_key) if profile.message.dependency_rule else None
         self._wait = None if wait is None else Wait.unpack(wait)
-        self._asker = asker
+        self._downstream = downstream
         self.examined = 0
 
     @property
@@ -77,15 +77,15 @@ class OverdueSearch:
         if kind == alert_pb2.ALERT_KIND_SILENT:
             found = self._without_success(known)
         elif kind == alert_pb2.ALERT_KIND_NEVER_STARTED:
-            found = chain(self._unfinished(kind, known), self._without_turn(known if is_open else None))
+            found = chain(self._unfinished(kind, known), self._without_execution(known if is_open else None))
         else:
             found = self._unfinished(kind, known)
         oldest = min(found, default=None)
         return oldest and Since(max(oldest.time_ms, self._job.created_ms), oldest.execution)
 
     def _history(self) -> Iterator[tuple[int, rows.ExecutionRow]]:
-        for found in job_history.newest_first(self._view, self._job_key, self._job.last_execution, MOST_EXAMINED):
-            (self._asker or self).examined += 1
+        for found in job_history.newest_first(self._view, self._job_key, self._job.last_execution, MAX_EXAMINED):
+            (self._downstream or self).examined += 1
             yield found
 
     def _unfinished(self, kind: int, known: Since | None) -> Iterator[Since]:
@@ -93,7 +93,7 @@ class OverdueSearch:
             yield Since(self._job.scheduled_for_ms + self._jitter_ms)
         for number, execution in self._candidates(known):
             if kind == alert_pb2.ALERT_KIND_RUNS_TOO_LONG:
-                if execution.status in _HELD:
+                if execution.status in _LEASED_STATES:
                     yield Since(execution.leased_ms, number)
             elif execution.status == ExecutionState.PENDING and not execution.attempt:
                 yield Since(job_history.due_ms(self._catalog, execution), number)
@@ -108,83 +108,85 @@ class OverdueSearch:
                 return
             yield number, execution
 
-    def _without_turn(self, alerted: Since | None) -> list[Since]:
+    def _without_execution(self, alerted: Since | None) -> list[Since]:
         """The occurrences that have no execution to start: queued, passed over, or behind an upstream that is late."""
-        owed = list(self._queued())
-        if self._wait is None and not any(self._skips(0, _OWED)):
-            return owed
+        missed = list(self._queued())
+        if self._wait is None and not any(self._skips(0, _MISSED_REASONS)):
+            return missed
         start, leased_ms = self._newest(lambda execution: execution.attempt > 0)
-        owed += islice(self._skips(start.time_ms, _NO_TURN), 1)
+        missed += islice(self._skips(start.time_ms, _NOT_STARTED_REASONS), 1)
         if self._wait is None:
-            return owed
+            return missed
         if alerted is not None and leased_ms < alerted.time_ms:
-            owed.append(alerted)
+            missed.append(alerted)
         if not self.awaits_upstreams or (leased_ms and not self._wait.recurring):
-            return owed
+            return missed
         late_ms = [time_ms for one in self._ancestors for time_ms in one._unstarted_ms(start)]
         if self._wait.recurring:
-            return [*owed, *map(Since, late_ms)]
+            return [*missed, *map(Since, late_ms)]
         if self._job.state == rows.JOB_UPSTREAM_FAILED:
             late_ms.append(0)
-        return [*owed, *(Since(max(time_ms, self._roots_due_ms())) for time_ms in late_ms)]
+        return [*missed, *(Since(max(time_ms, self._roots_due_ms())) for time_ms in late_ms)]
 
     def _queued(self) -> Iterator[Since]:
         """The first occurrence in the overlap queue, if it has a time to keep."""
         prefix = keys.extra(self._job_key, keys.EXTRA_WAITING)
         for _, value in islice(with_prefix(self._view, self._view.tables.extras, prefix), 1):
             scheduled_for_ms, cause, _ = rows.WAITING.unpack_from(value)
-            held = self._view.get(self._view.tables.extras, keys.extra(self._job_key, keys.EXTRA_COMPLETED_PAUSE))
-            if cause & rows.CAUSE_BITS in _TICKS and self._job.state != rows.JOB_PAUSED and held is None:
+            pause = self._view.get(self._view.tables.extras, keys.extra(self._job_key, keys.EXTRA_COMPLETED_PAUSE))
+            if cause & rows.CAUSE_BITS in _TICKS and self._job.state != rows.JOB_PAUSED and pause is None:
                 yield Since(scheduled_for_ms + self._jitter_ms)
 
-    def _newest(self, is_wanted: Callable[[rows.ExecutionRow], bool]) -> tuple[_Mark, int]:
+    def _newest(self, is_wanted: Callable[[rows.ExecutionRow], bool]) -> tuple[_HistoryPosition, int]:
         """The place and the lease of the newest such execution. Without any, the place up to which all is known."""
-        mark = _Mark(self._job.last_execution)
+        position = _HistoryPosition(self._job.last_execution)
         for number, execution in self._history():
             if is_wanted(execution):
-                return _Mark(number, max(execution.fired_ms, execution.scheduled_for_ms)), execution.leased_ms
-            mark = _Mark(execution.previous, execution.fired_ms if execution.previous else 0)
-        return mark, 0
+                return _HistoryPosition(
+                    number, max(execution.fired_ms, execution.scheduled_for_ms)
+                ), execution.leased_ms
+            position = _HistoryPosition(execution.previous, execution.fired_ms if execution.previous else 0)
+        return position, 0
 
     def _without_success(self, known: Since | None) -> list[Since]:
         """The occurrences since the last success. One that was due before that success counts from its end."""
         job = self._job
-        owed: list[Since] = []
+        missed: list[Since] = []
         success_ms = 0
         # Skips count from the last success, or from the oldest execution seen if an unseen one may be a success.
-        mark = _Mark(job.last_execution)
+        position = _HistoryPosition(job.last_execution)
         for number, execution in self._history():
             if execution.status == ExecutionState.SUCCEEDED:
                 success_ms = max(execution.ended_ms, execution.leased_ms)
-                mark = _Mark(number, success_ms)
+                position = _HistoryPosition(number, success_ms)
                 break
             is_last = number == job.last_execution and job.state in (rows.JOB_FIRED, rows.JOB_COMPLETED)
-            if is_last and self._is_given_up(execution):
+            if is_last and self._is_abandoned(execution):
                 return []
-            owed.append(Since(job_history.due_ms(self._catalog, execution), number))
-            mark = _Mark(execution.previous, execution.fired_ms if execution.previous else 0)
-        if owed and known and known.execution and not success_ms:
-            owed.append(known)
+            missed.append(Since(job_history.due_ms(self._catalog, execution), number))
+            position = _HistoryPosition(execution.previous, execution.fired_ms if execution.previous else 0)
+        if missed and known and known.execution and not success_ms:
+            missed.append(known)
         if job.state in (rows.JOB_WAITING, rows.JOB_PAUSED):
-            owed.append(Since(job.scheduled_for_ms + self._jitter_ms))
-        owed += islice(self._skips(mark.time_ms, _OWED), 1)
+            missed.append(Since(job.scheduled_for_ms + self._jitter_ms))
+        missed += islice(self._skips(position.time_ms, _MISSED_REASONS), 1)
         if self._wait is not None and self._wait.recurring:
-            owed += self._ticks_of_roots(mark, known)
-        elif self._wait is not None and not success_ms and (owed or self.awaits_upstreams):
-            owed.append(Since(self._roots_due_ms()))
-        return [Since(max(one.time_ms, success_ms), one.execution) for one in owed]
+            missed += self._ticks_of_roots(position, known)
+        elif self._wait is not None and not success_ms and (missed or self.awaits_upstreams):
+            missed.append(Since(self._roots_due_ms()))
+        return [Since(max(one.time_ms, success_ms), one.execution) for one in missed]
 
-    def _is_given_up(self, execution: rows.ExecutionRow) -> bool:
+    def _is_abandoned(self, execution: rows.ExecutionRow) -> bool:
         """Whether somebody has cancelled or discarded the execution. A missed start deadline also cancels it."""
         if execution.status != ExecutionState.CANCELLED:
             return execution.replayed_as == rows.DISCARDED
-        return not any(self._skips(execution.scheduled_for_ms - 1, _NO_TURN))
+        return not any(self._skips(execution.scheduled_for_ms - 1, _NOT_STARTED_REASONS))
 
     def _skips(self, after_ms: int, reasons: frozenset[int]) -> Iterator[Since]:
         cursor = self._view.cursor(self._view.tables.skipped)
         if not cursor.set_range(self._job_key + keys.pack_id(after_ms + 1)):
             return
-        for key, value in islice(cursor.iternext(), MOST_EXAMINED):
+        for key, value in islice(cursor.iternext(), MAX_EXAMINED):
             if not key.startswith(self._job_key):
                 return
             if rows.SkippedRow.unpack(value).reason in reasons:
@@ -196,16 +198,16 @@ class OverdueSearch:
         """Depth first, to reach a root soon. The workflow's first step stands in for roots out of reach."""
         found: dict[bytes, OverdueSearch] = {}
         stack = id_columns.split_ids(self._wait.upstreams) if self._wait else []
-        while stack and len(found) < MOST_ANCESTORS:
-            if (job_key := stack.pop()) not in found and (one := self._of(job_key)):
+        while stack and len(found) < MAX_ANCESTORS:
+            if (job_key := stack.pop()) not in found and (one := self._search_ancestor(job_key)):
                 found[job_key] = one
                 stack += id_columns.split_ids(one._wait.upstreams) if one._wait else ()
         first = self._view.get(self._view.tables.extras, keys.extra(self._job_key, keys.EXTRA_WORKFLOW))
-        if first and stack and all(one._wait for one in found.values()) and (one := self._of(first)):
+        if first and stack and all(one._wait for one in found.values()) and (one := self._search_ancestor(first)):
             found[first] = one
         return list(found.values())
 
-    def _of(self, job_key: bytes) -> "OverdueSearch | None":
+    def _search_ancestor(self, job_key: bytes) -> "OverdueSearch | None":
         self.examined += 1
         job_row = self._view.get(self._view.tables.jobs, job_key)
         return None if job_row is None else OverdueSearch(self._view, self._catalog, job_key, job_row, self)
@@ -216,7 +218,7 @@ class OverdueSearch:
         needs_one = self._wait is not None and self._wait.rule == Rule.ANY_SUCCESS
         return (min if needs_one else max)(times_ms, default=0)
 
-    def _ticks_of_roots(self, after: _Mark, known: Since | None) -> Iterator[Since]:
+    def _ticks_of_roots(self, after: _HistoryPosition, known: Since | None) -> Iterator[Since]:
         """A recurring dependent job owes a run for each tick of its roots, however far that tick has come."""
         after = after._replace(time_ms=max(after.time_ms, self._job.created_ms - 1))
         for root in self._ancestors:
@@ -224,28 +226,30 @@ class OverdueSearch:
                 continue
             if root._job.state in (rows.JOB_WAITING, rows.JOB_PAUSED):
                 yield Since(root._job.scheduled_for_ms + root._jitter_ms)
-            yield from islice(root._skips(after.time_ms, _OWED), 1)
-            executions = list(root._later(after.execution, self))
+            yield from islice(root._skips(after.time_ms, _MISSED_REASONS), 1)
+            executions = list(root._executions_after(after.execution, self))
             yield from (Since(job_history.due_ms(self._catalog, one)) for one in executions if one.cause in _TICKS)
             is_cut_off = bool(executions) and executions[-1].previous > after.execution
             if is_cut_off and known is not None and known.time_ms >= after.time_ms:
                 yield known
 
-    def _later(self, after: int, asker: "OverdueSearch") -> Iterator[rows.ExecutionRow]:
+    def _executions_after(self, after: int, downstream: "OverdueSearch") -> Iterator[rows.ExecutionRow]:
         """This upstream's executions above an id and since the asker exists, as far as the asker's search may go."""
         for number, execution in self._history():
-            if number <= after or execution.fired_ms < asker._job.created_ms:
+            if number <= after or execution.fired_ms < downstream._job.created_ms:
                 return
             yield execution
-            if asker.examined > _MOST_IN_ALL:
+            if downstream.examined > _MAX_EXAMINED_IN_TOTAL:
                 return
 
-    def _unstarted_ms(self, after: _Mark) -> Iterator[int]:
+    def _unstarted_ms(self, after: _HistoryPosition) -> Iterator[int]:
         """The times of this upstream's occurrences that wait for their start or have missed it."""
-        if (self._asker or self).examined > _MOST_IN_ALL:
+        if (self._downstream or self).examined > _MAX_EXAMINED_IN_TOTAL:
             return
         for one in self._unfinished(alert_pb2.ALERT_KIND_NEVER_STARTED, None):
             if not 0 < one.execution <= after.execution:
                 yield one.time_ms
         start, _ = self._newest(lambda execution: execution.attempt > 0)
-        yield from (one.time_ms for one in islice(self._skips(max(start.time_ms, after.time_ms), _NO_TURN), 1))
+        yield from (
+            one.time_ms for one in islice(self._skips(max(start.time_ms, after.time_ms), _NOT_STARTED_REASONS), 1)
+        )

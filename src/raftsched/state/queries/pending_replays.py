@@ -10,8 +10,8 @@ from raftsched.store.environment import View
 from raftsched.store.jobs.dependency_rows import Ended, Instance, InstanceState, Outcome, Wait
 
 # The reads of dependencies in one search, which reads each at most twice.
-_MOST_EDGES = 10_000
-_IN_VAIN = (ExecutionState.DEAD_LETTER, ExecutionState.CANCELLED)
+_MAX_EDGES = 10_000
+_FAILED_REPLAY = (ExecutionState.DEAD_LETTER, ExecutionState.CANCELLED)
 
 
 def awaits_replay(view: View, job: JobRecord) -> bool:
@@ -19,24 +19,24 @@ def awaits_replay(view: View, job: JobRecord) -> bool:
     if job.row.state != rows.JOB_UPSTREAM_FAILED or job.wait is None or job.wait.recurring:
         return False
     first, edges = keys.pack_id(job.id), 0
-    may_return: dict[bytes, bool] = {}
+    may_unblock: dict[bytes, bool] = {}
     path = [first]
-    while path and edges < _MOST_EDGES:
-        if path[-1] in may_return:
+    while path and edges < _MAX_EDGES:
+        if path[-1] in may_unblock:
             path.pop()
             continue
         wait = Wait.unpack(view.get(view.tables.waits, path[-1]) or b"")
         outcomes = _outcomes(view, path[-1], wait)
         edges += wait.total
-        stands = {key: _stands(view, key, outcome, may_return) for key, outcome in outcomes.items()}
-        if unjudged := [key for key, one in stands.items() if one is None]:
-            path += unjudged
+        is_final = {key: _is_final(view, key, outcome, may_unblock) for key, outcome in outcomes.items()}
+        if unevaluated := [key for key, one in is_final.items() if one is None]:
+            path += unevaluated
             continue
-        ends = Counter(outcome.ended for key, outcome in outcomes.items() if stands[key])
+        ends = Counter(outcome.ended for key, outcome in outcomes.items() if is_final[key])
         succeeded, failed, skipped = ends[Ended.SUCCEEDED], ends[Ended.FAILED], ends[Ended.SKIPPED]
         verdict = judge(Rule(wait.rule), wait.total, succeeded=succeeded, failed=failed, skipped=skipped)
-        may_return[path.pop()] = verdict is not Verdict.NEVER
-    return may_return.get(first, False)
+        may_unblock[path.pop()] = verdict is not Verdict.NEVER
+    return may_unblock.get(first, False)
 
 
 def _outcomes(view: View, job_key: bytes, wait: Wait) -> dict[bytes, Outcome]:
@@ -46,7 +46,7 @@ def _outcomes(view: View, job_key: bytes, wait: Wait) -> dict[bytes, Outcome]:
     return {key.removeprefix(prefix): Outcome.unpack(value) for key, value in found}
 
 
-def _stands(view: View, upstream: bytes, outcome: Outcome, may_return: dict[bytes, bool]) -> bool | None:
+def _is_final(view: View, upstream: bytes, outcome: Outcome, may_unblock: dict[bytes, bool]) -> bool | None:
     """Whether nothing under way can change the outcome. None if the upstream's own rule must be judged first."""
     job_row = view.get(view.tables.jobs, upstream) if outcome.ended != Ended.SUCCEEDED else None
     if job_row is None or job_row[rows.JOB_STATE] == rows.JOB_CANCELLED:
@@ -54,10 +54,10 @@ def _stands(view: View, upstream: bytes, outcome: Outcome, may_return: dict[byte
     if (execution_row := last_execution_row(view, job_row)) is not None:
         # A replay that has succeeded counts too, because followers hear of it in later entries.
         is_newer = keys.unpack_id(job_row[rows.JOB_LAST_EXECUTION]) > outcome.execution
-        return not is_newer or execution_row[rows.EXECUTION_STATUS] in _IN_VAIN
+        return not is_newer or execution_row[rows.EXECUTION_STATUS] in _FAILED_REPLAY
     own = view.get(view.tables.waits, upstream + keys.NO_INSTANCE)
     if own is None or outcome.ended != Ended.FAILED:
         return True
     if Instance.unpack(own).state != InstanceState.UNMET:
         return False
-    return not may_return[upstream] if upstream in may_return else None
+    return not may_unblock[upstream] if upstream in may_unblock else None

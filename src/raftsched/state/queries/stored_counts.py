@@ -11,7 +11,7 @@ from raftsched.store.environment import View
 from raftsched.store.records.stored_count_rows import WATCHED
 
 # A scrape reads no more rows of one kind.
-MOST_ROWS = 100_000
+MAX_ROWS = 100_000
 
 
 class WatchedJob(NamedTuple):
@@ -55,5 +55,5 @@ def _job(view: View, job_key: bytes, times: bytes) -> WatchedJob:
 def _rows(view: View, kind: bytes) -> Iterator[tuple[bytes, bytes]]:
     cursor = view.cursor(view.tables.census)
     if cursor.set_range(kind):
-        for key, value in takewhile(lambda item: item[0].startswith(kind), islice(cursor.iternext(), MOST_ROWS)):
+        for key, value in takewhile(lambda item: item[0].startswith(kind), islice(cursor.iternext(), MAX_ROWS)):
             yield key[keys.AFTER_KIND], value

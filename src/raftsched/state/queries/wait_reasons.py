@@ -12,10 +12,10 @@ from raftsched.store import keys, rows
 from raftsched.store.environment import View
 
 # The different sets of handlers with which workers serve a queue.
-CrewsOf = Callable[[str], Sequence[HandlerSet]]
+WorkerGroupsOf = Callable[[str], Sequence[HandlerSet]]
 
 
-def execution_wait_reason(view: View, worker_groups_of: CrewsOf, row: rows.ExecutionRow) -> str:
+def execution_wait_reason(view: View, worker_groups_of: WorkerGroupsOf, row: rows.ExecutionRow) -> str:
     """Empty unless the execution is PENDING and waits for more than its turn or a limit."""
     if row.status != ExecutionState.PENDING:
         return ""
@@ -26,7 +26,7 @@ def execution_wait_reason(view: View, worker_groups_of: CrewsOf, row: rows.Execu
     return f"its workers died repeatedly, so it needs a worker that runs {needed}"
 
 
-def job_wait_reason(view: View, worker_groups_of: CrewsOf, job: JobRecord) -> str:
+def job_wait_reason(view: View, worker_groups_of: WorkerGroupsOf, job: JobRecord) -> str:
     """The reason of the job's newest execution, or of an occurrence that is overdue behind a backlog."""
     newest = get_execution(view, job.row.last_execution) if job.row.last_execution else None
     reason = execution_wait_reason(view, worker_groups_of, newest.row) if newest is not None else ""
@@ -35,6 +35,6 @@ def job_wait_reason(view: View, worker_groups_of: CrewsOf, job: JobRecord) -> st
     return reason
 
 
-def _lack_of_workers(worker_groups_of: CrewsOf, profile: command_pb2.Profile) -> str:
+def _lack_of_workers(worker_groups_of: WorkerGroupsOf, profile: command_pb2.Profile) -> str:
     lack = lack_of(worker_groups_of(profile.queue), profile.handler, profile.namespace)
     return lack_words(lack, profile.queue, profile.handler, profile.namespace) if lack else ""

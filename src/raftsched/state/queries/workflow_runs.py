@@ -8,7 +8,7 @@ from itertools import groupby, islice
 from raftsched.model.dag import Rule, Verdict, judge
 from raftsched.model.errors import WorkflowNotFound
 from raftsched.model.transitions import ExecutionState
-from raftsched.state.queries.backfills import owed_among
+from raftsched.state.queries.backfills import pending_among
 from raftsched.state.queries.executions import ExecutionRecord, execution_record
 from raftsched.state.queries.occurrences import (
     OccurrencePosition,
@@ -52,7 +52,7 @@ _ENDS = {
     states.RUN_STATE_UPSTREAM_FAILED: states.RUN_STATE_SKIPPED,
     states.RUN_STATE_NO_RECORD: states.RUN_STATE_NO_RECORD,
 }
-_WORK_LOOKED_AT = 1_000
+_MAX_WORK_ITEMS_READ = 1_000
 
 
 @dataclass(frozen=True, slots=True)
@@ -135,14 +135,14 @@ class Graph:
         columns = [
             self._with_backfill(node, _by_time(records.get(node.job, ()), times_ms), times_ms) for node in self.nodes
         ]
-        untold = _Untold(self.view)
-        return [self._run(time_ms, [column.get(time_ms) for column in columns], untold) for time_ms in times_ms]
+        queued = _QueuedOutcomes(self.view)
+        return [self._run(time_ms, [column.get(time_ms) for column in columns], queued) for time_ms in times_ms]
 
     def coming_run(self) -> Run:
         """The only run of a one-off workflow, or the run that a recurring workflow waits for."""
         time_ms = min(row.scheduled_for_ms or row.created_ms for row in (self.roots or self.jobs).values())
         if not self.recurs:
-            return Run(time_ms, self._with_proofs([self._only_cell(node) for node in self.nodes]))
+            return Run(time_ms, self._infer_successes([self._only_cell(node) for node in self.nodes]))
         cells = [_unfired(node) for node in self.nodes]
         if not any(row.state in rows.TICKING_STATES for row in self.roots.values()):
             cells = [Cell(states.RUN_STATE_NO_RECORD) if cell.state in UNFINISHED else cell for cell in cells]
@@ -168,8 +168,8 @@ class Graph:
         if (row := self.roots.get(node.job)) is None or row.state == rows.JOB_CANCELLED:
             return cells
         unrun = [time_ms for time_ms in times_ms if time_ms not in cells or not cells[time_ms].execution]
-        owed = Cell(states.RUN_STATE_PAUSED if row.state == rows.JOB_PAUSED else states.RUN_STATE_WAITING)
-        return cells | dict.fromkeys(owed_among(self.view, node.job, unrun) if unrun else (), owed)
+        pending = Cell(states.RUN_STATE_PAUSED if row.state == rows.JOB_PAUSED else states.RUN_STATE_WAITING)
+        return cells | dict.fromkeys(pending_among(self.view, node.job, unrun) if unrun else (), pending)
 
     def _records(self, job: int, start_ms: int, before_ms: int, page_size: int) -> Iterator[OccurrenceRecord]:
         # The executions of a dependent job are all indexed by time, so its chain need not be walked.
@@ -192,14 +192,14 @@ class Graph:
                 return Cell(states.RUN_STATE_UPSTREAM_FAILED)
         return _unfired(node)
 
-    def _run(self, time_ms: int, cells: list[Cell | None], untold: "_Untold") -> Run:
+    def _run(self, time_ms: int, cells: list[Cell | None], queued: "_QueuedOutcomes") -> Run:
         """Fills in the steps without a record: they wait only if the run can still reach them."""
         reaching = []
         for position, node in enumerate(self.nodes):
             if cells[position] is None and self._may_start(node, time_ms):
                 cells[position] = _unfired(node)
             cell = cells[position]
-            if untold.may_hold(node.job, time_ms) or (cell is not None and cell.state in UNFINISHED):
+            if queued.may_contain(node.job, time_ms) or (cell is not None and cell.state in UNFINISHED):
                 reaching.append(position)
         while reaching:
             for position in self._downstreams[reaching.pop()]:
@@ -207,7 +207,7 @@ class Graph:
                     cells[position] = _unfired(self.nodes[position])
                     reaching.append(position)
         filled = [cell or self._unreached(node, time_ms) for node, cell in zip(self.nodes, cells, strict=True)]
-        return Run(time_ms, self._with_proofs(filled))
+        return Run(time_ms, self._infer_successes(filled))
 
     def _may_start(self, node: GraphNode, time_ms: int) -> bool:
         """Whether a step needs no further end of an upstream: its tick is still to fire, or its rule has an answer."""
@@ -238,7 +238,7 @@ class Graph:
         value = self.view.get(self.view.tables.waits, id_columns.pack_ids((node.job, time_ms)))
         return Instance.unpack(value) if value is not None else Instance()
 
-    def _with_proofs(self, cells: list[Cell]) -> list[Cell]:
+    def _infer_successes(self, cells: list[Cell]) -> list[Cell]:
         """Marks the steps without a record that an `all_success` follower has started after."""
         started = [position for position, cell in enumerate(cells) if cell.execution]
         while started:
@@ -250,16 +250,16 @@ class Graph:
         return cells
 
 
-class _Untold:
+class _QueuedOutcomes:
     """The ends and skips that stand in the work list, and so may still start a follower."""
 
     def __init__(self, view: View) -> None:
-        work = list(islice(queued_dependency_work(view), _WORK_LOOKED_AT))
-        self._is_cut_off = len(work) == _WORK_LOOKED_AT
+        work = list(islice(queued_dependency_work(view), _MAX_WORK_ITEMS_READ))
+        self._is_cut_off = len(work) == _MAX_WORK_ITEMS_READ
         self._ends = {(one.job, one.instance) for one in work if one.kind in (WorkKind.NOTIFY, WorkKind.LEFT_QUEUE)}
         self._jobs = {one.job for one in work if one.kind in (WorkKind.GONE, WorkKind.EXCLUDED)}
 
-    def may_hold(self, job: int, time_ms: int) -> bool:
+    def may_contain(self, job: int, time_ms: int) -> bool:
         """Also true if the list is too long to tell, since a run must not seem to end early."""
         return self._is_cut_off or job in self._jobs or (job, time_ms) in self._ends
 

@@ -179,8 +179,8 @@ async def test_a_request_id_starts_one_action_even_when_its_job_is_gone(client: 
 
 
 async def test_running_and_kept_actions_are_bounded(client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(bulk, "MOST_RUNNING", 2)
-    monkeypatch.setattr(bulk, "MOST_KEPT", 2)
+    monkeypatch.setattr(bulk, "MAX_RUNNING", 2)
+    monkeypatch.setattr(bulk, "MAX_KEPT", 2)
     await client.create_bulk_action(REPLAY, all=True)
     for _ in range(3):
         await client.cancel_bulk_action((await client.create_bulk_action(REPLAY, all=True)).id)

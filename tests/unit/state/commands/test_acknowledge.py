@@ -2,7 +2,7 @@ import pytest
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import InvalidField
-from raftsched.state.results import Settled
+from raftsched.state.results import Acknowledged
 from raftsched.store import id_columns, keys, rows
 from tests.unit.state.support.machines import (
     DEAD_LETTER,
@@ -25,7 +25,7 @@ def test_an_ack_finishes_executions_with_their_times(node: Node) -> None:
     node.advance(40)
     command.blocks[0].started_ms = id_columns.pack_ids([START_MS + 10, START_MS + 20, START_MS + 30])
     command.blocks[0].ended_ms = id_columns.pack_ids([START_MS + 11, START_MS + 21, START_MS + 31])
-    assert node.want(Settled, command) == Settled([])
+    assert node.want(Acknowledged, command) == Acknowledged([])
     found = [node.execution(number) for number in leased.executions]
     assert [(row.status, row.started_ms - START_MS, row.ended_ms - START_MS) for row in found] == [
         (SUCCEEDED, 10, 11),
@@ -76,7 +76,7 @@ def test_one_command_may_settle_many_blocks(node: Node) -> None:
     first, second = node.run(session, 2), node.run(session, 3)
     command = ack_command(first.token, first.executions)
     command.blocks.extend(ack_command(second.token, second.executions).blocks)
-    assert node.want(Settled, command).stale == []
+    assert node.want(Acknowledged, command).stale == []
     assert node.table("leases") == []
 
 

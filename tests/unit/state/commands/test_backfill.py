@@ -105,7 +105,7 @@ def test_a_hundred_backfills_do_not_wait_for_each_other(node: Node) -> None:
 
 
 def test_backfills_that_have_much_to_look_at_take_turns(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(deadlines, "ROWS_ASIDE", 20)
+    monkeypatch.setattr(deadlines, "BACKGROUND_ROWS", 20)
     jobs = node.create(3, every_ms=MINUTE_MS, overlap=ALLOW)
     for _ in range(30):
         node.fire()

@@ -4,7 +4,7 @@ import pytest
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import ExecutionFinished, ExecutionNotFound
-from raftsched.state.results import CancelNeedsWorker, ExecutionCancelled, Leased, LeaseEnded, Settled
+from raftsched.state.results import Acknowledged, CancelNeedsWorker, ExecutionCancelled, Leased, LeaseEnded
 from raftsched.store import rows
 from raftsched.v1 import worker_pb2
 from tests.unit.state.support.machines import (
@@ -165,7 +165,7 @@ def test_of_a_cancel_and_an_end_in_one_entry_the_first_decides(node: Node, cance
     leased = node.run(node.open_session())
     both = [cancel(1, dropped=leased.token), ack_command(leased.token, [1])]
     cancelled, acked = node.batch(*both) if cancel_first else reversed(node.batch(*reversed(both)))
-    assert isinstance(acked, Settled)
+    assert isinstance(acked, Acknowledged)
     assert list(acked.stale) == ([1] if cancel_first else [])
     assert (cancelled == ExecutionCancelled(1)) == cancel_first
     assert node.state_of(1) == (CANCELLED if cancel_first else SUCCEEDED)

@@ -137,7 +137,7 @@ def test_a_long_history_goes_in_bounded_steps_while_the_job_is_gone(
     node: Node, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(deleting, "STEP", 3)
-    monkeypatch.setattr(deleting, "AT_ONCE", 3)
+    monkeypatch.setattr(deleting, "FIRST_STEP", 3)
     session = node.open_session(ttl_ms=60 * MINUTE_MS)
     (job,) = node.create(every_ms=MINUTE_MS, names=["n"])
     for _ in range(10):
@@ -196,7 +196,7 @@ def test_what_runs_behind_a_long_history_is_revoked(node: Node, monkeypatch: pyt
 def test_what_waits_behind_a_long_history_never_begins(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("raftsched.state.rules.executions.unfinished.MAX_EXECUTIONS", 2)
     monkeypatch.setattr(deleting, "STEP", 2)
-    monkeypatch.setattr(deleting, "AT_ONCE", 2)
+    monkeypatch.setattr(deleting, "FIRST_STEP", 2)
     (job,) = node.create(every_ms=MINUTE_MS, overlap=ALLOW, payloads=[b"p"])
     for _ in range(7):
         node.fire()
@@ -215,7 +215,7 @@ def test_what_waits_behind_a_long_history_never_begins(node: Node, monkeypatch: 
 def test_several_that_wait_behind_a_long_history_leave_nothing(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("raftsched.state.rules.executions.unfinished.MAX_EXECUTIONS", 1)
     monkeypatch.setattr(deleting, "STEP", 1)
-    monkeypatch.setattr(deleting, "AT_ONCE", 1)
+    monkeypatch.setattr(deleting, "FIRST_STEP", 1)
     (job,) = node.create(due_ms=START_MS + MINUTE_MS)
     for _ in range(4):
         node.do(command_pb2.TriggerJob(job=job, ignore_overlap=True))
@@ -244,7 +244,7 @@ def test_a_finished_job_goes_though_a_retry_waits_behind_a_long_history(
 def test_what_still_runs_may_end_in_any_way(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("raftsched.state.rules.executions.unfinished.MAX_EXECUTIONS", 1)
     monkeypatch.setattr(deleting, "STEP", 1)
-    monkeypatch.setattr(deleting, "AT_ONCE", 1)
+    monkeypatch.setattr(deleting, "FIRST_STEP", 1)
     session = node.open_session(ttl_ms=60 * MINUTE_MS)
     (job,) = node.create(every_ms=MINUTE_MS, overlap=ALLOW, pause_after_failures=1)
     for _ in range(3):
@@ -262,7 +262,7 @@ def test_what_still_runs_may_end_in_any_way(node: Node, monkeypatch: pytest.Monk
 
 def test_a_replay_of_a_deleted_jobs_dead_letter_starts_nothing(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(deleting, "STEP", 0)
-    monkeypatch.setattr(deleting, "AT_ONCE", 0)
+    monkeypatch.setattr(deleting, "FIRST_STEP", 0)
     session = node.open_session()
     leased = node.run(session)
     node.fail(leased.token, leased.executions, permanent=True)

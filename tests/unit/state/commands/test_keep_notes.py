@@ -8,7 +8,7 @@ from raftsched.internal.v1.command_pb2 import CloseSession, DeleteJob, KeepNotes
 from raftsched.model import levels, limits
 from raftsched.model.errors import InvalidField, ProtocolViolation
 from raftsched.state.queries.executions import last_progress, output_of
-from raftsched.state.results import Settled
+from raftsched.state.results import Acknowledged
 from raftsched.store.executions.attempt_rows import MAX_ATTEMPTS
 from raftsched.v1.worker_pb2 import Note, ProgressReport
 from tests.unit.state.support.machines import Node
@@ -16,7 +16,9 @@ from tests.unit.state.support.machines import Node
 
 def note(node: Node, token: int, value: bytes, sequence: int = 1, execution: int = 1) -> None:
     progress = ProgressReport(value=value, total=9, message="é", sequence=sequence)
-    node.want(Settled, KeepNotes(notes=[Note(token=token, execution_id=execution, output=value, progress=progress)]))
+    node.want(
+        Acknowledged, KeepNotes(notes=[Note(token=token, execution_id=execution, output=value, progress=progress)])
+    )
 
 
 def progress(node: Node) -> bytes | None:
@@ -77,7 +79,7 @@ def test_a_node_cuts_texts_refuses_large_values_and_drops_notes_below_level_3(no
     assert note_commands(long, "ack.notes", levels.LEVEL_2) == []
     commands = note_commands(long, "ack.notes", levels.LEVEL_3)
     assert [count for _, count in commands] == [200, 1]
-    node.want(Settled, commands[1][0].keep_notes)
+    node.want(Acknowledged, commands[1][0].keep_notes)
     assert commands[1][0].keep_notes.notes[0].output.endswith("éend")
     large = Note(progress={"value": bytes(limits.PROGRESS_MAX_BYTES + 1)})
     with pytest.raises(ProtocolViolation) as refusal:

@@ -3,7 +3,7 @@ import pytest
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import InvalidField
 from raftsched.model.limits import RESULT_MAX_BYTES
-from raftsched.state.results import Settled
+from raftsched.state.results import Acknowledged
 from raftsched.store import keys
 from tests.unit.state.support.machines import RUNNING, SUCCEEDED, Node, ack_command
 
@@ -21,10 +21,10 @@ def results(node: Node) -> dict[int, bytes]:
 def test_what_is_not_empty_is_kept(node: Node) -> None:
     leased = node.run(node.open_session(), 3)
     command = with_results(leased.token, [3, 1, 2], [b"c", b"", b"b" * RESULT_MAX_BYTES])
-    assert node.want(Settled, command) == Settled([])
+    assert node.want(Acknowledged, command) == Acknowledged([])
     assert results(node) == {3: b"c", 2: b"b" * RESULT_MAX_BYTES}
     before = node.dump()
-    assert node.want(Settled, command) == Settled([])
+    assert node.want(Acknowledged, command) == Acknowledged([])
     assert node.dump() == before
     node.check()
 
@@ -41,10 +41,10 @@ def test_the_result_of_a_run_that_was_overtaken_is_not_kept(node: Node) -> None:
     node.advance(2_000)
     node.tick()
     again = node.lease(node.open_session())
-    assert node.want(Settled, with_results(leased.token, [1], [b"old"])) == Settled([1])
+    assert node.want(Acknowledged, with_results(leased.token, [1], [b"old"])) == Acknowledged([1])
     assert results(node) == {}
     node.do(with_results(again.token, [1], [b"new"]))
-    assert node.want(Settled, with_results(leased.token, [1], [b"old"])) == Settled([1])
+    assert node.want(Acknowledged, with_results(leased.token, [1], [b"old"])) == Acknowledged([1])
     assert results(node) == {1: b"new"}
 
 

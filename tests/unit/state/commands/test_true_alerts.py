@@ -213,7 +213,7 @@ def test_a_step_behind_a_long_run_is_silent_but_not_late(node: Node) -> None:
 def test_a_step_is_silent_behind_a_paused_root_that_is_out_of_reach(
     node: Node, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(overdue, "MOST_ANCESTORS", 1)
+    monkeypatch.setattr(overdue, "MAX_ANCESTORS", 1)
     Graph(node).create(CHAIN, names=["a", "b", "c"], every_ms=MINUTE_MS)
     node.batch(command_pb2.PauseJob(job=1), put_rule(ALERT_KIND_SILENT, job_id=3))
     assert look(node, after_ms=THRESHOLD_MS) == ["+3"]

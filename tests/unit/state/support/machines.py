@@ -11,7 +11,16 @@ from raftsched.model.errors import RaftschedError
 from raftsched.model.suspicion import is_suspect
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.machine import Machine
-from raftsched.state.results import Effects, JobsCreated, Leased, Reclaimed, Rejected, Result, SessionOpened, Settled
+from raftsched.state.results import (
+    Acknowledged,
+    Effects,
+    JobsCreated,
+    Leased,
+    Reclaimed,
+    Rejected,
+    Result,
+    SessionOpened,
+)
 from raftsched.state.rules.due_index import due
 from raftsched.state.scheduler.limits import _is_of_tenant, slots_of
 from raftsched.store import id_columns, keys, rows
@@ -199,17 +208,17 @@ class Node:
         return leased
 
     def ack(self, token: int, executions: Sequence[int], started_ms: int = 5, ended_ms: int = 6) -> list[int]:
-        return list(self.want(Settled, ack_command(token, executions, started_ms, ended_ms)).stale)
+        return list(self.want(Acknowledged, ack_command(token, executions, started_ms, ended_ms)).stale)
 
     def start(self, token: int, executions: Sequence[int], started_ms: int = 5) -> list[int]:
         command = command_pb2.Started(started_ms=started_ms)
         command.blocks.add(token=token, executions=id_columns.pack_ids(executions))
-        return list(self.want(Settled, command).stale)
+        return list(self.want(Acknowledged, command).stale)
 
     def release(self, token: int, executions: Sequence[int]) -> list[int]:
         command = command_pb2.Release()
         command.blocks.add(token=token, executions=id_columns.pack_ids(executions))
-        return list(self.want(Settled, command).stale)
+        return list(self.want(Acknowledged, command).stale)
 
     def fail(self, token: int, executions: Sequence[int], *, error: str = "boom", permanent: bool = False) -> list[int]:
         command = command_pb2.Fail()
@@ -217,7 +226,7 @@ class Node:
             command.failures.add(
                 token=token, execution=execution, started_ms=5, ended_ms=6, error=error, permanent=permanent
             )
-        return list(self.want(Settled, command).stale)
+        return list(self.want(Acknowledged, command).stale)
 
     def renew(self, session: int, *held: int, grant_timeout_ms: int = 5_000) -> Result:
         command = command_pb2.Renew(grant_timeout_ms=grant_timeout_ms)

@@ -17,7 +17,9 @@ AT_ONCE = 200
 _OF_SCHEDULE = (0, execution_pb2.EXECUTION_CAUSE_SCHEDULE)
 
 
-def sort_out(context: ApplyContext, timetable: Timetable, job_key: bytes, job_row: bytes, after_ms: int) -> int | None:
+def repair_history(
+    context: ApplyContext, timetable: Timetable, job_key: bytes, job_row: bytes, after_ms: int
+) -> int | None:
     """Readies the job for its ticks after `after_ms`. Returns its first tick ever, or None to ask for another call.
 
     The answer is 0 if that tick may lie before the rewind's target, and MAX_MS if the job has had none.
@@ -29,12 +31,12 @@ def sort_out(context: ApplyContext, timetable: Timetable, job_key: bytes, job_ro
         for waiting in overlap_queue.of_job(context, job_key):
             if waiting.cause in _OF_SCHEDULE and _is_ahead(context, waiting.scheduled_for_ms):
                 ran_ahead.note(context, job_key, waiting.scheduled_for_ms, None)
-    is_done = _mark_executions(context, job_key) and _retract_skips(context, timetable, job_key, after_ms)
+    is_done = _flag_future_ticks(context, job_key) and _retract_skips(context, timetable, job_key, after_ms)
     return rewind.earliest_ms if is_done else None
 
 
 def newest_tick_ms(context: ApplyContext, job_row: bytes) -> int:
-    """The newest tick that has come and fired since the rewind, perhaps between two calls of `sort_out`; else 0."""
+    """The newest tick that has come and fired since the rewind, perhaps between two calls of `repair_history`; else 0."""
     execution_key = job_row[rows.JOB_LAST_EXECUTION]
     for _ in range(AT_ONCE):
         is_new = keys.unpack_id(execution_key) > context.rewind.last_execution
@@ -55,7 +57,7 @@ def _is_ahead(context: ApplyContext, tick_ms: int) -> bool:
     return tick_ms > rewind.to_ms
 
 
-def _mark_executions(context: ApplyContext, job_key: bytes) -> bool:
+def _flag_future_ticks(context: ApplyContext, job_key: bytes) -> bool:
     rewind = context.rewind
     for _ in range(AT_ONCE):
         if not rewind.scan_at:

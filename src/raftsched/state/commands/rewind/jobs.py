@@ -17,7 +17,7 @@ from raftsched.store.jobs.dependency_rows import Kept
 # A job that was to run "now" has the time of the node that took it. Nodes' clocks are closer than this.
 _NOW_WITHIN_MS = 2_000
 # Looking at a job that waits is as much work as writing so many rows.
-_ROWS_PER_LOOK = 2
+_ROWS_PER_JOB = 2
 
 
 def repair_schedule(context: ApplyContext, key: bytes, _value: bytes) -> None:
@@ -39,7 +39,7 @@ def repair_job(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
     if state in (rows.JOB_FIRED, rows.JOB_CANCELLED):
         return False
     if job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE:
-        return _repair_series(context, job_key, job_row)
+        return _repair_recurring(context, job_key, job_row)
     if state in (rows.JOB_WAITING, rows.JOB_PAUSED):
         _repair_one_off(context, job_key, job_row)
     else:
@@ -74,24 +74,24 @@ def _repair_dependent(context: ApplyContext, job_key: bytes) -> None:
         context.writer.put(context.tables.waits, key, replace(kept, dropped_ms=context.rewind.to_ms).pack())
 
 
-def _repair_series(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
-    context.writer.written_rows += _ROWS_PER_LOOK
+def _repair_recurring(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
+    context.writer.written_rows += _ROWS_PER_JOB
     schedule = context.catalog.schedule(job_row[rows.JOB_SCHEDULE])
     if rows.number_at(job_row, rows.JOB_SCHEDULED_FOR) <= context.rewind.to_ms:
-        _repair_backlog(context, schedule, job_key, _repair_stamps(context, job_key, job_row))
+        _repair_backlog(context, schedule, job_key, _repair_timestamps(context, job_key, job_row))
         return False
-    if job_row[rows.JOB_STATE] == rows.JOB_COMPLETED and not _may_go_on(context, schedule, job_key, job_row):
+    if job_row[rows.JOB_STATE] == rows.JOB_COMPLETED and not _may_reopen(context, schedule, job_key, job_row):
         return _repair_completed(context, schedule, job_key, job_row)
     since_ms = max(rows.number_at(job_row, rows.JOB_CREATED_MS), _extra(context, job_key, keys.EXTRA_SCHEDULED_SINCE))
     began_ahead = since_ms > context.now_ms
     after_ms = max(context.rewind.to_ms, history.newest_tick_ms(context, job_row), 0 if began_ahead else since_ms)
-    first_ms = history.sort_out(context, context.ticks.timetable(schedule), job_key, job_row, after_ms)
+    first_ms = history.repair_history(context, context.ticks.timetable(schedule), job_key, job_row, after_ms)
     if first_ms is None:
         return True
     if schedule.every_ms and not began_ahead:
         # An interval's start is not stored: its first tick stands for it.
         after_ms = max(after_ms, first_ms - 1)
-    job_row = _repair_stamps(context, job_key, job_row)
+    job_row = _repair_timestamps(context, job_key, job_row)
     if job_row[rows.JOB_STATE] == rows.JOB_COMPLETED:
         job_row = _reopen(context, schedule, job_key, job_row)
     _wait_after(context, schedule, job_key, job_row, after_ms)
@@ -100,14 +100,14 @@ def _repair_series(context: ApplyContext, job_key: bytes, job_row: bytes) -> boo
 
 def _repair_completed(context: ApplyContext, schedule: Schedule, job_key: bytes, job_row: bytes) -> bool:
     """The job stays completed and keeps its skips. A new schedule may then begin at once."""
-    if history.sort_out(context, context.ticks.timetable(schedule), job_key, job_row, keys.MAX_MS) is None:
+    if history.repair_history(context, context.ticks.timetable(schedule), job_key, job_row, keys.MAX_MS) is None:
         return True
-    job_row = rows.changed_job(_repair_stamps(context, job_key, job_row), scheduled_for_ms=context.rewind.to_ms)
+    job_row = rows.changed_job(_repair_timestamps(context, job_key, job_row), scheduled_for_ms=context.rewind.to_ms)
     context.writer.put(context.tables.jobs, job_key, job_row)
     return False
 
 
-def _repair_stamps(context: ApplyContext, job_key: bytes, job_row: bytes) -> bytes:
+def _repair_timestamps(context: ApplyContext, job_key: bytes, job_row: bytes) -> bytes:
     """Takes the times of the job's past events out of the future. Returns the job's row."""
     writer, extras, now_ms, to_ms = context.writer, context.tables.extras, context.now_ms, context.rewind.to_ms
     for kind in (keys.EXTRA_SCHEDULED_SINCE, keys.EXTRA_LAST_TRIGGER):
@@ -133,7 +133,7 @@ def _repair_backlog(context: ApplyContext, schedule: Schedule, job_key: bytes, j
         context.writer.delete(context.tables.extras, keys.extra(job_key, keys.EXTRA_TICK_NUMBER))
 
 
-def _may_go_on(context: ApplyContext, schedule: Schedule, job_key: bytes, job_row: bytes) -> bool:
+def _may_reopen(context: ApplyContext, schedule: Schedule, job_key: bytes, job_row: bytes) -> bool:
     """Whether a completed job ended only because the clock was ahead, and still has its name and its calendars."""
     job, settings = rows.JobRow.unpack(job_row), context.catalog.profile(job_row[rows.JOB_PROFILE]).message
     return (
@@ -155,7 +155,7 @@ def _reopen(context: ApplyContext, schedule: Schedule, job_key: bytes, job_row: 
     job_row = rows.changed_job(job_row, state=rows.JOB_AWAITING_TICKS)
     context.writer.put(context.tables.jobs, job_key, job_row)
     context.writer.put(context.tables.starved, job_row[rows.JOB_SCHEDULE] + job_key, b"")
-    schedules.look_at_starved(context, schedule)
+    schedules.request_stamping(context, schedule)
     return job_row
 
 

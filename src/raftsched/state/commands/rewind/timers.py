@@ -72,8 +72,8 @@ def _move_retry(context: ApplyContext, key: bytes) -> None:
     if not excess_ms:
         return
     # A lease from before the rewind may have failed after it.
-    is_right = context.rewind.to_ms <= execution.ended_ms <= context.now_ms
-    retry_ms = execution.changed_ms if is_right else max(context.now_ms, execution.changed_ms - excess_ms)
+    is_correct = context.rewind.to_ms <= execution.ended_ms <= context.now_ms
+    retry_ms = execution.changed_ms if is_correct else max(context.now_ms, execution.changed_ms - excess_ms)
     due.remove(context, key)
     due.put(context, keys.due(execution.job, retry_ms, keys.unpack_id(execution_key)), rows.DUE_RETRY)
     context.executions.put(

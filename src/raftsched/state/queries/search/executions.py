@@ -30,17 +30,17 @@ def newest_first(
     matcher = ExecutionMatcher(view, wanted, needs_error=only_failed)
     links = {job: _link_until(view, job, newest_id) for job in matcher.jobs or ()}
     if not links or None in links.values():
-        return _Search(view, matcher).walk(newest_id)
-    walks = [_along(view, matcher, job, link) for job, link in links.items() if link]
-    return heapq.merge(*walks, key=attrgetter("position"), reverse=True)
+        return _Search(view, matcher).scan(newest_id)
+    scans = [_scan_history(view, matcher, job, link) for job, link in links.items() if link]
+    return heapq.merge(*scans, key=attrgetter("position"), reverse=True)
 
 
 def of_job(view: View, wanted: ExecutionFilter, link: int) -> Iterator[Step[int]]:
     """Follows the history of the filter's job, starting at one of its executions."""
-    return _along(view, ExecutionMatcher(view, wanted), wanted.job_id, link)
+    return _scan_history(view, ExecutionMatcher(view, wanted), wanted.job_id, link)
 
 
-def _along(view: View, matcher: ExecutionMatcher, job: int, link: int) -> Iterator[Step[int]]:
+def _scan_history(view: View, matcher: ExecutionMatcher, job: int, link: int) -> Iterator[Step[int]]:
     for execution, execution_row, previous in chain(view, job, link):
         matcher.cost += LOOKUP_COST
         if execution_row is not None and matcher.matches(execution, execution_row):
@@ -92,8 +92,8 @@ def dead_letters(
 
 def dead_letters_by_job(view: View, namespace: str, most: int) -> Counter[int]:
     """Counts the newest unresolved dead letters of a namespace."""
-    walk = dead_letters(view, ExecutionFilter(namespace=namespace), (keys.MAX_MS, 0), backwards=True)
-    return Counter(rows.number_at(found[1], rows.EXECUTION_JOB) for _, _, found in islice(walk, most) if found)
+    scan = dead_letters(view, ExecutionFilter(namespace=namespace), (keys.MAX_MS, 0), backwards=True)
+    return Counter(rows.number_at(found[1], rows.EXECUTION_JOB) for _, _, found in islice(scan, most) if found)
 
 
 def dead_span_ms(view: View, namespace: int) -> tuple[int, int]:
@@ -126,7 +126,7 @@ class _Search:
         self._kinds = self._matcher.kinds()
         self._unindexed = execution_index.unindexed_until(view)
 
-    def walk(self, newest: int) -> Iterator[Step[int]]:
+    def scan(self, newest: int) -> Iterator[Step[int]]:
         matcher = self._matcher
         while newest > 0:
             ranges, newest = self._candidates(newest)

@@ -36,7 +36,7 @@ class _Matcher:
         self._names = {field: name for field in ("namespace", "queue", "handler") if (name := getattr(wanted, field))}
         self._profiles: dict[bytes, bool] = {}
         self._name_part = _folded(wanted.name_contains)
-        self._step_part = _tight(self._name_part) if wanted.search_steps else ""
+        self._step_part = _without_slash_spaces(self._name_part) if wanted.search_steps else ""
         # Most jobs are no steps, and their neighbours are ruled out without a lookup.
         self._no_steps = range(0)
         self._labels = dict(wanted.labels)
@@ -75,7 +75,7 @@ class _Matcher:
         self.cost += 2 * DECODE_COST
         if (step := step_name(self._view, job)) is None:
             self._no_steps = jobs_between_workflows(self._view, job)
-        return step is not None and self._step_part in _tight(_folded(step.title))
+        return step is not None and self._step_part in _without_slash_spaces(_folded(step.title))
 
 
 class JobMatcher(_Matcher):
@@ -192,7 +192,7 @@ def _folded(text: str) -> str:
     return text.lower() if text.isascii() else text.translate(_FOLDED)
 
 
-def _tight(text: str) -> str:
+def _without_slash_spaces(text: str) -> str:
     """People type "import / prices" with and without the spaces."""
     return text.replace(" /", "/").replace("/ ", "/")
 

@@ -20,12 +20,12 @@ class Step(NamedTuple, Generic[Position]):
     found: Found | None = None
 
 
-def take(walk: Iterable[Step[Position]], *, limit: int, max_cost: int) -> Page[Found, Position]:
+def take(scan: Iterable[Step[Position]], *, limit: int, max_cost: int) -> Page[Found, Position]:
     """Up to `limit` matches for about `max_cost`; both are at least 1. The page's `examined` is the cost."""
     items: list[Found] = []
     cost = 0
     following = None
-    for step in walk:
+    for step in scan:
         if len(items) == limit or cost >= max_cost:
             following = step.position
             break

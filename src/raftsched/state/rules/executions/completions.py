@@ -17,7 +17,7 @@ def ended(context: ApplyContext, executions: EndedExecutions, status: ExecutionS
     """
     if status == ExecutionState.SUCCEEDED:
         context.queues.count_block(Flow.SUCCEEDED, executions.profile_counts)
-    for follow in context.end_followers:
+    for follow in context.completion_listeners:
         follow(context, executions, status)
 
 

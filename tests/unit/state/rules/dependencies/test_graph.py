@@ -225,7 +225,7 @@ def test_of_a_completion_and_a_cancel_in_one_entry_the_first_wins(world: Graph, 
         assert list(results[1].stale) == [execution]  # type: ignore[union-attr]
         assert [world.state(job) for job in (join, strict)] == [FIRED, UPSTREAM_FAILED]
     else:
-        assert [type(result).__name__ for result in results] == ["Settled", "Rejected"]
+        assert [type(result).__name__ for result in results] == ["Acknowledged", "Rejected"]
         assert [world.state(job) for job in (join, strict)] == [FIRED, FIRED]
 
 

@@ -16,7 +16,7 @@ from raftsched.model.retry import RUN_TIMEOUT_CLASS
 from raftsched.state.queries.cluster import kept
 from raftsched.state.queries.executions import attempts_of, get_execution
 from raftsched.state.queries.search.executions import newest_first
-from raftsched.state.results import Settled
+from raftsched.state.results import Acknowledged
 from raftsched.store import id_columns, keys
 from raftsched.v1 import execution_pb2, worker_pb2
 from tests.unit.state.support.costs import PAGE_BYTES, count_calls, written_bytes
@@ -53,7 +53,7 @@ def report(node: Node, token: int, executions: Sequence[int], **kind: Any) -> wo
 
 def send(node: Node, message: worker_pb2.Fail, level: int = levels.LEVEL_2) -> list[int]:
     """Returns the stale executions. A proposer at level 1 makes no blocks."""
-    return sorted(one for command, _ in fail_commands(message, level) for one in node.want(Settled, command).stale)
+    return sorted(one for command, _ in fail_commands(message, level) for one in node.want(Acknowledged, command).stale)
 
 
 def visible(node: Node) -> list[object]:

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.state.results import Leased, SessionOpened, Settled
+from raftsched.state.results import Acknowledged, Leased, SessionOpened
 from raftsched.store import keys
 from raftsched.v1 import worker_pb2
 from tests.unit.state.support.machines import LEASED, QUEUE, SUCCEEDED, Node, ack_command, replayed, wrapped
@@ -97,7 +97,7 @@ def test_a_report_about_another_sessions_lease_is_stale(node: Node) -> None:
     def report(session: int, operation: object) -> list[int]:
         command = wrapped(operation)
         command.session = session
-        return list(node.want(Settled, command).stale)
+        return list(node.want(Acknowledged, command).stale)
 
     ack = ack_command(leased.token, [execution])
     for operation in (

@@ -7,7 +7,7 @@ import pytest
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import InvalidField
 from raftsched.model.limits import BACKOFF_MAX_MS, MAX_ATTEMPTS_MAX, MAX_LOST_LEASES
-from raftsched.state.results import Settled
+from raftsched.state.results import Acknowledged
 from raftsched.store import keys
 from raftsched.v1 import job_pb2
 from tests.unit.state.support.machines import (
@@ -30,7 +30,7 @@ def end(node: Node, token: int, execution: int = 1, **says: Any) -> list[int]:
     """The attempt under this token ends as the worker says."""
     command = command_pb2.Fail()
     command.failures.add(token=token, execution=execution, started_ms=5, ended_ms=6, **says)
-    return list(node.want(Settled, command).stale)
+    return list(node.want(Acknowledged, command).stale)
 
 
 def test_a_fixed_backoff_stays_and_a_linear_one_grows_by_its_first(node: Node) -> None:
