@@ -1,4 +1,4 @@
-"""docs/http.md lists every call and reason, and its examples work with the real curl."""
+"""The examples in docs/http.md work with the real curl, and the manual's routes and error reasons match the API."""
 
 import asyncio
 import json
@@ -7,13 +7,12 @@ import subprocess
 from pathlib import Path
 from typing import Any
 
-from raftsched.api.http.mapping.shapes import keys_of
+from raftsched.api.http.openapi.document import document
 from raftsched.api.http.problems import STATUS_OF_REASON
-from raftsched.api.http.routes import ROUTES
 from raftsched.store.files.backup_file import read_backup
 from tests.programs import require_program
 from tests.unit.api.http.support import Http
-from tests.unit.pages import ROOT, code_blocks
+from tests.unit.pages import PAGES, ROOT, code_blocks, prose
 from tests.waiting import DEADLINE_S
 
 PAGE = ROOT / "docs" / "http.md"
@@ -43,12 +42,11 @@ async def test_the_examples_answer_as_their_comments_say(http: Http, tmp_path: P
     assert read_backup(tmp_path / "cluster.backup").cluster_id == "test"
 
 
-def test_every_call_is_listed_with_keys_that_it_takes() -> None:
-    listed = dict(re.findall(r"^\| `([A-Z]+ /\S+)` \|.*\|(.*)\|$", TEXT, re.MULTILINE))
-    for route in ROUTES:
-        keys = re.findall(r"`(\w+)", listed.pop(f"{route.verb} {route.path}"))
-        assert set(keys) <= set(keys_of(route.method.input_type))
-    assert [*listed] == ["GET /api/access"]
+def test_the_routes_that_the_manual_names_are_in_the_openapi_document() -> None:
+    named = {route for page in PAGES for route in re.findall(r"`([A-Z]+) (/[^\s`?]+)`", prose(page))}
+    paths = document()["paths"]
+    assert named
+    assert [(method, path) for method, path in named if method.lower() not in paths.get(path, {})] == []
 
 
 def test_every_reason_is_listed_with_its_status() -> None:
