@@ -96,7 +96,7 @@ class ApplyContext:
         # Told of executions that have ended, see completions.py.
         self.completion_listeners: Sequence[Callable[[ApplyContext, EndedExecutions, ExecutionState], None]] = ()
 
-    def rise_to(self, level: int) -> None:
+    def raise_level_to(self, level: int) -> None:
         """Replaces `executions`, `feed` and `names`, so nothing else may keep these from one command to the next."""
         changes = self.feed.changes
         self._use_level(level)

@@ -420,13 +420,13 @@ def _watch_writes(machine: SimMachine, writer: Writer, witness: Witness) -> None
 
     writer.put_many = watched_put_many  # type: ignore[method-assign, assignment]
     writer.put = watched_put  # type: ignore[method-assign, assignment]
-    rise_to = machine._context.rise_to
+    raise_level_to = machine._context.raise_level_to
 
     def watched_rise_to(level: int) -> None:
-        rise_to(level)
+        raise_level_to(level)
         _watch_executions(machine, witness)
 
-    machine._context.rise_to = watched_rise_to  # type: ignore[method-assign]
+    machine._context.raise_level_to = watched_rise_to  # type: ignore[method-assign]
     _watch_executions(machine, witness)
 
 

@@ -29,7 +29,7 @@ class CancellableJob(NamedTuple):
 
     job_key: bytes
     job_row: bytes
-    under_way: list[unfinished.Execution]
+    in_flight: list[unfinished.Execution]
     has_older: bool
 
 
@@ -49,11 +49,11 @@ def apply_cancel_job(context: ApplyContext, command: command_pb2.CancelJob) -> J
     jobs = [one for one in (find_cancellable(context, *item) for item in named.items()) if one is not None]
     if not jobs and job_row[rows.JOB_STATE] != rows.JOB_CANCELLED:
         raise JobFinished(job=str(command.job))
-    under_way = sorted((execution for one in jobs for execution in one.under_way), reverse=True)
-    for execution_key, execution_row in under_way:
+    in_flight = sorted((execution for one in jobs for execution in one.in_flight), reverse=True)
+    for execution_key, execution_row in in_flight:
         if execution_row[rows.EXECUTION_STATUS] == ExecutionState.RUNNING:
             raise JobRunning(job=str(command.job), execution=str(keys.unpack_id(execution_key)))
-    for execution_key, execution_row in under_way:
+    for execution_key, execution_row in in_flight:
         session, token = keys.unpack_pair(execution_row[rows.EXECUTION_LEASE])
         if execution_row[rows.EXECUTION_STATUS] == ExecutionState.LEASED and (execution_key, token) not in dropped:
             return CancelNeedsWorker(command.job, keys.unpack_id(execution_key), token, session)
@@ -66,19 +66,19 @@ def find_cancellable(context: ApplyContext, job_key: bytes, job_row: bytes) -> C
     """None for a job that is cancelled, or has nothing left to run."""
     if job_row[rows.JOB_STATE] == rows.JOB_CANCELLED:
         return None
-    under_way, has_older = unfinished.in_flight(context, job_key, job_row)
-    has_work = under_way or predecessor_runs.has_stalled_queue(context, job_key)
+    in_flight, has_older = unfinished.in_flight(context, job_key, job_row)
+    has_work = in_flight or predecessor_runs.has_stalled_queue(context, job_key)
     is_over = job_row[rows.JOB_STATE] in (rows.JOB_FIRED, rows.JOB_COMPLETED) and not has_work
     if is_over and not (context.level >= levels.LEVEL_3 and running_backfills(context.writer, job_key)):
         return None
-    return CancellableJob(job_key, job_row, under_way, has_older)
+    return CancellableJob(job_key, job_row, in_flight, has_older)
 
 
 def cancel_unstarted(context: ApplyContext, job: CancellableJob) -> None:
     """Cancels a job none of whose executions has begun."""
     # First of all, or the end of the one before would start the next.
     overlap.skip_queued(context, job.job_key, job.job_row, execution_pb2.SKIP_REASON_CANCELLED)
-    for execution_key, execution_row in job.under_way:
+    for execution_key, execution_row in job.in_flight:
         _cancel_execution(context, execution_key, execution_row)
     if job.has_older:
         cancel_when_leased(context, job.job_key)
@@ -135,24 +135,24 @@ def end_as_cancelled(context: ApplyContext, execution_key: bytes, execution_row:
 def _stop_waiting(context: ApplyContext, number: int, job_row: bytes, job: rows.JobRow) -> None:
     """Removes the job from due or starved; occurrences that have passed are recorded as skipped."""
     job_key = keys.pack_id(number)
-    tick_number, is_starved = None, False
+    tick_number, is_awaiting_ticks = None, False
     if job.schedule and job.state != rows.JOB_COMPLETED:
         schedule = context.catalog.schedule(job_row[rows.JOB_SCHEDULE])
         context.ticks.use(schedule, -1)
         # A paused job may have such a row too.
-        is_starved = context.writer.delete(context.tables.starved, keys.awaiting_ticks(job.schedule, number))
+        is_awaiting_ticks = context.writer.delete(context.tables.starved, keys.awaiting_ticks(job.schedule, number))
         timetable = context.ticks.timetable(schedule)
         tick_number = catch_up.saved_tick_number(context, timetable, job_key, job.scheduled_for_ms)
         catch_up.caught_up(context, job_key, job_row)
     if job.state == rows.JOB_WAITING:
         due_entry.remove(context, job_key, job_row)
-    elif job.state != rows.JOB_PAUSED and not is_starved:
+    elif job.state != rows.JOB_PAUSED and not is_awaiting_ticks:
         return
     # A prune or a replacement pauses a one-off only to keep it from firing until this cancel.
     is_paused = job.state == rows.JOB_PAUSED and not retirement_flags.is_retired(context.writer, job_key)
     reason = execution_pb2.SKIP_REASON_PAUSED if is_paused else execution_pb2.SKIP_REASON_CANCELLED
     jitter_ms = context.catalog.profile(job_row[rows.JOB_PROFILE]).jitter_of(number)
-    if is_starved:
+    if is_awaiting_ticks:
         if context.level >= levels.LEVEL_3:
             skipped.record_between(context, job_key, job_row, reason, job.scheduled_for_ms, context.now_ms - jitter_ms)
         return

@@ -33,12 +33,12 @@ def apply_delete_job(context: ApplyContext, command: command_pb2.DeleteJob) -> J
         if not 0 < command.job <= context.state.jobs:
             raise JobNotFound(job=str(command.job))
         return JobChanged(command.job)
-    under_way, _ = unfinished.in_flight(context, job_key, job_row)
+    in_flight, _ = unfinished.in_flight(context, job_key, job_row)
     named = declarations.retiring_predecessors(context, job_key, job_row) if command.by_name else {}
     predecessor_jobs = [one for one in (find_cancellable(context, *item) for item in named.items()) if one is not None]
     for execution_key, execution_row in (
-        *under_way,
-        *(execution for one in predecessor_jobs for execution in one.under_way),
+        *in_flight,
+        *(execution for one in predecessor_jobs for execution in one.in_flight),
     ):
         if execution_row[_STATUS] in _LEASED_STATES:
             raise JobStateForbids(

@@ -37,7 +37,7 @@ MAX_FIRED = 10_000
 LIGHT_FROM, LIGHT_ROWS = 1_000, 1.2
 
 _WAITING = bytes((rows.JOB_WAITING,))
-_STARVED = bytes((rows.JOB_AWAITING_TICKS,))
+_AWAITING_TICKS = bytes((rows.JOB_AWAITING_TICKS,))
 _PENDING = status(ExecutionState.PENDING)
 # Local names spare the loops below an attribute look-up for each row.
 _STATE = rows.JOB_STATE
@@ -314,7 +314,7 @@ def _skip(context: ApplyContext, timetable: Timetable, step: _Step, jobs: DueJob
 def _next_state(step: _Step) -> tuple[bytes, bytes]:
     """State and scheduled_for_ms of a job's row after this step."""
     if step.next_ms is None:
-        return _STARVED, keys.pack_id(step.fire_ms)
+        return _AWAITING_TICKS, keys.pack_id(step.fire_ms)
     return _WAITING, keys.pack_id(step.next_ms)
 
 

@@ -114,8 +114,8 @@ def resume_job(context: ApplyContext, command: command_pb2.ResumeJob) -> JobChan
         _resume_dependent(context, job_key, job_row)
         return JobChanged(command.job)
     _record_resumption(context, job_key, job_row)
-    starved = keys.awaiting_ticks(keys.unpack_small_id(job_row[rows.JOB_SCHEDULE]), command.job)
-    if context.writer.get(context.tables.starved, starved) is not None:
+    awaiting_key = keys.awaiting_ticks(keys.unpack_small_id(job_row[rows.JOB_SCHEDULE]), command.job)
+    if context.writer.get(context.tables.awaiting_key, awaiting_key) is not None:
         context.writer.put(context.tables.jobs, job_key, rows.changed_job(job_row, state=rows.JOB_AWAITING_TICKS))
         schedules.request_stamping(context, context.catalog.schedule(job_row[rows.JOB_SCHEDULE]))
     else:

@@ -76,7 +76,7 @@ def _stamp(context: ApplyContext, schedule: Schedule, limit: int) -> int:
     place = meta_keys.meta_stamping(schedule.id)
     from_job = keys.unpack_id(writer.get(tables.meta, place) or keys.pack_id(0))
     prefix = keys.pack_small_id(schedule.id)
-    cursor = writer.cursor(tables.starved)
+    cursor = writer.cursor(tables.awaiting_keys)
     found = []
     if cursor.set_range(keys.awaiting_ticks(schedule.id, from_job)):
         found = [key for key in islice(cursor.iternext(values=False), limit + 1) if key.startswith(prefix)]
@@ -91,14 +91,14 @@ def _stamp(context: ApplyContext, schedule: Schedule, limit: int) -> int:
     return max(len(found), 1)
 
 
-def _stamp_jobs(context: ApplyContext, schedule: Schedule, starved: list[bytes]) -> None:
+def _stamp_jobs(context: ApplyContext, schedule: Schedule, awaiting_keys: list[bytes]) -> None:
     writer, tables = context.writer, context.tables
     timetable = context.ticks.timetable(schedule)
-    found = writer.get_all(tables.jobs, [key[keys.AWAITING_TICKS_JOB] for key in starved])
+    found = writer.get_all(tables.jobs, [key[keys.AWAITING_TICKS_JOB] for key in awaiting_keys])
     job_keys, job_values, gone = [], [], []
     due_jobs, due_ms = [], []
     for tick, jobs in grouped(
-        [job_row[rows.JOB_SCHEDULED_FOR] for job_row in found], list(zip(starved, found, strict=True))
+        [job_row[rows.JOB_SCHEDULED_FOR] for job_row in found], list(zip(awaiting_keys, found, strict=True))
     ):
         next_ms = timetable.after(keys.unpack_id(tick))
         if next_ms is None:
@@ -120,7 +120,7 @@ def _stamp_jobs(context: ApplyContext, schedule: Schedule, starved: list[bytes])
             job_keys.append(key[keys.AWAITING_TICKS_JOB])
             gone.append(key)
     if gone:
-        writer.delete_many(tables.starved, gone)
+        writer.delete_many(tables.awaiting_keys, gone)
         writer.put_many(tables.jobs, job_keys, job_values)
         due.put_jobs(context, due_jobs, due_ms, rows.DUE_TICK)
 
@@ -129,7 +129,7 @@ def _complete(context: ApplyContext, jobs: Sequence[tuple[bytes, bytes]]) -> Non
     """Ends jobs that no tick comes for any more; those that are paused once they are resumed."""
     over = [(key, job_row) for key, job_row in jobs if job_row[rows.JOB_STATE] == rows.JOB_AWAITING_TICKS]
     if over:
-        context.writer.delete_many(context.tables.starved, [key for key, _ in over])
+        context.writer.delete_many(context.tables.awaiting_keys, [key for key, _ in over])
     for key, job_row in over:
         completion.complete(context, key[keys.AWAITING_TICKS_JOB], job_row)
 
@@ -140,7 +140,7 @@ def _trim(context: ApplyContext, schedule: Schedule) -> None:
     A job that waits needs those from the one it waits for, and its row is due at most the longest jitter later. One
     that is paused needs the latest, and if it catches up with more than that, the latest ones.
     """
-    cursor = context.writer.cursor(context.tables.starved)
+    cursor = context.writer.cursor(context.tables.awaiting_keys)
     prefix = keys.pack_small_id(schedule.id)
     if cursor.set_range(prefix) and cursor.key().startswith(prefix):
         return

@@ -25,7 +25,7 @@ def apply_set_level(context: ApplyContext, command: command_pb2.SetLevel) -> Don
     if command.level != context.level + 1:
         raise InvalidField(f"must be {context.level + 1}: the level rises one at a time", field="level")
     check_level("the cluster", command.level, command.release)
-    context.rise_to(command.level)
+    context.raise_level_to(command.level)
     context.writer.put(context.tables.meta, meta_keys.META_FORMAT, keys.pack_small_id(format_of_level(command.level)))
     context.writer.put(context.tables.meta, meta_keys.META_LEVEL_RELEASE, command.release.encode())
     if command.level == levels.LEVEL_2:

@@ -260,15 +260,15 @@ def _skip_what_is_due(context: ApplyContext, job_key: bytes, job_row: bytes, rea
     """Records the ticks that have passed unfired. A paused job's ticks have the reason PAUSED."""
     if job_row[rows.JOB_STATE] == rows.JOB_PAUSED:
         reason = execution_pb2.SKIP_REASON_PAUSED
-    starved = keys.awaiting_ticks(keys.unpack_small_id(job_row[rows.JOB_SCHEDULE]), keys.unpack_id(job_key))
-    is_starved = context.writer.get(context.tables.starved, starved) is not None
+    awaiting_key = keys.awaiting_ticks(keys.unpack_small_id(job_row[rows.JOB_SCHEDULE]), keys.unpack_id(job_key))
+    is_awaiting_ticks = context.writer.get(context.tables.awaiting_key, awaiting_key) is not None
     if (
         job_row[rows.JOB_STATE] in (rows.JOB_WAITING, rows.JOB_PAUSED)
-        and not is_starved
+        and not is_awaiting_ticks
         and _has_come(context, job_row)
     ):
         _record_passed(context, job_key, job_row, reason)
-    elif is_starved and context.level >= levels.LEVEL_3:
+    elif is_awaiting_ticks and context.level >= levels.LEVEL_3:
         processed_ms = keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR])
         skipped.record_between(context, job_key, job_row, reason, processed_ms, context.now_ms)
 
@@ -392,7 +392,7 @@ def _change_schedule(
     )
     context.writer.put(context.tables.jobs, job_key, changed)
     if state == rows.JOB_AWAITING_TICKS:
-        context.writer.put(context.tables.starved, new_schedule + job_key, b"")
+        context.writer.put(context.tables.awaiting_key, new_schedule + job_key, b"")
         schedules.request_stamping(context, context.catalog.schedule(new_schedule))
     elif not is_paused:
         due_entry.put(context, job_key, changed)
@@ -407,7 +407,7 @@ def _leave_schedule(context: ApplyContext, job_key: bytes, job_row: bytes) -> No
     if job_row[rows.JOB_SCHEDULE] == rows.NO_SCHEDULE:
         return
     schedule = context.catalog.schedule(job_row[rows.JOB_SCHEDULE])
-    context.writer.delete(context.tables.starved, keys.awaiting_ticks(schedule.id, keys.unpack_id(job_key)))
+    context.writer.delete(context.tables.awaiting_key, keys.awaiting_ticks(schedule.id, keys.unpack_id(job_key)))
     catch_up.caught_up(context, job_key, job_row)
     if job_row[rows.JOB_STATE] != rows.JOB_COMPLETED:
         context.ticks.use(schedule, -1)

@@ -154,7 +154,7 @@ def _reopen(context: ApplyContext, schedule: Schedule, job_key: bytes, job_row: 
         context.names.put(profile.message.namespace, name, job_key)
     job_row = rows.changed_job(job_row, state=rows.JOB_AWAITING_TICKS)
     context.writer.put(context.tables.jobs, job_key, job_row)
-    context.writer.put(context.tables.starved, job_row[rows.JOB_SCHEDULE] + job_key, b"")
+    context.writer.put(context.tables.awaiting_key, job_row[rows.JOB_SCHEDULE] + job_key, b"")
     schedules.request_stamping(context, schedule)
     return job_row
 
@@ -181,11 +181,11 @@ def _wait_after(context: ApplyContext, schedule: Schedule, job_key: bytes, job_r
         state = rows.JOB_AWAITING_TICKS if next_ms is None else rows.JOB_WAITING
     job_row = rows.changed_job(job_row, state=state, scheduled_for_ms=next_ms or after_ms)
     context.writer.put(context.tables.jobs, job_key, job_row)
-    starved = job_row[rows.JOB_SCHEDULE] + job_key
+    awaiting_key = job_row[rows.JOB_SCHEDULE] + job_key
     if next_ms is None:
-        context.writer.put(context.tables.starved, starved, b"")
+        context.writer.put(context.tables.awaiting_key, awaiting_key, b"")
     else:
-        context.writer.delete(context.tables.starved, starved)
+        context.writer.delete(context.tables.awaiting_key, awaiting_key)
     if state == rows.JOB_WAITING:
         due_entry.put(context, job_key, job_row)
     elif state == rows.JOB_PAUSED:
