@@ -15,7 +15,7 @@ from pathlib import Path
 
 from bench.apply_hot_path import START_MS, Bench, print_profile, profiler
 from bench.midnight.load import QUEUES, TENANT_LIMITS, Load, add_options, loads_of
-from raftsched.api.jobs.creation import converted
+from raftsched.api.jobs.creation import convert_request
 from raftsched.api.schedules.recurrence import no_calendar
 from raftsched.api.workflows.convert import create_workflow_command
 from raftsched.client.messages.convert import job_message, node_message
@@ -44,7 +44,7 @@ def register(bench: Bench, load: Load) -> None:
 
     specs = load.jobs(due_time)
     while jobs := [job_message(spec, "default") for spec in islice(specs, _CREATED_AT_ONCE)]:
-        apply(converted(job_pb2.BatchCreateJobsRequest(jobs=jobs), START_MS, no_calendar, level=level))
+        apply(convert_request(job_pb2.BatchCreateJobsRequest(jobs=jobs), START_MS, no_calendar, level=level))
     for number, nodes in enumerate(load.workflows(due_time)):
         apply(create_workflow_command([node_message(node, "default") for node in nodes], f"flow-{number}", START_MS))
     for tenant, (concurrency, weight) in TENANT_LIMITS.items() if "limits" in load.traits else ():

@@ -7,7 +7,7 @@ from datetime import timedelta
 import pytest
 
 from raftsched.api.jobs import setting_table
-from raftsched.api.jobs.setting_table import answer_from_table
+from raftsched.api.jobs.setting_table import read_from_table
 from raftsched.api.jobs.settings import job_settings, profile_bytes
 from raftsched.cli.jobs.commands import create, job_spec
 from raftsched.client import Client, JobSpec
@@ -51,7 +51,7 @@ def test_an_option_reaches_the_profile_and_comes_back(setting: Setting) -> None:
     assert getattr(profile, setting.stored) == highest
 
     answer = job_pb2.Job()
-    answer_from_table(answer, profile)
+    read_from_table(answer, profile)
     expected = timedelta(milliseconds=highest) if is_duration else highest
     assert getattr(convert.job_value(answer), setting.name) == expected
 
@@ -66,9 +66,9 @@ def test_a_setting_is_refused_below_its_level_in_any_command(monkeypatch: pytest
     monkeypatch.setattr(setting_table, "SETTINGS", [Setting("max_runs", "max_runs", level=levels.LEVEL_3)])
     monkeypatch.setattr(setting_table, "_NEWEST_LEVEL", levels.LEVEL_3)
     plain, new = ({"profiles": [command_pb2.Profile(max_runs=runs).SerializeToString()]} for runs in (0, 5))
-    assert setting_table.refusal_of_level(command_pb2.Command(create_jobs=plain), levels.LEVEL_2) is None
+    assert setting_table.level_refusal(command_pb2.Command(create_jobs=plain), levels.LEVEL_2) is None
     for parts in ({"create_jobs": new}, {"update_job": {"settings": new}}, {"ensure": {"create": new}}):
         command = command_pb2.Command(**parts)
-        assert setting_table.refusal_of_level(command, levels.LEVEL_3) is None
-        refusal = setting_table.refusal_of_level(command, levels.LEVEL_2)
+        assert setting_table.level_refusal(command, levels.LEVEL_3) is None
+        refusal = setting_table.level_refusal(command, levels.LEVEL_2)
         assert (refusal.reason, refusal.field) == ("NODE_TOO_OLD", "max_runs")

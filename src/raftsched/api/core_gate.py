@@ -9,7 +9,7 @@ from raftsched.api.calls.callers import caller_of
 from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.calls.shared_barrier import SharedBarrier
 from raftsched.api.calls.trace_context import trace_of
-from raftsched.api.jobs.setting_table import refusal_of_level
+from raftsched.api.jobs.setting_table import level_refusal
 from raftsched.api.ports import Core, Look
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import (
@@ -126,9 +126,7 @@ class CoreGate:
     ) -> Sequence[RaftschedError | None]:
         """For each command, the reason why it cannot be carried out now; None if there is no such reason."""
         level, disk_refusals = self._core.machine.level, await self._disk_refusals(commands, context)
-        return [
-            refusal_of_level(command, level) or other for command, other in zip(commands, disk_refusals, strict=True)
-        ]
+        return [level_refusal(command, level) or other for command, other in zip(commands, disk_refusals, strict=True)]
 
     async def _disk_refusals(
         self, commands: Sequence[command_pb2.Command], context: RpcContext

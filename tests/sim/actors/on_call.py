@@ -8,7 +8,7 @@ from google.protobuf.message import Message
 from raftsched.api.explain.jobs import explain_job
 from raftsched.api.explain.periods import explain_period, minute_period
 from raftsched.api.explain.queues import explain_queue
-from raftsched.api.explain.scene import Scene, reason_of
+from raftsched.api.explain.scene import ExplainContext, reason_of
 from raftsched.api.forecast.load import count_load
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.machine import Machine
@@ -69,7 +69,7 @@ class OnCall:
         )
         if count_load(view, now_ms, 1).overdue != overdue:
             raise Violation(f"the load does not show the {overdue} that are overdue")
-        scene = Scene(view, machine, now_ms, "UTC")
+        scene = ExplainContext(view, machine, now_ms, "UTC")
         if (reason_of(explain_queue(scene, QUEUE)[0]) == "QUEUE_PAUSED") != bool(
             view.entries(view.tables.queue_pauses)
         ):
@@ -77,7 +77,7 @@ class OnCall:
         for _ in range(min(_JOBS_PER_LOOK, machine.counters.jobs)):
             self._check_job(scene, self._rng.randint(1, machine.counters.jobs))
 
-    def _check_job(self, scene: Scene, job_id: int) -> None:
+    def _check_job(self, scene: ExplainContext, job_id: int) -> None:
         job = get_job(scene.view, job_id)
         if job is None:
             return

@@ -44,7 +44,7 @@ class AlertService(alert_pb2_grpc.AlertServiceServicer):
         scope = repr((request.resolved, request.namespace, request.job_id, request.job_name)).encode()
         paging = Paging(request, Listing.ALERTS, scope)
 
-        def walk(view: View) -> Rows:
+        def scan(view: View) -> Rows:
             if request.resolved:
                 return alert_rows.scan_back(view, alert_rows.RESOLVED, paging.position or keys.MAX_ID)
             return alert_rows.scan(view, alert_rows.OPEN, keys.pack_id(paging.position or 0))
@@ -53,7 +53,7 @@ class AlertService(alert_pb2_grpc.AlertServiceServicer):
             alert = Alert.FromString(value)
             return add_words(alert) if _matches(request, alert) else None
 
-        found, last, index = await self._page(request, context, walk, decode)
+        found, last, index = await self._page(request, context, scan, decode)
         if not request.resolved and not request.page_token and (known := await self._gate.core.status()).is_cut_off:
             alarm = Alert(
                 kind=alert_pb2.ALERT_KIND_NO_QUORUM, node=known.node_id, raise_time=alerts.stamp(known.now_ms)
@@ -134,12 +134,12 @@ class AlertService(alert_pb2_grpc.AlertServiceServicer):
         prefix = alert_rows.deliveries_of(request.channel)
         paging = Paging(request, Listing.ALERTS, prefix)
 
-        def walk(view: View) -> Rows:
+        def scan(view: View) -> Rows:
             if get_channel(view, request.channel) is None:
                 raise ChannelNotFound(f"There is no alert channel named {request.channel!r}.", field="channel")
             return alert_rows.scan_back(view, prefix, paging.position or keys.MAX_ID)
 
-        found, last, index = await self._page(request, context, walk, lambda _view, value: decode_delivery(value))
+        found, last, index = await self._page(request, context, scan, lambda _view, value: decode_delivery(value))
         token = paging.token(alert_rows.number_of(last) if last else None)
         return alert_pb2.ListAlertDeliveriesResponse(deliveries=found, next_page_token=token, index=index)
 
@@ -150,13 +150,13 @@ class AlertService(alert_pb2_grpc.AlertServiceServicer):
         return self._gate.response_index
 
     async def _page(
-        self, request: Any, context: RpcContext, walk: Callable[[View], Rows], decode: Callable[[View, bytes], T | None]
+        self, request: Any, context: RpcContext, scan: Callable[[View], Rows], decode: Callable[[View, bytes], T | None]
     ) -> tuple[list[T], bytes, int]:
         """A page's items, the key of the last one if more follow, and the index."""
         limit = page_size(request.page_size)
 
         def read(view: View) -> tuple[list[T], bytes, int]:
-            return *page_of(walk(view), partial(decode, view), limit), view.state().applied_index
+            return *page_of(scan(view), partial(decode, view), limit), view.state().applied_index
 
         return await self._gate.read(read, request.read, context)
 

@@ -10,7 +10,7 @@ from raftsched.api.apply.resources import Resource, plan_all
 from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.schedules.tick_wait import wait_for_ticks
-from raftsched.api.workflows.lifecycle import wait_for_walks
+from raftsched.api.workflows.lifecycle import wait_for_operations
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.errors import CalendarChanged, CalendarInUse, EtagMismatch
@@ -97,7 +97,7 @@ class Rollout:
             if not conflicted:
                 return round_number > 0
             for _, plan in conflicted:
-                await wait_for_walks(self._gate, plan.declared.id, self._context)
+                await wait_for_operations(self._gate, plan.declared.id, self._context)
             steps = await self._plan_again(conflicted)
         raise EtagMismatch("other callers keep changing the same resources; try again")
 

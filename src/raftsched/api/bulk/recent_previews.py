@@ -9,7 +9,7 @@ from dataclasses import dataclass
 
 from raftsched.v1 import bulk_pb2
 
-MOST_KEPT = 1_000
+MAX_PREVIEWS = 1_000
 
 
 @dataclass(slots=True)
@@ -24,7 +24,7 @@ class RecentPreviews:
     """A fingerprint stands for an action's kind and filter."""
 
     def __init__(self) -> None:
-        self._newest_first: deque[_Preview] = deque(maxlen=MOST_KEPT)
+        self._newest_first: deque[_Preview] = deque(maxlen=MAX_PREVIEWS)
 
     def note(self, fingerprint: bytes, page: bulk_pb2.PreviewBulkActionResponse, *, is_first: bool) -> None:
         if is_first:

@@ -31,23 +31,23 @@ from raftsched.store.environment import View, level_of
 from raftsched.v1 import bulk_pb2, bulk_pb2_grpc, execution_pb2, job_pb2
 
 # A page of a preview searches in so many turns of the event loop, each for about so many microseconds.
-PREVIEW_TURNS = 60
-TURN_COST = 4_000
+PREVIEW_SLICES = 60
+SLICE_COST = 4_000
 EXAMPLES = 10
 # Filters and refusals make an action large, so a page holds no more.
-MOST_LISTED = 100
+MAX_LISTED = 100
 
 _OUTPUT_ONLY = ("id", "state", "changed", "refused", "refusals", "progress", "caller", "create_time", "end_time")
 # A node of an earlier release would match other items without them.
 _FILTERS_OF_LEVEL_3 = ("recurring", "search_steps")
-_HELD = "a worker held an execution of the job"
+_LEASED = "a worker held an execution of the job"
 # The state keeps only a refusal's reason, so these words may change without a new level.
 _REFUSED_BECAUSE = {
     bulk_pb2.BULK_KIND_REPLAY_DEAD_LETTERS: "its job is cancelled, or it was discarded meanwhile",
     bulk_pb2.BULK_KIND_PAUSE_JOBS: "no run of the job was left to pause",
     bulk_pb2.BULK_KIND_RESUME_JOBS: "the job had ended meanwhile",
-    bulk_pb2.BULK_KIND_CANCEL_JOBS: _HELD,
-    bulk_pb2.BULK_KIND_DELETE_JOBS: _HELD,
+    bulk_pb2.BULK_KIND_CANCEL_JOBS: _LEASED,
+    bulk_pb2.BULK_KIND_DELETE_JOBS: _LEASED,
 }
 
 
@@ -75,26 +75,26 @@ class BulkService(bulk_pb2_grpc.BulkServiceServicer):
         if action.HasField("newest_id"):
             newest_id = min(newest_id, action.newest_id)
         position, first_position = place or (newest_id, newest_id)
-        answer = bulk_pb2.PreviewBulkActionResponse(index=state.applied_index, newest_id=first_position)
+        response = bulk_pb2.PreviewBulkActionResponse(index=state.applied_index, newest_id=first_position)
         action.newest_id = first_position
         if position <= first_position:
             position = min(position, newest_id)
         if action.HasField("due_jobs") and not place:
-            answer.due_jobs.CopyFrom(action.due_jobs)
-        for _ in range(PREVIEW_TURNS):
+            response.due_jobs.CopyFrom(action.due_jobs)
+        for _ in range(PREVIEW_SLICES):
             with self._core.store.read() as view:
-                page = take(_counted(view, action, position), limit=TURN_COST, max_cost=TURN_COST)
-            answer.count += len(page.items)
-            examples = [item for item, _ in page.items[: EXAMPLES - len(answer.example_ids)]]
-            answer.example_ids.extend(filter(None, examples))
+                page = take(_counted(view, action, position), limit=SLICE_COST, max_cost=SLICE_COST)
+            response.count += len(page.items)
+            examples = [item for item, _ in page.items[: EXAMPLES - len(response.example_ids)]]
+            response.example_ids.extend(filter(None, examples))
             if not page.next:
                 break
             position = page.next
             await asyncio.sleep(0)
         else:
-            answer.next_page_token = encode_token(Listing.BULK_PREVIEW, scope, position, first_position)
-        self._previews.note(fingerprint, answer, is_first=not place)
-        return answer
+            response.next_page_token = encode_token(Listing.BULK_PREVIEW, scope, position, first_position)
+        self._previews.note(fingerprint, response, is_first=not place)
+        return response
 
     async def CreateBulkAction(
         self, request: bulk_pb2.CreateBulkActionRequest, context: RpcContext
@@ -102,7 +102,7 @@ class BulkService(bulk_pb2_grpc.BulkServiceServicer):
         action = _checked(request.action)
         key = key_of(request)
         check_request_id(key)
-        create = command_pb2.CreateBulkAction(key=_own_key(key, context), fingerprint=_fingerprint(action))
+        create = command_pb2.CreateBulkAction(key=_scoped_key(key, context), fingerprint=_fingerprint(action))
         await self._gate.wait_readable(job_pb2.ReadOptions(linearizable=True), context)
         await require_level(levels.LEVEL_2, self._gate, context)
         with self._core.store.read() as view:
@@ -132,7 +132,7 @@ class BulkService(bulk_pb2_grpc.BulkServiceServicer):
         await self._gate.wait_readable(request.read, context)
         with self._core.store.read() as view:
             kept = bulk_actions.newest_first(view, paging.position or keys.MAX_ID)
-            numbers = list(islice(kept, min(paging.limit, MOST_LISTED)))
+            numbers = list(islice(kept, min(paging.limit, MAX_LISTED)))
             return bulk_pb2.ListBulkActionsResponse(
                 actions=[_message(view, number) for number in numbers],
                 next_page_token=paging.token(numbers[-1] if next(kept, None) else None),
@@ -173,7 +173,7 @@ class BulkService(bulk_pb2_grpc.BulkServiceServicer):
             return _message(view, number), view.state().applied_index
 
 
-def _own_key(request_id: str, context: RpcContext) -> str:
+def _scoped_key(request_id: str, context: RpcContext) -> str:
     """The request ids of bulk actions are shared by the whole cluster, so a namespace's callers get their own."""
     grant = call.identity.grant if (call := call_of(context)) else None
     if grant is None or not grant.namespace:

@@ -13,7 +13,7 @@ from raftsched.api.calls.validate import check_node_address, check_node_id
 from raftsched.api.cluster.backup import Backups
 from raftsched.api.cluster.membership import change_member, transfer
 from raftsched.api.core_gate import SERVES_NOTHING, CoreGate
-from raftsched.api.health.verdict import Judge
+from raftsched.api.health.verdict import HealthChecker
 from raftsched.api.jobs.messages import optional_duration, optional_timestamp, timestamp
 from raftsched.dispatch.cluster_view import ClusterView, DiskView
 from raftsched.internal.v1 import command_pb2
@@ -40,7 +40,7 @@ class ClusterService(cluster_pb2_grpc.ClusterServiceServicer):
         self._gate = gate
         self._core = gate.core
         self._backups = Backups(gate.core)
-        self._judge = Judge(gate.core, wall_ms)
+        self._health = HealthChecker(gate.core, wall_ms)
 
     async def GetStatus(
         self, request: cluster_pb2.GetStatusRequest, context: RpcContext
@@ -53,7 +53,7 @@ class ClusterService(cluster_pb2_grpc.ClusterServiceServicer):
         self, request: cluster_pb2.GetHealthRequest, context: RpcContext
     ) -> cluster_pb2.GetHealthResponse:
         known = await self._cluster_view(request, context)
-        return await self._judge.verdict(
+        return await self._health.verdict(
             known, self._alarms(known, self._core.machine.counters.dead_letters), request.read
         )
 

@@ -34,10 +34,10 @@ class DedupService(dedup_pb2_grpc.DedupServiceServicer):
     async def BulkChangeKeys(
         self, request: dedup_pb2.BulkChangeKeysRequest, context: RpcContext
     ) -> dedup_pb2.BulkChangeKeysResponse:
-        count, most = len(request.completions) + len(request.claims), limits.DEDUP_BULK_MAX_REQUESTS
-        if not 1 <= count <= most:
+        count, limit = len(request.completions) + len(request.claims), limits.DEDUP_BULK_MAX_REQUESTS
+        if not 1 <= count <= limit:
             raise InvalidField(
-                f"{count:,} claims and completions; 1–{most} are allowed", field="claims", limit=str(most)
+                f"{count:,} claims and completions; 1–{limit} are allowed", field="claims", limit=str(limit)
             )
         command = command_pb2.Command()
         completions, claims = command.change_keys.completions, command.change_keys.claims

@@ -30,7 +30,7 @@ from raftsched.v1 import cluster_pb2, event_pb2, event_pb2_grpc, job_pb2
 MAX_STREAMS = 1_000
 MAX_FILTER_JOBS = 1_000
 # Streams look for a new commit this often. They never ask for one, because a commit holds up the core thread.
-LOOK_EVERY_S = 0.1
+POLL_INTERVAL_S = 0.1
 # A stream without events reports its position this often; sooner while the position moves.
 HEARTBEAT_S = 3.5
 PROGRESS_S = 1.0
@@ -93,7 +93,7 @@ class EventService(event_pb2_grpc.EventServiceServicer):
         # Only the quorum can tell a node that is behind from a position that the cluster never reached.
         current = job_pb2.ReadOptions(linearizable=True)
         return await self._gate.read(
-            lambda view: (_first_position(view, request), _resolved(view, request)), current, context
+            lambda view: (_first_position(view, request), _resolve_filter(view, request)), current, context
         )
 
 
@@ -105,17 +105,17 @@ class _SharedReader:
         self._batches: dict[tuple[int, FeedFilter], asyncio.Task[tuple[Batch, FeedFilter]]] = {}
         self._timer: asyncio.Task[None] | None = None
         # The streams take one thread at most, so other calls always find one.
-        self._turn = asyncio.Lock()
+        self._read_lock = asyncio.Lock()
 
     async def wait_for_commit(self) -> None:
         """Returns after the next commit or change of health, or else within a second."""
         if self._timer is None or self._timer.done():
-            self._timer = asyncio.create_task(self._look(self._core.machine.committed_index, self._core.health))
+            self._timer = asyncio.create_task(self._poll(self._core.machine.committed_index, self._core.health))
         await asyncio.shield(self._timer)
 
-    async def _look(self, index: int, health: int) -> None:
-        for _ in range(round(PROGRESS_S / LOOK_EVERY_S)):
-            await asyncio.sleep(LOOK_EVERY_S)
+    async def _poll(self, index: int, health: int) -> None:
+        for _ in range(round(PROGRESS_S / POLL_INTERVAL_S)):
+            await asyncio.sleep(POLL_INTERVAL_S)
             if (self._core.machine.committed_index, self._core.health) != (index, health):
                 return
 
@@ -134,7 +134,7 @@ class _SharedReader:
                 present = with_successors(view, wanted)
                 return read_batch(view, position, present), present
 
-        async with self._turn:
+        async with self._read_lock:
             return await asyncio.to_thread(read)
 
 
@@ -165,7 +165,7 @@ def _check_filter(wanted: event_pb2.EventFilter) -> None:
         validate.check_job_name(name, "filter.job_names")
 
 
-def _resolved(view: View, request: event_pb2.WatchEventsRequest) -> FeedFilter:
+def _resolve_filter(view: View, request: event_pb2.WatchEventsRequest) -> FeedFilter:
     """The request's filter, with the present and the replaced jobs of its names. Raises JobNotFound."""
     wanted, names = request.filter, frozenset(request.filter.job_names)
     jobs = frozenset(wanted.job_ids)

@@ -1,6 +1,6 @@
 """Answers the searches among executions: ListExecutions, ListDeadLetters and ListFailureGroups.
 
-Each class checks one request, raising InvalidField. Its `answer` raises UnknownName and JobNotFound.
+Each class checks one request, raising InvalidField. Its `fetch_page` raises UnknownName and JobNotFound.
 """
 
 import copy
@@ -43,7 +43,7 @@ class ExecutionListing:
             request, Listing.EXECUTIONS, keys.pack_id(request.job_id) + canonical_bytes(request.filter)
         )
 
-    async def answer(
+    async def fetch_page(
         self, store: Store, message: Callable[[View, ExecutionRecord], execution_pb2.Execution]
     ) -> execution_pb2.ListExecutionsResponse:
         with store.read() as view:
@@ -55,10 +55,10 @@ class ExecutionListing:
                 wanted.job_id, wanted.job_name = self._paging.pair[1], ""
                 wanted.namespace = wanted.namespace or DEFAULT_NAME
             newest = _last_execution(view, wanted.job_id) if wanted.job_id else state.executions
-        walk = executions.of_job if wanted.job_id else executions.newest_first
+        scan = executions.of_job if wanted.job_id else executions.newest_first
         workers: dict[int, str] = {}
         page = SearchPage[execution_pb2.Execution, int](
-            lambda view, position: walk(view, wanted, position),
+            lambda view, position: scan(view, wanted, position),
             lambda view, execution, row: message(view, execution_record(view, execution, row, workers)),
             limit=self._paging.limit,
         )
@@ -83,7 +83,7 @@ class DeadLetterListing:
         listing = Listing.NEWEST_DEAD_LETTERS if self._backwards else Listing.DEAD_LETTERS
         self._paging = Paging(request, listing, namespace.encode() + canonical_bytes(request.filter))
 
-    async def answer(self, store: Store) -> execution_pb2.ListDeadLettersResponse:
+    async def fetch_page(self, store: Store) -> execution_pb2.ListDeadLettersResponse:
         with store.read() as view:
             namespace = interned_id(view, keys.NAMESPACE, self._filter.namespace, "namespace")
             wanted, index = resolved_execution_filter(view, self._filter), view.state().applied_index
@@ -112,7 +112,7 @@ class FailureListing:
         # By id: the group, and the times of its failures.
         self._groups: dict[str, tuple[execution_pb2.FailureGroup, list[int]]] = {}
 
-    async def answer(self, store: Store) -> execution_pb2.ListFailureGroupsResponse:
+    async def fetch_page(self, store: Store) -> execution_pb2.ListFailureGroupsResponse:
         with store.read() as view:
             wanted, state = resolved_execution_filter(view, self._filter), view.state()
         if not wanted.states:

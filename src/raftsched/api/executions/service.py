@@ -16,9 +16,9 @@ from raftsched.api.jobs.messages import (
     skipped_message,
 )
 from raftsched.api.jobs.names import resolve_job
-from raftsched.api.jobs.unstoppable import DROP_TIMEOUT_S, Unstoppable
-from raftsched.api.schedules.left_out import uses_excluding_calendars, with_left_out
-from raftsched.api.search.holder_pages import job_holders, page_of_holders
+from raftsched.api.jobs.unstoppable import DROP_TIMEOUT_S, ShieldedTasks
+from raftsched.api.schedules.left_out import uses_excluding_calendars, with_excluded_ticks
+from raftsched.api.search.holder_pages import jobs_to_page, page_across
 from raftsched.api.search.paging import Listing, Paging
 from raftsched.api.search.searching import progress
 from raftsched.internal.v1 import command_pb2
@@ -50,7 +50,7 @@ class ExecutionService(execution_pb2_grpc.ExecutionServiceServicer):
     def __init__(self, gate: CoreGate) -> None:
         self._gate = gate
         self._core = gate.core
-        self._cancelling = Unstoppable()
+        self._cancelling = ShieldedTasks()
 
     async def GetExecution(
         self, request: execution_pb2.GetExecutionRequest, context: RpcContext
@@ -61,7 +61,7 @@ class ExecutionService(execution_pb2_grpc.ExecutionServiceServicer):
             record = get_execution(view, request.id)
             if record is None:
                 raise ExecutionNotFound(execution_id=str(request.id))
-            execution = self._explained(view, record)
+            execution = self._with_wait_reason(view, record)
             for attempt in attempts_of(view, record):
                 execution.attempts.append(attempt_message(attempt, output_of(view, record.id, attempt.token)))
             if (reported := last_progress(view, record.id)) is not None:
@@ -78,9 +78,9 @@ class ExecutionService(execution_pb2_grpc.ExecutionServiceServicer):
     ) -> execution_pb2.ListExecutionsResponse:
         listing = ExecutionListing(request)
         await self._gate.wait_readable(request.read, context)
-        return await listing.answer(self._core.store, self._explained)
+        return await listing.answer(self._core.store, self._with_wait_reason)
 
-    def _explained(self, view: View, record: ExecutionRecord) -> execution_pb2.Execution:
+    def _with_wait_reason(self, view: View, record: ExecutionRecord) -> execution_pb2.Execution:
         execution = execution_message(record)
         execution.wait_reason = execution_wait_reason(view, self._core.machine.worker_groups_of, record.row)
         return execution
@@ -91,20 +91,20 @@ class ExecutionService(execution_pb2_grpc.ExecutionServiceServicer):
         name = _name(request)
         await resolve_job(self._gate, request, "job_id", context)
 
-        def look(view: View) -> execution_pb2.ListSkippedOccurrencesResponse:
+        def read_view(view: View) -> execution_pb2.ListSkippedOccurrencesResponse:
             def read(job: int) -> tuple[Iterable[execution_pb2.SkippedOccurrence], str]:
                 paging = Paging(request, Listing.SKIPPED, keys.pack_id(job))
                 _job(view, job)
                 page = list_skipped(view, job, after_ms=paging.position, limit=paging.limit)
                 return map(skipped_message, page.items), paging.token(page.next)
 
-            holders = job_holders(view, request, *name) if name else ()
-            items, token = page_of_holders(request, request.job_id, holders, read, oldest_first=True)
+            job_ids = jobs_to_page(view, request, *name) if name else ()
+            items, token = page_across(request, request.job_id, job_ids, read, oldest_first=True)
             return execution_pb2.ListSkippedOccurrencesResponse(
                 occurrences=items, next_page_token=token, index=_index(view)
             )
 
-        return await self._gate.read(look, request.read, context)
+        return await self._gate.read(read_view, request.read, context)
 
     async def GetResult(
         self, request: execution_pb2.GetResultRequest, context: RpcContext
@@ -122,7 +122,7 @@ class ExecutionService(execution_pb2_grpc.ExecutionServiceServicer):
         await resolve_job(self._gate, request, "job_id", context)
         start_ms, end_ms = _range_ms(request)
 
-        def look(view: View) -> execution_pb2.ListOccurrencesResponse:
+        def read_view(view: View) -> execution_pb2.ListOccurrencesResponse:
             answer = execution_pb2.ListOccurrencesResponse(index=_index(view))
 
             def read(job_id: int) -> tuple[Iterable[execution_pb2.Occurrence], str]:
@@ -131,18 +131,18 @@ class ExecutionService(execution_pb2_grpc.ExecutionServiceServicer):
                 place = OccurrencePosition(*(paging.pair or (end_ms, job.row.last_execution)))
                 page = list_occurrences(view, job_id, start_ms=start_ms, position=place, limit=paging.limit)
                 if uses_excluding_calendars(job):
-                    page = with_left_out(view, job, page, place, start_ms, paging.limit)
+                    page = with_excluded_ticks(view, job, page, place, start_ms, paging.limit)
                 if page.next:
                     answer.progress.CopyFrom(progress(job.row.last_execution, page.next.execution, 0))
                 return map(occurrence_message, page.items), paging.token(page.next)
 
-            holders = job_holders(view, request, *name) if name else ()
-            items, answer.next_page_token = page_of_holders(request, request.job_id, holders, read)
+            job_ids = jobs_to_page(view, request, *name) if name else ()
+            items, answer.next_page_token = page_across(request, request.job_id, job_ids, read)
             answer.occurrences.extend(items)
             return answer
 
         # Ticks that calendars left out are evaluated anew, which takes some tens of milliseconds.
-        return await self._gate.read(look, request.read, context)
+        return await self._gate.read(read_view, request.read, context)
 
     async def ListDeadLetters(
         self, request: execution_pb2.ListDeadLettersRequest, context: RpcContext

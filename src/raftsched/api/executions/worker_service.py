@@ -19,10 +19,10 @@ from raftsched.v1 import worker_pb2_grpc
 END_OF_STREAM = vars(grpc.aio)["EOF"]
 # How long a new stream may take to say hello, and a leaving one to hear its last confirmations.
 HELLO_TIMEOUT_S = 10.0
-LAST_ANSWERS_TIMEOUT_S = 10.0
+LAST_RESPONSES_TIMEOUT_S = 10.0
 # Workers leave some of the server's MAX_RPCS, and of the process's open files, to clients, peers and the store.
 MAX_WORKERS = 16_000
-WORKERS_SHARE_OF_FILES = 0.75
+WORKERS_FRACTION_OF_FILES = 0.75
 
 
 def worker_settings(config: NodeConfig) -> WorkerSettings:
@@ -43,7 +43,7 @@ class WorkerService(worker_pb2_grpc.WorkerServiceServicer):
     def __init__(
         self, core: StreamCore, hub: WorkerHub, settings: WorkerSettings, open_files: int = WANTED_OPEN_FILES
     ) -> None:
-        self._max_streams = min(MAX_WORKERS, int(open_files * WORKERS_SHARE_OF_FILES))
+        self._max_streams = min(MAX_WORKERS, int(open_files * WORKERS_FRACTION_OF_FILES))
         self._streams = 0
         self._core = core
         self._hub = hub
@@ -69,7 +69,7 @@ class WorkerService(worker_pb2_grpc.WorkerServiceServicer):
                 task.result()
             if reader in done:
                 # The worker has closed its side, but still gets the answers to its messages.
-                async with asyncio.timeout(LAST_ANSWERS_TIMEOUT_S):
+                async with asyncio.timeout(LAST_RESPONSES_TIMEOUT_S):
                     await stream.wait_until_idle()
                     stream.end()
                     await writer

@@ -1,8 +1,8 @@
 """Explains one execution by its state."""
 
-from raftsched.api.explain.obstacles import missing_service, obstacles, why_ready_waits
+from raftsched.api.explain.obstacles import lasting_obstacles, obstacles, why_ready_waits
 from raftsched.api.explain.replays import dead_letter_advice
-from raftsched.api.explain.scene import Scene, say
+from raftsched.api.explain.scene import ExplainContext, make_explanation
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.durations import format_duration
@@ -20,85 +20,95 @@ LATE_CAUSES = "during a pause, behind an earlier run, or before a worker was fre
 LATE_REMEDY = "lengthen the job's start deadline, or add workers if they were short"
 
 
-def explain_execution(scene: Scene, record: ExecutionRecord) -> list[Explanation]:
+def explain_execution(ctx: ExplainContext, record: ExecutionRecord) -> list[Explanation]:
     """Never empty."""
-    row, settings = record.row, scene.profile(record.row.profile).message
-    subject = f"execution {record.id} of {scene.job(row.job)}"
+    row, settings = record.row, ctx.profile(record.row.profile).message
+    subject = f"execution {record.id} of {ctx.job(row.job)}"
     match row.status:
         case ExecutionState.PENDING:
-            found = why_ready_waits(scene, row, f"{subject} waits")
+            found = why_ready_waits(ctx, row, f"{subject} waits")
         case ExecutionState.LEASED | ExecutionState.RUNNING:
-            found = [_running(scene, record, subject)]
-        case ExecutionState.FAILED | ExecutionState.SNOOZED if row.changed_ms <= scene.now_ms:
-            held = obstacles(scene, scene.profile(row.profile), "its next attempt waits")
-            found = [_put_off(scene, record, settings, subject), *held]
+            found = [_running(ctx, record, subject)]
+        case ExecutionState.FAILED | ExecutionState.SNOOZED if row.changed_ms <= ctx.now_ms:
+            blocked = obstacles(ctx, ctx.profile(row.profile), "its next attempt waits")
+            found = [_awaiting_retry(ctx, record, settings, subject), *blocked]
         case ExecutionState.FAILED | ExecutionState.SNOOZED:
-            lacking = missing_service(
-                scene, settings.queue, settings.handler, "its next attempt would wait", settings.namespace
+            lacking = lasting_obstacles(
+                ctx, settings.queue, settings.handler, "its next attempt would wait", settings.namespace
             )
-            found = [_put_off(scene, record, settings, subject), *lacking]
+            found = [_awaiting_retry(ctx, record, settings, subject), *lacking]
         case ExecutionState.DEAD_LETTER:
-            found = [_dead(scene, record, subject)]
+            found = [_dead(ctx, record, subject)]
         case ExecutionState.SUCCEEDED:
-            found = [say("SUCCEEDED", f"{subject} succeeded on {scene.at(row.ended_ms)}")]
+            found = [make_explanation("SUCCEEDED", f"{subject} succeeded on {ctx.at(row.ended_ms)}")]
         case _:
-            found = [_cancelled(scene, record, settings, subject)]
+            found = [_cancelled(ctx, record, settings, subject)]
     for explanation in found:
         explanation.job_id, explanation.execution_id, explanation.queue = row.job, record.id, settings.queue
     return found
 
 
-def _running(scene: Scene, record: ExecutionRecord, subject: str) -> Explanation:
+def _running(ctx: ExplainContext, record: ExecutionRecord, subject: str) -> Explanation:
     row = record.row
     state = "running on" if row.status == ExecutionState.RUNNING else "leased to"
-    span = rough_span(scene.now_ms - (row.started_ms or row.leased_ms))
+    span = rough_span(ctx.now_ms - (row.started_ms or row.leased_ms))
     summary = f"{subject} has been {state} the worker {record.worker} for {span}, in attempt {row.attempt}"
     if row.cancel_requested:
-        return say("RUNNING", f"{summary}, and was asked to stop", "restart the worker if the handler does not stop")
-    return say("RUNNING", summary)
+        return make_explanation(
+            "RUNNING", f"{summary}, and was asked to stop", "restart the worker if the handler does not stop"
+        )
+    return make_explanation("RUNNING", summary)
 
 
-def _put_off(scene: Scene, record: ExecutionRecord, settings: command_pb2.Profile, subject: str) -> Explanation:
+def _awaiting_retry(
+    ctx: ExplainContext, record: ExecutionRecord, settings: command_pb2.Profile, subject: str
+) -> Explanation:
     row = record.row
-    overdue = f"now, and has waited {rough_span(max(0, scene.now_ms - row.changed_ms))} for its turn to fire"
-    when = f"on {scene.ahead(row.changed_ms)}" if row.changed_ms > scene.now_ms else overdue
-    can_retry = row.changed_ms > scene.now_ms and level_of(scene.view) >= levels.LEVEL_3
+    overdue = f"now, and has waited {rough_span(max(0, ctx.now_ms - row.changed_ms))} for its turn to fire"
+    when = f"on {ctx.ahead(row.changed_ms)}" if row.changed_ms > ctx.now_ms else overdue
+    can_retry = row.changed_ms > ctx.now_ms and level_of(ctx.view) >= levels.LEVEL_3
     retry = f"execution retry {record.id}" if can_retry else ""
     if row.status == ExecutionState.SNOOZED:
         summary = f"{subject} was put off by its handler, and is due again {when}"
-        return say("SNOOZED", summary, retry and "retry it now to end the wait", retry, until_ms=row.changed_ms)
-    return say(
+        return make_explanation(
+            "SNOOZED", summary, retry and "retry it now to end the wait", retry, until_ms=row.changed_ms
+        )
+    return make_explanation(
         "BACKOFF",
         f"{subject} failed attempt {row.failures} of {settings.max_attempts}: {_error_line(row.error)}",
         f"the next attempt is due {when}" + (retry and "; if the cause is mended, retry it now"),
         retry or f"execution get {record.id}",
         until_ms=row.changed_ms,
         error=row.error,
-        error_class=_error_class(scene, record),
+        error_class=_error_class(ctx, record),
     )
 
 
-def _dead(scene: Scene, record: ExecutionRecord, subject: str) -> Explanation:
+def _dead(ctx: ExplainContext, record: ExecutionRecord, subject: str) -> Explanation:
     row = record.row
-    remedy, command = dead_letter_advice(scene, record)
+    remedy, command = dead_letter_advice(ctx, record)
     attempts = counted(row.attempt, "attempt")
-    summary = f"{subject} failed on {scene.at(row.changed_ms)} after {attempts}: {_error_line(row.error)}"
-    return say("FAILED", summary, remedy, command, error=row.error, error_class=_error_class(scene, record))
+    summary = f"{subject} failed on {ctx.at(row.changed_ms)} after {attempts}: {_error_line(row.error)}"
+    return make_explanation("FAILED", summary, remedy, command, error=row.error, error_class=_error_class(ctx, record))
 
 
-def _cancelled(scene: Scene, record: ExecutionRecord, settings: command_pb2.Profile, subject: str) -> Explanation:
+def _cancelled(
+    ctx: ExplainContext, record: ExecutionRecord, settings: command_pb2.Profile, subject: str
+) -> Explanation:
     row = record.row
-    if has_missed_deadline(scene.view, row):
+    if has_missed_deadline(ctx.view, row):
         deadline = format_duration(settings.start_deadline_ms)
-        return say("START_DEADLINE", f"{subject} missed its start deadline of {deadline} {LATE_CAUSES}", LATE_REMEDY)
+        return make_explanation(
+            "START_DEADLINE", f"{subject} missed its start deadline of {deadline} {LATE_CAUSES}", LATE_REMEDY
+        )
     replaced = ", or replaced by a newer run" if settings.overlap == job_pb2.OVERLAP_POLICY_REPLACE else ""
-    return say(
+    return make_explanation(
         "CANCELLED", f"{subject} was cancelled{replaced}", "the audit trail names callers", f"audit --job {row.job}"
     )
 
 
-def _error_class(scene: Scene, record: ExecutionRecord) -> str:
-    attempts = attempts_of(scene.view, record)
+def _error_class(ctx: ExplainContext, record: ExecutionRecord) -> str:
+    attempts = attempts_of(ctx.view, record)
     return attempts[-1].error_class if attempts else ""
 
 

@@ -5,7 +5,7 @@ from functools import cache
 from itertools import islice
 from typing import Any
 
-from raftsched.api.explain.scene import MOST_BLOCKING, Scene, named, pause_words, say
+from raftsched.api.explain.scene import MAX_BLOCKING, ExplainContext, command_with_name, make_explanation, pause_words
 from raftsched.model import suspicion
 from raftsched.model.handler_sets import Lack, lack_of, lack_words
 from raftsched.model.phrases import counted
@@ -21,10 +21,10 @@ from raftsched.store.queues.ready_rows import mixed_ranges
 from raftsched.v1.explain_pb2 import Explanation
 
 # Bounds on one search.
-_MOST_LANES = 200
-_MOST_MIXED_RANGES = 10
-_MOST_MIXED_LANES = 50_000
-_MOST_BLOCKS = 10_000
+_MAX_LANES = 200
+_MAX_MIXED_RANGES = 10
+_MAX_MIXED_LANES = 50_000
+_MAX_BLOCKS = 10_000
 _REMEDIES = {
     Lack.WORKER: ("NO_WORKER", "start a worker for this queue, or correct the job's queue"),
     Lack.NAMESPACE: ("NO_WORKER", "start a worker with such a token"),
@@ -32,66 +32,76 @@ _REMEDIES = {
 }
 
 
-def why_ready_waits(scene: Scene, row: rows.ExecutionRow, subject: str) -> list[Explanation]:
+def why_ready_waits(ctx: ExplainContext, row: rows.ExecutionRow, subject: str) -> list[Explanation]:
     """All obstacles of a PENDING execution, the most lasting first; never empty. `subject` begins each sentence."""
-    profile = scene.profile(row.profile)
-    found = obstacles(scene, profile, subject)
+    profile = ctx.profile(row.profile)
+    found = obstacles(ctx, profile, subject)
     if suspicion.is_suspect(row.suspicion):
         company = "nothing else" if row.suspicion == suspicion.ALONE else "few other such executions"
         summary = f"{subject} for a worker that runs {company}, because {row.lost_leases} workers died holding it"
-        found.append(say("SUSPECTED", summary, "start another worker, and check the handler for crashes"))
-    return found or [_turn(scene, profile, subject)]
+        found.append(make_explanation("SUSPECTED", summary, "start another worker, and check the handler for crashes"))
+    return found or [_explain_ordinary_wait(ctx, profile, subject)]
 
 
-def obstacles(scene: Scene, profile: Profile, subject: str) -> list[Explanation]:
+def obstacles(ctx: ExplainContext, profile: Profile, subject: str) -> list[Explanation]:
     """The obstacles of all due work with these settings, whether it has fired or not."""
     settings = profile.message
     return [
-        *missing_service(scene, settings.queue, settings.handler, subject, settings.namespace),
-        *_full_limits(scene, profile, subject),
+        *lasting_obstacles(ctx, settings.queue, settings.handler, subject, settings.namespace),
+        *_full_limits(ctx, profile, subject),
     ]
 
 
-def missing_service(scene: Scene, queue: str, handler: str, subject: str, namespace: str = "") -> Iterator[Explanation]:
+def lasting_obstacles(
+    ctx: ExplainContext, queue: str, handler: str, subject: str, namespace: str = ""
+) -> Iterator[Explanation]:
     """The obstacles that last until somebody acts. An empty `handler` or `namespace` stands for any."""
-    queues, because = scene.machine.queues, f"{subject} because"
+    queues, because = ctx.machine.queues, f"{subject} because"
     if (pause := queues.pauses.get(queue)) is not None:
-        paused = pause_words(scene, pause.paused_ms, pause.paused_by, pause.note)
-        yield say(
-            "QUEUE_PAUSED", f"{because} the queue {queue} {paused}", "resume the queue", named("queue resume", queue)
+        paused = pause_words(ctx, pause.paused_ms, pause.paused_by, pause.note)
+        yield make_explanation(
+            "QUEUE_PAUSED",
+            f"{because} the queue {queue} {paused}",
+            "resume the queue",
+            command_with_name("queue resume", queue),
         )
-    sessions, show = queues.worker_groups.sessions_of(queue, handler, namespace), named("queue workers", queue)
-    if lack := lack_of(scene.machine.worker_groups_of(queue), handler, namespace):
+    sessions, show = (
+        queues.worker_groups.sessions_of(queue, handler, namespace),
+        command_with_name("queue workers", queue),
+    )
+    if lack := lack_of(ctx.machine.worker_groups_of(queue), handler, namespace):
         summary = f"{because} {lack_words(lack, queue, handler, namespace)}"
         reason, remedy = _REMEDIES[lack]
-        yield say(reason, summary, remedy, "queue list" if lack is Lack.WORKER else show)
-    elif all(row is None or row.draining for row in map(scene.machine.sessions.get, sessions)):
-        yield say("WORKERS_DRAINING", f"{because} all its workers are shutting down", "start a new worker", show)
+        yield make_explanation(reason, summary, remedy, "queue list" if lack is Lack.WORKER else show)
+    elif all(row is None or row.draining for row in map(ctx.machine.sessions.get, sessions)):
+        yield make_explanation(
+            "WORKERS_DRAINING", f"{because} all its workers are shutting down", "start a new worker", show
+        )
 
 
-def obstacle_kinds(scene: Scene, profile: Profile) -> tuple[bool, ...]:
+def obstacle_kinds(ctx: ExplainContext, profile: Profile) -> tuple[bool, ...]:
     """A cheap summary of what holds a lane back; all false if nothing does."""
-    limits, settings = scene.machine.queues.limits, profile.message
+    limits, settings = ctx.machine.queues.limits, profile.message
     return (
-        lack_of(scene.machine.worker_groups_of(settings.queue), settings.handler, settings.namespace) is not None,
-        _is_key_taken(scene, profile),
-        *(limits.room(slot, scene.now_ms) == 0 for _, _, slot in _scopes(profile)),
+        lack_of(ctx.machine.worker_groups_of(settings.queue), settings.handler, settings.namespace) is not None,
+        _is_key_taken(ctx, profile),
+        *(limits.room(slot, ctx.now_ms) == 0 for _, _, slot in _scopes(profile)),
     )
 
 
-def lane_heads(scene: Scene, queue: int, suspected: int = 0) -> Iterator[ExecutionRecord]:
+def lane_heads(ctx: ExplainContext, queue: int, suspected: int = 0) -> Iterator[ExecutionRecord]:
     """The first execution of each of a queue's first lanes, highest priority first. `suspected` is their suspicion."""
     prefix = keys.pack_small_id(queue)
     found = [
-        *_first_in_ranges(scene.view, prefix, suspected),
-        *(() if suspected else _in_mixed_ranges(scene.view, prefix)),
+        *_first_in_ranges(ctx.view, prefix, suspected),
+        *(() if suspected else _in_mixed_ranges(ctx.view, prefix)),
     ]
     heads = {lane: execution for execution, lane in sorted(found, reverse=True)}
     # Memory knows the lanes of later mixed ranges too, but may be ahead of the view.
-    for execution, lane in () if suspected else scene.machine.mixed_heads(prefix, _MOST_MIXED_LANES):
+    for execution, lane in () if suspected else ctx.machine.mixed_heads(prefix, _MAX_MIXED_LANES):
         heads[lane] = min(execution, heads.get(lane, execution))
-    for lane in sorted(heads)[:_MOST_LANES]:
-        record = get_execution(scene.view, heads[lane])
+    for lane in sorted(heads)[:_MAX_LANES]:
+        record = get_execution(ctx.view, heads[lane])
         if record is not None and record.row.status == ExecutionState.PENDING:
             yield record
 
@@ -100,7 +110,7 @@ def _first_in_ranges(view: View, queue: bytes, suspected: int) -> Iterator[tuple
     head = bytes((suspected,)) if suspected else b""
     cursor = view.cursor(view.tables.suspects if suspected else view.tables.ready)
     start = prefix = head + queue
-    for _ in range(_MOST_LANES):
+    for _ in range(_MAX_LANES):
         if not cursor.set_range(start) or not (key := cursor.key()).startswith(prefix):
             return
         yield keys.unpack_id(key[lane_keys.RANGE_FIRST]), key[len(head) : -keys.ID_BYTES]
@@ -110,7 +120,7 @@ def _first_in_ranges(view: View, queue: bytes, suspected: int) -> Iterator[tuple
 def _in_mixed_ranges(view: View, queue: bytes) -> Iterator[tuple[int, bytes]]:
     """The executions and lanes of the oldest mixed range of each of the highest priorities."""
     cursor, start = view.cursor(view.tables.mixed_runs), queue
-    for _ in range(_MOST_MIXED_RANGES):
+    for _ in range(_MAX_MIXED_RANGES):
         mixed = next(mixed_ranges(cursor, start), None)
         if mixed is None or not mixed.priority.startswith(queue):
             return
@@ -126,83 +136,85 @@ def _scopes(profile: Profile) -> tuple[tuple[str, str, int], ...]:
     )
 
 
-def _is_key_taken(scene: Scene, profile: Profile) -> bool:
-    key, limits = profile.concurrency_key, scene.machine.queues.limits
+def _is_key_taken(ctx: ExplainContext, profile: Profile) -> bool:
+    key, limits = profile.concurrency_key, ctx.machine.queues.limits
     return bool(key) and not limits.key_capacity(key, profile.message.concurrency_limit)
 
 
-def _full_limits(scene: Scene, profile: Profile, subject: str) -> Iterator[Explanation]:
-    limits, settings = scene.machine.queues.limits, profile.message
+def _full_limits(ctx: ExplainContext, profile: Profile, subject: str) -> Iterator[Explanation]:
+    limits, settings = ctx.machine.queues.limits, profile.message
     for scope, name, slot in _scopes(profile):
         row, leased = limits.find(slot), limits.leased(slot)
         if row is not None and 0 < row.concurrency <= leased:
-            holders, blocking = _holders(scene, slot)
+            blockers, blocking = _describe_blockers(ctx, slot)
             summary = f"{subject} because the limit of the {scope} {name} is full: {leased:,} of {row.concurrency:,}"
             remedy = "wait for one of these runs to end, or raise the limit"
-            yield say("LIMIT_FULL", summary + holders, remedy, "limit list", **blocking)
-        elif row is not None and limits.room(slot, scene.now_ms) == 0:
+            yield make_explanation("LIMIT_FULL", summary + blockers, remedy, "limit list", **blocking)
+        elif row is not None and limits.room(slot, ctx.now_ms) == 0:
             summary = f"{subject} because the {scope} {name} is limited to a rate of {row.rate / 1000:,.10g} a second"
-            yield say("RATE_LIMITED", summary, "wait for its turn, or raise the rate", "limit list")
-    if _is_key_taken(scene, profile):
+            yield make_explanation("RATE_LIMITED", summary, "wait for its turn, or raise the rate", "limit list")
+    if _is_key_taken(ctx, profile):
         slot = key_slot(profile.concurrency_key)
-        holders, blocking = _holders(scene, slot)
-        yield say(
+        blockers, blocking = _describe_blockers(ctx, slot)
+        yield make_explanation(
             "CONCURRENCY_KEY_TAKEN",
             f"{subject} because the concurrency key {settings.concurrency_key} is taken:"
-            f" {limits.leased(slot):,} of {settings.concurrency_limit:,}{holders}",
+            f" {limits.leased(slot):,} of {settings.concurrency_limit:,}{blockers}",
             "wait for a holder to end, or cancel it",
             f"why --execution {blocking['blocking_execution_ids'][0]}" if blocking else "",
             **blocking,
         )
 
 
-def _holders(scene: Scene, slot: int) -> tuple[str, dict[str, Any]]:
+def _describe_blockers(ctx: ExplainContext, slot: int) -> tuple[str, dict[str, Any]]:
     """Some of the executions that are leased under a limit: as the end of a sentence, and as fields."""
-    held = dict(islice(_leased_under(scene, slot), MOST_BLOCKING))
-    if not held:
+    leased = dict(islice(_leased_under(ctx, slot), MAX_BLOCKING))
+    if not leased:
         return "", {}
-    jobs = list(dict.fromkeys(held.values()))
-    names = scene.jobs(jobs, are_all=len(held) < MOST_BLOCKING)
-    return f", held by {names}", {"blocking_execution_ids": list(held), "blocking_job_ids": jobs}
+    jobs = list(dict.fromkeys(leased.values()))
+    names = ctx.jobs(jobs, are_all=len(leased) < MAX_BLOCKING)
+    return f", held by {names}", {"blocking_execution_ids": list(leased), "blocking_job_ids": jobs}
 
 
-def _leased_under(scene: Scene, slot: int) -> Iterator[tuple[int, int]]:
+def _leased_under(ctx: ExplainContext, slot: int) -> Iterator[tuple[int, int]]:
     """Yields the ids of an execution and its job."""
-    counts = cache(lambda profile: slot in slots_of(scene.profile(profile)))
-    for _, value in islice(scene.view.cursor(scene.view.tables.leases), _MOST_BLOCKS):
+    counts = cache(lambda profile: slot in slots_of(ctx.profile(profile)))
+    for _, value in islice(ctx.view.cursor(ctx.view.tables.leases), _MAX_BLOCKS):
         block = rows.LeaseRow.unpack(value)
         if any(map(counts, block.profiles)):
-            for execution_key, execution_row in ExecutionReader(scene.view).get_many(
+            for execution_key, execution_row in ExecutionReader(ctx.view).get_many(
                 id_columns.split_ids(block.executions)
             ):
                 if counts(rows.number_at(execution_row, rows.EXECUTION_PROFILE)):
                     yield keys.unpack_id(execution_key), rows.number_at(execution_row, rows.EXECUTION_JOB)
 
 
-def _turn(scene: Scene, profile: Profile, subject: str) -> Explanation:
+def _explain_ordinary_wait(ctx: ExplainContext, profile: Profile, subject: str) -> Explanation:
     """Higher priorities count only where they can be leased, and by the same workers."""
     settings, ahead, heads = profile.message, 0, []
     worker_groups = [
-        one for one in scene.machine.worker_groups_of(settings.queue) if one.takes(settings.handler, settings.namespace)
+        one for one in ctx.machine.worker_groups_of(settings.queue) if one.takes(settings.handler, settings.namespace)
     ]
-    for head in lane_heads(scene, profile.queue):
-        other = scene.profile(head.row.profile)
+    for head in lane_heads(ctx, profile.queue):
+        other = ctx.profile(head.row.profile)
         if other.message.priority <= settings.priority:
             break
-        if not any(obstacle_kinds(scene, other)) and not lack_of(
+        if not any(obstacle_kinds(ctx, other)) and not lack_of(
             worker_groups, other.message.handler, other.message.namespace
         ):
-            ahead += scene.machine.ready_in(other.lane)
+            ahead += ctx.machine.ready_in(other.lane)
             heads.append(head.id)
-    show, stats = named("queue get", settings.queue), scene.queue(settings.queue)
+    show, stats = command_with_name("queue get", settings.queue), ctx.queue(settings.queue)
     if ahead:
-        has_unfired = stats.ready > scene.machine.queues.stats(settings.queue, scene.now_ms).ready
-        amount = ("at least " if has_unfired or len(heads) == _MOST_LANES else "") + counted(ahead, "execution")
+        has_unfired = stats.ready > ctx.machine.queues.stats(settings.queue, ctx.now_ms).ready
+        amount = ("at least " if has_unfired or len(heads) == _MAX_LANES else "") + counted(ahead, "execution")
         summary = f"{subject} behind {amount} of higher priority in the queue {settings.queue}"
         remedy = "add workers, or wait: lower priorities get one lease in ten"
-        return say("HIGHER_PRIORITY_FIRST", summary, remedy, show, blocking_execution_ids=heads[:MOST_BLOCKING])
+        return make_explanation(
+            "HIGHER_PRIORITY_FIRST", summary, remedy, show, blocking_execution_ids=heads[:MAX_BLOCKING]
+        )
     summary = (
         f"{subject} for a free worker: the queue {settings.queue} has {counted(stats.workers, 'worker')},"
         f" with {stats.running:,} running and {stats.ready:,} ready"
     )
-    return say("WORKERS_BUSY", summary, "wait, add workers, or raise their concurrency", show)
+    return make_explanation("WORKERS_BUSY", summary, "wait, add workers, or raise their concurrency", show)

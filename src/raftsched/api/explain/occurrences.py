@@ -1,7 +1,7 @@
 """Explains one scheduled time of a job: a recorded occurrence, or a tick that the schedule moved or left out."""
 
 from raftsched.api.explain.executions import LATE_CAUSES, LATE_REMEDY, explain_execution
-from raftsched.api.explain.scene import Scene, named, say
+from raftsched.api.explain.scene import ExplainContext, command_with_name, make_explanation
 from raftsched.api.explain.upstreams import failed_upstreams
 from raftsched.model.plans import Plan
 from raftsched.model.schedule_marks import MarkKind
@@ -37,7 +37,7 @@ _SKIPS: dict[int, tuple[str, str, str]] = {
 # These skips are somebody's doing.
 _IN_AUDIT = ("CANCELLED", "JOB_PAUSED", "SCHEDULE_CHANGED")
 # The reason and the remedy for each mark that takes a tick away from its time.
-_MARKS = {
+_ANNOTATIONS = {
     MarkKind.CALENDAR_MOVED: ("CALENDAR_MOVED", "change the calendar, or trigger the job"),
     MarkKind.CALENDAR_EXCLUDED: ("CALENDAR_EXCLUDED", "change the calendar, or trigger the job"),
     MarkKind.EXCLUDED: ("EXCLUDED", "change the job's exclusions, or trigger the job"),
@@ -46,54 +46,58 @@ _MARKS = {
 }
 
 
-def explain_occurrence(scene: Scene, job: JobRecord, item: OccurrenceRecord) -> list[Explanation]:
+def explain_occurrence(ctx: ExplainContext, job: JobRecord, item: OccurrenceRecord) -> list[Explanation]:
     """Never empty."""
     if item.execution is not None:
-        return explain_execution(scene, item.execution)
-    name, first, show = scene.job(job.id), scene.at(item.scheduled_for_ms), f"job occurrences {job.id}"
+        return explain_execution(ctx, item.execution)
+    name, first, show = ctx.job(job.id), ctx.at(item.scheduled_for_ms), f"job occurrences {job.id}"
     if item.queued and job.row.state in rows.PAUSED_STATES:
         summary = f"{name} holds back its run of {first} until the job is resumed"
-        return [say("JOB_PAUSED", summary, "ask about the job for the pause", scene.ask_about(job.id))]
-    if item.queued and (paused_ms := scene.extra(job.id, keys.EXTRA_COMPLETED_PAUSE)):
-        summary = f"{name} holds back its run of {first} since the pause of {scene.at(paused_ms)}"
-        return [say("JOB_PAUSED", summary, "resume the job", f"job resume {job.id}")]
+        return [make_explanation("JOB_PAUSED", summary, "ask about the job for the pause", ctx.details_command(job.id))]
+    if item.queued and (paused_ms := ctx.extra(job.id, keys.EXTRA_COMPLETED_PAUSE)):
+        summary = f"{name} holds back its run of {first} since the pause of {ctx.at(paused_ms)}"
+        return [make_explanation("JOB_PAUSED", summary, "resume the job", f"job resume {job.id}")]
     if item.queued:
         summary = f"{name} holds back its run of {first} until the earlier runs have finished"
-        return [say("OVERLAP", summary, "wait, or cancel the unfinished run", show)]
-    runs = f"its run of {first}" if item.count == 1 else f"{item.count:,} runs from {first} to {scene.at(item.last_ms)}"
+        return [make_explanation("OVERLAP", summary, "wait, or cancel the unfinished run", show)]
+    runs = f"its run of {first}" if item.count == 1 else f"{item.count:,} runs from {first} to {ctx.at(item.last_ms)}"
     if item.skipped == execution_pb2.SKIP_REASON_UPSTREAM:
-        return [failed_upstreams(scene, job, item.last_ms, f"{name} skipped {runs}")]
+        return [failed_upstreams(ctx, job, item.last_ms, f"{name} skipped {runs}")]
     reason, cause, remedy = _SKIPS[item.skipped]
-    remedy = for_backfills(scene, job, remedy) if BACKFILL in remedy else scene.for_new_runs(job.id, remedy)
+    remedy = backfill_remedy(ctx, job, remedy) if BACKFILL in remedy else ctx.remedy_if_live(job.id, remedy)
     command = f"audit --job {job.id}" if reason in _IN_AUDIT else show
-    return [say(reason, f"{name} skipped {runs} because {cause}", remedy, command)]
+    return [make_explanation(reason, f"{name} skipped {runs} because {cause}", remedy, command)]
 
 
-def for_backfills(scene: Scene, job: JobRecord, remedy: str = BACKFILL) -> str:
+def backfill_remedy(ctx: ExplainContext, job: JobRecord, remedy: str = BACKFILL) -> str:
     """Keeps a remedy that backfills a job only if the job can have a backfill. Its calendars decide the ticks."""
     if job.schedule is None:
         return ""
-    find = calendar_finder(scene.view)
+    find = calendar_finder(ctx.view)
     if gone := [use.calendar for use in job.schedule.calendars if find(use.namespace, use.calendar) is None]:
         remedy = f"a backfill is refused until the calendar {gone[0]} exists again"
-    return scene.for_new_runs(job.id, remedy)
+    return ctx.remedy_if_live(job.id, remedy)
 
 
-def explain_marks(scene: Scene, job: JobRecord, plan: Plan, after_ms: int, until_ms: int) -> list[Explanation]:
+def explain_annotations(
+    ctx: ExplainContext, job: JobRecord, plan: Plan, after_ms: int, until_ms: int
+) -> list[Explanation]:
     """The first tick of each kind that was moved or left out in this time, by the calendars as they are now."""
-    after_ms = max(after_ms, scheduled_since_ms(scene, job))
+    after_ms = max(after_ms, scheduled_since_ms(ctx, job))
     namespace = "" if job.profile.namespace == "default" else f" --namespace {job.profile.namespace}"
     found: dict[MarkKind, Explanation] = {}
-    for mark in plan.marks(after_ms, until_ms)[0]:
-        if mark.kind in _MARKS and mark.kind not in found and mark.time_ms > after_ms:
-            reason, remedy = _MARKS[mark.kind]
-            command = named(f"calendar get{namespace}", mark.cause) if reason.startswith("CALENDAR") else ""
-            found[mark.kind] = say(
-                reason, mark.note, scene.for_new_runs(job.id, remedy), command, until_ms=mark.tick_ms
+    for annotation in plan.marks(after_ms, until_ms)[0]:
+        if annotation.kind in _ANNOTATIONS and annotation.kind not in found and annotation.time_ms > after_ms:
+            reason, remedy = _ANNOTATIONS[annotation.kind]
+            command = (
+                command_with_name(f"calendar get{namespace}", annotation.cause) if reason.startswith("CALENDAR") else ""
+            )
+            found[annotation.kind] = make_explanation(
+                reason, annotation.note, ctx.remedy_if_live(job.id, remedy), command, until_ms=annotation.tick_ms
             )
     return list(found.values())
 
 
-def scheduled_since_ms(scene: Scene, job: JobRecord) -> int:
+def scheduled_since_ms(ctx: ExplainContext, job: JobRecord) -> int:
     """The time from which the job has had its present schedule."""
-    return scene.extra(job.id, keys.EXTRA_SCHEDULED_SINCE) or job.row.created_ms
+    return ctx.extra(job.id, keys.EXTRA_SCHEDULED_SINCE) or job.row.created_ms

@@ -7,12 +7,12 @@ from datetime import date, datetime, time, timedelta
 from raftsched.api.explain.backfills import explain_backfill
 from raftsched.api.explain.jobs import explain_state
 from raftsched.api.explain.occurrences import (
-    explain_marks,
+    backfill_remedy,
+    explain_annotations,
     explain_occurrence,
-    for_backfills,
     scheduled_since_ms,
 )
-from raftsched.api.explain.scene import MOST_BLOCKING, Scene, say
+from raftsched.api.explain.scene import MAX_BLOCKING, ExplainContext, make_explanation
 from raftsched.api.explain.upstreams import open_instance_ms, unfinished_upstreams
 from raftsched.api.schedules.preview import registered_plan, runs_left
 from raftsched.model.errors import InvalidField
@@ -26,10 +26,10 @@ from raftsched.store import id_columns, rows
 from raftsched.v1.explain_pb2 import Explanation
 
 # Bounds on the search: the occurrences in the period, and the pages that lead back to it.
-MOST_OCCURRENCES = 3_000
-_MOST_PAGES = 3
+MAX_OCCURRENCES = 3_000
+_MAX_PAGES = 3
 # max_runs is checked against so many coming ticks at most.
-_MOST_TICKS = 10_000
+_MAX_TICKS = 10_000
 _NEAR_DAYS = {"yesterday": -1, "today": 0, "tomorrow": 1}
 
 
@@ -42,17 +42,17 @@ class Period:
     words: str
 
 
-def minute_period(scene: Scene, start_ms: int) -> Period:
+def minute_period(ctx: ExplainContext, start_ms: int) -> Period:
     """Raises InvalidField."""
     if not 0 <= start_ms < TICKS_END_MS:
         raise InvalidField(f"must lie in the years 1970 to {LAST_YEAR}", field="time")
-    return Period(start_ms, start_ms + 60_000, scene.at(start_ms))
+    return Period(start_ms, start_ms + 60_000, ctx.at(start_ms))
 
 
-def day_period(scene: Scene, text: str) -> Period:
+def day_period(ctx: ExplainContext, text: str) -> Period:
     """Reads ExplainRequest.day. Raises InvalidField."""
-    time_zone = zone(scene.time_zone)
-    day = _day(text.strip().lower(), datetime.fromtimestamp(scene.now_ms // 1000, time_zone).date())
+    time_zone = zone(ctx.time_zone)
+    day = _day(text.strip().lower(), datetime.fromtimestamp(ctx.now_ms // 1000, time_zone).date())
     if not 1970 < day.year <= LAST_YEAR:
         raise InvalidField(f"must lie in the years 1971 to {LAST_YEAR}", field="day")
     start_s, end_s = (int(datetime.combine(one, time(), time_zone).timestamp()) for one in (day, day + timedelta(1)))
@@ -73,66 +73,68 @@ def _day(text: str, today: date) -> date:
         raise InvalidField(problem, field="day") from None
 
 
-def explain_period(scene: Scene, job: JobRecord, period: Period) -> list[Explanation]:
+def explain_period(ctx: ExplainContext, job: JobRecord, period: Period) -> list[Explanation]:
     """Never empty."""
-    items, is_complete = _recorded(scene, job, period)
-    plan = _plan(scene, job, has_begun=bool(job.row.last_execution or items)) if job.wait is None else None
-    if plan and scheduled_since_ms(scene, job) < period.start_ms and not _first_tick(plan, period, 0):
+    items, is_complete = _recorded(ctx, job, period)
+    plan = _plan(ctx, job, has_begun=bool(job.row.last_execution or items)) if job.wait is None else None
+    if plan and scheduled_since_ms(ctx, job) < period.start_ms and not _first_tick(plan, period, 0):
         # A skipped range may span a day without a tick.
         items = [item for item in items if item.count == 1]
     if plan:
         ran_ms = {item.scheduled_for_ms for item in items if item.execution}
-        items = [item for item in items if not _is_made_up(plan, period, item, ran_ms)]
+        items = [item for item in items if not _is_backfilled(plan, period, item, ran_ms)]
     by_outcome: dict[tuple[int, int], list[OccurrenceRecord]] = {}
     for item in items:
         by_outcome.setdefault((item.execution.row.status if item.execution else 0, item.skipped), []).append(item)
     succeeded = by_outcome.pop((ExecutionState.SUCCEEDED, 0), [])
     failed = by_outcome.pop((ExecutionState.DEAD_LETTER, 0), [])
-    found = [one for alike in (failed, *by_outcome.values()) for one in _alike(scene, job, alike)]
-    found += explain_backfill(scene, job, period.start_ms, period.end_ms)
+    found = [one for alike in (failed, *by_outcome.values()) for one in _explain_group(ctx, job, alike)]
+    found += explain_backfill(ctx, job, period.start_ms, period.end_ms)
     if not is_complete:
-        summary = f"{scene.job(job.id)} has too many runs to search all of {period.words}"
-        found.append(say("NO_RECORD", summary, "list its occurrences instead", f"job occurrences {job.id}"))
-    good = _alike(scene, job, succeeded)
+        summary = f"{ctx.job(job.id)} has too many runs to search all of {period.words}"
+        found.append(
+            make_explanation("NO_RECORD", summary, "list its occurrences instead", f"job occurrences {job.id}")
+        )
+    good = _explain_group(ctx, job, succeeded)
     if plan is None:
-        instance_ms = open_instance_ms(scene, job, period.end_ms)
+        instance_ms = open_instance_ms(ctx, job, period.end_ms)
         if instance_ms and instance_ms >= period.start_ms:
             is_blocked = job.row.state == rows.JOB_BLOCKED
-            found += [unfinished_upstreams(scene, job, instance_ms)] if is_blocked else explain_state(scene, job)
+            found += [unfinished_upstreams(ctx, job, instance_ms)] if is_blocked else explain_state(ctx, job)
     else:
-        good += explain_marks(scene, job, plan, period.start_ms - 1, period.end_ms - 1)
+        good += explain_annotations(ctx, job, plan, period.start_ms - 1, period.end_ms - 1)
         if tick_ms := _unfired_tick(job, plan, period, items):
-            (found if tick_ms <= scene.now_ms else good).extend(_unfired(scene, job, plan, tick_ms))
-    return found + good or _without_record(scene, job, plan, period)
+            (found if tick_ms <= ctx.now_ms else good).extend(_unfired(ctx, job, plan, tick_ms))
+    return found + good or _without_record(ctx, job, plan, period)
 
 
-def has_records(scene: Scene, job: JobRecord, period: Period) -> bool:
+def has_records(ctx: ExplainContext, job: JobRecord, period: Period) -> bool:
     """Whether the job has run, queued or skipped a time of the period."""
-    return bool(_recorded(scene, job, period)[0])
+    return bool(_recorded(ctx, job, period)[0])
 
 
-def _recorded(scene: Scene, job: JobRecord, period: Period) -> tuple[list[OccurrenceRecord], bool]:
+def _recorded(ctx: ExplainContext, job: JobRecord, period: Period) -> tuple[list[OccurrenceRecord], bool]:
     """The occurrences, newest first, and whether these are all."""
     items: list[OccurrenceRecord] = []
     position = OccurrencePosition(period.end_ms, job.row.last_execution)
-    for _ in range(_MOST_PAGES):
-        page = list_occurrences(scene.view, job.id, start_ms=period.start_ms, position=position, limit=MOST_OCCURRENCES)
+    for _ in range(_MAX_PAGES):
+        page = list_occurrences(ctx.view, job.id, start_ms=period.start_ms, position=position, limit=MAX_OCCURRENCES)
         items += page.items
-        if page.next is None or len(items) >= MOST_OCCURRENCES:
+        if page.next is None or len(items) >= MAX_OCCURRENCES:
             return items, page.next is None
         position = page.next
     return items, False
 
 
-def _alike(scene: Scene, job: JobRecord, items: Sequence[OccurrenceRecord]) -> list[Explanation]:
+def _explain_group(ctx: ExplainContext, job: JobRecord, items: Sequence[OccurrenceRecord]) -> list[Explanation]:
     """Explains the newest of occurrences with one outcome, and counts the others."""
-    found = explain_occurrence(scene, job, items[0]) if items else []
+    found = explain_occurrence(ctx, job, items[0]) if items else []
     if others := sum(item.count for item in items[1:]):
         found[0].summary = f"{found[0].summary.removesuffix('.')} (and {counted(others, 'earlier run')} likewise)."
     return found
 
 
-def _is_made_up(plan: Plan, period: Period, item: OccurrenceRecord, ran_ms: set[int]) -> bool:
+def _is_backfilled(plan: Plan, period: Period, item: OccurrenceRecord, ran_ms: set[int]) -> bool:
     """Whether backfills have run all ticks that a skipped range has in the period."""
     if item.count == 1:
         return False
@@ -142,9 +144,9 @@ def _is_made_up(plan: Plan, period: Period, item: OccurrenceRecord, ran_ms: set[
     return ran_ms.issuperset(plan.ticks(after_ms, len(ran_ms) + 1, until_ms))
 
 
-def _plan(scene: Scene, job: JobRecord, *, has_begun: bool) -> Plan:
+def _plan(ctx: ExplainContext, job: JobRecord, *, has_begun: bool) -> Plan:
     """An interval that has begun reaches back into the past."""
-    plan = registered_plan(scene.view, job)
+    plan = registered_plan(ctx.view, job)
     return replace(plan, first_ms=plan.first_ms % plan.every_ms) if plan.every_ms and has_begun else plan
 
 
@@ -154,44 +156,52 @@ def _first_tick(plan: Plan, period: Period, after_ms: int) -> int | None:
 
 def _unfired_tick(job: JobRecord, plan: Plan, period: Period, items: Sequence[OccurrenceRecord]) -> int | None:
     next_ms = job.row.scheduled_for_ms
-    is_told = any(item.scheduled_for_ms <= next_ms <= item.last_ms for item in items)
-    return _first_tick(plan, period, next_ms if is_told else next_ms - 1)
+    is_recorded = any(item.scheduled_for_ms <= next_ms <= item.last_ms for item in items)
+    return _first_tick(plan, period, next_ms if is_recorded else next_ms - 1)
 
 
-def _unfired(scene: Scene, job: JobRecord, plan: Plan, tick_ms: int) -> list[Explanation]:
-    if not job.waits or tick_ms <= scene.now_ms:
-        return explain_state(scene, job)
-    name, left = scene.job(job.id), runs_left(scene.view, job.id, job.profile.max_runs)
-    if left <= _MOST_TICKS and tick_ms not in plan.ticks(job.row.scheduled_for_ms - 1, left, tick_ms):
-        return [say("COMPLETED", f"{name} has only {counted(left, 'run')} left", "raise the job's max_runs")]
-    return [say("NOT_DUE", f"{name} is scheduled for {scene.ahead(tick_ms)}", until_ms=tick_ms)]
+def _unfired(ctx: ExplainContext, job: JobRecord, plan: Plan, tick_ms: int) -> list[Explanation]:
+    if not job.waits or tick_ms <= ctx.now_ms:
+        return explain_state(ctx, job)
+    name, left = ctx.job(job.id), runs_left(ctx.view, job.id, job.profile.max_runs)
+    if left <= _MAX_TICKS and tick_ms not in plan.ticks(job.row.scheduled_for_ms - 1, left, tick_ms):
+        return [
+            make_explanation("COMPLETED", f"{name} has only {counted(left, 'run')} left", "raise the job's max_runs")
+        ]
+    return [make_explanation("NOT_DUE", f"{name} is scheduled for {ctx.ahead(tick_ms)}", until_ms=tick_ms)]
 
 
-def _without_record(scene: Scene, job: JobRecord, plan: Plan | None, period: Period) -> list[Explanation]:
-    name, since_ms, created_ms = scene.job(job.id), scheduled_since_ms(scene, job), job.row.created_ms
+def _without_record(ctx: ExplainContext, job: JobRecord, plan: Plan | None, period: Period) -> list[Explanation]:
+    name, since_ms, created_ms = ctx.job(job.id), scheduled_since_ms(ctx, job), job.row.created_ms
     absent = f"{name} has no run on record for {period.words}"
     if plan and _first_tick(plan, period, since_ms):
         summary = f"{absent}, although its schedule has a tick then"
-        return [say("NO_RECORD", summary, "a longer retention keeps more history", f"job get {job.id}")]
+        return [make_explanation("NO_RECORD", summary, "a longer retention keeps more history", f"job get {job.id}")]
     if created_ms >= period.end_ms or (created_ms >= period.start_ms and plan and _first_tick(plan, period, 0)):
-        summary = f"{name} was not created until {scene.at(created_ms)}"
+        summary = f"{name} was not created until {ctx.at(created_ms)}"
         if plan and plan.cron and not _first_tick(plan, period, 0):
-            return [say("NOT_CREATED_YET", summary), _not_scheduled(scene, job, plan, period)]
-        return [say("NOT_CREATED_YET", summary, for_backfills(scene, job))]
+            return [make_explanation("NOT_CREATED_YET", summary), _not_scheduled(ctx, job, plan, period)]
+        return [make_explanation("NOT_CREATED_YET", summary, backfill_remedy(ctx, job))]
     if since_ms > max(created_ms, period.start_ms):
-        summary = f"{absent}, and had another schedule until {scene.at(since_ms)}"
-        return [say("SCHEDULE_CHANGED", summary, "the audit trail shows the change", f"audit --job {job.id}")]
+        summary = f"{absent}, and had another schedule until {ctx.at(since_ms)}"
+        return [
+            make_explanation("SCHEDULE_CHANGED", summary, "the audit trail shows the change", f"audit --job {job.id}")
+        ]
     if plan:
-        return [_not_scheduled(scene, job, plan, period)]
+        return [_not_scheduled(ctx, job, plan, period)]
     assert job.wait is not None
     upstreams = id_columns.unpack_ids(job.wait.upstreams)
-    summary = f"{absent}, and runs only after {scene.jobs(upstreams)}"
-    day = datetime.fromtimestamp(period.start_ms // 1000, zone(scene.time_zone)).date()
-    command = scene.ask_about(upstreams[0], options=f"--on {day} --tz {scene.time_zone}")
-    found = say("NO_RECORD", summary, "ask about its upstreams", command, blocking_job_ids=upstreams[:MOST_BLOCKING])
-    return [found] if job.wait.recurring else [*explain_state(scene, job), found]
+    summary = f"{absent}, and runs only after {ctx.jobs(upstreams)}"
+    day = datetime.fromtimestamp(period.start_ms // 1000, zone(ctx.time_zone)).date()
+    command = ctx.details_command(upstreams[0], options=f"--on {day} --tz {ctx.time_zone}")
+    found = make_explanation(
+        "NO_RECORD", summary, "ask about its upstreams", command, blocking_job_ids=upstreams[:MAX_BLOCKING]
+    )
+    return [found] if job.wait.recurring else [*explain_state(ctx, job), found]
 
 
-def _not_scheduled(scene: Scene, job: JobRecord, plan: Plan, period: Period) -> Explanation:
-    summary = f"{scene.job(job.id)} has no tick on {period.words}, because it runs {plan.words}"
-    return say("NOT_SCHEDULED", summary, scene.for_new_runs(job.id, "change the schedule, or trigger the job"))
+def _not_scheduled(ctx: ExplainContext, job: JobRecord, plan: Plan, period: Period) -> Explanation:
+    summary = f"{ctx.job(job.id)} has no tick on {period.words}, because it runs {plan.words}"
+    return make_explanation(
+        "NOT_SCHEDULED", summary, ctx.remedy_if_live(job.id, "change the schedule, or trigger the job")
+    )

@@ -1,8 +1,8 @@
 """Explains a queue by the first execution of each of its lanes."""
 
 from raftsched.api.explain.executions import explain_execution
-from raftsched.api.explain.obstacles import lane_heads, missing_service, obstacle_kinds
-from raftsched.api.explain.scene import Scene, say
+from raftsched.api.explain.obstacles import lane_heads, lasting_obstacles, obstacle_kinds
+from raftsched.api.explain.scene import ExplainContext, make_explanation
 from raftsched.model.errors import QueueNotFound
 from raftsched.model.phrases import counted, rough_span
 from raftsched.model.suspicion import ALONE, is_suspect
@@ -10,38 +10,46 @@ from raftsched.state.queries.executions import ExecutionRecord
 from raftsched.store import keys
 from raftsched.v1.explain_pb2 import Explanation
 
-_MOST_EXAMPLES = 5
+_MAX_EXAMPLES = 5
 
 
-def explain_queue(scene: Scene, name: str) -> list[Explanation]:
+def explain_queue(ctx: ExplainContext, name: str) -> list[Explanation]:
     """The obstacles of the whole queue, or else one example for each kind of wait. Raises QueueNotFound."""
-    if not scene.machine.queues.exists(scene.view, name):
+    if not ctx.machine.queues.exists(ctx.view, name):
         raise QueueNotFound(field="queue", queue=name)
-    stats = scene.queue(name)
+    stats = ctx.queue(name)
     backlog = f"the backlog of {counted(stats.ready, 'execution')} has waited {rough_span(stats.oldest_ready_age_ms)}"
-    if found := list(missing_service(scene, name, "", backlog if stats.ready else "new work would wait")):
+    if found := list(lasting_obstacles(ctx, name, "", backlog if stats.ready else "new work would wait")):
         return found
     by_reason: dict[int, Explanation] = {}
-    for head in _examples(scene, name):
-        for explanation in explain_execution(scene, head):
+    for head in _examples(ctx, name):
+        for explanation in explain_execution(ctx, head):
             by_reason.setdefault(explanation.reason, explanation)
     if by_reason:
         return list(by_reason.values())
     workers = counted(stats.workers, "worker")
     if stats.ready:
         summary = f"the queue {name} has {counted(stats.ready, 'due job')} waiting to fire"
-        return [say("FIRE_BACKLOG", summary, "add workers if this lasts: jobs fire oldest first", "schedule load")]
+        return [
+            make_explanation(
+                "FIRE_BACKLOG", summary, "add workers if this lasts: jobs fire oldest first", "schedule load"
+            )
+        ]
     if stats.running:
-        return [say("RUNNING", f"nothing waits in the queue {name}, with {stats.running:,} running on {workers}")]
-    return [say("IDLE", f"the queue {name} has {workers} and nothing to run right now")]
+        return [
+            make_explanation(
+                "RUNNING", f"nothing waits in the queue {name}, with {stats.running:,} running on {workers}"
+            )
+        ]
+    return [make_explanation("IDLE", f"the queue {name} has {workers} and nothing to run right now")]
 
 
-def _examples(scene: Scene, name: str) -> list[ExecutionRecord]:
+def _examples(ctx: ExplainContext, name: str) -> list[ExecutionRecord]:
     """The oldest execution for each combination of obstacles, oldest first."""
-    queue = int.from_bytes(scene.view.get(scene.view.tables.interned, keys.interned(keys.QUEUE, name)) or b"")
-    heads = [head for suspected in range(ALONE + 1) for head in lane_heads(scene, queue, suspected)]
+    queue = int.from_bytes(ctx.view.get(ctx.view.tables.interned, keys.interned(keys.QUEUE, name)) or b"")
+    heads = [head for suspected in range(ALONE + 1) for head in lane_heads(ctx, queue, suspected)]
     examples: dict[tuple[bool, ...], ExecutionRecord] = {}
     for head in sorted(heads, key=lambda head: head.id):
-        kinds = is_suspect(head.row.suspicion), *obstacle_kinds(scene, scene.profile(head.row.profile))
+        kinds = is_suspect(head.row.suspicion), *obstacle_kinds(ctx, ctx.profile(head.row.profile))
         examples.setdefault(kinds, head)
-    return list(examples.values())[:_MOST_EXAMPLES]
+    return list(examples.values())[:_MAX_EXAMPLES]

@@ -1,6 +1,6 @@
 """Finds out whether a dead letter can be replayed, and the command that does so."""
 
-from raftsched.api.explain.scene import Scene
+from raftsched.api.explain.scene import ExplainContext
 from raftsched.model import levels
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.executions import ExecutionRecord, get_execution
@@ -11,47 +11,47 @@ from raftsched.store.environment import level_of
 from raftsched.v1.execution_pb2 import ExecutionFilter
 
 # The work of the search for similar dead letters, in about microseconds.
-_MOST_COST = 50_000
+_MAX_COST = 50_000
 
 
-def dead_letter_advice(scene: Scene, record: ExecutionRecord) -> tuple[str, str]:
+def dead_letter_advice(ctx: ExplainContext, record: ExecutionRecord) -> tuple[str, str]:
     """The remedy and the command."""
     row = record.row
     if row.replayed_as == rows.DISCARDED:
         return "the dead letter was discarded, so only a new run can make up for it", ""
     if row.replayed_as:
-        return f"it was replayed as execution {row.replayed_as}", scene.ask_about(row.job, row.replayed_as)
-    if scene.job_state(row.job) is None:
-        return "its job was deleted, so it cannot be replayed", scene.ask_about(row.job)
-    if _is_over(scene, row.job):
+        return f"it was replayed as execution {row.replayed_as}", ctx.details_command(row.job, row.replayed_as)
+    if ctx.job_state(row.job) is None:
+        return "its job was deleted, so it cannot be replayed", ctx.details_command(row.job)
+    if _is_over(ctx, row.job):
         remedy = "its job was cancelled, replaced or pruned, so it cannot be replayed; make up for it with a new run"
         return f"{remedy}, then discard it", f"dead-letter discard {record.id}"
-    if record.failure is None or level_of(scene.view) < levels.LEVEL_2:
+    if record.failure is None or level_of(ctx.view) < levels.LEVEL_2:
         return "fix the cause, then run it again", f"dead-letter replay {record.id}"
     command = f"dead-letter replay --like {record.id}"
-    if _has_lost_neighbours(scene, scene.profile(row.profile).message.namespace, record.failure.id):
+    if _has_unreplayable_members(ctx, ctx.profile(row.profile).message.namespace, record.failure.id):
         return "fix the cause, then run the job's similar failures again", f"{command} --job {row.job}"
     return "fix the cause, then run this and all similar failures again", command
 
 
-def may_succeed(scene: Scene, execution: int) -> bool:
+def may_succeed(ctx: ExplainContext, execution: int) -> bool:
     """Whether a failed execution can still be made up for by a replay, or has a replay that was not given up."""
-    record = get_execution(scene.view, execution)
+    record = get_execution(ctx.view, execution)
     while record is not None and record.row.replayed_as not in (0, rows.DISCARDED):
-        record = get_execution(scene.view, record.row.replayed_as)
+        record = get_execution(ctx.view, record.row.replayed_as)
     if record is None or record.row.replayed_as == rows.DISCARDED or record.row.status == ExecutionState.CANCELLED:
         return False
-    return not _is_over(scene, record.row.job)
+    return not _is_over(ctx, record.row.job)
 
 
-def _is_over(scene: Scene, job: int) -> bool:
-    return scene.job_state(job) in (None, rows.JOB_CANCELLED)
+def _is_over(ctx: ExplainContext, job: int) -> bool:
+    return ctx.job_state(job) in (None, rows.JOB_CANCELLED)
 
 
-def _has_lost_neighbours(scene: Scene, namespace: str, group: str) -> bool:
+def _has_unreplayable_members(ctx: ExplainContext, namespace: str, group: str) -> bool:
     """Whether a replay of the group would be refused for some of its oldest dead letters."""
-    if not scene.view.state().jobs_cancelled:
+    if not ctx.view.state().jobs_cancelled:
         return False
-    similar = dead_letters(scene.view, ExecutionFilter(namespace=namespace, failure_group=group), (0, 0))
-    found = take(similar, limit=_MOST_COST, max_cost=_MOST_COST).items
-    return any(_is_over(scene, job) for job in {rows.number_at(row, rows.EXECUTION_JOB) for _, row in found})
+    similar = dead_letters(ctx.view, ExecutionFilter(namespace=namespace, failure_group=group), (0, 0))
+    found = take(similar, limit=_MAX_COST, max_cost=_MAX_COST).items
+    return any(_is_over(ctx, job) for job in {rows.number_at(row, rows.EXECUTION_JOB) for _, row in found})

@@ -19,12 +19,12 @@ from raftsched.store.jobs.step_names import step_name
 from raftsched.v1.explain_pb2 import ExplainReason, Explanation
 
 # The most jobs or executions that an explanation lists, and that its sentence names.
-MOST_BLOCKING = 10
-_MOST_NAMED = 3
+MAX_BLOCKING = 10
+_MAX_NAMED = 3
 
 
 @dataclass(frozen=True, slots=True)
-class Scene:
+class ExplainContext:
     """The machine's views in memory may be a moment newer than `view`."""
 
     view: View
@@ -64,12 +64,12 @@ class Scene:
         job_row = self.view.get(self.view.tables.jobs, keys.pack_id(job))
         return job_row[rows.JOB_STATE] if job_row is not None else None
 
-    def for_new_runs(self, job: int, remedy: str) -> str:
+    def remedy_if_live(self, job: int, remedy: str) -> str:
         """Keeps a remedy that changes, triggers or backfills a job, unless the job is cancelled, replaced or pruned."""
         is_over = self.job_state(job) == rows.JOB_CANCELLED or retirement_flags.is_retired(self.view, keys.pack_id(job))
         return "" if is_over else remedy
 
-    def ask_about(self, job: int, execution: int = 0, options: str = "") -> str:
+    def details_command(self, job: int, execution: int = 0, options: str = "") -> str:
         """The command that explains the execution, or else its job. The audit trail answers for a job that is gone."""
         if execution and get_execution(self.view, execution) is not None:
             return f"why --execution {execution}"
@@ -77,13 +77,13 @@ class Scene:
 
     def jobs(self, jobs: Sequence[int], *, are_all: bool = True) -> str:
         """Names the first few of one or more jobs."""
-        names, more = [self.job(job) for job in jobs[:_MOST_NAMED]], len(jobs) - _MOST_NAMED
+        names, more = [self.job(job) for job in jobs[:_MAX_NAMED]], len(jobs) - _MAX_NAMED
         if more > 0:
             names.append(counted(more, "other") if are_all else "others")
         return listed(names)
 
 
-def say(
+def make_explanation(
     reason: str, summary: str, remedy: str = "", command: str = "", *, until_ms: int | None = None, **fields: Any
 ) -> Explanation:
     """Builds an explanation. `reason` names an ExplainReason without its prefix, and `command` follows "raftsched"."""
@@ -97,12 +97,12 @@ def say(
     )
 
 
-def named(command: str, name: str) -> str:
+def command_with_name(command: str, name: str) -> str:
     """A command that ends with a name, which must not be taken for an option."""
     return f"{command} {'-- ' if name.startswith('-') else ''}{shlex.quote(name)}"
 
 
-def withdraw(found: Iterable[Explanation], *commands: str) -> None:
+def remove_advice(found: Iterable[Explanation], *commands: str) -> None:
     """Takes back the advice to run these commands, since they would not work now."""
     for explanation in found:
         if explanation.command.removeprefix("raftsched ").startswith(commands):
@@ -110,11 +110,11 @@ def withdraw(found: Iterable[Explanation], *commands: str) -> None:
 
 
 def reason_of(explanation: Explanation) -> str:
-    """The reason as `say` takes it."""
+    """The reason as `make_explanation` takes it."""
     name: str = ExplainReason.Name(explanation.reason)
     return name.removeprefix("EXPLAIN_REASON_")
 
 
-def pause_words(scene: Scene, paused_ms: int, caller: str, note: str) -> str:
+def pause_words(ctx: ExplainContext, paused_ms: int, caller: str, note: str) -> str:
     """Returns 'was paused by ann on Sun 2027-03-28 03:00 CEST: "migration"'."""
-    return f"was paused{f' by {caller}' if caller else ''} on {scene.at(paused_ms)}" + (f': "{note}"' if note else "")
+    return f"was paused{f' by {caller}' if caller else ''} on {ctx.at(paused_ms)}" + (f': "{note}"' if note else "")

@@ -12,7 +12,7 @@ from raftsched.api.explain.executions import explain_execution
 from raftsched.api.explain.jobs import explain_job, explain_unfinished
 from raftsched.api.explain.periods import day_period, explain_period, has_records, minute_period
 from raftsched.api.explain.queues import explain_queue
-from raftsched.api.explain.scene import Scene, reason_of, say, withdraw
+from raftsched.api.explain.scene import ExplainContext, make_explanation, reason_of, remove_advice
 from raftsched.api.jobs.names import requested_job
 from raftsched.dispatch.cluster_view import ClusterView
 from raftsched.model.errors import ExecutionNotFound, InvalidField, JobNotFound, NoQuorum, QueueNotFound, ReadTimeout
@@ -27,7 +27,7 @@ from raftsched.v1.explain_pb2 import ExplainRequest, ExplainResponse, Explanatio
 
 _CATCH_UP_S = 1.0
 # The steps from a job towards the root of its workflow, in search of a time zone.
-_MOST_UPSTREAM_STEPS = 100
+_MAX_UPSTREAM_STEPS = 100
 
 
 class ExplainService(explain_pb2_grpc.ExplainServiceServicer):
@@ -52,7 +52,7 @@ class ExplainService(explain_pb2_grpc.ExplainServiceServicer):
         reason = reason_of(found[0]) if found else ""
         if self._core.refusal_of_work() is not None:
             # Registered work goes on, so full disks are the main answer only where nothing comes in.
-            withdraw(found, "job trigger", "dead-letter replay")
+            remove_advice(found, "job trigger", "dead-letter replay")
             found.insert(0 if reason == "IDLE" else 1, _disks_full())
         if known.clock.ahead_ms:
             found.append(_clock_ahead(known))
@@ -78,39 +78,39 @@ class ExplainService(explain_pb2_grpc.ExplainServiceServicer):
     def _explain(self, request: ExplainRequest, now_ms: int) -> list[Explanation]:
         with self._core.store.read() as view:
 
-            def scene_for(job: JobRecord | None) -> Scene:
-                return Scene(view, self._core.machine, now_ms, request.time_zone or _zone_of(view, job))
+            def context_for(job: JobRecord | None) -> ExplainContext:
+                return ExplainContext(view, self._core.machine, now_ms, request.time_zone or _zone_of(view, job))
 
             if request.HasField("queue"):
-                return _about(explain_queue(scene_for(None), request.queue), 0, request.queue)
+                return _with_subject(explain_queue(context_for(None), request.queue), 0, request.queue)
             if request.HasField("execution_id"):
                 record = get_execution(view, request.execution_id)
                 if record is None:
                     raise ExecutionNotFound(field="execution_id", execution_id=str(request.execution_id))
-                return explain_execution(scene_for(get_job(view, record.row.job)), record)
+                return explain_execution(context_for(get_job(view, record.row.job)), record)
             job = requested_job(view, request)
-            scene = scene_for(job)
-            earlier = _earlier_holders(view, request, job)
+            ctx = context_for(job)
+            earlier = _predecessors(view, request, job)
             if request.HasField("day"):
-                period = day_period(scene, request.day)
+                period = day_period(ctx, request.day)
             elif request.HasField("time"):
-                period = minute_period(scene, timestamp_ms(request.time, "time"))
+                period = minute_period(ctx, timestamp_ms(request.time, "time"))
             else:
-                found = explain_job(scene, job) + [one for old in earlier for one in explain_unfinished(scene, old)]
-                found += [one for old in earlier for one in explain_backfill(scene, old)]
-                return _about(found, job.id, job.profile.queue)
-            recorded = [old for old in earlier if has_records(scene, old, period)]
+                found = explain_job(ctx, job) + [one for old in earlier for one in explain_unfinished(ctx, old)]
+                found += [one for old in earlier for one in explain_backfill(ctx, old)]
+                return _with_subject(found, job.id, job.profile.queue)
+            recorded = [old for old in earlier if has_records(ctx, old, period)]
             # A job that came later is no answer about the runs that its name had before.
-            is_late = recorded and job.row.created_ms >= period.start_ms and not has_records(scene, job, period)
+            is_late = recorded and job.row.created_ms >= period.start_ms and not has_records(ctx, job, period)
             found = [
                 one
-                for holder in ([*recorded, job] if is_late else [job, *recorded])
-                for one in _about(explain_period(scene, holder, period), holder.id, holder.profile.queue)
+                for one_job in ([*recorded, job] if is_late else [job, *recorded])
+                for one in _with_subject(explain_period(ctx, one_job, period), one_job.id, one_job.profile.queue)
             ]
             return [one for one in found if not (recorded and reason_of(one) == "NOT_CREATED_YET")]
 
 
-def _earlier_holders(view: View, request: ExplainRequest, job: JobRecord) -> list[JobRecord]:
+def _predecessors(view: View, request: ExplainRequest, job: JobRecord) -> list[JobRecord]:
     """The replaced and pruned jobs of the request's name, newest first."""
     if not request.HasField("job_name"):
         return []
@@ -134,14 +134,14 @@ def _check(request: ExplainRequest) -> None:
 
 def _zone_of(view: View, job: JobRecord | None) -> str:
     """A job with upstreams takes the zone of its first one."""
-    for _ in range(_MOST_UPSTREAM_STEPS):
+    for _ in range(_MAX_UPSTREAM_STEPS):
         if job is None or job.wait is None:
             break
         job = get_job(view, id_columns.unpack_ids(job.wait.upstreams)[0])
     return (job.schedule.time_zone if job and job.schedule else "") or "UTC"
 
 
-def _about(found: list[Explanation], job: int, queue: str) -> list[Explanation]:
+def _with_subject(found: list[Explanation], job: int, queue: str) -> list[Explanation]:
     for explanation in found:
         explanation.job_id, explanation.queue = explanation.job_id or job, explanation.queue or queue
     return found
@@ -149,7 +149,7 @@ def _about(found: list[Explanation], job: int, queue: str) -> list[Explanation]:
 
 def _no_quorum(known: ClusterView) -> Explanation:
     missing = [f"node {peer.node_id}" for peer in known.peers if not peer.connected and peer.node_id != known.node_id]
-    return say(
+    return make_explanation(
         "NO_QUORUM",
         f"node {known.node_id} has no quorum, so nothing starts through it and its answers may be out of date",
         f"start or reconnect {listed(missing)}" if missing else "check the nodes' clocks, disks and logs",
@@ -159,9 +159,11 @@ def _no_quorum(known: ClusterView) -> Explanation:
 
 def _disks_full() -> Explanation:
     summary = "the disks are nearly full, so new jobs, triggers and replays are refused, while registered jobs go on"
-    return say("DISKS_FULL", summary, "make room on the nodes' disks", "cluster status")
+    return make_explanation("DISKS_FULL", summary, "make room on the nodes' disks", "cluster status")
 
 
 def _clock_ahead(known: ClusterView) -> Explanation:
     summary = f"the cluster's clock is {rough_span(known.clock.ahead_ms)} ahead of the nodes' clocks, and stands still"
-    return say("CLOCK_AHEAD", summary, "set the nodes' clocks right, or wait until they catch up", "cluster status")
+    return make_explanation(
+        "CLOCK_AHEAD", summary, "set the nodes' clocks right, or wait until they catch up", "cluster status"
+    )

@@ -4,7 +4,7 @@ from enum import IntEnum
 from itertools import islice
 
 from raftsched.api.explain.replays import may_succeed
-from raftsched.api.explain.scene import MOST_BLOCKING, Scene, say
+from raftsched.api.explain.scene import MAX_BLOCKING, ExplainContext, make_explanation
 from raftsched.model.dag import Rule
 from raftsched.model.phrases import listed
 from raftsched.model.transitions import TERMINAL
@@ -17,7 +17,7 @@ from raftsched.store.jobs.dependency_rows import Ended, Instance, InstanceState,
 from raftsched.v1.explain_pb2 import Explanation
 
 # The upstreams among which one is looked for that may still end.
-_MOST_SEARCHED = 200
+_MAX_SEARCHED = 200
 # The executions of an upstream among which an unfinished one is looked for.
 _RECENT = 20
 
@@ -37,9 +37,9 @@ _REMEDIES = {
 }
 
 
-def open_instance_ms(scene: Scene, job: JobRecord, before_ms: int = keys.MAX_MS) -> int:
+def open_instance_ms(ctx: ExplainContext, job: JobRecord, before_ms: int = keys.MAX_MS) -> int:
     """The time of the job's newest instance before that time, if it still waits for upstreams; otherwise 0."""
-    view, job_key = scene.view, keys.pack_id(job.id)
+    view, job_key = ctx.view, keys.pack_id(job.id)
     cursor = view.cursor(view.tables.waits)
     if not (cursor.prev() if cursor.set_range(job_key + keys.pack_id(before_ms)) else cursor.last()):
         return 0
@@ -48,130 +48,130 @@ def open_instance_ms(scene: Scene, job: JobRecord, before_ms: int = keys.MAX_MS)
     return keys.unpack_id(instance) if value and Instance.unpack(value).state == InstanceState.OPEN else 0
 
 
-def current_instance_ms(scene: Scene, job: JobRecord) -> int:
+def current_instance_ms(ctx: ExplainContext, job: JobRecord) -> int:
     """Works like open_instance_ms, but leaves out an instance that is stranded behind a later run."""
-    instance_ms, last_row = open_instance_ms(scene, job), job.last_execution_row
+    instance_ms, last_row = open_instance_ms(ctx, job), job.last_execution_row
     is_passed = last_row is not None and 0 < instance_ms < rows.number_at(last_row, rows.EXECUTION_SCHEDULED_FOR)
-    return 0 if is_passed and _absent_roots(scene, job, instance_ms) else instance_ms
+    return 0 if is_passed and _absent_roots(ctx, job, instance_ms) else instance_ms
 
 
-def unfinished_upstreams(scene: Scene, job: JobRecord, instance_ms: int) -> Explanation:
+def unfinished_upstreams(ctx: ExplainContext, job: JobRecord, instance_ms: int) -> Explanation:
     """`instance_ms` is 0 for a job that runs once, and for the next run of a recurring job."""
-    if instance_ms and (absent := _absent_roots(scene, job, instance_ms)):
-        cause = f"{scene.jobs(absent)} {'has' if len(absent) == 1 else 'have'} no run at that time"
-        return say(
+    if instance_ms and (absent := _absent_roots(ctx, job, instance_ms)):
+        cause = f"{ctx.jobs(absent)} {'has' if len(absent) == 1 else 'have'} no run at that time"
+        return make_explanation(
             "UPSTREAM_FAILED",
-            f"{scene.job(job.id)} has no run for {scene.at(instance_ms)} because {cause}",
+            f"{ctx.job(job.id)} has no run for {ctx.at(instance_ms)} because {cause}",
             "all upstreams must run for the same time, as they do after `workflow trigger` or a backfill of each",
             f"job occurrences {absent[0]}",
-            blocking_job_ids=absent[:MOST_BLOCKING],
+            blocking_job_ids=absent[:MAX_BLOCKING],
         )
-    outcomes = _outcomes(scene, job, instance_ms)
+    outcomes = _outcomes(ctx, job, instance_ms)
     waiting = [upstream for upstream, outcome in outcomes.items() if outcome.ended == Ended.NONE] or list(outcomes)
-    completed = {} if instance_ms else {one: _completed_roots(scene, one) for one in waiting[:MOST_BLOCKING]}
+    completed = {} if instance_ms else {one: _completed_roots(ctx, one) for one in waiting[:MAX_BLOCKING]}
     if roots := sorted({root for found in completed.values() for root in found}):
         waiting = [upstream for upstream in waiting if not completed.get(upstream)]
         if not waiting or job.profile.dependency_rule != Rule.ANY_SUCCESS:
-            cause = f"{scene.jobs(roots)} {'is' if len(roots) == 1 else 'are'} complete"
-            return say(
+            cause = f"{ctx.jobs(roots)} {'is' if len(roots) == 1 else 'are'} complete"
+            return make_explanation(
                 "UPSTREAM_UNFINISHED",
-                f"{scene.job(job.id)} has no further run because {cause}",
+                f"{ctx.job(job.id)} has no further run because {cause}",
                 "it runs again once that upstream has a new schedule",
-                scene.ask_about(roots[0]),
-                blocking_job_ids=roots[:MOST_BLOCKING],
+                ctx.details_command(roots[0]),
+                blocking_job_ids=roots[:MAX_BLOCKING],
             )
     coming = " before its next run" if job.wait and job.wait.recurring else ""
-    run = f" the run of {scene.at(instance_ms)}" if instance_ms else coming
-    return say(
+    run = f" the run of {ctx.at(instance_ms)}" if instance_ms else coming
+    return make_explanation(
         "UPSTREAM_UNFINISHED",
-        f"{scene.job(job.id)} waits for {scene.jobs(waiting)} to finish{run}",
+        f"{ctx.job(job.id)} waits for {ctx.jobs(waiting)} to finish{run}",
         f"it runs once its rule {_rule(job)} is met",
-        scene.ask_about(waiting[0]),
-        blocking_job_ids=waiting[:MOST_BLOCKING],
+        ctx.details_command(waiting[0]),
+        blocking_job_ids=waiting[:MAX_BLOCKING],
     )
 
 
-def lost_upstreams(scene: Scene, job: JobRecord) -> Explanation | None:
+def lost_upstreams(ctx: ExplainContext, job: JobRecord) -> Explanation | None:
     """Explains a recurring job that has no recurring upstream left, whatever its rule. None for any other job."""
     assert job.wait is not None
     gone = list(id_columns.unpack_ids(job.wait.gone))
     if not gone or len(gone) < job.wait.total - job.wait.once:
         return None
-    return say(
+    return make_explanation(
         "UPSTREAM_FAILED",
-        f"{scene.job(job.id)} gets no further tick because {scene.jobs(gone)} will not run again",
+        f"{ctx.job(job.id)} gets no further tick because {ctx.jobs(gone)} will not run again",
         "register the job again, below an upstream that runs",
-        scene.ask_about(gone[0]),
-        blocking_job_ids=gone[:MOST_BLOCKING],
+        ctx.details_command(gone[0]),
+        blocking_job_ids=gone[:MAX_BLOCKING],
     )
 
 
-def failed_upstreams(scene: Scene, job: JobRecord, instance_ms: int, subject: str) -> Explanation:
+def failed_upstreams(ctx: ExplainContext, job: JobRecord, instance_ms: int, subject: str) -> Explanation:
     """Explains an instance whose rule cannot be met. Its outcomes may have been dropped since."""
-    outcomes = _outcomes(scene, job, instance_ms)
+    outcomes = _outcomes(ctx, job, instance_ms)
     failed = [upstream for upstream, outcome in outcomes.items() if outcome.ended == Ended.FAILED]
     skipped = [upstream for upstream, outcome in outcomes.items() if outcome.ended in (Ended.SKIPPED, Ended.EXCLUDED)]
     if job.profile.dependency_rule == Rule.NONE_FAILED:
         skipped = []
-    causes = [f"{scene.jobs(jobs)} {verb}" for jobs, verb in ((failed, "failed"), (skipped, "did not run")) if jobs]
-    blocking = (failed + skipped or list(outcomes))[:MOST_BLOCKING]
+    causes = [f"{ctx.jobs(jobs)} {verb}" for jobs, verb in ((failed, "failed"), (skipped, "did not run")) if jobs]
+    blocking = (failed + skipped or list(outcomes))[:MAX_BLOCKING]
     executions = [outcomes[upstream].execution for upstream in failed if outcomes[upstream].execution]
     # One upstream is enough for any_success, so its best prospect counts. For other rules the worst one does.
     choose = max if job.profile.dependency_rule == Rule.ANY_SUCCESS else min
-    cause = choose(failed + skipped or blocking, key=lambda upstream: _prospect(scene, job, outcomes[upstream]))
-    remedy = _REMEDIES[_prospect(scene, job, outcomes[cause])]
-    return say(
+    cause = choose(failed + skipped or blocking, key=lambda upstream: _prospect(ctx, job, outcomes[upstream]))
+    remedy = _REMEDIES[_prospect(ctx, job, outcomes[cause])]
+    return make_explanation(
         "UPSTREAM_FAILED",
         f"{subject} because {listed(causes or ['an upstream did not succeed'])}, and its rule is {_rule(job)}",
         remedy,
-        scene.ask_about(cause, outcomes[cause].execution if cause in failed else 0),
+        ctx.details_command(cause, outcomes[cause].execution if cause in failed else 0),
         blocking_job_ids=blocking,
-        blocking_execution_ids=executions[:MOST_BLOCKING],
+        blocking_execution_ids=executions[:MAX_BLOCKING],
     )
 
 
-def _prospect(scene: Scene, job: JobRecord, outcome: Outcome) -> _Prospect:
+def _prospect(ctx: ExplainContext, job: JobRecord, outcome: Outcome) -> _Prospect:
     if outcome.ended != Ended.FAILED or not outcome.execution:
         return _Prospect.UNKNOWN
-    is_open = job.row.state != rows.JOB_CANCELLED and may_succeed(scene, outcome.execution)
+    is_open = job.row.state != rows.JOB_CANCELLED and may_succeed(ctx, outcome.execution)
     return _Prospect.REPLAY if is_open else _Prospect.NONE
 
 
-def _absent_roots(scene: Scene, job: JobRecord, instance_ms: int) -> list[int]:
+def _absent_roots(ctx: ExplainContext, job: JobRecord, instance_ms: int) -> list[int]:
     """The jobs with a schedule that an instance waits for in vain. Empty while any upstream may still end."""
     absent: list[int] = []
     waiting, seen = [job], {job.id}
     while waiting:
         one = waiting.pop()
-        if len(seen) > _MOST_SEARCHED or (one is not job and _has_run(scene, one, instance_ms)):
+        if len(seen) > _MAX_SEARCHED or (one is not job and _has_run(ctx, one, instance_ms)):
             return []
         if one.wait is None:
             is_to_fire = one.row.state in rows.TICKING_STATES and one.row.scheduled_for_ms <= instance_ms
-            if one.schedule is None or is_to_fire or pending_among(scene.view, one.id, [instance_ms]):
+            if one.schedule is None or is_to_fire or pending_among(ctx.view, one.id, [instance_ms]):
                 return []
             absent.append(one.id)
             continue
-        lacking = [key for key, outcome in _outcomes(scene, one, instance_ms).items() if outcome.ended == Ended.NONE]
+        lacking = [key for key, outcome in _outcomes(ctx, one, instance_ms).items() if outcome.ended == Ended.NONE]
         if not lacking or not one.wait.recurring or one.row.state == rows.JOB_BLOCKED_PAUSED:
             return []
-        waiting += filter(None, (get_job(scene.view, upstream) for upstream in lacking if upstream not in seen))
+        waiting += filter(None, (get_job(ctx.view, upstream) for upstream in lacking if upstream not in seen))
         seen.update(lacking)
     return sorted(absent)
 
 
-def _completed_roots(scene: Scene, upstream: int) -> list[int]:
+def _completed_roots(ctx: ExplainContext, upstream: int) -> list[int]:
     """The COMPLETED jobs that an upstream had its ticks from. Empty while it may still bring a tick."""
     roots: list[int] = []
     waiting, seen = [upstream], {upstream}
     while waiting:
-        job = get_job(scene.view, waiting.pop())
+        job = get_job(ctx.view, waiting.pop())
         if (
             job is None
             or job.row.state == rows.JOB_CANCELLED
             or not (job.schedule or (job.wait and job.wait.recurring))
         ):
             continue
-        if len(seen) > _MOST_SEARCHED or _has_work(scene, job):
+        if len(seen) > _MAX_SEARCHED or _has_work(ctx, job):
             return []
         if job.wait is not None:
             waiting += (new := set(id_columns.unpack_ids(job.wait.upstreams)) - seen)
@@ -183,18 +183,18 @@ def _completed_roots(scene: Scene, upstream: int) -> list[int]:
     return roots
 
 
-def _has_work(scene: Scene, job: JobRecord) -> bool:
+def _has_work(ctx: ExplainContext, job: JobRecord) -> bool:
     """Whether the job has a backfill, an open instance, or a recent run that is unfinished."""
-    if running_backfill(scene.view, job.id) or open_instance_ms(scene, job):
+    if running_backfill(ctx.view, job.id) or open_instance_ms(ctx, job):
         return True
-    links = islice(chain(scene.view, job.id, job.row.last_execution), _RECENT)
+    links = islice(chain(ctx.view, job.id, job.row.last_execution), _RECENT)
     return any(row is not None and row[rows.EXECUTION_STATUS] not in TERMINAL for _, row, _ in links)
 
 
-def _has_run(scene: Scene, job: JobRecord, time_ms: int) -> bool:
+def _has_run(ctx: ExplainContext, job: JobRecord, time_ms: int) -> bool:
     """Whether the job has an execution for that time, or one that is queued. Also true if that is hard to tell."""
     position = OccurrencePosition(time_ms + 1, job.row.last_execution if job.wait is None else 0)
-    page = list_occurrences(scene.view, job.id, start_ms=time_ms, position=position, limit=1)
+    page = list_occurrences(ctx.view, job.id, start_ms=time_ms, position=position, limit=1)
     return any(not one.skipped for one in page.items) if page.items else page.next is not None
 
 
@@ -202,9 +202,9 @@ def _rule(job: JobRecord) -> str:
     return Rule(job.profile.dependency_rule).name.lower()
 
 
-def _outcomes(scene: Scene, job: JobRecord, instance_ms: int) -> dict[int, Outcome]:
+def _outcomes(ctx: ExplainContext, job: JobRecord, instance_ms: int) -> dict[int, Outcome]:
     assert job.wait is not None
-    view, gone, outcomes = scene.view, id_columns.unpack_ids(job.wait.gone), {}
+    view, gone, outcomes = ctx.view, id_columns.unpack_ids(job.wait.gone), {}
     for upstream in id_columns.unpack_ids(job.wait.upstreams):
         # An upstream that runs once counts in every instance.
         found = view.get_many(

@@ -1,7 +1,7 @@
 """Lists the coming clock changes in the zones of stored schedules, with their effects."""
 
 from raftsched.api.jobs.messages import duration, timestamp
-from raftsched.api.schedules.preview import mark_message
+from raftsched.api.schedules.preview import annotation_message
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.phrases import sentence
 from raftsched.model.schedule_marks import change_marks, change_words, clock_changes
@@ -42,7 +42,10 @@ def list_clock_changes(
             found[place].jobs += jobs
             for mark in change_marks(schedule, change):
                 affected = found[place].affected.add(
-                    expression=stored.expression, description=cron_words(schedule), jobs=jobs, mark=mark_message(mark)
+                    expression=stored.expression,
+                    description=cron_words(schedule),
+                    jobs=jobs,
+                    mark=annotation_message(mark),
                 )
                 work += mark.count + affected.ByteSize() // 10
     return [found[place] for place in sorted(found)], following

@@ -79,7 +79,7 @@ class ForecastService(forecast_pb2_grpc.ForecastServiceServicer):
         days, now_ms = _at_most(request.days, 400, "days") or 366, self._now_ms()
         paging = Paging(request, Listing.CLOCK_CHANGES, str(days).encode())
 
-        def look(view: View) -> forecast_pb2.ListClockChangesResponse:
+        def read_view(view: View) -> forecast_pb2.ListClockChangesResponse:
             changes, following = list_clock_changes(
                 view, now_ms, now_ms + days * DAY_MS, first=paging.position or 0, limit=paging.limit
             )
@@ -87,7 +87,7 @@ class ForecastService(forecast_pb2_grpc.ForecastServiceServicer):
                 changes=changes, next_page_token=paging.token(following), index=view.state().applied_index
             )
 
-        return await self._gate.read(look, request.read, context)
+        return await self._gate.read(read_view, request.read, context)
 
     async def CompareSchedules(
         self, request: forecast_pb2.CompareSchedulesRequest, context: RpcContext
@@ -107,14 +107,14 @@ class ForecastService(forecast_pb2_grpc.ForecastServiceServicer):
     ) -> forecast_pb2.CompareSchedulesResponse:
         with self._core.store.read() as view:
             if request.HasField("old_job"):
-                with _about("old_job"):
+                with _renaming_field("old_job"):
                     old = preview_new(request.old_job, after_ms, count, calendar_finder(view))
-                with _about("new_job"):
+                with _renaming_field("new_job"):
                     new = preview_new(request.new_job, after_ms, count, calendar_finder(view))
             else:
                 job = requested_job(view, request)
                 old = preview_registered(view, job, after_ms, count)
-                with _about("new_job"):
+                with _renaming_field("new_job"):
                     new = preview_changed(view, job, request.new_job, after_ms, count)
             index = view.state().applied_index
         old_ms, new_ms = ([tick.ToMilliseconds() for tick in preview.ticks] for preview in (old, new))
@@ -129,7 +129,7 @@ class ForecastService(forecast_pb2_grpc.ForecastServiceServicer):
 
 
 @contextmanager
-def _about(field: str) -> Iterator[None]:
+def _renaming_field(field: str) -> Iterator[None]:
     """Makes the errors of a preview name this field instead of `job`."""
     try:
         yield

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from itertools import islice, takewhile
 
-from raftsched.api.explain.scene import named
+from raftsched.api.explain.scene import command_with_name
 from raftsched.api.health.problems import first_few, problem
 from raftsched.model.alert_words import add_words
 from raftsched.model.alerts import ms_of
@@ -16,14 +16,14 @@ from raftsched.v1.alert_pb2 import Alert
 from raftsched.v1.cluster_pb2 import HealthProblem
 
 MAX_ALERTS = 2_000
-_MEND = "Mend the receiver or the channel's address, then send a test."
-_OF_CHANNELS: dict[int, tuple[str, str]] = {
-    alert_pb2.CHANNEL_STATE_FAILING: ("is failing, so its receiver may miss alerts", _MEND),
+_FIX_CHANNEL = "Mend the receiver or the channel's address, then send a test."
+_CHANNEL_TEXTS: dict[int, tuple[str, str]] = {
+    alert_pb2.CHANNEL_STATE_FAILING: ("is failing, so its receiver may miss alerts", _FIX_CHANNEL),
     alert_pb2.CHANNEL_STATE_THROTTLED: (
         "waits as its receiver has asked, so alerts arrive late",
         "Check the receiver's limits.",
     ),
-    alert_pb2.CHANNEL_STATE_STOPPED: ("is stopped, so its receiver gets no alerts", _MEND),
+    alert_pb2.CHANNEL_STATE_STOPPED: ("is stopped, so its receiver gets no alerts", _FIX_CHANNEL),
 }
 # The alert that takes over from each alarm of the status.
 _ALERT_OF_ALARM: dict[int, int] = {
@@ -41,15 +41,15 @@ def open_alarms(view: View) -> list[Alert]:
 
 
 def alarm_problems(
-    node: int, of_status: Sequence[cluster_pb2.Alarm], recorded: Sequence[Alert], told: Sequence[HealthProblem]
+    node: int, status_alarms: Sequence[cluster_pb2.Alarm], recorded: Sequence[Alert], reported: Sequence[HealthProblem]
 ) -> list[HealthProblem]:
-    """Names each alarm once. Alarms about a node or a queue give way to the problems in `told`, which say more."""
+    """Names each alarm once. Alarms about a node or a queue give way to the problems in `reported`, which say more."""
     subjects = {(alert.kind, alert.node) for alert in recorded}
-    nodes = {one.node for one in told if one.kind == cluster_pb2.HEALTH_PROBLEM_KIND_NODE}
+    nodes = {one.node for one in reported if one.kind == cluster_pb2.HEALTH_PROBLEM_KIND_NODE}
     unserved = (cluster_pb2.HEALTH_PROBLEM_KIND_NO_WORKER, cluster_pb2.HEALTH_PROBLEM_KIND_NO_HANDLER)
-    queues = {one.queue for one in told if one.kind in unserved and one.queue}
+    queues = {one.queue for one in reported if one.kind in unserved and one.queue}
     alerts = []
-    for alarm in of_status:
+    for alarm in status_alarms:
         kind, about = _ALERT_OF_ALARM[alarm.kind], node if alarm.kind == cluster_pb2.ALARM_KIND_DISK else 0
         if (kind, about) not in subjects:
             alerts.append(
@@ -58,7 +58,7 @@ def alarm_problems(
     for alert in recorded:
         if alert.queue not in queues and not (alert.kind == alert_pb2.ALERT_KIND_NODE_DOWN and alert.node in nodes):
             alerts.append(alert)
-    return first_few(alerts, lambda alert: _of_alert("ALARM", alert), "alarms", "alert list")
+    return first_few(alerts, lambda alert: _alert_problem("ALARM", alert), "alarms", "alert list")
 
 
 def rule_problems(view: View) -> list[HealthProblem]:
@@ -70,7 +70,7 @@ def rule_problems(view: View) -> list[HealthProblem]:
     is_partial = sum(map(len, by_rule.values())) == MAX_ALERTS
 
     def describe(alerts: list[Alert]) -> HealthProblem:
-        found = _of_alert("ALERT", add_words(alerts[0]))
+        found = _alert_problem("ALERT", add_words(alerts[0]))
         if len(alerts) > 1:
             amount = f"{'at least ' if is_partial else ''}{len(alerts):,}"
             found.summary += f" The rule {alerts[0].rule} has {amount} open alerts."
@@ -79,7 +79,7 @@ def rule_problems(view: View) -> list[HealthProblem]:
     return first_few(list(by_rule.values()), describe, "rules with open alerts", "alert list")
 
 
-def _of_alert(kind: str, alert: Alert) -> HealthProblem:
+def _alert_problem(kind: str, alert: Alert) -> HealthProblem:
     next_step, _, command = alert.next_step.partition(": raftsched ")
     return problem(
         kind,
@@ -98,22 +98,22 @@ def _of_alert(kind: str, alert: Alert) -> HealthProblem:
 
 def channel_problems(view: View) -> list[HealthProblem]:
     names = [key.removeprefix(alert_rows.CHANNELS).decode() for key, _ in alert_rows.scan(view, alert_rows.CHANNELS)]
-    failing = [found for name in names if (found := _of_channel(view, name))]
+    failing = [found for name in names if (found := _channel_problem(view, name))]
     return first_few(failing, lambda found: found, "alert channels that fail", "alert channel list")
 
 
-def _of_channel(view: View, name: str) -> HealthProblem | None:
+def _channel_problem(view: View, name: str) -> HealthProblem | None:
     health = channel_health(view, name)
     if not health.error:
         return None
-    trouble, next_step = _OF_CHANNELS.get(health.state, _OF_CHANNELS[alert_pb2.CHANNEL_STATE_FAILING])
+    trouble, next_step = _CHANNEL_TEXTS.get(health.state, _CHANNEL_TEXTS[alert_pb2.CHANNEL_STATE_FAILING])
     return problem(
         "CHANNEL",
         f"The alert channel {name} {trouble}.",
         next_step,
         "alert channel list"
         if health.state == alert_pb2.CHANNEL_STATE_THROTTLED
-        else named("alert channel test", name),
+        else command_with_name("alert channel test", name),
         since_ms=ms_of(health.since_time),
         may_be_older=not health.failures,
         channel=name,

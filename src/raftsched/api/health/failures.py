@@ -14,7 +14,7 @@ from raftsched.store.jobs.step_names import StepName, step_name
 from raftsched.v1.cluster_pb2 import HealthProblem
 
 # More jobs that are alike make one problem.
-_MOST_NAMED = 3
+_MAX_NAMED = 3
 
 
 def failing_problems(view: View, failing: Failing) -> list[HealthProblem]:
@@ -24,7 +24,7 @@ def failing_problems(view: View, failing: Failing) -> list[HealthProblem]:
         profile = get_profile(view, job.latest[1][rows.EXECUTION_PROFILE])
         alike.setdefault((profile.namespace, profile.handler, _names(view, job).step, job.is_recurring), []).append(job)
     causes = [
-        cause for jobs in alike.values() for cause in ([jobs] if len(jobs) > _MOST_NAMED else [[job] for job in jobs])
+        cause for jobs in alike.values() for cause in ([jobs] if len(jobs) > _MAX_NAMED else [[job] for job in jobs])
     ]
     return first_few(
         causes, lambda jobs: _describe(view, jobs, failing.is_partial), "jobs or handlers that fail", "failures"

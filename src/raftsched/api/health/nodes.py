@@ -21,27 +21,27 @@ _WORDS: dict[int, tuple[str, str]] = {
     cluster_pb2.NODE_HEALTH_BEHIND: ("is behind the leader", _WAIT),
     cluster_pb2.NODE_HEALTH_STALLED: ("has stalled", "Check its disk and its log."),
 }
-_MAY_PASS = (cluster_pb2.NODE_HEALTH_DRAINING, cluster_pb2.NODE_HEALTH_JOINING, cluster_pb2.NODE_HEALTH_BEHIND)
+_TRANSIENT = (cluster_pb2.NODE_HEALTH_DRAINING, cluster_pb2.NODE_HEALTH_JOINING, cluster_pb2.NODE_HEALTH_BEHIND)
 _CHECK = "Check its process, its log and the network before another node fails."
 
 
 def node_problems(known: ClusterView) -> Iterator[HealthProblem]:
     """The answering node comes first. A node that serves nothing, or is no member, knows nothing of the others."""
     if known.health != cluster_pb2.NODE_HEALTH_SERVING:
-        yield _unwell(known.node_id, known.health)
-    if known.health in (*_MAY_PASS, cluster_pb2.NODE_HEALTH_SERVING, cluster_pb2.NODE_HEALTH_NO_QUORUM):
+        yield _unhealthy_node(known.node_id, known.health)
+    if known.health in (*_TRANSIENT, cluster_pb2.NODE_HEALTH_SERVING, cluster_pb2.NODE_HEALTH_NO_QUORUM):
         for peer in known.peers:
-            if peer.node_id != known.node_id and (found := _of_peer(peer, known.node_id)):
+            if peer.node_id != known.node_id and (found := _peer_problem(peer, known.node_id)):
                 yield found
 
 
-def _of_peer(peer: PeerView, asker: int) -> HealthProblem | None:
+def _peer_problem(peer: PeerView, this_node: int) -> HealthProblem | None:
     if not peer.connected or peer.is_silent:
-        summary = f"Node {peer.node_id} at {peer.address} does not answer node {asker}."
+        summary = f"Node {peer.node_id} at {peer.address} does not answer node {this_node}."
         return problem("NODE", summary, _CHECK, node=peer.node_id)
-    return _unwell(peer.node_id, peer.health) if peer.health in _WORDS else None
+    return _unhealthy_node(peer.node_id, peer.health) if peer.health in _WORDS else None
 
 
-def _unwell(node: int, health: int) -> HealthProblem:
+def _unhealthy_node(node: int, health: int) -> HealthProblem:
     condition, next_step = _WORDS[health]
-    return problem("NODE", f"Node {node} {condition}.", next_step, node=node, severe=health not in _MAY_PASS)
+    return problem("NODE", f"Node {node} {condition}.", next_step, node=node, severe=health not in _TRANSIENT)

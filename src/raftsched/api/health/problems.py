@@ -9,7 +9,7 @@ from raftsched.v1.cluster_pb2 import HealthProblem
 
 T = TypeVar("T")
 
-MOST_OF_A_KIND = 5
+MAX_PER_KIND = 5
 
 
 def problem(
@@ -31,9 +31,9 @@ def first_few(
     causes: Sequence[T], describe: Callable[[T], HealthProblem], noun: str, command: str
 ) -> list[HealthProblem]:
     """Describes the first causes, and adds one problem for the rest. `noun` is the plural for causes of this kind."""
-    if len(causes) <= MOST_OF_A_KIND:
+    if len(causes) <= MAX_PER_KIND:
         return list(map(describe, causes))
-    shown = list(map(describe, causes[: MOST_OF_A_KIND - 1]))
+    shown = list(map(describe, causes[: MAX_PER_KIND - 1]))
     summary = f"There are {len(causes) - len(shown):,} more {noun}."
     rest = HealthProblem(kind=shown[0].kind, summary=summary, next_step="List them.", command=f"raftsched {command}")
     rest.severe = shown[-1].severe

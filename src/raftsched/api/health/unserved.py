@@ -4,7 +4,7 @@ import shlex
 from collections.abc import Collection, Sequence
 from typing import NamedTuple
 
-from raftsched.api.explain.scene import named
+from raftsched.api.explain.scene import command_with_name
 from raftsched.api.health.problems import first_few, problem
 from raftsched.model.handler_sets import HandlerSet, Lack, lack_of, lack_words
 from raftsched.model.phrases import counted
@@ -36,10 +36,12 @@ class _Search:
         self.lanes: dict[_Missing, list[bytes]] = {}
         self._view = view
 
-    def look_at(self, queue: str, handler: str, lanes: Collection[bytes], worker_groups: Sequence[HandlerSet]) -> None:
-        for crew in worker_groups:
+    def check_handler(
+        self, queue: str, handler: str, lanes: Collection[bytes], worker_groups: Sequence[HandlerSet]
+    ) -> None:
+        for group in worker_groups:
             self.work += 1
-            if handler in crew and not crew.namespace:
+            if handler in group and not group.namespace:
                 return
         for namespace, own in self._by_namespace(list(lanes), worker_groups):
             self.work += len(worker_groups)
@@ -48,7 +50,7 @@ class _Search:
                 self.lanes.setdefault(missing, []).extend(own)
 
     def _by_namespace(self, lanes: list[bytes], worker_groups: Sequence[HandlerSet]) -> list[tuple[str, list[bytes]]]:
-        if not any(crew.namespace for crew in worker_groups):
+        if not any(group.namespace for group in worker_groups):
             return [("", lanes)]
         by_name: dict[tuple[int, int], list[bytes]] = {}
         for lane in lanes[:MAX_WORK]:
@@ -74,7 +76,7 @@ def unserved_problems(
             continue
         for handler, lanes in sorted(machine.ready_lanes(queue).items()):
             if search.work <= MAX_WORK:
-                search.look_at(queue, handler, lanes, worker_groups)
+                search.check_handler(queue, handler, lanes, worker_groups)
 
     def no_worker(queue: str) -> HealthProblem:
         stats = figures.stats(queue)
@@ -90,7 +92,7 @@ def unserved_problems(
         runs = counted(sum(map(machine.ready_in, search.lanes[one])), "run")
         # Due jobs that have not fired are not counted by handler or namespace.
         summary = _summary(one, f"at least {runs}" if one.queue in figures.backlogs else runs)
-        show = named("queue workers", one.queue)
+        show = command_with_name("queue workers", one.queue)
         if one.lack is Lack.NAMESPACE:
             return problem("NO_WORKER", summary, "Start a worker with such a token.", show, queue=one.queue)
         remedy = "Start a worker with this handler, or correct the jobs' handler."

@@ -22,7 +22,7 @@ COSTLY_WORK = 10_000
 REUSED_MS = 5_000
 
 
-class _Look(NamedTuple):
+class _Scan(NamedTuple):
     """The findings in the replicated state. With `is_partial`, a search stopped early."""
 
     problems: list[HealthProblem]
@@ -32,14 +32,14 @@ class _Look(NamedTuple):
     reused_ms: range
 
 
-class Judge:
+class HealthChecker:
     """One per server."""
 
     def __init__(self, core: Core, wall_ms: Callable[[], int]) -> None:
         self._core = core
         self._wall_ms = wall_ms
-        self._looking = asyncio.Lock()
-        self._latest = _Look([], [], is_partial=True, applied_index=0, reused_ms=range(0))
+        self._scan_lock = asyncio.Lock()
+        self._latest = _Scan([], [], is_partial=True, applied_index=0, reused_ms=range(0))
 
     async def verdict(
         self, known: ClusterView, alarms: Sequence[cluster_pb2.Alarm], read: job_pb2.ReadOptions
@@ -51,16 +51,16 @@ class Judge:
             return GetHealthResponse(
                 verdict="VERDICT_UNHEALTHY", summary=summary, problems=problems, index=known.applied_index
             )
-        async with self._looking:
+        async with self._scan_lock:
             now_ms = max(self._wall_ms(), known.now_ms)
             if now_ms not in self._latest.reused_ms or read.linearizable or self._latest.applied_index < read.min_index:
-                self._latest = await asyncio.to_thread(self._look, now_ms)
-            look = self._latest
-        problems += alerting.alarm_problems(known.node_id, alarms, look.alarms, told=problems + look.problems)
-        problems += look.problems
+                self._latest = await asyncio.to_thread(self._scan, now_ms)
+            scan = self._latest
+        problems += alerting.alarm_problems(known.node_id, alarms, scan.alarms, reported=problems + scan.problems)
+        problems += scan.problems
         if problems:
             verdict, summary = "UNHEALTHY", "The cluster needs attention."
-        elif look.is_partial:
+        elif scan.is_partial:
             verdict, summary = (
                 "UNKNOWN",
                 "No problem was found, but there were too many runs or queues to check them all.",
@@ -69,10 +69,10 @@ class Judge:
             nodes = counted(len(known.peers), "node")
             verdict, summary = "HEALTHY", f"{nodes} connected, no failing runs, no dead letters and no open alerts."
         return GetHealthResponse(
-            verdict=f"VERDICT_{verdict}", summary=summary, problems=problems, index=look.applied_index
+            verdict=f"VERDICT_{verdict}", summary=summary, problems=problems, index=scan.applied_index
         )
 
-    def _look(self, now_ms: int) -> _Look:
+    def _scan(self, now_ms: int) -> _Scan:
         machine = self._core.machine
         with self._core.store.read() as view:
             failing = failing_jobs(view, now_ms)
@@ -88,4 +88,4 @@ class Judge:
             is_partial |= failing.is_partial
             work = failing.work + 3 * len(machine.queues.ready_since_ms) + view.entries(view.tables.alerts)
             reused_ms = range(now_ms, now_ms + REUSED_MS * (is_partial or work > COSTLY_WORK))
-            return _Look(problems, alerting.open_alarms(view), is_partial, view.state().applied_index, reused_ms)
+            return _Scan(problems, alerting.open_alarms(view), is_partial, view.state().applied_index, reused_ms)

@@ -13,7 +13,13 @@ from raftsched.api.calls import validate
 from raftsched.api.calls.canonical import canonical_bytes
 from raftsched.api.jobs import delays
 from raftsched.api.jobs.dependencies import WaitsFor, checked_upstreams
-from raftsched.api.jobs.settings import DEFAULT_NAMESPACE, ProfileForm, job_settings, profile_bytes, profile_form
+from raftsched.api.jobs.settings import (
+    DEFAULT_NAMESPACE,
+    ProfileTemplate,
+    job_settings,
+    profile_bytes,
+    profile_template,
+)
 from raftsched.api.schedules.jitter import AROUND, check_window
 from raftsched.api.schedules.recurrence import (
     CronKey,
@@ -43,7 +49,7 @@ _LENGTH = struct.Struct(">I")
 _UNSET_MS = -(1 << 63)
 
 # A one-off has none of these settings.
-_OF_SERIES = ("overlap", "overlap_limit", "catch_up")
+_RECURRING_SETTINGS = ("overlap", "overlap_limit", "catch_up")
 
 # A job's indexes of profile and schedule, the time that it asks for, and its due time.
 Placement = tuple[int, int, int, int]
@@ -90,7 +96,7 @@ def job_difference(stored: job_pb2.Job, requested: job_pb2.Job) -> list[str]:
     names = [one.name for one in SETTINGS if getattr(before, one.stored) != getattr(after, one.stored)]
     if schedule == ["schedule"]:
         # A one-off and a recurring job differ in these policies anyway.
-        names = [name for name in names if name not in _OF_SERIES]
+        names = [name for name in names if name not in _RECURRING_SETTINGS]
     names += [name for name in ("name", "payload") if getattr(stored, name) != getattr(requested, name)]
     if dict(stored.labels) != dict(requested.labels):
         names.append("labels")
@@ -183,10 +189,10 @@ class CommandBuilder:
 
     def _place(self, job: job_pb2.Job, waits_for: WaitsFor | None = None) -> Placement:
         """Checks everything but the job's name, payload, labels and upstreams, and adds its profile and schedule."""
-        form, times = self._form_and_times(job, waits_for)
-        return self._add_profile(form.filled(job.tenant, job.concurrency_key)), *times
+        template, times = self._template_and_times(job, waits_for)
+        return self._add_profile(template.filled(job.tenant, job.concurrency_key)), *times
 
-    def _form_and_times(self, job: job_pb2.Job, waits_for: WaitsFor | None = None) -> tuple[ProfileForm, Times]:
+    def _template_and_times(self, job: job_pb2.Job, waits_for: WaitsFor | None = None) -> tuple[ProfileTemplate, Times]:
         """Checks the job's schedule and its common settings, and adds the schedule."""
         refuse_output_fields(job)
         bounds, is_tied = delays.NO_BOUNDS, ties_settings_to_schedule(job)
@@ -194,13 +200,13 @@ class CommandBuilder:
             bounds, job = delays.bounds_of(job), delays.with_times(job, self._now_ms)
         schedule, *_ = times = self._times(job, bounds, waits_for)
         rule = 0 if waits_for is None else waits_for.rule
-        form = profile_form(job_settings(job, recurring=schedule != 0, dependency_rule=rule).common)
+        template = profile_template(job_settings(job, recurring=schedule != 0, dependency_rule=rule).common)
         if is_tied and schedule:
             if job.HasField("catch_up_interval"):
                 check_pace(job)
             if job.jitter_mode == AROUND:
                 check_window(job, self._create.schedules[schedule - 1], self._now_ms)
-        return form, times
+        return template, times
 
     def _times(self, job: job_pb2.Job, bounds: delays.Bounds, waits_for: WaitsFor | None = None) -> Times:
         """Checks and adds the job's schedule."""

@@ -10,7 +10,7 @@ from raftsched.api.core_gate import CoreGate
 from raftsched.api.jobs.convert import create_jobs_command
 from raftsched.api.jobs.packed_batch import packed_command
 from raftsched.api.jobs.settings import DEFAULT_NAMESPACE
-from raftsched.api.schedules.recurrence import calendars_for, leaves_out, no_calendar, uses_calendars
+from raftsched.api.schedules.recurrence import calendars_for, has_exclusions, no_calendar, uses_calendars
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels, limits
 from raftsched.model.errors import InvalidField
@@ -22,7 +22,7 @@ from raftsched.v1 import job_pb2
 # Requests from this size on are converted on another thread, so that the event loop can send heartbeats meanwhile.
 THREAD_FROM_JOBS = 50
 # A request was converted a while before the replicated clock said when it was carried out.
-_LONGEST_WAY_MS = limits.MINUTE_MS
+_MAX_APPLY_DELAY_MS = limits.MINUTE_MS
 
 # Names and labels count too, not only payloads; the rest of BATCH_MAX_BYTES is for the fields that the core adds.
 COMMAND_MAX_BYTES = limits.BATCH_MAX_BYTES - 1_024
@@ -31,7 +31,7 @@ COMMAND_MAX_BYTES = limits.BATCH_MAX_BYTES - 1_024
 Convert = Callable[[int, FindCalendar], command_pb2.Command]
 
 
-def converted(
+def convert_request(
     request: job_pb2.CreateJobRequest | job_pb2.BatchCreateJobsRequest,
     now_ms: int,
     find: FindCalendar,
@@ -91,12 +91,12 @@ async def creation_command(
             asked_ms = first_used_ms(view, jobs[0].namespace or DEFAULT_NAMESPACE, request_id)
         if asked_ms is None:
             raise
-        then_ms = asked_ms - _LONGEST_WAY_MS
+        then_ms = asked_ms - _MAX_APPLY_DELAY_MS
         return await _run(lambda: made_as_of(then_ms), jobs)
 
 
 async def _run(make: Callable[[], command_pb2.Command], jobs: Sequence[job_pb2.Job]) -> command_pb2.Command:
-    return await asyncio.to_thread(make) if len(jobs) >= THREAD_FROM_JOBS or leaves_out(jobs) else make()
+    return await asyncio.to_thread(make) if len(jobs) >= THREAD_FROM_JOBS or has_exclusions(jobs) else make()
 
 
 def is_plain(command: command_pb2.Command) -> bool:
@@ -106,7 +106,7 @@ def is_plain(command: command_pb2.Command) -> bool:
     return not (create.schedules or job.name or job.upstreams)
 
 
-def as_one(commands: Sequence[command_pb2.Command]) -> command_pb2.Command:
+def merge_creates(commands: Sequence[command_pb2.Command]) -> command_pb2.Command:
     """One command for all these plain creates, each of which succeeds or fails alone."""
     numbers: dict[bytes, int] = {}
     together = command_pb2.Command()

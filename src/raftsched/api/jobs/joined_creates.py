@@ -13,7 +13,7 @@ from raftsched.api.calls.callers import caller_of
 from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.calls.trace_context import trace_of
 from raftsched.api.core_gate import CoreGate, remaining_s
-from raftsched.api.jobs.creation import as_one, is_plain
+from raftsched.api.jobs.creation import is_plain, merge_creates
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import InvalidField, RaftschedError
 from raftsched.state.queries.jobs import JobRecord, get_job, get_job_as_created
@@ -21,24 +21,24 @@ from raftsched.state.results import CreatedEach, JobsCreated, Rejected, Result
 from raftsched.store.environment import View
 
 # No create waits longer for another, whose proposal may have been lost.
-PATIENCE_S = 0.05
+MAX_BATCH_WAIT_S = 0.05
 # Larger jobs go alone, and so do calls with less time left.
 _JOB_MAX_BYTES = 8_192
-_LEAST_REMAINING_S = 1
+_MIN_REMAINING_S = 1
 # The answers to so many jobs take the core thread a few milliseconds.
-_MOST_WAITING = 100
+_MAX_WAITING = 100
 
-Answer = tuple[Result, JobRecord | None]
+CreateResult = tuple[Result, JobRecord | None]
 
 
 class _Waiting(NamedTuple):
     command: command_pb2.Command
     context: RpcContext
     # None: the command has to go alone.
-    answer: asyncio.Future[Answer | None]
+    outcome: asyncio.Future[CreateResult | None]
 
 
-class JoinedCreates:
+class CreateBatcher:
     """One per server."""
 
     def __init__(self, gate: CoreGate) -> None:
@@ -47,14 +47,14 @@ class JoinedCreates:
         self._alone = 0
         self._waiting: list[_Waiting] = []
         self._timer: asyncio.TimerHandle | None = None
-        self._tasks: set[asyncio.Task[Sequence[Answer]]] = set()
+        self._tasks: set[asyncio.Task[Sequence[CreateResult]]] = set()
 
-    async def submit(self, command: command_pb2.Command, context: RpcContext) -> Answer:
+    async def submit(self, command: command_pb2.Command, context: RpcContext) -> CreateResult:
         """Works like CoreGate.submit_and_read, for a command that creates one job."""
-        if (self._alone or self._tasks) and (answer := await self._join(command, context)):
-            if isinstance(answer[0], Rejected):
-                raise answer[0].error
-            return answer
+        if (self._alone or self._tasks) and (outcome := await self._join(command, context)):
+            if isinstance(outcome[0], Rejected):
+                raise outcome[0].error
+            return outcome
         self._alone += 1
         try:
             return await self._gate.submit_and_read(command, read_created, context)
@@ -62,17 +62,17 @@ class JoinedCreates:
             self._alone -= 1
             self._send()
 
-    async def _join(self, command: command_pb2.Command, context: RpcContext) -> Answer | None:
-        if not is_plain(command) or command.ByteSize() > _JOB_MAX_BYTES or remaining_s(context) < _LEAST_REMAINING_S:
+    async def _join(self, command: command_pb2.Command, context: RpcContext) -> CreateResult | None:
+        if not is_plain(command) or command.ByteSize() > _JOB_MAX_BYTES or remaining_s(context) < _MIN_REMAINING_S:
             return None
         loop = asyncio.get_running_loop()
         waiting = _Waiting(command, context, loop.create_future())
         self._waiting.append(waiting)
-        if len(self._waiting) == _MOST_WAITING:
+        if len(self._waiting) == _MAX_WAITING:
             self._send()
         elif self._timer is None:
-            self._timer = loop.call_later(PATIENCE_S, self._send)
-        return await waiting.answer
+            self._timer = loop.call_later(MAX_BATCH_WAIT_S, self._send)
+        return await waiting.outcome
 
     def _send(self) -> None:
         if self._timer is not None:
@@ -80,35 +80,37 @@ class JoinedCreates:
         waiting, self._waiting, self._timer = self._waiting, [], None
         groups: dict[Hashable, list[_Waiting]] = {}
         for one in waiting:
-            if not one.answer.done():
+            if not one.outcome.done():
                 groups.setdefault(_group_of(one), []).append(one)
         for group in groups.values():
             # With full disks, the gate has to tell each repeat from new work.
             if len(group) == 1 or self._gate.core.refusal_of_work() is not None:
-                _answer(group, ())
+                _resolve(group, ())
             else:
                 context = min((one.context for one in group), key=remaining_s)
                 task = asyncio.create_task(create_each(self._gate, [one.command for one in group], context))
                 self._tasks.add(task)
                 task.add_done_callback(partial(self._ended, group))
 
-    def _ended(self, group: Sequence[_Waiting], task: asyncio.Task[Sequence[Answer]]) -> None:
+    def _ended(self, group: Sequence[_Waiting], task: asyncio.Task[Sequence[CreateResult]]) -> None:
         self._tasks.remove(task)
-        answers: Sequence[Answer] = ()
+        outcomes: Sequence[CreateResult] = ()
         try:
             if not task.cancelled():
-                answers = task.result()
+                outcomes = task.result()
         finally:
-            _answer(group, answers)
+            _resolve(group, outcomes)
             self._send()
 
 
-async def create_each(gate: CoreGate, commands: Sequence[command_pb2.Command], context: RpcContext) -> Sequence[Answer]:
+async def create_each(
+    gate: CoreGate, commands: Sequence[command_pb2.Command], context: RpcContext
+) -> Sequence[CreateResult]:
     """Submits plain creates as one command. Returns no answers if they cannot go together after all."""
     if not commands:
         return ()
     try:
-        return (await gate.submit_and_read(as_one(commands), _read_each, context, ops=len(commands)))[1]
+        return (await gate.submit_and_read(merge_creates(commands), _read_each, context, ops=len(commands)))[1]
     except InvalidField:
         return ()
     except RaftschedError as error:
@@ -122,7 +124,7 @@ def read_created(view: View, result: Result) -> JobRecord | None:
     return (get_job if result.existed else get_job_as_created)(view, result.job_ids[0])
 
 
-def _read_each(view: View, result: Result) -> Sequence[Answer]:
+def _read_each(view: View, result: Result) -> Sequence[CreateResult]:
     results = result.results if isinstance(result, CreatedEach) else ()
     return [(one, read_created(view, one)) for one in results]
 
@@ -133,7 +135,7 @@ def _group_of(one: _Waiting) -> Hashable:
     return trace_of(one.context), int(remaining_s(one.context)), caller, one.command.create_jobs.key_namespace
 
 
-def _answer(group: Sequence[_Waiting], answers: Sequence[Answer]) -> None:
+def _resolve(group: Sequence[_Waiting], outcomes: Sequence[CreateResult]) -> None:
     for number, one in enumerate(group):
-        if not one.answer.done():
-            one.answer.set_result(answers[number] if answers else None)
+        if not one.outcome.done():
+            one.outcome.set_result(outcomes[number] if outcomes else None)

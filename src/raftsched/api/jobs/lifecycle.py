@@ -13,7 +13,7 @@ from raftsched.api.jobs.names import resolve_job
 from raftsched.api.jobs.trigger_types import content_type_of
 from raftsched.api.jobs.update import update_command
 from raftsched.api.ports import Core
-from raftsched.api.schedules.recurrence import calendars_for, leaves_out
+from raftsched.api.schedules.recurrence import calendars_for, has_exclusions
 from raftsched.api.schedules.tick_wait import wait_for_ticks
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits
@@ -51,18 +51,18 @@ class JobLifecycle:
 
     async def UpdateJob(self, request: job_pb2.UpdateJobRequest, context: RpcContext) -> job_pb2.UpdateJobResponse:
         naming = await resolve_job(self._gate, request, "job.id", context)
-        carried_out_once = once(request, "job", request.job.id)
+        request_once = once(request, "job", request.job.id)
         for _ in range(UPDATE_ROUNDS):
             # The state must be at least as new as the one from which the caller read its etag.
             await self._gate.wait_readable(job_pb2.ReadOptions(linearizable=True), context)
             with self._core.store.read() as view:
-                record = found(get_job(view, request.job.id), job_id=str(request.job.id))
+                record = require_job(get_job(view, request.job.id), job_id=str(request.job.id))
                 stored = job_message(record)
-                is_repeated = carried_out_once is not None and was_applied(view, carried_out_once)
+                is_repeated = request_once is not None and was_applied(view, request_once)
             if is_repeated:
                 return job_pb2.UpdateJobResponse(job=stored, index=self._gate.response_index)
             update = await self._update(stored, request, record.row.scheduled_for_ms)
-            if update is None and carried_out_once is None:
+            if update is None and request_once is None:
                 # A repeated request ends here too, if the job is already as it asks.
                 return job_pb2.UpdateJobResponse(job=stored, index=self._gate.response_index)
             if update is None:
@@ -72,7 +72,7 @@ class JobLifecycle:
                 raise EtagMismatch(field="etag", job_id=str(request.job.id))
             if update.changes_schedule:
                 await wait_for_ticks(self._gate, [stored.id], self._wall_ms, context)
-            command = command_pb2.Command(update_job=update, once=carried_out_once, naming=naming)
+            command = command_pb2.Command(update_job=update, once=request_once, naming=naming)
             try:
                 job = await self._change(command, request.job.id, context)
             except EtagMismatch:
@@ -92,7 +92,7 @@ class JobLifecycle:
             with calendars_for(jobs, self._core.store) as find:
                 return update_command(stored, request, self._wall_ms(), find, tick_ms=tick_ms)
 
-        return await asyncio.to_thread(make) if leaves_out(jobs) else make()
+        return await asyncio.to_thread(make) if has_exclusions(jobs) else make()
 
     async def RescheduleJob(
         self, request: job_pb2.RescheduleJobRequest, context: RpcContext
@@ -145,18 +145,18 @@ class JobLifecycle:
         try:
             _, record = await self._gate.submit_and_read(command, lambda view, _: get_job(view, job_id), context)
         except RaftschedError as error:
-            error.field = outside_batch(error.field)
+            error.field = single_job_field(error.field)
             raise
-        return job_message(found(record, job_id=str(job_id)))
+        return job_message(require_job(record, job_id=str(job_id)))
 
 
-def found(record: JobRecord | None, **key: str) -> JobRecord:
+def require_job(record: JobRecord | None, **key: str) -> JobRecord:
     """Raises JobNotFound with that key."""
     if record is None:
         raise JobNotFound(**key)
     return record
 
 
-def outside_batch(field: str) -> str:
+def single_job_field(field: str) -> str:
     """One job that is created or updated reaches the state machine as a batch; its caller knows it as "job"."""
     return "job" + field.removeprefix("jobs[0]") if field.startswith("jobs[0]") else field

@@ -6,7 +6,7 @@ from typing import cast
 from google.protobuf.duration_pb2 import Duration
 from google.protobuf.timestamp_pb2 import Timestamp
 
-from raftsched.api.jobs.setting_table import answer_from_table
+from raftsched.api.jobs.setting_table import read_from_table
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.failure_groups import LINE_MAX_LENGTH, main_line
 from raftsched.model.schedule_words import expression_words
@@ -67,7 +67,7 @@ def _settings(serialized_profile: bytes) -> bytes:
         concurrency_key=profile.concurrency_key,
         concurrency_limit=profile.concurrency_limit,
     )
-    answer_from_table(job, profile)
+    read_from_table(job, profile)
     return job.SerializeToString()
 
 

@@ -57,19 +57,19 @@ async def resolve_job(gate: CoreGate, request: Any, id_path: str, context: RpcCo
     Raises InvalidField, JobNotFound and NodeTooOld.
     """
     parent, _, id_field = id_path.rpartition(".")
-    holder = getattr(request, parent) if parent else request
+    id_message = getattr(request, parent) if parent else request
     field = "name" if id_path == "id" else "job_name"
     if not request.HasField(field):
-        check_id(getattr(holder, id_field), id_path)
+        check_id(getattr(id_message, id_field), id_path)
         return None
-    if getattr(holder, id_field):
+    if getattr(id_message, id_field):
         raise InvalidField("give either the job's id or its name", field=field)
     name = checked_name(getattr(request, field), field)
     ids, naming = await _look_up(gate, request, {name: ""}, context)
     # The name may have passed to another job since the guard looked.
     await require_queues(context, lambda _view: ids.values())
     request.ClearField(field)
-    setattr(holder, id_field, ids[name])
+    setattr(id_message, id_field, ids[name])
     return naming
 
 
@@ -98,7 +98,7 @@ async def _look_up(
         await require_level(levels.LEVEL_2, gate, context)
     await gate.wait_readable(getattr(request, "read", job_pb2.ReadOptions(linearizable=True)), context)
 
-    def look() -> tuple[dict[Name, int], command_pb2.Naming | None]:
+    def read_view() -> tuple[dict[Name, int], command_pb2.Naming | None]:
         words = (request.DESCRIPTOR.name, request_id, *(part for name in fields for part in name))
         digest = keys.digest_key([word.encode() for word in words])
         with gate.core.store.read() as view:
@@ -109,7 +109,7 @@ async def _look_up(
         naming = command_pb2.Naming(request=digest, jobs=id_columns.pack_ids(ids)) if request_id else None
         return dict(zip(fields, ids, strict=True)), naming
 
-    return look() if len(fields) == 1 else await asyncio.to_thread(look)
+    return read_view() if len(fields) == 1 else await asyncio.to_thread(read_view)
 
 
 def upstream_names(job: job_pb2.Job, prefix: str = "") -> dict[Name, str]:

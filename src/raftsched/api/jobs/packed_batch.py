@@ -20,7 +20,7 @@ from raftsched.api.jobs.convert import (
     ties_settings_to_schedule,
     with_length,
 )
-from raftsched.api.jobs.settings import DEFAULT_NAMESPACE, ProfileForm, job_settings, profile_form
+from raftsched.api.jobs.settings import DEFAULT_NAMESPACE, ProfileTemplate, job_settings, profile_template
 from raftsched.api.schedules.recurrence import is_hashed_cron
 from raftsched.internal.v1 import command_pb2
 from raftsched.internal.v1.batch_parts_pb2 import BatchParts, JobParts
@@ -33,7 +33,7 @@ from raftsched.v1 import job_pb2
 _Asked = tuple[str, bytes, str]
 
 
-class _UnfitError(Exception):
+class _NeedsPlainPathError(Exception):
     """The batch has to be converted job by job."""
 
 
@@ -45,7 +45,7 @@ def packed_command(
     try:
         validate.check_request_id(request_id)
         builder.add_all(request)
-    except (_UnfitError, RaftschedError):
+    except (_NeedsPlainPathError, RaftschedError):
         return None
     return builder.finish(request.jobs[0].namespace or DEFAULT_NAMESPACE, request_id)
 
@@ -60,19 +60,19 @@ class _PackedBuilder(CommandBuilder):
         serialized = request.SerializeToString()
         if len(serialized) > limits.BATCH_MAX_BYTES:
             # Columns hold each label's key once, so the command's size would not bound the rows.
-            raise _UnfitError
+            raise _NeedsPlainPathError
         jobs, packed = BatchParts.FromString(serialized).jobs[:], self._create.packed
         label_counts, label_prints = self._add_label_columns(jobs)
         names, payloads = [job.name for job in jobs], [job.payload for job in jobs]
         _check_texts(names, limits.NAME_MAX_LENGTH)
         if max(map(len, payloads)) > limits.PAYLOAD_MAX_BYTES:
-            raise _UnfitError
+            raise _NeedsPlainPathError
         tenants, keys = [job.tenant for job in jobs], [job.concurrency_key for job in jobs]
         _clear(jobs, labels=label_counts, name=names, payload=payloads, tenant=tenants, concurrency_key=keys)
         rests = [*zip(map(JobParts.SerializeToString, jobs), map(bool, keys), strict=True)]
         placed = {rest: self._place_rest(*rest) for rest in dict.fromkeys(rests)}
-        forms, schedules, asked_ms, due_ms, delayed = zip(*map(placed.__getitem__, rests), strict=True)
-        profiles = [*map(self._add_profile, map(ProfileForm.filled, forms, tenants, keys))]
+        templates, schedules, asked_ms, due_ms, delayed = zip(*map(placed.__getitem__, rests), strict=True)
+        profiles = [*map(self._add_profile, map(ProfileTemplate.filled, templates, tenants, keys))]
         self._create.delayed.extend(compress(range(len(jobs)), delayed))
         packed.profiles.extend(profiles)
         packed.schedules.extend(schedules)
@@ -93,7 +93,7 @@ class _PackedBuilder(CommandBuilder):
             if labels := job.labels:
                 counts[number] = count = len(labels)
                 if count > limits.LABELS_MAX_COUNT:
-                    raise _UnfitError
+                    raise _NeedsPlainPathError
                 for key in labels:
                     by_key[key][number] = labels[key]
         for key, values in sorted(by_key.items()):
@@ -107,7 +107,7 @@ class _PackedBuilder(CommandBuilder):
                 prints[number] += print_of[value]
         return counts, prints
 
-    def _place_rest(self, rest: bytes, has_concurrency_key: bool) -> tuple[ProfileForm, int, int, int, bool]:
+    def _place_rest(self, rest: bytes, has_concurrency_key: bool) -> tuple[ProfileTemplate, int, int, int, bool]:
         """The form and the Times of a job without its own parts, and whether it has a delay.
 
         Settings and schedule are checked apart, since a batch has far fewer of each than of their pairs.
@@ -116,39 +116,39 @@ class _PackedBuilder(CommandBuilder):
         kind = parts.WhichOneof("schedule")
         # A name that is still there is empty.
         if kind is None or kind == "dependencies" or parts.HasField("name"):
-            raise _UnfitError
+            raise _NeedsPlainPathError
         schedule = getattr(parts, kind)
         setattr(parts, kind, b"")
-        form, namespace = _form_alone(parts.SerializeToString(), has_concurrency_key)
-        if form is None or (times := self._by_schedule.get(asked := (kind, schedule, namespace))) is None:
-            job = _known_job(rest, has_concurrency_key)
+        template, namespace = _template_without_schedule(parts.SerializeToString(), has_concurrency_key)
+        if template is None or (times := self._by_schedule.get(asked := (kind, schedule, namespace))) is None:
+            job = _parse_strictly(rest, has_concurrency_key)
             if is_hashed_cron(job.cron):
                 # An H goes by the job's name.
-                raise _UnfitError
-            if form is None:
-                form, times = self._form_and_times(job)
+                raise _NeedsPlainPathError
+            if template is None:
+                template, times = self._template_and_times(job)
             else:
                 times = self._by_schedule[asked] = self._times(job, delays.NO_BOUNDS)
-        return form, *times, kind == "delay"
+        return template, *times, kind == "delay"
 
 
 @lru_cache(maxsize=16_384)
-def _form_alone(serialized: bytes, has_concurrency_key: bool) -> tuple[ProfileForm | None, str]:
+def _template_without_schedule(serialized: bytes, has_concurrency_key: bool) -> tuple[ProfileTemplate | None, str]:
     """The form and namespace of a job with an empty schedule; no form if a setting is checked with the schedule."""
-    job = _known_job(serialized, has_concurrency_key)
+    job = _parse_strictly(serialized, has_concurrency_key)
     if ties_settings_to_schedule(job):
         return None, job.namespace
     refuse_output_fields(job)
     recurring = job.WhichOneof("schedule") in ("cron", "interval")
-    return profile_form(job_settings(job, recurring=recurring).common), job.namespace
+    return profile_template(job_settings(job, recurring=recurring).common), job.namespace
 
 
-def _known_job(serialized: bytes, has_concurrency_key: bool) -> job_pb2.Job:
+def _parse_strictly(serialized: bytes, has_concurrency_key: bool) -> job_pb2.Job:
     """A job that has no unknown fields. Any key stands for its concurrency key."""
     job = job_pb2.Job.FromString(serialized)
     job.DiscardUnknownFields()
     if job.ByteSize() != len(serialized):
-        raise _UnfitError
+        raise _NeedsPlainPathError
     if has_concurrency_key:
         job.concurrency_key = "any"
     return job
@@ -162,7 +162,7 @@ def _clear(jobs: Sequence[JobParts], **columns: Sequence[object]) -> None:
 
 def _check_texts(texts: Sequence[str], max_length: int) -> None:
     if max(map(len, texts)) > max_length:
-        raise _UnfitError
+        raise _NeedsPlainPathError
     if not "".join(texts).isprintable():
         for text in texts:
             validate.check_text(text, max_length, "")

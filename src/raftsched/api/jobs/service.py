@@ -15,16 +15,16 @@ from raftsched.api.calls.unknown_fields import refuse_own_unknown_fields
 from raftsched.api.calls.validate import check_id, timestamp_ms
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.jobs.convert import job_difference
-from raftsched.api.jobs.creation import THREAD_FROM_JOBS, converted, creation_command, is_plain
-from raftsched.api.jobs.joined_creates import JoinedCreates, create_each, read_created
-from raftsched.api.jobs.lifecycle import JobLifecycle, found, outside_batch
+from raftsched.api.jobs.creation import THREAD_FROM_JOBS, convert_request, creation_command, is_plain
+from raftsched.api.jobs.joined_creates import CreateBatcher, create_each, read_created
+from raftsched.api.jobs.lifecycle import JobLifecycle, require_job, single_job_field
 from raftsched.api.jobs.listing import JobListing
 from raftsched.api.jobs.messages import job_message
 from raftsched.api.jobs.names import checked_name, id_of, resolve_job, resolve_upstreams
 from raftsched.api.jobs.reworded_creates import describes_jobs
-from raftsched.api.jobs.unstoppable import DROP_TIMEOUT_S, Unstoppable
+from raftsched.api.jobs.unstoppable import DROP_TIMEOUT_S, ShieldedTasks
 from raftsched.api.schedules.preview import DEFAULT_TICKS, MAX_TICKS, preview_new
-from raftsched.api.schedules.recurrence import calendars_for, leaves_out, no_calendar, uses_calendars
+from raftsched.api.schedules.recurrence import calendars_for, has_exclusions, no_calendar, uses_calendars
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import (
     IdempotencyConflict,
@@ -45,7 +45,7 @@ from raftsched.v1 import job_pb2, job_pb2_grpc
 
 _BULK_METHOD = "/raftsched.v1.JobService/BulkCreateJobs"
 # Requests of a bulk that are handled before the event loop has its turn: a millisecond or two.
-_BULK_TURN = 50
+_BULK_YIELD_EVERY = 50
 # An execution can change hands between the question to its worker and the answer; so often we ask about the same one.
 CANCEL_ROUNDS = 4
 
@@ -57,8 +57,8 @@ class JobService(JobLifecycle, job_pb2_grpc.JobServiceServicer):
         self._gate = gate
         self._core = gate.core
         self._wall_ms = wall_ms
-        self._cancelling = Unstoppable()
-        self._joined = JoinedCreates(gate)
+        self._cancelling = ShieldedTasks()
+        self._batcher = CreateBatcher(gate)
 
     async def CreateJob(self, request: job_pb2.CreateJobRequest, context: RpcContext) -> job_pb2.CreateJobResponse:
         if not request.HasField("job"):
@@ -66,7 +66,7 @@ class JobService(JobLifecycle, job_pb2_grpc.JobServiceServicer):
         try:
             created, job = await self._create(request, [request.job], context)
         except RaftschedError as error:
-            error.field = outside_batch(error.field)
+            error.field = single_job_field(error.field)
             raise
         return self._created_response(created, job)
 
@@ -81,14 +81,14 @@ class JobService(JobLifecycle, job_pb2_grpc.JobServiceServicer):
                 f"At most {BULK_MAX_REQUESTS:,} requests at once.", field="requests", limit=str(BULK_MAX_REQUESTS)
             )
         began_s = monotonic()
-        answers = await self._create_together(request.requests, context)
-        others = [number for number in range(len(request.requests)) if number not in answers]
+        outcomes = await self._create_together(request.requests, context)
+        others = [number for number in range(len(request.requests)) if number not in outcomes]
         calls = [self._create_alone(request.requests[number], context) for number in others]
-        answers.update(zip(others, await asyncio.gather(*calls), strict=True))
-        for answer in answers.values():
+        outcomes.update(zip(others, await asyncio.gather(*calls), strict=True))
+        for answer in outcomes.values():
             if isinstance(answer, RaftschedError):
                 log_refusal(context, _BULK_METHOD, began_s, answer)
-        return job_pb2.BulkCreateJobsResponse(outcomes=[_outcome(answers[number]) for number in range(len(answers))])
+        return job_pb2.BulkCreateJobsResponse(outcomes=[_outcome(outcomes[number]) for number in range(len(outcomes))])
 
     async def BatchCreateJobs(
         self, request: job_pb2.BatchCreateJobsRequest, context: RpcContext
@@ -135,11 +135,11 @@ class JobService(JobLifecycle, job_pb2_grpc.JobServiceServicer):
         after_ms = timestamp_ms(request.after, "after") if request.HasField("after") else self._wall_ms()
         await self._gate.wait_readable(job_pb2.ReadOptions(linearizable=uses_calendars([request.job])), context)
 
-        def look() -> job_pb2.PreviewScheduleResponse:
+        def read_view() -> job_pb2.PreviewScheduleResponse:
             with calendars_for([request.job], self._core.store) as find:
                 return preview_new(request.job, after_ms, request.count or DEFAULT_TICKS, find)
 
-        response = await asyncio.to_thread(look)
+        response = await asyncio.to_thread(read_view)
         response.index = self._core.machine.committed_index
         return response
 
@@ -162,12 +162,12 @@ class JobService(JobLifecycle, job_pb2_grpc.JobServiceServicer):
     ) -> tuple[JobsCreated, JobRecord | None]:
         """Raises IdempotencyConflict, NameTaken, InvalidField and what the core raises."""
         naming = await resolve_upstreams(self._gate, request, jobs, context)
-        convert = partial(converted, request, naming=naming, level=self._core.machine.level)
+        convert = partial(convert_request, request, naming=naming, level=self._core.machine.level)
         command = await creation_command(self._gate, context, convert, jobs, request.request_id, self._wall_ms())
         if batch := isinstance(request, job_pb2.BatchCreateJobsRequest):
             result, found_then = await self._gate.submit(command, context, ops=len(jobs)), None
         else:
-            result, found_then = await self._joined.submit(command, context)
+            result, found_then = await self._batcher.submit(command, context)
         if isinstance(result, KeyConflict):
             await self._gate.wait_readable(job_pb2.ReadOptions(), context)
             if repeated := await asyncio.to_thread(self._repeated, jobs, result):
@@ -200,15 +200,15 @@ class JobService(JobLifecycle, job_pb2_grpc.JobServiceServicer):
         now_ms = self._wall_ms()
         commands: dict[int, command_pb2.Command] = {}
         for number, request in enumerate(requests):
-            await _take_turns(number)
-            if request.HasField("job") and not leaves_out([request.job]):
+            await _yield_periodically(number)
+            if request.HasField("job") and not has_exclusions([request.job]):
                 with suppress(RaftschedError):
-                    commands[number] = converted(request, now_ms, no_calendar)
+                    commands[number] = convert_request(request, now_ms, no_calendar)
         refusals = zip([*commands], await self._gate.refusals([*commands.values()], context), strict=True)
-        answers: dict[int, job_pb2.CreateJobResponse | RaftschedError] = {
+        outcomes: dict[int, job_pb2.CreateJobResponse | RaftschedError] = {
             number: refusal for number, refusal in refusals if refusal is not None
         }
-        for number in answers:
+        for number in outcomes:
             del commands[number]
         plain = {number: command for number, command in commands.items() if is_plain(command)}
         others = {number: command for number, command in commands.items() if number not in plain}
@@ -217,13 +217,13 @@ class JobService(JobLifecycle, job_pb2_grpc.JobServiceServicer):
             self._gate.submit_many([*others.values()], read_created, context),
         )
         for number, (result, job) in (*zip(plain, together, strict=False), *zip(others, singly, strict=True)):
-            await _take_turns(number)
+            await _yield_periodically(number)
             if isinstance(result, Rejected):
-                result.error.field = outside_batch(result.error.field)
-                answers[number] = result.error
+                result.error.field = single_job_field(result.error.field)
+                outcomes[number] = result.error
             elif isinstance(result, JobsCreated) and job is not None:
-                answers[number] = self._created_response(result, job)
-        return answers
+                outcomes[number] = self._created_response(result, job)
+        return outcomes
 
     async def _create_alone(
         self, request: job_pb2.CreateJobRequest, context: RpcContext
@@ -284,7 +284,7 @@ class JobService(JobLifecycle, job_pb2_grpc.JobServiceServicer):
                 command, lambda view, _: get_job(view, job_id), context, at_least_s=DROP_TIMEOUT_S
             )
             if not isinstance(result, CancelNeedsWorker):
-                return found(job, job_id=str(job_id))
+                return require_job(job, job_id=str(job_id))
             leases[result.execution] += 1
             if leases[result.execution] > CANCEL_ROUNDS:
                 raise JobRunning("The job's execution kept moving between workers; try again.")
@@ -299,9 +299,9 @@ class JobService(JobLifecycle, job_pb2_grpc.JobServiceServicer):
             command.cancel_job.dropped.add(token=result.token, executions=keys.pack_id(result.execution))
 
 
-async def _take_turns(number: int) -> None:
+async def _yield_periodically(number: int) -> None:
     """Called for each of many items, and lets the event loop do something else now and then."""
-    if number % _BULK_TURN == _BULK_TURN - 1:
+    if number % _BULK_YIELD_EVERY == _BULK_YIELD_EVERY - 1:
         await asyncio.sleep(0)
 
 
@@ -313,4 +313,4 @@ def _outcome(answer: job_pb2.CreateJobResponse | RaftschedError) -> job_pb2.Crea
 
 def _look_up(view: View, request: job_pb2.GetJobRequest) -> JobRecord:
     job_id = request.id or id_of(view, request.name.namespace, request.name.name)
-    return found(get_job(view, job_id), job_id=str(job_id))
+    return require_job(get_job(view, job_id), job_id=str(job_id))

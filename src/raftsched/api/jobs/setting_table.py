@@ -37,7 +37,7 @@ def set_from_table(profile: command_pb2.Profile, given: Mapping[str, Any], kind:
             setattr(profile, setting.stored, _within(value, *setting.bounds, setting.name))
 
 
-def answer_from_table(job: job_pb2.Job, profile: command_pb2.Profile) -> None:
+def read_from_table(job: job_pb2.Job, profile: command_pb2.Profile) -> None:
     """Copies the stored settings that have bounds to the job that a caller reads."""
     for name, stored in _BOUNDED:
         if value := getattr(profile, stored):
@@ -47,7 +47,7 @@ def answer_from_table(job: job_pb2.Job, profile: command_pb2.Profile) -> None:
                 setattr(job, name, value)
 
 
-def refusal_of_level(command: command_pb2.Command, level: int) -> NodeTooOld | None:
+def level_refusal(command: command_pb2.Command, level: int) -> NodeTooOld | None:
     """The error for a command with a setting that nodes of this level would store and then ignore."""
     try:
         for profile in _profiles(command) if level < _NEWEST_LEVEL else ():

@@ -58,7 +58,7 @@ class JobSettings(NamedTuple):
     concurrency_key: str
 
 
-class ProfileForm(NamedTuple):
+class ProfileTemplate(NamedTuple):
     """A serialized internal.v1.Profile, cut where the tenant and the concurrency key belong."""
 
     head: bytes
@@ -85,11 +85,11 @@ def job_settings(job: job_pb2.Job, *, recurring: bool, dependency_rule: int = 0)
 
 def profile_bytes(settings: JobSettings) -> bytes:
     """The serialized internal.v1.Profile. Raises InvalidField, fields relative to the job."""
-    return profile_form(settings.common).filled(settings.tenant, settings.concurrency_key)
+    return profile_template(settings.common).filled(settings.tenant, settings.concurrency_key)
 
 
 @lru_cache(maxsize=16_384)
-def profile_form(settings: CommonSettings) -> ProfileForm:
+def profile_template(settings: CommonSettings) -> ProfileTemplate:
     """Raises InvalidField, fields relative to the job."""
     job, kind = job_pb2.Job(), settings.kind
     for name, value in settings.given:
@@ -121,7 +121,7 @@ def profile_form(settings: CommonSettings) -> ProfileForm:
     _set_retry(profile, job.retry)
     if job.HasField("retention"):
         _set_retention(profile, job.retention)
-    return ProfileForm(*(canonical_between(profile, *around) for around in pairwise((0, _TENANT, _KEY, _END))))
+    return ProfileTemplate(*(canonical_between(profile, *around) for around in pairwise((0, _TENANT, _KEY, _END))))
 
 
 @lru_cache(maxsize=16_384)
@@ -158,9 +158,9 @@ def _set_retention(profile: command_pb2.Profile, retention: job_pb2.Retention) -
             low_ms=limits.RETENTION_AGE_MIN_MS,
             high_ms=limits.RETENTION_AGE_MAX_MS,
         )
-    most = limits.RETENTION_EXECUTIONS_MAX
-    if retention.max_executions > most:
-        raise InvalidField(f"{retention.max_executions} is not 1–{most:,}", field="retention.max_executions")
+    limit = limits.RETENTION_EXECUTIONS_MAX
+    if retention.max_executions > limit:
+        raise InvalidField(f"{retention.max_executions} is not 1–{limit:,}", field="retention.max_executions")
     profile.retention_executions = retention.max_executions
 
 

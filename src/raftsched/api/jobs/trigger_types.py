@@ -23,10 +23,10 @@ async def content_type_of(gate: CoreGate, request: job_pb2.TriggerJobRequest, co
         return ""
     check_content_type(request.derived_content_type, "derived_content_type")
 
-    def look(view: View) -> str:
+    def read_view(view: View) -> str:
         job = get_job(view, request.id)
         if job is None or gate.core.machine.level < levels.LEVEL_3:
             return ""
         return content_types.suiting(job.profile.content_type, request.derived_content_type, request.payload)
 
-    return await gate.read(look, job_pb2.ReadOptions(linearizable=True), context)
+    return await gate.read(read_view, job_pb2.ReadOptions(linearizable=True), context)

@@ -13,7 +13,7 @@ T = TypeVar("T")
 DROP_TIMEOUT_S = 2.0
 
 
-class Unstoppable:
+class ShieldedTasks:
     """One per service."""
 
     def __init__(self) -> None:

@@ -40,7 +40,7 @@ OUTPUT_ONLY = (
     "cron_words",
 )
 # Settings of a series of occurrences: they mean nothing for a job that runs once, and go when it becomes one.
-_OF_SERIES = [setting.name for setting in SETTINGS if JobKind.ONE_OFF in setting.not_for]
+_RECURRING_SETTINGS = [setting.name for setting in SETTINGS if JobKind.ONE_OFF in setting.not_for]
 _UNUSED_KEY = "update"
 
 
@@ -74,18 +74,18 @@ def update_command(
         raise
     names_schedule = any(name in _SCHEDULES for name in names)
     # The schedule of a job that is through begins anew, also if it is the same.
-    begins_anew = names_schedule and stored.state == job_pb2.JOB_STATE_COMPLETED
-    changes_schedule = begins_anew or (names_schedule and not _is_same_interval(stored, wanted))
+    restarts = names_schedule and stored.state == job_pb2.JOB_STATE_COMPLETED
+    changes_schedule = restarts or (names_schedule and not _is_same_interval(stored, wanted))
     if changes_schedule and wanted.WhichOneof("schedule") == "run_at":
-        for name in _OF_SERIES:
+        for name in _RECURRING_SETTINGS:
             if name not in names:
                 wanted.ClearField(name)
-    if wanted == _settings_of(stored) and not begins_anew:
+    if wanted == _settings_of(stored) and not restarts:
         return None
     if not changes_schedule:
         if wanted.HasField("cron") and wanted.jitter_mode == AROUND and {"jitter", "jitter_mode"}.intersection(names):
             _check_new_window(wanted, now_ms, find_calendar)
-        _set_any_schedule(wanted, now_ms)
+        _set_placeholder_schedule(wanted, now_ms)
     changes_name, changes_payload = wanted.name != stored.name, wanted.payload != stored.payload
     if not changes_name:
         wanted.ClearField("name")
@@ -185,7 +185,7 @@ def _copy(source: job_pb2.Job, target: job_pb2.Job, name: str) -> None:
         setattr(target, name, value)
 
 
-def _set_any_schedule(job: job_pb2.Job, now_ms: int) -> None:
+def _set_placeholder_schedule(job: job_pb2.Job, now_ms: int) -> None:
     """Replaces an unchanged schedule with a stand-in, since the real one may no longer pass its checks."""
     kind = job.WhichOneof("schedule")
     if kind == "run_at":

@@ -42,9 +42,9 @@ def histograms(name: str, text: str, labels: Sequence[str], values: Mapping[Labe
     return family
 
 
-def largest(counts: Mapping[str, int], most: int, total: int) -> dict[Labels, float]:
+def largest(counts: Mapping[str, int], limit: int, total: int) -> dict[Labels, float]:
     """The largest counts by name, and the rest of `total` under OTHER."""
-    named = {name: counts[name] for name in heapq.nlargest(most, counts, counts.__getitem__) if name != OTHER}
+    named = {name: counts[name] for name in heapq.nlargest(limit, counts, counts.__getitem__) if name != OTHER}
     if rest := total - sum(named.values()):
         named[OTHER] = rest
     return {(name,): count for name, count in named.items()}

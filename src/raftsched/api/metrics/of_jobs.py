@@ -18,17 +18,17 @@ from raftsched.store.environment import View
 from raftsched.store.records.stored_count_rows import DEAD_COUNT, PAUSED_COUNT
 from raftsched.v1 import limit_pb2
 
-MOST_QUEUES = 30
-MOST_NAMESPACES = 12
-MOST_LIMITS = 15
-MOST_JOBS = 35
+MAX_QUEUES = 30
+MAX_NAMESPACES = 12
+MAX_LIMITS = 15
+MAX_JOBS = 35
 # A job that is merely running does not yet displace another's series.
 _OVERDUE_AFTER_MS = 60_000
 
 
-def events(tally: JobMetrics, now_ms: int, read: Reader) -> Iterator[Metric]:
-    by_outcome, occurrences = ["namespace", "outcome", "reason"], tally.occurrences.read(now_ms)
-    counted = read(tally.occurrences, now_ms)
+def events(metrics: JobMetrics, now_ms: int, read: Reader) -> Iterator[Metric]:
+    by_outcome, occurrences = ["namespace", "outcome", "reason"], metrics.occurrences.read(now_ms)
+    counted = read(metrics.occurrences, now_ms)
     yield counters("occurrences_total", "Occurrences that have ended or were skipped.", by_outcome, counted)
     yield gauges(
         "last_occurrence_timestamp_seconds",
@@ -38,11 +38,11 @@ def events(tally: JobMetrics, now_ms: int, read: Reader) -> Iterator[Metric]:
     )
     by_handler = ["handler", "queue", "outcome"]
     for build, name, text, labels, meter in (
-        (counters, "executions_finished_total", "Attempts that have ended.", by_handler, tally.finished),
-        (histograms, "execution_duration_seconds", "The length of attempts.", by_handler, tally.durations),
-        (histograms, "start_delay_seconds", "The time from due to first lease.", ["queue"], tally.start_delays),
-        (counters, "leases_lost_total", "Executions that lost their worker.", ["namespace"], tally.leases_lost),
-        (counters, "stale_results_total", "Results refused for an old token.", ["namespace"], tally.stale_results),
+        (counters, "executions_finished_total", "Attempts that have ended.", by_handler, metrics.finished),
+        (histograms, "execution_duration_seconds", "The length of attempts.", by_handler, metrics.durations),
+        (histograms, "start_delay_seconds", "The time from due to first lease.", ["queue"], metrics.start_delays),
+        (counters, "leases_lost_total", "Executions that lost their worker.", ["namespace"], metrics.leases_lost),
+        (counters, "stale_results_total", "Results refused for an old token.", ["namespace"], metrics.stale_results),
     ):
         yield build(name, text, labels, read(meter, now_ms))
 
@@ -50,15 +50,15 @@ def events(tally: JobMetrics, now_ms: int, read: Reader) -> Iterator[Metric]:
 def queues(figures: QueueFigures, view: View) -> Iterator[Metric]:
     pauses = figures.live.pauses.copy()
     waiting = [name for name in figures.longest_waiting() if name not in pauses]
-    served = heapq.nsmallest(MOST_QUEUES, list(figures.live.worker_groups.queues))
-    names = dict.fromkeys(chain(waiting[:MOST_QUEUES], pauses, served, cluster.queue_names(view, MOST_QUEUES)))
-    shown: dict[Labels, QueueStats] = {(name,): figures.stats(name) for name in list(names)[:MOST_QUEUES]}
+    served = heapq.nsmallest(MAX_QUEUES, list(figures.live.worker_groups.queues))
+    names = dict.fromkeys(chain(waiting[:MAX_QUEUES], pauses, served, cluster.queue_names(view, MAX_QUEUES)))
+    shown: dict[Labels, QueueStats] = {(name,): figures.stats(name) for name in list(names)[:MAX_QUEUES]}
     ready = {key: one.ready for key, one in shown.items()}
     oldest_s = {key: one.oldest_ready_age_ms / 1000 for key, one in shown.items()}
-    if len(waiting) + len(pauses) > MOST_QUEUES:
+    if len(waiting) + len(pauses) > MAX_QUEUES:
         ready[OTHER,] = ready.get((OTHER,), 0) + max(0, figures.total_ready - sum(ready.values()))
-    if len(waiting) > MOST_QUEUES:
-        oldest_s.setdefault((OTHER,), figures.stats(waiting[MOST_QUEUES]).oldest_ready_age_ms / 1000)
+    if len(waiting) > MAX_QUEUES:
+        oldest_s.setdefault((OTHER,), figures.stats(waiting[MAX_QUEUES]).oldest_ready_age_ms / 1000)
     yield gauges("queue_ready", "Executions and due jobs that wait for a worker.", ["queue"], ready)
     yield gauges("queue_oldest_ready_seconds", "The longest wait for a worker.", ["queue"], oldest_s)
     workers = {key: one.workers for key, one in shown.items()}
@@ -67,7 +67,7 @@ def queues(figures: QueueFigures, view: View) -> Iterator[Metric]:
 
 
 def limits(live: Limits) -> Iterator[Metric]:
-    fullest = heapq.nlargest(MOST_LIMITS, live.concurrencies(), key=lambda one: one[1] / one[2])
+    fullest = heapq.nlargest(MAX_LIMITS, live.concurrencies(), key=lambda one: one[1] / one[2])
     in_use: dict[Labels, float] = {}
     allowed: dict[Labels, float] = {}
     for key, leased, concurrency in fullest:
@@ -85,14 +85,14 @@ def stored(view: View, now_ms: int) -> Iterator[Metric]:
     yield gauge("jobs", "Registered jobs.", counts.jobs)
     yield gauge("executions_running", "Executions that workers hold.", view.state().leased)
     yield gauge("state_bytes", "The size of the stored state.", view.used_bytes)
-    dead = largest({"default": 0} | stored_counts.by_namespace(view, DEAD_COUNT), MOST_NAMESPACES, counts.dead_letters)
+    dead = largest({"default": 0} | stored_counts.by_namespace(view, DEAD_COUNT), MAX_NAMESPACES, counts.dead_letters)
     yield gauges("dead_letters", "Dead letters that are neither replayed nor discarded.", ["namespace"], dead)
     paused = {"default": 0} | stored_counts.by_namespace(view, PAUSED_COUNT)
-    yield gauges("paused_jobs", "Paused jobs.", ["namespace"], largest(paused, MOST_NAMESPACES, sum(paused.values())))
+    yield gauges("paused_jobs", "Paused jobs.", ["namespace"], largest(paused, MAX_NAMESPACES, sum(paused.values())))
 
 
 def watched(view: View, now_ms: int) -> Iterator[Metric]:
-    jobs = stored_counts.watched_jobs(view, overdue_before_ms=now_ms - _OVERDUE_AFTER_MS, limit=MOST_JOBS)
+    jobs = stored_counts.watched_jobs(view, overdue_before_ms=now_ms - _OVERDUE_AFTER_MS, limit=MAX_JOBS)
     for name, text, times_ms in (
         ("last_success", "The time of the job's last success.", [job.last_success_ms for job in jobs]),
         ("next_run", "The job's next scheduled time.", [job.next_run_ms for job in jobs]),

@@ -32,12 +32,12 @@ class Metrics:
     def __init__(self, core: Core, calls: CallMeters) -> None:
         self._core = core
         self._calls = calls
-        self._turn = asyncio.Lock()
+        self._lock = asyncio.Lock()
         self._scrapers = Scrapers()
 
     async def scrape(self, scraper: Hashable | None = None) -> bytes:
         """`scraper` tells apart the servers that scrape again and again. Any other caller gets the present values."""
-        async with self._turn:
+        async with self._lock:
             core, read = self._core, Meter.read if scraper is None else self._scrapers.of(scraper).read
             scrape = Scrape(await core.vitals(), core.machine, core.store, self._calls, read)
             return await asyncio.to_thread(generate_latest, scrape)
@@ -62,9 +62,9 @@ class Scrape:
         yield from of_jobs.events(self.machine.tally, self.vitals.now_ms, self.read)
         # The stale state of a node that is cut off would raise alerts about a healthy cluster.
         if self.vitals.view.health == cluster_pb2.NODE_HEALTH_SERVING:
-            yield from self._of_state(self.vitals.now_ms)
+            yield from self._state_metrics(self.vitals.now_ms)
 
-    def _of_state(self, now_ms: int) -> list[Metric]:
+    def _state_metrics(self, now_ms: int) -> list[Metric]:
         try:
             with self.store.read() as view:
                 return [

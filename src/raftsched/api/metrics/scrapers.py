@@ -4,7 +4,7 @@ from collections.abc import Hashable
 
 from raftsched.model.meters import Labels, Meter, Series
 
-MOST_SCRAPERS = 32
+MAX_SCRAPERS = 32
 # A server that scrapes for the first time is not told of older events as if they were new.
 NEW_MS = 5 * 60_000
 
@@ -32,6 +32,6 @@ class Scrapers:
 
     def of(self, identity: Hashable) -> Scraper:
         scraper = self._known[identity] = self._known.pop(identity, Scraper())
-        if len(self._known) > MOST_SCRAPERS:
+        if len(self._known) > MAX_SCRAPERS:
             del self._known[next(iter(self._known))]
         return scraper

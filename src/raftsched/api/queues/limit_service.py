@@ -40,10 +40,10 @@ class LimitService(limit_pb2_grpc.LimitServiceServicer):
             record = LimitRecord(command.scope, command.name, stored.row, stored.leased)
             return limit_pb2.PutLimitResponse(limit=_message(record), index=self._gate.response_index)
 
-        def look(view: View) -> LimitRecord | None:
+        def read_view(view: View) -> LimitRecord | None:
             return get_limit(view, self._gate.core.machine.leased_under, command.scope, command.name)
 
-        now = await self._gate.read(look, job_pb2.ReadOptions(), context)
+        now = await self._gate.read(read_view, job_pb2.ReadOptions(), context)
         # A limit that has been deleted since is answered with its scope and name alone.
         limit = _message(now) if now is not None else limit_pb2.Limit(scope=request.limit.scope, name=command.name)
         return limit_pb2.PutLimitResponse(limit=limit, index=self._gate.response_index)
@@ -53,7 +53,7 @@ class LimitService(limit_pb2_grpc.LimitServiceServicer):
     ) -> limit_pb2.ListLimitsResponse:
         limit = page_size(request.page_size)
 
-        def look(view: View) -> limit_pb2.ListLimitsResponse:
+        def read_view(view: View) -> limit_pb2.ListLimitsResponse:
             page = list_limits(
                 view, self._gate.core.machine.leased_under, after=_position(view, request.page_token), limit=limit
             )
@@ -63,7 +63,7 @@ class LimitService(limit_pb2_grpc.LimitServiceServicer):
                 index=view.state().applied_index,
             )
 
-        return await self._gate.read(look, request.read, context)
+        return await self._gate.read(read_view, request.read, context)
 
     async def DeleteLimit(
         self, request: limit_pb2.DeleteLimitRequest, context: RpcContext

@@ -47,7 +47,7 @@ class QueueService(queue_pb2_grpc.QueueServiceServicer):
         await self._gate.wait_readable(request.read, context)
         queues, now_ms = self._core.machine.queues, self._now_ms()
 
-        def look() -> queue_pb2.ListQueuesResponse:
+        def read_view() -> queue_pb2.ListQueuesResponse:
             with self._core.store.read() as view:
                 figures = queue_figures(view, queues, now_ms, afresh=request.read.linearizable)
                 page = list_queues(view, figures, prefix=request.prefix, busy=request.busy, after=after, limit=limit)
@@ -57,7 +57,7 @@ class QueueService(queue_pb2_grpc.QueueServiceServicer):
                     index=view.state().applied_index,
                 )
 
-        return await asyncio.to_thread(look)
+        return await asyncio.to_thread(read_view)
 
     async def GetQueue(self, request: queue_pb2.GetQueueRequest, context: RpcContext) -> queue_pb2.GetQueueResponse:
         check_queue(request.name, "name")
@@ -74,7 +74,7 @@ class QueueService(queue_pb2_grpc.QueueServiceServicer):
         check_queue(request.name, "name")
         await require_level(levels.LEVEL_3, self._gate, context, "name")
 
-        def look(view: View) -> queue_pb2.GetQueueHistoryResponse:
+        def read_view(view: View) -> queue_pb2.GetQueueHistoryResponse:
             steps = queue_history(view, request.name, self._now_ms())
             # A history outlives the last job of its queue.
             if not any(map(any, steps.values())):
@@ -85,14 +85,14 @@ class QueueService(queue_pb2_grpc.QueueServiceServicer):
                 index=view.state().applied_index,
             )
 
-        return await self._gate.read(look, request.read, context)
+        return await self._gate.read(read_view, request.read, context)
 
     async def GetQueueOutlook(
         self, request: queue_pb2.GetQueueOutlookRequest, context: RpcContext
     ) -> queue_pb2.GetQueueOutlookResponse:
         check_queue(request.name, "name")
 
-        def look(view: View) -> queue_pb2.GetQueueOutlookResponse:
+        def read_view(view: View) -> queue_pb2.GetQueueOutlookResponse:
             self._check_exists(view, request.name)
             retrying = count_retrying(view, request.name)
             scheduled = count_scheduled(view, request.name, self._now_ms())
@@ -104,7 +104,7 @@ class QueueService(queue_pb2_grpc.QueueServiceServicer):
                 index=view.state().applied_index,
             )
 
-        return await self._gate.read(look, request.read, context)
+        return await self._gate.read(read_view, request.read, context)
 
     async def PauseQueue(
         self, request: queue_pb2.PauseQueueRequest, context: RpcContext
@@ -164,11 +164,11 @@ class QueueService(queue_pb2_grpc.QueueServiceServicer):
     async def _status(self, name: str, *, afresh: bool = False) -> queue_pb2.QueueStatus:
         now_ms = self._now_ms()
 
-        def look() -> QueueStats:
+        def read_view() -> QueueStats:
             with self._core.store.read() as view:
                 return queue_figures(view, self._core.machine.queues, now_ms, afresh=afresh).stats(name)
 
-        return self._message(await asyncio.to_thread(look), now_ms)
+        return self._message(await asyncio.to_thread(read_view), now_ms)
 
     def _message(self, stats: QueueStats, now_ms: int) -> queue_pb2.QueueStatus:
         pause = stats.pause

@@ -10,7 +10,7 @@ from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.calls.request_ids import key_of, once
 from raftsched.api.calls.validate import check_id, check_request_id, duration_ms, timestamp_ms
 from raftsched.api.core_gate import CoreGate
-from raftsched.api.jobs.lifecycle import found
+from raftsched.api.jobs.lifecycle import require_job
 from raftsched.api.jobs.messages import duration, timestamp
 from raftsched.api.jobs.names import resolve_job
 from raftsched.api.search.paging import Listing, Paging
@@ -48,8 +48,8 @@ class BackfillService(backfill_pb2_grpc.BackfillServiceServicer):
         start_ms, end_ms = self._range(request, "")
         self._check_past(end_ms, "end")
 
-        def look(view: View) -> backfill_pb2.PreviewBackfillResponse:
-            job = found(get_job(view, request.job_id), field="job_id", job_id=str(request.job_id))
+        def read_view(view: View) -> backfill_pb2.PreviewBackfillResponse:
+            job = require_job(get_job(view, request.job_id), field="job_id", job_id=str(request.job_id))
             ticks_ms = _ticks(view, job, start_ms, end_ms, self._wall_ms())
             ran, until_ms = times_that_ran(view, job, start_ms, PREVIEW_EXECUTIONS)
             return backfill_pb2.PreviewBackfillResponse(
@@ -58,7 +58,7 @@ class BackfillService(backfill_pb2_grpc.BackfillServiceServicer):
                 index=view.state().applied_index,
             )
 
-        return await self._gate.read(look, request.read, context)
+        return await self._gate.read(read_view, request.read, context)
 
     async def CreateBackfill(
         self, request: backfill_pb2.CreateBackfillRequest, context: RpcContext
@@ -123,8 +123,8 @@ class BackfillService(backfill_pb2_grpc.BackfillServiceServicer):
         await resolve_job(self._gate, request, "job_id", context)
         paging = Paging(request, Listing.BACKFILLS, keys.pack_id(request.job_id))
 
-        def look(view: View) -> backfill_pb2.ListBackfillsResponse:
-            found(get_job(view, request.job_id), field="job_id", job_id=str(request.job_id))
+        def read_view(view: View) -> backfill_pb2.ListBackfillsResponse:
+            require_job(get_job(view, request.job_id), field="job_id", job_id=str(request.job_id))
             jobs = {request.job_id, *(jobs_of_name(view, *name) if name else ())}
             page = list_backfills(view, jobs, before=paging.position, limit=paging.limit)
             return backfill_pb2.ListBackfillsResponse(
@@ -133,7 +133,7 @@ class BackfillService(backfill_pb2_grpc.BackfillServiceServicer):
                 index=view.state().applied_index,
             )
 
-        return await self._gate.read(look, request.read, context)
+        return await self._gate.read(read_view, request.read, context)
 
     async def CancelBackfill(
         self, request: backfill_pb2.CancelBackfillRequest, context: RpcContext
@@ -167,7 +167,7 @@ class BackfillService(backfill_pb2_grpc.BackfillServiceServicer):
     def _fill(self, command: command_pb2.CreateBackfill, asked: backfill_pb2.Backfill) -> None:
         """Adds the fields that depend on the job. Raises JobNotFound, JobStateForbids and InvalidField."""
         with self._core.store.read() as view:
-            job = found(get_job(view, asked.job_id), field="backfill.job_id", job_id=str(asked.job_id))
+            job = require_job(get_job(view, asked.job_id), field="backfill.job_id", job_id=str(asked.job_id))
             try:
                 ticks_ms = _ticks(view, job, command.start_ms, command.end_ms, self._wall_ms())
             except InvalidField as error:

@@ -116,11 +116,11 @@ def checked_calendar(given: calendar_pb2.Calendar) -> calendar_pb2.Calendar:
         namespace=_checked_namespace(given.namespace, "calendar.namespace"), name=given.name
     )
     validate.check_namespace(given.name, "calendar.name")
-    for field, most in (("dates", limits.CALENDAR_DATES_MAX), ("windows", limits.CALENDAR_WINDOWS_MAX)):
+    for field, limit in (("dates", limits.CALENDAR_DATES_MAX), ("windows", limits.CALENDAR_WINDOWS_MAX)):
         count = len(getattr(given, field))
-        if count > most:
+        if count > limit:
             raise InvalidField(
-                f"{count:,} are too many; at most {most:,} are allowed", field=f"calendar.{field}", limit=str(most)
+                f"{count:,} are too many; at most {limit:,} are allowed", field=f"calendar.{field}", limit=str(limit)
             )
     for number, text in enumerate(given.dates):
         try:

@@ -27,7 +27,7 @@ def uses_excluding_calendars(job: JobRecord) -> bool:
     return job.schedule is not None and bool(job.schedule.calendars)
 
 
-def with_left_out(
+def with_excluded_ticks(
     view: View, job: JobRecord, page: OccurrencePage, position: OccurrencePosition, start_ms: int, limit: int
 ) -> OccurrencePage:
     """Adds the ticks that calendars left out to a page. Neighbours with nothing between them make one range.
@@ -39,7 +39,7 @@ def with_left_out(
     schedule, _ = cron_schedule(job.schedule, or_empty(calendar_finder(view)))
     since = view.get(view.tables.extras, keys.extra(keys.pack_id(job.id), keys.EXTRA_SCHEDULED_SINCE))
     since_ms = keys.unpack_id(since) if since is not None else job.row.created_ms
-    until_ms = min(position.before_ms, view.state().now_ms + 1, _over_ms(job))
+    until_ms = min(position.before_ms, view.state().now_ms + 1, _ticks_end_ms(job))
     from_ms = max(start_ms, since_ms + 1)
     if page.next is not None:
         # A skipped range that begins earlier belongs to a later page.
@@ -47,14 +47,14 @@ def with_left_out(
         from_ms = max(from_ms, spanning.last_ms + 1 if spanning else page.next.before_ms)
     ticks_ms: list[int] = []
     reached_ms = until_ms
-    looked_at, each_day = 0, ticks_per_day(job.schedule)
+    evaluated, each_day = 0, ticks_per_day(job.schedule)
     each_hour = sum(len(parse_cron(expression).seconds_of_hour) for expression in schedule.expressions)
     step_ms, each_step = (DAY_MS, each_day) if each_day <= MAX_TICKS else (_HOUR_MS, each_hour)
-    while reached_ms > from_ms and looked_at < MAX_TICKS:
+    while reached_ms > from_ms and evaluated < MAX_TICKS:
         is_near = may_leave_out(schedule, reached_ms - DAY_MS, reached_ms)
         before_ms, reached_ms = reached_ms, max(from_ms, reached_ms - (step_ms if is_near else DAY_MS))
         if is_near and may_leave_out(schedule, reached_ms, before_ms):
-            looked_at += each_step
+            evaluated += each_step
             ticks_ms = [*left_out(schedule, reached_ms, before_ms), *ticks_ms]
     items = _merged(page.items, ticks_ms)
     following = page.next
@@ -68,7 +68,7 @@ def with_left_out(
     return OccurrencePage(items, following)
 
 
-def _over_ms(job: JobRecord) -> int:
+def _ticks_end_ms(job: JobRecord) -> int:
     """The time from which nothing is scheduled. A pause's ticks are recorded at the resume."""
     if job.row.state == rows.JOB_CANCELLED:
         return job.row.cancelled_ms
@@ -79,13 +79,13 @@ def _over_ms(job: JobRecord) -> int:
 
 def _merged(items: Sequence[OccurrenceRecord], ticks_ms: Sequence[int]) -> list[OccurrenceRecord]:
     """Newest first. A tick that a range or another item covers is not listed again."""
-    told = [(item.scheduled_for_ms, item.last_ms) for item in reversed(items)]
+    covered = [(item.scheduled_for_ms, item.last_ms) for item in reversed(items)]
     found: list[tuple[int, int]] = []
     at = 0
     for tick_ms in ticks_ms:
-        while at < len(told) and told[at][1] < tick_ms:
+        while at < len(covered) and covered[at][1] < tick_ms:
             at += 1
-        if at == len(told) or tick_ms < told[at][0]:
+        if at == len(covered) or tick_ms < covered[at][0]:
             found.append((at, tick_ms))
     ranges = []
     for _, group in groupby(found, key=lambda one: one[0]):

@@ -72,14 +72,14 @@ def runs_left(view: View, job: int, max_runs: int) -> int:
     return max(0, max_runs - int.from_bytes(runs or b""))
 
 
-def mark_message(mark: Mark) -> job_pb2.ScheduleMark:
+def annotation_message(annotation: Mark) -> job_pb2.ScheduleMark:
     return job_pb2.ScheduleMark(
-        kind=cast("job_pb2.ScheduleMarkKind", mark.kind),
-        time=timestamp(mark.time_ms),
-        tick=optional_timestamp(mark.tick_ms),
-        note=mark.note,
-        cause=mark.cause,
-        count=mark.count,
+        kind=cast("job_pb2.ScheduleMarkKind", annotation.kind),
+        time=timestamp(annotation.time_ms),
+        tick=optional_timestamp(annotation.tick_ms),
+        note=annotation.note,
+        cause=annotation.cause,
+        count=annotation.count,
     )
 
 
@@ -103,6 +103,6 @@ def _response(plan: Plan, after_ms: int, ticks_ms: Sequence[int]) -> job_pb2.Pre
     return job_pb2.PreviewScheduleResponse(
         ticks=map(timestamp, ticks_ms),
         description=plan.words,
-        marks=map(mark_message, marks),
+        marks=map(annotation_message, marks),
         marks_incomplete=not is_complete,
     )

@@ -141,7 +141,7 @@ def uses_calendars(jobs: Iterable[job_pb2.Job]) -> bool:
     return any(job.cron.calendars for job in jobs if job.HasField("cron"))
 
 
-def leaves_out(jobs: Iterable[job_pb2.Job]) -> bool:
+def has_exclusions(jobs: Iterable[job_pb2.Job]) -> bool:
     """Whether ticks are left out. A search for ticks may then take a second, too long for the event loop."""
     return any(job.cron.exclude or job.cron.calendars for job in jobs)
 
@@ -243,9 +243,9 @@ def _all_resolved(expressions: Sequence[str], seed: str, field: str) -> list[str
     return [_resolved(expression, seed, f"{field}[{number}]") for number, expression in enumerate(expressions)]
 
 
-def _check_count(items: Sequence[object], most: int, field: str) -> None:
-    if len(items) > most:
-        raise InvalidField(f"{len(items)} are too many; at most {most} are allowed", field=field, limit=str(most))
+def _check_count(items: Sequence[object], limit: int, field: str) -> None:
+    if len(items) > limit:
+        raise InvalidField(f"{len(items)} are too many; at most {limit} are allowed", field=field, limit=str(limit))
 
 
 def _bounded_ms(moment: Timestamp, field: str, now_ms: int) -> int:

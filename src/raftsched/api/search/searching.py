@@ -27,13 +27,13 @@ class SearchPage(Generic[Item, Position]):
 
     def __init__(
         self,
-        walk: Callable[[View, Position], Iterable[Step[Position]]],
+        scan: Callable[[View, Position], Iterable[Step[Position]]],
         make: Callable[[View, int, bytes], Item | None],
         *,
         limit: int,
         match_cost: int = 0,
     ) -> None:
-        self._walk, self._make, self._limit, self._match_cost = walk, make, limit, match_cost
+        self._scan, self._make, self._limit, self._match_cost = scan, make, limit, match_cost
         self._clock = asyncio.get_running_loop().time
         self._end_s = self._clock() + PAGE_S
         self._cost = self._size_bytes = 0
@@ -52,7 +52,7 @@ class SearchPage(Generic[Item, Position]):
     def _slice(self, view: View, start: Position) -> Position | None:
         end_cost, end_s = self._cost + SLICE_COST, self._clock() + SLICE_S
         is_over = False
-        for position, cost, found in self._walk(view, start):
+        for position, cost, found in self._scan(view, start):
             if is_over:
                 return position
             self._cost += cost

@@ -98,7 +98,7 @@ class WorkflowLifecycle:
         await require_level(levels.LEVEL_2, self._gate, context)
         result = await self._gate.submit(command, context)
         if isinstance(result, WorkflowChanged):
-            await wait_for_walks(self._gate, result.workflow, context)
+            await wait_for_operations(self._gate, result.workflow, context)
 
     async def _summary(self, request: Any, context: RpcContext) -> workflow_pb2.Workflow:
         key, options = workflow_key(request), job_pb2.ReadOptions()
@@ -118,7 +118,7 @@ def workflow_key(request: Any) -> command_pb2.WorkflowKey:
     return key
 
 
-async def wait_for_walks(gate: CoreGate, workflow: int, context: RpcContext) -> None:
+async def wait_for_operations(gate: CoreGate, workflow: int, context: RpcContext) -> None:
     """Returns once no action on the workflow is half done."""
     options = job_pb2.ReadOptions()
     while True:

@@ -6,7 +6,7 @@ from typing import cast
 
 from raftsched.api.calls import validate
 from raftsched.api.jobs.messages import execution_message, job_message, optional_timestamp, timestamp
-from raftsched.api.search.holder_pages import page_of_holders
+from raftsched.api.search.holder_pages import page_across
 from raftsched.api.search.paging import Listing, Paging
 from raftsched.model import levels, limits
 from raftsched.model.errors import InvalidField, WorkflowNotFound
@@ -57,22 +57,22 @@ def list_runs(graph: Graph, request: workflow_pb2.ListWorkflowRunsRequest) -> wo
     """A name also finds the runs of its earlier workflows. Raises InvalidField."""
 
     def read(workflow: int) -> tuple[list[workflow_pb2.WorkflowRun], str]:
-        holder = graph if workflow == graph.id else Graph(graph.view, workflow)
+        current = graph if workflow == graph.id else Graph(graph.view, workflow)
         paging = Paging(request, Listing.WORKFLOW_RUNS, keys.pack_id(workflow))
-        limit = min(paging.limit, max(1, _RUN_PAGE_MAX_CELLS // len(holder.nodes)))
-        runs = holder.runs(paging.position or keys.MAX_MS, limit)
+        limit = min(paging.limit, max(1, _RUN_PAGE_MAX_CELLS // len(current.nodes)))
+        runs = current.runs(paging.position or keys.MAX_MS, limit)
         token = paging.token(runs[-1].scheduled_for_ms if len(runs) == limit else None)
-        return [_run_message(holder, run) for run in runs], token
+        return [_run_message(current, run) for run in runs], token
 
-    spans_holders = request.HasField("name") and level_of(graph.view) >= levels.LEVEL_3
-    holders = [graph.id, *kept_workflows(graph.view, graph.id)] if spans_holders else []
-    runs, token = page_of_holders(request, graph.id, holders, read)
+    spans_predecessors = request.HasField("name") and level_of(graph.view) >= levels.LEVEL_3
+    ids = [graph.id, *kept_workflows(graph.view, graph.id)] if spans_predecessors else []
+    runs, token = page_across(request, graph.id, ids, read)
     return workflow_pb2.ListWorkflowRunsResponse(
         runs=runs, next_page_token=token, index=graph.view.state().applied_index
     )
 
 
-def _holder_at(graph: Graph, until_ms: int) -> Graph:
+def _workflow_at(graph: Graph, until_ms: int) -> Graph:
     """The workflow of the graph's name that has the newest run up to that time."""
     if graph.runs(until_ms + 1, 1) or until_ms >= graph.coming_run().scheduled_for_ms:
         return graph
@@ -83,7 +83,7 @@ def _holder_at(graph: Graph, until_ms: int) -> Graph:
 def get_run(graph: Graph, request: workflow_pb2.GetWorkflowRunRequest) -> workflow_pb2.GetWorkflowRunResponse:
     """Raises InvalidField, and WorkflowNotFound if no run is as old as the requested time."""
     if request.HasField("name") and request.HasField("scheduled_for"):
-        graph = _holder_at(graph, max(0, validate.timestamp_ms(request.scheduled_for, "scheduled_for")))
+        graph = _workflow_at(graph, max(0, validate.timestamp_ms(request.scheduled_for, "scheduled_for")))
     paging = Paging(request, Listing.WORKFLOW_RUN, keys.pack_id(graph.id))
     newest = runs = graph.runs(keys.MAX_MS, 1)
     position = 0

@@ -65,7 +65,7 @@ class WorkflowService(WorkflowLifecycle, workflow_pb2_grpc.WorkflowServiceServic
         try:
             result = await self._gate.submit(command, context, ops=ops)
         except RaftschedError as error:
-            error.field = _of_node(error.field)
+            error.field = _step_field(error.field)
             raise
         if isinstance(result, KeyConflict):
             await self._gate.wait_readable(job_pb2.ReadOptions(), context)
@@ -94,7 +94,7 @@ class WorkflowService(WorkflowLifecycle, workflow_pb2_grpc.WorkflowServiceServic
     ) -> workflow_pb2.GetWorkflowResponse:
         key = workflow_key(request)
 
-        def look(view: View) -> workflow_pb2.GetWorkflowResponse:
+        def read_view(view: View) -> workflow_pb2.GetWorkflowResponse:
             workflow = key.id or find_workflow(view, key)
             paging = Paging(request, Listing.WORKFLOW, keys.pack_id(workflow))
             size = workflow_size(view, workflow)
@@ -108,10 +108,10 @@ class WorkflowService(WorkflowLifecycle, workflow_pb2_grpc.WorkflowServiceServic
                 index=view.state().applied_index,
             )
 
-        return await self._gate.read(look, request.read, context)
+        return await self._gate.read(read_view, request.read, context)
 
 
-def _of_node(field: str) -> str:
+def _step_field(field: str) -> str:
     """The state machine knows the steps as jobs: jobs[3].name is nodes[3].job.name."""
     if not field.startswith("jobs["):
         return field

@@ -61,8 +61,8 @@ async def finish(api: Api, client: Client, action: BulkAction) -> BulkAction:
 async def test_a_replay_takes_each_match_once_and_oldest_first_though_all_die_again(
     api: Api, client: Client, every: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(service, "PREVIEW_TURNS", 2)
-    monkeypatch.setattr(service, "TURN_COST", 100)
+    monkeypatch.setattr(service, "PREVIEW_SLICES", 2)
+    monkeypatch.setattr(service, "SLICE_COST", 100)
     session = await make_dead(api, client, ["other" if number % every else "mail" for number in range(900)])
     letters = [one async for one in client.dead_letters(linearizable=True)]
     wanted = sorted((one.execution.id, one.execution.job_id) for one in letters if one.handler == "mail")

@@ -24,8 +24,8 @@ async def test_a_queue_is_emptied_while_fire_goes_on(
     api: Api, desk: Desk, monkeypatch: pytest.MonkeyPatch, max_rows: int, fired: int, passes_due_jobs: bool
 ) -> None:
     monkeypatch.setattr(backlogs, "MAX_ROWS", max_rows)
-    monkeypatch.setattr(service, "PREVIEW_TURNS", 2)
-    monkeypatch.setattr(service, "TURN_COST", 100)
+    monkeypatch.setattr(service, "PREVIEW_SLICES", 2)
+    monkeypatch.setattr(service, "SLICE_COST", 100)
     client = desk.client
     await client.create_many([JobSpec("h", queue="mail"), JobSpec("h", queue="mail"), JobSpec("h")] * 200)
     later = await desk.create(queue="mail", delay=MINUTE)

@@ -71,7 +71,7 @@ async def test_a_failure_of_last_night_stays_in_sight(desk: Desk, monkeypatch: p
     assert "2 earlier runs likewise" in answer.also[0].summary
     await why(desk, job, "SUCCEEDED", "Execution 3", when=desk.now - timedelta(hours=1))
     await why(desk, job, "NOT_SCHEDULED", "every 1h", when=desk.now - timedelta(minutes=30))
-    monkeypatch.setattr(periods, "MOST_OCCURRENCES", 2)
+    monkeypatch.setattr(periods, "MAX_OCCURRENCES", 2)
     await why(desk, job, "NO_RECORD SUCCEEDED NOT_DUE", "too many runs", when="today")
 
 

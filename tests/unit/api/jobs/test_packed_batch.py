@@ -12,7 +12,7 @@ import pytest
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from raftsched.api.calls.canonical import canonical_bytes
-from raftsched.api.jobs.creation import converted
+from raftsched.api.jobs.creation import convert_request
 from raftsched.api.schedules.recurrence import no_calendar
 from raftsched.internal.v1 import command_pb2
 from raftsched.internal.v1.batch_parts_pb2 import JobParts
@@ -29,7 +29,7 @@ UNKNOWN_FIELD = b"\xf8\x7f\x01"
 
 def command(jobs: list[Any], level: int, key: str = "key") -> command_pb2.CreateJobs:
     request = job_pb2.BatchCreateJobsRequest(jobs=jobs, request_id=key)
-    create = converted(request, START_MS, no_calendar, level=level).create_jobs
+    create = convert_request(request, START_MS, no_calendar, level=level).create_jobs
     assert request == job_pb2.BatchCreateJobsRequest(jobs=jobs, request_id=key)
     return create
 
