@@ -1,4 +1,8 @@
-"""The context of a command that is applied: the store, the counters, the views in memory, and its log entry."""
+"""Defines ApplyContext, the argument through which every command reads and changes the state.
+
+The context bundles the store's writer, the in-memory indexes, and facts about the log entry being applied. The module
+also has the helpers with which commands validate columns: byte strings of 8-byte big-endian numbers.
+"""
 
 from __future__ import annotations
 
@@ -47,41 +51,56 @@ _WRITERS_OF_LEVEL: dict[int, tuple[type[Executions], type[Feed], type[NameWriter
 
 
 class ApplyContext:
-    """One per machine and loaded store. Everything in memory but the tally is derived from the store alone."""
+    """Everything that a command can read or change. Machine builds a new context whenever it loads a store.
 
-    def __init__(self, store: Store, node_id: int, tally: JobMetrics | None = None) -> None:
-        self.tally = tally or JobMetrics()
+    Only the core thread changes the context.
+
+    Invariant: the in-memory indexes are derived from the store alone, so a replica that has restarted decides exactly
+    as one that has not. The exception is the node's metric counters, which no decision reads.
+    """
+
+    def __init__(self, store: Store, node_id: int, job_metrics: JobMetrics | None = None) -> None:
+        self.job_metrics = job_metrics or JobMetrics()
         self.node_id = node_id
         self.writer = Writer(store)
         self.tables = store.tables
         value = self.writer.get(self.tables.meta, meta_keys.META_STATE)
+        # The id counters, the totals, and the applied index with its digest. Machine.commit stores this row.
         self.state = meta_rows.StateRow.unpack(value) if value is not None else meta_rows.StateRow()
+        # The latest rewind (a backward correction of the replicated clock), and the progress of the repair after it.
         self.rewind = RewindRow.unpack(self.writer.get(self.tables.meta, META_REWIND))
+        # The interned names, schedules and profiles. A profile is a set of job settings that is stored only once.
         self.catalog = Catalog(self.writer, self.state)
         self._use_level(level_of(self.writer))
+        # The open worker sessions, by id.
         self.sessions = self._load_sessions()
         self.worker_groups = WorkerGroups(self.writer, self.sessions)
         self.limits = Limits(self.writer, self.catalog)
         self.queues: Queues = Queues(self.writer, self.catalog, self.worker_groups, self.limits, self)
+        # The ready queue: PENDING executions that wait for a lease.
         self.ready = ReadyLanes(self.writer, self.catalog, self.queues)
+        # Separate ready queues for suspects: executions whose workers have crashed repeatedly.
         self.suspects = Suspects(self.writer, self.catalog, self.queues, self.sessions, self.executions)
+        # The precomputed ticks of each cron schedule.
         self.ticks = TickTables(self.writer, self.catalog)
         self.graph = DependencyQueue(self.writer)
         self.alerts = AlertIndex(self.writer)
         self.access = AccessState.load(self.writer)
         self.refusals = Refusals(self.writer)
-        # Keys of jobs that were cancelled while more executions than one command looks at might be unfinished.
+        # Keys of cancelled or deleted jobs whose history was too long for one command to search for unfinished
+        # executions. Lease cancels any execution of these jobs instead of granting it.
         self.cancelling = self._load_jobs(meta_keys.META_CANCELLING)
-        # Keys of jobs whose unfinished executions are kept track of for a while, see state/rules/executions/unfinished.py.
+        # Keys of jobs whose unfinished executions are temporarily listed in the store; see unfinished.py.
         self.tracked = self._load_jobs(meta_keys.META_TRACKED)
-        # Keys of jobs that count the runs of earlier holders of their names, see predecessor_runs.py.
+        # Keys of successors: jobs that replaced another job of the same name, and whose overlap policy also counts the
+        # runs of that predecessor.
         self.successors = self._load_jobs(meta_keys.META_SUCCESSOR)
         owners = self.writer.get(self.tables.meta, meta_keys.META_SHARD_OWNERS)
         self.shard_owners: tuple[int, ...] = meta_rows.SHARD_OWNERS.unpack(owners) if owners else (0,) * keys.SHARDS
         membership = self.writer.get(self.tables.meta, meta_keys.META_MEMBERSHIP)
-        # The index of the last entry that held a membership, and that internal.v1.Membership, serialized.
+        # The index of the last entry that changed the cluster's members, and its serialized internal.v1.Membership.
         self.membership = meta_rows.unpack_membership(membership) if membership is not None else (0, b"")
-        # The fencing token of a lease that the command being applied grants, see Machine.apply_entry.
+        # A number unique to the current command; see Machine.apply_entry. Lease uses it as the fencing token.
         self.token = 0
         # The index of the entry that is being applied.
         self.index = 0
@@ -89,21 +108,25 @@ class ApplyContext:
         self.effects = Effects()
         # The trace context of the command that is being applied; see rules/traces.py.
         self.trace = ""
-        # Whether this node asked for the command that is being applied.
+        # Whether this node proposed the current command and waits for its result.
         self.is_own = False
-        # The caller of that command; empty for the commands of nodes and workers.
+        # The API caller behind the current command; empty for commands from nodes and workers.
         self.caller = audit_pb2.Caller()
-        # Told of executions that have ended, see completions.py.
+        # Callbacks that are notified when executions finish. Machine sets them, because the rules that report a
+        # finished execution cannot import the commands that react to it.
         self.completion_listeners: Sequence[Callable[[ApplyContext, EndedExecutions, ExecutionState], None]] = ()
 
     def raise_level_to(self, level: int) -> None:
-        """Replaces `executions`, `feed` and `names`, so nothing else may keep these from one command to the next."""
+        """Switches to a new cluster level, which selects behaviour and stored formats.
+
+        This replaces `executions`, `feed` and `names`, so no other object may cache them across commands.
+        """
         changes = self.feed.changes
         self._use_level(level)
         self.feed.changes = changes
 
     def _use_level(self, level: int) -> None:
-        # Behaviour that is new at a level asks for it here; see model/levels.py.
+        # Code whose behaviour differs between levels checks this field; see model/levels.py.
         self.level = level
         executions, feed, names = _WRITERS_OF_LEVEL.get(level, (Executions, Feed, NameWriter))
         self.executions: Executions = executions(self.writer)
@@ -112,17 +135,17 @@ class ApplyContext:
         self.executions.on_transition = self.feed.executions
 
     def ready_for(self, suspicion: int) -> ReadyLanes:
-        """The ready queue in which PENDING executions of that suspicion wait."""
+        """Returns the ready queue for executions with this suspicion, which grows as their workers crash."""
         return self.suspects.ready(suspicion) if is_suspect(suspicion) else self.ready
 
     def limits_eased(self, slots: Sequence[int]) -> None:
-        """The limits at these slots may let something through that they held back."""
+        """Notifies the ready queues that these limits may have capacity again. A slot is the number of a limit."""
         if slots:
             self.ready.limits_eased(slots)
             self.suspects.limits_eased(slots)
 
     def _load_jobs(self, prefix: bytes) -> set[bytes]:
-        """The jobs' keys that follow this prefix in meta."""
+        """Returns the job keys that are stored under this prefix in the `meta` table."""
         cursor = self.writer.cursor(self.tables.meta)
         jobs = set()
         if cursor.set_range(prefix):
@@ -133,7 +156,7 @@ class ApplyContext:
         return jobs
 
     def _load_sessions(self) -> dict[int, rows.SessionRow]:
-        """Loads the open sessions: each has an expiry."""
+        """Loads the open sessions. They are found through `deadlines`, where every open session has an expiry row."""
         sessions = {}
         cursor = self.writer.cursor(self.tables.deadlines)
         if cursor.set_range(bytes((keys.SESSION_EXPIRY,))):
@@ -147,7 +170,7 @@ class ApplyContext:
 
 
 def grouped(labels: Sequence[L], items: Sequence[T]) -> Iterable[tuple[L, Sequence[T]]]:
-    """Items that share a label, in order of each label's first appearance. Free when all labels are equal."""
+    """Groups `items` by their parallel `labels`, in order of first appearance. Copies nothing if all are equal."""
     if not labels:
         return ()
     if labels[0] == labels[-1] and labels.count(labels[0]) == len(labels):
@@ -167,14 +190,14 @@ def check_column(column: bytes, field: str, *, count: int | None = None) -> None
 
 
 def check_time_column(column: bytes, field: str, count: int) -> None:
-    """Like check_column, and every number must be a time."""
+    """Raises InvalidField unless the column holds `count` valid timestamps of 8 bytes each."""
     check_column(column, field, count=count)
-    # All times have their two leading bytes zero.
+    # A valid timestamp is below 2**48, so its two leading bytes are zero.
     if any(column[at :: keys.ID_BYTES].count(0) != count for at in (0, 1)):
         raise InvalidField("holds a number that is not a time", field=field)
 
 
 def check_time(value_ms: int, field: str) -> None:
-    """Raises InvalidField unless the number is a time."""
+    """Raises InvalidField unless the number is a timestamp that the store's keys can hold."""
     if not 0 <= value_ms < keys.MAX_MS:
         raise InvalidField("is not a time", field=field)

@@ -1,8 +1,11 @@
-"""The state machine: applies log entries to the store, the same on every replica.
+"""The state machine: applies committed Raft entries to the store, with the same result on every replica.
 
-It is a pure function of the store and the entry: no clock, no randomness, no evaluation of schedules. A command that
-cannot be carried out changes nothing and yields Rejected. ImpossibleState and StoreCorrupt are raised: the node must
-stop, since its state can no longer be trusted.
+Applying is a pure function of the store and the entry. It reads no clock, uses no randomness and evaluates no cron
+expression. An invalid command changes nothing and yields Rejected. ImpossibleState and StoreCorrupt are raised instead:
+the node must then stop, because its state can no longer be trusted.
+
+Machine also offers the reads from which the background loops in `dispatch/` decide what to propose. Some of these speak
+of lanes: a lane is the FIFO subqueue of ready executions with one queue, priority, tenant, handler and concurrency key.
 """
 
 from __future__ import annotations
@@ -46,9 +49,9 @@ from raftsched.store.meta import meta_keys, meta_rows
 from raftsched.store.meta.rewind_rows import RewindRow
 
 _FATAL = (ImpossibleState, OtherFormat, StoreCorrupt)
-# Reading a malformed row raises one of these. The cause is damage, or a fault of this program.
+# Reading a malformed row raises one of these errors. The cause is corruption or a bug.
 _UNREADABLE = (struct.error, UnicodeDecodeError, DecodeError, LookupError)
-# A fencing token is the entry's index and, in its last bits, the command's position in the entry.
+# A fencing token has the entry's index in its high bits, and the command's position within the entry in its low bits.
 TOKEN_POSITION_BITS = 16
 MAX_COMMANDS = 1 << TOKEN_POSITION_BITS
 _DEPENDENCY_WORK_HANDLERS = {
@@ -59,27 +62,32 @@ _POSITION = struct.Struct(">QQ")
 
 
 class Machine:
-    """Used on the core thread. Plain attributes, `profile` and `snapshot_to` may be used from any thread.
+    """Applies log entries to one store. Only the core thread calls it, unless a method says "Thread-safe".
 
-    `applied_index`, `applied_term`, `now_ms` (the replicated clock) and `digest` (16 bytes over all that was ever
-    written, equal on all replicas at equal index) are as of the last entry applied, `committed_index` is the index that
-    readers see; a power loss may undo the latest commit alone. `dirty_ops` counts the rows written since the last
-    commit.
+    Any thread may read the plain attributes:
+
+    * `applied_index`, `applied_term` and `now_ms` (the replicated clock) describe the last applied entry.
+    * `digest` is a 16-byte hash over every write so far. Invariant: replicas at the same index have the same digest.
+    * `committed_index` is the last index in a committed LMDB transaction, which is what readers on other threads see.
+      It is not Raft's commit index. A power loss can undo the latest commit, but no earlier one.
+    * `dirty_ops` counts the rows written since the last commit.
     """
 
-    # The level of the state. Proposers use a new command or field only from its level on.
+    # The cluster level, which selects behaviour and formats. A command or field may be proposed only once the cluster
+    # has reached the level that introduced it.
     level: int
-    # The latest rewind of the replicated clock.
+    # The latest rewind: a backward correction of the replicated clock.
     rewind: RewindRow
-    # PENDING executions in the ready queue, by queue.
+    # The number of ready (PENDING) executions in each queue.
     ready_by_queue: Mapping[str, int]
-    # The node that dispatches each shard; 0: none yet.
+    # For each shard of the due index, the node that fires its jobs; 0 if none is assigned yet.
     shard_owners: tuple[int, ...]
-    # The open sessions. Other threads may look one up, but not walk through them.
+    # The open worker sessions, by id. Other threads may look up a session, but must not iterate.
     sessions: Mapping[int, rows.SessionRow]
-    # How many jobs, executions, dead letters… there are.
+    # The running totals of jobs, executions, dead letters and so on.
     counters: meta_rows.StateRow
-    # The index of the last entry that held a membership, and that membership; (0, b"") when there was none.
+    # The index of the last entry that changed the cluster's members, and its serialized Membership; (0, b"") if the
+    # members have never changed.
     membership: tuple[int, bytes]
     # The grants and the access mode.
     access: AccessState
@@ -87,7 +95,7 @@ class Machine:
     def __init__(self, store: Store, *, node_id: int) -> None:
         self._store = store
         self._node_id = node_id
-        self.tally = JobMetrics()
+        self.job_metrics = JobMetrics()
         # Called on the core thread when `access` has changed.
         self.access_watchers: list[Callable[[], None]] = []
         self.dirty_ops = 0
@@ -95,9 +103,9 @@ class Machine:
 
     def _load(self) -> None:
         try:
-            self._context = ApplyContext(self._store, self._node_id, self.tally)
+            self._context = ApplyContext(self._store, self._node_id, self.job_metrics)
         except (*CORRUPTION_ERRORS, *_UNREADABLE, ImpossibleState, StoreCorrupt) as error:
-            raise StoreCorrupt(f"{self._store.path / 'data.mdb'} is damaged: {error}") from error
+            raise StoreCorrupt(f"{self._store.path / 'data.mdb'} is corrupt: {error}") from error
         state = self._context.state
         self.applied_index = self.committed_index = state.applied_index
         self.applied_term = state.applied_term
@@ -107,7 +115,7 @@ class Machine:
         self._publish()
 
     def _publish(self) -> None:
-        """Flushes the changes that are kept in memory, so that reads see them."""
+        """Refreshes the public attributes from the context, after a load or an applied entry."""
         context = self._context
         context.completion_listeners = COMPLETION_LISTENERS
         self.level = context.level
@@ -130,9 +138,9 @@ class Machine:
     # --- changing ---
 
     def apply_entry(self, index: int, term: int, entry: bytes) -> Effects:
-        """Applies the entry after the last one; b"" is one without commands.
+        """Applies the next log entry, and returns its effects. An empty `entry` has no commands.
 
-        Raises ImpossibleState when the index is not the next one, or the store breaks the rules.
+        Raises ImpossibleState if the index has been applied already, or if the store violates an invariant.
         """
         if index <= self.applied_index:
             raise ImpossibleState(f"entry {index} comes after entry {self.applied_index}")
@@ -140,7 +148,8 @@ class Machine:
         effects = context.effects = Effects()
         context.index = index
         for position, command in enumerate(self._decode(entry)):
-            # Larger than that of any earlier command, and its own: a session may get several blocks in one entry.
+            # Tokens increase with every command. The index alone would not do, because one entry may grant several
+            # leases to the same session.
             context.token = index << TOKEN_POSITION_BITS | position
             self._apply_command(command, effects)
         if not context.graph.is_empty:
@@ -162,7 +171,10 @@ class Machine:
         return effects
 
     def _decode(self, entry: bytes) -> Sequence[bytes]:
-        """The entry's commands; moves the clock, keeps a membership."""
+        """Returns the entry's commands.
+
+        Also updates the replicated clock, and stores the membership if there is one.
+        """
         if not entry:
             return ()
         try:
@@ -177,7 +189,7 @@ class Machine:
         if decoded.membership:
             apply_membership(self._context, decoded.membership)
             announce.record_fulfilled(self._context, self._context.index << TOKEN_POSITION_BITS)
-        # No leader makes such an entry; a command without a token of its own is not carried out.
+        # No leader builds an entry this large. Excess commands are ignored, because they would lack a unique token.
         self._context.state.unintelligible += max(0, len(decoded.commands) - MAX_COMMANDS)
         return decoded.commands[:MAX_COMMANDS]
 
@@ -193,7 +205,7 @@ class Machine:
         context.is_own = command.origin == self._node_id and command.request != 0
         context.caller = command.audit.caller
         if command.request and (command.origin, command.request) in context.refusals:
-            # This is a refused command's second copy: its caller has been told.
+            # This is a duplicate of a rejected command. Its caller has seen the error, so it must not succeed now.
             return
         result: Result
         try:
@@ -215,9 +227,9 @@ class Machine:
         except _FATAL:
             raise
         except CORRUPTION_ERRORS as error:
-            raise StoreCorrupt(f"{self._store.path / 'data.mdb'} is damaged: {error} in {name}") from error
+            raise StoreCorrupt(f"{self._store.path / 'data.mdb'} is corrupt: {error} in {name}") from error
         except _UNREADABLE as error:
-            raise ImpossibleState(f"{name} met a row in {self._store.path} that it cannot read: {error!r}") from error
+            raise ImpossibleState(f"{name} found a row in {self._store.path} that it cannot read: {error!r}") from error
         except RaftschedError as error:
             result = Rejected(error)
         if command.request and is_refusal(result):
@@ -229,14 +241,18 @@ class Machine:
         try:
             work_queue.advance(self._context, _DEPENDENCY_WORK_HANDLERS)
         except CORRUPTION_ERRORS as error:
-            raise StoreCorrupt(f"{self._store.path / 'data.mdb'} is damaged: {error} in a graph") from error
+            raise StoreCorrupt(
+                f"{self._store.path / 'data.mdb'} is corrupt: {error} in the dependency graph"
+            ) from error
         except _UNREADABLE as error:
-            raise ImpossibleState(f"a graph met a row in {self._store.path} that cannot be read: {error!r}") from error
+            raise ImpossibleState(
+                f"the dependency graph has an unreadable row in {self._store.path}: {error!r}"
+            ) from error
 
     def commit(self) -> None:
         """Writes everything applied since the last commit to disk, with its index and digest, in one transaction.
 
-        Raises StoreCorrupt; a disk's error, such as a full disk, passes through.
+        Raises StoreCorrupt. I/O errors, such as a full disk, propagate unchanged.
         """
         context = self._context
         try:
@@ -244,15 +260,15 @@ class Machine:
             self._store.write.put(meta_keys.META_STATE, context.state.pack(), db=context.tables.meta)
             self._store.commit()
         except CORRUPTION_ERRORS as error:
-            raise StoreCorrupt(f"{self._store.path / 'data.mdb'} is damaged: {error} in a commit") from error
+            raise StoreCorrupt(f"{self._store.path / 'data.mdb'} is corrupt: {error} in a commit") from error
         self.committed_index = self.applied_index
         self.dirty_ops = 0
         context.catalog.trim()
 
     def install_snapshot(self, path: Path) -> None:
-        """Replaces the whole state by a file that `snapshot_to` made; the file is used up.
+        """Replaces the whole state with a file written by `snapshot_to`, consuming the file.
 
-        Raises StoreCorrupt when the file is damaged, and the state is then that of the last commit.
+        Raises StoreCorrupt if the file is corrupt. The state then reverts to the last commit.
         """
         try:
             self._store.install(path)
@@ -268,22 +284,23 @@ class Machine:
     # --- reading ---
 
     def view(self) -> View:
-        """A short-lived view of all applied entries, committed or not. Only for the core thread."""
+        """Returns a short-lived view of all applied entries, including those not yet committed to disk."""
         return self._context.writer.view()
 
     def snapshot_to(self, path: Path) -> tuple[int, int, bytes]:
-        """Writes a copy of the committed state to a new file, and returns its (index, term, digest). Any thread."""
+        """Writes a copy of the committed state to a new file, and returns its (index, term, digest). Thread-safe."""
         state = self._store.copy_to(path)
         return state.applied_index, state.applied_term, state.digest
 
     def next_due_ms(self, shards: Sequence[int]) -> int | None:
-        """When the earliest due row of these shards is due; None when there is none."""
+        """Returns the earliest due time in these shards of the due index; None if they are empty."""
         return due.next_due_ms(self._context, shards)
 
     def scan_due(self, start: bytes, until_ms: int, limit: int) -> due_lanes.DueLanes:
-        """The due rows of one shard from the key `start` on, up to that time, and the lanes that they will be ready in.
+        """Returns up to `limit` rows of one shard of the due index, with the lanes that their executions will join.
 
-        The clock does not matter. Costs about a microsecond a row.
+        The scan runs from the key `start` to the due time `until_ms`, regardless of the current time. It costs about a
+        microsecond a row.
         """
         return due_lanes.scan(self._context, start, until_ms, limit)
 
@@ -296,97 +313,104 @@ class Machine:
         return self._context.ready.lanes_by_handler(queue)
 
     def ready_in(self, lane: bytes) -> int:
-        """Executions that are ready in a lane."""
+        """Returns the number of ready executions in a lane."""
         return self._context.ready.count(lane)
 
     @property
     def has_full_lane(self) -> bool:
-        """Whether in some lane so much is ready that others should not wait until all of it that is due is."""
+        """Whether some lane has a backlog so large that due jobs of other lanes should fire ahead of that lane's."""
         return self._context.ready.has_full_lane
 
     def served_queues(self) -> Collection[str]:
-        """The queues that some open session serves."""
+        """Returns the queues that at least one open session serves."""
         return self._context.worker_groups.queues
 
     def take_filled_queues(self) -> Collection[str]:
         return self.queues.take_filled()
 
     def worker_groups_of(self, queue: str) -> Sequence[HandlerSet]:
-        """The different sets of handlers with which open sessions serve a queue. Any thread."""
+        """Returns the distinct sets of handlers that open sessions offer for a queue. Thread-safe."""
         return self._context.worker_groups.serving(queue)
 
     def handlers_of(self, session: int) -> HandlerSet:
-        """The handlers whose executions a session is leased. Any thread."""
+        """Returns the handlers whose executions the session may lease. Thread-safe."""
         return self._context.worker_groups.handlers_of(session)
 
     def leasable(self, queue: str, handlers: HandlerSet = ANY_HANDLER) -> int:
-        """Ready executions of these handlers that no limit is known to hold back, without suspects."""
+        """Counts a queue's ready executions for these handlers, except suspects and those known to be throttled."""
         return self._context.ready.leasable(queue, handlers)
 
     def leased_under(self, slot: int) -> int:
-        """The executions that count against a limit's concurrency now. Any thread."""
+        """Counts the leased executions that use up a limit's concurrency. `slot` identifies the limit. Thread-safe."""
         return self._context.limits.leased(slot)
 
     def has_suspects(self) -> bool:
-        """Whether executions that may kill their workers are ready or leased; sessions of a crew then differ."""
+        """Whether any suspect (an execution that may crash its worker) is ready or leased.
+
+        If so, sessions with the same queue and handlers are not interchangeable, because suspects run in isolation.
+        """
         return bool(self._context.suspects)
 
     def suspects_for(self, queue: str, handlers: HandlerSet) -> int:
-        """Ready suspects that workers with these handlers may ask for."""
+        """Counts a queue's ready suspects that workers with these handlers may lease."""
         return self._context.suspects.wanted_by(queue, handlers)
 
     def leasable_from_ms(self, session: int, queue: str) -> int | None:
-        """When to ask for a queue's executions for one session; None: not before something is applied."""
+        """Returns when to propose a Lease for this session and queue: 0 for now, None until the state changes."""
         return leasable_from_ms(self._context, session, queue)
 
     def is_shared(self, queue: str) -> bool:
-        """Whether a queue in which something became ready ever had jobs of more than one lane."""
+        """Whether the queue has ever had jobs of more than one lane. Valid once the queue has had a ready execution."""
         return self._context.ready.is_shared(queue)
 
     def refill_ms(self, queue: str, handlers: HandlerSet = ANY_HANDLER) -> int | None:
-        """When a rate that holds executions of the queue back lets the next one through; None: none does."""
+        """Returns when a rate limit next admits a throttled execution of the queue; None if no rate throttles it."""
         return self._context.ready.refill_ms(queue, handlers)
 
     def next_deadline_ms(self) -> int | None:
-        """When Tick has something to do: a session's expiry or a run timeout (not before the floor), starved jobs."""
+        """Returns when the Tick command next has work, such as a session's expiry or a run timeout; None if never."""
         return deadlines.next_deadline_ms(self._context)
 
     def schedules_to_extend(self, now_ms: int, limit: int | None = None) -> list[ScheduleNeed]:
-        """Up to `limit` schedules in use whose tick tables have little future left, the most urgent first."""
+        """Returns up to `limit` schedules in use that are running out of precomputed ticks, the most urgent first."""
         return self._context.ticks.needs(now_ms, limit)
 
     def schedules_to_replace(self, database: str, limit: int) -> list[ScheduleNeed]:
-        """Up to `limit` schedules in use whose ticks another release of the tz database or older calendars gave."""
+        """Returns up to `limit` schedules in use whose precomputed ticks are outdated.
+
+        Ticks are outdated if they came from a tz database release other than `database`, or from an older version of a
+        calendar.
+        """
         return [self._context.ticks.need(number) for number in self._context.ticks.rules.outdated(database, limit)]
 
     def outdated_schedules(self, database: str) -> int:
-        """How many schedules_to_replace has in all, at most."""
+        """Returns an upper bound on the number of schedules that `schedules_to_replace` can return."""
         return self._context.ticks.rules.outdated_count(database)
 
     def count_jobs(self) -> int:
-        """The present number of jobs; `counters` says how many there ever were."""
+        """Returns the number of stored jobs. In contrast, `counters.jobs` counts all jobs ever created."""
         return self._context.writer.entries(self._context.tables.jobs)
 
     def find_calendar(self, namespace: str, name: str) -> bytes | None:
-        """The row of a calendar."""
+        """Returns the stored row of a calendar, or None."""
         return self._context.writer.get(self._context.tables.calendars, keys.calendar(namespace, name))
 
     def reclaim_is_due(self, settings: RetentionSettings, now_ms: int) -> bool:
-        """Whether Reclaim has something to do, as far as a quick look tells."""
+        """Whether a cheap check suggests that the Reclaim command would find expired rows."""
         return retention.is_due(self._context, settings, now_ms)
 
     def unverified_since_ms(self) -> int:
-        """The time of the last verification, or else of the rise to level 2; 0 at level 1."""
+        """Returns when the state was last verified, or else when the cluster reached level 2; 0 at level 1."""
         return int.from_bytes(
             self._context.writer.get(self._context.tables.meta, meta_keys.META_UNVERIFIED_SINCE) or b""
         )
 
     def sweep_is_due(self) -> bool:
-        """Whether profiles, schedules or names may have lost their last user."""
+        """Whether the Sweep command has work: some interned profile, schedule or name may have become unused."""
         return sweep.is_due(self._context)
 
     def profile(self, profile_id: int) -> command_pb2.Profile:
-        """An interned profile. Any thread. Raises ImpossibleState when there is none."""
+        """Returns the interned job settings with this id. Thread-safe. Raises ImpossibleState if there are none."""
         cached = self._context.catalog.cached_profile(profile_id)
         if cached is not None:
             return cached.message

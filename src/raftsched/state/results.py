@@ -1,6 +1,7 @@
-"""The yield of a command: results for the node that asked, and effects that every node may act on.
+"""Defines what applying a command yields: a result for the proposing node, and effects that any node may act on.
 
-Results are never serialized: each replica computes its own, and only the origin's pending table uses them.
+Results are never serialized or sent. Each replica computes the same result, and only the node that proposed the command
+passes it to the waiting caller (dispatch/pending.py).
 """
 
 from collections.abc import Mapping, Sequence
@@ -17,19 +18,19 @@ from raftsched.v1.worker_pb2 import UpstreamState
 
 @dataclass(frozen=True, slots=True)
 class Rejected:
-    """The command changed nothing."""
+    """The command was invalid or not allowed, and changed nothing."""
 
     error: RaftschedError
 
 
 @dataclass(frozen=True, slots=True)
 class Repeated:
-    """A copy of this request was carried out before, so this one changed nothing; see once.py."""
+    """The request id was used by an earlier copy of this request, so nothing changed; see request_ids.py."""
 
 
 @dataclass(frozen=True, slots=True)
 class JobsCreated:
-    """Ids in the request's order. `existed`: the idempotency key had been used for this same request."""
+    """The jobs' ids, in request order. `existed` is true if an earlier copy of the request created the jobs."""
 
     job_ids: Sequence[int]
     existed: bool
@@ -37,35 +38,35 @@ class JobsCreated:
 
 @dataclass(frozen=True, slots=True)
 class KeyConflict:
-    """The idempotency key belongs to another request, which created these jobs."""
+    """The idempotency key was already used by a different request, which created the jobs `job_ids`."""
 
     job_ids: Sequence[int]
 
 
 @dataclass(frozen=True, slots=True)
 class CreatedEach:
-    """The result of each create, in the command's order."""
+    """The result of CreateEach: one result for each job, in the command's order."""
 
     results: Sequence[JobsCreated | KeyConflict]
 
 
 @dataclass(frozen=True, slots=True)
 class JobCancelled:
-    """The job is CANCELLED, now or since an earlier request."""
+    """The job is CANCELLED, by this request or an earlier one."""
 
     job: int
 
 
 @dataclass(frozen=True, slots=True)
 class JobChanged:
-    """The job is as the command wants it, now or since an earlier request."""
+    """The job is in the requested state, by this request or an earlier one."""
 
     job: int
 
 
 @dataclass(frozen=True, slots=True)
 class Triggered:
-    """`execution` 0: it was skipped, or waits in the job's overlap queue."""
+    """The result of TriggerJob. `execution` is 0 if the run was skipped, or is queued behind an unfinished run."""
 
     execution: int
     scheduled_for_ms: int
@@ -74,14 +75,14 @@ class Triggered:
 
 @dataclass(frozen=True, slots=True)
 class Ensured:
-    """The change has been made. `id` is the job or workflow, 0 for other resources."""
+    """The declarative change was applied. `id` identifies the job or workflow, and is 0 for other resources."""
 
     id: int
 
 
 @dataclass(frozen=True, slots=True)
 class WorkflowChanged:
-    """The action on the workflow has begun. A trigger also gives the time of its run."""
+    """The operation on the workflow has begun. For a trigger, `scheduled_for_ms` identifies the new run."""
 
     workflow: int
     scheduled_for_ms: int = 0
@@ -89,28 +90,31 @@ class WorkflowChanged:
 
 @dataclass(frozen=True, slots=True)
 class BackfillChanged:
-    """The backfill is as the command wants it, now or since an earlier request."""
+    """The backfill was created or cancelled, by this request or an earlier one."""
 
     backfill: int
 
 
 @dataclass(frozen=True, slots=True)
 class BulkActionCreated:
-    """The action of this request, new or from an earlier copy."""
+    """The id of the bulk action that this request, or an earlier copy of it, created."""
 
     action: int
 
 
 @dataclass(frozen=True, slots=True)
 class ExecutionCancelled:
-    """The execution is CANCELLED, or runs and was asked to stop."""
+    """The execution is CANCELLED, or is running and its worker was asked to stop it."""
 
     execution: int
 
 
 @dataclass(frozen=True, slots=True)
 class CancelNeedsWorker:
-    """The job's execution is LEASED: only its worker knows whether it has begun."""
+    """The cancel is undecided: the execution is LEASED, and only its worker knows whether the handler has started.
+
+    The proposer must ask the worker, and then repeat the command with the worker's response.
+    """
 
     job: int
     execution: int
@@ -120,25 +124,25 @@ class CancelNeedsWorker:
 
 @dataclass(frozen=True, slots=True)
 class Retried:
-    """The executions whose backoff or snooze was ended, ascending."""
+    """The ids of the executions whose backoff or snooze was cut short, in ascending order."""
 
     executions: Sequence[int]
 
 
 @dataclass(frozen=True, slots=True)
 class Replayed:
-    """The new executions, in the request's order."""
+    """The id of the new execution for each replayed dead letter, in request order."""
 
     executions: Sequence[int]
 
 
 @dataclass(frozen=True, slots=True)
 class Fired:
-    """Due rows consumed, and whether more of these shards are due already."""
+    """The result of Fire: `count` due jobs and retries were processed, and `more` says whether others are due."""
 
     count: int
     more: bool
-    # Whether many jobs fired, and each cost little.
+    # Whether many jobs fired with few writes each; see LIGHT_FROM in commands/fire.py.
     is_light: bool = field(default=False, compare=False)
 
 
@@ -149,7 +153,11 @@ class SessionOpened:
 
 @dataclass(slots=True)
 class Upstream:
-    """An upstream of an execution. `node` is empty outside a workflow, and `execution` is 0 if none has ended."""
+    """The outcome of one upstream job, as the handler of a downstream execution sees it.
+
+    `node` is the upstream's step name, or empty outside a workflow. `execution` is 0 if no execution of the upstream
+    has finished.
+    """
 
     node: str
     job: int
@@ -159,9 +167,9 @@ class Upstream:
 
 @dataclass(frozen=True, slots=True)
 class Leased:
-    """A block of executions under one fencing token, in columns. Empty when nothing was ready.
+    """The result of Lease: a block of executions under one fencing token, as parallel sequences.
 
-    `payloads` is empty when no execution has a payload.
+    The sequences are empty if nothing was ready. `payloads` is also empty if no execution has a payload.
     """
 
     session: int
@@ -172,32 +180,41 @@ class Leased:
     attempts: Sequence[int]
     profiles: Sequence[int]
     payloads: Sequence[bytes] = ()
-    # By execution, for those that follow others.
+    # Pairs of an execution's id and its upstreams' outcomes, only for executions of dependent jobs.
     upstreams: Sequence[tuple[int, Sequence[Upstream]]] = ()
-    # By profile; see Catalog.kinds. The store may lose a profile before the block is sent.
+    # The encoded job settings that the worker needs, by profile id; see Catalog.kinds. They are copied here because a
+    # sweep may remove a profile before the block is sent.
     kinds: Mapping[int, bytes] = field(default_factory=dict)
     traces: Sequence[worker_pb2.TraceContext] = ()
-    # By execution, for those whose earlier attempts reported any.
+    # The last progress that an earlier attempt reported, by execution id.
     progress: Mapping[int, ProgressRow] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)
 class Renewed:
-    """`lost`: sessions that were unknown or over; every lease of theirs is gone."""
+    """The result of Renew. `lost` lists the sessions that were unknown or had ended; they have no leases left."""
 
     lost: Sequence[int]
 
 
 @dataclass(frozen=True, slots=True)
 class Reclaimed:
-    """The rows removed, not counting their dependent rows, and whether a whole pass has ended."""
+    """The result of one step of Reclaim or Sweep.
+
+    `removed` counts the rows removed, without the rows that belong to them, such as payloads. `done` says whether the
+    step completed a pass over the store.
+    """
 
     removed: int
     done: bool
 
 
 class KeyClaimed(NamedTuple):
-    """Whether the key is the caller's; else whether it is completed, with the result. `token` is the owner's."""
+    """The result of claiming a dedup key.
+
+    If `claimed` is true, the caller now owns the key. Otherwise another lease owns it, or it is `completed` and has a
+    `result`. `token` is the fencing token of the owner.
+    """
 
     claimed: bool
     completed: bool
@@ -208,28 +225,28 @@ class KeyClaimed(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class KeysChanged:
-    """Answer to ChangeKeys: the result of each completion, then of each claim."""
+    """The result of ChangeKeys: one result for each completion, followed by one for each claim."""
 
     results: Sequence["Done | KeyClaimed | Rejected"]
 
 
 @dataclass(frozen=True, slots=True)
 class Acknowledged:
-    """Answer to Ack, Fail, Started and Release: the executions that were refused as stale."""
+    """The result of a worker's report (Ack, Fail, Started, Release). `stale` lists executions whose lease had ended."""
 
     stale: Sequence[int]
 
 
 @dataclass(frozen=True, slots=True)
 class VerificationStarted:
-    """Every node that applies entry `index` hashes its state as of it."""
+    """Every node that applies the entry `index` computes a hash of its whole state at that index."""
 
     index: int
 
 
 @dataclass(frozen=True, slots=True)
 class LimitStored:
-    """The limit as it is now; `leased` executions count against its concurrency."""
+    """The result of PutLimit: the stored limit, and the number of leased executions that count against it."""
 
     row: LimitRow
     leased: int
@@ -237,7 +254,7 @@ class LimitStored:
 
 @dataclass(frozen=True, slots=True)
 class Done:
-    """Carried out; there is nothing more to say."""
+    """The command succeeded and has no value to return."""
 
 
 Result = (
@@ -273,9 +290,10 @@ Result = (
 
 @dataclass(frozen=True, slots=True)
 class LeaseEnded:
-    """A lease was ended by the state machine, not by its worker: tell the worker, if it is connected here.
+    """A notice for a worker that the state machine has ended its lease. Nodes that the worker is connected to send it.
 
-    `reason` is a value of raftsched.v1.CancelReason. With REQUESTED the lease may go on: the handler is asked to stop.
+    `reason` is a raftsched.v1.CancelReason. With REQUESTED the lease may still be valid, and the handler is only asked
+    to stop.
     """
 
     session: int
@@ -286,11 +304,14 @@ class LeaseEnded:
 
 @dataclass(slots=True)
 class Effects:
-    """One entry's effects outside the store. `results` holds only what this node asked for."""
+    """What a node must act on after it has applied one entry, apart from the writes to the store.
+
+    `results` pairs a request number with its result, and covers only commands that this node proposed.
+    """
 
     results: list[tuple[int, Result]] = field(default_factory=list)
     leases_ended: list[LeaseEnded] = field(default_factory=list)
     sessions_ended: list[int] = field(default_factory=list)
     cancels_relayed: list[command_pb2.RelayCancel] = field(default_factory=list)
-    # The entry asks for the state to be verified as of its end.
+    # Whether the node must hash its whole state as of this entry; see commands/verify.py.
     verify: bool = False

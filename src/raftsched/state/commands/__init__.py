@@ -1,5 +1,9 @@
-"""Commands: each file checks and applies one, or a few that belong together. `table.py` lists them by level.
+"""The commands of the state machine. Each module validates and applies one command, or a few related ones.
 
-`deadlines` ends sessions and run timeouts, `settle` and `fail` decide whether a report is stale, and `retention`
-removes old executions. `sweep` removes unused profiles, and `walks` acts on each job of a workflow.
+`table.py` maps each command to its `apply_…` function at each cluster level. Such a function validates before it
+writes: if it raises one of the errors in its docstring, the state is unchanged and the proposer gets Rejected.
+
+Names that need a hint: `deadlines` expires sessions and run timeouts; `acknowledge` and `fail` record workers' reports;
+`retention` removes old history; `sweep` removes unused interned rows; `restamp` moves jobs to recomputed ticks; and
+`rewind/` repairs stored times after the clock was set back.
 """

@@ -1,4 +1,9 @@
-"""Started, Ack and Release: a worker's reports on its leases. A report under a token that is over is stale."""
+"""Applies Started, Ack and Release: a worker's reports that leased executions have started, succeeded or been returned.
+
+Each report carries the fencing token of its lease. If the token is no longer valid, the report is stale and changes
+nothing. Repeating a report is harmless. Executions are processed in groups that share a state, and are stored together;
+failures are in fail.py.
+"""
 
 from collections.abc import Callable, Iterable, Sequence
 from itertools import chain, compress, repeat
@@ -21,19 +26,20 @@ from raftsched.store.executions import columns, groups
 from raftsched.store.executions.columns import Segment
 from raftsched.store.executions.groups import Group
 
-# Executions one command may settle: more would hold up everything else that waits for its turn.
+# The most executions that one command may report. More would delay the commands behind it in the log.
 MAX_EXECUTIONS = 20_000
 
-# One of these states, under the same token, means that the event was applied before.
+# An execution in one of these states, under the same token, shows that a Started report is a duplicate or overtaken.
 _STARTED_BEFORE = {int(ExecutionState.RUNNING), int(ExecutionState.SUCCEEDED)}
 _PENDING = int(ExecutionState.PENDING)
 
-# Settles executions of one state that hold the token; False: their status refuses it.
+# Applies a report to executions that share a status and have the right token. Returns False if that status makes the
+# report stale.
 Transition = Callable[[int, Sequence[Group]], bool]
 
 
 def apply_ack(context: ApplyContext, command: command_pb2.Ack) -> Acknowledged:
-    """Raises InvalidField, having written nothing."""
+    """Sets executions to SUCCEEDED and stores their results. Raises InvalidField."""
     for number, block in enumerate(command.blocks):
         field = f"blocks[{number}]"
         check_column(block.executions, f"{field}.executions")
@@ -75,7 +81,7 @@ def apply_ack(context: ApplyContext, command: command_pb2.Ack) -> Acknowledged:
 
 
 def apply_started(context: ApplyContext, command: command_pb2.Started) -> Acknowledged:
-    """Raises InvalidField, having written nothing."""
+    """Sets LEASED executions to RUNNING. Raises InvalidField."""
     _check_blocks(command.blocks)
     check_time(command.started_ms, "started_ms")
 
@@ -96,7 +102,7 @@ def apply_started(context: ApplyContext, command: command_pb2.Started) -> Acknow
 
 
 def apply_release(context: ApplyContext, command: command_pb2.Release) -> Acknowledged:
-    """Raises InvalidField, having written nothing."""
+    """Returns leased executions to the ready queue, without using up an attempt. Raises InvalidField."""
     _check_blocks(command.blocks)
 
     def release(status: int, leased: Sequence[Group]) -> bool:
@@ -119,7 +125,7 @@ def apply_release(context: ApplyContext, command: command_pb2.Release) -> Acknow
 
 
 def _without_cancel_requested(context: ApplyContext, leased: Sequence[Group]) -> list[Segment]:
-    """Ends the executions that a caller wanted cancelled, and returns the others."""
+    """Cancels the executions for which a cancel was requested, and returns the others."""
     kept = []
     for execution_key, execution_row in zip(groups.numbers(leased), groups.rows_of(leased), strict=True):
         if execution_row[rows.EXECUTION_CAUSE] & rows.CANCEL_REQUESTED:
@@ -130,7 +136,7 @@ def _without_cancel_requested(context: ApplyContext, leased: Sequence[Group]) ->
 
 
 def make_ready(context: ApplyContext, segments: Sequence[Segment]) -> None:
-    """Puts executions of one block that have become PENDING into their ready queue."""
+    """Adds executions of one lease block, which have become PENDING again, to their ready queue."""
     lanes: dict[bytes, list[int]] = {}
     for one in segments:
         for number, profile in enumerate(groups.profile_ids(one.head_column), one.first):
@@ -154,7 +160,7 @@ def _check_results(results: Sequence[bytes], field: str, count: int) -> None:
     longest = max(map(len, results))
     if longest > limits.RESULT_MAX_BYTES:
         raise InvalidField(
-            f"{longest:,} bytes are too many; at most {limits.RESULT_MAX_BYTES:,} are right",
+            f"{longest:,} bytes are too many; at most {limits.RESULT_MAX_BYTES:,} are allowed",
             field=field,
             limit=str(limits.RESULT_MAX_BYTES),
         )
@@ -175,7 +181,7 @@ class _BlockPositions:
 
     def __init__(self, executions: bytes) -> None:
         self._positions: dict[int, int] = {}
-        # In ascending order.
+        # The distinct execution ids, in ascending order.
         self.ids: Sequence[int]
         if whole := columns.as_one_range(executions):
             ((first, count),) = whole
@@ -186,11 +192,13 @@ class _BlockPositions:
             self.ids = sorted(self._positions)
 
     def pick(self, ids: Sequence[int], values: Sequence[bytes]) -> Sequence[bytes]:
-        """The values of these executions, from a list in the order of the block."""
+        """Returns the values for these execution ids, from a list that is parallel to the block."""
         return groups.picked(values, self._positions_of(ids))
 
     def times_of(self, one: Group, times: bytes) -> bytes:
-        """The start and end of each of these executions, from a column in the order of the block."""
+        """Returns the packed start and end times of a group's executions, from a column that is parallel to
+        the block.
+        """
         width = columns.TIMES_BYTES
         if isinstance(one, Segment) and not self._positions:
             start = one.first - self.ids[0]
@@ -204,9 +212,9 @@ class _BlockPositions:
 def _apply_report(
     context: ApplyContext, token: int, positions: _BlockPositions, transition: Transition, stale: list[int]
 ) -> None:
-    """Calls `transition` with the executions that hold this token, once for each status and session.
+    """Calls the transition on the block's executions that have this token, once for each status and session.
 
-    It says whether that status allows it; the executions it refuses, and all others, are added to `stale`.
+    Appends to `stale` the executions that the transition rejects, that have another token, or that do not exist.
     """
     found = context.executions.gather(positions.ids)
     if groups.count(found) != len(positions.ids):
@@ -227,5 +235,5 @@ def _ids(found: Iterable[Group]) -> list[int]:
 
 
 def _end_lease(context: ApplyContext, leased: Sequence[Group]) -> None:
-    """Takes executions out of their block."""
+    """Removes the executions from their lease block."""
     lease_blocks.remove(context, leased[0].state[columns.LEASE], groups.ids(leased), leased)

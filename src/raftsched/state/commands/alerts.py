@@ -1,6 +1,8 @@
-"""The commands about alerts: rules, channels, the nodes' reports, and the outcomes of deliveries.
+"""Applies the commands about alerting: rules, channels, alert reports and delivery attempts.
 
-Each function raises its errors before it writes anything.
+Users define rules, which say what to watch, and channels, which say where to send notifications. ReportAlerts raises
+and resolves the alerts that a node has evaluated outside the state machine. An alarm is an alert about the cluster
+itself, and has no rule. Each function raises its errors before it writes anything.
 """
 
 from google.protobuf.message import DecodeError
@@ -19,7 +21,10 @@ from raftsched.v1.alert_pb2 import AlertDelivery, AlertRule
 
 
 def apply_put_rule(context: ApplyContext, command: alerting_pb2.PutAlertRule) -> Done:
-    """Raises InvalidField, ChannelNotFound or JobNotFound."""
+    """Creates or replaces an alert rule. Raises InvalidField, ChannelNotFound or JobNotFound.
+
+    Replacing a rule resolves its open alerts, unless only its channels change.
+    """
     try:
         message = AlertRule.FromString(command.rule)
     except DecodeError:
@@ -70,7 +75,10 @@ def _remove_rule(context: ApplyContext, rule: Rule) -> None:
 
 
 def apply_put_channel(context: ApplyContext, command: alerting_pb2.PutAlertChannel) -> Done:
-    """A channel that newly asks for the cluster's alarms is sent the open ones. Raises InvalidField."""
+    """Creates or replaces a notification channel. Raises InvalidField.
+
+    A channel that newly subscribes to cluster alarms is sent those that are already open.
+    """
     channel, channels = command.channel, context.alerts.channels
     alerts.check_name(channel.name, "channel.name")
     before = channels.get(channel.name)
@@ -88,7 +96,7 @@ def apply_put_channel(context: ApplyContext, command: alerting_pb2.PutAlertChann
 
 
 def apply_delete_channel(context: ApplyContext, command: alerting_pb2.DeleteAlertChannel) -> Done:
-    """Raises ChannelInUse."""
+    """Deletes a channel with its deliveries, if it exists. Raises ChannelInUse if a rule names it."""
     index, name = context.alerts, command.name
     if name not in index.channels:
         return Done()
@@ -105,7 +113,7 @@ def apply_delete_channel(context: ApplyContext, command: alerting_pb2.DeleteAler
 
 
 def apply_test_channel(context: ApplyContext, command: alerting_pb2.TestAlertChannel) -> Done:
-    """Raises ChannelNotFound."""
+    """Queues a test message for a channel. Raises ChannelNotFound."""
     _require_channel(context, command.name, "name")
     ledger.enqueue(context, AlertDelivery(channel=command.name, message_id=command.message_id, type=alerts.TEST))
     return Done()
@@ -117,7 +125,10 @@ def _require_channel(context: ApplyContext, name: str, field: str) -> None:
 
 
 def apply_report(context: ApplyContext, command: alerting_pb2.ReportAlerts) -> Done:
-    """Drops a report that is late or repeated: it could raise an alert again after its end. Raises InvalidField."""
+    """Raises and resolves the alerts in a node's report. Raises InvalidField.
+
+    A stale or duplicate report is ignored, because it could reopen an alert that has been resolved since.
+    """
     for alert in command.raised:
         if len(alert.namespace + alert.handler + alert.queue) > limits.NAMESPACE_MAX_LENGTH + limits.QUEUE_MAX_LENGTH:
             raise InvalidField("holds a name that is too long", field="raised")
@@ -137,7 +148,7 @@ def apply_report(context: ApplyContext, command: alerting_pb2.ReportAlerts) -> D
 
 
 def _watched_job(context: ApplyContext, rule: Rule, job: int) -> bytes | None:
-    """The job's row, unless the job has ended or left the rule while the report was on its way."""
+    """Returns the job's row; None if the job was cancelled, deleted or stopped matching the rule since the report."""
     job_row = context.writer.get(context.tables.jobs, keys.pack_id(job))
     if job_row is None or job_row[rows.JOB_STATE] == rows.JOB_CANCELLED:
         return None
@@ -146,11 +157,12 @@ def _watched_job(context: ApplyContext, rule: Rule, job: int) -> bytes | None:
 
 
 def _invalidate_earlier_reports(context: ApplyContext) -> None:
+    """Makes `apply_report` ignore any report that was computed from the state before this entry."""
     context.writer.put(context.tables.alerts, alert_rows.DECIDED, keys.pack_id(context.index))
 
 
 def apply_record_delivery(context: ApplyContext, command: alerting_pb2.RecordDelivery) -> Done:
-    """Drops a record whose delivery is over or gone, or has had that attempt."""
+    """Records one attempt to deliver a notification, unless the delivery is not pending or the attempt is recorded."""
     if command.channel not in context.alerts.channels:
         return Done()
     value = context.writer.get(context.tables.alerts, alert_rows.delivery(command.channel, command.number))

@@ -1,7 +1,8 @@
-"""AnnounceMember and NoteTransfer: give the changes that Raft makes an audit record and a request_id.
+"""Applies AnnounceMember and NoteTransfer, which add membership changes and leadership transfers to the audit trail.
 
-A membership entry carries no command. The caller's node therefore announces the change first, and the entry that
-fulfils the announcement records it, even if that node is gone by then.
+A Raft membership entry carries no command, so it has no room for an audit record or a request id. The node that
+received the call therefore first proposes AnnounceMember with both. When the matching membership entry is applied, they
+are stored, even if that node has died in the meantime.
 """
 
 from itertools import takewhile
@@ -17,13 +18,17 @@ from raftsched.state.rules import audit
 from raftsched.state.rules.requests import request_ids
 from raftsched.store.records import audit_rows
 
-# Raft makes or refuses a change within seconds. Later announcements remove the ones that it has refused.
+# How long an announcement is kept. Raft makes or rejects a change within seconds, so an older announcement was
+# rejected. The next AnnounceMember removes it.
 KEPT_MS = limits.MINUTE_MS
 MAX_ANNOUNCEMENTS = 1_000
 
 
 def apply_announce_member(context: ApplyContext, command: command_pb2.AnnounceMember) -> Done | Repeated:
-    """Raises InvalidField, IdempotencyConflict or TooManyRequests, having written nothing."""
+    """Stores the announcement of a membership change, unless the membership is already as requested.
+
+    Raises InvalidField, IdempotencyConflict or TooManyRequests.
+    """
     if command.HasField("once"):
         request_ids.check(command.once)
         if request_ids.was_applied(context.writer, command.once):
@@ -49,7 +54,10 @@ def apply_note_transfer(context: ApplyContext, command: command_pb2.NoteTransfer
 
 
 def record_fulfilled(context: ApplyContext, record_id: int) -> None:
-    """Records the announced change that the new membership makes. Raft changes one member at a time."""
+    """Writes the audit record and request id of the announced change that the new membership carries out.
+
+    Raft changes one member at a time, so one `record_id` is enough.
+    """
     membership = _membership(context)
     for key, command in _pending_announcements(context):
         if membership is not None and _is_fulfilled(command, membership):
@@ -63,12 +71,12 @@ def _is_fulfilled(command: command_pb2.AnnounceMember, membership: command_pb2.M
 
 
 def _membership(context: ApplyContext) -> command_pb2.Membership | None:
-    """None while the cluster has the members that it began with."""
+    """Returns the stored membership; None while the cluster still has its initial members."""
     _, content = context.membership
     try:
         return command_pb2.Membership.FromString(content) if content else None
     except DecodeError:
-        # Raft judges such an entry; the state only keeps it.
+        # Validating a membership entry is up to the Raft layer. The state machine only stores it.
         return None
 
 
@@ -78,6 +86,7 @@ def _remember_request_id(context: ApplyContext, command: command_pb2.AnnounceMem
 
 
 def _pending_announcements(context: ApplyContext) -> list[tuple[bytes, command_pb2.AnnounceMember]]:
+    """Returns the key and command of each announcement that has not been fulfilled yet."""
     cursor = context.writer.cursor(context.tables.meta)
     if not cursor.set_range(audit_rows.META_ANNOUNCED):
         return []

@@ -1,8 +1,8 @@
-"""CreateBackfill and CancelBackfill: a recurring job's scheduled times that are past, to be run one by one.
+"""Applies CreateBackfill and CancelBackfill. A backfill runs a recurring job for past ticks, one tick at a time.
 
-The proposer evaluates the schedule; here the times are a list. Times that have run are found by going back through the
-job's executions (backfill_steps.py), so a time runs once, however many backfills name it. A job has one backfill at a
-time.
+The proposer evaluates the schedule, so the command carries the ticks as a list. The Tick command then runs them
+(backfill_steps.py). It searches the job's executions for ticks that have already run, so a tick runs once however many
+backfills include it. A job has at most one running backfill.
 """
 
 from dataclasses import replace
@@ -38,10 +38,7 @@ _FORBIDDEN_STATES = (rows.JOB_CANCELLED, rows.JOB_BLOCKED, rows.JOB_BLOCKED_PAUS
 
 
 def apply_create_backfill(context: ApplyContext, command: command_pb2.CreateBackfill) -> BackfillChanged:
-    """Raises InvalidField, JobNotFound, IdempotencyConflict, JobStateForbids or EtagMismatch.
-
-    It has then written nothing.
-    """
+    """Starts a backfill. Raises InvalidField, JobNotFound, IdempotencyConflict, JobStateForbids or EtagMismatch."""
     ticks_ms = _check(command)
     profile = _decode_profile(command.profile)
     job_key, job_row = job_lookup.find(context, command.job)
@@ -80,9 +77,10 @@ def apply_create_backfill(context: ApplyContext, command: command_pb2.CreateBack
 
 
 def find_repeated(reader: Reader, command: command_pb2.CreateBackfill, priority: int) -> int:
-    """The backfill that the command's key named before, 0 if none; the command needs only the caller's own fields.
+    """Returns the id of the backfill that was created under the command's idempotency key, or 0.
 
-    Raises IdempotencyConflict when that was another request.
+    Only the fields that the API caller supplied need to be set, not the ticks. Raises IdempotencyConflict if the key
+    was used for a different request.
     """
     known = reader.get(reader.tables.idempotency, _idempotency_key(command)) if command.key else None
     if known is None:
@@ -93,7 +91,7 @@ def find_repeated(reader: Reader, command: command_pb2.CreateBackfill, priority:
 
 
 def apply_cancel_backfill(context: ApplyContext, command: command_pb2.CancelBackfill) -> BackfillChanged:
-    """Raises BackfillNotFound, having written nothing. Nothing if it does not run."""
+    """Cancels a backfill; does nothing if it has already ended. Raises BackfillNotFound."""
     value = context.writer.get(context.tables.backfills, backfill_key(command.backfill))
     if value is None:
         raise BackfillNotFound(backfill=str(command.backfill))
@@ -102,7 +100,10 @@ def apply_cancel_backfill(context: ApplyContext, command: command_pb2.CancelBack
 
 
 def undecided_from_ms(context: ApplyContext, job_row: bytes) -> int:
-    """The schedule itself has yet to decide what becomes of a job's ticks from this time on."""
+    """Returns the time from which the job's own schedule has yet to run or skip ticks.
+
+    A backfill must end before it.
+    """
     scheduled_for_ms = keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR])
     if job_row[rows.JOB_STATE] in (rows.JOB_WAITING, rows.JOB_PAUSED):
         return scheduled_for_ms
@@ -142,9 +143,9 @@ def _check_job(
     profile: command_pb2.Profile,
     last_ms: int,
 ) -> None:
-    """`profile`, that of the executions, is the job's but for the priority."""
+    """Checks that the job can be backfilled up to `last_ms`. `profile` must equal the job's, except for priority."""
     if job_row[rows.JOB_STATE] in _FORBIDDEN_STATES or job_row[rows.JOB_SCHEDULE] == rows.NO_SCHEDULE:
-        raise JobStateForbids("only a recurring job that is not cancelled has a past to fill", job=str(command.job))
+        raise JobStateForbids("only a recurring job that is not cancelled can be backfilled", job=str(command.job))
     retired.refuse_new_work(context, job_key)
     if job_row[rows.JOB_PROFILE] != keys.pack_small_id(command.job_profile) or job_row[
         rows.JOB_SCHEDULE
@@ -153,20 +154,20 @@ def _check_job(
     running = _running_backfill(context, job_key)
     if running:
         raise JobStateForbids(
-            f"backfill {running} of the job is not done; there is one at a time", job=str(command.job)
+            f"backfill {running} of the job is still running; only one can run at a time", job=str(command.job)
         )
     if last_ms >= undecided_from_ms(context, job_row):
-        raise InvalidField("reaches into what the job's schedule has yet to run", field="end")
+        raise InvalidField("includes ticks that the job's schedule has not run or skipped yet", field="end")
     expected = command_pb2.Profile()
     expected.CopyFrom(context.catalog.profile(job_row[rows.JOB_PROFILE]).message)
     expected.priority = profile.priority
     if profile != expected or profile.priority > limits.PRIORITY_MAX:
-        raise InvalidField("is not the job's with another priority", field="profile")
+        raise InvalidField("must equal the job's profile, except for the priority", field="profile")
     context.catalog.check_capacity([command.profile])
 
 
 def _running_backfill(context: ApplyContext, job_key: bytes) -> int:
-    """The backfill of the job that is not done, 0 for none: no other than the newest can be that."""
+    """Returns the id of the job's running backfill, or 0. Only its newest backfill can be running."""
     cursor = context.writer.cursor(context.tables.backfills)
     found = cursor.set_range(of_job(job_key, keys.MAX_ID))
     if not (cursor.prev() if found else cursor.last()) or not cursor.key().startswith(
@@ -183,7 +184,7 @@ def _idempotency_key(command: command_pb2.CreateBackfill) -> bytes:
 
 
 def _fingerprint(command: command_pb2.CreateBackfill, priority: int) -> bytes:
-    """A digest of the request alone: the ticks in its range may differ by the time it is repeated."""
+    """Hashes only what the caller supplied, because a retry of the request may compute different ticks."""
     asked = (command.start_ms, command.end_ms, command.interval_ms)
     return keys.digest_key((id_columns.pack_ids(asked), keys.pack_small_id(priority)))[
         : idempotency_keys.FINGERPRINT_BYTES

@@ -1,7 +1,11 @@
-"""Bulk actions: CreateBulkAction, CancelBulkAction, and BulkStep, which changes a few of an action's items.
+"""Applies CreateBulkAction, CancelBulkAction and BulkStep.
 
-The leader searches for the items (dispatch/bulk_loop.py), so replicas never evaluate a filter. Each item is changed by
-the function of the single command. The action's position is in the store, so any leader continues it.
+A bulk action applies one operation, such as pause or replay, to every item (job or execution) that matches a filter.
+The leader searches for the items (dispatch/bulk_loop.py) and proposes them in BulkStep commands, so replicas never
+evaluate a filter. Each item is changed by the same function as in the single-item command.
+
+Items are visited in a fixed order, and an item's rank is its position in that order. The action stores the rank that it
+has reached (`passed`), so a new leader can continue it.
 """
 
 from collections.abc import Callable
@@ -35,19 +39,19 @@ from raftsched.v1 import bulk_pb2
 MAX_RUNNING = 100
 MAX_KEPT = 1_000
 REFUSALS_KEPT = 20
-# A step ends after so many items or written rows, which take some 5 to 10 ms.
+# A step ends after this many items or written rows, which takes about 5 to 10 ms.
 STEP_ITEMS = 100
 STEP_ROWS = 600
 # The end of the year 9999, beyond which a Timestamp is not valid.
 _LAST_SECOND = 253_402_300_800
 
-# The item has ended or gone since the leader found it, so it no longer matches.
+# These errors mean that the item has finished or been deleted since the leader found it. It is silently skipped.
 _NO_LONGER_MATCHES = (errors.JobNotFound, errors.JobFinished, errors.ExecutionNotFound, errors.ExecutionFinished)
 _REFUSED = (errors.JobRunning, errors.JobStateForbids, errors.IllegalTransition, errors.NotDeadLetter)
 
 
 def apply_create_bulk_action(context: ApplyContext, command: command_pb2.CreateBulkAction) -> BulkActionCreated:
-    """Raises InvalidField, IdempotencyConflict or TooManyBulkActions, having written nothing."""
+    """Stores a new running action. Raises InvalidField, IdempotencyConflict or TooManyBulkActions."""
     asked = _decode_and_check(command)
     check_due_jobs(asked, context.state.jobs, context.level)
     view, table = context.writer.view(), context.tables.bulk_actions
@@ -73,7 +77,7 @@ def apply_create_bulk_action(context: ApplyContext, command: command_pb2.CreateB
 
 
 def apply_cancel_bulk_action(context: ApplyContext, command: command_pb2.CancelBulkAction) -> Done:
-    """Raises BulkActionNotFound."""
+    """Stops a running action; items that it has already changed stay changed. Raises BulkActionNotFound."""
     stored = bulk_actions.get_action(context.writer, command.action)
     if stored.status.state == bulk_pb2.BULK_STATE_RUNNING:
         _end(context, stored, bulk_pb2.BULK_STATE_CANCELLED)
@@ -81,7 +85,7 @@ def apply_cancel_bulk_action(context: ApplyContext, command: command_pb2.CancelB
 
 
 def apply_bulk_step(context: ApplyContext, command: command_pb2.BulkStep) -> Done:
-    """Raises BulkActionNotFound. A late or repeated step is void."""
+    """Applies the action to the command's items. Ignores a stale or duplicate step. Raises BulkActionNotFound."""
     stored = bulk_actions.get_action(context.writer, command.action)
     status = stored.status
     if status.state != bulk_pb2.BULK_STATE_RUNNING or command.passed_before != stored.passed:
@@ -100,7 +104,7 @@ def apply_bulk_step(context: ApplyContext, command: command_pb2.BulkStep) -> Don
             stored.passed = rank
             if ends_jobs:
                 workflow = suppression.workflow_of(context, keys.pack_id(item))
-            # A deleted job does not tell its namespace afterwards.
+            # The namespace is read first, because the action may delete the job.
             reached = set() if action.kind in ON_EXECUTIONS else audit.namespaces_of(context, [item])
             if _change(context, action, status, item):
                 changed.append(item)
@@ -125,7 +129,11 @@ def _step_over_due_jobs(
     action: bulk_pb2.BulkAction,
     budget: Budget,
 ) -> Done:
-    """The items are jobs. Each fires if it still waits, and its executions since the count are cancelled."""
+    """Applies a step of the second phase of a bulk cancel, which covers jobs that were due but had not fired yet.
+
+    The items are job ids. Each job is fired if it is still waiting. Then its executions that are newer than the
+    action's `newest_id` are cancelled.
+    """
     due_ms, changed = action.due_jobs.due_time.ToMilliseconds(), []
     for count, job in enumerate(command.items):
         if budget.is_spent or count == STEP_ITEMS:
@@ -151,7 +159,12 @@ def _end_step(context: ApplyContext, stored: command_pb2.StoredBulkAction, actio
 
 
 def _suppress_workflow(context: ApplyContext, stored: command_pb2.StoredBulkAction, workflow: int) -> None:
-    """Holds this workflow, or none for 0, and releases the one before. See rules/graphs/holds.py."""
+    """Records the workflow whose steps the action is in the middle of ending (0 for none), and releases the previous
+    one.
+
+    The steps of that workflow are suppressed: cancelling one step must not start a downstream step that the action is
+    about to cancel too.
+    """
     if (before := stored.held_workflow) not in (0, workflow):
         workflow_operations.begin(
             context, command_pb2.WALK_ACTION_RELEASE, before, workflow_size(context.writer, before) or 0
@@ -160,7 +173,7 @@ def _suppress_workflow(context: ApplyContext, stored: command_pb2.StoredBulkActi
 
 
 def _change(context: ApplyContext, action: bulk_pb2.BulkAction, status: bulk_pb2.BulkAction, item: int) -> bool:
-    """Returns whether the item has changed. A refusal is noted in `status`."""
+    """Applies the action to one item, and returns whether the item changed. Records a rejection in `status`."""
     written = context.writer.written_rows
     try:
         _ACTIONS[action.kind](context, action, item)
@@ -183,7 +196,10 @@ def _discard(context: ApplyContext, _action: bulk_pb2.BulkAction, execution: int
 
 
 def _cancel_execution(context: ApplyContext, action: bulk_pb2.BulkAction, execution: int) -> None:
-    """Spares an execution that has left the filter's states since the search. A leased one counts as begun."""
+    """Cancels the execution, unless it has left the filter's states since the search.
+
+    A LEASED execution is treated as started, so its worker is asked to stop it.
+    """
     execution_row, states = context.executions.get(keys.pack_id(execution)), action.executions.states
     if execution_row is not None and (not states or execution_row[rows.EXECUTION_STATUS] in states):
         _, token = keys.unpack_pair(execution_row[rows.EXECUTION_LEASE])
@@ -233,7 +249,7 @@ def _decode_and_check(command: command_pb2.CreateBulkAction) -> bulk_pb2.BulkAct
 
 
 def check_due_jobs(action: bulk_pb2.BulkAction, newest_job: int, level: int) -> None:
-    """Raises InvalidField or NodeTooOld."""
+    """Validates the action's `due_jobs` field, if set. Raises InvalidField or NodeTooOld."""
     if not action.HasField("due_jobs"):
         return
     due, field = action.due_jobs, "action.due_jobs"

@@ -1,6 +1,7 @@
-"""PutCalendar and DeleteCalendar.
+"""Applies PutCalendar and DeleteCalendar. A calendar is a named set of days and time windows that schedules avoid.
 
-Each change gives a calendar a new version, by which it is known which tick tables are out of date.
+Each change gives the calendar a new version, the index of the log entry. The leader compares versions to find the
+schedules whose precomputed ticks are out of date.
 """
 
 from google.protobuf.message import DecodeError
@@ -19,7 +20,10 @@ from raftsched.v1 import apply_pb2, calendar_pb2
 
 
 def apply_put_calendar(context: ApplyContext, command: command_pb2.PutCalendar) -> Done:
-    """Raises InvalidField or CalendarChanged, having written nothing. Nothing if it is as it should be already."""
+    """Creates or replaces a calendar; does nothing if the content is unchanged.
+
+    Raises InvalidField, or CalendarChanged if the stored version is not `command.replaced`.
+    """
     calendar = _decode_and_check(command.calendar)
     key = keys.calendar(calendar.namespace, calendar.name)
     value = context.writer.get(context.tables.calendars, key)
@@ -34,7 +38,7 @@ def apply_put_calendar(context: ApplyContext, command: command_pb2.PutCalendar) 
 
 
 def apply_delete_calendar(context: ApplyContext, command: command_pb2.DeleteCalendar) -> Done:
-    """Raises CalendarNotFound, CalendarInUse or CalendarChanged, having written nothing."""
+    """Deletes a calendar that no schedule uses. Raises CalendarNotFound, CalendarInUse or CalendarChanged."""
     key = keys.calendar(command.namespace, command.name)
     value = context.writer.get(context.tables.calendars, key) if len(key) <= keys.MAX_KEY_BYTES else None
     if value is None:

@@ -1,4 +1,8 @@
-"""CancelJob: a compare-and-set of work that has not begun to CANCELLED."""
+"""Applies CancelJob, which atomically cancels a job and its unfinished executions, provided that none has started.
+
+If an execution is LEASED, only its worker knows whether it has started. The command then returns CancelNeedsWorker, and
+the proposer repeats it once the worker has dropped the execution.
+"""
 
 from typing import NamedTuple
 
@@ -25,7 +29,10 @@ from raftsched.v1 import event_pb2, execution_pb2
 
 
 class CancellableJob(NamedTuple):
-    """A job that a cancel would change, with the results of unfinished.in_flight."""
+    """A job that can still be cancelled, with its unfinished executions.
+
+    `has_older` is true if the search stopped early, so that older executions may be unfinished too.
+    """
 
     job_key: bytes
     job_row: bytes
@@ -34,7 +41,10 @@ class CancellableJob(NamedTuple):
 
 
 def apply_cancel_job(context: ApplyContext, command: command_pb2.CancelJob) -> JobCancelled | CancelNeedsWorker:
-    """Raises InvalidField, JobNotFound, JobRunning or JobFinished, having written nothing."""
+    """Cancels a job. With `by_name`, also cancels the jobs that it replaced and that still have runs left.
+
+    Raises InvalidField, JobNotFound, JobRunning or JobFinished.
+    """
     dropped: set[tuple[bytes, int]] = set()
     for block in command.dropped:
         check_column(block.executions, "dropped")
@@ -63,7 +73,7 @@ def apply_cancel_job(context: ApplyContext, command: command_pb2.CancelJob) -> J
 
 
 def find_cancellable(context: ApplyContext, job_key: bytes, job_row: bytes) -> CancellableJob | None:
-    """None for a job that is cancelled, or has nothing left to run."""
+    """Returns the job with its unfinished executions; None if it is cancelled or has nothing left to run."""
     if job_row[rows.JOB_STATE] == rows.JOB_CANCELLED:
         return None
     in_flight, has_older = unfinished.in_flight(context, job_key, job_row)
@@ -75,8 +85,8 @@ def find_cancellable(context: ApplyContext, job_key: bytes, job_row: bytes) -> C
 
 
 def cancel_unstarted(context: ApplyContext, job: CancellableJob) -> None:
-    """Cancels a job none of whose executions has begun."""
-    # First of all, or the end of the one before would start the next.
+    """Cancels a job and its unfinished executions. The caller has checked that none of them has started."""
+    # The overlap queue is emptied first. Otherwise cancelling an execution would start the next queued occurrence.
     overlap.skip_queued(context, job.job_key, job.job_row, execution_pb2.SKIP_REASON_CANCELLED)
     for execution_key, execution_row in job.in_flight:
         _cancel_execution(context, execution_key, execution_row)
@@ -86,10 +96,10 @@ def cancel_unstarted(context: ApplyContext, job: CancellableJob) -> None:
 
 
 def set_cancelled(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
-    """Cancels a job whose executions have been dealt with."""
+    """Sets a job's state to CANCELLED and notifies its downstreams. The caller has already handled its executions."""
     number, job = keys.unpack_id(job_key), rows.JobRow.unpack(job_row)
     _stop_waiting(context, number, job_row, job)
-    # The job goes with that one.
+    # Retention removes the job together with its newest remaining execution.
     newest = gaps.newest_left(context, job_key, job_row[rows.JOB_LAST_EXECUTION])
     value = rows.changed_job(job_row, state=rows.JOB_CANCELLED, last_execution=newest, cancelled_ms=context.now_ms)
     context.writer.put(context.tables.jobs, job_key, value)
@@ -104,13 +114,13 @@ def set_cancelled(context: ApplyContext, job_key: bytes, job_row: bytes) -> None
 
 
 def cancel_when_leased(context: ApplyContext, job_key: bytes) -> None:
-    """Marks the job, so that a lease cancels its waiting executions, until removal.forget_cancelling."""
+    """Flags the job so that Lease cancels its executions instead of granting them, until `forget_cancelling`."""
     context.writer.put(context.tables.meta, meta_keys.META_CANCELLING + job_key, b"")
     context.cancelling.add(job_key)
 
 
 def _cancel_execution(context: ApplyContext, execution_key: bytes, execution_row: bytes) -> None:
-    """Takes the execution from wherever it waits."""
+    """Removes the execution from the ready queue, the due index or its lease, and sets it to CANCELLED."""
     status = execution_row[rows.EXECUTION_STATUS]
     number = keys.unpack_id(execution_key)
     if status == ExecutionState.PENDING:
@@ -126,21 +136,23 @@ def _cancel_execution(context: ApplyContext, execution_key: bytes, execution_row
 
 
 def end_as_cancelled(context: ApplyContext, execution_key: bytes, execution_row: bytes) -> None:
-    """Writes an execution that waits nowhere any more as CANCELLED."""
+    """Sets an execution to CANCELLED. The caller has removed it from the ready queue, the due index or its lease."""
     value = rows.changed_execution(execution_row, status=CANCEL[execution_row[rows.EXECUTION_STATUS]], changed_ms=0)
     context.executions.put(execution_key, value)
     completions.one_ended(context, execution_key, value, ExecutionState.CANCELLED)
 
 
 def _stop_waiting(context: ApplyContext, number: int, job_row: bytes, job: rows.JobRow) -> None:
-    """Removes the job from due or starved; occurrences that have passed are recorded as skipped."""
+    """Stops the job from waiting for its next occurrence, and records occurrences already due as skipped."""
     job_key = keys.pack_id(number)
     tick_number, is_awaiting_ticks = None, False
     if job.schedule and job.state != rows.JOB_COMPLETED:
         schedule = context.catalog.schedule(job_row[rows.JOB_SCHEDULE])
         context.ticks.use(schedule, -1)
-        # A paused job may have such a row too.
-        is_awaiting_ticks = context.writer.delete(context.tables.starved, keys.awaiting_ticks(job.schedule, number))
+        # The row is deleted whatever the job's state, because a paused job can be awaiting ticks too.
+        is_awaiting_ticks = context.writer.delete(
+            context.tables.awaiting_ticks, keys.awaiting_ticks(job.schedule, number)
+        )
         timetable = context.ticks.timetable(schedule)
         tick_number = catch_up.saved_tick_number(context, timetable, job_key, job.scheduled_for_ms)
         catch_up.caught_up(context, job_key, job_row)
@@ -148,7 +160,8 @@ def _stop_waiting(context: ApplyContext, number: int, job_row: bytes, job: rows.
         due_entry.remove(context, job_key, job_row)
     elif job.state != rows.JOB_PAUSED and not is_awaiting_ticks:
         return
-    # A prune or a replacement pauses a one-off only to keep it from firing until this cancel.
+    # Pruning or replacing a one-off job pauses it only so that it cannot fire before this cancel. Its occurrence is
+    # therefore recorded as cancelled, not as paused.
     is_paused = job.state == rows.JOB_PAUSED and not retirement_flags.is_retired(context.writer, job_key)
     reason = execution_pb2.SKIP_REASON_PAUSED if is_paused else execution_pb2.SKIP_REASON_CANCELLED
     jitter_ms = context.catalog.profile(job_row[rows.JOB_PROFILE]).jitter_of(number)

@@ -1,4 +1,4 @@
-"""CancelExecution: an unbegun execution is cancelled at once, a running one is asked to stop."""
+"""Applies CancelExecution: cancels an execution that has not started, or asks the worker to stop one that has."""
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import ExecutionFinished, ExecutionNotFound
@@ -18,10 +18,13 @@ _REASON = worker_pb2.CANCEL_REASON_REQUESTED
 def apply_cancel_execution(
     context: ApplyContext, command: command_pb2.CancelExecution
 ) -> ExecutionCancelled | CancelNeedsWorker:
-    """Raises ExecutionNotFound or ExecutionFinished, having written nothing.
+    """Cancels one execution. Raises ExecutionNotFound or ExecutionFinished.
 
-    One that has begun goes on until its worker reports its end, its run timeout is over or its lease is lost; then it
-    is CANCELLED, unless it has succeeded. Repeating the command tells its worker again.
+    A started execution continues until its worker reports an outcome, its run timeout expires or its lease is lost. It
+    then becomes CANCELLED, unless it succeeded. Repeating the command notifies the worker again.
+
+    For a LEASED execution the result is CancelNeedsWorker, unless the command already says whether the worker has
+    started or dropped it.
     """
     execution_key = keys.pack_id(command.execution)
     execution_row = context.executions.get(execution_key)

@@ -1,4 +1,4 @@
-"""CreateJobs: validated whole, then written in one pass; all jobs or none."""
+"""Applies CreateJobs, which validates a whole batch of jobs and then creates either all of them or none."""
 
 from collections.abc import Container, Mapping, Sequence
 
@@ -35,9 +35,10 @@ def apply_create_jobs(
     replaced: Container[int] = (),
     removed: Mapping[int, int] | None = None,
 ) -> JobsCreated | KeyConflict:
-    """Raises InvalidField or NameTaken, having written nothing. The `replaced` jobs give up their names.
+    """Creates the jobs, unless the idempotency key has been used before. Raises InvalidField or NameTaken.
 
-    `removed` has the last state of upstreams that retention has removed, by id.
+    A declarative apply passes two more arguments. `replaced` has the ids of the jobs whose names the new jobs may take.
+    `removed` has the final state, by job id, of upstreams that retention has already removed.
     """
     known = idempotency_keys.find(context, command.key_namespace, command.key) if command.key else None
     if known is not None:
@@ -91,7 +92,9 @@ def _record_early_jitter(
     profiles: dict[int, Profile],
     schedules: Sequence[InternedSchedule | None],
 ) -> None:
-    """Has tables reach as far ahead as jobs of theirs may be early."""
+    """Records for each schedule how early its jobs may fire by negative jitter, so that enough ticks are
+    precomputed.
+    """
     for at, number in sorted(set(zip(jobs.profiles, jobs.schedules, strict=True))):
         pending = schedules[number - 1] if number else None
         if pending is not None:

@@ -1,4 +1,8 @@
-"""CreateEach: creates that have nothing to do with each other, written together since that costs a third."""
+"""Applies CreateEach, which batches independent requests that each create one one-off job.
+
+Every job has its own idempotency key and its own result. Writing the jobs together costs about a third as much as one
+CreateJobs command for each.
+"""
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits
@@ -15,7 +19,10 @@ from raftsched.store import id_columns, keys
 
 
 def apply_create_each(context: ApplyContext, command: command_pb2.CreateEach) -> CreatedEach:
-    """Raises InvalidField, having written nothing: then each can still be sent by itself."""
+    """Creates each job whose idempotency key is new.
+
+    After InvalidField, the proposer can still send the jobs singly.
+    """
     create = command.create
     count = len(create.jobs)
     if not 1 <= count <= limits.BATCH_MAX_JOBS:
@@ -34,7 +41,7 @@ def apply_create_each(context: ApplyContext, command: command_pb2.CreateEach) ->
     request_keys = id_columns.split(command.keys, keys.IDEMPOTENCY_BYTES)
     fingerprints = id_columns.split(command.fingerprints, idempotency_keys.FINGERPRINT_BYTES)
     known = idempotency_keys.find_each(context, request_keys)
-    # The first create with a key makes the job. Later ones, which repeat or contradict it, find that job.
+    # The first request with a key creates the job. A later request with that key gets the same job, or a conflict.
     new: dict[bytes, int] = {}
     for number, key in enumerate(request_keys):
         if key not in known:

@@ -1,5 +1,7 @@
-"""ReplayDeadLetters: a new execution for each dead letter, which keeps its row and names its successor.
-DiscardDeadLetters: it stays a dead letter, which nobody waits for any more.
+"""Applies ReplayDeadLetters and DiscardDeadLetters. A dead letter is an execution that has failed permanently.
+
+A replay starts a new execution and records its id in the dead letter's row. A discard only flags the row. In both cases
+the execution stays in the state DEAD_LETTER, but leaves the index of dead letters that await an operator.
 """
 
 from raftsched.internal.v1 import command_pb2
@@ -20,7 +22,10 @@ _MAY_BE_TRIGGERED = (execution_pb2.EXECUTION_CAUSE_TRIGGER, execution_pb2.EXECUT
 
 
 def apply_replay_dead_letters(context: ApplyContext, command: command_pb2.ReplayDeadLetters) -> Replayed:
-    """Raises InvalidField, ExecutionNotFound, NotDeadLetter or IllegalTransition, having written nothing."""
+    """Starts a new execution for each dead letter. One that was replayed before yields the id of that replay.
+
+    Raises InvalidField, ExecutionNotFound, NotDeadLetter or IllegalTransition.
+    """
     asked = _requested_keys(command.executions)
     found = dict(context.executions.get_many(asked))
     job_rows = dict(
@@ -41,7 +46,7 @@ def apply_replay_dead_letters(context: ApplyContext, command: command_pb2.Replay
 
 
 def apply_discard_dead_letters(context: ApplyContext, command: command_pb2.DiscardDeadLetters) -> Done:
-    """Raises InvalidField, ExecutionNotFound or NotDeadLetter, having written nothing."""
+    """Discards each dead letter that is still unresolved. Raises InvalidField, ExecutionNotFound or NotDeadLetter."""
     asked = _requested_keys(command.executions)
     found = dict(context.executions.get_many(asked))
     for position, execution_key in enumerate(asked):
@@ -84,7 +89,7 @@ def _check(position: int, execution_key: bytes, found: dict[bytes, bytes], job_r
     if replayed_as:
         return
     job_row = job_rows.get(execution_row[rows.EXECUTION_JOB])
-    # A job without a row is being deleted.
+    # If the job's row is missing, the job was deleted and its history is still being removed.
     if job_row is None or job_row[rows.JOB_STATE] == rows.JOB_CANCELLED:
         raise IllegalTransition("the job of this execution is cancelled or deleted", field=field, execution=execution)
 
@@ -96,7 +101,7 @@ def _start_replay(
     old: rows.ExecutionRow,
     job_rows: dict[bytes, bytes],
 ) -> int:
-    """The new execution, the newest of its job."""
+    """Starts the replay of one dead letter, and returns the new execution's id. Updates the job's row in `job_rows`."""
     writer, tables = context.writer, context.tables
     job_key = execution_row[rows.EXECUTION_JOB]
     has_own = _keeps_payload(context, execution_row)
@@ -113,17 +118,18 @@ def _start_replay(
         ignore_overlap=True,
     )
     new_key, job_rows[job_key] = started.execution_key, started.job_row
-    assert new_key is not None, "what ignores the overlap policy starts"
+    assert new_key is not None, "an occurrence that ignores the overlap policy always starts"
     _resolve(context, execution_key, execution_row, old, keys.unpack_id(new_key))
     return keys.unpack_id(new_key)
 
 
 def _keeps_payload(context: ApplyContext, execution_row: bytes) -> bool:
-    """Whether a replay gets the dead letter's payload instead of the job's. Only a trigger's payload is kept."""
+    """Whether the replay uses the dead letter's own payload. From level 3 on, only a trigger's payload is reused."""
     flags = execution_row[rows.EXECUTION_CAUSE]
     if context.level < levels.LEVEL_3:
         return bool(flags & rows.OWN_PAYLOAD)
-    # Earlier levels did not mark an old payload, but the cause rules a trigger out for most of their rows.
+    # An execution also has its own payload if the job's payload was updated after it fired. Levels 1 and 2 did not flag
+    # that case as OLD_PAYLOAD, but for most of their rows the cause shows that they were not triggered.
     may_be_triggered = rows.cause_of(execution_row) in _MAY_BE_TRIGGERED
     return may_be_triggered and flags & (rows.OWN_PAYLOAD | rows.OLD_PAYLOAD) == rows.OWN_PAYLOAD
 
@@ -131,7 +137,7 @@ def _keeps_payload(context: ApplyContext, execution_row: bytes) -> bool:
 def _resolve(
     context: ApplyContext, execution_key: bytes, execution_row: bytes, old: rows.ExecutionRow, replayed_as: int
 ) -> None:
-    """Marks the dead letter as no longer waiting."""
+    """Records the dead letter as replayed or discarded, and removes it from the index of unresolved dead letters."""
     context.executions.put(
         execution_key, rows.changed_execution(execution_row, replayed_as=replayed_as), same_state=True
     )

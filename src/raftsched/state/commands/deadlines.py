@@ -1,4 +1,9 @@
-"""Tick: ends sessions, run timeouts and start deadlines that are over, and wakes starved jobs whose ticks have come."""
+"""Applies Tick, the timer command that the leader proposes whenever `next_deadline_ms` has been reached.
+
+Tick expires worker sessions, run timeouts and start deadlines. It also advances background work by one bounded step:
+deleting a job's history, backfills, repairs after a clock rewind, assigning new cron ticks to jobs, and migrations. The
+command is unrelated to the ticks of a schedule.
+"""
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
@@ -15,17 +20,22 @@ from raftsched.state.rules.row_budget import Budget
 from raftsched.store import id_columns, keys, rows
 from raftsched.v1 import worker_pb2
 
-# Deadlines one command may end: more would hold up everything else that waits for its turn.
+# The most deadlines that one command processes. More would delay the commands behind it in the log.
 MAX_DEADLINES = 10_000
-# The rows that one command may write for the history of deleted jobs, and for the steps of backfills: a hundred light
-# items, or one or two heavy ones. Nobody waits for these, and there may be thousands.
+# The budget of written rows for each kind of background work, such as deleting history or stepping backfills. It covers
+# about a hundred light items, or one or two heavy ones. No caller waits for this work, and thousands of items may be
+# pending.
 BACKGROUND_ROWS = 1_000
-# A run timeout that waits for a sign of life from its worker is looked at again after so long.
+# The delay before a run timeout is checked again, if it was deferred because the worker has been silent.
 RECHECK_MS = 500
 
 
 def next_deadline_ms(context: ApplyContext) -> int | None:
-    """When Tick has something to do; no session, and no attempt, ends before the floor that a new leader set."""
+    """Returns when Tick next has work; None if it has none.
+
+    Sessions and run timeouts never expire before `session_floor_ms`, the end of the grace period that a new leader
+    grants to workers.
+    """
     times = []
     expiry_ms = _first_ms(context, keys.SESSION_EXPIRY)
     if expiry_ms is not None:
@@ -51,10 +61,11 @@ def next_deadline_ms(context: ApplyContext) -> int | None:
 
 
 def apply_tick(context: ApplyContext, command: command_pb2.Tick) -> Done:
-    """Ends at most `limit` deadlines, oldest first, and stamps at most as many starved jobs.
+    """Processes up to `limit` expired deadlines of each kind, oldest first, and advances the background work.
 
-    Fewer when they are much work: the sessions and timeouts of workers that hold thousands of executions. These wait
-    for the session floor: an attempt may have succeeded in time while its worker had no leader to tell.
+    It processes fewer if they cause many writes, as the session of a worker with thousands of leased executions does.
+    Sessions and run timeouts wait for the end of a new leader's grace period, because an attempt may have succeeded in
+    time while its worker had no leader to report to.
     """
     limit = min(command.limit, MAX_DEADLINES)
     budget = Budget(context.writer)
@@ -88,7 +99,7 @@ def apply_tick(context: ApplyContext, command: command_pb2.Tick) -> Done:
 
 
 def _expire_run_timeout(context: ApplyContext, key: bytes) -> None:
-    """Fails the remaining executions of a block whose run timeout is over."""
+    """Fails those executions of a lease block that are unfinished and have the run timeout that has just expired."""
     _, _, session, token = keys.unpack_deadline(key)
     value = context.writer.get(context.tables.deadlines, key)
     context.writer.delete(context.tables.deadlines, key)
@@ -109,7 +120,8 @@ def _expire_run_timeout(context: ApplyContext, key: bytes) -> None:
         return
     is_silent = context.level >= levels.LEVEL_2 and context.sessions[session].renewed_ms < time_ms
     if is_silent and any(failures.may_end_by_timeout(context, execution_row) for _, execution_row in over):
-        # Another job may have killed the worker. Its next heartbeat or the end of its session tells.
+        # The worker has been silent since the timeout, so another job may have crashed it. Its next heartbeat, or the
+        # expiry of its session, will show whether the timeout is to blame.
         _defer_timeout(context, session, token, value)
         return
     lease_blocks.remove(context, lease, b"".join([execution_key for execution_key, _ in over]))
@@ -123,7 +135,7 @@ def _expire_run_timeout(context: ApplyContext, key: bytes) -> None:
 
 
 def _defer_timeout(context: ApplyContext, session: int, token: int, timeout: bytes) -> None:
-    """Puts a run timeout off, to a millisecond that no other timeout of the block has."""
+    """Defers a run timeout, to a millisecond at which its key does not collide with another timeout of the block."""
     again_ms, table = context.now_ms + RECHECK_MS, context.tables.deadlines
     while context.writer.get(table, key := keys.deadline(keys.RUN_TIMEOUT, again_ms, session, token)) is not None:
         again_ms += 1
@@ -131,7 +143,7 @@ def _defer_timeout(context: ApplyContext, session: int, token: int, timeout: byt
 
 
 def _expired(context: ApplyContext, kind: int, limit: int) -> list[bytes]:
-    """Up to `limit` deadlines of a kind that have been reached, oldest first."""
+    """Returns the keys of up to `limit` expired deadlines of one kind, oldest first."""
     found: list[bytes] = []
     end = keys.deadline(kind, context.now_ms + 1, 0)
     cursor = context.writer.cursor(context.tables.deadlines)

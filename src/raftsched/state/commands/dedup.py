@@ -1,8 +1,9 @@
-"""Keys that handlers claim, so that a handler that runs twice takes effect once.
+"""Applies the commands for dedup keys, with which a handler that runs twice performs a side effect only once.
 
-A claim belongs to one lease of one execution, so an overtaken attempt claims nothing. A key whose lease ends before it
-is completed goes to the next attempt that asks. While the lease is valid, the key stays its owner's, however short its
-`keep` is.
+A handler claims a key, does its work, and completes the key with a result. A claim belongs to one lease of one
+execution, so an attempt that has lost its lease cannot claim anything. If the lease ends before the key is completed,
+the next attempt that asks gets the key. While the lease is valid the claim does not expire, however short its `keep_ms`
+is.
 """
 
 from collections.abc import Iterable, Sequence
@@ -25,7 +26,11 @@ _DONE = Done()
 
 
 class _Changes:
-    """Decides on claims and completions. Each sees those before it, though none is written yet."""
+    """Evaluates a batch of claims and completions in memory. Each request sees the effects of the earlier ones.
+
+    `row_keys` has the storage key of each request, completions first. `stored` has the rows from before the batch, and
+    `changed` the rows that have yet to be written.
+    """
 
     def __init__(
         self,
@@ -81,9 +86,10 @@ def _granted(token: int, expiry_ms: int) -> KeyClaimed:
 
 
 def apply_change_keys(context: ApplyContext, command: command_pb2.ChangeKeys) -> KeysChanged:
-    """Has the effect of the single commands, with one look at all their leases and rows.
+    """Applies many CompleteKey and ClaimKey requests, reading all their leases and rows at once.
 
-    A second copy of the command is harmless: a lease that was over stays over, and a completed key never changes.
+    The effect is that of the single commands. A duplicate of the command is harmless: an ended lease stays ended, and a
+    completed key never changes.
     """
     if len(command.completions) + len(command.claims) > limits.DEDUP_BULK_MAX_REQUESTS:
         raise InvalidField("are too many", field="claims")
@@ -105,7 +111,7 @@ def apply_change_keys(context: ApplyContext, command: command_pb2.ChangeKeys) ->
 
 
 def apply_claim_key(context: ApplyContext, command: command_pb2.ClaimKey) -> KeyClaimed:
-    """Raises InvalidField, or LeaseOver when the execution is not leased under that token, having written nothing."""
+    """Tries to claim a key. Raises InvalidField, or LeaseOver if the execution is not leased under that token."""
     changes = _Changes(context, (), [command])
     claimed = changes.claim(command, *changes.row_keys)
     changes.write_singly()
@@ -113,9 +119,10 @@ def apply_claim_key(context: ApplyContext, command: command_pb2.ClaimKey) -> Key
 
 
 def apply_complete_key(context: ApplyContext, command: command_pb2.CompleteKey) -> Done:
-    """Succeeds even after the lease has ended: no other attempt has claimed the key since, so the work was done once.
+    """Completes a key and stores its result. Raises InvalidField or KeyNotOwned.
 
-    Raises InvalidField, or KeyNotOwned, having written nothing.
+    This succeeds even after the lease has ended, provided that no other attempt has claimed the key since: the work was
+    then still done only once.
     """
     changes = _Changes(context, [command], ())
     changes.complete(command, *changes.row_keys)
@@ -124,7 +131,7 @@ def apply_complete_key(context: ApplyContext, command: command_pb2.CompleteKey) 
 
 
 def forget_expired(context: ApplyContext, limit: int) -> int:
-    """Removes at most `limit` expired keys, and returns their number. A key whose owner still runs is renewed."""
+    """Removes up to `limit` expired keys, and returns their number. Extends a claim whose lease is still valid."""
     table, gone = context.tables.dedup, []
     for expiry in timed_keys.find_before(context, table, dedup_rows.expiry_key(context.now_ms, b""), limit):
         key = expiry[keys.ID_BYTES :]
@@ -138,17 +145,17 @@ def forget_expired(context: ApplyContext, limit: int) -> int:
 
 
 def next_expiry_ms(context: ApplyContext) -> int | None:
-    """When the next key's time is over; None when there is none."""
+    """Returns when the next key expires; None if there are no keys."""
     return timed_keys.oldest_ms(context, context.tables.dedup)
 
 
 def _is_in_force(context: ApplyContext, claim: DedupRow) -> bool:
-    """Whether the key has not expired, or its owner still runs."""
+    """Whether the key is still in force: it has not expired, or it is an open claim under a valid lease."""
     return claim.expiry_ms > context.now_ms or _is_in_progress(context, claim)
 
 
 def _belongs_to_other_lease(context: ApplyContext, claim: DedupRow, command: command_pb2.ClaimKey) -> bool:
-    """Whether the claim is of another lease that is not over."""
+    """Whether the claim belongs to a different lease that is still valid."""
     if (claim.execution, claim.token) == (command.execution, command.token):
         return False
     return _is_leased(context, claim.execution, claim.token)
@@ -159,14 +166,14 @@ def _is_in_progress(context: ApplyContext, claim: DedupRow) -> bool:
 
 
 def _is_leased(context: ApplyContext, execution: int, token: int) -> bool:
-    """Whether the execution is leased, or runs, under this token."""
+    """Whether the execution is LEASED or RUNNING under this fencing token."""
     return _tokens(context, [execution]).get(execution) == token
 
 
 def _tokens(context: ApplyContext, executions: Iterable[int]) -> dict[int, int]:
-    """The token of each of these executions that is leased or runs."""
+    """Returns the fencing token, by execution id, of each given execution that is LEASED or RUNNING."""
     tokens: dict[int, int] = {}
-    # No execution has the largest id, and a range that held it would have no end.
+    # MAX_ID is filtered out: no execution has that id, and the end of a range that included it would overflow.
     ranges = execution_columns.ranges(sorted(execution for execution in executions if execution < keys.MAX_ID))
     for one in context.executions.find(ranges):
         if one.status in _LEASED_STATES:

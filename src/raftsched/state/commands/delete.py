@@ -1,4 +1,8 @@
-"""DeleteJob: the job goes at once, and its name is free; its history follows in bounded steps of Tick."""
+"""Applies DeleteJob, which removes a job and frees its name at once.
+
+The job's history may be long, so later Tick commands remove it in bounded steps. A DELETION row in the `deadlines`
+table holds the id of the newest execution that has yet to be removed.
+"""
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import JobNotFound, JobStateForbids
@@ -17,16 +21,19 @@ from raftsched.store import keys, rows
 from raftsched.store.executions.table import beyond_gap
 from raftsched.v1 import worker_pb2
 
-# Executions, and skipped ranges, of one job that one step removes.
+# The most executions, and the most ranges of skipped ticks, that one step removes for one job.
 STEP = 500
-# Executions that go with the job itself; an entry may delete thousands of jobs.
+# The most executions that DeleteJob itself removes. It is small because one entry may delete thousands of jobs.
 FIRST_STEP = 10
 _STATUS = rows.EXECUTION_STATUS
 _LEASED_STATES = (ExecutionState.LEASED, ExecutionState.RUNNING)
 
 
 def apply_delete_job(context: ApplyContext, command: command_pb2.DeleteJob) -> JobChanged:
-    """Raises JobNotFound or JobStateForbids, having written nothing. Nothing if it is deleted already."""
+    """Cancels the job if needed, and deletes it. Does nothing if it is already deleted.
+
+    Raises JobNotFound, or JobStateForbids if an execution is leased or running.
+    """
     job_key = keys.pack_id(command.job)
     job_row = context.writer.get(context.tables.jobs, job_key)
     if job_row is None:
@@ -56,25 +63,25 @@ def apply_delete_job(context: ApplyContext, command: command_pb2.DeleteJob) -> J
 
 
 def remove_job(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
-    """Removes a job that is cancelled or over, and starts the removal of its history."""
+    """Removes a job that is cancelled or finished, and starts the removal of its history."""
     declarations.forget_job(context, job_key, job_row)
     removal.remove_closed_job(context, job_key, job_row)
     deletion_key = keys.deadline(keys.DELETION, context.now_ms, keys.unpack_id(job_key))
     context.writer.put(context.tables.deadlines, deletion_key, job_row[rows.JOB_LAST_EXECUTION])
     if not _remove_some(context, deletion_key, FIRST_STEP):
-        # Executions behind those must not begin before they are removed: their payload is gone.
+        # Older executions may still be ready. They must not start, because the job's payload is gone.
         cancel_when_leased(context, job_key)
 
 
 def remove_more(context: ApplyContext, deletion_key: bytes) -> None:
-    """Goes on removing a deleted job's history, from its row in `deadlines`."""
+    """Removes the next part of a deleted job's history, given the key of its DELETION row."""
     _remove_some(context, deletion_key, STEP)
 
 
 def _remove_some(context: ApplyContext, deletion_key: bytes, limit: int) -> bool:
-    """Removes up to `limit` executions that a deleted job has left behind, then the rest; whether that was all.
+    """Removes up to `limit` executions of a deleted job, newest first. Returns whether its whole history is now gone.
 
-    The row `deletion_key` of deadlines goes with the last.
+    After the last execution it removes the job's skipped ranges and backfills, and finally the DELETION row.
     """
     job_key = keys.pack_id(keys.unpack_deadline(deletion_key)[2])
     newest = context.writer.get_all(context.tables.deadlines, [deletion_key])[0]
@@ -94,7 +101,7 @@ def _remove_some(context: ApplyContext, deletion_key: bytes, limit: int) -> bool
     if gone:
         execution_keys = sorted(gone)
         removal.remove_executions(context, execution_keys, [gone[key] for key in execution_keys])
-        # Neighbours share rows, but each was read by itself.
+        # Consecutive executions share a stored row but were read one by one, so each is charged to the budget.
         context.writer.written_rows += len(gone)
     is_last = execution_key == keys.NO_EXECUTION and _remove_skipped(context, job_key) < STEP
     if is_last and backfills.forget_some(context, job_key, removal.BACKFILLS_AT_ONCE) < removal.BACKFILLS_AT_ONCE:
@@ -107,9 +114,9 @@ def _remove_some(context: ApplyContext, deletion_key: bytes, limit: int) -> bool
 
 
 def _detach_execution(context: ApplyContext, execution_key: bytes, execution_row: bytes) -> bytes:
-    """The execution's row, once it stands in no index any more."""
+    """Removes the execution from every index, cancelling it if it is unfinished, and returns its row."""
     if execution_row[_STATUS] not in IS_TERMINAL:
-        # Behind more executions than were looked at.
+        # This execution was too far back in the history for DeleteJob to find and cancel it.
         revoke(context, execution_key, execution_row, worker_pb2.CANCEL_REASON_REQUESTED)
         return context.executions.get_all([execution_key])[0]
     decoded = rows.ExecutionRow.unpack(execution_row)
@@ -122,7 +129,7 @@ def _detach_execution(context: ApplyContext, execution_key: bytes, execution_row
 
 
 def _remove_skipped(context: ApplyContext, job_key: bytes) -> int:
-    """Returns the number of rows removed."""
+    """Removes up to STEP of the job's ranges of skipped ticks, and returns their number."""
     cursor = context.writer.cursor(context.tables.skipped)
     found: list[bytes] = []
     if cursor.set_range(job_key):

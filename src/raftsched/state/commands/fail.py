@@ -1,4 +1,8 @@
-"""Fail: attempts have failed, or were put off. A report under a token that is over is stale."""
+"""Applies Fail, a worker's report that attempts have failed or were snoozed by their handlers.
+
+Executions that failed in the same way arrive as a block and take a fast path (failed_blocks.py). The others are
+processed one by one. A report whose fencing token is no longer valid is stale, and changes nothing.
+"""
 
 from collections.abc import Iterator, Sequence
 
@@ -20,7 +24,7 @@ _STATUS = rows.EXECUTION_STATUS
 
 
 def apply_fail(context: ApplyContext, command: command_pb2.Fail) -> Acknowledged:
-    """Raises InvalidField, having written nothing."""
+    """Records the failures, and returns the executions whose reports were stale. Raises InvalidField."""
     blocks = command.blocks if context.level >= levels.LEVEL_2 else ()
     check_total(len(command.failures) + sum(len(block.executions) for block in blocks) // keys.ID_BYTES)
     for position, block in enumerate(blocks):
@@ -37,6 +41,7 @@ def apply_fail(context: ApplyContext, command: command_pb2.Fail) -> Acknowledged
 
 
 def _failures_at(block: command_pb2.FailedBlock, positions: Sequence[int]) -> Iterator[command_pb2.FailedExecution]:
+    """Yields the failures at these positions of the block as individual messages."""
     asked, started_ms, ended_ms = map(id_columns.unpack_ids, (block.executions, block.started_ms, block.ended_ms))
     errors = similar_texts.Texts(block.errors)
     for at in positions:
@@ -55,7 +60,7 @@ def _failures_at(block: command_pb2.FailedBlock, positions: Sequence[int]) -> It
 def _fail_singly(context: ApplyContext, reported: Sequence[command_pb2.FailedExecution]) -> Acknowledged:
     asked = [keys.pack_id(failure.execution) for failure in reported]
     found = dict(context.executions.get_many(asked))
-    # By lease block, so that each is rewritten once.
+    # The failures are grouped by lease block, so that each block's row is rewritten only once.
     accepted: dict[bytes, dict[bytes, command_pb2.FailedExecution]] = {}
     stale: list[int] = []
     for execution_key, failure in zip(asked, reported, strict=True):
@@ -89,7 +94,11 @@ def _fail_singly(context: ApplyContext, reported: Sequence[command_pb2.FailedExe
 def _release_missing_handlers(
     context: ApplyContext, lease: bytes, failed: dict[bytes, command_pb2.FailedExecution], found: dict[bytes, bytes]
 ) -> list[bytes]:
-    """Takes back, unrun, the executions that a worker of 0.1.0 failed for want of a handler. Returns their keys."""
+    """Releases the executions that a worker failed only because it lacks their handler, and returns their keys.
+
+    Workers of release 0.1.0 do not declare their handlers, so they can be leased work that they cannot run. Releasing
+    the execution lets another worker take it without using up an attempt.
+    """
     refused = [
         execution_key
         for execution_key, failure in failed.items()

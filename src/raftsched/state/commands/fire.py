@@ -1,8 +1,12 @@
-"""Fire: due occurrences become PENDING, and each recurring job is moved to its next tick in the same step.
+"""Applies Fire, which turns due occurrences into PENDING executions and moves recurring jobs to their next tick.
 
-Jobs fire oldest first, unless the command names them (dispatch/fire_ahead.py). This file fires whole batches; jobs
-whose policies need more go to rules/firing/fire_singly.py. Both paths must agree on the tick that runs after a delay,
-on the ticks recorded as skipped, and on the tick that the job waits for next.
+Jobs fire oldest first, unless the command names them (dispatch/fire_ahead.py). This module is the fast path, which
+fires whole batches. A job whose policies need an individual decision goes to the reference path, fire_singly.py. Both
+paths must agree on which tick runs after a delay, which ticks are recorded as skipped, and which tick the job waits for
+next.
+
+Below, a profile is the interned settings that many jobs share, and a timetable gives the ticks of one schedule. Cron
+ticks are precomputed by the leader. A job that has used the last one is awaiting ticks until more arrive.
 """
 
 from collections.abc import Callable, Sequence
@@ -31,9 +35,9 @@ from raftsched.v1 import execution_pb2
 
 B = TypeVar("B", bound=Batch)
 
-# The most that one command fires: more would hold up the commands behind it.
+# The most occurrences that one command fires. More would delay the commands behind it in the log.
 MAX_FIRED = 10_000
-# A Fire is light if it moves at least so many jobs, and writes at most so many rows for each.
+# A Fire counts as light (cheap) if it updates at least LIGHT_FROM jobs and writes at most LIGHT_ROWS rows per job.
 LIGHT_FROM, LIGHT_ROWS = 1_000, 1.2
 
 _WAITING = bytes((rows.JOB_WAITING,))
@@ -55,17 +59,19 @@ _head_of, _case_of = itemgetter(rows.JOB_EXECUTION_HEAD), itemgetter(_SCHEDULE, 
 
 
 class _Step(NamedTuple):
-    """How jobs of one schedule that wait for the same tick go on."""
+    """The decision for jobs of one schedule that wait for the same tick: which tick fires, and which comes next."""
 
     fire_ms: int
+    # None if the next tick has not been computed yet.
     next_ms: int | None
-    # Occurrences before fire_ms that are passed over: from the tick they wait for to passed_last_ms.
+    # The number of missed ticks before `fire_ms` that are skipped. They range from the tick that the jobs waited for to
+    # `passed_last_ms`.
     passed: int
     passed_last_ms: int
 
 
 def apply_fire(context: ApplyContext, command: command_pb2.Fire) -> Fired:
-    """Raises InvalidField, having written nothing."""
+    """Fires up to `limit` due jobs and retries of the command's shards. Raises InvalidField."""
     return fire_with(context, command, due.take, Batch, _fire_jobs)
 
 
@@ -76,7 +82,7 @@ def fire_with(
     batch_type: type[B],
     fire_jobs: Callable[[ApplyContext, Taken, B], None],
 ) -> Fired:
-    """The last three arguments decide the order of firing, which differs between levels."""
+    """Implements Fire. The last three arguments determine the order of firing, which differs between cluster levels."""
     shards = sorted(set(command.shards))
     if shards and shards[-1] >= keys.SHARDS:
         raise InvalidField(f"is not below {keys.SHARDS}", field="shards")
@@ -108,7 +114,10 @@ def fire_with(
 
 
 def _take_ahead(context: ApplyContext, column: bytes) -> Taken:
-    """Takes the named keys that are due, in the order given."""
+    """Removes the listed keys from the due index and returns them in order.
+
+    Ignores keys that are missing or not due.
+    """
     if len(column) % keys.DUE_BYTES or len(column) > MAX_FIRED * keys.DUE_BYTES:
         raise InvalidField(f"is not a column of up to {MAX_FIRED} keys", field="ahead")
     end = keys.pack_id(context.now_ms + 1)
@@ -118,7 +127,10 @@ def _take_ahead(context: ApplyContext, column: bytes) -> Taken:
 
 
 def _fire_singly(context: ApplyContext, jobs: Sequence[tuple[bytes, bytes, bytes]]) -> int:
-    """Fires jobs one by one within the command's budget. Returns how many are left, which stay due."""
+    """Fires jobs one by one until the command's budget is spent. Returns how many were put back into the due index.
+
+    Each item of `jobs` is a job's key in the due index, its job key and its row.
+    """
     jobs = sorted(jobs, key=lambda job: job[0][_DUE_MS])
     fired = fire_singly.fire_jobs(context, [job_key for _, job_key, _ in jobs], Budget(context.writer))
     left = sorted(jobs[fired:])
@@ -130,9 +142,14 @@ def _fire_singly(context: ApplyContext, jobs: Sequence[tuple[bytes, bytes, bytes
 
 
 def read_jobs(context: ApplyContext, taken: Taken) -> tuple[DueJobs, Sequence[Profile], bool]:
-    """The jobs; the profile of each, or one if all share profile and schedule; and whether any has run before."""
+    """Reads the jobs that were taken from the due index.
+
+    Returns the jobs, their profiles, and whether any of them has run before. The list of profiles has one item per job,
+    or a single item if all jobs have the same profile and schedule.
+    """
     job_rows = context.writer.get_consecutive(context.tables.jobs, taken.jobs, taken.counts)
-    # The two extremes have a beginning in common only if all rows have it. Rows begin with state and newest execution.
+    # All rows share a prefix exactly if the smallest and the largest row do, so two rows suffice for the checks below.
+    # A row begins with the job's state and the id of its newest execution.
     lowest, highest = min(job_rows), max(job_rows)
     if not lowest[_STATE] == highest[_STATE] == rows.JOB_WAITING:
         raise ImpossibleState("a job is in the due index though it does not wait")
@@ -144,7 +161,7 @@ def read_jobs(context: ApplyContext, taken: Taken) -> tuple[DueJobs, Sequence[Pr
 
 
 def _fire_jobs(context: ApplyContext, taken: Taken, batch: Batch) -> None:
-    """Fires jobs together if they have the same rules for firing, whatever their lanes."""
+    """Adds the due jobs to the batch. Jobs with the same firing policies are handled together, even across queues."""
     found, profiles, any_has_run = read_jobs(context, taken)
     for _, alike in found.by([profile.firing for profile in profiles]):
         profile = context.catalog.profile(alike.rows[0][_PROFILE])
@@ -170,7 +187,7 @@ def _fire_ticks(context: ApplyContext, profile: Profile, jobs: DueJobs, batch: B
 
 
 def _fire_on_time(context: ApplyContext, profile: Profile, jobs: DueJobs, batch: Batch) -> DueJobs:
-    """Fires the jobs that just go on to their next ticks, whatever their schedules. Returns the others."""
+    """Fires the jobs that only need to advance by one tick, across all schedules. Returns the remaining jobs."""
     if profile.message.catch_up_interval_ms:
         return jobs
     cases = list(map(_case_of, jobs.rows))
@@ -180,9 +197,11 @@ def _fire_on_time(context: ApplyContext, profile: Profile, jobs: DueJobs, batch:
         following = {case: _next_tick_ms(context, profile, *case) for case in dict.fromkeys(cases)}
         next_ms = list(map(following.__getitem__, cases))
     busy = _busy_executions(context, jobs) if profile.skips_overlap else frozenset()
-    if busy or context.heirs:
+    if busy or context.successors:
         each = zip(next_ms, jobs.keys, jobs.rows, strict=True)
-        next_ms = [0 if job_row[_LAST] in busy or job_key in context.heirs else at for at, job_key, job_row in each]
+        next_ms = [
+            0 if job_row[_LAST] in busy or job_key in context.successors else at for at, job_key, job_row in each
+        ]
     others = jobs.some([] if all(next_ms) else [at for at, time_ms in enumerate(next_ms) if not time_ms])
     if others:
         jobs, next_ms = jobs.some(list(compress(range(len(jobs)), next_ms))), list(filter(None, next_ms))
@@ -193,7 +212,9 @@ def _fire_on_time(context: ApplyContext, profile: Profile, jobs: DueJobs, batch:
 
 
 def _next_tick_ms(context: ApplyContext, profile: Profile, schedule: bytes, tick: bytes) -> int:
-    """The next tick, if this one fires and the next is known; else 0."""
+    """Returns the tick after `tick` if `tick` can simply fire; 0 if the job needs more care or no next tick
+    is known.
+    """
     timetable, tick_ms = context.ticks.timetable(context.catalog.schedule(schedule)), keys.unpack_id(tick)
     if profile.fires_latest_only:
         next_ms = timetable.after(tick_ms) or 0
@@ -205,10 +226,10 @@ def _next_tick_ms(context: ApplyContext, profile: Profile, schedule: bytes, tick
 
 
 def fire_recurring(context: ApplyContext, profile: Profile, schedule: Schedule, jobs: DueJobs, batch: Batch) -> None:
-    """Fires jobs of one schedule that have the same rules for firing, on time or late."""
-    if context.heirs and not context.heirs.isdisjoint(jobs.keys):
-        batch.add_singly(jobs.some([at for at, job_key in enumerate(jobs.keys) if job_key in context.heirs]))
-        jobs = jobs.some([at for at, job_key in enumerate(jobs.keys) if job_key not in context.heirs])
+    """Fires jobs that share a schedule and firing policies, whether they are on time or late."""
+    if context.successors and not context.successors.isdisjoint(jobs.keys):
+        batch.add_singly(jobs.some([at for at, job_key in enumerate(jobs.keys) if job_key in context.successors]))
+        jobs = jobs.some([at for at, job_key in enumerate(jobs.keys) if job_key not in context.successors])
         if not jobs:
             return
     timetable = context.ticks.timetable(schedule)
@@ -244,13 +265,13 @@ def fire_recurring(context: ApplyContext, profile: Profile, schedule: Schedule, 
 def _steps(
     context: ApplyContext, profile: Profile, timetable: Timetable, tick_ms: int, jobs: DueJobs
 ) -> list[tuple[_Step | None, DueJobs]]:
-    """How jobs that wait for this tick go on; None: each has to be looked at by itself.
+    """Groups the jobs that wait for `tick_ms` by what happens to them. A step of None means that they fire singly.
 
-    They may differ only by their jitter, after a delay.
+    There is more than one group only after a delay, when different jitter makes different ticks due for the jobs.
     """
     if not profile.fires_latest_only:
         if profile.message.catch_up_interval_ms and any(keys.due_ms_of(place) != tick_ms for place in jobs.places):
-            # Catching up at a pace has moved some, and left a note of that.
+            # A rate-limited catch-up has moved some due times, and stored a flag that only the reference path handles.
             return [(None, jobs)]
         return [(_on_time(context, profile, timetable, tick_ms), jobs)]
     undelayed = _catch_up(timetable, tick_ms, context.now_ms + profile.early_ms)
@@ -264,7 +285,7 @@ def _steps(
 
 
 def _on_time(context: ApplyContext, profile: Profile, timetable: Timetable, tick_ms: int) -> _Step | None:
-    """Fires this tick, unless it is late, or may be."""
+    """Returns the step that fires this tick; None if the tick is late, or if jitter makes that uncertain."""
     if profile.jitter_ms or catch_up.is_missed(tick_ms, context.now_ms):
         return None
     next_ms = timetable.after(tick_ms)
@@ -272,7 +293,10 @@ def _on_time(context: ApplyContext, profile: Profile, timetable: Timetable, tick
 
 
 def _catch_up(timetable: Timetable, tick_ms: int, until_ms: int) -> _Step | None:
-    """Fires the latest tick that is over; None when the table does not tell which that is, or how many are passed."""
+    """Returns the step that fires the latest tick up to `until_ms`, and skips the earlier ones.
+
+    Returns None if the precomputed ticks do not show which tick is the latest, or how many are skipped.
+    """
     fire_ms, before_ms, missed = timetable.latest(tick_ms, until_ms)
     next_ms = timetable.after(fire_ms)
     if (next_ms is None and timetable.is_cut_off(fire_ms, until_ms)) or not timetable.holds(tick_ms):
@@ -281,7 +305,10 @@ def _catch_up(timetable: Timetable, tick_ms: int, until_ms: int) -> _Step | None
 
 
 def _busy_executions(context: ApplyContext, jobs: DueJobs) -> frozenset[bytes]:
-    """The newest executions of jobs that have one unfinished: the newest itself, where no more is kept track of."""
+    """Returns the key of the newest execution of each job that still has an unfinished execution.
+
+    For most jobs only the newest execution needs checking. A job in `context.tracked` always counts as busy.
+    """
     newest = [job_row[_LAST] for job_row in jobs.rows if job_row[_LAST] != keys.NO_EXECUTION]
     if not newest and not context.tracked:
         return frozenset()
@@ -294,7 +321,7 @@ def _busy_executions(context: ApplyContext, jobs: DueJobs) -> frozenset[bytes]:
 
 
 def _advance(step: _Step, jobs: DueJobs, batch: Batch) -> None:
-    """Fires the jobs and lets each wait for its next tick."""
+    """Adds an execution of each job to the batch, and moves the job's row to its next tick."""
     tick = keys.pack_id(step.fire_ms)
     heads = [job_row[_LAST] + tick + job_row[_PAYLOAD_AND_PROFILE] for job_row in jobs.rows]
     state, following = _next_state(step)
@@ -302,7 +329,7 @@ def _advance(step: _Step, jobs: DueJobs, batch: Batch) -> None:
 
 
 def _skip(context: ApplyContext, timetable: Timetable, step: _Step, jobs: DueJobs, batch: Batch) -> None:
-    """Passes the occurrence over, since the one before it is not finished."""
+    """Records the occurrence as skipped because the previous run is unfinished, and moves the jobs to the next tick."""
     reason = execution_pb2.SKIP_REASON_OVERLAP
     for job_key in jobs.keys:
         skipped.record(context, timetable, job_key, reason, step.fire_ms, step.fire_ms, 1)
@@ -312,14 +339,14 @@ def _skip(context: ApplyContext, timetable: Timetable, step: _Step, jobs: DueJob
 
 
 def _next_state(step: _Step) -> tuple[bytes, bytes]:
-    """State and scheduled_for_ms of a job's row after this step."""
+    """Returns the encoded `state` and `scheduled_for_ms` of a job's row after this step."""
     if step.next_ms is None:
         return _AWAITING_TICKS, keys.pack_id(step.fire_ms)
     return _WAITING, keys.pack_id(step.next_ms)
 
 
 def _wait(profile: Profile, schedule: Schedule, step: _Step, jobs: DueJobs, batch: Batch) -> None:
-    """Puts the jobs where their next tick, or more ticks, will find them."""
+    """Adds the jobs to the due index at their next tick, or to the jobs awaiting ticks if that tick is unknown."""
     if step.next_ms is None:
         schedule_key = keys.pack_small_id(schedule.id)
         batch.starved_keys += [schedule_key + job_key for job_key in jobs.keys]
@@ -328,7 +355,7 @@ def _wait(profile: Profile, schedule: Schedule, step: _Step, jobs: DueJobs, batc
 
 
 def _wait_until(profile: Profile, ticks_ms: Sequence[int], jobs: DueJobs, batch: Batch) -> None:
-    """Makes each job due for its next tick."""
+    """Adds each job to the batch's due-index rows, at its next tick plus its jitter."""
     numbers = id_columns.unpack_ids(b"".join(jobs.keys))
     batch.due_jobs += numbers
     if profile.early_ms:
@@ -352,9 +379,9 @@ def _write(context: ApplyContext, batch: Batch) -> None:
         policies.track_new_executions(context, batch)
     due_jobs, due_ms = batch.due_jobs, batch.due_ms
     if context.level >= levels.LEVEL_2 and due_jobs != sorted(due_jobs):
-        # Back in order of id, neighbours share their due rows again.
+        # Sorting by id lets jobs with consecutive ids share a row of the due index again.
         due_jobs, times_ms = sorted(due_jobs), dict(zip(due_jobs, due_ms, strict=True))
         due_ms = [times_ms[job] for job in due_jobs]
     due.put_jobs(context, due_jobs, due_ms, rows.DUE_TICK)
     if batch.starved_keys:
-        writer.put_same(tables.starved, batch.starved_keys, b"")
+        writer.put_same(tables.awaiting_ticks, batch.starved_keys, b"")

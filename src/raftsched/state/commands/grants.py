@@ -1,4 +1,8 @@
-"""PutGrant, RevokeGrant and SetAccessMode. The state only keeps grants; the API checks calls. From level 3 on."""
+"""Applies PutGrant, RevokeGrant and SetAccessMode, which exist from cluster level 3 on.
+
+A grant gives a role to a token, a certificate or a person. The state machine only stores grants; the API layer enforces
+them.
+"""
 
 from dataclasses import replace
 
@@ -13,7 +17,7 @@ from raftsched.v1 import access_pb2
 
 
 def apply_put_grant(context: ApplyContext, command: grants_pb2.PutGrant) -> Done:
-    """Raises InvalidField and NameTaken, having written nothing."""
+    """Stores a new grant. Raises InvalidField or NameTaken."""
     access, grant = context.access, command.grant
     _check(command)
     if grant.name in access.by_name:
@@ -30,7 +34,7 @@ def apply_put_grant(context: ApplyContext, command: grants_pb2.PutGrant) -> Done
 
 
 def apply_revoke_grant(context: ApplyContext, command: grants_pb2.RevokeGrant) -> Done:
-    """Raises GrantNotFound, having written nothing."""
+    """Deletes a grant. Raises GrantNotFound, also if the command names a namespace other than the grant's."""
     others = dict(context.access.by_name)
     stored = others.pop(command.name, None)
     if stored is None or command.namespace not in ("", stored.grant.namespace):
@@ -41,7 +45,7 @@ def apply_revoke_grant(context: ApplyContext, command: grants_pb2.RevokeGrant) -
 
 
 def apply_set_access_mode(context: ApplyContext, command: grants_pb2.SetAccessMode) -> Done:
-    """Raises InvalidField, having written nothing."""
+    """Sets whether roles are ignored, only observed, or enforced. Raises InvalidField."""
     if not command.mode or command.mode not in access_pb2.AccessMode.values():
         raise InvalidField("must be OPEN, OBSERVE or ENFORCE", field="mode")
     if command.mode != context.access.mode:
@@ -63,5 +67,5 @@ def _check(command: grants_pb2.PutGrant) -> None:
 
 
 def _key(name: str) -> bytes:
-    # A name may be longer than a key.
+    # The name is hashed because it may exceed LMDB's maximum key length.
     return meta_keys.META_GRANT + keys.digest_key((name.encode(),))

@@ -1,4 +1,4 @@
-"""KeepNotes: stores the output and progress of attempts. A note that comes too late is dropped without an error."""
+"""Applies KeepNotes, which stores notes: the log output and the progress that workers report for their attempts."""
 
 import math
 
@@ -16,7 +16,7 @@ MAX_NOTES = 200
 
 
 def apply_keep_notes(context: ApplyContext, command: command_pb2.KeepNotes) -> Acknowledged:
-    """Raises InvalidField, having written nothing."""
+    """Stores the notes. A note that arrives too late is silently dropped. Raises InvalidField."""
     if len(command.notes) > MAX_NOTES:
         raise InvalidField(f"holds {len(command.notes)} notes; at most {MAX_NOTES} fit in a command", field="notes")
     for position, note in enumerate(command.notes):
@@ -34,13 +34,13 @@ def apply_keep_notes(context: ApplyContext, command: command_pb2.KeepNotes) -> A
 
 
 def check_note(note: worker_pb2.Note, field: str) -> None:
-    """Raises InvalidField."""
+    """Raises InvalidField if the note's output or progress is too large, or its total is negative or not finite."""
     for name, size, most in (
         ("output", len(note.output.encode()), limits.OUTPUT_MAX_BYTES),
         ("progress.value", len(note.progress.value), limits.PROGRESS_MAX_BYTES),
         ("progress.message", len(note.progress.message), limits.PROGRESS_MESSAGE_MAX_LENGTH),
     ):
         if size > most:
-            raise InvalidField(f"has a length of {size:,}; at most {most:,} is right", field=f"{field}.{name}")
+            raise InvalidField(f"has a length of {size:,}; the limit is {most:,}", field=f"{field}.{name}")
     if not 0 <= note.progress.total < math.inf:
         raise InvalidField("must be a finite number from 0 on", field=f"{field}.progress.total")

@@ -1,4 +1,4 @@
-"""Leaders' commands about the cluster itself: their arrival, the members, and the owners of shards."""
+"""Applies the leader's changes to the cluster itself: the start of its term, the members, and the shard owners."""
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels, limits
@@ -10,7 +10,7 @@ from raftsched.store.meta import meta_keys, meta_rows
 
 
 def apply_leader_started(context: ApplyContext, command: command_pb2.LeaderStarted) -> Done:
-    """No session ends before now plus the grace. Raises InvalidField, having written nothing."""
+    """Starts a grace period in which no session expires, so that workers can find the leader. Raises InvalidField."""
     if not 0 <= command.session_grace_ms <= limits.HOUR_MS:
         raise InvalidField("is out of range", field="session_grace_ms")
     floor_ms = context.now_ms + command.session_grace_ms
@@ -21,7 +21,7 @@ def apply_leader_started(context: ApplyContext, command: command_pb2.LeaderStart
 
 
 def apply_membership(context: ApplyContext, content: bytes) -> None:
-    """Stores the membership, which Raft acts on, so that it outlives the log and travels with snapshots."""
+    """Stores the Raft membership in the state, so that it survives log compaction and is part of snapshots."""
     context.membership = context.index, content
     context.writer.put(
         context.tables.meta, meta_keys.META_MEMBERSHIP, meta_rows.pack_membership(context.index, content)
@@ -29,7 +29,7 @@ def apply_membership(context: ApplyContext, content: bytes) -> None:
 
 
 def apply_assign_shards(context: ApplyContext, command: command_pb2.AssignShards) -> Done:
-    """Raises InvalidField, having written nothing."""
+    """Stores which node fires each shard of the due index. Raises InvalidField."""
     if len(command.owners) != keys.SHARDS:
         raise InvalidField(f"does not name {keys.SHARDS} owners", field="owners")
     owners = tuple(command.owners)

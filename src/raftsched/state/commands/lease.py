@@ -1,4 +1,9 @@
-"""Lease: hands ready executions to a worker's session, as one block under one fencing token."""
+"""Applies Lease, which grants ready executions to a worker's session as one block under one fencing token.
+
+The ready queue chooses the executions by priority, tenant fairness and limits. This module bounds the block's size,
+ends executions that may no longer start, and writes the lease. Suspects, which are executions whose workers have
+crashed repeatedly, come from separate ready queues.
+"""
 
 from bisect import bisect_right
 from collections.abc import Callable, Sequence
@@ -24,17 +29,21 @@ from raftsched.store import id_columns, rows
 from raftsched.store.executions import groups
 from raftsched.store.executions.groups import Group
 
-# Executions one command may lease: more would hold up everything else that waits for its turn.
+# The most executions that one command leases. More would delay the commands behind it in the log.
 MAX_EXECUTIONS = 2_000
 
 _PENDING = int(ExecutionState.PENDING)
 _LEASED = LEASE[_PENDING]
-# Filters executions (keys, rows) that have left the ready queue: returns the leasable ones, and ends the others.
+# A filter for executions that were taken from the ready queue. It gets their keys and rows, ends the executions that
+# may no longer start, and returns the keys and rows of the others.
 Check = Callable[[ApplyContext, Sequence[bytes], Sequence[bytes]], tuple[list[bytes], list[bytes]]]
 
 
 def apply_lease(context: ApplyContext, command: command_pb2.Lease) -> Leased:
-    """Empty when the session is not open or nothing is ready."""
+    """Leases a block of executions. The result is empty if the session is not open or nothing is ready.
+
+    It is also empty on every node but the proposer, which alone sends the block to the worker.
+    """
     nothing = Leased(command.session, context.token, (), (), (), (), ())
     if command.session not in context.sessions:
         return nothing
@@ -49,7 +58,7 @@ def apply_lease(context: ApplyContext, command: command_pb2.Lease) -> Leased:
             found = _take(context, command, ready, asked, min(command.limit, max_size))
             if not found:
                 break
-            # If all taken executions were ended, the next ones are looked at: a limit may let through one at a time.
+            # If every taken execution had to be ended, the loop takes more: a limit may admit only one at a time.
             taken = _startable(context, found)
     if not taken:
         return nothing
@@ -61,7 +70,7 @@ def apply_lease(context: ApplyContext, command: command_pb2.Lease) -> Leased:
 
 
 def leasable_from_ms(context: ApplyContext, session: int, queue: str) -> int | None:
-    """When a Lease should ask for a queue's executions for this session: 0 for now, None if no time is known."""
+    """Returns when to propose a Lease for this session and queue: 0 for now, None if no time is known."""
     if session not in context.sessions:
         return None
     offered = [ready for ready, _ in _sources(context, session)]
@@ -72,7 +81,7 @@ def leasable_from_ms(context: ApplyContext, session: int, queue: str) -> int | N
 
 
 def _sources(context: ApplyContext, session: int) -> list[tuple[ReadyLanes, int]]:
-    """The ready queues that a session may take a block from, with the block's greatest size. Suspects go first."""
+    """Returns the ready queues that the session may lease from, suspects first, each with its maximum block size."""
     if context.suspects.runs_alone(session):
         return []
     suspects = context.suspects.offers(session, context.now_ms) if context.suspects else ()
@@ -80,7 +89,7 @@ def _sources(context: ApplyContext, session: int) -> list[tuple[ReadyLanes, int]
 
 
 def _startable(context: ApplyContext, taken: list[Group]) -> list[Group]:
-    """The taken executions that may still be leased; the others are ended."""
+    """Returns the executions that may still start. Ends those of cancelled jobs, and those past a deadline."""
     if context.cancelling:
         taken = _filter(context, taken, _without_cancelled)
     found = context.catalog.traits(groups.count_by_profile(taken))
@@ -94,16 +103,19 @@ def _startable(context: ApplyContext, taken: list[Group]) -> list[Group]:
 def _take(
     context: ApplyContext, command: command_pb2.Lease, ready: ReadyLanes, queues: Sequence[int], limit: int
 ) -> list[Group]:
-    """Takes up to `limit` executions out of the ready queue, or as many as their payloads together allow."""
+    """Takes up to `limit` executions from the ready queue, or fewer if their payloads exceed the command's
+    byte limit.
+    """
     handlers, payload_bytes_limit = context.worker_groups.handlers_of(command.session), command.payload_bytes_limit
     selection = ready.select(queues, limit, context.limits, context.now_ms, handlers)
     found = _fetch(context, selection.ids())
     if _count_fitting(context, found, payload_bytes_limit) < groups.count(found):
-        # Counted in the order of turns: by age, who has the newest would wait until all others have nothing left.
-        fitting = _count_fitting(context, _fetch(context, selection.in_turn()), payload_bytes_limit)
-        # The lease is dealt out anew, so that everybody has a share of the smaller block.
+        # The payloads are summed in round-robin order. In order of age, the tenant with the newest executions would
+        # wait until all other tenants had none left.
+        fitting = _count_fitting(context, _fetch(context, selection.ids_by_lane()), payload_bytes_limit)
+        # The selection is repeated with the smaller size, so that every tenant gets its fair part of the block.
         selection = ready.select(queues, fitting, context.limits, context.now_ms, handlers)
-        selection.cut(_count_fitting(context, _fetch(context, selection.in_turn()), payload_bytes_limit))
+        selection.cut(_count_fitting(context, _fetch(context, selection.ids_by_lane()), payload_bytes_limit))
         found = _fetch(context, selection.ids())
     ready.take(selection)
     return found
@@ -119,7 +131,7 @@ def _fetch(context: ApplyContext, selected: Sequence[int]) -> list[Group]:
 
 
 def _count_fitting(context: ApplyContext, found: Sequence[Group], payload_bytes_limit: int) -> int:
-    """How many leading executions have payloads and upstreams that fit within the limit together."""
+    """Returns how many executions, from the first on, fit into one block with their payloads and upstream outcomes."""
     fitting = groups.count(found)
     counts = upstreams.count_each(context, found) if upstreams.any_depends(context, found) else []
     if counts:
@@ -133,7 +145,7 @@ def _count_fitting(context: ApplyContext, found: Sequence[Group], payload_bytes_
 
 
 def _count_within(limit: int, sizes: Sequence[int]) -> int:
-    """How many leading executions fit within the limit. The first always counts, or it would never be leased."""
+    """Returns how many leading sizes fit within the limit. The first always fits, or it could never be leased."""
     return len(sizes) if sum(sizes) <= limit else bisect_right(list(accumulate(sizes)), limit) or 1
 
 
@@ -148,7 +160,7 @@ def _filter(context: ApplyContext, taken: Sequence[Group], check: Check) -> list
 def _without_cancelled(
     context: ApplyContext, execution_keys: Sequence[bytes], execution_rows: Sequence[bytes]
 ) -> tuple[list[bytes], list[bytes]]:
-    """Cancels the executions of jobs that were cancelled; returns the others."""
+    """Cancels the executions whose job was cancelled, and returns the keys and rows of the others."""
     kept: list[tuple[bytes, bytes]] = []
     for execution_key, execution_row in zip(execution_keys, execution_rows, strict=True):
         if execution_row[rows.EXECUTION_JOB] in context.cancelling:
@@ -162,11 +174,11 @@ def _write(context: ApplyContext, session: int, taken: Sequence[Group]) -> None:
     lease = id_columns.pack_ids((session, context.token, context.now_ms)) + _LEASED
     context.executions.put_groups(sorted([one.leased(lease) for one in taken], key=lambda one: one.ids[0]))
     lease_blocks.add(context, session, groups.ids(taken), groups.count_by_profile(taken))
-    context.suspects.hold(session, taken[0].suspicion, groups.count(taken))
+    context.suspects.count_leased(session, taken[0].suspicion, groups.count(taken))
 
 
 def _build_result(context: ApplyContext, session: int, taken: Sequence[Group]) -> Leased:
-    """The lease as the worker gets it."""
+    """Builds the result that is sent to the worker."""
     heads = groups.head_column(taken)
     failure_counts = [*chain.from_iterable([one.failure_counts() for one in taken])]
     depends = upstreams.any_depends(context, taken)

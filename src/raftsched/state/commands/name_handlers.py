@@ -1,4 +1,7 @@
-"""NameHandlers: a session is leased only executions of the handlers that its worker has. From level 2 on."""
+"""Applies NameHandlers, by which a worker declares its handlers. The command exists from cluster level 2 on.
+
+The worker's session is then leased only executions of those handlers.
+"""
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import InvalidField
@@ -10,14 +13,14 @@ from raftsched.store.queues.handler_rows import HandlersRow
 
 
 def apply_name_handlers(context: ApplyContext, command: command_pb2.NameHandlers) -> Done:
-    """Adds to the handlers named before, so the order of a session's streams does not matter.
+    """Adds handlers to those that the session has already declared. Raises InvalidField.
 
-    Raises InvalidField, having written nothing.
+    Adding rather than replacing makes the result independent of the order in which the session's streams connect.
     """
     if not command.handlers or any(
         not 1 <= len(name) <= HANDLER_MAX_LENGTH or "\0" in name for name in command.handlers
     ):
-        raise InvalidField("is empty, or holds a text that is no name of a handler", field="handlers")
+        raise InvalidField("is empty, or holds an invalid handler name", field="handlers")
     before = context.worker_groups.row_of(command.session).handlers
     handlers = HandlerSet(command.handlers if before.all_but else before.names.union(command.handlers))
     if len(handlers.names) > SESSION_HANDLERS_MAX:

@@ -1,4 +1,11 @@
-"""PauseJob and ResumeJob: a paused job fires nothing. Its policy decides about the ticks that came due meanwhile."""
+"""Applies PauseJob and ResumeJob, and pauses jobs automatically after repeated failures.
+
+A paused job fires nothing, and its overlap queue (occurrences that wait for the previous run to finish) starts nothing.
+After a resume, the job's catch-up policy decides which of the missed ticks run.
+
+A job's predecessors are the jobs that it replaced under the same name. They may still have runs left, so a pause
+extends to them.
+"""
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
@@ -26,7 +33,7 @@ _OVER = (rows.JOB_CANCELLED, rows.JOB_COMPLETED)
 
 
 def apply_pause_job(context: ApplyContext, command: command_pb2.PauseJob) -> JobChanged:
-    """Works like pause_job. The pause of a step also holds the runs that its replaced workflows have left."""
+    """Pauses a job like `pause_job`. For a workflow step, also pauses that step in the workflow's predecessors."""
     changed = pause_job(context, command)
     for job_key, job_row in _predecessor_steps(context, command.job):
         if is_pausable(context, job_row):
@@ -35,7 +42,7 @@ def apply_pause_job(context: ApplyContext, command: command_pb2.PauseJob) -> Job
 
 
 def apply_resume_job(context: ApplyContext, command: command_pb2.ResumeJob) -> JobChanged:
-    """Works like resume_job. A step's pause has outlasted replacements, so it ends for the replaced steps too."""
+    """Resumes a job like `resume_job`. For a workflow step, also resumes that step in the workflow's predecessors."""
     changed = resume_job(context, command)
     for job_key, job_row in _predecessor_steps(context, command.job):
         if job_row[rows.JOB_STATE] == rows.JOB_BLOCKED_PAUSED:
@@ -48,9 +55,9 @@ def _predecessor_steps(context: ApplyContext, job: int) -> list[tuple[bytes, byt
 
 
 def pause_job(context: ApplyContext, command: command_pb2.PauseJob) -> JobChanged:
-    """Raises InvalidField, JobNotFound or JobStateForbids, having written nothing.
+    """Pauses a job. Raises InvalidField, JobNotFound or JobStateForbids.
 
-    If the job is paused already, a new note replaces the old.
+    If the job is already paused, a new note replaces the old one.
     """
     if len(command.note) > PAUSE_NOTE_MAX_LENGTH:
         raise InvalidField(f"is longer than {PAUSE_NOTE_MAX_LENGTH} characters", field="note")
@@ -64,14 +71,14 @@ def pause_job(context: ApplyContext, command: command_pb2.PauseJob) -> JobChange
     if is_pausable(context, job_row) or _has_queued_occurrences(context, job_key, job_row):
         _pause(context, job_key, job_row, command.note)
     elif not completed_pause.pause_if_work_pending(context, job_key, job_row):
-        raise JobStateForbids("no occurrence of the job is to come that could be paused", job=str(command.job))
+        raise JobStateForbids("the job has no future occurrence, so it cannot be paused", job=str(command.job))
     for earlier in _paused_predecessors(context, job_key):
         completed_pause.pause_if_work_pending(context, *earlier)
     return JobChanged(command.job)
 
 
 def _paused_predecessors(context: ApplyContext, job_key: bytes) -> list[tuple[bytes, bytes]]:
-    """The jobs whose overlap queues and backfills stand still during this job's pause."""
+    """Returns the key and row of each predecessor whose overlap queue and backfill are paused along with this job."""
     earlier = predecessor_runs.linked_predecessors(context, job_key)
     return earlier if earlier and not retirement_flags.is_retired(context.writer, job_key) else []
 
@@ -82,20 +89,23 @@ def _release_replaced(context: ApplyContext, job_key: bytes) -> None:
 
 
 def is_pausable(context: ApplyContext, job_row: bytes) -> bool:
-    """Whether a job that is not paused may still start a run. A replay can bring an UPSTREAM_FAILED job back."""
+    """Whether a job that is not paused may still start a run.
+
+    An UPSTREAM_FAILED job may, because replaying its upstream can unblock it. Levels 1 and 2 ignore that.
+    """
     state = job_row[rows.JOB_STATE]
     return state in _PAUSABLE or (state == rows.JOB_UPSTREAM_FAILED and context.level >= levels.LEVEL_3)
 
 
 def _has_queued_occurrences(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
-    """Whether occurrences wait for their turn though the execution before them is gone."""
+    """Whether the job is UPSTREAM_FAILED but still has occurrences in its overlap queue."""
     return job_row[rows.JOB_STATE] == rows.JOB_UPSTREAM_FAILED and bool(overlap_queue.of_job(context, job_key, 1))
 
 
 def resume_job(context: ApplyContext, command: command_pb2.ResumeJob) -> JobChanged:
-    """Raises JobNotFound or JobStateForbids, having written nothing. Nothing if the job is not paused.
+    """Resumes a job; does nothing if it is not paused. Raises JobNotFound or JobStateForbids.
 
-    Fire decides which missed occurrences run.
+    The next Fire command decides which missed occurrences run.
     """
     job_key, job_row = job_lookup.find(context, command.job)
     if job_row[rows.JOB_STATE] not in rows.PAUSED_STATES:
@@ -103,10 +113,11 @@ def resume_job(context: ApplyContext, command: command_pb2.ResumeJob) -> JobChan
             _release_replaced(context, job_key)
             overlap.resume_completed(context, job_key)
         elif _is_over(context, job_row):
-            raise JobStateForbids("the job will not run again, so it cannot go on", job=str(command.job))
+            raise JobStateForbids("the job will not run again, so it cannot be resumed", job=str(command.job))
         return JobChanged(command.job)
     if job_row[rows.JOB_STATE] == rows.JOB_PAUSED or not suppression.workflow_of(context, job_key):
-        # The later steps of a replaced workflow may finish its runs.
+        # A replaced or pruned job cannot be resumed. The exception is a dependent step of a workflow, which may have to
+        # finish runs that are in progress.
         retired.refuse_new_work(context, job_key)
     context.feed.job(event_pb2.EVENT_TYPE_JOB_RESUMED, job_key, job_row)
     _release_replaced(context, job_key)
@@ -115,7 +126,7 @@ def resume_job(context: ApplyContext, command: command_pb2.ResumeJob) -> JobChan
         return JobChanged(command.job)
     _record_resumption(context, job_key, job_row)
     awaiting_key = keys.awaiting_ticks(keys.unpack_small_id(job_row[rows.JOB_SCHEDULE]), command.job)
-    if context.writer.get(context.tables.awaiting_key, awaiting_key) is not None:
+    if context.writer.get(context.tables.awaiting_ticks, awaiting_key) is not None:
         context.writer.put(context.tables.jobs, job_key, rows.changed_job(job_row, state=rows.JOB_AWAITING_TICKS))
         schedules.request_stamping(context, context.catalog.schedule(job_row[rows.JOB_SCHEDULE]))
     else:
@@ -123,13 +134,13 @@ def resume_job(context: ApplyContext, command: command_pb2.ResumeJob) -> JobChan
         context.writer.put(context.tables.jobs, job_key, job_row)
         due_entry.put(context, job_key, job_row)
     context.writer.delete(context.tables.extras, keys.extra(job_key, keys.EXTRA_FAILURES_IN_A_ROW))
-    # The overlap queue stood still during the pause.
+    # The overlap queue started nothing during the pause.
     overlap.start_next_queued(context, job_key)
     return JobChanged(command.job)
 
 
 def _resume_dependent(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
-    """Resumes a dependent job. If its upstreams' ends let it run, it starts with this entry or soon after."""
+    """Resumes a dependent job. If its dependency rule is already met, it starts in this entry or soon after."""
     context.writer.put(context.tables.jobs, job_key, rows.changed_job(job_row, state=rows.JOB_BLOCKED))
     for kind in (keys.EXTRA_PAUSE, keys.EXTRA_FAILURES_IN_A_ROW):
         context.writer.delete(context.tables.extras, keys.extra(job_key, kind))
@@ -146,7 +157,10 @@ def _is_over(context: ApplyContext, job_row: bytes) -> bool:
 
 
 def pause_on_failures(context: ApplyContext, ended: EndedExecutions, status: ExecutionState) -> None:
-    """Pauses jobs that ask for it once so many of their executions in a row have become dead letters."""
+    """Counts consecutive dead letters for jobs with `pause_after_failures`, and pauses a job that reaches its limit.
+
+    Called whenever executions finish. A success resets the count.
+    """
     if status == ExecutionState.CANCELLED:
         return
     if not any(traits.pause_after_failures for traits in context.catalog.traits(ended.profile_counts)):
@@ -164,12 +178,12 @@ def _count_failure(context: ApplyContext, job_key: bytes, status: ExecutionState
         return
     job_row = context.writer.get(context.tables.jobs, job_key)
     if job_row is None:
-        # The job is deleted, and this execution ran behind a long history.
+        # The job was deleted while this execution, far back in its history, was still running.
         return
     before = context.writer.get(context.tables.extras, counted)
     failures = 1 + (keys.unpack_small_id(before) if before is not None else 0)
     context.writer.put(context.tables.extras, counted, keys.pack_small_id(failures))
-    # The job's own settings count, not those that the execution was fired with.
+    # The job's current settings apply, not those that the execution was fired with.
     allowed = context.catalog.profile(job_row[rows.JOB_PROFILE]).message.pause_after_failures
     if not allowed or failures < allowed:
         return
@@ -180,7 +194,8 @@ def _count_failure(context: ApplyContext, job_key: bytes, status: ExecutionState
 
 
 def _pause(context: ApplyContext, job_key: bytes, job_row: bytes, note: str) -> None:
-    # A job in starved stays there, so that it is given its next tick; only then is its due time known.
+    # A job that is awaiting ticks stays in that table, so that it is still assigned its next tick. Its due time is
+    # unknown until then.
     waits = job_row[rows.JOB_STATE] == rows.JOB_WAITING
     if waits:
         due_entry.remove(context, job_key, job_row)
@@ -205,7 +220,10 @@ def _replace_note(context: ApplyContext, job_key: bytes, note: str) -> None:
 
 
 def remember_tick(context: ApplyContext, job_key: bytes, job_row: bytes, *, waits: bool) -> None:
-    """Notes the number of the tick that a cron job waits for, by which those that pass meanwhile are counted."""
+    """Stores the sequence number of a cron job's next tick, from which the ticks missed in a pause are later counted.
+
+    `waits` is true if the job's `scheduled_for` is a tick still to fire, and false if the job is awaiting ticks.
+    """
     if job_row[rows.JOB_SCHEDULE] == rows.NO_SCHEDULE:
         return
     schedule = context.catalog.schedule(job_row[rows.JOB_SCHEDULE])
@@ -213,7 +231,8 @@ def remember_tick(context: ApplyContext, job_key: bytes, job_row: bytes, *, wait
         return
     catch_up.keep_ticks(context, job_key, job_row)
     timetable, tick_ms = context.ticks.timetable(schedule), keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR])
-    # A starved job may still be owed the table's last tick.
+    # For a job that is awaiting ticks, `tick_ms` is already done. The next tick may have been computed without having
+    # been assigned to the job yet.
     next_ms = tick_ms if waits else timetable.after(tick_ms)
     number = timetable.number(next_ms) if next_ms is not None else context.ticks.last_number(schedule.id) + 1
     if number is not None:
@@ -222,7 +241,9 @@ def remember_tick(context: ApplyContext, job_key: bytes, job_row: bytes, *, wait
 
 
 def _record_resumption(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
-    """Keeps the pause's times for as long as missed occurrences are judged by them."""
+    """Stores the pause's start and end if the job has missed a tick, since catch-up needs them; otherwise
+    deletes them.
+    """
     extra = keys.extra(job_key, keys.EXTRA_PAUSE)
     early_ms = context.catalog.profile(job_row[rows.JOB_PROFILE]).early_by(keys.unpack_id(job_key))
     if keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR]) > context.now_ms + early_ms:

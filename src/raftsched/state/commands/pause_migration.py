@@ -1,4 +1,8 @@
-"""Pauses the paused workflows again at level 3, since level 2 left out their UPSTREAM_FAILED and COMPLETED steps."""
+"""Migrates paused workflows when the cluster reaches level 3, by pausing each of them again.
+
+At level 2, pausing a workflow omitted its UPSTREAM_FAILED and COMPLETED steps. From level 3 on those are paused too.
+The migration runs in bounded steps, as an item of the dependency work queue.
+"""
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.state.commands import workflow_operations
@@ -11,14 +15,17 @@ from raftsched.store.jobs.dependency_rows import Work, WorkKind
 
 
 def begin_level(context: ApplyContext) -> None:
-    """Call when the cluster reaches level 3."""
+    """Queues the migration if there are any workflows. SetLevel calls this when the cluster reaches level 3."""
     if context.writer.entries(context.tables.workflows):
-        context.graph.add(Work(WorkKind.EARLIER_PAUSES, 0, told=context.state.jobs + 1))
+        context.graph.add(Work(WorkKind.EARLIER_PAUSES, 0, resume_after=context.state.jobs + 1))
 
 
 def advance(context: ApplyContext, work_key: bytes, work: Work, limit: int) -> int:
-    """Looks at about `limit` jobs, newest first, and returns their number. Other work goes before the rest."""
-    writer, workflow, steps = context.writer, work.told, 0
+    """Migrates workflows with about `limit` jobs in all, newest first, and returns the amount of work done.
+
+    If workflows remain, the item returns to the back of the work queue, with the id to continue below.
+    """
+    writer, workflow, steps = context.writer, work.resume_after, 0
     context.graph.done(work_key)
     while steps < limit:
         cursor = writer.cursor(context.tables.workflows)
@@ -27,7 +34,8 @@ def advance(context: ApplyContext, work_key: bytes, work: Work, limit: int) -> i
         workflow = keys.unpack_id(cursor.key()[: keys.ID_BYTES])
         size = workflow_size(writer, workflow) or 0
         steps += 1 + size
-        # A deployment pauses the roots that it stops, and a walk under way has the last word.
+        # Two cases are skipped. A replaced or pruned workflow only looks paused, because retirement pauses its root
+        # steps. And an operation that is in progress on the workflow takes precedence.
         is_idle = not retirement_flags.is_retired(writer, keys.pack_id(workflow)) and not has_operation_in_progress(
             writer, workflow
         )
@@ -35,5 +43,5 @@ def advance(context: ApplyContext, work_key: bytes, work: Work, limit: int) -> i
             workflow_operations.start(
                 context, command_pb2.Walk(action=command_pb2.WALK_ACTION_PAUSE, first=workflow, count=size)
             )
-    context.graph.add(Work(WorkKind.EARLIER_PAUSES, 0, told=workflow))
+    context.graph.add(Work(WorkKind.EARLIER_PAUSES, 0, resume_after=workflow))
     return steps

@@ -1,4 +1,4 @@
-"""PauseQueue and ResumeQueue: nothing is leased from a paused queue. From level 2 on."""
+"""Applies PauseQueue and ResumeQueue, from cluster level 2 on. Nothing is leased from a paused queue."""
 
 from dataclasses import replace
 
@@ -12,9 +12,9 @@ from raftsched.store.queues.queue_rows import QueuePauseRow
 
 
 def apply_pause_queue(context: ApplyContext, command: command_pb2.PauseQueue) -> Done:
-    """A paused queue keeps its time, and takes a new note with its author.
+    """Pauses a queue. Raises InvalidField or QueueNotFound.
 
-    Raises InvalidField or QueueNotFound, having written nothing.
+    If the queue is already paused, a new note replaces the old note and its author, but the time of the pause stays.
     """
     if len(command.note) > PAUSE_NOTE_MAX_LENGTH:
         raise InvalidField(f"is longer than {PAUSE_NOTE_MAX_LENGTH} characters", field="note")
@@ -31,7 +31,7 @@ def apply_pause_queue(context: ApplyContext, command: command_pb2.PauseQueue) ->
 
 
 def apply_resume_queue(context: ApplyContext, command: command_pb2.ResumeQueue) -> Done:
-    """Raises QueueNotFound, having written nothing."""
+    """Resumes a queue. Raises QueueNotFound."""
     _check_exists(context, command.queue)
     context.queues.resume(command.queue)
     return Done()

@@ -1,4 +1,9 @@
-"""PutLimit and DeleteLimit: checked, then kept by their scope and name."""
+"""Applies PutLimit and DeleteLimit.
+
+A limit caps the concurrency or the lease rate of one queue, tenant or handler (its scope), or gives a tenant a weight.
+Rates use a token bucket. In memory a limit is identified by its slot, a number derived from its scope and interned
+name.
+"""
 
 from dataclasses import replace
 
@@ -15,7 +20,7 @@ from raftsched.store.jobs.declarations import limit_name
 from raftsched.store.queues import limit_rows
 from raftsched.v1 import apply_pb2, limit_pb2
 
-# For each scope: the kind that its names are interned as, and the slot of its limits.
+# For each scope: the kind under which its names are interned, and the function from an interned id to a slot.
 _SCOPES = {
     int(limit_pb2.LIMIT_SCOPE_QUEUE): (keys.QUEUE, queue_slot),
     int(limit_pb2.LIMIT_SCOPE_TENANT): (keys.TENANT, tenant_slot),
@@ -24,7 +29,7 @@ _SCOPES = {
 
 
 def apply_put_limit(context: ApplyContext, command: command_pb2.PutLimit) -> LimitStored:
-    """Raises InvalidField, having written nothing."""
+    """Creates or replaces a limit. Raises InvalidField."""
     _check(command)
     key = keys.limit(command.scope, command.name)
     value = context.writer.get(context.tables.limits, key)
@@ -45,7 +50,7 @@ def apply_put_limit(context: ApplyContext, command: command_pb2.PutLimit) -> Lim
     )
     if old is not None and _same(old, row):
         return LimitStored(old, context.limits.leased(slot))
-    # A new rate begins with a full bucket; one that is replaced by another is not filled by that.
+    # A new rate starts with a full token bucket. Changing an existing rate does not refill the bucket.
     content = content_at(old, context.now_ms) if old is not None and old.rate else row.burst * EXECUTION
     row = replace(row, content=min(content, row.burst * EXECUTION))
     context.limits.put(slot, key, row)
@@ -54,7 +59,7 @@ def apply_put_limit(context: ApplyContext, command: command_pb2.PutLimit) -> Lim
 
 
 def apply_delete_limit(context: ApplyContext, command: command_pb2.DeleteLimit) -> Done:
-    """Raises InvalidField, having written nothing."""
+    """Deletes a limit, if it exists. Raises InvalidField."""
     _check_name(command.scope, command.name)
     value = context.writer.get(context.tables.limits, keys.limit(command.scope, command.name))
     if value is not None:
@@ -88,7 +93,7 @@ def _check(command: command_pb2.PutLimit) -> None:
 
 def _check_name(scope: int, name: str) -> None:
     if scope not in _SCOPES:
-        raise InvalidField("is not a scope; QUEUE, TENANT and HANDLER are right", field="limit.scope")
+        raise InvalidField("must be QUEUE, TENANT or HANDLER", field="limit.scope")
     if not 1 <= len(name.encode()) <= keys.MAX_INTERNED_BYTES:
         raise InvalidField("is empty or too long", field="limit.name")
 

@@ -1,4 +1,7 @@
-"""RecordTimings: adds one node's measurements to the history of queues. From level 3 on."""
+"""Applies RecordTimings, which adds the wait and run times that one node has measured to the queues' history.
+
+The history is a time series with buckets of fixed length, called steps. The command exists from cluster level 3 on.
+"""
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import InvalidField
@@ -11,7 +14,7 @@ MAX_QUEUES = 500
 
 
 def apply_record_timings(context: ApplyContext, command: command_pb2.RecordTimings) -> Done:
-    """Drops a second copy, and a step that is not kept. Raises InvalidField, having written nothing."""
+    """Adds the timings, unless the command is a duplicate or its bucket is outside the history. Raises InvalidField."""
     if len(command.queues) > MAX_QUEUES:
         raise InvalidField(f"holds more than {MAX_QUEUES} names", field="queues")
     if list(map(len, command.figures)) != [history_rows.FIGURES_BYTES] * len(command.queues):

@@ -1,8 +1,9 @@
-"""ReplaceTicks: the coming ticks of a schedule become others, and the jobs that wait for one of them wait for theirs.
+"""Applies ReplaceTicks, which replaces a cron schedule's future ticks after a calendar or the tz database has changed.
 
-The ticks up to a time that the leader chooses stay, so that jobs are found and changed before their tick is due. No
-index leads from a schedule to the jobs that wait for its ticks, since keeping one would cost at every firing; they are
-searched for among all jobs, a bounded number per command.
+Each job that waits for a replaced tick must then be restamped: moved to the right new tick. No index leads from a
+schedule to its jobs, because every firing would have to maintain it. Later Tick commands therefore scan all jobs, a
+bounded number at a time. The leader leaves the nearest ticks unchanged, so that the scan can reach each job before a
+replaced tick is due.
 """
 
 from collections.abc import Iterable
@@ -24,19 +25,20 @@ from raftsched.store.meta import meta_keys
 
 @dataclass(slots=True)
 class _Moves:
-    """Jobs that wait for another tick now, gathered so that neighbours are moved together."""
+    """Pending changes to the due index, batched because jobs with consecutive ids share a row there."""
 
-    # The keys and former rows of the jobs that waited in the due index.
+    # The key and former row of each job to remove from the due index.
     waited: list[tuple[bytes, bytes]] = field(default_factory=list)
-    # The jobs that wait there again, and when they are due.
+    # The ids of the jobs to add to the due index, and their new due times.
     jobs: list[int] = field(default_factory=list)
     due_ms: list[int] = field(default_factory=list)
 
 
 def apply_replace_ticks(context: ApplyContext, command: command_pb2.ReplaceTicks) -> Done:
-    """Void when the schedule is not in use, or its table does not follow from the rules that are to be replaced.
+    """Replaces the schedule's ticks after `after_ms`, and starts the scan of jobs. Raises InvalidField.
 
-    Raises InvalidField, having written nothing.
+    Does nothing if the schedule is unused, or if its stored ticks were not computed from the versions in
+    `command.replaced`.
     """
     check_ticks(command.ticks_ms, "ticks_ms", after_ms=command.after_ms)
     schedule = context.catalog.find_schedule(keys.pack_small_id(command.schedule))
@@ -47,14 +49,16 @@ def apply_replace_ticks(context: ApplyContext, command: command_pb2.ReplaceTicks
     before = context.ticks.rules.of(schedule.id)
     if tick_table(command.replaced, is_final=before.is_final) != before:
         return Done()
-    # Ticks that are due by now have fired, or will; none has fired beyond the table's end.
+    # Stored ticks that are already due must stay, because jobs may have fired for them. No job has fired beyond the
+    # last stored tick.
     due_until_ms = context.now_ms + context.ticks.early_ms(schedule.id)
     after_ms = max(command.after_ms, min(due_until_ms, context.ticks.last(schedule.id)))
     ticks_ms = [tick_ms for tick_ms in command.ticks_ms if tick_ms > after_ms]
     context.ticks.replace_after(schedule, after_ms, ticks_ms, tick_table(command.rules, is_final=command.final))
     writer, tables = context.writer, context.tables
     since = meta_keys.meta_restamp_after(schedule.id)
-    # Jobs that have not been looked at since an earlier change may wait for a tick that went with that one.
+    # If the scan for an earlier change is unfinished, the earlier cutoff is kept: some jobs may still wait for a tick
+    # that the earlier change removed.
     writer.put(tables.meta, since, min(keys.pack_id(after_ms), writer.get(tables.meta, since) or keys.LAST_ID))
     writer.put(tables.meta, meta_keys.META_RESTAMPING, keys.pack_id(0))
     schedules.request_stamping(context, schedule)
@@ -62,12 +66,12 @@ def apply_replace_ticks(context: ApplyContext, command: command_pb2.ReplaceTicks
 
 
 def is_in_progress(context: ApplyContext) -> bool:
-    """Whether jobs remain to be looked at."""
+    """Whether the scan of jobs is unfinished."""
     return context.writer.get(context.tables.meta, meta_keys.META_RESTAMPING) is not None
 
 
 def restamp_some(context: ApplyContext, limit: int) -> None:
-    """Looks at up to `limit` jobs; those that wait for a tick that has changed wait for their next one."""
+    """Scans the next `limit` jobs, and moves each job that waits for a replaced tick to its new tick."""
     writer, tables = context.writer, context.tables
     place = writer.get(tables.meta, meta_keys.META_RESTAMPING)
     if place is None or not limit:
@@ -96,9 +100,9 @@ def restamp_some(context: ApplyContext, limit: int) -> None:
 
 
 def _change_cutoffs(context: ApplyContext, schedules: Iterable[bytes]) -> dict[bytes, int]:
-    """The given schedules whose ticks have changed, and since when.
+    """Returns, for each given schedule that has changed, the time after which its ticks were replaced.
 
-    A new release of the tz database may change a hundred thousand in all.
+    Only these schedules are read, because a new tz database may change a hundred thousand at once.
     """
     wanted = dict.fromkeys([meta_keys.META_RESTAMP_AFTER + schedule for schedule in schedules])
     found = context.writer.get_many(context.tables.meta, wanted)
@@ -106,7 +110,7 @@ def _change_cutoffs(context: ApplyContext, schedules: Iterable[bytes]) -> dict[b
 
 
 def _forget_changes(context: ApplyContext, limit: int) -> bool:
-    """Removes up to `limit` changes, all jobs having been looked at; whether these were the last."""
+    """Removes up to `limit` records of changed schedules after the scan, and returns whether none remain."""
     cursor = context.writer.cursor(context.tables.meta)
     found: list[bytes] = []
     if cursor.set_range(meta_keys.META_RESTAMP_AFTER):
@@ -120,15 +124,19 @@ def _forget_changes(context: ApplyContext, limit: int) -> bool:
 def _restamp(
     context: ApplyContext, timetable: Timetable, job_key: bytes, job_row: bytes, after_ms: int, moves: _Moves
 ) -> None:
-    """The job waits for the first tick that it has not had."""
+    """Moves the job to the first tick after `after_ms` that it has neither run nor skipped."""
     waits_for_ms = keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR])
     if timetable.after(after_ms) == waits_for_ms:
         return
     is_paused = job_row[rows.JOB_STATE] == rows.JOB_PAUSED
-    if is_paused and context.writer.get(context.tables.starved, job_row[rows.JOB_SCHEDULE] + job_key) is not None:
-        # The job has had that tick, and gets its next one with the other starved jobs.
+    if (
+        is_paused
+        and context.writer.get(context.tables.awaiting_ticks, job_row[rows.JOB_SCHEDULE] + job_key) is not None
+    ):
+        # The job is awaiting ticks, so its `scheduled_for` is already done. schedules.py assigns its next tick.
         return
-    # The job's own tick is the bound: a skipped trigger may be later.
+    # The time is capped below the tick that the job waits for, because a skipped trigger may be recorded later than
+    # that tick.
     processed_ms = max(after_ms, min(last_processed_ms(context, job_key, job_row), waits_for_ms - 1))
     next_ms = timetable.after(processed_ms)
     if next_ms == waits_for_ms:
@@ -149,11 +157,11 @@ def _restamp(
         job_row, state=rows.JOB_PAUSED if is_paused else rows.JOB_AWAITING_TICKS, scheduled_for_ms=processed_ms
     )
     context.writer.put(context.tables.jobs, job_key, job_row)
-    context.writer.put(context.tables.starved, job_row[rows.JOB_SCHEDULE] + job_key, b"")
+    context.writer.put(context.tables.awaiting_ticks, job_row[rows.JOB_SCHEDULE] + job_key, b"")
 
 
 def _renumber(context: ApplyContext, timetable: Timetable, job_key: bytes, tick_ms: int) -> None:
-    """A paused job knows the number of the tick that it waits for."""
+    """Updates the sequence number of the next tick that a paused job has stored; see `pause.remember_tick`."""
     extra, number = keys.extra(job_key, keys.EXTRA_TICK_NUMBER), timetable.number(tick_ms)
     if number is not None and context.writer.get(context.tables.extras, extra) is not None:
         context.writer.put(context.tables.extras, extra, keys.pack_id(number))

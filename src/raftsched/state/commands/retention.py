@@ -1,7 +1,10 @@
-"""Reclaim: removes expired rows, a bounded step at a time, walking through one table after another.
+"""Applies Reclaim, which enforces retention by removing expired rows in bounded steps.
 
-Its position stands in the store, so a step goes on where any node's last one ended. Dead letters that were not replayed
-stay whatever their age: an operator is told when there are too many.
+A pass scans four tables in order: executions, ranges of skipped ticks, ended sessions, and cancelled jobs without
+executions. Its position is stored, so each command continues where the previous one stopped, under any leader. Each
+command also expires dedup keys, idempotency keys and audit records.
+
+A dead letter is never removed until it is replayed or discarded. Operators are warned instead when there are too many.
 """
 
 from __future__ import annotations
@@ -31,21 +34,22 @@ from raftsched.store import keys, rows
 from raftsched.store.jobs.dependency_rows import EDGES_RECURRING
 from raftsched.store.meta import meta_keys
 
-# Rows one command may look at: more would hold up everything else that waits for its turn.
+# The most rows that one command scans. More would delay the commands behind it in the log.
 MAX_ROWS = 5_000
-# The part of those rows that goes to the other tables while a pass is at the executions.
+# While a pass is scanning executions, the other tables get the command's limit divided by this number.
 _OTHER_TABLES_DIVISOR = 10
 _DEAD_LETTER = int(ExecutionState.DEAD_LETTER)
-# The states of dependent jobs, some of which run for each tick.
+# The states of dependent jobs. Such a job has no schedule, but may run once for each tick of its upstreams.
 _DEPENDENT_STATES = (rows.JOB_BLOCKED, rows.JOB_BLOCKED_PAUSED, rows.JOB_UPSTREAM_FAILED)
-# Dead letters in a row that one look passes.
+# The most consecutive retained executions, such as dead letters, that one check steps over; see `_must_wait`.
 _MAX_STEPPED_OVER = 1_000
-# A follower reads a skip only when another upstream ends for that tick (graphs/left_out.py), so skips stay this long.
+# The minimum retention of the skipped ticks of a job with downstreams. A downstream reads such a record only when
+# another of its upstreams finishes the same tick, which may be much later.
 UPSTREAM_SKIPS_KEPT_MS = 7 * DAY_MS
 
 
 class _Phase(IntEnum):
-    """The tables that a pass walks through, in this order."""
+    """The tables that a pass scans, in this order."""
 
     EXECUTIONS = 0
     SKIPPED = 1
@@ -55,7 +59,7 @@ class _Phase(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class _Defaults:
-    """The retention of jobs that have none of their own; 0: keep all."""
+    """The default retention, for jobs that set none: a maximum age and number of executions. 0 means no limit."""
 
     age_ms: int
     executions: int
@@ -63,17 +67,17 @@ class _Defaults:
 
 @dataclass(frozen=True, slots=True)
 class _Step:
-    """One command's work: rows looked at and removed, and the key to go on at, None at the end of the table."""
+    """The outcome of scanning part of a table: the counts of rows, and the key to resume at (None at the end)."""
 
     scanned: int
     removed: int
     following: bytes | None
-    # The last key looked at; b"" if there was none, or nobody asks.
+    # The last key scanned. Only the scan of executions sets it; b"" if that scan found no rows.
     last: bytes = b""
 
 
 def apply_reclaim(context: ApplyContext, command: command_pb2.Reclaim) -> Reclaimed:
-    """Raises InvalidField, having written nothing."""
+    """Scans about `limit` rows and removes the expired ones. Raises InvalidField."""
     for name in ("age_ms", "request_id_age_ms"):
         if not 0 <= getattr(command, name) <= RETENTION_AGE_MAX_MS:
             raise InvalidField("is out of range", field=name)
@@ -85,7 +89,7 @@ def apply_reclaim(context: ApplyContext, command: command_pb2.Reclaim) -> Reclai
         removed += idempotency_keys.forget_old(context, before_ms, max(0, limit - removed))
     removed += ran_ahead.forget_old(context, max(0, limit - removed))
     removed += audit.forget_old(context, command.audit_age_ms, command.audit_records, limit - removed)
-    # The sweep after a rewind reads the histories, to find the ticks that have run.
+    # No history is removed during the repair after a clock rewind, which reads it to find the ticks that have run.
     left = 0 if context.rewind.phase else limit - removed
     if defaults.age_ms and left > 0:
         step = _remove_old(context, defaults, left)
@@ -110,7 +114,9 @@ def apply_reclaim(context: ApplyContext, command: command_pb2.Reclaim) -> Reclai
 
 
 def is_due(context: ApplyContext, settings: RetentionSettings, now_ms: int) -> bool:
-    """Whether a pass would find something, as far as a look at the oldest of everything tells; or one is under way."""
+    """Whether a pass is in progress, or the oldest row of some table suggests that a new pass would remove
+    something.
+    """
     if context.writer.get(context.tables.meta, meta_keys.META_RECLAIM) is not None:
         return True
     if audit.has_old(context, settings.audit_age_ms, settings.audit_records):
@@ -123,7 +129,7 @@ def is_due(context: ApplyContext, settings: RetentionSettings, now_ms: int) -> b
         if oldest_ms is not None and oldest_ms < now_ms - settings.request_id_age_ms:
             return True
     defaults = _Defaults(settings.age_ms, settings.executions)
-    oldest_key, oldest = next(context.executions.walk(), (b"", b""))
+    oldest_key, oldest = next(context.executions.scan(), (b"", b""))
     if oldest and _corrected_ms(context, oldest_key, keys.unpack_id(oldest[_FIRED])) <= _horizon_ms(
         context, defaults, now_ms
     ):
@@ -148,9 +154,10 @@ def _save_position(context: ApplyContext, meta_key: bytes, phase: _Phase, key: b
 
 
 def _scan_other_tables(context: ApplyContext, defaults: _Defaults, limit: int) -> int:
-    """Goes round and round through the tables other than executions; returns the number of rows removed.
+    """Scans the tables other than executions in rotation, and returns the number of rows removed.
 
-    A pass that looks at young executions, for jobs with rules of their own, takes days, or never ends.
+    Those tables cannot wait for the main pass. If some jobs have their own retention, that pass also scans recent
+    executions, and may take days or never end.
     """
     phase, start = _position(context, meta_keys.META_RECLAIM_ASIDE, _Phase.SKIPPED)
     step = _SCANS[phase](context, defaults, start, limit)
@@ -161,12 +168,12 @@ def _scan_other_tables(context: ApplyContext, defaults: _Defaults, limit: int) -
 
 
 def _least_age_ms(context: ApplyContext, defaults: _Defaults) -> int:
-    """The age below which every job's history is kept; 0: no age matters."""
+    """Returns the shortest retention age, of the default and all jobs' settings; 0 if nothing expires by age."""
     return min((age_ms for age_ms in (defaults.age_ms, context.catalog.least_age_ms) if age_ms), default=0)
 
 
 def _horizon_ms(context: ApplyContext, defaults: _Defaults, now_ms: int) -> int:
-    """No execution that fired after this is removed."""
+    """Returns the firing time after which no execution can have expired yet; -1 if none ever expires."""
     if defaults.executions or context.catalog.counts_executions:
         return now_ms
     age_ms = _least_age_ms(context, defaults)
@@ -177,10 +184,10 @@ def _horizon_ms(context: ApplyContext, defaults: _Defaults, now_ms: int) -> int:
 
 
 def _remove_old(context: ApplyContext, defaults: _Defaults, limit: int) -> _Step:
-    """Looks once at each execution that has come to the age by which most jobs go, wherever the pass is.
+    """Scans each execution once when it reaches the default retention age, using a position of its own.
 
-    For jobs with rules of their own a pass looks at younger ones too. Where more are fired meanwhile than it looks at,
-    it never ends, and nothing would be removed any more.
+    This guarantees progress. If some jobs have their own retention, the main pass also scans recent executions. It
+    never ends if executions fire faster than it scans them, and would then never return to the old ones.
     """
     value = context.writer.get(context.tables.meta, meta_keys.META_RECLAIMED_UNTIL)
     start = value or keys.NO_EXECUTION
@@ -198,11 +205,15 @@ def _scan_executions(context: ApplyContext, defaults: _Defaults, start: bytes, l
 def _remove_expired_executions(
     context: ApplyContext, defaults: _Defaults, start: bytes, limit: int, horizon_ms: int
 ) -> _Step:
-    """Ids ascend with the time they were fired, so the walk ends at the first that is too young."""
+    """Scans up to `limit` executions from the key `start` on, and removes those that have expired.
+
+    Ids ascend with firing time, so the scan ends at the first execution that fired after `horizon_ms`. A job that will
+    not run again is removed together with its newest execution.
+    """
     execution_keys: list[bytes] = []
     execution_rows: list[bytes] = []
     following = None
-    for execution_key, execution_row in context.executions.walk(start):
+    for execution_key, execution_row in context.executions.scan(start):
         fired_ms = keys.unpack_id(execution_row[_FIRED])
         if fired_ms > horizon_ms and _corrected_ms(context, execution_key, fired_ms) > horizon_ms:
             break
@@ -222,13 +233,13 @@ def _remove_expired_executions(
     for execution_key, execution_row in zip(execution_keys, execution_rows, strict=True):
         job_row = jobs.get(execution_row[rows.EXECUTION_JOB])
         if job_row is None:
-            # The job's deletion goes through its history, and removes this as well.
+            # The job is deleted, and delete.py removes its history.
             continue
         if not is_finished(execution_row) or not _is_expired(
             context, defaults, stored_cutoff, execution_key, execution_row, job_row
         ):
             if stored_cutoff.is_spent:
-                # How many are kept of this job is found out with the next command.
+                # The budget for counting this job's newest executions is spent. The next command resumes here.
                 following = execution_key
                 break
             continue
@@ -260,7 +271,7 @@ def _is_expired(
     execution_row: bytes,
     job_row: bytes,
 ) -> bool:
-    """Whether it is past its job's age, or not among the newest that are kept by number."""
+    """Whether the execution is older than its job's retention age, or not among the newest N that the job keeps."""
     # The job's current retention counts, not the one that this execution was fired with.
     settings = context.catalog.profile(job_row[rows.JOB_PROFILE]).message
     age_ms = settings.retention_age_ms or defaults.age_ms
@@ -274,13 +285,19 @@ def _is_expired(
 
 
 def _corrected_ms(context: ApplyContext, execution_key: bytes, time_ms: int) -> int:
-    """An execution from a time when the clock was ahead ages from the rewind on, or it would hold up all later ones."""
+    """Caps the time of an execution from before a clock rewind at the time that the clock was set back to.
+
+    Otherwise a timestamp in the future would stop the scan, and block the removal of all later executions.
+    """
     rewind = context.rewind
     return min(time_ms, rewind.to_ms) if keys.unpack_id(execution_key) <= rewind.last_execution else time_ms
 
 
 def _end_ms(context: ApplyContext, execution_key: bytes, execution_row: bytes) -> int:
-    """The execution's end as its worker says, but not in the future, nor before its lease or firing."""
+    """Returns the time from which the execution's age counts: its end, as the worker reported it.
+
+    The time is clamped, so that it is neither in the future nor before the execution's firing or lease.
+    """
     fired_ms, leased_ms, ended_ms = (keys.unpack_id(execution_row[piece]) for piece in (_FIRED, _LEASED, _ENDED))
     if keys.unpack_id(execution_key) <= context.rewind.last_execution:
         times_ms = (fired_ms, leased_ms, ended_ms)
@@ -292,7 +309,7 @@ _FIRED, _LEASED, _ENDED = rows.EXECUTION_FIRED_MS, rows.EXECUTION_LEASED_MS, row
 
 
 def _is_closed(job_row: bytes) -> bool:
-    """Whether nothing more comes of the job: it goes with its last execution."""
+    """Whether the job will never fire again, so that it is removed together with its newest execution."""
     return job_row[rows.JOB_STATE] in (rows.JOB_FIRED, rows.JOB_CANCELLED)
 
 
@@ -304,10 +321,14 @@ def _must_wait(
     gaps: Gaps,
     readers: ResultReaders,
 ) -> bool:
-    """A job's oldest execution goes first, so that nothing is under way behind a gap.
+    """Whether an expired execution must stay because an older execution of its job is still stored.
 
-    Removal passes dead letters, and results that followers need, if the job goes on. A job that runs once, or is
-    closed, goes with its newest one, and is to be there as long as any other is, such as a dead letter.
+    A job's executions form a linked list from newest to oldest. They are removed oldest first, so that no unfinished
+    execution is left behind a gap in that list.
+
+    For a job that will run again, removal may step over dead letters, and over results that downstreams still need. A
+    one-off or cancelled job allows no such gap: it is removed with its newest execution, and must exist as long as any
+    older one does.
     """
     runs_again = job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE or job_row[rows.JOB_STATE] in _DEPENDENT_STATES
     may_pass = runs_again and not _is_closed(job_row)
@@ -320,22 +341,23 @@ def _must_wait(
         if earlier_row is None:
             return not may_pass and gaps.is_any_left(execution_row[rows.EXECUTION_JOB], before)
         status = earlier_row[rows.EXECUTION_STATUS]
-        # Beyond the first execution that stays, the reason of the others does not matter.
+        # From level 3 on, once one retained execution has been stepped over, any older finished one is stepped over
+        # too.
         stays = status == _DEAD_LETTER or (is_passing and status in IS_TERMINAL)
         if not may_pass or not (stays or readers.need(before, earlier_row)):
             return True
         is_passing = context.level >= levels.LEVEL_3
         before = earlier_row[rows.EXECUTION_PREVIOUS]
         if not count:
-            # This is read only now, since hardly any execution comes after a dead letter.
+            # The saved position is read only here, because few executions directly follow a retained one.
             before = _saved_position(context, passed, execution_key) or before
-    # The next pass looks at the executions behind these.
+    # The chain is too long for one check. The position is saved, and the next pass continues from it.
     context.writer.put(context.tables.extras, passed, execution_key + before)
     return True
 
 
 def _saved_position(context: ApplyContext, passed: bytes, execution_key: bytes) -> bytes:
-    """The key at which the last pass ended its search behind this execution; b"" if it made none."""
+    """Returns the position that `_must_wait` saved for this execution in an earlier pass; b"" if there is none."""
     value = context.writer.get(context.tables.extras, passed)
     return value[keys.ID_BYTES :] if value is not None and value.startswith(execution_key) else b""
 
@@ -369,9 +391,10 @@ def _delete_skipped(context: ApplyContext, scanned: int, gone: Sequence[bytes], 
 
 
 def _skips_since_ms(context: ApplyContext, defaults: _Defaults, job_key: bytes) -> int | None:
-    """Skipped ranges of the job that end before this go; None when it is gone, and all go.
+    """Returns the cutoff for a job's ranges of skipped ticks: ranges that end before it are removed.
 
-    Where executions are kept by number, ranges are kept as far back as these reach.
+    Returns None if the job no longer exists, in which case all its ranges are removed. If the job keeps its newest N
+    executions, ranges are kept back to the oldest of these.
     """
     job_row = context.writer.get(context.tables.jobs, job_key)
     if job_row is None:
@@ -412,7 +435,7 @@ def _is_old_session(value: bytes, before_ms: int) -> bool:
     return not row.open and row.ended_ms <= before_ms
 
 
-# --- jobs that were cancelled, and have no executions to go with ---
+# --- cancelled jobs without executions ---
 
 
 def _scan_jobs(context: ApplyContext, defaults: _Defaults, start: bytes, limit: int) -> _Step:
@@ -434,7 +457,7 @@ def _scan_jobs(context: ApplyContext, defaults: _Defaults, start: bytes, limit: 
 
 
 def _old_cancelled(context: ApplyContext, before_ms: int, start: bytes, limit: int) -> list[bytes]:
-    """Keys of up to `limit` rows in deadlines of jobs that were cancelled until then, from `start` on, oldest first."""
+    """Returns up to `limit` CANCELLED keys of `deadlines` from `start` on, for jobs cancelled by `before_ms`."""
     found: list[bytes] = []
     cursor = context.writer.cursor(context.tables.deadlines)
     if before_ms >= 0 and cursor.set_range(start or bytes((keys.CANCELLED,))):

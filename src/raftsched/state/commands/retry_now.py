@@ -1,4 +1,4 @@
-"""RetryNow: executions that wait for their next attempt become ready at once."""
+"""Applies RetryNow, which ends the backoff or snooze of executions and makes them ready at once."""
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import ExecutionNotFound, InvalidField, NoRetryWaiting
@@ -14,6 +14,7 @@ from raftsched.state.rules.jobs import lookup as job_lookup
 from raftsched.state.rules.requests import idempotency_keys
 from raftsched.store import id_columns, keys, rows
 
+# The end of the error message for an execution that is not waiting for a retry, by its state.
 _NOT_WAITING_REASON = {
     ExecutionState.PENDING: "is ready already, and waits for a worker",
     ExecutionState.LEASED: "is with a worker already",
@@ -25,9 +26,10 @@ _NOT_WAITING_REASON = {
 
 
 def apply_retry_now(context: ApplyContext, command: command_pb2.RetryNow) -> Retried:
-    """Raises InvalidField, ExecutionNotFound, JobNotFound or NoRetryWaiting, having written nothing.
+    """Retries one execution, or all of a job's executions that wait for a retry.
 
-    A key that was used before gets its first answer.
+    A repeated idempotency key returns the first result. Raises InvalidField, ExecutionNotFound, JobNotFound or
+    NoRetryWaiting.
     """
     if len(command.key) > REQUEST_ID_MAX_LENGTH:
         raise InvalidField("is too long", field="request_id")

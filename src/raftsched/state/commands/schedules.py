@@ -1,6 +1,9 @@
-"""ExtendTicks: a schedule's table grows, and the jobs that had run out of ticks wait for their next one again.
+"""Applies ExtendTicks, which appends ticks to a cron schedule's tick table.
 
-A table may be final: jobs that run out of its ticks are completed.
+The state machine never evaluates cron expressions. The leader computes ticks ahead of time and replicates them in the
+tick table. A job that has used the last stored tick is awaiting ticks. When the table grows, such jobs are stamped:
+assigned their next tick and put back into the due index. If the table is final, meaning that the schedule has ended,
+they become COMPLETED instead.
 """
 
 from collections.abc import Sequence
@@ -19,7 +22,7 @@ from raftsched.state.rules.occurrences import catch_up, completion
 from raftsched.store import keys, rows
 from raftsched.store.meta import meta_keys
 
-# Starved jobs stamped by the command that brings their ticks; Tick goes on with the others.
+# The most jobs that ExtendTicks itself stamps. Later Tick commands stamp the rest.
 STAMP_AT_ONCE = 1_000
 
 _WAITING = bytes((rows.JOB_WAITING,))
@@ -28,9 +31,10 @@ _ALL_SHARDS = range(keys.SHARDS)
 
 
 def apply_extend_ticks(context: ApplyContext, command: command_pb2.ExtendTicks) -> Done:
-    """Void when the schedule is not in use, its table is final, does not end at `after_ms` or has other rules.
+    """Appends the ticks, and stamps jobs that were awaiting them. Raises InvalidField.
 
-    Raises InvalidField, having written nothing.
+    Does nothing if the schedule is unused, or if its table is final, does not end at `after_ms`, or was computed from
+    other versions of the tz database or calendars.
     """
     check_ticks(command.ticks_ms, "ticks_ms", after_ms=command.after_ms)
     if command.omitted > keys.MAX_MS // limits.SECOND_MS:
@@ -47,43 +51,48 @@ def apply_extend_ticks(context: ApplyContext, command: command_pb2.ExtendTicks) 
     request_stamping(context, schedule)
     _stamp(context, schedule, STAMP_AT_ONCE)
     if not context.rewind.phase:
-        # Otherwise jobs that the sweep has yet to reach need the ticks since the rewind.
+        # Nothing is trimmed during the repair after a clock rewind, because unrepaired jobs need the ticks since then.
         _trim(context, schedule)
     return Done()
 
 
 def request_stamping(context: ApplyContext, schedule: Schedule) -> None:
-    """Has stamp_some visit the schedule's starved jobs, which may have a next tick now, or will never have one."""
+    """Has `stamp_some` visit the schedule's jobs that are awaiting ticks, to assign their next tick or
+    complete them.
+    """
     context.writer.put(context.tables.meta, meta_keys.meta_stamping(schedule.id), keys.pack_id(0))
 
 
 def has_stampable(context: ApplyContext) -> bool:
-    """Whether starved jobs may have ticks now that they have not been given yet."""
+    """Whether `stamp_some` has schedules to visit."""
     cursor = context.writer.cursor(context.tables.meta)
     return cursor.set_range(meta_keys.META_STAMPING) and cursor.key().startswith(meta_keys.META_STAMPING)
 
 
 def stamp_some(context: ApplyContext, limit: int) -> None:
-    """Gives up to `limit` starved jobs their next tick, or completes them."""
+    """Assigns the next tick to up to `limit` jobs that are awaiting ticks, or completes them if their
+    schedule ended.
+    """
     cursor = context.writer.cursor(context.tables.meta)
     while limit and cursor.set_range(meta_keys.META_STAMPING) and cursor.key().startswith(meta_keys.META_STAMPING):
         limit -= _stamp(context, context.catalog.schedule(cursor.key()[len(meta_keys.META_STAMPING) :]), limit)
 
 
 def _stamp(context: ApplyContext, schedule: Schedule, limit: int) -> int:
-    """Looks at up to `limit` of a schedule's starved jobs, from where the last look ended; how many it looked at."""
+    """Stamps up to `limit` jobs of one schedule, from the stored position on. Returns how many it read, at least 1."""
     writer, tables = context.writer, context.tables
     place = meta_keys.meta_stamping(schedule.id)
     from_job = keys.unpack_id(writer.get(tables.meta, place) or keys.pack_id(0))
     prefix = keys.pack_small_id(schedule.id)
-    cursor = writer.cursor(tables.awaiting_keys)
+    cursor = writer.cursor(tables.awaiting_ticks)
     found = []
     if cursor.set_range(keys.awaiting_ticks(schedule.id, from_job)):
         found = [key for key in islice(cursor.iternext(values=False), limit + 1) if key.startswith(prefix)]
     rest = found.pop()[keys.AWAITING_TICKS_JOB] if len(found) > limit else None
     if found:
         _stamp_jobs(context, schedule, found)
-    # This comes last: the step above asks for a look at an ended schedule's starved jobs, which has just been made.
+    # The position is written last. Stamping may request another visit of an ended schedule, which would be redundant
+    # and is overwritten here.
     if rest is not None:
         writer.put(tables.meta, place, rest)
     else:
@@ -120,27 +129,28 @@ def _stamp_jobs(context: ApplyContext, schedule: Schedule, awaiting_keys: list[b
             job_keys.append(key[keys.AWAITING_TICKS_JOB])
             gone.append(key)
     if gone:
-        writer.delete_many(tables.awaiting_keys, gone)
+        writer.delete_many(tables.awaiting_ticks, gone)
         writer.put_many(tables.jobs, job_keys, job_values)
         due.put_jobs(context, due_jobs, due_ms, rows.DUE_TICK)
 
 
 def _complete(context: ApplyContext, jobs: Sequence[tuple[bytes, bytes]]) -> None:
-    """Ends jobs that no tick comes for any more; those that are paused once they are resumed."""
+    """Completes jobs whose schedule has no further tick. A paused job is completed only after it is resumed."""
     over = [(key, job_row) for key, job_row in jobs if job_row[rows.JOB_STATE] == rows.JOB_AWAITING_TICKS]
     if over:
-        context.writer.delete_many(context.tables.awaiting_keys, [key for key, _ in over])
+        context.writer.delete_many(context.tables.awaiting_ticks, [key for key, _ in over])
     for key, job_row in over:
         completion.complete(context, key[keys.AWAITING_TICKS_JOB], job_row)
 
 
 def _trim(context: ApplyContext, schedule: Schedule) -> None:
-    """Deletes the ticks that no job can need any more.
+    """Deletes the schedule's old ticks that no job can need any more.
 
-    A job that waits needs those from the one it waits for, and its row is due at most the longest jitter later. One
-    that is paused needs the latest, and if it catches up with more than that, the latest ones.
+    A waiting job needs the ticks from its next one on, and that tick is at most JITTER_MAX_MS before its due time. A
+    paused job needs the latest past tick, or the latest CATCH_UP_MAX ticks if its policy catches up on several. Nothing
+    is deleted while a job of the schedule is awaiting ticks.
     """
-    cursor = context.writer.cursor(context.tables.awaiting_keys)
+    cursor = context.writer.cursor(context.tables.awaiting_ticks)
     prefix = keys.pack_small_id(schedule.id)
     if cursor.set_range(prefix) and cursor.key().startswith(prefix):
         return

@@ -1,4 +1,8 @@
-"""Workers' sessions: opened, renewed, ended. The leases of a session that ends go to others."""
+"""Applies OpenSession, Renew and CloseSession.
+
+A session is a worker's registration with the cluster, and heartbeats renew it. Leases are valid only while their
+session is open. When a session ends, its executions become ready for other workers.
+"""
 
 from dataclasses import replace
 
@@ -15,7 +19,7 @@ from raftsched.v1 import worker_pb2
 
 
 def apply_open_session(context: ApplyContext, command: command_pb2.OpenSession) -> SessionOpened:
-    """Raises InvalidField, having written nothing."""
+    """Opens a session that expires after `ttl_ms` unless it is renewed. Raises InvalidField."""
     if not 1 <= len(command.worker) <= limits.WORKER_NAME_MAX_LENGTH:
         raise InvalidField("is empty or too long", field="worker")
     if not 1 <= len(command.queues) <= limits.SESSION_QUEUES_MAX:
@@ -49,14 +53,14 @@ def apply_open_session(context: ApplyContext, command: command_pb2.OpenSession) 
 
 
 def apply_close_session(context: ApplyContext, command: command_pb2.CloseSession) -> Done:
-    """Does nothing to a closed session. A session that holds very much is over once Tick has ended its leases."""
+    """Ends a session if it is open. If it has very many leases, later Tick commands finish ending it."""
     if command.session in context.sessions:
         end(context, command.session, Budget(context.writer), crashed=False)
     return Done()
 
 
 def apply_renew(context: ApplyContext, command: command_pb2.Renew) -> Renewed:
-    """Raises InvalidField, having written nothing."""
+    """Extends the sessions, and revokes leases that their workers no longer list. Raises InvalidField."""
     for number, renewal in enumerate(command.sessions):
         check_column(renewal.held_tokens, f"sessions[{number}].held_tokens")
     if not 0 <= command.grant_timeout_ms < keys.MAX_MS:
@@ -70,7 +74,7 @@ def apply_renew(context: ApplyContext, command: command_pb2.Renew) -> Renewed:
             continue
         _renew(context, renewal, row)
         missing_handlers.forget_if_old(context, renewal.session)
-        # A delayed heartbeat lists an old holding. Blocks that were granted since are not lost.
+        # A heartbeat that arrives out of order has an outdated list of leases, so nothing is revoked because of it.
         if renewal.sequence >= row.heartbeat:
             crashed_with = _leases_at_crash(context, renewal.session) if _was_frozen(context, row) else 0
             _revoke_unlisted(context, renewal, context.now_ms - command.grant_timeout_ms, budget, crashed_with)
@@ -78,15 +82,16 @@ def apply_renew(context: ApplyContext, command: command_pb2.Renew) -> Renewed:
 
 
 def end(context: ApplyContext, session: int, budget: Budget, *, crashed: bool = True) -> None:
-    """Ends an open session; all it holds is PENDING again, or dead if it has lost too many leases.
+    """Ends an open session. Its executions become PENDING again, or dead letters if they have lost too many leases.
 
-    If it holds more than the budget allows, some of it is lost now, and the session expires at once: Tick goes on.
+    If the budget runs out first, the session is set to expire now, and Tick ends the remaining leases. `crashed` is
+    false if the worker closed the session itself.
     """
     lost: list[LeaseEnded] = []
     crashed_with = _leases_at_crash(context, session) if crashed else 0
     for key in lease_blocks.of_session(context, session):
         if budget.is_spent:
-            # The worker may still renew the session.
+            # The session stays open and the worker may still renew it, so the worker must learn which leases it lost.
             context.effects.leases_ended += lost
             _expire_now(context, session)
             return
@@ -100,14 +105,19 @@ def end(context: ApplyContext, session: int, budget: Budget, *, crashed: bool = 
 
 
 def _leases_at_crash(context: ApplyContext, session: int) -> int:
-    """See failures.lose. Level 1 knows no suspicion."""
+    """Returns how many executions the worker had leased when it crashed; `failures.lose` derives suspicion from that.
+
+    Returns 0 at level 1, which does not track suspects.
+    """
     return lease_blocks.count_leased(context, session) if context.level >= levels.LEVEL_2 else 0
 
 
 def _was_frozen(context: ApplyContext, row: rows.SessionRow) -> bool:
-    """Whether a worker was silent for nearly its whole session, by a held GIL for example, under one leader.
+    """Whether the worker was silent for at least three quarters of its session's TTL, for example while blocked on the
+    GIL.
 
-    Such a worker has stopped its handlers, which counts as a crash. An election is no fault of theirs.
+    Such a worker has stopped its handlers, which counts as a crash. Silence across a change of leader does not count,
+    because the handlers are not to blame for it.
     """
     if row.expiry_ms - context.now_ms > row.ttl_ms // 4:
         return False
@@ -140,9 +150,9 @@ def _write(context: ApplyContext, session: int, before: rows.SessionRow, row: ro
 def _revoke_unlisted(
     context: ApplyContext, renewal: command_pb2.RenewSession, leased_before_ms: int, budget: Budget, crashed_with: int
 ) -> None:
-    """Blocks that the worker does not list and that had time to reach it never did: others get them.
+    """Revokes the lease blocks that the heartbeat does not list, although they had time to reach the worker.
 
-    The next heartbeat goes on where the budget ends.
+    Their executions become ready for other workers. If the budget runs out, the next heartbeat revokes the rest.
     """
     listed = set(id_columns.split_ids(renewal.held_tokens))
     for key in lease_blocks.of_session(context, renewal.session):

@@ -1,12 +1,14 @@
-"""Sweep: removes the profiles, schedules and names that nothing uses any more, a bounded step at a time.
+"""Applies Sweep, an incremental mark-and-sweep garbage collector for interned rows.
 
-Counting users would cost a write at every firing. A sweep instead walks through all rows that can name an interned row,
-marks the ids that it finds, and then removes the rest. Other commands go on between its steps, which is safe because:
+Profiles (shared job settings), schedules and names are interned: stored once and referred to by id. Reference counting
+would cost a write at every firing. Instead, a sweep scans all rows that can refer to an interned row, marks the ids
+that it finds, and then removes the unmarked rows. Other commands run between its steps, which is safe because:
 
-* Interning marks the id that it returns (state/memory/catalog.py).
-* A profile's id is copied only to tables that are walked later: from jobs and backfills to overlap queues, and on to
-  executions. A replay copies it the other way, and therefore marks it (`start` in state/rules/occurrences/overlap.py).
-* Ids are never given twice, so a late command that names a removed schedule finds nothing.
+* Interning marks the id that it returns (catalog.py).
+* A profile's id is copied only into tables that are scanned later: from jobs and backfills to overlap queues, and from
+  there to executions. Replaying a dead letter copies an id in the other direction, and therefore marks it (`start` in
+  overlap.py).
+* Ids are never reused, so a late command that refers to a removed schedule finds nothing.
 """
 
 from collections.abc import Callable, Iterable, Iterator
@@ -25,16 +27,17 @@ from raftsched.store.meta import meta_keys, sweep_rows
 from raftsched.store.meta.sweep_rows import PROFILE, SCHEDULE, SweepRow
 from raftsched.store.queues import lane_keys
 
-# The most work of one command. The unit is a look at one short row, about a microsecond.
+# The most work that one command does. The unit is the read of one short row, about a microsecond.
 MAX_WORK = 20_000
 _BYTES_PER_UNIT = 2_048
-# The work of judging and removing one interned row.
+# The units of work that checking and removing one interned row costs.
 _REMOVAL = 10
 _ANY_KEY = (b"\x00", b"\xff" * keys.ID_BYTES)
 # In the order of rows.PROFILE.
 _NAME_KINDS = (keys.NAMESPACE, keys.QUEUE, keys.TENANT, keys.HANDLER, keys.CONCURRENCY_KEY)
 _LIMIT_SLOTS = {keys.QUEUE: queue_slot, keys.TENANT: tenant_slot, keys.HANDLER: handler_slot}
-# Lists are filtered by these names, and tell a name that is no longer used from a mistyped one.
+# List calls filter by these kinds of name. Removed names are remembered, so that a call can distinguish a name that is
+# no longer used from a typo.
 _FILTER_KINDS = (keys.NAMESPACE, keys.QUEUE, keys.HANDLER)
 
 _Row = tuple[bytes, bytes]
@@ -42,15 +45,15 @@ _Row = tuple[bytes, bytes]
 
 @dataclass(slots=True)
 class _Step:
-    """One command's work on a sweep."""
+    """The remaining budget and the progress of one Sweep command."""
 
     work_left: int
     removed: int = 0
-    # The key at which the phase goes on; None: the phase is over.
+    # The key at which the current phase resumes; None if the phase is complete.
     following: bytes | None = None
 
     def take(self, found: Iterable[_Row], last: bytes, work_per_row: int) -> list[_Row]:
-        """The rows up to the key `last` for which work is left."""
+        """Returns rows of `found` up to the key `last`, until the budget is spent. Sets `following`."""
         taken, work_left, self.following = [], self.work_left, None
         for key, value in found:
             if key > last:
@@ -66,7 +69,7 @@ class _Step:
 
 @dataclass(frozen=True, slots=True)
 class _Phase:
-    """A walk through the keys of a table from the first of `span` to before the second."""
+    """One phase of a sweep: `visit` gets the rows of `table` whose keys are in the half-open range `span`."""
 
     table: str
     visit: Callable[[ApplyContext, list[_Row], _Step], None]
@@ -75,7 +78,7 @@ class _Phase:
 
 
 def apply_sweep(context: ApplyContext, command: command_pb2.Sweep) -> Reclaimed:
-    """Goes on with the sweep under way, or begins one if an interned row has lost a user since the last began."""
+    """Continues the current sweep, or starts one if a reference to an interned row was dropped since the last start."""
     marks = context.catalog.marks
     step = _Step(min(command.limit, MAX_WORK))
     if marks.position is None and marks.is_empty and not marks.is_swept:
@@ -97,7 +100,7 @@ def is_due(context: ApplyContext) -> bool:
 
 
 def begin_level(context: ApplyContext) -> None:
-    """Spares a new cluster the first sweep, which finds the rows that were left behind at level 1."""
+    """Lets a new cluster skip the initial sweep at level 2, which only collects the garbage left by level 1."""
     if not context.writer.has_rows(context.tables.interned):
         context.catalog.marks.set_swept()
 
@@ -113,7 +116,10 @@ def _advance(context: ApplyContext, position: SweepRow, step: _Step) -> SweepRow
 
 
 def _beginning(context: ApplyContext, number: int) -> SweepRow:
-    """A phase ends at the last key that exists now, so that it ends however fast its table grows."""
+    """Returns the initial position of a phase.
+
+    It ends at the table's current last key, however fast the table grows.
+    """
     phase = _PHASES[number]
     table = getattr(context.tables, phase.table)
     if table is context.tables.executions:
@@ -126,13 +132,16 @@ def _beginning(context: ApplyContext, number: int) -> SweepRow:
 
 def _scan(context: ApplyContext, table: lmdb._Database, first: bytes) -> Iterator[_Row]:
     if table is context.tables.executions:
-        return context.executions.walk(first)
+        return context.executions.scan(first)
     cursor = context.writer.cursor(table)
     return cursor.iternext() if cursor.set_range(first) else iter(())
 
 
 def _is_all_marked(context: ApplyContext) -> bool:
-    """Millions of jobs often share a few profiles, which are found among the first."""
+    """Whether every profile and schedule is marked, so that the remaining marking phases can be skipped.
+
+    Millions of jobs often share a few profiles, which the first rows already refer to.
+    """
     marks, entries, tables = context.catalog.marks, context.writer.entries, context.tables
     return (marks.count(PROFILE), marks.count(SCHEDULE)) == (entries(tables.profiles), entries(tables.schedules))
 
@@ -167,7 +176,7 @@ def _mark_leases(context: ApplyContext, found: list[_Row], _step: _Step) -> None
 
 
 def _remove_profiles(context: ApplyContext, found: list[_Row], step: _Step) -> None:
-    """Also marks the names of the profiles that stay."""
+    """Removes the unmarked profiles, and marks the names that the remaining profiles use."""
     catalog = context.catalog
     names = []
     for key, value in found:
@@ -181,7 +190,10 @@ def _remove_profiles(context: ApplyContext, found: list[_Row], step: _Step) -> N
 
 
 def _remove_schedules(context: ApplyContext, found: list[_Row], step: _Step) -> None:
-    """A long tick table takes several steps. A job that takes up the schedule between them brings a new table."""
+    """Removes the unmarked schedules with their ticks. A long list of ticks takes several steps.
+
+    If a new job uses the schedule between two steps, its command supplies a fresh list of ticks.
+    """
     ticks_left = max(0, step.work_left) + _REMOVAL * len(found)
     for key, value in found:
         number = keys.unpack_small_id(key)
@@ -222,7 +234,7 @@ def _remove_names(context: ApplyContext, found: list[_Row], step: _Step) -> None
 
 
 def _remove_round_robin_cursors(context: ApplyContext, found: list[_Row], step: _Step) -> None:
-    """Removes the turns of queues and tenants that are gone."""
+    """Removes the stored round-robin positions of queues and tenants that no longer exist."""
     for key, _ in found:
         prefix = key.removeprefix(meta_keys.meta_cursor(b""))
         names = [keys.interned_text(keys.QUEUE, lane_keys.lane_queue(prefix))]
@@ -233,7 +245,7 @@ def _remove_round_robin_cursors(context: ApplyContext, found: list[_Row], step: 
             step.removed += 1
 
 
-# The store names a phase by its position here.
+# The stored position refers to a phase by its index in this tuple, so the order must not change.
 _PHASES = (
     _Phase("jobs", _mark_jobs),
     _Phase("backfills", _mark_backfills, (backfill_key(0), backfill_key(keys.MAX_ID))),

@@ -1,4 +1,8 @@
-"""The table of commands: the function of each command at each level."""
+"""Maps each command to the function that applies it, for each cluster level.
+
+The level is a replicated number that selects which release's behaviour all nodes use. machine.py looks up every command
+here.
+"""
 
 from __future__ import annotations
 
@@ -137,8 +141,9 @@ _APPLY_FROM_LEVEL: dict[int, dict[str, _Apply]] = {
         "revoke_grant": grants.apply_revoke_grant,
         "set_access_mode": grants.apply_set_access_mode,
     },
+    levels.LEVEL_4: {},
 }
-# Told of executions that have ended, in this order.
+# The callbacks that are notified when executions finish, in this order.
 COMPLETION_LISTENERS: tuple[Callable[[ApplyContext, EndedExecutions, ExecutionState], None], ...] = (
     pause_on_failures,
     work_queue.on_executions_ended,
@@ -146,7 +151,7 @@ COMPLETION_LISTENERS: tuple[Callable[[ApplyContext, EndedExecutions, ExecutionSt
     event_counters.on_executions_ended,
     workflow_operations.on_executions_ended,
 )
-# Commands that hold times by their proposer's clock.
+# Commands that contain times from their proposer's clock. They are rejected if the clock was rewound in the meantime.
 TIMESTAMPED = frozenset(
     {
         "create_jobs",
@@ -162,7 +167,7 @@ TIMESTAMPED = frozenset(
 
 
 def function_of(name: str, level: int) -> _Apply | None:
-    """The function of a command at a level; None: the level has no such command."""
+    """Returns the function that applies the named command at this level; None if the level has no such command."""
     for since in range(level, levels.LEVEL_1, -1):
         if name in _APPLY_FROM_LEVEL[since]:
             return _APPLY_FROM_LEVEL[since][name]

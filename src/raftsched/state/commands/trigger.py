@@ -1,4 +1,4 @@
-"""TriggerJob: an execution of a job now, beside its schedule, under its overlap policy."""
+"""Applies TriggerJob, which runs a job now, outside its schedule but subject to its overlap policy."""
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
@@ -16,15 +16,15 @@ from raftsched.store import keys, rows
 from raftsched.store.records import trace_rows
 from raftsched.v1 import execution_pb2
 
-# No execution of such a job is ever to begin, or only when those it depends on let it.
+# Jobs in these states cannot be triggered: they are cancelled, or run only when their upstreams allow it.
 _FORBIDDEN_STATES = (rows.JOB_CANCELLED, rows.JOB_BLOCKED, rows.JOB_BLOCKED_PAUSED, rows.JOB_UPSTREAM_FAILED)
 _SECOND_MS = 1_000
 
 
 def apply_trigger_job(context: ApplyContext, command: command_pb2.TriggerJob) -> Triggered:
-    """Raises InvalidField, JobNotFound, IdempotencyConflict, JobStateForbids or OverlapRefused, having written nothing.
+    """Starts, queues or skips an extra occurrence of the job. A repeated idempotency key returns the first result.
 
-    A key that was used before answers with the execution that it started.
+    Raises InvalidField, JobNotFound, IdempotencyConflict, JobStateForbids or OverlapRefused.
     """
     if len(command.payload) > PAYLOAD_MAX_BYTES:
         raise InvalidField(f"is larger than {PAYLOAD_MAX_BYTES} bytes", field="payload")
@@ -69,7 +69,11 @@ def apply_trigger_job(context: ApplyContext, command: command_pb2.TriggerJob) ->
 
 
 def _profile_of_payload(context: ApplyContext, job_row: bytes, command: command_pb2.TriggerJob) -> bytes | None:
-    """A profile that keeps the payload's content type, even if the job is updated while the occurrence is queued."""
+    """Returns the key of the profile (interned settings) for a trigger with its own payload; None to use the job's.
+
+    Fixing the profile now preserves the payload's content type, even if the job is updated while the occurrence is
+    queued.
+    """
     if context.level < levels.LEVEL_3 or not command.HasField("payload"):
         return None
     if len(command.content_type) > CONTENT_TYPE_MAX_LENGTH:
@@ -88,7 +92,11 @@ def _fingerprint(context: ApplyContext, command: command_pb2.TriggerJob) -> byte
 
 
 def free_time_ms(context: ApplyContext, job_key: bytes, job_row: bytes, from_ms: int) -> int:
-    """The first time from `from_ms` on without another occurrence: handlers tell occurrences apart by their time."""
+    """Returns the first time from `from_ms` on that is after the job's last trigger and cannot be one of its ticks.
+
+    Handlers identify an occurrence by its scheduled time, so a trigger must not share that time with another
+    occurrence.
+    """
     last = context.writer.get(context.tables.extras, keys.extra(job_key, keys.EXTRA_LAST_TRIGGER))
     time_ms = from_ms if last is None else max(from_ms, keys.unpack_id(last) + 1)
     tick_ms = keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR])

@@ -1,4 +1,9 @@
-"""UpdateJob and RescheduleJob: a job with other settings. Ticks that are due when the schedule changes fire first."""
+"""Applies UpdateJob, which changes a job's settings, and RescheduleJob, which moves a one-off job's time.
+
+When a schedule changes, the old schedule's due ticks fire first, and any that cannot fire are recorded as skipped. The
+job then waits for the new schedule's first later tick, so that no time runs twice. The code that replaces jobs uses the
+same steps to pass a schedule from a job to its successor.
+"""
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
@@ -25,9 +30,10 @@ from raftsched.store.jobs import names as job_names
 from raftsched.store.jobs.etag import etag_of
 from raftsched.v1 import event_pb2, execution_pb2, job_pb2
 
-# Ticks of the old schedule that fire with its change; a job has more only if it stood still, or has a large jitter.
+# The most ticks of the old schedule that fire during an update. A job has more due only after a stall, or with a large
+# jitter.
 FIRE_AT_ONCE = 200
-# Executions under way that keep the payload they were fired with.
+# The most unfinished executions that can be given a copy of the old payload. With more, a payload change is rejected.
 KEEP_PAYLOADS = 100
 
 _FINAL_STATES = (rows.JOB_CANCELLED,)
@@ -35,7 +41,7 @@ _NO_SCHEDULE = (rows.JOB_FIRED, rows.JOB_BLOCKED, rows.JOB_BLOCKED_PAUSED, rows.
 
 
 def apply_update_job(context: ApplyContext, command: command_pb2.UpdateJob) -> JobChanged:
-    """Raises InvalidField, JobNotFound, EtagMismatch, JobStateForbids or NameTaken, having written nothing."""
+    """Updates a job. Raises InvalidField, JobNotFound, EtagMismatch, JobStateForbids or NameTaken."""
     settings = command.settings
     job_key, job_row = job_lookup.find(context, command.job)
     check_update(context, command)
@@ -47,7 +53,8 @@ def apply_update_job(context: ApplyContext, command: command_pb2.UpdateJob) -> J
     context.catalog.marks.note_reference_dropped()
     was_completed = job_row[rows.JOB_STATE] == rows.JOB_COMPLETED
     stays_paused = was_completed and changes_schedule and _is_paused_while_completed(context, job_key)
-    # A time that moves is another thing: a job that runs once, and has not yet, just waits for the other one.
+    # This is skipped for a one-off job that stays one-off: it does not fire for its old time, and only waits for the
+    # new.
     if changes_schedule and (settings.schedules or job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE):
         job_row = fire_due_ticks(context, job_key, job_row)
         _skip_what_is_due(context, job_key, job_row, execution_pb2.SKIP_REASON_UPDATED)
@@ -56,7 +63,7 @@ def apply_update_job(context: ApplyContext, command: command_pb2.UpdateJob) -> J
         _leave_schedule(context, job_key, job_row)
         if not settings.schedules and context.level >= levels.LEVEL_3:
             backfills.cancel_running(context, job_key)
-    # The executions that have just fired came due before the change.
+    # Unfinished executions keep the old payload. That includes those just fired, which were due before the update.
     for execution_key in _executions_using_job_payload(context, job_key, job_row) if command.changes_payload else ():
         overlap.set_own_payload(context, execution_key, _payload(context, job_key, job_row), is_old=True)
     if command.changes_payload:
@@ -71,7 +78,7 @@ def apply_update_job(context: ApplyContext, command: command_pb2.UpdateJob) -> J
         since = keys.extra(job_key, keys.EXTRA_SCHEDULED_SINCE)
         context.writer.put(context.tables.extras, since, keys.pack_id(processed_ms))
     if was_completed and changes_schedule:
-        # The count begins anew.
+        # The count of runs for `max_runs` restarts.
         context.writer.delete(context.tables.extras, keys.extra(job_key, keys.EXTRA_RUNS))
         _take_name(context, job_key, job_row, profile.message.namespace)
         if stays_paused:
@@ -81,7 +88,7 @@ def apply_update_job(context: ApplyContext, command: command_pb2.UpdateJob) -> J
 
 
 def _is_paused_while_completed(context: ApplyContext, job_key: bytes) -> bool:
-    """Whether a COMPLETED job, which has no state for a pause, is paused itself or with its workflow."""
+    """Whether a COMPLETED job is paused, individually or with its workflow. Its state field cannot show that."""
     if context.level < levels.LEVEL_3:
         return False
     workflow = suppression.workflow_of(context, job_key)
@@ -91,7 +98,10 @@ def _is_paused_while_completed(context: ApplyContext, job_key: bytes) -> bool:
 
 
 def _pause_again(context: ApplyContext, job_key: bytes) -> None:
-    """A new schedule without a tick has completed the job again, and then only its queue and backfill can be held."""
+    """Pauses a formerly COMPLETED job again, after it got a new schedule.
+
+    If that schedule has no tick, the job is COMPLETED again, and only its overlap queue and backfill can be paused.
+    """
     job_row = context.writer.get_all(context.tables.jobs, [job_key])[0]
     if pause.is_pausable(context, job_row):
         pause.pause_job(context, command_pb2.PauseJob(job=keys.unpack_id(job_key)))
@@ -100,7 +110,7 @@ def _pause_again(context: ApplyContext, job_key: bytes) -> None:
 
 
 def check_update(context: ApplyContext, command: command_pb2.UpdateJob) -> None:
-    """Raises the errors of apply_update_job."""
+    """Raises any error that `apply_update_job` would raise, without writing anything."""
     job_key, job_row = job_lookup.find(context, command.job)
     if etag_of(job_row, _payload(context, job_key, job_row), _every_ms(context, job_row)) != command.etag:
         raise EtagMismatch(field="etag", job=str(command.job))
@@ -115,12 +125,15 @@ def check_payloads_kept(job: int, count: int) -> None:
     """Raises JobStateForbids if too many executions would need a copy of the old payload."""
     if count > KEEP_PAYLOADS:
         raise JobStateForbids(
-            f"more than {KEEP_PAYLOADS} executions under way need the payload that they were fired with", job=str(job)
+            f"more than {KEEP_PAYLOADS} unfinished executions still need the old payload", job=str(job)
         )
 
 
 def end_schedule(context: ApplyContext, job_key: bytes, job_row: bytes, reason: int) -> int:
-    """Completes a recurring job, and skips its due ticks. Returns the time up to which it has had its ticks."""
+    """Completes a recurring job, and records its due ticks as skipped for `reason`.
+
+    Returns the time up to which the job has run or skipped its ticks.
+    """
     _skip_what_is_due(context, job_key, job_row, reason)
     processed_ms = processed_until_ms(context, job_key, job_row)
     complete_now(context, job_key, job_row)
@@ -128,7 +141,7 @@ def end_schedule(context: ApplyContext, job_key: bytes, job_row: bytes, reason: 
 
 
 def complete_now(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
-    """Takes a recurring job from its schedule."""
+    """Removes a recurring job from its schedule, and sets it to COMPLETED."""
     _leave_schedule(context, job_key, job_row)
     context.writer.put(context.tables.jobs, job_key, rows.changed_job(job_row, state=rows.JOB_COMPLETED))
     if job_row[rows.JOB_STATE] != rows.JOB_COMPLETED:
@@ -136,7 +149,7 @@ def complete_now(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
 
 
 def begin_after(context: ApplyContext, job_key: bytes, schedule: command_pb2.NewSchedule, processed_ms: int) -> None:
-    """Moves a new recurring job past the ticks that its predecessor has had."""
+    """Moves a new recurring job past the ticks that the job it replaces has already run or skipped."""
     job_row = context.writer.get_all(context.tables.jobs, [job_key])[0]
     tick_ms = keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR])
     if tick_ms <= processed_ms:
@@ -149,7 +162,7 @@ def begin_after(context: ApplyContext, job_key: bytes, schedule: command_pb2.New
 
 
 def apply_reschedule_job(context: ApplyContext, command: command_pb2.RescheduleJob) -> JobChanged:
-    """Raises InvalidField, JobNotFound or JobStateForbids, having written nothing."""
+    """Moves a one-off job that has not fired to a new time. Raises InvalidField, JobNotFound or JobStateForbids."""
     if not 0 <= command.due_ms < job_checks.MAX_DUE_MS:
         raise InvalidField("is out of range", field="run_at")
     job_key, job_row = job_lookup.find(context, command.job)
@@ -204,7 +217,11 @@ def _has_downstreams(context: ApplyContext, job_key: bytes) -> bool:
 
 
 def _is_same_cron(context: ApplyContext, settings: command_pb2.CreateJobs, job_row: bytes) -> bool:
-    """The job keeps its due time, even between a tick and its jitter."""
+    """Whether the new schedule is the cron schedule that the job already has.
+
+    The schedule then counts as unchanged, so the job keeps its due time, even if its tick has passed and only jitter
+    delays it.
+    """
     if not settings.schedules or job_row[rows.JOB_STATE] == rows.JOB_COMPLETED:
         return False
     known = context.writer.get(context.tables.schedule_ids, keys.content(settings.schedules[0].schedule))
@@ -212,7 +229,7 @@ def _is_same_cron(context: ApplyContext, settings: command_pb2.CreateJobs, job_r
 
 
 def _check_name_is_free(context: ApplyContext, job_row: bytes, namespace: str) -> None:
-    """A job that was through, and is to run again, may have lost its name to another that has it still."""
+    """Raises NameTaken if another job has taken the name of this COMPLETED job, which is about to run again."""
     name = rows.JobRow.unpack(job_row).name
     if name and job_checks.current_job_of_name(context, namespace, name):
         raise NameTaken(field="jobs[0].name")
@@ -236,7 +253,7 @@ def _every_ms(context: ApplyContext, job_row: bytes) -> int:
 
 
 def _executions_using_job_payload(context: ApplyContext, job_key: bytes, job_row: bytes) -> list[bytes]:
-    """The executions of a job that are not finished and have its payload."""
+    """Returns the keys of the job's unfinished executions that use the job's payload rather than their own."""
     found, _ = unfinished.in_flight(context, job_key, job_row)
     return [
         execution_key
@@ -246,7 +263,7 @@ def _executions_using_job_payload(context: ApplyContext, job_key: bytes, job_row
 
 
 def fire_due_ticks(context: ApplyContext, job_key: bytes, job_row: bytes) -> bytes:
-    """Fires the ticks that have come or are due, even if jitter or catch-up delays them. Returns the job's row."""
+    """Fires the ticks that are due, including those delayed by jitter or paced catch-up. Returns the job's new row."""
     for _ in range(FIRE_AT_ONCE):
         if job_row[rows.JOB_STATE] != rows.JOB_WAITING or not _is_due(context, job_key, job_row):
             break
@@ -257,11 +274,11 @@ def fire_due_ticks(context: ApplyContext, job_key: bytes, job_row: bytes) -> byt
 
 
 def _skip_what_is_due(context: ApplyContext, job_key: bytes, job_row: bytes, reason: int) -> None:
-    """Records the ticks that have passed unfired. A paused job's ticks have the reason PAUSED."""
+    """Records the job's past ticks that have not fired as skipped, for `reason`, or as PAUSED if the job is paused."""
     if job_row[rows.JOB_STATE] == rows.JOB_PAUSED:
         reason = execution_pb2.SKIP_REASON_PAUSED
     awaiting_key = keys.awaiting_ticks(keys.unpack_small_id(job_row[rows.JOB_SCHEDULE]), keys.unpack_id(job_key))
-    is_awaiting_ticks = context.writer.get(context.tables.awaiting_key, awaiting_key) is not None
+    is_awaiting_ticks = context.writer.get(context.tables.awaiting_ticks, awaiting_key) is not None
     if (
         job_row[rows.JOB_STATE] in (rows.JOB_WAITING, rows.JOB_PAUSED)
         and not is_awaiting_ticks
@@ -303,13 +320,16 @@ def _change_payload(context: ApplyContext, job_key: bytes, job_row: bytes, paylo
 def _change_profile(
     context: ApplyContext, job_key: bytes, job_row: bytes, profile: Profile, *, is_rescheduled: bool
 ) -> bytes:
-    """Unless the schedule changes too, the due row goes where the jitter has it."""
+    """Points the job to its new profile (interned settings), and returns its row.
+
+    Unless the schedule changes too, the job's due time is adjusted to the new jitter.
+    """
     before = context.catalog.profile(job_row[rows.JOB_PROFILE])
     changed = rows.changed_job(job_row, profile=keys.pack_small_id(profile.id))
     if changed == job_row:
         return job_row
     is_paced = context.writer.get(context.tables.extras, keys.extra(job_key, keys.EXTRA_PACED)) is not None
-    # The job stays where catch-up has put it, as long as its policy catches up at a pace.
+    # A due time that was set by a paced catch-up stays, as long as the new policy also paces its catch-up.
     paces = profile.message.catch_up == job_pb2.CATCH_UP_POLICY_ALL and profile.message.catch_up_interval_ms > 0
     is_misplaced = not paces if is_paced else _jitter(before) != _jitter(profile)
     moves = not is_rescheduled and job_row[rows.JOB_STATE] == rows.JOB_WAITING and is_misplaced
@@ -325,13 +345,15 @@ def _change_profile(
     ):
         context.ticks.note_early(context.catalog.schedule(job_row[rows.JOB_SCHEDULE]), profile.early_ms)
     overlap.policy_changed(context, job_key, job_row, changed)
-    # Only for a job that is behind: neither the batch path nor a completed job ever clears the keep-ticks mark.
+    # The flag that retains old ticks is set only for a job that is behind its schedule. Neither the batch path of Fire
+    # nor a completed job would ever clear it.
     is_behind = job_row[rows.JOB_STATE] == rows.JOB_PAUSED or (
         job_row[rows.JOB_STATE] == rows.JOB_WAITING
         and catch_up.is_missed(keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR]), context.now_ms)
     )
     if not is_rescheduled and job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE and is_behind:
-        # The job may now have to catch up with ticks that it would have passed over, in a pause also with future ones.
+        # The new policy may catch up on ticks that the old one would have skipped, including the future ticks of a
+        # pause.
         catch_up.keep_ticks(context, job_key, changed)
     return changed
 
@@ -343,7 +365,7 @@ def _jitter(profile: Profile) -> tuple[int, int]:
 def _change_name_and_labels(
     context: ApplyContext, command: command_pb2.UpdateJob, job_key: bytes, job_row: bytes, profile: Profile
 ) -> bytes:
-    """Name and labels."""
+    """Updates the name index, and returns the job's row with the new name and labels."""
     old = rows.JobRow.unpack(job_row).name
     new = command.settings.jobs[0]
     if command.changes_name:
@@ -366,7 +388,7 @@ def _change_schedule(
     *,
     after_ms: int,
 ) -> None:
-    """Has the job, whose ticks are settled up to `after_ms`, wait for the first one later of its new schedule."""
+    """Gives the job its new schedule, and makes it wait for the first tick after `after_ms`."""
     is_paused = job_row[rows.JOB_STATE] == rows.JOB_PAUSED
     due_ms = max(settings.jobs[0].due_ms, context.now_ms) if not settings.schedules else settings.jobs[0].due_ms
     new_schedule, state = rows.NO_SCHEDULE, rows.JOB_WAITING
@@ -379,7 +401,7 @@ def _change_schedule(
             if due_ms <= after_ms:
                 due_ms = next_interval_tick(pending.schedule.every_ms, due_ms, after_ms)
             if pending.schedule.end_ms and due_ms >= pending.schedule.end_ms:
-                # The update has come too late for any tick: the job is completed as one whose ticks have run out.
+                # The interval has no tick left. Setting the job to await ticks gets it completed in the usual way.
                 due_ms, state = after_ms, rows.JOB_AWAITING_TICKS
         else:
             first_ms = context.ticks.timetable(pending.schedule).after(after_ms)
@@ -392,7 +414,7 @@ def _change_schedule(
     )
     context.writer.put(context.tables.jobs, job_key, changed)
     if state == rows.JOB_AWAITING_TICKS:
-        context.writer.put(context.tables.awaiting_key, new_schedule + job_key, b"")
+        context.writer.put(context.tables.awaiting_ticks, new_schedule + job_key, b"")
         schedules.request_stamping(context, context.catalog.schedule(new_schedule))
     elif not is_paused:
         due_entry.put(context, job_key, changed)
@@ -401,13 +423,13 @@ def _change_schedule(
 
 
 def _leave_schedule(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
-    """Takes the job from wherever it waits for the next tick of its old schedule."""
+    """Detaches the job from its old schedule: removes it from the due index, or from the jobs awaiting ticks."""
     if job_row[rows.JOB_STATE] == rows.JOB_WAITING:
         due_entry.remove(context, job_key, job_row)
     if job_row[rows.JOB_SCHEDULE] == rows.NO_SCHEDULE:
         return
     schedule = context.catalog.schedule(job_row[rows.JOB_SCHEDULE])
-    context.writer.delete(context.tables.awaiting_key, keys.awaiting_ticks(schedule.id, keys.unpack_id(job_key)))
+    context.writer.delete(context.tables.awaiting_ticks, keys.awaiting_ticks(schedule.id, keys.unpack_id(job_key)))
     catch_up.caught_up(context, job_key, job_row)
     if job_row[rows.JOB_STATE] != rows.JOB_COMPLETED:
         context.ticks.use(schedule, -1)

@@ -1,4 +1,7 @@
-"""Verify: marks an entry as the one as of which every node hashes its whole state."""
+"""Applies Verify, which makes every node hash its whole state as of the same log entry.
+
+The nodes then compare their hashes, to detect corruption or divergence.
+"""
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
@@ -9,7 +12,7 @@ from raftsched.store.meta import meta_keys
 
 
 def apply_verify(context: ApplyContext, command: command_pb2.Verify) -> VerificationStarted:  # noqa: ARG001
-    """Only notes the time: the reading happens beside the core thread, see node/verification.py."""
+    """Requests the verification and records its time. A background thread does the hashing (node/verification.py)."""
     context.effects.verify = True
     if context.level >= levels.LEVEL_2:
         begin_interval(context)
@@ -17,5 +20,5 @@ def apply_verify(context: ApplyContext, command: command_pb2.Verify) -> Verifica
 
 
 def begin_interval(context: ApplyContext) -> None:
-    """Starts the interval after which the leader has the cluster verified."""
+    """Records the current time, from which the leader counts the interval until the next automatic verification."""
     context.writer.put(context.tables.meta, meta_keys.META_UNVERIFIED_SINCE, keys.pack_id(context.now_ms))

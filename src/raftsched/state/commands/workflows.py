@@ -1,4 +1,9 @@
-"""ChangeWorkflow and TriggerWorkflow: actions on a workflow as a whole."""
+"""Applies ChangeWorkflow (pause, resume, cancel or delete) and TriggerWorkflow, which act on a whole workflow.
+
+A workflow is a dependency graph of jobs, called steps, that have consecutive ids. Its id is that of its first step, and
+its roots are the steps without upstreams. ChangeWorkflow only starts a workflow operation, which visits the steps over
+one or more entries.
+"""
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import IdempotencyConflict, InvalidField, JobStateForbids, OverlapRefused, WorkflowNotFound
@@ -26,7 +31,7 @@ _OVER = (rows.JOB_CANCELLED, rows.JOB_FIRED, rows.JOB_UPSTREAM_FAILED)
 
 
 def apply_change_workflow(context: ApplyContext, command: command_pb2.ChangeWorkflow) -> WorkflowChanged:
-    """Raises InvalidField, WorkflowNotFound or JobStateForbids, having written nothing."""
+    """Starts the action on every step of the workflow. Raises InvalidField, WorkflowNotFound or JobStateForbids."""
     if command.action not in _ACTIONS:
         raise InvalidField("is not an action on a workflow", field="action")
     if len(command.note) > PAUSE_NOTE_MAX_LENGTH:
@@ -34,13 +39,14 @@ def apply_change_workflow(context: ApplyContext, command: command_pb2.ChangeWork
     workflow = find_workflow(context.writer, command.workflow)
     size = workflow_size(context.writer, workflow) or 0
     name = declared_keys.declaration(RESOURCE_KIND_WORKFLOW, command.workflow.namespace, command.workflow.name)
-    # A name also means the replaced workflows that still have runs under way.
+    # A name also refers to the replaced workflows of that name that still have runs in progress.
     earlier = [first for first in retiring_ids(context.writer, name) if first != workflow]
     if not command.workflow.name and command.action in (command_pb2.WALK_ACTION_PAUSE, command_pb2.WALK_ACTION_RESUME):
-        # Pauses carry over to the successor, so its id reaches them too.
+        # A pause carries over from a replaced workflow to its successor, so pausing or resuming the successor by id
+        # also affects its predecessors.
         earlier = predecessors.of_workflow(context.writer, workflow)
     if command.action == command_pb2.WALK_ACTION_DELETE:
-        # A name alone is left of a one-off workflow that retention has removed.
+        # Retention may have removed all steps of a one-off workflow, leaving only the declaration under its name.
         if command.workflow.name:
             declarations.forget(context, name)
         elif (declared := declarations.of_workflow(context, workflow)) is not None:
@@ -61,7 +67,10 @@ def apply_change_workflow(context: ApplyContext, command: command_pb2.ChangeWork
 
 
 def apply_trigger_workflow(context: ApplyContext, command: command_pb2.TriggerWorkflow) -> WorkflowChanged:
-    """Raises WorkflowNotFound, IdempotencyConflict, JobStateForbids or OverlapRefused, having written nothing."""
+    """Starts a run of the workflow now. For a one-off workflow, this moves its only run to the present.
+
+    Raises WorkflowNotFound, IdempotencyConflict, JobStateForbids or OverlapRefused.
+    """
     remembered = declared_keys.triggered(command)
     known = context.writer.get(context.tables.idempotency, remembered)
     if known is not None:
@@ -100,7 +109,7 @@ def _jobs(context: ApplyContext, workflow: int) -> dict[bytes, bytes]:
 
 
 def _start(context: ApplyContext, roots: dict[bytes, bytes], *, ignore_overlap: bool) -> int:
-    """Starts all roots for one scheduled time, since the other steps join their upstreams by it."""
+    """Starts all roots with one scheduled time, and returns it. Downstream steps match upstream runs by that time."""
     time_ms = context.now_ms
     for job_key, job_row in roots.items():
         if not ignore_overlap and overlap.is_refused(context, job_key, job_row):

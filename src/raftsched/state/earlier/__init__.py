@@ -1,8 +1,11 @@
-"""Code that only levels 1 and 2 run. It must keep making the same writes, which the golden logs check.
+"""Code that only cluster levels 1 and 2 run. A level selects which release's behaviour and formats a cluster uses.
 
-* `commands/table.py` picks the commands of `firing` (with `due_order`) and `ensure`.
-* `context.py` picks the subclasses of `executions`, `feed` and `names`.
-* `commands/set_level.py` calls `drains` once, at the rise to level 3.
+During a rolling upgrade, this code must make exactly the same writes as the old releases. The golden logs in
+`tests/released/`, which were recorded with those releases, check that. These modules call it:
 
-Readers of old rows, and migrations that go on at level 3, stay with their subjects.
+* `commands/table.py` selects the commands of `firing` (which uses `due_order`) and `ensure`.
+* `context.py` selects the subclasses in `executions`, `feed` and `names`.
+* `commands/set_level.py` calls `drains` once, when the cluster reaches level 3.
+
+Code that reads old rows, and migrations that continue at level 3, stay with the features that they belong to.
 """

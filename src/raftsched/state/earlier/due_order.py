@@ -1,4 +1,4 @@
-"""Takes due jobs in the order of level 1."""
+"""Takes due jobs from the due index in the order of cluster level 1, for the Fire command in firing.py."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from raftsched.store import keys
 
 
 def take(context: ApplyContext, shards: Sequence[int], limit: int) -> tuple[Taken, bool]:
-    """Like `due.take`, but within a second, one shard is emptied before the next."""
+    """Works like `due.take`, but within each second it empties one shard before it starts the next."""
     cursor = context.writer.cursor(context.tables.due)
     now_ms = context.now_ms
     heads = []
@@ -30,7 +30,7 @@ def take(context: ApplyContext, shards: Sequence[int], limit: int) -> tuple[Take
     while heads and left > 0:
         _, shard, due_ms = heads[0]
         heapq.heappop(heads)
-        # Up to the end of the second in which another shard has something due.
+        # This shard is read up to the end of the second in which the next shard has a due row.
         until_ms = min(now_ms, heads[0][0] * 1000 + 999) if heads else now_ms
         due_rows, count, following_ms = _read_range(cursor, shard, due_ms, until_ms, left)
         found.append(due_rows)
@@ -47,9 +47,10 @@ def take(context: ApplyContext, shards: Sequence[int], limit: int) -> tuple[Take
 def _read_range(
     cursor: lmdb.Cursor[bytes], shard: int, from_ms: int, until_ms: int, limit: int
 ) -> tuple[list[DueRow], int, int | None]:
-    """The shard's rows up to that time and `limit` keys, the number of their keys, and the next row's due time.
+    """Reads a shard's rows that are due from `from_ms` to `until_ms`, until they cover `limit` jobs or retries.
 
-    The last row may stand for keys beyond the limit.
+    Returns the rows, the number of jobs or retries in them, and the due time of the shard's next row, if any. One row
+    can cover many consecutive ids, so the last row may exceed the limit.
     """
     end = keys.due_until(shard, until_ms)
     found: list[DueRow] = []
@@ -62,7 +63,7 @@ def _read_range(
             return found, total, None
         inside = read if read[-1][0] < end else [(key, value) for key, value in read if key < end]
         totals = list(accumulate((due.count_of(value) for _, value in inside), initial=total))
-        # The rows after the one that reaches the limit are left out.
+        # The rows after the one that reaches the limit are not used.
         used = min(bisect_left(totals, limit), len(inside))
         found += inside[:used]
         total = totals[used]

@@ -1,4 +1,8 @@
-"""Reads and indexes executions as levels 1 and 2 do: always as segments, and never as groups of rows."""
+"""Reads and indexes executions as cluster levels 1 and 2 do.
+
+These levels always handle executions as segments: runs of consecutive ids in the same state, stored as columns. Level 3
+can also handle executions with scattered ids as one group of individual rows.
+"""
 
 from collections.abc import Iterable, Sequence
 
@@ -11,7 +15,9 @@ from raftsched.store.executions.table import Executions, IdRange
 
 
 class ExecutionsOfLevel2(Executions):
-    """Writes the index at once, so its rows count for the digest."""
+    """Writes the search index immediately, as part of each change, so that its rows are included in the
+    state digest.
+    """
 
     def gather(self, ids: Sequence[int], *, to_lease: bool = False) -> Sequence[Group]:  # noqa: ARG002
         return self.find(columns.ranges(ids))
@@ -32,7 +38,7 @@ class ExecutionsOfLevel2(Executions):
 
 
 class ExecutionsOfLevel1(ExecutionsOfLevel2):
-    """Keeps no index."""
+    """Writes no search index, because level 1 has none."""
 
     def index(self, changed: Sequence[Group], ended_by_ms: int = 0) -> None:
         pass
@@ -42,7 +48,7 @@ class ExecutionsOfLevel1(ExecutionsOfLevel2):
 
 
 def _group_by_summary(segments: Iterable[Segment], *, any_times: bool) -> Iterable[list[Segment]]:
-    """Groups segments that have the same summary."""
+    """Groups the segments that have the same entry in the search index (`execution_index.summary`)."""
     found: dict[tuple[bytes, bytes, bytes], list[Segment]] = {}
     for one in segments:
         tail = one.extra[: rows.EXECUTION_EXTRA.size]

@@ -1,4 +1,7 @@
-"""The change feed of levels 1 and 2."""
+"""Writes the change feed, the log of events that clients can watch, as cluster levels 1 and 2 do.
+
+A feed row consists of sections. A source is the namespace, queue and handler that an event belongs to.
+"""
 
 from collections.abc import Iterable, Sequence
 
@@ -9,7 +12,7 @@ from raftsched.store.records.feed_rows import Source
 
 
 class FeedOfLevel2(Feed):
-    """Has no mixed sections: each source of a group gets a section of its own."""
+    """Writes a separate section for each source. Only from level 3 on can one section mix several sources."""
 
     def executions(self, changed: Sequence[Group], event_type: int = 0) -> None:
         found: dict[Source, dict[int, list[Change]]] = {}
@@ -33,7 +36,7 @@ class FeedOfLevel2(Feed):
 
 
 class FeedOfLevel1(Feed):
-    """Records nothing."""
+    """Records nothing, because level 1 has no change feed."""
 
     def executions(self, changed: Sequence[Group], event_type: int = 0) -> None:
         pass

@@ -1,4 +1,9 @@
-"""Fires jobs in the orders of levels 1 and 2, which decide the ids of executions."""
+"""Implements Fire as cluster levels 1 and 2 run it.
+
+The order in which jobs fire determines their executions' ids, and so the stored bytes. Each level must therefore keep
+its order. Below, a profile is the interned settings that jobs share, and a lane is the subqueue of ready executions
+with one queue, priority, tenant, handler and concurrency key.
+"""
 
 from collections.abc import Sequence
 from itertools import chain
@@ -15,7 +20,7 @@ from raftsched.state.rules.firing import fire_order
 from raftsched.state.rules.firing.fire_batch import Batch, DueJobs
 from raftsched.store import rows
 
-# Level 1 takes this for the size of a busy worker's lease.
+# The size that level 1 assumes for a busy worker's lease block.
 _LEASED_TOGETHER = 1_000
 
 
@@ -28,9 +33,9 @@ def apply_fire_at_level_2(context: ApplyContext, command: command_pb2.Fire) -> F
 
 
 class _EagerlyNumberedBatch(Batch):
-    """Gives each group of jobs its ids at once."""
+    """A batch that assigns execution ids to each group of jobs as it is added, instead of to all jobs at the end."""
 
-    # The places of the next group's jobs in the order of their ids; empty: as they come.
+    # The positions of the next group's jobs, in the order in which they get their ids. Empty keeps the given order.
     order: Sequence[int] = ()
 
     def add(self, jobs: DueJobs, heads: Sequence[bytes], state: bytes, ticks: bytes) -> None:
@@ -40,7 +45,7 @@ class _EagerlyNumberedBatch(Batch):
 
 
 def _fire_by_rules(context: ApplyContext, taken: Taken, batch: _EagerlyNumberedBatch) -> None:
-    """Level 2 orders each schedule and set of rules by itself."""
+    """Fires jobs in the order of level 2, which orders each group with one schedule and set of policies separately."""
     found, profiles, any_has_run = fire.read_jobs(context, taken)
     kinds = [(one.firing, job_row[rows.JOB_SCHEDULE]) for one, job_row in zip(profiles, found.rows, strict=False)]
     for _, alike in found.by(kinds):
@@ -58,7 +63,7 @@ def _fire_by_rules(context: ApplyContext, taken: Taken, batch: _EagerlyNumberedB
 
 
 def _fire_by_profile(context: ApplyContext, taken: Taken, batch: Batch) -> None:
-    """At level 1, only one-offs that follow each other share a batch across profiles."""
+    """Fires jobs in the order of level 1: profile by profile, combining only adjacent groups of one-off jobs."""
     found, _, _ = fire.read_jobs(context, taken)
     one_offs: list[tuple[bytes, Sequence[int]]] = []
 
@@ -84,7 +89,10 @@ def _fire_by_profile(context: ApplyContext, taken: Taken, batch: Batch) -> None:
 
 
 def _interleave_lanes(groups: Sequence[tuple[bytes, Sequence[int]]]) -> Sequence[int]:
-    """The new order of jobs, given each lane with its positions. Lanes take turns of their share of one lease."""
+    """Returns the jobs' positions in firing order, given each lane with the positions of its jobs.
+
+    The lanes are interleaved round-robin, in chunks that divide one lease block evenly among them.
+    """
     if len(groups) == 1:
         ((_, jobs),) = groups
         return jobs

@@ -1,4 +1,4 @@
-"""Keys the names of jobs by their digests, as level 1 does."""
+"""Writes the index of job names as cluster level 1 does, where the key is a digest of the namespace and name."""
 
 from collections.abc import Sequence
 

@@ -1,5 +1,6 @@
-"""Reads of one view of the store. They change nothing, and import no command or rule.
+"""Read-only queries on one view (a consistent snapshot) of the store. They import no command or rule.
 
-`workflow_runs` decides the state of a workflow's run, `waiting` the reason shown for a waiting job, `overdue` the
-breaches that time causes, and `bulk_search` the items of a bulk action.
+The API's services and the leader's background loops call them. Most only look up rows. A few make decisions:
+`workflow_runs` derives the state of a workflow's run, `waiting` explains why a job does not start, `overdue` evaluates
+time-based alert rules, and `bulk_search` finds the items of a bulk action.
 """

@@ -1,4 +1,7 @@
-"""Reads of alerts, channels and deliveries."""
+"""Reads alert channels and their deliveries, for the API and for the loop that sends notifications.
+
+A delivery is one message to one channel. Each channel has a delivery queue, which lists its pending deliveries.
+"""
 
 from collections.abc import Callable, Iterator
 from itertools import chain, islice, takewhile
@@ -19,13 +22,13 @@ _SUBJECT_OF_TESTS = alert_rows.subject_digest(Alert())
 def page_of(
     found: Iterator[tuple[bytes, bytes]], decode: Callable[[bytes], T | None], limit: int
 ) -> tuple[list[T], bytes]:
-    """The first rows that `decode` accepts, and the key of the last one if more follow."""
+    """Returns the first `limit` rows that `decode` accepts, and the last one's key if more follow, or else b""."""
     taken = list(islice(((key, item) for key, value in found if (item := decode(value)) is not None), limit + 1))
     return [item for _, item in taken[:limit]], taken[limit - 1][0] if len(taken) > limit else b""
 
 
 def get_channel(view: View, name: str) -> AlertChannel | None:
-    """A channel with its secret."""
+    """Returns the named channel, including its secret, or None."""
     value = view.get(view.tables.alerts, alert_rows.channel(name))
     return None if value is None else AlertChannel.FromString(value)
 
@@ -38,7 +41,7 @@ def decode_delivery(value: bytes) -> AlertDelivery:
 
 
 def channels_with_messages(view: View) -> list[str]:
-    """The names of the channels that have pending deliveries."""
+    """Returns the names of the channels that have pending deliveries."""
     names = (key.removeprefix(alert_rows.CHANNELS).decode() for key, _ in alert_rows.scan(view, alert_rows.CHANNELS))
     return [
         name for name in names if any(alert_rows.scan(view, alert_rows.DELIVERY_QUEUE + alert_rows.deliveries_of(name)))
@@ -46,7 +49,11 @@ def channels_with_messages(view: View) -> list[str]:
 
 
 def channel_health(view: View, name: str) -> ChannelHealth:
-    """Level 2 stores no health. The newest messages and the oldest pending ones then stand in, without `failures`."""
+    """Returns whether deliveries to a channel currently succeed.
+
+    Level 2 does not store this. It is then derived from the newest deliveries and the oldest pending ones, and the
+    `failures` count is left unset.
+    """
     if value := view.get(view.tables.alerts, alert_rows.health(name)):
         return ChannelHealth.FromString(value)
     prefix = alert_rows.deliveries_of(name)
@@ -68,21 +75,24 @@ def channel_health(view: View, name: str) -> ChannelHealth:
 
 
 class Due(NamedTuple):
-    """A channel's oldest messages that are due, and the time of its next retry."""
+    """A channel's oldest deliveries that are due now, the time of its next retry if any, and its health."""
 
     deliveries: list[AlertDelivery]
     retry_ms: int | None
     health: ChannelHealth
-    # The whole channel waits or is stopped, so only tests are due.
+    # Whether the whole channel is backing off or stopped, so that only test messages are due.
     is_suspended: bool
 
 
 def due_deliveries(view: View, channel: str, now_ms: int, limit: int) -> Due:
-    """A message waits for earlier ones about the same subject, so an alert's end never overtakes its beginning."""
+    """Returns up to `limit` deliveries that should be attempted now.
+
+    A delivery waits for earlier ones about the same subject, so that "resolved" never overtakes "raised".
+    """
     state_ms = view.state().now_ms
 
     def waits(tried_ms: int, retry_ms: int) -> bool:
-        # An attempt in the future was timed by a clock that has been set back since.
+        # If the last attempt lies in the future, the clock has been set back since, and its backoff is ignored.
         return now_ms < retry_ms and tried_ms <= state_ms
 
     health = channel_health(view, channel)

@@ -1,4 +1,8 @@
-"""Reads the audit trail, newest first."""
+"""Reads the audit trail, newest first: the records of who changed what through the API.
+
+Records are in two tables, `audit` and `audit_creates`, in order of id. The table `audit_links` indexes them by job, by
+name and by namespace.
+"""
 
 import heapq
 from bisect import bisect_left
@@ -13,10 +17,10 @@ from raftsched.store.records import audit_rows
 from raftsched.store.records.audit_rows import Head
 from raftsched.v1 import audit_pb2
 
-# The work of one page, a few milliseconds. A glance at a row counts 1.
+# The budget for one page, a few milliseconds. Reading a row without decoding it costs 1.
 MAX_COST = 3_000
 _DECODING_COST = 3
-# The records of a job among which its end is looked for.
+# How many of a job's newest records `retirement` searches.
 _RECENT_RECORDS = 100
 _RETIRING = ("job.replace", "job.prune", "workflow.replace", "workflow.prune")
 _CANCELLING = ("job.cancel", "workflow.cancel", "bulk.cancel_jobs")
@@ -27,7 +31,7 @@ _Rows = Iterator[tuple[bytes, bytes]]
 
 @dataclass(frozen=True, slots=True)
 class RecordFilter:
-    """See raftsched.v1.AuditFilter. `name` is matched with the name in a record."""
+    """A filter for audit records; see raftsched.v1.AuditFilter. `name` is compared with the name stored in a record."""
 
     job: int = 0
     namespace: str = ""
@@ -36,11 +40,11 @@ class RecordFilter:
     action: str = ""
     start_ms: int = 0
     end_ms: int = keys.MAX_MS
-    # Other jobs whose records count like those of `job`.
+    # Further jobs whose records match as if they were those of `job`.
     other_jobs: Collection[int] = ()
 
     def matches(self, record: audit_pb2.AuditRecord) -> bool:
-        """Checks all conditions but the job, the namespace and the time."""
+        """Checks the name, action and caller. `list_records` checks the job, the namespace and the time."""
         return (
             (not self.name or (self.name == record.name and record.job_count == 1))
             and self.action in ("", record.action, record.action.partition(".")[0])
@@ -53,14 +57,14 @@ class RecordFilter:
 
 @dataclass(frozen=True, slots=True)
 class AuditPage:
-    """`last` is the last record that was looked at; None if no other follows."""
+    """A page of records. `last` is the last record scanned, whether or not it matched; None if no more follow."""
 
     records: list[audit_pb2.AuditRecord]
     last: audit_pb2.AuditRecord | None
 
 
 def list_records(view: View, wanted: RecordFilter, *, below: int = keys.MAX_ID, limit: int) -> AuditPage:
-    """Up to `limit` matching records with ids under `below`."""
+    """Returns up to `limit` matching records with ids under `below`, or fewer if the page's budget is spent."""
     tables = (view.tables.audit, view.tables.audit_creates)
     if wanted.job:
         jobs = {wanted.job, *wanted.other_jobs}
@@ -68,7 +72,7 @@ def list_records(view: View, wanted: RecordFilter, *, below: int = keys.MAX_ID, 
         scans += [_creation(view, table, job, below) for job in jobs for table in tables]
     else:
         scans = [_in_time(view, table, wanted, below) for table in tables]
-    # A row without these bytes need not be decoded.
+    # A row that does not contain these bytes cannot match, and need not be decoded.
     needle = (wanted.name or wanted.caller or wanted.action or wanted.namespace).encode()
     records: list[audit_pb2.AuditRecord] = []
     cost = size_bytes = 0
@@ -88,12 +92,15 @@ def list_records(view: View, wanted: RecordFilter, *, below: int = keys.MAX_ID, 
 
 
 def is_shared_with(view: View, record: int, namespace: str) -> bool:
-    """Whether a record that names no namespace, or another, is listed for this namespace."""
+    """Whether the record is linked to this namespace, although its own `namespace` field is empty or different."""
     return view.get(view.tables.audit_links, audit_rows.namespace_subject(namespace) + keys.pack_id(record)) is not None
 
 
 def last_pause(view: View, job: int, paused_ms: int) -> audit_pb2.AuditRecord | None:
-    """The record of the call that paused a job at that time. None if the job paused itself, or the record is gone."""
+    """Returns the record of the call that paused a job at `paused_ms`.
+
+    Returns None if the job was paused automatically, or if the record has expired.
+    """
     for record in list_records(view, RecordFilter(job=job, end_ms=paused_ms + 1), limit=100).records:
         verb = record.action.partition(".")[2]
         if verb.startswith(("pause", "resume")):
@@ -102,7 +109,7 @@ def last_pause(view: View, job: int, paused_ms: int) -> audit_pb2.AuditRecord | 
 
 
 def retirement(view: View, job: int) -> audit_pb2.AuditRecord | None:
-    """The record of the deployment that replaced or pruned a job. None if somebody had cancelled the job before."""
+    """Returns the record of the apply that replaced or pruned a job; None if there is none, or a cancel came first."""
     records = (
         audit_rows.unpack(*item)
         for item in islice(_linked(view, audit_rows.job_subject(job), keys.MAX_ID), _RECENT_RECORDS)
@@ -112,24 +119,26 @@ def retirement(view: View, job: int) -> audit_pb2.AuditRecord | None:
 
 
 def jobs_with_name(view: View, namespace: str, name: str) -> set[int]:
-    """The jobs that have had a name, by its latest records from level 3 on."""
+    """Returns the ids of the jobs that have had this name, according to its newest records. Needs level 3."""
     found = islice(_linked(view, audit_rows.name_subject(namespace, name), keys.MAX_ID), _NAME_RECORDS)
     job_ids = set()
     for key, row in found:
         record, head = audit_rows.unpack(key, row), audit_rows.head_of(row)
         if (record.namespace, record.name) == (namespace, name):
-            # The record of a replacement or a revival has the id of the old job.
+            # A record that replaces or re-creates a job names the old job. The new job's id is in the record's head.
             job_ids |= {record.job_id, head.jobs} if head.created == 1 else {record.job_id}
     return job_ids
 
 
 def _linked(view: View, subject: bytes, below: int) -> _Rows:
+    """Yields the records with ids under `below` that are linked to a job or a name, newest first."""
     links = _backwards(view, view.tables.audit_links, subject + keys.pack_id(below))
     for link, _ in takewhile(lambda item: item[0].startswith(subject), links):
         yield from view.get_many(view.tables.audit, [link.removeprefix(subject)])
 
 
 def _creation(view: View, table: Table, job: int, below: int) -> _Rows:
+    """Yields the record that created the job, if the table has it. It is found by binary search, not by a link."""
     cursor = view.cursor(table)
     if cursor.set_range(_boundary(view, table, lambda head: head.jobs >= job)):
         head = audit_rows.head_of(cursor.value())
@@ -138,7 +147,10 @@ def _creation(view: View, table: Table, job: int, below: int) -> _Rows:
 
 
 def _in_time(view: View, table: Table, wanted: RecordFilter, below: int) -> _Rows:
-    """Jumps over the records outside the range. After a rewind of the clock, the range may have come twice."""
+    """Yields the records in the filter's time range, newest first, and seeks past the others.
+
+    If the clock was set back, the range may occur more than once in the table.
+    """
     records_back = _backwards(view, table, keys.pack_id(below))
     while item := next(records_back, None):
         head = audit_rows.head_of(item[1])
@@ -153,7 +165,7 @@ def _before(view: View, table: Table, epoch: int, time_ms: int) -> _Rows:
 
 
 def _boundary(view: View, table: Table, is_beyond: Callable[[Head], bool]) -> bytes:
-    """The least key from which on `is_beyond` holds for all records."""
+    """Finds by binary search the smallest key from which on `is_beyond` is true for all records."""
     cursor = view.cursor(table)
     end = keys.unpack_id(cursor.key()) + 1 if cursor.last() else 0
 

@@ -1,4 +1,4 @@
-"""Reads of backfills: one by id, those of a job, and which of some scheduled times have run."""
+"""Reads backfills, which run a recurring job for past ticks, and finds out which ticks have run or are pending."""
 
 import heapq
 from bisect import bisect_left
@@ -26,13 +26,13 @@ class BackfillRecord:
 
 
 def get_backfill(view: View, backfill: int) -> BackfillRecord | None:
-    """The backfill with this id."""
+    """Returns the backfill with this id, or None."""
     value = view.get(view.tables.backfills, backfill_key(backfill))
     return BackfillRecord(backfill, BackfillRow.unpack(value)) if value is not None else None
 
 
 def list_backfills(view: View, jobs: Iterable[int], *, before: int | None, limit: int) -> Page[BackfillRecord, int]:
-    """Backfills of some jobs below the id `before` (None: all), newest first."""
+    """Returns a page of the jobs' backfills with ids under `before` (None for all), newest first."""
     scans = [_newest_first(view, job, keys.MAX_ID if before is None else before) for job in jobs]
     found = list(islice(heapq.merge(*scans, key=lambda one: -one.id), limit + 1))
     items = found[:limit]
@@ -52,19 +52,19 @@ def _newest_first(view: View, job: int, before: int) -> Iterator[BackfillRecord]
 
 
 def running_backfill(view: View, job: int) -> BackfillRecord | None:
-    """A job has one backfill at a time, so only the newest can be running."""
+    """Returns the job's running backfill, or None. A job has one at a time, so only its newest can be running."""
     newest = next(_newest_first(view, job, keys.MAX_ID), None)
     return newest if newest is not None and newest.row.state == backfill_pb2.BACKFILL_STATE_RUNNING else None
 
 
 def next_pending_ms(view: View, backfill: int, from_ms: int) -> int | None:
-    """The first scheduled time from `from_ms` on that a backfill has yet to run."""
+    """Returns the first tick from `from_ms` on that the backfill has yet to run, or None."""
     columns = _pending_ticks(view, backfill)
     return next((column[bisect_left(column, from_ms)] for column in columns if column[-1] >= from_ms), None)
 
 
 def pending_among(view: View, job: int, times_ms: Iterable[int]) -> set[int]:
-    """The times among these that the job's backfill has yet to run."""
+    """Returns those of `times_ms` that the job's running backfill has yet to run."""
     backfill = running_backfill(view, job)
     return set(times_ms).intersection(chain.from_iterable(_pending_ticks(view, backfill.id))) if backfill else set()
 
@@ -74,10 +74,10 @@ def _pending_ticks(view: View, backfill: int) -> Iterator[Sequence[int]]:
 
 
 def times_that_ran(view: View, job: JobRecord, start_ms: int, limit: int) -> tuple[set[int], int]:
-    """Scheduled times from `start_ms` on that have an execution, out of at most `limit` executions, newest first, or
-    that wait for one in the overlap queue.
+    """Returns the scheduled times that a backfill from `start_ms` on need not run, as a set and a cutoff.
 
-    And the time up to which all count as run, since their executions are not kept any more; 0: all is kept.
+    The set has the times of the job's queued occurrences and of up to `limit` of its newest executions. If retention
+    has removed older executions, all times up to the cutoff count as run. Otherwise the cutoff is 0.
     """
     execution_key, job_key = keys.pack_id(job.row.last_execution), keys.pack_id(job.id)
     ran = set(queued_ms(view, job_key))
@@ -95,5 +95,5 @@ def times_that_ran(view: View, job: JobRecord, start_ms: int, limit: int) -> tup
 
 
 def _early_by(job: JobRecord) -> int:
-    """How long before its scheduled time each occurrence of the job fires; 0 when that is not before it."""
+    """Returns how long before its scheduled time the job fires because of jitter; 0 if it does not fire early."""
     return max(0, -jitter_of(job.id, job.profile))

@@ -1,7 +1,8 @@
-"""The figures of queues as callers see them: a due job that has not fired counts like a ready execution.
+"""Computes the queue statistics that users see, in which a due job that has not fired counts as ready.
 
-Fire holds most of a large backlog back, so the due index is counted too. A large index is sampled, and a costly count
-is used again for a while.
+In a large backlog, most jobs are deliberately left in the due index until workers catch up. The ready queue alone would
+therefore understate the backlog, so this module counts the due index too. It samples a large index, and caches an
+expensive count for a while.
 """
 
 from collections import Counter
@@ -15,20 +16,25 @@ from raftsched.store import keys, rows
 from raftsched.store.environment import View
 from raftsched.store.id_ranges import consecutive_keys
 
-# No further shard is begun after so many due rows. Two million neighbours that are due together take fewer.
+# No further shard is read after this many due rows. Two million consecutive jobs that are due together fit in fewer.
 MAX_ROWS = 40_000
-# The work of reading each of the two samples, in about microseconds: 1 for a job, and more for its due row.
+# The budget for each of the two samples, in roughly microseconds. A job costs 1, and a due row costs _ROW_WORK.
 SAMPLE_WORK = 15_000
 _ROW_WORK = 3
-# A count of more work than this is used again, for a millisecond for each so much work: it takes 2 % of the time.
+# A count that costs more than COSTLY_WORK is cached, for one millisecond per _WORK_PER_REUSED_MS of its cost. Counting
+# thus takes about 2 % of the time.
 COSTLY_WORK = 5_000
 _WORK_PER_REUSED_MS = 20
-# Neighbouring shards hold jobs that were created together, so a sample takes them far apart.
+# Adjacent shards contain jobs that were created together, so the sample visits shards that are far apart.
 SHARD_ORDER = [number * 13 % keys.SHARDS for number in range(keys.SHARDS)]
 
 
 class QueueFigures:
-    """All queues at one moment. `backlogs` holds those with unfired jobs."""
+    """The statistics of all queues at one moment.
+
+    `live` has the in-memory statistics of executions. `backlogs` has an entry for each queue with due jobs that have
+    not fired.
+    """
 
     def __init__(self, live: Queues, backlogs: Mapping[str, Backlog], now_ms: int) -> None:
         self.live = live
@@ -48,7 +54,7 @@ class QueueFigures:
         return self.live.total_ready + sum(unfired)
 
     def longest_waiting(self) -> list[str]:
-        """The queues in which work waits, oldest first."""
+        """Returns the names of the queues with waiting work, the longest wait first."""
         since_ms = self.live.ready_since_ms.copy()
         for name, backlog in self.backlogs.items():
             since_ms[name] = min(backlog.since_ms, since_ms.get(name, keys.MAX_MS))
@@ -56,7 +62,10 @@ class QueueFigures:
 
 
 def queue_figures(view: View, live: Queues, now_ms: int, *, afresh: bool = False, behind_ms: int = 0) -> QueueFigures:
-    """Pass the node's clock. Unfired jobs count only once the oldest has been due for `behind_ms`. Any thread."""
+    """Returns the statistics of all queues. `now_ms` is the node's own clock. Thread-safe.
+
+    Unfired jobs are counted only once the oldest has been due for `behind_ms`. `afresh` bypasses the cached count.
+    """
     oldest_ms = oldest_due_ms(view)
     if oldest_ms is None or oldest_ms > now_ms - behind_ms:
         return QueueFigures(live, {}, now_ms)
@@ -73,7 +82,7 @@ def queue_figures(view: View, live: Queues, now_ms: int, *, afresh: bool = False
 
 
 def due_rows(view: View, now_ms: int) -> tuple[list[tuple[bytes, bytes]], int]:
-    """The rows that are due, at most MAX_ROWS and the rest of one shard, and the number of shards read."""
+    """Returns the due rows and the number of shards read. Stops after the shard in which MAX_ROWS is reached."""
     found: list[tuple[bytes, bytes]] = []
     cursor, shards = view.cursor(view.tables.due), 0
     while shards < keys.SHARDS and len(found) < MAX_ROWS:
@@ -85,7 +94,7 @@ def due_rows(view: View, now_ms: int) -> tuple[list[tuple[bytes, bytes]], int]:
 
 
 class _UnfiredEstimate:
-    """Counts the due rows, and reads two samples of their jobs."""
+    """Estimates each queue's number of unfired due jobs (`unfired`) and their oldest due time (`since_ms`)."""
 
     def __init__(self, view: View, now_ms: int) -> None:
         self._view = view
@@ -94,7 +103,8 @@ class _UnfiredEstimate:
         found, shards = due_rows(view, now_ms)
         self.work = len(found) // 2
         sizes = [value[rows.DUE_COUNT] if len(value) > 1 else 1 for _, value in found]
-        # A few jobs of one queue hardly fill a row, so the full rows of another's backlog do not crowd them out.
+        # Full and partly filled rows are sampled separately. A small queue rarely fills a row, so the full rows of
+        # another queue's backlog cannot crowd it out of the sample.
         for is_full in (True, False):
             places = [at for at, size in enumerate(sizes) if (size == keys.ADJACENT_IDS) == is_full]
             total = sum(map(sizes.__getitem__, places))
@@ -108,11 +118,11 @@ class _UnfiredEstimate:
         since_ms: dict[bytes, int] = {}
         for key, size in sample:
             self.work += _ROW_WORK + size
-            # A deleted job may have left a retry behind.
+            # The job may be missing, because a deleted job's retry can still be in the due index.
             if job_rows := view.get_many(view.tables.jobs, consecutive_keys(key[keys.DUE_JOB], size)):
                 profiles = [job_row[rows.JOB_PROFILE] for _, job_row in job_rows]
                 jobs.update(profiles)
-                # A job may have been created for a time long past.
+                # A job that was created with a time long past has been waiting only since its creation.
                 began_ms = max(keys.due_ms_of(key), rows.number_at(job_rows[0][1], rows.JOB_CREATED_MS))
                 since_ms.update({one: min(began_ms, since_ms.get(one, began_ms)) for one in set(profiles)})
         for profile, count in jobs.items():

@@ -1,6 +1,8 @@
-"""Finds the due jobs that a cancel of executions takes too: those that had not fired when it was counted.
+"""Finds the due jobs that a bulk cancel of executions must also cover.
 
-A filter's times are compared with the time at which a job could have fired: when it came due, or its later creation.
+In a large backlog, many due jobs have not fired yet and so have no execution to cancel. The action's preview records
+them in `due_jobs`, as a due time and a range of job ids. The filter's time range is compared with the time at which a
+job could have fired: its due time, or its creation if that is later.
 """
 
 from collections.abc import Iterator
@@ -18,7 +20,7 @@ from raftsched.v1 import bulk_pb2, job_pb2
 
 
 def due_now(view: View, action: bulk_pb2.BulkAction, now_ms: int) -> bulk_pb2.DueJobs | None:
-    """None if no job is due, or if the action would not take the execution of any due job."""
+    """Returns the action's `due_jobs` as of now; None if no job is due, or the filter can match none of them."""
     wanted, matcher = action.executions, ExecutionMatcher(view, action.executions)
     if action.kind != bulk_pb2.BULK_KIND_CANCEL_EXECUTIONS or level_of(view) < levels.LEVEL_3:
         return None
@@ -33,7 +35,7 @@ def due_now(view: View, action: bulk_pb2.BulkAction, now_ms: int) -> bulk_pb2.Du
         ids = [keys.unpack_id(key[keys.DUE_JOB]) for key, value in found if not value.startswith(rows.DUE_RETRY)]
         first, last = min(ids, default=last + 1), min(last, max(ids, default=0) + keys.ADJACENT_IDS)
     if matcher.jobs:
-        # Only the newest job of a name has a schedule.
+        # Of the jobs that have had a name, only the newest still has a schedule.
         first, last = max(first, *matcher.jobs), min(last, max(matcher.jobs))
     due = bulk_pb2.DueJobs(first_job_id=first, last_job_id=last)
     due.due_time.FromMilliseconds(due_ms)
@@ -41,7 +43,10 @@ def due_now(view: View, action: bulk_pb2.BulkAction, now_ms: int) -> bulk_pb2.Du
 
 
 def newest_first(view: View, action: bulk_pb2.BulkAction, newest_job: int) -> Iterator[Step[int]]:
-    """The jobs that still wait, or have fired since the count. A position is the newest job still to be looked at."""
+    """Scans for matching jobs that are still due, or that have fired since the preview and are unfinished.
+
+    A step's position is the newest job id that has yet to be scanned.
+    """
     wanted, due = action.executions, action.due_jobs
     due_ms, alike = due.due_time.ToMilliseconds(), job_pb2.JobFilter(labels=wanted.labels)
     for field in ("namespace", "queue", "handler", "name_contains", "search_steps"):
@@ -66,13 +71,13 @@ def newest_first(view: View, action: bulk_pb2.BulkAction, newest_job: int) -> It
 
 
 def _is_in_time(view: View, matcher: ExecutionMatcher, job: int, job_row: bytes) -> bool:
-    """The action's due time keeps the job's occurrences before `until`."""
+    """Whether the job may match the filter's time range. The action's due time already enforces `until` for ticks."""
     created_ms = rows.number_at(job_row, rows.JOB_CREATED_MS)
     return matcher.overlaps(created_ms, max(created_ms, _due_ms(view, job, job_row)))
 
 
 def _due_ms(view: View, job: int, job_row: bytes) -> int:
-    """The time of a waiting job in the due index."""
+    """Returns the time at which a waiting job is due, including jitter or the delay of a paced catch-up."""
     if (paced := view.get(view.tables.extras, keys.extra(keys.pack_id(job), keys.EXTRA_PACED))) is not None:
         return keys.unpack_id(paced)
     return rows.number_at(job_row, rows.JOB_SCHEDULED_FOR) + jitter_of(

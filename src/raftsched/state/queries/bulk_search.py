@@ -1,4 +1,8 @@
-"""Finds the items of a bulk action: those that match its filter, and that its kind can change."""
+"""Finds the items of a bulk action: the jobs or executions that match its filter and that the action can change.
+
+The leader calls `find_items` and proposes the items in BulkStep commands (commands/bulk.py). Costs are in roughly
+microseconds; see search/steps.py.
+"""
 
 import copy
 import sys
@@ -21,12 +25,12 @@ from raftsched.store.jobs.declarations import with_prefix
 from raftsched.v1 import bulk_pb2, job_pb2
 
 _WAITING = {job_pb2.JOB_STATE_SCHEDULED, job_pb2.JOB_STATE_BLOCKED, job_pb2.JOB_STATE_UPSTREAM_FAILED}
-# The states of the jobs or executions that each kind takes.
+# For each kind of action, the states of the jobs or executions that it applies to.
 STATES: dict[int, frozenset[int]] = {
     bulk_pb2.BULK_KIND_REPLAY_DEAD_LETTERS: frozenset({ExecutionState.DEAD_LETTER}),
     bulk_pb2.BULK_KIND_DISCARD_DEAD_LETTERS: frozenset({ExecutionState.DEAD_LETTER}),
     bulk_pb2.BULK_KIND_CANCEL_EXECUTIONS: frozenset(ExecutionState).difference(TERMINAL),
-    # These three take a COMPLETED job only while it has work for them; see _applies_to_completed.
+    # Pause, resume and cancel apply to a COMPLETED job only if it has work left; see _applies_to_completed.
     bulk_pb2.BULK_KIND_PAUSE_JOBS: frozenset({*_WAITING, job_pb2.JOB_STATE_COMPLETED}),
     bulk_pb2.BULK_KIND_RESUME_JOBS: frozenset({job_pb2.JOB_STATE_PAUSED, job_pb2.JOB_STATE_COMPLETED}),
     bulk_pb2.BULK_KIND_CANCEL_JOBS: frozenset(
@@ -34,15 +38,16 @@ STATES: dict[int, frozenset[int]] = {
     ),
     bulk_pb2.BULK_KIND_DELETE_JOBS: frozenset(job_pb2.JobState.values()),
 }
-# The end of a job whose runs may overlap reads up to a thousand of its executions, so a step takes few such jobs.
+# Cancelling or deleting a job whose runs may overlap reads up to a thousand of its executions. This extra cost keeps
+# the number of such jobs in one step small.
 _HISTORY_COST = 2_000
-# The cost of starting a walk, and the growth of the windows in which a replay searches.
+# The cost of starting a scan, and the factor by which the id windows of `_oldest_first` grow.
 _WINDOW_COST = 200
 _WINDOW_GROWTH = 4
 
 
 def newest_first(view: View, action: bulk_pb2.BulkAction, newest_id: int) -> Iterator[Step[int]]:
-    """A position is the newest id that is still to be looked at."""
+    """Scans for the action's items from `newest_id` down. A step's position is the newest id yet to be scanned."""
     states = STATES[action.kind]
     if action.kind == bulk_pb2.BULK_KIND_PAUSE_JOBS and level_of(view) < levels.LEVEL_3:
         states -= {job_pb2.JOB_STATE_UPSTREAM_FAILED, job_pb2.JOB_STATE_COMPLETED}
@@ -75,14 +80,17 @@ def _applies_to_completed(view: View, kind: int, job: int, job_row: bytes) -> tu
 
 
 def _has_pending_runs(view: View, job: int) -> bool:
-    """Whether the job has a queued occurrence or a backfill."""
+    """Whether the job has an occurrence in its overlap queue or, from level 3 on, a running backfill."""
     if any(with_prefix(view, view.tables.extras, keys.extra(keys.pack_id(job), keys.EXTRA_WAITING))):
         return True
     return level_of(view) >= levels.LEVEL_3 and running_backfill(view, job) is not None
 
 
 def _has_unfinished(view: View, job: int, job_row: bytes) -> tuple[bool, int]:
-    """Looks as far as a cancel does. Also returns the number of executions read."""
+    """Whether the job has unfinished work, searching as far back as CancelJob does.
+
+    Also returns the number of executions read.
+    """
     job_key = keys.pack_id(job)
     if any(with_prefix(view, view.tables.unfinished, job_key)) or _has_pending_runs(view, job):
         return True, 0
@@ -99,7 +107,10 @@ def _has_unfinished(view: View, job: int, job_row: bytes) -> tuple[bool, int]:
 def find_items(
     view: View, action: bulk_pb2.BulkAction, passed: int, *, limit: int, max_cost: int
 ) -> tuple[dict[int, bytes], int]:
-    """The rows of the next items by their ids, in the action's order, and the number of ids passed after them."""
+    """Returns the rows of the action's next items by id, in the action's order, and the new value of `passed`.
+
+    `passed` is the action's cursor: the number of ids that it has already covered.
+    """
     if action.kind == bulk_pb2.BULK_KIND_REPLAY_DEAD_LETTERS:
         return _oldest_first(view, action, passed, limit, max_cost)
     if passed >= action.newest_id and action.HasField("due_jobs"):
@@ -114,6 +125,7 @@ def find_items(
 
 
 def _with_history(view: View, step: Step[int]) -> Step[int]:
+    """Adds _HISTORY_COST to the step if ending its job requires a search of the job's executions."""
     _, job_row = step.found or (0, None)
     if job_row is None or not rows.number_at(job_row, rows.JOB_LAST_EXECUTION):
         return step
@@ -126,13 +138,17 @@ def _with_history(view: View, step: Step[int]) -> Step[int]:
 def _oldest_first(
     view: View, action: bulk_pb2.BulkAction, passed: int, limit: int, max_cost: int
 ) -> tuple[dict[int, bytes], int]:
-    """Searches run backwards, so this one takes growing windows of ids, until a window holds too much."""
+    """Finds items in ascending order of id, as a replay needs them.
+
+    Scans only run from newest to oldest. This function therefore scans growing windows of ids and reverses each, until
+    a window exceeds the limit or the budget.
+    """
     items: dict[int, bytes] = {}
     width = limit
     while passed < action.newest_id and len(items) < limit and max_cost > 0:
         end = min(passed + width, action.newest_id)
         scan = _window(view, action, passed, end)
-        # The first window is read whole, so that every step gets further.
+        # The first window is read regardless of the budget, so that every step makes progress.
         page = take(scan, limit=limit - len(items), max_cost=max_cost if width > limit else sys.maxsize)
         if page.next is not None and width > limit:
             break

@@ -1,4 +1,4 @@
-"""Reads of calendars: one by name, those of a namespace, and their users."""
+"""Reads calendars, the named sets of days and time windows that schedules avoid, and counts the jobs using them."""
 
 from collections import Counter
 from collections.abc import Iterable
@@ -19,7 +19,10 @@ def get_calendar(view: View, namespace: str, name: str) -> CalendarRecord | None
 
 
 def count_users(view: View, namespace: str, *, without: Iterable[int]) -> Counter[str]:
-    """By calendar, the jobs that would keep it from being deleted once some jobs are gone. Reads every schedule."""
+    """Counts the jobs that use each calendar of a namespace, ignoring the jobs in `without`.
+
+    This predicts which calendars can be deleted once those jobs are gone. It reads every schedule.
+    """
     ignored = view.get_many(view.tables.jobs, [*map(keys.pack_id, set(without))])
     ended = (rows.JOB_CANCELLED, rows.JOB_COMPLETED)
     left = Counter(job_row[rows.JOB_SCHEDULE] for _, job_row in ignored if job_row[rows.JOB_STATE] not in ended)
@@ -32,7 +35,7 @@ def count_users(view: View, namespace: str, *, without: Iterable[int]) -> Counte
 
 
 def list_calendars(view: View, namespace: str, *, after: str, limit: int) -> Page[CalendarRecord, str]:
-    """The calendars of a namespace whose names come after `after`, in order of name."""
+    """Returns a page of a namespace's calendars whose names come after `after`, in order of name."""
     items: list[CalendarRecord] = []
     size_bytes = 0
     prefix = keys.calendars_of(namespace)

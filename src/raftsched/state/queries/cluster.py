@@ -1,4 +1,4 @@
-"""Reads of the whole: counts, the earliest due time, and the workers with what they hold."""
+"""Reads cluster-wide facts for status and metrics: row counts, the earliest due time, queues and workers."""
 
 from dataclasses import dataclass
 from itertools import islice
@@ -11,7 +11,7 @@ from raftsched.store.meta import meta_keys
 
 @dataclass(frozen=True, slots=True)
 class Counts:
-    """How many rows there are now."""
+    """The current numbers of stored jobs, executions and unresolved dead letters."""
 
     jobs: int
     executions: int
@@ -20,7 +20,7 @@ class Counts:
 
 @dataclass(frozen=True, slots=True)
 class Kept:
-    """The number of rows that are kept until their retention ends."""
+    """The current numbers of the other rows that are kept until their retention ends."""
 
     skipped_ranges: int
     attempts: int
@@ -31,7 +31,7 @@ class Kept:
 
 @dataclass(frozen=True, slots=True)
 class WorkerRecord:
-    """An open session. `leased` executions are in its hands."""
+    """A worker's open session, with the number of executions that are leased to it."""
 
     session: int
     row: rows.SessionRow
@@ -50,7 +50,7 @@ def kept(view: View) -> Kept:
     return Kept(
         skipped_ranges=view.entries(tables.skipped),
         attempts=view.entries(tables.attempts) + shared_attempts.count(view),
-        # Each key has two rows, the second for the time when it goes.
+        # Each key has two rows: the key itself, and an entry in the expiry index.
         request_ids=view.entries(tables.idempotency) // 2,
         dedup_keys=view.entries(tables.dedup) // 2,
         sessions=view.entries(tables.sessions),
@@ -58,7 +58,7 @@ def kept(view: View) -> Kept:
 
 
 def oldest_due_ms(view: View) -> int | None:
-    """When the earliest occurrence or retry of all is or was due; None when nothing waits."""
+    """Returns the earliest due time of any job or retry, past or future; None if the due index is empty."""
     cursor = view.cursor(view.tables.due)
     earliest: int | None = None
     for shard in range(keys.SHARDS):
@@ -73,7 +73,7 @@ def oldest_due_ms(view: View) -> int | None:
 
 
 def queue_names(view: View, limit: int) -> list[str]:
-    """The first `limit` queues that a job, an execution or a limit names, in order of name."""
+    """Returns the first `limit` queue names, in order, that any job, execution or limit refers to."""
     prefix = bytes((keys.QUEUE,))
     names: list[str] = []
     cursor = view.cursor(view.tables.interned)
@@ -86,7 +86,7 @@ def queue_names(view: View, limit: int) -> list[str]:
 
 
 def list_workers(view: View) -> list[WorkerRecord]:
-    """The sessions that are open, in order of id. Each has one expiry row: closed ones are not even looked at."""
+    """Returns the open sessions in order of id. They are found by their expiry rows, so closed ones are never read."""
     sessions: list[int] = []
     cursor = view.cursor(view.tables.deadlines)
     prefix = bytes((keys.SESSION_EXPIRY,))
@@ -99,7 +99,7 @@ def list_workers(view: View) -> list[WorkerRecord]:
 
 
 def get_worker(view: View, session: int) -> WorkerRecord | None:
-    """The worker of an open session."""
+    """Returns the worker of a session; None if the session is unknown or closed."""
     value = view.get(view.tables.sessions, keys.pack_id(session))
     if value is None or not (row := rows.SessionRow.unpack(value)).open:
         return None

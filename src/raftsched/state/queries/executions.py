@@ -1,4 +1,4 @@
-"""Reads of executions: one by id with its attempts and result, and the skipped occurrences of a job."""
+"""Reads an execution with its attempts, output and result, and a job's ranges of skipped occurrences."""
 
 from dataclasses import dataclass, replace
 
@@ -18,7 +18,7 @@ from raftsched.store.executions.table import ExecutionReader
 from raftsched.store.jobs.step_names import StepName, step_name
 from raftsched.v1 import execution_pb2
 
-# How the newest attempt ended, or that it has not: for states in which it is not written among the attempts.
+# In these states the newest attempt has no row of its own, and is derived from the execution's row with this outcome.
 _NEWEST_OUTCOME = {
     int(ExecutionState.SUCCEEDED): execution_pb2.ATTEMPT_OUTCOME_SUCCEEDED,
     int(ExecutionState.LEASED): execution_pb2.ATTEMPT_OUTCOME_UNSPECIFIED,
@@ -28,7 +28,7 @@ _NEWEST_OUTCOME = {
 
 @dataclass(frozen=True, slots=True)
 class ExecutionRecord:
-    """An execution with the name of the worker that holds or held its newest lease, empty before the first."""
+    """An execution with the related data that the API shows. `worker` had its newest lease, and is empty if unknown."""
 
     id: int
     row: rows.ExecutionRow
@@ -49,13 +49,13 @@ class SkippedRecord:
 
 
 def get_execution(view: View, execution: int) -> ExecutionRecord | None:
-    """The execution with this id."""
+    """Returns the execution with this id, or None."""
     execution_row = ExecutionReader(view).get(keys.pack_id(execution))
     return execution_record(view, execution, execution_row, {}) if execution_row is not None else None
 
 
 def is_dead_letter_of(view: View, execution: int, session: int, token: int) -> bool:
-    """Whether the execution is a dead letter, and that lease was its last."""
+    """Whether the execution is a dead letter whose last lease had this session and fencing token."""
     execution_row = ExecutionReader(view).get(keys.pack_id(execution))
     return (
         execution_row is not None
@@ -65,7 +65,7 @@ def is_dead_letter_of(view: View, execution: int, session: int, token: int) -> b
 
 
 def attempts_of(view: View, record: ExecutionRecord) -> list[attempt_rows.AttemptRow]:
-    """The newest attempts of an execution, oldest first; the one that is under way or has succeeded is the last."""
+    """Returns the execution's retained attempts, oldest first. An attempt in progress or a success comes last."""
     row = record.row
     found = list(shared_attempts.newest_first(view, record.id))
     found.reverse()
@@ -79,7 +79,7 @@ def attempts_of(view: View, record: ExecutionRecord) -> list[attempt_rows.Attemp
 
 
 def output_of(view: View, execution: int, token: int) -> str:
-    """The kept output of the attempt with that token."""
+    """Returns the stored log output of the attempt with this fencing token; empty if there is none."""
     return (view.get(view.tables.outputs, keys.attempt(keys.pack_id(execution), token)) or b"").decode()
 
 
@@ -89,7 +89,7 @@ def last_progress(view: View, execution: int) -> ProgressRow | None:
 
 
 def get_result(view: View, execution: int) -> bytes:
-    """The result that this execution's handler returned. Raises ExecutionNotFound or NoResult."""
+    """Returns the result of the execution's handler. Raises ExecutionNotFound or NoResult."""
     execution_row = ExecutionReader(view).get(keys.pack_id(execution))
     if execution_row is None:
         raise ExecutionNotFound(field="execution_id", execution_id=str(execution))
@@ -104,7 +104,7 @@ def get_result(view: View, execution: int) -> bytes:
 
 
 def list_skipped(view: View, job: int, *, after_ms: int | None, limit: int) -> Page[SkippedRecord, int]:
-    """Skipped ranges of a job that begin after `after_ms` (None: all), oldest first."""
+    """Returns a page of the job's skipped ranges that begin after `after_ms` (None for all), oldest first."""
     items: list[SkippedRecord] = []
     size_bytes = 0
     start_ms = 0 if after_ms is None else after_ms + 1
@@ -123,13 +123,13 @@ def list_skipped(view: View, job: int, *, after_ms: int | None, limit: int) -> P
 
 
 def execution_record(view: View, execution: int, execution_row: bytes, workers: dict[int, str]) -> ExecutionRecord:
-    """Decodes an execution's row. `workers` remembers the names of workers by session."""
+    """Decodes an execution's row. `workers` is a cache of worker names by session id, which this function fills."""
     row = rows.ExecutionRow.unpack(execution_row)
     if row.session and row.session not in workers:
         session = view.get(view.tables.sessions, keys.pack_id(row.session))
-        # Sessions are trimmed some time after they end; executions may be kept for longer.
+        # Retention may have removed the session before the execution.
         workers[row.session] = rows.SessionRow.unpack(session).worker if session is not None else ""
-    # A job that is deleted goes before its executions.
+    # The job's row may be missing, because a deleted job is removed before its executions.
     job_row = view.get(view.tables.jobs, execution_row[rows.EXECUTION_JOB])
     return ExecutionRecord(
         execution,
@@ -144,7 +144,7 @@ def execution_record(view: View, execution: int, execution_row: bytes, workers: 
 
 
 def own_payload(view: View, record: ExecutionRecord) -> bytes | None:
-    """The execution's payload, unless it runs with its job's."""
+    """Returns the execution's own payload; None if it uses its job's payload."""
     if not record.row.flags & rows.OWN_PAYLOAD:
         return None
     return view.get(view.tables.execution_payloads, keys.pack_id(record.id)) or b""

@@ -1,7 +1,8 @@
-"""Finds the jobs that are failing, among the newest failures. The index passes any number of successes unread.
+"""Finds the jobs that are currently failing, by searching the newest failures.
 
-A job is failing while an execution that has failed is still being tried. A dead letter that nobody has replayed or
-discarded counts too: until the job succeeds again, or for a day if the job runs once.
+A job is failing while an execution that has failed is still being retried. A dead letter that has been neither replayed
+nor discarded counts too: until the job succeeds again, or for a day if the job is a one-off. The execution index lets
+the search skip any number of successes without reading them.
 """
 
 from dataclasses import dataclass
@@ -18,18 +19,18 @@ from raftsched.store.environment import View
 from raftsched.store.executions.index import change_ms
 from raftsched.v1.execution_pb2 import ExecutionFilter
 
-# Each of three searches takes so many executions, for so much work in about microseconds.
+# Each of the three searches in `failing_jobs` stops at this many executions, or this much work in roughly microseconds.
 MAX_FOUND = 2_000
 MAX_WORK = 30_000
 _FOUND_WORK = 20
-# The links of a job's history that are read in search of a later success, and of the first failure in a row.
+# How many executions of a job are read to find a later success, and to find the start of a streak of failures.
 _RECOVERY_LINKS = 10
 MAX_STREAK_LINKS = 1_000
 
 
 @dataclass(slots=True)
 class FailingJob:
-    """`latest` is the job's newest failed execution. `workflow` is 0 for a job that is no step."""
+    """A failing job. `latest` is its newest failed execution. `workflow` is 0 unless the job is a workflow's step."""
 
     id: int
     latest: Found
@@ -40,7 +41,7 @@ class FailingJob:
 
 
 class Failing(NamedTuple):
-    """With `is_partial`, older failures were left unread. `work` is in about microseconds."""
+    """The result of the search. If `is_partial`, older failures were not read. `work` is in roughly microseconds."""
 
     jobs: list[FailingJob]
     is_partial: bool
@@ -48,7 +49,10 @@ class Failing(NamedTuple):
 
 
 class Streak(NamedTuple):
-    """A job's failed executions since its last success. With `is_partial`, there may be more."""
+    """The number of a job's failed executions since its last success, and their start.
+
+    If `is_partial`, a lower bound.
+    """
 
     executions: int
     since_ms: int
@@ -72,14 +76,15 @@ def failing_jobs(view: View, now_ms: int) -> Failing:
             known.has_dead_letter |= _is_dead(execution_row)
         elif job not in jobs or not _is_dead(execution_row):
             jobs[job] = _if_failing(view, job, (execution, execution_row), now_ms)
-    # A large backlog ends the third search early, with or without failures. A retry that fails shows in the second.
+    # A large backlog spends the third search's budget even without failures, so that alone does not make the result
+    # partial. A retry that fails again is found by the second search.
     is_partial = dead.next is not None or waiting.next is not None or len(in_flight.items) == MAX_FOUND
     work = dead.examined + waiting.examined + in_flight.examined + _FOUND_WORK * len(found)
     return Failing([job for job in jobs.values() if job is not None], is_partial, work)
 
 
 def streak_of(view: View, job: FailingJob) -> Streak:
-    """Counts back from the job's latest failure. An execution that retention has removed ends the count."""
+    """Counts back from the job's latest failure, until a success or an execution that retention has removed."""
     executions, since_ms = 0, job.since_ms
     for links, (_, execution_row, _) in enumerate(chain(view, job.id, job.latest[0])):
         if execution_row is None or execution_row[rows.EXECUTION_STATUS] == ExecutionState.SUCCEEDED:
@@ -106,13 +111,13 @@ def _if_failing(view: View, job: int, failed: Found, now_ms: int) -> FailingJob 
 
 
 def _has_recovered(view: View, job: int, job_row: bytes, dead_letter: int) -> bool:
-    """Whether the job has succeeded since. A dead letter that lies far back is no news of the job either."""
+    """Whether the job has succeeded since the dead letter. Also true if the dead letter is too far back to matter."""
     if (newest := rows.number_at(job_row, rows.JOB_LAST_EXECUTION)) == dead_letter:
         return False
     for link, execution_row, _ in islice(chain(view, job, newest), _RECOVERY_LINKS):
         if link <= dead_letter:
             return False
-        # Retention removes no failure that is still open.
+        # A removed execution counts as a success, because retention never removes an unresolved failure.
         if execution_row is None or execution_row[rows.EXECUTION_STATUS] == ExecutionState.SUCCEEDED:
             break
     return True
@@ -127,5 +132,5 @@ def _has_failed(execution_row: bytes) -> bool:
 
 
 def _began_ms(execution_row: bytes) -> int:
-    """The start of the first attempt that failed."""
+    """Returns the start of the execution's first failed attempt."""
     return rows.number_at(execution_row, rows.EXECUTION_FIRST_BEGAN_MS) or change_ms(execution_row)

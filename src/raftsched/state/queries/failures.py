@@ -1,4 +1,4 @@
-"""Reads the class and the group of an execution's error."""
+"""Reads an execution's error, and derives its failure group, by which similar errors are listed together."""
 
 from raftsched.model.failure_groups import FailureGroup, group_of
 from raftsched.store import rows
@@ -14,12 +14,13 @@ def error_of(execution_row: bytes) -> str:
 
 
 def failure_of(view: View, execution: int, execution_row: bytes) -> FailureGroup | None:
-    """None for an execution that has never failed."""
+    """Returns the class and group of the execution's last error; None if it has never failed."""
     error = error_of(execution_row)
     if not error and not any(execution_row[rows.EXECUTION_FAILURES]):
         return None
     for attempt in shared_attempts.newest_first(view, execution):
-        # The cluster may have put its reason for giving up before the attempt's error, or in its place.
+        # The execution's error may be the attempt's error prefixed with the cluster's reason for giving up, or that
+        # reason alone.
         if attempt.outcome in _FAILED and (start := error.find(attempt.error)) >= 0:
             return group_of(attempt.error_class, error[start:])
     return group_of("", error)

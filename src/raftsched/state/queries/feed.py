@@ -1,4 +1,8 @@
-"""Reads the change feed, and turns its sections into events."""
+"""Reads the change feed and converts it to the events that WatchEvents streams.
+
+The feed has one row for each log entry that changed something. A row consists of sections, and each section becomes one
+event about jobs or executions of one namespace, queue and handler.
+"""
 
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
@@ -14,7 +18,7 @@ from raftsched.store.records import feed_rows
 from raftsched.store.records.feed_rows import FeedHead, Section
 from raftsched.v1 import event_pb2, execution_pb2
 
-# The stored bytes after which a batch ends. An entry's events are never split.
+# A batch ends after this many stored bytes. The events of one log entry are never split between batches.
 BATCH_BYTES = 256 << 10
 
 
@@ -28,7 +32,7 @@ class FeedFilter:
     handler: str = ""
     jobs: frozenset[int] = frozenset()
     counts_only: bool = False
-    # The later holders of these names join `jobs`.
+    # Any job that later takes one of these names is added to `jobs`.
     names: frozenset[str] = frozenset()
 
     def matches(self, section: Section) -> bool:
@@ -41,7 +45,10 @@ class FeedFilter:
 
 
 def with_successors(view: View, wanted: FeedFilter) -> FeedFilter:
-    """Adds the jobs of each name that has a new holder. Jobs stay in the filter, so their deletion is told too."""
+    """Returns the filter, extended by the jobs of each watched name that now belongs to a new job.
+
+    Old jobs stay in the filter, so that their deletion is reported too.
+    """
     namespace, joining = wanted.namespace or DEFAULT_NAME, set[int]()
     for name in wanted.names:
         if (job_key := job_names.current_job(view, namespace, name)) and keys.unpack_id(job_key) not in wanted.jobs:
@@ -50,7 +57,7 @@ def with_successors(view: View, wanted: FeedFilter) -> FeedFilter:
 
 
 def rows_after(view: View, index: int) -> Iterator[tuple[int, bytes]]:
-    """The index and row of each later entry that changed something. Raises FeedPositionLost."""
+    """Yields the log index and feed row of each entry after `index`. Raises FeedPositionLost."""
     check_position(view, index)
     cursor = view.cursor(view.tables.feed)
     if cursor.set_range(keys.pack_id(index + 1)):
@@ -70,7 +77,7 @@ def check_position(view: View, index: int) -> None:
 
 
 def read_batch(view: View, after_index: int, wanted: FeedFilter) -> event_pb2.WatchEventsResponse:
-    """The next events of a committed view, and the index that they reach. Raises FeedPositionLost."""
+    """Returns the next events after `after_index`, with the index to resume from. Raises FeedPositionLost."""
     batch = event_pb2.WatchEventsResponse(index=max(after_index, view.state().applied_index))
     budget_bytes = BATCH_BYTES
     for index, row in rows_after(view, after_index):
@@ -117,7 +124,7 @@ def _ranges_among(section: Section, jobs: frozenset[int]) -> list[tuple[int, int
 
 
 def _ranges(section: Section) -> list[tuple[int, int, int]]:
-    """The section's ids as (job, execution, count), in as few ranges as their order allows."""
+    """Returns the section's ids as ranges (first job, first execution, count), merging consecutive ids."""
     ranges: list[tuple[int, int, int]] = []
     following = None
     for execution, column in section.pieces():

@@ -1,4 +1,7 @@
-"""Reads of one job, by id or name. Each call works on one view and changes nothing."""
+"""Reads one job, by id or by name, and assembles the JobRecord from which the API builds its response.
+
+A job's settings are in its profile, an interned row that all jobs with the same settings share.
+"""
 
 from dataclasses import dataclass
 from functools import lru_cache
@@ -29,7 +32,7 @@ _STATE_OF_FIRED = {
 
 @dataclass(frozen=True, slots=True)
 class JobRecord:
-    """A job with its profile and schedule. `state` is a value of raftsched.v1.JobState; `schedule` None: a one-off."""
+    """A job with its settings and related rows. `state` is a raftsched.v1.JobState. A one-off has no `schedule`."""
 
     id: int
     row: rows.JobRow
@@ -40,32 +43,32 @@ class JobRecord:
     # Set while the job is paused.
     paused_ms: int = 0
     pause_note: str = ""
-    # Set for a job that depends on others.
+    # The upstreams and the dependency rule; None for a job without upstreams.
     wait: Wait | None = None
-    # 0 outside a workflow.
+    # The id of the job's workflow, or 0.
     workflow: int = 0
     etag: str = ""
-    # The job's approximate size in an answer.
+    # The job's approximate size in a response.
     size_bytes: int = 0
     last_execution_row: bytes | None = None
     step: StepName | None = None
-    # Set while a pause holds the overlap queue and the backfill of a COMPLETED job.
+    # When a COMPLETED job was paused, or 0. Such a pause affects only its overlap queue and its backfill.
     held_ms: int = 0
 
     @property
     def waits(self) -> bool:
-        """Whether `row.scheduled_for_ms` is still to come, rather than the time of the newest execution."""
+        """Whether the job is waiting to fire for `row.scheduled_for_ms`. Otherwise that field is not its next run."""
         return self.row.state == rows.JOB_WAITING
 
 
 def get_job(view: View, job: int) -> JobRecord | None:
-    """The job with this id."""
+    """Returns the job with this id, or None."""
     job_row = view.get(view.tables.jobs, keys.pack_id(job))
     return job_record(view, job, job_row) if job_row is not None else None
 
 
 def get_job_as_created(view: View, job: int) -> JobRecord | None:
-    """A job that the newest entry created, as it was before a Fire of the same entry."""
+    """Returns a job that the newest log entry created, as it was before any Fire command in the same entry."""
     job_key = keys.pack_id(job)
     if (job_row := view.get(view.tables.jobs, job_key)) is None:
         return None
@@ -75,13 +78,13 @@ def get_job_as_created(view: View, job: int) -> JobRecord | None:
 
 
 def find_job_by_name(view: View, namespace: str, name: str) -> JobRecord | None:
-    """The newest job that took this name, whatever became of it."""
+    """Returns the newest job that took this name, in whatever state it is; None if there is none."""
     job_key = job_names.current_job(view, namespace, name)
     return get_job(view, keys.unpack_id(job_key)) if job_key is not None else None
 
 
 def jobs_of_name(view: View, namespace: str, name: str) -> set[int]:
-    """The newest job that took this name, and the replaced and pruned jobs of the name that are still kept."""
+    """Returns the ids of the name's current job, and of its replaced or pruned predecessors that are still stored."""
     namespace = namespace or DEFAULT_NAME
     newest = int.from_bytes(job_names.current_job(view, namespace, name) or b"")
     retired = (
@@ -93,7 +96,7 @@ def jobs_of_name(view: View, namespace: str, name: str) -> set[int]:
 
 
 def derived_state(view: View, job_row: bytes) -> int:
-    """A value of raftsched.v1.JobState: once a one-off has fired, its last execution says what became of it."""
+    """Returns the job's raftsched.v1.JobState. For a one-off job that has fired, it follows from the last execution."""
     stored = job_row[rows.JOB_STATE]
     if stored == rows.JOB_CANCELLED:
         return job_pb2.JOB_STATE_CANCELLED
@@ -115,7 +118,7 @@ def derived_state(view: View, job_row: bytes) -> int:
 
 
 def is_recurring(view: View, job_key: bytes, job_row: bytes) -> bool:
-    """Whether the job has a cron or an interval, or follows a job that has one."""
+    """Whether the job has a cron or interval schedule, or is downstream of a job that has one."""
     if job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE:
         return True
     wait = view.get(view.tables.waits, job_key)
@@ -123,17 +126,17 @@ def is_recurring(view: View, job_key: bytes, job_row: bytes) -> bool:
 
 
 def get_profile(view: View, profile: bytes) -> command_pb2.Profile:
-    """The profile with this key. Shared between callers: not to be changed."""
+    """Returns the profile with this key. The message is cached and shared, so callers must not change it."""
     return _decoded_profile(_profile_row(view, profile)[rows.PROFILE.size :])
 
 
 def jitter_of(job: int, profile: command_pb2.Profile) -> int:
-    """The time from a job's tick until it is due, in milliseconds; negative for a job that runs early."""
+    """Returns the job's fixed offset from tick to due time, in milliseconds; negative for a job that runs early."""
     return job_jitter_ms(job, profile.jitter_ms, profile.jitter_ms if profile.jitter_around else 0)
 
 
 def last_execution_row(view: View, job_row: bytes) -> bytes | None:
-    """The row of the job's newest execution, if that is still kept."""
+    """Returns the row of the job's newest execution; None if it has none or retention has removed it."""
     execution_key = job_row[rows.JOB_LAST_EXECUTION]
     return ExecutionReader(view).get(execution_key) if execution_key != keys.NO_EXECUTION else None
 
@@ -174,18 +177,18 @@ def job_record(view: View, job: int, job_row: bytes) -> JobRecord:
 
 
 def _wait(view: View, job: int) -> Wait:
-    """The upstreams of a job."""
+    """Returns the upstreams and the dependency rule of a dependent job."""
     value = view.get(view.tables.waits, keys.pack_id(job))
     if value is None:
-        raise StoreCorrupt(f"job {job} depends on others but nothing says on which")
+        raise StoreCorrupt(f"job {job} has a dependency rule, but its list of upstreams is missing")
     return Wait.unpack(value)
 
 
 def _pause(view: View, job: int) -> tuple[int, str]:
-    """Since when a job is paused, and why."""
+    """Returns when the job was paused, and the note that gives the reason."""
     value = view.get(view.tables.extras, keys.extra(keys.pack_id(job), keys.EXTRA_PAUSE))
     if value is None:
-        raise StoreCorrupt(f"job {job} is paused but nothing says since when")
+        raise StoreCorrupt(f"job {job} is paused, but the record of its pause is missing")
     return rows.PAUSE.unpack_from(value)[0], value[rows.PAUSE.size :].decode()
 
 
@@ -212,16 +215,16 @@ def _decoded_schedule(serialized: bytes) -> command_pb2.Schedule:
     return command_pb2.Schedule.FromString(serialized)
 
 
-# Names that exist before any job uses them, because a job that names none gets them. Their id may not be given yet.
+# The default namespace and queue. They count as existing even before any job has used them and they have an id.
 DEFAULT_NAME = "default"
 _NO_ID = 0
 
 
 def interned_id(view: View, kind: int, text: str, field: str) -> int | None:
-    """The id of a namespace, queue or handler; None for an empty text.
+    """Returns the interned id of a namespace, queue or handler name; None if the name is empty.
 
-    A name that is no longer used gets an id that matches nothing. Raises UnknownName, naming `field`, for a name that
-    was never used.
+    A name that is no longer used gets an id that matches nothing. A name that was never used raises UnknownName for
+    `field`.
     """
     if not text:
         return None

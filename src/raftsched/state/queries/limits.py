@@ -1,4 +1,4 @@
-"""Reads of limits, with the executions leased under each."""
+"""Reads the concurrency and rate limits of queues, tenants and handlers, with their current usage."""
 
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
@@ -11,7 +11,8 @@ from raftsched.store.environment import View
 from raftsched.store.queues import limit_rows
 from raftsched.v1 import limit_pb2
 
-# Counts the executions that are leased or running under a slot; see state/scheduler/limits.py.
+# A function that counts the leased or running executions under a limit, given the limit's slot number; see
+# state/scheduler/limits.py.
 LeasedUnder = Callable[[int], int]
 
 _KINDS = {
@@ -23,7 +24,7 @@ _KINDS = {
 
 @dataclass(frozen=True, slots=True)
 class LimitRecord:
-    """A limit; `leased` executions count against its concurrency now."""
+    """A limit, with the number of leased executions that currently count against its concurrency."""
 
     scope: int
     name: str
@@ -32,7 +33,7 @@ class LimitRecord:
 
 
 def get_limit(view: View, leased: LeasedUnder, scope: int, name: str) -> LimitRecord | None:
-    """The limit of that scope and name."""
+    """Returns the limit with this scope and name, or None."""
     value = view.get(view.tables.limits, keys.limit(scope, name))
     if value is None:
         return None
@@ -43,9 +44,9 @@ def get_limit(view: View, leased: LeasedUnder, scope: int, name: str) -> LimitRe
 def list_limits(
     view: View, leased: LeasedUnder, *, after: tuple[int, str] | None, limit: int
 ) -> Page[LimitRecord, tuple[int, int]]:
-    """In order of scope and name, from the one that follows `after` on: a scope and a name.
+    """Returns a page of limits in order of scope and name, starting after the (scope, name) in `after`.
 
-    The page's `next` has the id of the name instead.
+    The page's `next` is a scope and the interned id of a name. `limit_name` converts that id back.
     """
     items: list[LimitRecord] = []
     size_bytes = 0
@@ -60,7 +61,7 @@ def list_limits(
 
 
 def limit_name(view: View, scope: int, number: int) -> str | None:
-    """The name with that id in a scope; None when it is gone."""
+    """Returns the name with this interned id in a scope; None if there is none."""
     if scope not in _KINDS or number > MOST_INTERNED:
         return None
     name = view.get(view.tables.interned, keys.interned_text(_KINDS[scope], number))

@@ -1,4 +1,8 @@
-"""Finds cron jobs whose passed ticks the state machine cannot settle yet, as after a long outage."""
+"""Finds cron jobs whose past ticks have not been computed yet, as happens after a long outage.
+
+The state machine knows only the ticks that the leader has precomputed. Until it has a job's ticks up to the present, it
+cannot run them or record them as skipped.
+"""
 
 from collections.abc import Iterable
 
@@ -11,7 +15,9 @@ _LIVE = (rows.JOB_WAITING, rows.JOB_AWAITING_TICKS, rows.JOB_PAUSED)
 
 
 def short_schedules(view: View, jobs: Iterable[int], now_ms: int) -> dict[int, int]:
-    """The jobs' schedules whose ticks are not known up to `now_ms`, each with the time up to which they are."""
+    """Returns the jobs' schedules whose ticks are not computed up to `now_ms`, each mapped to the time that
+    they reach.
+    """
     short: dict[int, int] = {}
     for _, row in _recurring(view, jobs):
         table = view.get(view.tables.meta, meta_keys.meta_tick_table(row.schedule))
@@ -23,17 +29,17 @@ def short_schedules(view: View, jobs: Iterable[int], now_ms: int) -> dict[int, i
 
 
 def find_schedule(view: View, schedule: int) -> command_pb2.Schedule | None:
-    """None if a sweep has removed the schedule."""
+    """Returns the schedule with this interned id; None if it was unused and has been removed."""
     stored = view.get(view.tables.schedules, keys.pack_small_id(schedule))
     return command_pb2.Schedule.FromString(stored[rows.SCHEDULE.size :]) if stored is not None else None
 
 
 def awaits_stamp(view: View, jobs: Iterable[int], now_ms: int) -> bool:
-    """Whether a job that starved before `now_ms` is about to be given its next tick."""
+    """Whether any of the jobs ran out of ticks before `now_ms`, and is about to be assigned its next one."""
     return any(
         row.scheduled_for_ms < now_ms
         and view.get(view.tables.meta, meta_keys.meta_stamping(row.schedule)) is not None
-        and view.get(view.tables.starved, keys.awaiting_ticks(row.schedule, job)) is not None
+        and view.get(view.tables.awaiting_ticks, keys.awaiting_ticks(row.schedule, job)) is not None
         for job, row in _recurring(view, jobs)
     )
 

@@ -1,9 +1,13 @@
-"""The occurrence record of a job: what happened to each scheduled time, newest first.
+"""Lists a job's occurrences, newest first: whether each scheduled time was run, queued or skipped.
 
-Four lists are merged by time. Executions of the schedule form a chain in which both ids and times ascend; those that
-were started beside it (triggers, backfills, replays, dependencies that were met) have an index of their own; skipped
-ranges and the overlap queue are in order as they are. Nothing is walked that a page does not look at, except links of
-the chain that are too new.
+Four sources are merged by scheduled time:
+
+* The chain: the job's executions, each linked to the previous one. Those fired by the schedule are in order of time.
+* An index of the executions that are out of order: triggers, backfills, replays and runs started by upstreams.
+* The ranges of skipped ticks.
+* The overlap queue, where occurrences wait for the previous run to finish.
+
+A page reads only its own rows, except that it may have to follow the chain past executions that are too new.
 """
 
 from __future__ import annotations
@@ -24,21 +28,25 @@ from raftsched.store.executions.table import ExecutionReader, beyond_gap
 from raftsched.store.jobs.declarations import with_prefix
 from raftsched.v1 import execution_pb2
 
-# Rows one page looks at; it may then be empty and still say where the next one begins.
+# The most executions of the chain that one page reads. The page may then be empty and still have a next position.
 MAX_EXAMINED = 2_500
-# Single skips that may stand within a range.
+# How many single skipped triggers `range_over` steps over, in search of a range that encloses them.
 _MAX_INNER_SKIPS = 100
 
-# Executions of other causes stand in an index beside the schedule's chain.
+# The causes of executions that the schedule fired. Other executions are listed from the out-of-order index.
 _OF_SCHEDULE = (0, execution_pb2.EXECUTION_CAUSE_SCHEDULE)
 _SCHEDULED_FOR = rows.EXECUTION_SCHEDULED_FOR
-# For one scheduled time, an execution says more than the queue, and the queue more than a skip.
+# The kinds of record. For one scheduled time, an execution takes precedence over a queued occurrence, and that over a
+# skip.
 _EXECUTION, _QUEUED, _SKIPPED = range(3)
 
 
 @dataclass(frozen=True, slots=True)
 class OccurrenceRecord:
-    """Exactly one of `execution`, `skipped` and `queued` says what happened."""
+    """One occurrence, or a range of `count` skipped ones that ends at `last_ms`.
+
+    Exactly one of `execution`, `skipped` (a SkipReason) and `queued` is set.
+    """
 
     scheduled_for_ms: int
     last_ms: int
@@ -49,7 +57,7 @@ class OccurrenceRecord:
 
 
 class OccurrencePosition(NamedTuple):
-    """A page's end. The next page has earlier times, and walks along the chain from there (0: nowhere)."""
+    """Where a page starts: at times before `before_ms`, and at this execution of the chain (0 if none is left)."""
 
     before_ms: int
     execution: int
@@ -58,17 +66,17 @@ class OccurrencePosition(NamedTuple):
 @dataclass(frozen=True, slots=True)
 class OccurrencePage:
     items: list[OccurrenceRecord]
-    # None: there is nothing more.
+    # None on the last page.
     next: OccurrencePosition | None
 
 
 def list_occurrences(
     view: View, job: int, *, start_ms: int, position: OccurrencePosition, limit: int
 ) -> OccurrencePage:
-    """Up to `limit` occurrences from `start_ms` on and before the position, newest first.
+    """Returns up to `limit` occurrences from `start_ms` on and before the position, newest first.
 
-    A skipped range that begins before `start_ms` and reaches beyond it is among them. A range still counts the ticks
-    that a backfill has run since, so an execution may follow with the same time.
+    A skipped range that begins before `start_ms` is included if it reaches that time. A range still counts the ticks
+    that a backfill has run since, so an execution may be listed for the same time.
     """
     scan = _OccurrenceScan(view, keys.pack_id(job), start_ms, position)
     items: list[OccurrenceRecord] = []
@@ -89,28 +97,30 @@ def list_occurrences(
     return OccurrencePage(items, None)
 
 
-# One record of a scheduled time: (kind, id of the execution or first time of the skipped range or 0, row).
+# One record of a scheduled time: its kind; the execution's id, the skipped range's first time, or 0; and its row.
 _Found = tuple[int, int, bytes]
 
 
 class _OccurrenceScan:
-    """Goes back in time through all that is known of a job's occurrences."""
+    """Merges the four sources of a job's occurrences, from newest to oldest, and tracks where the next page starts."""
 
     def __init__(self, view: View, job_key: bytes, start_ms: int, position: OccurrencePosition) -> None:
         self._view = view
         self._job_key = job_key
         self._start_ms = start_ms
         self._before_ms = position.before_ms
-        # The newest link of the chain that is not settled: from there the next page goes on.
+        # The newest execution of the chain that has not been returned yet. The next page starts there.
         self.chain_from = position.execution
         self.examined = 0
-        # Too many rows were looked at; everything from `reached_ms` on has been.
+        # Whether the scan stopped at MAX_EXAMINED. It is then complete only for times from `reached_ms` on.
         self.stopped = False
         self.reached_ms = position.before_ms
+        # For each execution that was read ahead but not yet returned: its scheduled time, and the id to resume at after
+        # it.
         self._links: list[tuple[int, int]] = []
 
     def by_time(self) -> Iterator[tuple[int, list[_Found]]]:
-        """Each time with everything that happened to it, newest first."""
+        """Yields each scheduled time with all its records, newest first."""
         merged = heapq.merge(
             self._chain(), self._out_of_order(), self._skips(), self._queue(), key=lambda found: -found[0]
         )
@@ -128,7 +138,7 @@ class _OccurrenceScan:
             yield time_ms, group
 
     def consume(self, time_ms: int) -> None:
-        """Everything at that time has been told."""
+        """Advances `chain_from`, after the caller has consumed all records from this time on."""
         while self._links and self._links[0][0] >= time_ms:
             self.chain_from = self._links.pop(0)[1]
 
@@ -141,7 +151,7 @@ class _OccurrenceScan:
             if execution_row is None:
                 execution = keys.unpack_id(beyond_gap(self._view, self._job_key, keys.pack_id(execution)))
                 continue
-            # A caller may name any as the position.
+            # The position comes from a client's page token, so it may name an execution of another job.
             if execution_row[rows.EXECUTION_JOB] != self._job_key:
                 return
             previous = keys.unpack_id(execution_row[rows.EXECUTION_PREVIOUS])
@@ -163,14 +173,14 @@ class _OccurrenceScan:
             execution = previous
 
     def _ran_ahead(self, execution: int, execution_row: bytes) -> bool:
-        """A tick that ran while the clock was ahead is out of order in the chain, and stands in the index instead."""
+        """Whether the tick ran while the clock was ahead. Such an execution is listed from the out-of-order index."""
         key = keys.extra_out_of_order(
             self._job_key, keys.unpack_id(execution_row[_SCHEDULED_FOR]), keys.pack_id(execution)
         )
         return self._view.get(self._view.tables.extras, key) is not None
 
     def _skip_link(self, previous: int) -> None:
-        """Passes a link that is listed elsewhere, or was listed before, together with the next link."""
+        """Moves the resume position past an execution that another source or an earlier page lists."""
         if self._links:
             self._links[-1] = (self._links[-1][0], previous)
         else:
@@ -197,7 +207,7 @@ class _OccurrenceScan:
             row = rows.SkippedRow.unpack(value)
             if time_ms < from_ms:
                 return
-            # A range makes room for the backfill of its first tick: it is listed just after that time.
+            # If a range's first tick was backfilled, the range is sorted 1 ms later, so that both records are listed.
             is_backfilled = row.count > 1 and self._has_out_of_order(time_ms)
             if row.last_scheduled_for_ms >= self._start_ms and time_ms + is_backfilled < self._before_ms:
                 yield time_ms + is_backfilled, _SKIPPED, time_ms, value
@@ -213,7 +223,7 @@ class _OccurrenceScan:
 
 
 def skips_before(view: View, job_key: bytes, time_ms: int) -> Iterator[tuple[int, bytes]]:
-    """The first times and rows of the skips that begin before that time, newest first."""
+    """Yields the first time and the row of each skipped range that begins before `time_ms`, newest first."""
     for key, value in rows_beyond(view.cursor(view.tables.skipped), job_key + keys.pack_id(time_ms), backwards=True):
         if not key.startswith(job_key):
             return
@@ -221,19 +231,19 @@ def skips_before(view: View, job_key: bytes, time_ms: int) -> Iterator[tuple[int
 
 
 def range_over(view: View, job_key: bytes, time_ms: int) -> OccurrenceRecord | None:
-    """The skipped range that begins before `time_ms` and tells of that too; None when none does."""
+    """Returns the skipped range that begins before `time_ms` and includes that time, or None."""
     for first_ms, value in islice(skips_before(view, job_key, time_ms), _MAX_INNER_SKIPS):
         row = rows.SkippedRow.unpack(value)
         if row.last_scheduled_for_ms >= time_ms:
             return OccurrenceRecord(first_ms, row.last_scheduled_for_ms, row.count, skipped=row.reason)
-        # Only skipped triggers stand within a range.
+        # Only single skipped triggers can lie inside a range, so any other record ends the search.
         if row.count > 1 or row.reason == execution_pb2.SKIP_REASON_UPSTREAM:
             break
     return None
 
 
 def has_missed_deadline(view: View, row: rows.ExecutionRow) -> bool:
-    """A start deadline cancels the execution of a tick or a trigger, and records its time as skipped."""
+    """Whether the execution was cancelled by its start deadline, which also records its time as skipped."""
     is_tick, reason = row.cause in _OF_SCHEDULE, execution_pb2.SKIP_REASON_START_DEADLINE
     has_deadline = is_tick or row.cause == execution_pb2.EXECUTION_CAUSE_TRIGGER
     if row.status != ExecutionState.CANCELLED or row.attempt or not has_deadline:
@@ -245,7 +255,7 @@ def has_missed_deadline(view: View, row: rows.ExecutionRow) -> bool:
 
 
 def queued_ms(view: View, job_key: bytes) -> list[int]:
-    """The scheduled times of the occurrences in a job's overlap queue."""
+    """Returns the scheduled times of the occurrences in a job's overlap queue."""
     prefix = keys.extra(job_key, keys.EXTRA_WAITING)
     cursor = view.cursor(view.tables.extras)
     waiting = []
@@ -258,7 +268,10 @@ def queued_ms(view: View, job_key: bytes) -> list[int]:
 
 
 def _merge_records(view: View, time_ms: int, found: list[_Found], workers: dict[int, str]) -> OccurrenceRecord | None:
-    """The newest execution counts. If it never started, the record of the reason counts instead."""
+    """Reduces the records of one scheduled time to a single occurrence; None if a skipped range already covers it.
+
+    The newest execution wins. If it was cancelled before it started, the skip record with the reason wins instead.
+    """
     executions = [(number, value) for kind, number, value in found if kind == _EXECUTION]
     skips = [rows.SkippedRow.unpack(value) for kind, _, value in found if kind == _SKIPPED]
     if executions:

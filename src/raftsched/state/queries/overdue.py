@@ -1,4 +1,9 @@
-"""Finds how long a job has been waiting to start, running, or without success: the conditions of timed alert rules."""
+"""Evaluates the time-based alert rules for one job: NEVER_STARTED, RUNS_TOO_LONG and SILENT (no recent success).
+
+The search returns the time since which the job has been waiting to start, running, or without a success. The caller
+compares that time with the rule's threshold. For a dependent job, the search also covers its ancestors: its upstreams,
+their upstreams and so on. A root is an ancestor without upstreams.
+"""
 
 from collections.abc import Callable, Iterable, Iterator
 from functools import cached_property
@@ -16,35 +21,41 @@ from raftsched.store.jobs.declarations import with_prefix
 from raftsched.store.jobs.dependency_rows import Wait
 from raftsched.v1 import alert_pb2, execution_pb2
 
-# The search goes back this far at most. For unfinished executions, it ends after so many finished ones in a row.
+# The search reads at most MAX_EXAMINED executions of a job. A search for unfinished executions also stops after
+# FINISHED_IN_A_ROW consecutive finished ones.
 MAX_EXAMINED = 500
 FINISHED_IN_A_ROW = 16
-# The jobs before a dependent job that are looked at.
+# The most ancestors of a dependent job that are examined.
 MAX_ANCESTORS = 64
 _MAX_EXAMINED_IN_TOTAL = 4 * MAX_EXAMINED
 _LEASED_STATES = (ExecutionState.LEASED, ExecutionState.RUNNING)
 _NEVER_DUE = (execution_pb2.SKIP_REASON_CALENDAR, execution_pb2.SKIP_REASON_UPDATED)
+# The skip reasons of ticks that should have run. Ticks that a calendar or an update removed were never due.
 _MISSED_REASONS = frozenset(execution_pb2.SkipReason.values()).difference(_NEVER_DUE)
+# The skip reasons that count as a failure to start.
 _NOT_STARTED_REASONS = frozenset({execution_pb2.SKIP_REASON_START_DEADLINE, execution_pb2.SKIP_REASON_UPSTREAM})
 _TICKS = (0, execution_pb2.EXECUTION_CAUSE_SCHEDULE, execution_pb2.EXECUTION_CAUSE_TRIGGER)
 
 
 class Since(NamedTuple):
-    """The time from which a rule's threshold counts, which may be in the future, and the execution concerned."""
+    """The time from which a rule's threshold counts, possibly in the future, and the execution concerned, or 0."""
 
     time_ms: int
     execution: int = 0
 
 
 class _HistoryPosition(NamedTuple):
-    """A place in a job's history. Only later executions and later skips count."""
+    """A position in a job's history. Only executions after `execution` and skips after `time_ms` count."""
 
     execution: int = 0
     time_ms: int = 0
 
 
 class OverdueSearch:
-    """Looks at one job, and at those that it waits for. `examined` counts the rows that it has read."""
+    """Searches the history of one job and of its ancestors. `examined` counts the rows read.
+
+    The search of an ancestor is another instance, which charges its reads to the original search.
+    """
 
     def __init__(
         self, view: View, catalog: Catalog, job_key: bytes, job_row: bytes, downstream: "OverdueSearch | None" = None
@@ -62,14 +73,14 @@ class OverdueSearch:
 
     @property
     def awaits_upstreams(self) -> bool:
-        """Whether the answers may change with other jobs, while this job stays as it is."""
+        """Whether the result may change because of an upstream, even if this job does not change."""
         return self._wait is not None and self._job.state not in (rows.JOB_FIRED, rows.JOB_CANCELLED)
 
     def since(self, kind: int, known: Since | None, *, is_open: bool = False) -> Since | None:
-        """None if no breach can begin before the job or one of its upstreams changes.
+        """Returns since when the condition of this alert kind has been true; None if it cannot begin without a change.
 
-        `known` is an earlier answer. It carries the search beyond its depth, and beyond what retention has removed.
-        `is_open` says that it has raised an alert.
+        `known` is the result of an earlier search. It preserves what lies beyond this search's depth, or what retention
+        has removed since. `is_open` says that `known` has raised an alert.
         """
         if self._job.state == rows.JOB_CANCELLED:
             return None
@@ -109,7 +120,10 @@ class OverdueSearch:
             yield number, execution
 
     def _without_execution(self, alerted: Since | None) -> list[Since]:
-        """The occurrences that have no execution to start: queued, passed over, or behind an upstream that is late."""
+        """Returns the occurrences that should have started but have no execution.
+
+        They are in the overlap queue, were skipped, or wait for an upstream that is late.
+        """
         missed = list(self._queued())
         if self._wait is None and not any(self._skips(0, _MISSED_REASONS)):
             return missed
@@ -129,7 +143,7 @@ class OverdueSearch:
         return [*missed, *(Since(max(time_ms, self._roots_due_ms())) for time_ms in late_ms)]
 
     def _queued(self) -> Iterator[Since]:
-        """The first occurrence in the overlap queue, if it has a time to keep."""
+        """Yields the first occurrence in the overlap queue, if it is a tick or a trigger and the job is not paused."""
         prefix = keys.extra(self._job_key, keys.EXTRA_WAITING)
         for _, value in islice(with_prefix(self._view, self._view.tables.extras, prefix), 1):
             scheduled_for_ms, cause, _ = rows.WAITING.unpack_from(value)
@@ -138,7 +152,10 @@ class OverdueSearch:
                 yield Since(scheduled_for_ms + self._jitter_ms)
 
     def _newest(self, is_wanted: Callable[[rows.ExecutionRow], bool]) -> tuple[_HistoryPosition, int]:
-        """The place and the lease of the newest such execution. Without any, the place up to which all is known."""
+        """Returns the position and the lease time of the newest execution that `is_wanted` accepts.
+
+        If there is none, returns the position at which the search ended, and 0.
+        """
         position = _HistoryPosition(self._job.last_execution)
         for number, execution in self._history():
             if is_wanted(execution):
@@ -149,11 +166,15 @@ class OverdueSearch:
         return position, 0
 
     def _without_success(self, known: Since | None) -> list[Since]:
-        """The occurrences since the last success. One that was due before that success counts from its end."""
+        """Returns the occurrences since the last success.
+
+        For one that was due earlier, the time is that success's end.
+        """
         job = self._job
         missed: list[Since] = []
         success_ms = 0
-        # Skips count from the last success, or from the oldest execution seen if an unseen one may be a success.
+        # Skips count from the last success. If the search ends before it finds one, they count from the oldest
+        # execution read, because an older one may have succeeded.
         position = _HistoryPosition(job.last_execution)
         for number, execution in self._history():
             if execution.status == ExecutionState.SUCCEEDED:
@@ -177,7 +198,7 @@ class OverdueSearch:
         return [Since(max(one.time_ms, success_ms), one.execution) for one in missed]
 
     def _is_abandoned(self, execution: rows.ExecutionRow) -> bool:
-        """Whether somebody has cancelled or discarded the execution. A missed start deadline also cancels it."""
+        """Whether a user cancelled or discarded the execution. A cancellation by the start deadline does not count."""
         if execution.status != ExecutionState.CANCELLED:
             return execution.replayed_as == rows.DISCARDED
         return not any(self._skips(execution.scheduled_for_ms - 1, _NOT_STARTED_REASONS))
@@ -195,7 +216,10 @@ class OverdueSearch:
 
     @cached_property
     def _ancestors(self) -> "list[OverdueSearch]":
-        """Depth first, to reach a root soon. The workflow's first step stands in for roots out of reach."""
+        """Searches for up to MAX_ANCESTORS ancestors, found depth first so that a root is reached early.
+
+        If no root is reached, the workflow's first step is used in its place.
+        """
         found: dict[bytes, OverdueSearch] = {}
         stack = id_columns.split_ids(self._wait.upstreams) if self._wait else []
         while stack and len(found) < MAX_ANCESTORS:
@@ -213,13 +237,18 @@ class OverdueSearch:
         return None if job_row is None else OverdueSearch(self._view, self._catalog, job_key, job_row, self)
 
     def _roots_due_ms(self) -> int:
-        """The time of a dependent job that runs once: that of its last root, or of its first if one will do."""
+        """Returns when a one-off dependent job is due: with its last root, or with its first under the rule
+        ANY_SUCCESS.
+        """
         times_ms = [one._job.scheduled_for_ms + one._jitter_ms for one in self._ancestors if one._wait is None]
         needs_one = self._wait is not None and self._wait.rule == Rule.ANY_SUCCESS
         return (min if needs_one else max)(times_ms, default=0)
 
     def _ticks_of_roots(self, after: _HistoryPosition, known: Since | None) -> Iterator[Since]:
-        """A recurring dependent job owes a run for each tick of its roots, however far that tick has come."""
+        """Yields the roots' ticks after a position.
+
+        A recurring dependent job should run for each, even if it never fired.
+        """
         after = after._replace(time_ms=max(after.time_ms, self._job.created_ms - 1))
         for root in self._ancestors:
             if root._wait is not None or not root._job.schedule:
@@ -234,7 +263,7 @@ class OverdueSearch:
                 yield known
 
     def _executions_after(self, after: int, downstream: "OverdueSearch") -> Iterator[rows.ExecutionRow]:
-        """This upstream's executions above an id and since the asker exists, as far as the asker's search may go."""
+        """Yields this ancestor's executions with ids above `after` that fired since the downstream job was created."""
         for number, execution in self._history():
             if number <= after or execution.fired_ms < downstream._job.created_ms:
                 return
@@ -243,7 +272,7 @@ class OverdueSearch:
                 return
 
     def _unstarted_ms(self, after: _HistoryPosition) -> Iterator[int]:
-        """The times of this upstream's occurrences that wait for their start or have missed it."""
+        """Yields the due times of this ancestor's occurrences that are waiting to start or have missed their start."""
         if (self._downstream or self).examined > _MAX_EXAMINED_IN_TOTAL:
             return
         for one in self._unfinished(alert_pb2.ALERT_KIND_NEVER_STARTED, None):

@@ -1,4 +1,4 @@
-"""One page of a list, and the most bytes that a page holds."""
+"""Defines the page that paginated queries return, and its maximum size."""
 
 from dataclasses import dataclass
 from typing import Generic, TypeVar
@@ -6,13 +6,17 @@ from typing import Generic, TypeVar
 Item = TypeVar("Item")
 Position = TypeVar("Position")
 
-# A page stays below the 4 MiB that gRPC clients accept by default, with room for rows to grow as messages.
+# A page stays below the 4 MiB that gRPC clients accept by default, even though messages are larger than stored rows.
 PAGE_MAX_BYTES = 2 * 1024 * 1024
 
 
 @dataclass(frozen=True, slots=True)
 class Page(Generic[Item, Position]):
-    """`next` is the next page's start, None at the end. `examined` counts rows read, `size_bytes` the items' size."""
+    """One page of a list.
+
+    `next` is the position of the next page, or None at the end. `examined` is the number of rows read or, for a search,
+    its cost. `size_bytes` is the approximate size of the items.
+    """
 
     items: list[Item]
     next: Position | None

@@ -1,4 +1,8 @@
-"""Finds out whether a replay under way may bring an UPSTREAM_FAILED job back."""
+"""Finds out whether a replay in progress may still unblock a job that is UPSTREAM_FAILED.
+
+Such a job cannot meet its dependency rule because an upstream failed. If that upstream's dead letter is replayed and
+succeeds, the job runs after all, so its state is not final yet.
+"""
 
 from collections import Counter
 
@@ -9,13 +13,15 @@ from raftsched.store import id_columns, keys, rows
 from raftsched.store.environment import View
 from raftsched.store.jobs.dependency_rows import Ended, Instance, InstanceState, Outcome, Wait
 
-# The reads of dependencies in one search, which reads each at most twice.
+# The most dependency edges that one search reads. It reads each edge at most twice.
 _MAX_EDGES = 10_000
 _FAILED_REPLAY = (ExecutionState.DEAD_LETTER, ExecutionState.CANCELLED)
 
 
 def awaits_replay(view: View, job: JobRecord) -> bool:
-    """Whether a one-off's rule can be met again if the replays under way succeed, also those further upstream."""
+    """Whether a one-off job's rule can still be met if the replays in progress succeed, including those further
+    upstream.
+    """
     if job.row.state != rows.JOB_UPSTREAM_FAILED or job.wait is None or job.wait.recurring:
         return False
     first, edges = keys.pack_id(job.id), 0
@@ -40,19 +46,22 @@ def awaits_replay(view: View, job: JobRecord) -> bool:
 
 
 def _outcomes(view: View, job_key: bytes, wait: Wait) -> dict[bytes, Outcome]:
-    """The ends that the job has been told of, by upstream."""
+    """Returns the upstreams' outcomes that have been propagated to the job, by upstream key."""
     prefix = job_key + keys.NO_INSTANCE
     found = view.get_many(view.tables.waits, [prefix + key for key in id_columns.split_ids(wait.upstreams)])
     return {key.removeprefix(prefix): Outcome.unpack(value) for key, value in found}
 
 
 def _is_final(view: View, upstream: bytes, outcome: Outcome, may_unblock: dict[bytes, bool]) -> bool | None:
-    """Whether nothing under way can change the outcome. None if the upstream's own rule must be judged first."""
+    """Whether no replay in progress can change this outcome.
+
+    None if the upstream's own rule must be evaluated first.
+    """
     job_row = view.get(view.tables.jobs, upstream) if outcome.ended != Ended.SUCCEEDED else None
     if job_row is None or job_row[rows.JOB_STATE] == rows.JOB_CANCELLED:
         return True
     if (execution_row := last_execution_row(view, job_row)) is not None:
-        # A replay that has succeeded counts too, because followers hear of it in later entries.
+        # A replay that has already succeeded counts too, because its outcome reaches downstreams only in later entries.
         is_newer = keys.unpack_id(job_row[rows.JOB_LAST_EXECUTION]) > outcome.execution
         return not is_newer or execution_row[rows.EXECUTION_STATUS] in _FAILED_REPLAY
     own = view.get(view.tables.waits, upstream + keys.NO_INSTANCE)

@@ -1,4 +1,4 @@
-"""Reads the history of a queue."""
+"""Reads a queue's history: a time series of its statistics, in buckets of fixed length that are called steps."""
 
 from raftsched.store.environment import View
 from raftsched.store.queues import history_rows
@@ -6,7 +6,7 @@ from raftsched.store.queues.history_rows import Figures
 
 
 def queue_history(view: View, queue: str, now_ms: int) -> dict[int, Figures]:
-    """The figures by the start of their step, oldest first. Steps before the table's first row are unknown."""
+    """Returns the statistics by bucket start, oldest first. Omits buckets from before the history's first row."""
     table = view.tables.queue_history
     if not (cursor := view.cursor(table)).first():
         return {}

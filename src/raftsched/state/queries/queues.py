@@ -1,4 +1,7 @@
-"""Lists queues in order of name."""
+"""Lists queues with their statistics.
+
+A queue exists if a job or limit names it, it is paused, or a worker serves it.
+"""
 
 from collections.abc import Iterator
 from heapq import merge, nsmallest
@@ -10,17 +13,17 @@ from raftsched.state.scheduler.queues import QueueStats
 from raftsched.store import keys
 from raftsched.store.environment import View
 
-# The most names that one page looks at.
+# The most queue names that one page examines.
 MAX_EXAMINED = 10_000
 
 
 def list_queues(
     view: View, figures: QueueFigures, *, prefix: str, busy: bool, after: str, limit: int
 ) -> Page[QueueStats, str]:
-    """Up to `limit` queues whose names follow `after`. With `busy`, idle queues that are not paused are left out."""
+    """Returns up to `limit` queues whose names follow `after`. With `busy`, omits idle queues that are not paused."""
     start = max(prefix, after + "\0")
     without_jobs = (name for name in [*figures.live.pauses, *figures.live.worker_groups.queues] if name >= start)
-    # A name may come twice: paused and served.
+    # The factor is 2 because a name may occur twice: once as paused and once as served.
     merged = merge(_interned(view, start), nsmallest(2 * (MAX_EXAMINED if busy else limit) + 1, without_jobs))
     items: list[QueueStats] = []
     examined = 0

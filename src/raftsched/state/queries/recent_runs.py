@@ -1,4 +1,4 @@
-"""Reads the short history that job lists show."""
+"""Reads a job's most recent runs and skips, which job lists show as a short history."""
 
 from collections.abc import Iterator
 from heapq import merge
@@ -13,8 +13,11 @@ from raftsched.store.environment import View
 
 
 def recent_runs(view: View, job: JobRecord, count: int) -> list[Found | rows.SkippedRow]:
-    """The newest executions and skipped ranges together. An execution counts from the time when it fired."""
-    # Each execution may lie beyond a gap.
+    """Returns the newest `count` executions and skipped ranges, merged by time.
+
+    An execution's time is when it fired.
+    """
+    # Twice as many links are read, because each execution may be preceded by a gap that retention has left.
     links = islice(chain(view, job.id, job.row.last_execution), 2 * count)
     executions: Iterator[Found | rows.SkippedRow] = ((execution, row) for execution, row, _ in links if row is not None)
     skips = (rows.SkippedRow.unpack(value) for _, value in skips_before(view, keys.pack_id(job.id), keys.MAX_ID))

@@ -1,4 +1,8 @@
-"""Reads the census for the metrics."""
+"""Reads the stored counts that a metrics scrape reports, so that a scrape need not scan the jobs.
+
+They comprise the numbers of paused jobs and dead letters by namespace, and the time of the last success of each watched
+job, which is a job that has metrics of its own.
+"""
 
 import heapq
 from collections.abc import Iterator
@@ -10,12 +14,12 @@ from raftsched.store import keys, rows
 from raftsched.store.environment import View
 from raftsched.store.records.stored_count_rows import WATCHED
 
-# A scrape reads no more rows of one kind.
+# The most rows of one kind that a scrape reads.
 MAX_ROWS = 100_000
 
 
 class WatchedJob(NamedTuple):
-    """A time that does not exist is 0. `awaited_ms` is the first scheduled time since the last success."""
+    """The metrics of one job. `awaited_ms` is its first scheduled time since its last success. A missing time is 0."""
 
     id: int
     namespace: str
@@ -26,12 +30,15 @@ class WatchedJob(NamedTuple):
 
 
 def by_namespace(view: View, kind: bytes) -> dict[str, int]:
-    """`kind` is PAUSED_COUNT or DEAD_COUNT."""
+    """Returns the count for each namespace. `kind` is PAUSED_COUNT or DEAD_COUNT."""
     return {name.decode(): keys.unpack_id(count) for name, count in _rows(view, kind)}
 
 
 def watched_jobs(view: View, *, overdue_before_ms: int, limit: int) -> list[WatchedJob]:
-    """Overdue jobs come first, the latest of them last. The others follow in order of id, so the choice is steady."""
+    """Returns up to `limit` watched jobs, the longest overdue first.
+
+    Jobs that are not overdue follow in order of id, so that successive scrapes report the same jobs.
+    """
 
     def urgency(item: tuple[bytes, bytes]) -> int:
         _, awaited_ms = keys.unpack_pair(item[1])
@@ -46,14 +53,14 @@ def _job(view: View, job_key: bytes, times: bytes) -> WatchedJob:
     ((_, profile),) = view.get_many(view.tables.profiles, [job_row[rows.JOB_PROFILE]])
     success_ms, awaited_ms = keys.unpack_pair(times)
     next_ms = job.scheduled_for_ms if job.state == rows.JOB_WAITING else 0
-    # The next run is the earlier time after the clock was set back.
+    # The next run can be earlier than the stored time if the clock was set back.
     awaited_ms = min(filter(None, (awaited_ms, next_ms)), default=0)
     namespace = decode_profile(job.profile, profile).message.namespace
     return WatchedJob(keys.unpack_id(job_key), namespace, job.name, success_ms, next_ms, awaited_ms)
 
 
 def _rows(view: View, kind: bytes) -> Iterator[tuple[bytes, bytes]]:
-    cursor = view.cursor(view.tables.census)
+    cursor = view.cursor(view.tables.stored_counts)
     if cursor.set_range(kind):
         for key, value in takewhile(lambda item: item[0].startswith(kind), islice(cursor.iternext(), MAX_ROWS)):
             yield key[keys.AFTER_KIND], value

@@ -1,4 +1,4 @@
-"""Counts a queue's work that is not due yet. Each count stops after some tens of milliseconds."""
+"""Counts a queue's work that is not due yet: retries and scheduled jobs. A count stops after about 40 ms."""
 
 from collections.abc import Iterator
 from functools import cache
@@ -12,13 +12,13 @@ from raftsched.store.environment import View
 from raftsched.store.id_ranges import consecutive_keys
 from raftsched.v1 import execution_pb2
 
-# In about microseconds.
+# The budget of one count, in roughly microseconds.
 MAX_WORK = 40_000
 _ROW_WORK = 3
 
 
 class Count(NamedTuple):
-    """With `is_partial`, the true number may be larger."""
+    """A count. If `is_partial`, the budget ran out, and the true number may be larger."""
 
     number: int
     is_partial: bool
@@ -32,7 +32,7 @@ def count_retrying(view: View, queue: str) -> Count:
 
 
 def count_scheduled(view: View, queue: str, now_ms: int) -> Count:
-    """Counts the jobs whose next run lies ahead."""
+    """Counts the queue's jobs whose next run is in the future."""
     is_of_queue = cache(lambda profile: get_profile(view, profile).queue == queue)
     number = work = 0
     for key, value in _rows_ahead(view, now_ms):

@@ -1,4 +1,4 @@
-"""Says why a job or an execution that is due does not start, where workers are the reason."""
+"""Explains why a due job or execution does not start, if the reason is a lack of suitable workers."""
 
 from collections.abc import Callable, Sequence
 
@@ -11,12 +11,12 @@ from raftsched.state.queries.jobs import JobRecord, get_profile
 from raftsched.store import keys, rows
 from raftsched.store.environment import View
 
-# The different sets of handlers with which workers serve a queue.
+# A function that returns the distinct sets of handlers that workers offer for a queue.
 WorkerGroupsOf = Callable[[str], Sequence[HandlerSet]]
 
 
 def execution_wait_reason(view: View, worker_groups_of: WorkerGroupsOf, row: rows.ExecutionRow) -> str:
-    """Empty unless the execution is PENDING and waits for more than its turn or a limit."""
+    """Returns why no worker can take a PENDING execution; empty if it only waits in its queue or for a limit."""
     if row.status != ExecutionState.PENDING:
         return ""
     reason = _lack_of_workers(worker_groups_of, get_profile(view, keys.pack_small_id(row.profile)))
@@ -27,7 +27,7 @@ def execution_wait_reason(view: View, worker_groups_of: WorkerGroupsOf, row: row
 
 
 def job_wait_reason(view: View, worker_groups_of: WorkerGroupsOf, job: JobRecord) -> str:
-    """The reason of the job's newest execution, or of an occurrence that is overdue behind a backlog."""
+    """Returns why no worker can take the job's newest execution, or its due occurrence that has not fired yet."""
     newest = get_execution(view, job.row.last_execution) if job.row.last_execution else None
     reason = execution_wait_reason(view, worker_groups_of, newest.row) if newest is not None else ""
     if not reason and job.waits and job.row.scheduled_for_ms <= view.state().now_ms:

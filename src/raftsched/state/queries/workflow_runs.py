@@ -1,4 +1,9 @@
-"""The runs of a workflow, put together from the occurrence records of its jobs. Nothing is stored for a run."""
+"""Derives the runs of a workflow from the occurrences of its steps. A run itself is not stored.
+
+A run consists of the steps' occurrences with the same scheduled time, and has one cell for each step. Each step is a
+job, and a root is a step without upstreams. For each run, a dependent step stores an instance: its count of the
+upstreams' outcomes so far.
+"""
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
@@ -44,7 +49,7 @@ _OF_UNFIRED_JOB = {
 }
 _BUSY = frozenset({states.RUN_STATE_PENDING, states.RUN_STATE_RUNNING, states.RUN_STATE_RETRYING})
 UNFINISHED = _BUSY | {states.RUN_STATE_WAITING, states.RUN_STATE_PAUSED}
-# The first of these that a step has gives the state of a finished run.
+# The state of a finished run, by the first of these states that any of its steps has.
 _ENDS = {
     states.RUN_STATE_FAILED: states.RUN_STATE_FAILED,
     states.RUN_STATE_CANCELLED: states.RUN_STATE_CANCELLED,
@@ -57,7 +62,7 @@ _MAX_WORK_ITEMS_READ = 1_000
 
 @dataclass(frozen=True, slots=True)
 class GraphNode:
-    """`row` is None once the job has been removed. `upstreams` are positions in the workflow."""
+    """One step of a workflow. `row` is None if its job has been removed. `upstreams` has positions in the workflow."""
 
     name: str
     job: int
@@ -68,18 +73,18 @@ class GraphNode:
 
 @dataclass(frozen=True, slots=True)
 class Cell:
-    """One step in one run."""
+    """The state of one step in one run."""
 
     state: states.RunState
     execution: ExecutionRecord | None = None
     skip_reason: int = 0
-    # The step's record is gone, but a follower could only start after its success.
+    # Whether the step must have succeeded although its record is gone, because a downstream that requires it started.
     has_succeeded: bool = False
 
 
 @dataclass(frozen=True, slots=True)
 class Run:
-    """One cell for each step, in the workflow's order."""
+    """One run of a workflow, with a cell for each step in the workflow's order."""
 
     scheduled_for_ms: int
     cells: Sequence[Cell]
@@ -95,7 +100,7 @@ class Run:
 
 
 class Graph:
-    """The steps of a workflow in one view. Raises WorkflowNotFound."""
+    """The steps of a workflow, as read from one view. Raises WorkflowNotFound if none of its jobs exists."""
 
     def __init__(self, view: View, workflow: int) -> None:
         self.view, self.id = view, workflow
@@ -113,7 +118,7 @@ class Graph:
 
     @property
     def is_paused(self) -> bool:
-        """Whether pauses keep the roots from firing or, after their last run, keep all other steps from starting."""
+        """Whether all roots that can still fire are paused or, if none can, all other steps that can still start."""
         live = (rows.JOB_WAITING, rows.JOB_AWAITING_TICKS, rows.JOB_BLOCKED, *rows.PAUSED_STATES)
         for jobs in (self.roots, self.jobs):
             if found := {row.state for row in jobs.values()}.intersection(live):
@@ -121,13 +126,14 @@ class Graph:
         return False
 
     def runs(self, before_ms: int, limit: int) -> list[Run]:
-        """Up to `limit` runs before that time, newest first."""
+        """Returns up to `limit` runs with scheduled times before `before_ms`, newest first."""
         if not self.recurs:
             run = self.coming_run()
             return [run] if run.scheduled_for_ms < before_ms and any(cell.execution for cell in run.cells) else []
         records = {job: self._newest(job, 0, before_ms, limit) for job in self.roots}
         times_ms = _newest_times_ms(records.values(), limit)
-        # Retention may have removed the roots' records of a run in which a later step is still running, or has failed.
+        # The other steps are searched too. Retention may have removed the roots' records of a run in which a later step
+        # is still running, or has failed.
         start_ms = times_ms[-1] if len(times_ms) == limit else 0
         records |= {job: self._newest(job, start_ms, before_ms, limit) for job in self.jobs if job not in records}
         if not (times_ms := _newest_times_ms(records.values(), limit)):
@@ -139,7 +145,7 @@ class Graph:
         return [self._run(time_ms, [column.get(time_ms) for column in columns], queued) for time_ms in times_ms]
 
     def coming_run(self) -> Run:
-        """The only run of a one-off workflow, or the run that a recurring workflow waits for."""
+        """Returns the only run of a one-off workflow, or the next run of a recurring one."""
         time_ms = min(row.scheduled_for_ms or row.created_ms for row in (self.roots or self.jobs).values())
         if not self.recurs:
             return Run(time_ms, self._infer_successes([self._only_cell(node) for node in self.nodes]))
@@ -157,14 +163,14 @@ class Graph:
         return GraphNode(node_name(view, self.id, position), job, row, wait, upstreams)
 
     def _newest(self, job: int, start_ms: int, before_ms: int, limit: int) -> list[OccurrenceRecord]:
-        """The records of a job's newest `limit` times."""
+        """Returns the occurrences of a job's newest `limit` scheduled times in the range."""
         by_time = groupby(
             self._records(job, start_ms, before_ms, limit + 1), key=lambda record: record.scheduled_for_ms
         )
         return [record for _, records in islice(by_time, limit) for record in records]
 
     def _with_backfill(self, node: GraphNode, cells: dict[int, Cell], times_ms: Sequence[int]) -> dict[int, Cell]:
-        """A root waits for the times that its backfill has yet to run."""
+        """Adds WAITING or PAUSED cells for the times that a root's backfill has yet to run."""
         if (row := self.roots.get(node.job)) is None or row.state == rows.JOB_CANCELLED:
             return cells
         unrun = [time_ms for time_ms in times_ms if time_ms not in cells or not cells[time_ms].execution]
@@ -172,7 +178,7 @@ class Graph:
         return cells | dict.fromkeys(pending_among(self.view, node.job, unrun) if unrun else (), pending)
 
     def _records(self, job: int, start_ms: int, before_ms: int, page_size: int) -> Iterator[OccurrenceRecord]:
-        # The executions of a dependent job are all indexed by time, so its chain need not be walked.
+        # All executions of a dependent job are in the index by scheduled time, so its linked list need not be scanned.
         chain = self.roots[job].last_execution if job in self.roots else 0
         position: OccurrencePosition | None = OccurrencePosition(before_ms, chain)
         while position is not None:
@@ -193,7 +199,10 @@ class Graph:
         return _unfired(node)
 
     def _run(self, time_ms: int, cells: list[Cell | None], queued: "_QueuedOutcomes") -> Run:
-        """Fills in the steps without a record: they wait only if the run can still reach them."""
+        """Builds a run, filling in the steps without a record.
+
+        Such a step is waiting only if the run can still reach it.
+        """
         reaching = []
         for position, node in enumerate(self.nodes):
             if cells[position] is None and self._may_start(node, time_ms):
@@ -210,7 +219,9 @@ class Graph:
         return Run(time_ms, self._infer_successes(filled))
 
     def _may_start(self, node: GraphNode, time_ms: int) -> bool:
-        """Whether a step needs no further end of an upstream: its tick is still to fire, or its rule has an answer."""
+        """Whether a step waits for no upstream in this run: its tick has yet to fire, or its rule is
+        already decided.
+        """
         if node.row is None:
             return False
         if node.wait is None:
@@ -223,7 +234,7 @@ class Graph:
         return verdict is not Verdict.NOT_YET
 
     def _unreached(self, node: GraphNode, time_ms: int) -> Cell:
-        """The cell of a step that has no record and will not start."""
+        """Returns the cell of a step that has no record and will not start."""
         if node.row is None:
             return Cell(states.RUN_STATE_NO_RECORD)
         own = self._instance(node, time_ms)
@@ -239,7 +250,7 @@ class Graph:
         return Instance.unpack(value) if value is not None else Instance()
 
     def _infer_successes(self, cells: list[Cell]) -> list[Cell]:
-        """Marks the steps without a record that an `all_success` follower has started after."""
+        """Sets `has_succeeded` on each step without a record that is upstream of a started ALL_SUCCESS step."""
         started = [position for position, cell in enumerate(cells) if cell.execution]
         while started:
             node = self.nodes[started.pop()]
@@ -251,7 +262,7 @@ class Graph:
 
 
 class _QueuedOutcomes:
-    """The ends and skips that stand in the work list, and so may still start a follower."""
+    """The outcomes and skips in the dependency work queue. They have yet to propagate, and may start a downstream."""
 
     def __init__(self, view: View) -> None:
         work = list(islice(queued_dependency_work(view), _MAX_WORK_ITEMS_READ))
@@ -260,7 +271,10 @@ class _QueuedOutcomes:
         self._jobs = {one.job for one in work if one.kind in (WorkKind.GONE, WorkKind.EXCLUDED)}
 
     def may_contain(self, job: int, time_ms: int) -> bool:
-        """Also true if the list is too long to tell, since a run must not seem to end early."""
+        """Whether an outcome of this job for this run may still be queued.
+
+        Also true if the queue was too long to read, because a run must not appear to finish early.
+        """
         return self._is_cut_off or job in self._jobs or (job, time_ms) in self._ends
 
 

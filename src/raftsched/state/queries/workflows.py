@@ -1,4 +1,4 @@
-"""Reads of workflows: their steps in order of the request, page by page; and the upstreams of an execution."""
+"""Lists workflows, and the steps of one workflow in the order in which they were submitted."""
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
@@ -13,7 +13,7 @@ from raftsched.store.jobs.declarations import workflow_size
 
 @dataclass(frozen=True, slots=True)
 class NodeRecord:
-    """A step, with the names of those it depends on. `job` is None once the job has been removed."""
+    """A step, with the names of its upstreams. `job` is None if the job has been removed."""
 
     name: str
     job: JobRecord | None
@@ -21,7 +21,9 @@ class NodeRecord:
 
 
 def newest_workflows(view: View, before: int) -> Iterator[tuple[int, bytes | None]]:
-    """The workflows below that id, newest first, each with the row of its first job that still exists."""
+    """Yields the ids of workflows under `before`, newest first, each with the row of its first remaining
+    job, or None.
+    """
     cursor, jobs = view.cursor(view.tables.workflows), view.cursor(view.tables.jobs)
     while cursor.prev() if cursor.set_range(keys.pack_id(before)) else cursor.last():
         before = keys.unpack_id(cursor.key()[: keys.ID_BYTES])
@@ -32,7 +34,7 @@ def newest_workflows(view: View, before: int) -> Iterator[tuple[int, bytes | Non
 def list_nodes(
     view: View, workflow: int, size: int, *, first: int, limit: int, max_bytes: int = PAGE_MAX_BYTES
 ) -> Page[NodeRecord, int]:
-    """The steps from position `first` on. `next` is the position of the first not given."""
+    """Returns a page of the workflow's steps from position `first` on. The page's `next` is a position too."""
     items: list[NodeRecord] = []
     size_bytes = 0
     for position in range(first, size):
@@ -48,7 +50,7 @@ def list_nodes(
 
 
 def node_name(view: View, workflow: int, position: int) -> str:
-    """Raises StoreCorrupt when the workflow has no such step."""
+    """Returns the name of the step at this position. Raises StoreCorrupt if there is none."""
     value = view.get(view.tables.workflows, keys.workflow_node(workflow, position))
     if value is None:
         raise StoreCorrupt(f"workflow {workflow} has no node {position}")

@@ -1,7 +1,8 @@
-"""Sorts out the part of a recurring job's history that a rewind has put into the future.
+"""Repairs the part of a recurring job's history that lies in the future after the clock was set back.
 
-Ticks that ran are marked, so they do not run again. Ticks that were skipped lose their record, since they get another
-chance. A long history takes several calls; `context.rewind` holds the position.
+Ticks that ran while the clock was ahead are flagged (ran_ahead.py), so that they do not run again. Ticks that were
+skipped lose their record, because they will come due again. jobs.py calls this module. A long history takes several
+calls, and `context.rewind` stores the position between them.
 """
 
 from raftsched.model.limits import SECOND_MS
@@ -12,7 +13,7 @@ from raftsched.store import keys, rows
 from raftsched.store.executions.table import beyond_gap
 from raftsched.v1 import execution_pb2
 
-# Executions, and skipped ranges, that one call looks at.
+# The most executions, and the most ranges of skipped ticks, that one call reads.
 AT_ONCE = 200
 _OF_SCHEDULE = (0, execution_pb2.EXECUTION_CAUSE_SCHEDULE)
 
@@ -20,9 +21,10 @@ _OF_SCHEDULE = (0, execution_pb2.EXECUTION_CAUSE_SCHEDULE)
 def repair_history(
     context: ApplyContext, timetable: Timetable, job_key: bytes, job_row: bytes, after_ms: int
 ) -> int | None:
-    """Readies the job for its ticks after `after_ms`. Returns its first tick ever, or None to ask for another call.
+    """Flags the job's future ticks that have run, and deletes its records of skipped ticks after `after_ms`.
 
-    The answer is 0 if that tick may lie before the rewind's target, and MAX_MS if the job has had none.
+    Returns None if the history needs another call. Otherwise returns the job's earliest tick: 0 if that may lie before
+    the time that the clock was set back to, and MAX_MS if the job has had no tick.
     """
     rewind, job = context.rewind, keys.unpack_id(job_key)
     if rewind.scanned_job != job:
@@ -36,7 +38,10 @@ def repair_history(
 
 
 def newest_tick_ms(context: ApplyContext, job_row: bytes) -> int:
-    """The newest tick that has come and fired since the rewind, perhaps between two calls of `repair_history`; else 0."""
+    """Returns the newest tick that came due and fired after the rewind, or 0.
+
+    The job keeps running during the repair, so it may fire between two calls of `repair_history`.
+    """
     execution_key = job_row[rows.JOB_LAST_EXECUTION]
     for _ in range(AT_ONCE):
         is_new = keys.unpack_id(execution_key) > context.rewind.last_execution
@@ -51,20 +56,21 @@ def newest_tick_ms(context: ApplyContext, job_row: bytes) -> int:
 
 
 def _is_ahead(context: ApplyContext, tick_ms: int) -> bool:
-    """Notes a tick of the history, and tells whether it lies beyond the rewind's target."""
+    """Whether the tick is later than the time that the clock was set back to. Also updates `rewind.earliest_ms`."""
     rewind = context.rewind
     rewind.earliest_ms = min(rewind.earliest_ms, tick_ms) if tick_ms > rewind.to_ms else 0
     return tick_ms > rewind.to_ms
 
 
 def _flag_future_ticks(context: ApplyContext, job_key: bytes) -> bool:
+    """Flags the future ticks that have executions, newest first. Returns whether the scan is complete."""
     rewind = context.rewind
     for _ in range(AT_ONCE):
         if not rewind.scan_at:
             break
         execution_key = keys.pack_id(rewind.scan_at)
         execution_row = context.executions.get(execution_key)
-        # Reading an execution is as much work as writing a row.
+        # The read is charged to the command's budget, because it costs as much as writing a row.
         context.writer.written_rows += 1
         if execution_row is None:
             rewind.earliest_ms = 0
@@ -77,12 +83,14 @@ def _flag_future_ticks(context: ApplyContext, job_key: bytes) -> bool:
         if _is_ahead(context, tick_ms):
             ran_ahead.note(context, job_key, tick_ms, execution_key)
         elif not ran_ahead.has_run(context, job_key, tick_ms):
-            # Ticks without a mark ascend, so all older ones are in the past too.
+            # Apart from ticks flagged by an earlier rewind, ticks ascend with execution ids. All older executions are
+            # therefore in the past too.
             rewind.scan_at = 0
     return not rewind.scan_at
 
 
 def _retract_skips(context: ApplyContext, timetable: Timetable, job_key: bytes, after_ms: int) -> bool:
+    """Deletes or shortens the job's skipped ranges after `after_ms`. Returns whether none is left to repair."""
     table = context.tables.skipped
     for _ in range(AT_ONCE):
         cursor = context.writer.cursor(table)
@@ -100,12 +108,12 @@ def _retract_skips(context: ApplyContext, timetable: Timetable, job_key: bytes, 
 
 
 def _cut(timetable: Timetable, first_ms: int, skipped: rows.SkippedRow, until_ms: int) -> rows.SkippedRow:
-    """The part of a skipped range up to that time."""
+    """Returns the part of a range of skipped ticks that lies at or before `until_ms`."""
     if not timetable.is_interval and timetable.holds(first_ms):
         last_ms, _, more = timetable.latest(first_ms, until_ms)
         if timetable.after(last_ms) is not None:
             return rows.SkippedRow(skipped.reason, 1 + more, last_ms)
-    # The ticks are taken as evenly spaced. That is exact for an interval, and an estimate for an irregular cron.
+    # The ticks are assumed to be evenly spaced. That is exact for an interval, and an estimate for an irregular cron.
     span_ms, gaps = skipped.last_scheduled_for_ms - first_ms, max(1, skipped.count - 1)
     more = (until_ms - first_ms) * gaps // span_ms
     length_ms = more * span_ms // gaps

@@ -1,4 +1,8 @@
-"""Repairs jobs after a rewind: each waits for its first occurrence by the corrected clock."""
+"""Repairs jobs after the clock was set back, so that each waits for its next occurrence by the corrected clock.
+
+The sweep in steps.py calls `repair_schedule` and `repair_job` for each row. "The target" below is the time that the
+clock was set back to, `context.rewind.to_ms`.
+"""
 
 from dataclasses import replace
 
@@ -14,14 +18,18 @@ from raftsched.store import keys, rows
 from raftsched.store.jobs import retirement_flags
 from raftsched.store.jobs.dependency_rows import Kept
 
-# A job that was to run "now" has the time of the node that took it. Nodes' clocks are closer than this.
+# A `run_at` this close to the creation time is taken to mean "now". Such a time comes from the clock of the node that
+# received the call, and nodes' clocks differ by less than this.
 _NOW_WITHIN_MS = 2_000
-# Looking at a job that waits is as much work as writing so many rows.
+# Examining a recurring job is charged to the command's budget as this many written rows.
 _ROWS_PER_JOB = 2
 
 
 def repair_schedule(context: ApplyContext, key: bytes, _value: bytes) -> None:
-    """Drops a table's ticks beyond the rewind's target, since earlier ones may be missing. The leader refills it."""
+    """Drops a cron schedule's precomputed ticks after the target. The leader then computes them again.
+
+    The stored ticks cannot be used, because those just after the target may have been trimmed or never computed.
+    """
     context.writer.written_rows += 1
     if context.ticks.rules.is_used(keys.unpack_small_id(key)):
         _cut_table(context, context.catalog.schedule(key))
@@ -34,7 +42,7 @@ def _cut_table(context: ApplyContext, schedule: Schedule) -> None:
 
 
 def repair_job(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
-    """Returns True if the job needs another call."""
+    """Repairs one job of any kind. Returns True if the job needs another call."""
     state = job_row[rows.JOB_STATE]
     if state in (rows.JOB_FIRED, rows.JOB_CANCELLED):
         return False
@@ -48,7 +56,7 @@ def repair_job(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
 
 
 def _repair_one_off(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
-    """A time that the caller named stays. A time that was counted from a wrong "now" moves."""
+    """Moves a one-off job back if its time was relative ("now", or a delay). An absolute `run_at` stays."""
     created_ms = rows.number_at(job_row, rows.JOB_CREATED_MS)
     excess_ms = context.rewind.excess_ms(created_ms, context.now_ms)
     if not excess_ms:
@@ -67,7 +75,11 @@ def _repair_one_off(context: ApplyContext, job_key: bytes, job_row: bytes) -> No
 
 
 def _repair_dependent(context: ApplyContext, job_key: bytes) -> None:
-    """Ticks that fire from now on are newer than every instance that was dropped."""
+    """Moves a dependent job's `dropped_ms` back to the target, if it lies in the future.
+
+    `dropped_ms` is the newest tick whose dependency state was discarded. Ticks that fire from now on must count as
+    newer than that.
+    """
     key = job_key + keys.LAST_ID
     value = context.writer.get(context.tables.waits, key)
     if value is not None and (kept := Kept.unpack(value)).dropped_ms > context.now_ms:
@@ -89,7 +101,7 @@ def _repair_recurring(context: ApplyContext, job_key: bytes, job_row: bytes) -> 
     if first_ms is None:
         return True
     if schedule.every_ms and not began_ahead:
-        # An interval's start is not stored: its first tick stands for it.
+        # An interval's start time is not stored, so the job's earliest tick serves as the lower bound.
         after_ms = max(after_ms, first_ms - 1)
     job_row = _repair_timestamps(context, job_key, job_row)
     if job_row[rows.JOB_STATE] == rows.JOB_COMPLETED:
@@ -99,7 +111,7 @@ def _repair_recurring(context: ApplyContext, job_key: bytes, job_row: bytes) -> 
 
 
 def _repair_completed(context: ApplyContext, schedule: Schedule, job_key: bytes, job_row: bytes) -> bool:
-    """The job stays completed and keeps its skips. A new schedule may then begin at once."""
+    """Repairs a job that stays COMPLETED. It keeps its skipped ticks, and a later new schedule can begin at once."""
     if history.repair_history(context, context.ticks.timetable(schedule), job_key, job_row, keys.MAX_MS) is None:
         return True
     job_row = rows.changed_job(_repair_timestamps(context, job_key, job_row), scheduled_for_ms=context.rewind.to_ms)
@@ -108,7 +120,7 @@ def _repair_completed(context: ApplyContext, schedule: Schedule, job_key: bytes,
 
 
 def _repair_timestamps(context: ApplyContext, job_key: bytes, job_row: bytes) -> bytes:
-    """Takes the times of the job's past events out of the future. Returns the job's row."""
+    """Moves the job's future timestamps of creation, pause, trigger and schedule change back. Returns its row."""
     writer, extras, now_ms, to_ms = context.writer, context.tables.extras, context.now_ms, context.rewind.to_ms
     for kind in (keys.EXTRA_SCHEDULED_SINCE, keys.EXTRA_LAST_TRIGGER):
         if _extra(context, job_key, kind) > now_ms:
@@ -124,17 +136,17 @@ def _repair_timestamps(context: ApplyContext, job_key: bytes, job_row: bytes) ->
 
 
 def _repair_backlog(context: ApplyContext, schedule: Schedule, job_key: bytes, job_row: bytes) -> None:
-    """The job is behind even by the corrected clock, and keeps its tick."""
+    """Repairs a job whose next tick is overdue even by the corrected clock. The job keeps waiting for that tick."""
     if job_row[rows.JOB_STATE] == rows.JOB_WAITING and _extra(context, job_key, keys.EXTRA_PACED):
         due_entry.remove(context, job_key, job_row)
         due_entry.put(context, job_key, job_row)
     if not schedule.every_ms and context.ticks.timetable(schedule).before(context.rewind.to_ms + 1) is None:
-        # The table has begun anew, with other numbers.
+        # All stored ticks were dropped, so the new ones will have different sequence numbers.
         context.writer.delete(context.tables.extras, keys.extra(job_key, keys.EXTRA_TICK_NUMBER))
 
 
 def _may_reopen(context: ApplyContext, schedule: Schedule, job_key: bytes, job_row: bytes) -> bool:
-    """Whether a completed job ended only because the clock was ahead, and still has its name and its calendars."""
+    """Whether a job completed only because the clock was ahead, its name is still free, and its calendars exist."""
     job, settings = rows.JobRow.unpack(job_row), context.catalog.profile(job_row[rows.JOB_PROFILE]).message
     return (
         not 0 < settings.max_runs <= _extra(context, job_key, keys.EXTRA_RUNS)
@@ -145,7 +157,7 @@ def _may_reopen(context: ApplyContext, schedule: Schedule, job_key: bytes, job_r
 
 
 def _reopen(context: ApplyContext, schedule: Schedule, job_key: bytes, job_row: bytes) -> bytes:
-    """Turns a completed job into one that has run out of ticks. Returns its row."""
+    """Turns a COMPLETED job into one that is awaiting ticks, and returns its row."""
     profile = context.catalog.profile(job_row[rows.JOB_PROFILE])
     if not context.ticks.use(schedule, 1):
         _cut_table(context, schedule)
@@ -154,13 +166,13 @@ def _reopen(context: ApplyContext, schedule: Schedule, job_key: bytes, job_row: 
         context.names.put(profile.message.namespace, name, job_key)
     job_row = rows.changed_job(job_row, state=rows.JOB_AWAITING_TICKS)
     context.writer.put(context.tables.jobs, job_key, job_row)
-    context.writer.put(context.tables.awaiting_key, job_row[rows.JOB_SCHEDULE] + job_key, b"")
+    context.writer.put(context.tables.awaiting_ticks, job_row[rows.JOB_SCHEDULE] + job_key, b"")
     schedules.request_stamping(context, schedule)
     return job_row
 
 
 def _wait_after(context: ApplyContext, schedule: Schedule, job_key: bytes, job_row: bytes, after_ms: int) -> None:
-    """Lets the job wait for its first tick after that time, or for the table to bring one. It never moves later."""
+    """Moves the job back to its first tick after `after_ms`, or has it await that tick. Never moves a job forward."""
     state, tick_ms = job_row[rows.JOB_STATE], rows.number_at(job_row, rows.JOB_SCHEDULED_FOR)
     if tick_ms <= after_ms:
         return
@@ -169,7 +181,7 @@ def _wait_after(context: ApplyContext, schedule: Schedule, job_key: bytes, job_r
         early_ms = context.catalog.profile(job_row[rows.JOB_PROFILE]).early_ms
         next_ms = next_interval_tick(schedule.every_ms, tick_ms, after_ms)
         if tick_ms - schedule.every_ms > context.rewind.from_ms + early_ms or 0 < schedule.end_ms <= next_ms:
-            # The interval's start is still to come, or its end has come.
+            # The interval starts in the future even by the wrong clock, or has no tick left before its end.
             return
     else:
         next_ms = context.ticks.timetable(schedule).after(after_ms)
@@ -183,9 +195,9 @@ def _wait_after(context: ApplyContext, schedule: Schedule, job_key: bytes, job_r
     context.writer.put(context.tables.jobs, job_key, job_row)
     awaiting_key = job_row[rows.JOB_SCHEDULE] + job_key
     if next_ms is None:
-        context.writer.put(context.tables.awaiting_key, awaiting_key, b"")
+        context.writer.put(context.tables.awaiting_ticks, awaiting_key, b"")
     else:
-        context.writer.delete(context.tables.awaiting_key, awaiting_key)
+        context.writer.delete(context.tables.awaiting_ticks, awaiting_key)
     if state == rows.JOB_WAITING:
         due_entry.put(context, job_key, job_row)
     elif state == rows.JOB_PAUSED:

@@ -1,7 +1,7 @@
-"""Rewinds the replicated clock, and then sweeps the store in bounded steps of Tick.
+"""Sets the replicated clock back, and then repairs stored times in a sweep that Tick advances in bounded steps.
 
-The clock goes back with one entry. Every row stays valid: until the sweep reaches it, its time is merely late.
-The sweep's position is in the store, so any leader continues it. Another rewind starts it over.
+A single log entry sets the clock. Every row stays valid in the meantime: a timer that the sweep has not reached yet
+would merely fire late. The sweep's position is stored, so a new leader continues it. A second rewind restarts it.
 """
 
 from collections.abc import Callable
@@ -14,22 +14,22 @@ from raftsched.state.rules.row_budget import Budget
 from raftsched.store import keys
 from raftsched.store.meta import rewind_rows
 
-# Most rows need no more than a glance, so a step reads this many for each unit of Tick's limit.
+# Most rows need no repair and are cheap to check, so a step reads this many rows for each unit of Tick's limit.
 _ROWS_PER_UNIT = 5
-# Rows that are read before any of them is repaired.
+# The number of rows that are read in one batch, before any of them is repaired.
 _READ_AT_ONCE = 200
 
 
 @dataclass(frozen=True, slots=True)
 class _Phase:
-    """`repair` gets each row of the table with this prefix. It returns True if the row needs another call."""
+    """One phase of the sweep. `repair` gets each row of `table` under `prefix`, and returns True to be called again."""
 
     table: str
     repair: Callable[[ApplyContext, bytes, bytes], bool | None]
     prefix: bytes = b""
 
 
-# Small tables come first. Tick tables must come before the jobs that look up their ticks.
+# Small tables come first. Schedules must be repaired before jobs, which look up their ticks.
 _PHASES = (
     _Phase("deadlines", timers.repair_session, bytes((keys.SESSION_EXPIRY,))),
     _Phase("leases", timers.repair_lease),
@@ -44,7 +44,7 @@ _PHASES = (
 
 
 def begin_rewind(context: ApplyContext, to_ms: int) -> None:
-    """Sets the clock back to that time."""
+    """Sets the replicated clock back to `to_ms`, and starts the sweep."""
     before, state, by_ms = context.rewind, context.state, context.now_ms - to_ms
     context.rewind = replace(
         before,
@@ -57,8 +57,9 @@ def begin_rewind(context: ApplyContext, to_ms: int) -> None:
         phase=1,
         place=b"",
     )
-    # A lane stays parked beyond its time until a lease looks at it. That time must not return to the future, since a
-    # replica that has restarted knows nothing of it.
+    # A lane (a subqueue of ready executions) that a rate limit throttled stays throttled in memory until the next
+    # lease, even after its refill time. Such lanes are released before the clock moves. Otherwise the refill time would
+    # return to the future here, but not on a replica that has restarted and forgotten it.
     context.ready.unthrottle_refilled(context.now_ms)
     context.suspects.unthrottle_refilled(context.now_ms)
     context.now_ms = to_ms
@@ -67,7 +68,7 @@ def begin_rewind(context: ApplyContext, to_ms: int) -> None:
 
 
 def continue_rewind(context: ApplyContext, limit: int) -> None:
-    """Goes on with the sweep, if there is one."""
+    """Advances the sweep by one step, if one is in progress."""
     rewind = context.rewind
     if not rewind.phase:
         return

@@ -1,6 +1,7 @@
-"""Repairs the spans that began while the clock was ahead, such as a backoff. Each keeps the time that it had left.
+"""Repairs timers that were started while the clock was ahead, such as backoffs, run timeouts and session expiries.
 
-Every function takes one row, and leaves it alone unless the span began in what is now the future.
+The sweep in steps.py calls each `repair_…` function with the key and value of one row. A timer that started in what is
+now the future is moved back, so that it keeps the time that it had left. Other rows stay unchanged.
 """
 
 from dataclasses import replace
@@ -15,7 +16,7 @@ from raftsched.store.executions.dedup_rows import DedupRow
 from raftsched.store.jobs.backfill_rows import BackfillRow, backfill_key
 from raftsched.store.queues.limit_rows import LimitRow
 
-# The times of an execution that deadlines count from.
+# The timestamps in an execution's row from which deadlines are computed.
 _ATTEMPT_TIMES = (
     rows.EXECUTION_LEASED_MS,
     rows.EXECUTION_STARTED_MS,
@@ -25,7 +26,7 @@ _ATTEMPT_TIMES = (
 
 
 def repair_session(context: ApplyContext, deadline: bytes, _value: bytes) -> None:
-    """The session gets a whole time to live, which is never less than its worker counts on."""
+    """Shortens the session to one full TTL from now. The worker never assumes that its session lasts longer."""
     session = keys.unpack_deadline(deadline)[2]
     row = context.sessions[session]
     expiry_ms = context.now_ms + row.ttl_ms
@@ -36,14 +37,15 @@ def repair_session(context: ApplyContext, deadline: bytes, _value: bytes) -> Non
 
 
 def repair_lease(context: ApplyContext, key: bytes, value: bytes) -> None:
-    """Moves a lease block with its run timeouts and its executions."""
+    """Moves the times of a lease block, of its run timeouts and of its executions back."""
     block = rows.LeaseRow.unpack(value)
     excess_ms = context.rewind.excess_ms(block.leased_ms, context.now_ms)
     leased_ms = _back(block.leased_ms, excess_ms)
     for timeout_ms in block.run_timeouts_ms:
         deadline = keys.deadline(keys.RUN_TIMEOUT, block.leased_ms + timeout_ms, *keys.unpack_pair(key))
         context.writer.delete(context.tables.deadlines, deadline)
-        # A timeout that was reached moves too: the wrong clock may have put it off until its worker is heard.
+        # An expired timeout is rewritten too, because Tick may have deferred it, by the wrong clock, until the worker's
+        # next heartbeat.
         deadline = keys.deadline(keys.RUN_TIMEOUT, leased_ms + timeout_ms, *keys.unpack_pair(key))
         context.writer.put(context.tables.deadlines, deadline, keys.pack_id(timeout_ms))
     if not excess_ms:
@@ -52,12 +54,12 @@ def repair_lease(context: ApplyContext, key: bytes, value: bytes) -> None:
     execution_keys = sorted(id_columns.split_ids(block.executions))
     moved = [_moved(context, execution_row) for execution_row in context.executions.get_all(execution_keys)]
     context.executions.put_many(execution_keys, moved, same_state=True)
-    # Neighbours share rows, but each was moved by itself.
+    # Consecutive executions share a stored row but were changed one by one, so each is charged to the budget.
     context.writer.written_rows += len(moved)
 
 
 def repair_retry(context: ApplyContext, key: bytes, value: bytes) -> None:
-    """Moves the end of each backoff or snooze in a due row."""
+    """Moves back the end of each backoff or snooze in a row of the due index."""
     if value.startswith(rows.DUE_RETRY):
         for its_key in due.keys_of_row((key, value)):
             _move_retry(context, its_key)
@@ -71,7 +73,7 @@ def _move_retry(context: ApplyContext, key: bytes) -> None:
     excess_ms = context.rewind.excess_ms(max(execution.leased_ms, execution.ended_ms), context.now_ms)
     if not excess_ms:
         return
-    # A lease from before the rewind may have failed after it.
+    # An attempt that was leased before the rewind may have failed after it. Its retry time is then already correct.
     is_correct = context.rewind.to_ms <= execution.ended_ms <= context.now_ms
     retry_ms = execution.changed_ms if is_correct else max(context.now_ms, execution.changed_ms - excess_ms)
     due.remove(context, key)
@@ -82,7 +84,7 @@ def _move_retry(context: ApplyContext, key: bytes) -> None:
 
 
 def repair_limit(context: ApplyContext, key: bytes, value: bytes) -> None:
-    """A rate's bucket fills again from now on."""
+    """Moves back the time of a token bucket's last update, so that the bucket refills from now on."""
     row = LimitRow.unpack(value)
     if excess_ms := context.rewind.excess_ms(row.at_ms, context.now_ms):
         slot = slot_of_row(key, row)
@@ -105,7 +107,7 @@ def repair_backfill(context: ApplyContext, deadline: bytes, _value: bytes) -> No
 
 
 def repair_claim(context: ApplyContext, key: bytes, value: bytes) -> None:
-    """A completed key is kept for its whole time from now on. Rows without a value are the index of expiries."""
+    """Makes a completed dedup key expire one `keep_ms` from now at most. Skips the expiry index's empty rows."""
     if not value:
         return
     claim = DedupRow.unpack(value)
@@ -115,7 +117,7 @@ def repair_claim(context: ApplyContext, key: bytes, value: bytes) -> None:
 
 
 def _move_deadline(context: ApplyContext, deadline: bytes, time_ms: int) -> None:
-    """Does nothing if the deadline has been reached and removed."""
+    """Moves a deadline to `time_ms`. Does nothing if the deadline has already expired and been removed."""
     value = context.writer.get(context.tables.deadlines, deadline)
     if value is not None:
         kind, _, *owner = keys.unpack_deadline(deadline)

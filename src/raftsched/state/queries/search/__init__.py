@@ -1,1 +1,4 @@
-"""Searches by filter, for lists and bulk actions. They depend on the store alone, and can stop and resume anywhere."""
+"""Searches jobs and executions by filter, for list calls and bulk actions.
+
+A search depends only on the store, and can stop and resume at any point. Start at `steps.py`.
+"""

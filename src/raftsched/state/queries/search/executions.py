@@ -1,4 +1,8 @@
-"""Walks through the executions that match a filter: those of all jobs, those of one job, or the dead letters."""
+"""Scans the executions that match a filter: those of all jobs, those of one job, or the dead letters.
+
+A job's executions form a linked list from newest to oldest, and a "link" below is the id of one of them. A scan across
+jobs uses the execution index, which has bitmaps of ids by state, to skip executions that cannot match.
+"""
 
 import heapq
 from collections import Counter
@@ -16,17 +20,20 @@ from raftsched.store.executions import index as execution_index
 from raftsched.store.executions.table import ExecutionReader, IdRange, beyond_gap
 from raftsched.v1.execution_pb2 import ExecutionFilter
 
-# Neighbours that are read at once; a divisor of the index's sections.
+# The number of consecutive ids that are read at once. It must divide the size of a section of the execution index.
 _WINDOW = 128
 _WINDOW_COST = 15
-# The links of a job's history that are followed in search of the start of a walk.
+# The most links of a job's history that are followed to find where a scan starts.
 _LINKS_TRIED = 100
 
 
 def newest_first(
     view: View, wanted: ExecutionFilter, newest_id: int, *, only_failed: bool = False
 ) -> Iterator[Step[int]]:
-    """Starts at `newest_id`, which need not exist. With `only_failed`, executions that never failed may be left out."""
+    """Scans matching executions from `newest_id` down. That execution need not exist.
+
+    With `only_failed`, the scan may omit executions that have never failed.
+    """
     matcher = ExecutionMatcher(view, wanted, needs_error=only_failed)
     links = {job: _link_until(view, job, newest_id) for job in matcher.jobs or ()}
     if not links or None in links.values():
@@ -36,7 +43,7 @@ def newest_first(
 
 
 def of_job(view: View, wanted: ExecutionFilter, link: int) -> Iterator[Step[int]]:
-    """Follows the history of the filter's job, starting at one of its executions."""
+    """Scans the history of the filter's job, from its execution `link` back."""
     return _scan_history(view, ExecutionMatcher(view, wanted), wanted.job_id, link)
 
 
@@ -50,7 +57,7 @@ def _scan_history(view: View, matcher: ExecutionMatcher, job: int, link: int) ->
 
 
 def chain(view: View, job: int, link: int) -> Iterator[tuple[int, bytes | None, int]]:
-    """Each link of a job's history: the id, the row unless it was removed, and the id before it."""
+    """Yields a job's executions from `link` back, as (id, row or None if removed, id of the previous execution)."""
     reader, job_key = ExecutionReader(view), keys.pack_id(job)
     while link:
         execution_row = reader.get(keys.pack_id(link))
@@ -67,7 +74,7 @@ def chain(view: View, job: int, link: int) -> Iterator[tuple[int, bytes | None, 
 def dead_letters(
     view: View, wanted: ExecutionFilter, after: tuple[int, int], *, backwards: bool = False
 ) -> Iterator[Step[tuple[int, int]]]:
-    """The unresolved dead letters of the filter's namespace in the order of their death, beyond a time and an id."""
+    """Scans a namespace's unresolved dead letters in order of failure time, starting past the (time, id) in `after`."""
     namespace_key = view.get(view.tables.interned, keys.interned(keys.NAMESPACE, wanted.namespace))
     if namespace_key is None:
         return
@@ -91,20 +98,20 @@ def dead_letters(
 
 
 def dead_letters_by_job(view: View, namespace: str, most: int) -> Counter[int]:
-    """Counts the newest unresolved dead letters of a namespace."""
+    """Counts the newest `most` unresolved dead letters of a namespace by job id."""
     scan = dead_letters(view, ExecutionFilter(namespace=namespace), (keys.MAX_MS, 0), backwards=True)
     return Counter(rows.number_at(found[1], rows.EXECUTION_JOB) for _, _, found in islice(scan, most) if found)
 
 
 def dead_span_ms(view: View, namespace: int) -> tuple[int, int]:
-    """The times of a namespace's oldest and newest dead letter."""
+    """Returns the failure times of a namespace's oldest and newest unresolved dead letter; zeros if it has none."""
     ends = end_keys(view.cursor(view.tables.dead_letters), keys.pack_small_id(namespace))
     times_ms = [dead_ms for _, dead_ms, _ in map(keys.unpack_dead_letter, ends)]
     return min(times_ms, default=0), max(times_ms, default=0)
 
 
 def _link_until(view: View, job: int, newest_id: int) -> int | None:
-    """The newest link of a job's history up to that id; 0 if there is none, and None if it is hard to find."""
+    """Returns the job's newest execution id up to `newest_id`; 0 if there is none, None if it is too far back."""
     execution_row = ExecutionReader(view).get(keys.pack_id(newest_id))
     if execution_row is not None and rows.number_at(execution_row, rows.EXECUTION_JOB) == job:
         return newest_id
@@ -117,7 +124,7 @@ def _link_until(view: View, job: int, newest_id: int) -> int | None:
 
 
 class _Search:
-    """Reads only the executions that the index cannot rule out. Executions that are not indexed yet are all read."""
+    """A scan across jobs. It reads the executions that the index cannot rule out, and all that are not indexed yet."""
 
     def __init__(self, view: View, matcher: ExecutionMatcher) -> None:
         self._view = view
@@ -145,7 +152,7 @@ class _Search:
                     yield Step(execution - 1, matcher.take_cost())
 
     def _candidates(self, newest: int) -> tuple[list[IdRange], int]:
-        """The next executions to read, up to `newest`, and the id to go on at after them."""
+        """Returns the next id ranges to read, at or below `newest`, and the id at which to continue after them."""
         is_indexed = newest > self._unindexed
         if is_indexed and self._matcher.is_timed:
             self._matcher.cost += LOOKUP_COST
@@ -173,7 +180,7 @@ class _Search:
 
 
 def _ranges(first: int, bits: int) -> list[IdRange]:
-    """The ranges of set bits, as ids. The lowest bit stands for `first`."""
+    """Converts a bitmap to ranges of ids, as (first, count). The lowest bit represents the id `first`."""
     ranges = []
     for ones in f"{bits:b}"[::-1].split("0"):
         if ones:

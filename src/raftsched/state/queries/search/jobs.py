@@ -1,4 +1,4 @@
-"""Walks through the jobs that match a filter, by id or by their next run."""
+"""Scans the jobs that match a filter, in order of id or of next run time."""
 
 from collections.abc import Iterator
 from heapq import merge
@@ -10,14 +10,14 @@ from raftsched.store.cursors import end_keys, rows_beyond
 from raftsched.store.environment import View
 from raftsched.v1 import job_pb2
 
-# The due time, in a position, of jobs without a next run.
+# The due time that a scan position has for jobs without a next run, so that they sort last.
 NEVER_MS = keys.MAX_ID
-# Stands for all retries of a shard at one time. They follow the jobs of that time in the due index.
+# A placeholder job id for all retries of a shard at one time. In the due index they follow the jobs of that time.
 _RETRIES = keys.MAX_ID
 
 
 def by_id(view: View, wanted: job_pb2.JobFilter, after_id: int, *, newest_first: bool = False) -> Iterator[Step[int]]:
-    """Starts beyond `after_id`: 0 for all jobs, or MAX_ID with `newest_first`."""
+    """Scans jobs by id, starting past `after_id`. For all jobs pass 0, or MAX_ID with `newest_first`."""
     matcher = JobMatcher(view, wanted)
     for job_key, job_row in rows_beyond(view.cursor(view.tables.jobs), keys.pack_id(after_id), backwards=newest_first):
         if matcher.matches(job_key, job_row):
@@ -28,7 +28,7 @@ def by_id(view: View, wanted: job_pb2.JobFilter, after_id: int, *, newest_first:
 
 
 def by_next_run(view: View, wanted: job_pb2.JobFilter, after: tuple[int, int]) -> Iterator[Step[tuple[int, int]]]:
-    """Starts after a due time and an id. Jobs without a next run come last."""
+    """Scans jobs by next run, starting after the (due time, id) in `after`. Jobs without a next run come last."""
     after_ms, after_id = after
     if after_ms != NEVER_MS and wanted.state in (job_pb2.JOB_STATE_UNSPECIFIED, job_pb2.JOB_STATE_SCHEDULED):
         yield from _waiting(view, JobMatcher(view, wanted), after)
@@ -41,7 +41,7 @@ def by_next_run(view: View, wanted: job_pb2.JobFilter, after: tuple[int, int]) -
 
 
 def due_span_ms(view: View) -> tuple[int, int]:
-    """The earliest and the latest due time."""
+    """Returns the earliest and the latest time in the due index; zeros if it is empty."""
     cursor = view.cursor(view.tables.due)
     times_ms = [keys.due_ms_of(key) for shard in range(keys.SHARDS) for key in end_keys(cursor, keys.due_shard(shard))]
     return min(times_ms, default=0), max(times_ms, default=0)
@@ -59,10 +59,11 @@ def _waiting(view: View, matcher: JobMatcher, after: tuple[int, int]) -> Iterato
 
 
 def _due_in(view: View, shard: int, after: tuple[int, int]) -> Iterator[tuple[int, int]]:
-    """The due times and ids of a shard's jobs."""
+    """Yields the (due time, id) of each of a shard's jobs that comes after `after`, in order."""
     after_ms, after_id = after
     cursor = view.cursor(view.tables.due)
-    # Neighbours share a row, which has the key of the first.
+    # Jobs with consecutive ids share a row under the first one's key, so the seek starts at the lowest id that such a
+    # row could have.
     first_key = keys.pack_id(after_id - after_id % keys.ADJACENT_IDS)
     has_row = cursor.set_range(keys.due_from(shard, after_ms)[: keys.DUE_JOB.start] + first_key)
     while has_row and cursor.key().startswith(keys.due_shard(shard)):

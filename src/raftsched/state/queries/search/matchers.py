@@ -1,4 +1,4 @@
-"""Decides whether a job or an execution matches a filter, and counts the work of deciding."""
+"""Evaluates job and execution filters on stored rows, and adds up the cost so that a search can bound its work."""
 
 from google.protobuf.timestamp_pb2 import Timestamp
 
@@ -12,11 +12,12 @@ from raftsched.store.executions import index as execution_index
 from raftsched.store.jobs.step_names import jobs_between_workflows, step_name
 from raftsched.v1 import execution_pb2, job_pb2
 
-# The costs of looking up a row, of decoding one, and of finding an error's group.
+# The costs, in roughly microseconds, of looking up a row, of decoding one, and of computing an error's failure group.
 LOOKUP_COST = 3
 DECODE_COST = 6
 FAILURE_COST = 15
-# Replicas may run Pythons with different Unicode tables. Latin, Greek and Cyrillic letters fold alike in all of them.
+# Case folding is limited to Latin, Greek and Cyrillic letters, which fold alike in every Python version. Nodes may run
+# Pythons with different Unicode tables.
 _FOLDED = {code: chr(code).casefold() for code in (*range(0x530), *range(0x1E00, 0x1F00))}
 _OF_FIRED = (
     job_pb2.JOB_STATE_ACTIVE,
@@ -27,17 +28,17 @@ _OF_FIRED = (
 
 
 class _Matcher:
-    """The conditions that both filters have. Valid while nothing is written."""
+    """Evaluates the conditions that job and execution filters share. It caches lookups, so a write invalidates it."""
 
     def __init__(self, view: View, wanted: job_pb2.JobFilter | execution_pb2.ExecutionFilter) -> None:
-        # The work since `take_cost`. Walks add their own.
+        # The cost since the last call of `take_cost`. Scans add the cost of their own reads.
         self.cost = 0
         self._view = view
         self._names = {field: name for field in ("namespace", "queue", "handler") if (name := getattr(wanted, field))}
         self._profiles: dict[bytes, bool] = {}
         self._name_part = _folded(wanted.name_contains)
         self._step_part = _without_slash_spaces(self._name_part) if wanted.search_steps else ""
-        # Most jobs are no steps, and their neighbours are ruled out without a lookup.
+        # A cached range of job ids that belong to no workflow. Most jobs are not steps, so this saves most lookups.
         self._no_steps = range(0)
         self._labels = dict(wanted.labels)
         self._packed_labels = [rows.pack_job_tail("", [pair]) for pair in self._labels.items()]
@@ -57,7 +58,7 @@ class _Matcher:
         return known
 
     def _tail_matches(self, job_key: bytes, job_row: bytes) -> bool:
-        """Checks the name and the labels."""
+        """Whether the job's name and labels, which are at the end of its row, match."""
         for packed in self._packed_labels:
             if packed not in job_row:
                 return False
@@ -113,7 +114,10 @@ class JobMatcher(_Matcher):
 
 
 class ExecutionMatcher(_Matcher):
-    """`jobs` are the jobs that the filter names; None if it names none."""
+    """Evaluates an ExecutionFilter.
+
+    `jobs` has the ids of the jobs that the filter names, or is None if it names none.
+    """
 
     def __init__(self, view: View, wanted: execution_pb2.ExecutionFilter, *, needs_error: bool = False) -> None:
         super().__init__(view, wanted)
@@ -130,7 +134,9 @@ class ExecutionMatcher(_Matcher):
         self.until_ms = _bound_ms(wanted.until) if wanted.HasField("until") else keys.MAX_MS
 
     def kinds(self) -> list[int] | None:
-        """The kinds under which the index has every match; None if plain successes can match."""
+        """Returns the execution index's bitmaps that cover all matches; None if successes, which have none,
+        can match.
+        """
         if ExecutionState.SUCCEEDED in self._states and not self._needs_error:
             return None
         kinds = [kind for kind in execution_index.KINDS if kind in self._states]
@@ -142,7 +148,7 @@ class ExecutionMatcher(_Matcher):
         return self.since_ms <= latest_ms and earliest_ms < self.until_ms
 
     def may_match(self, segment: execution_columns.Segment) -> bool:
-        """False if the columns alone rule out all of these executions."""
+        """Whether any execution in a segment (a run of consecutive ids) can match, judging by its columns alone."""
         self.cost += LOOKUP_COST
         if segment.status not in self._states or not any(map(segment.jobs.__contains__, self._job_keys)):
             return False
@@ -193,10 +199,10 @@ def _folded(text: str) -> str:
 
 
 def _without_slash_spaces(text: str) -> str:
-    """People type "import / prices" with and without the spaces."""
+    """Removes spaces around slashes, because users type "import / prices" both with and without them."""
     return text.replace(" /", "/").replace("/ ", "/")
 
 
 def _bound_ms(bound: Timestamp) -> int:
-    """Rounds up, since stored times are whole milliseconds."""
+    """Converts a filter's time to milliseconds. Rounds up, because stored times are whole milliseconds."""
     return min(max(bound.seconds * 1_000 - -bound.nanos // 1_000_000, 0), keys.MAX_MS)

@@ -1,4 +1,7 @@
-"""A search is a walk of small steps, so its caller decides how much work to do at once."""
+"""Defines the protocol of a search: a generator of small steps, each with its cost and a position to resume from.
+
+The caller thus decides how much work to do at once, even if matches are rare.
+"""
 
 from collections.abc import Iterable
 from typing import Generic, NamedTuple
@@ -7,21 +10,24 @@ from raftsched.state.queries.pages import Page, Position
 
 # The id and the row of a job or an execution.
 Found = tuple[int, bytes]
-# A walk that finds nothing yields a step after this much work. A cost of 1 is about a microsecond.
+# A scan that finds no match still yields a step after this much work. A cost of 1 is about a microsecond.
 STEP_COST = 40
 
 
 class Step(NamedTuple, Generic[Position]):
-    """A walk that starts at `position` yields this step's match, if it has one, and all later matches."""
+    """One step of a scan. A new scan from `position` yields this step's match, if any, and all later matches."""
 
     position: Position
-    # The work since the step before.
+    # The cost since the previous step.
     cost: int
     found: Found | None = None
 
 
 def take(scan: Iterable[Step[Position]], *, limit: int, max_cost: int) -> Page[Found, Position]:
-    """Up to `limit` matches for about `max_cost`; both are at least 1. The page's `examined` is the cost."""
+    """Collects up to `limit` matches for about `max_cost`; both must be at least 1.
+
+    The page's `examined` is the cost.
+    """
     items: list[Found] = []
     cost = 0
     following = None
