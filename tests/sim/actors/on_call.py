@@ -5,10 +5,10 @@ from collections.abc import Sequence
 
 from google.protobuf.message import Message
 
+from raftsched.api.explain.context import ExplainContext, reason_of
 from raftsched.api.explain.jobs import explain_job
 from raftsched.api.explain.periods import explain_period, minute_period
 from raftsched.api.explain.queues import explain_queue
-from raftsched.api.explain.scene import ExplainContext, reason_of
 from raftsched.api.forecast.load import count_load
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.machine import Machine

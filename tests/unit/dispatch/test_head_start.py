@@ -3,7 +3,7 @@ from pathlib import Path
 
 import pytest
 
-from raftsched.api.jobs.joined_creates import read_created
+from raftsched.api.jobs.create_batcher import read_created
 from raftsched.internal.v1 import command_pb2
 from raftsched.node.engine import Engine
 from raftsched.state.queries.jobs import JobRecord

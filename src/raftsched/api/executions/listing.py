@@ -11,7 +11,7 @@ from raftsched.api.calls.validate import check_namespace
 from raftsched.api.jobs.messages import dead_letter_message, execution_message, timestamp
 from raftsched.api.search.filters import check_execution_filter, resolved_execution_filter
 from raftsched.api.search.paging import Listing, Paging
-from raftsched.api.search.searching import SearchPage, progress
+from raftsched.api.search.search_page import SearchPage, progress
 from raftsched.model.errors import InvalidField, JobNotFound
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.executions import ExecutionRecord, execution_record

@@ -16,11 +16,11 @@ from raftsched.api.jobs.messages import (
     skipped_message,
 )
 from raftsched.api.jobs.names import resolve_job
-from raftsched.api.jobs.unstoppable import DROP_TIMEOUT_S, ShieldedTasks
-from raftsched.api.schedules.left_out import uses_excluding_calendars, with_excluded_ticks
-from raftsched.api.search.holder_pages import jobs_to_page, page_across
+from raftsched.api.jobs.shielded_tasks import DROP_TIMEOUT_S, ShieldedTasks
+from raftsched.api.schedules.excluded_ticks import uses_excluding_calendars, with_excluded_ticks
+from raftsched.api.search.name_history import jobs_to_page, page_across
 from raftsched.api.search.paging import Listing, Paging
-from raftsched.api.search.searching import progress
+from raftsched.api.search.search_page import progress
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.errors import ExecutionNotFound, InvalidField, JobNotFound

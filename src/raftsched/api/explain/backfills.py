@@ -2,7 +2,7 @@
 
 from itertools import islice
 
-from raftsched.api.explain.scene import MAX_BLOCKING, ExplainContext, make_explanation
+from raftsched.api.explain.context import MAX_BLOCKING, ExplainContext, make_explanation
 from raftsched.model.transitions import TERMINAL
 from raftsched.state.queries.backfills import next_pending_ms, running_backfill
 from raftsched.state.queries.jobs import JobRecord, get_job

@@ -1,8 +1,8 @@
 """Explains one execution by its state."""
 
+from raftsched.api.explain.context import ExplainContext, make_explanation
 from raftsched.api.explain.obstacles import lasting_obstacles, obstacles, why_ready_waits
 from raftsched.api.explain.replays import dead_letter_advice
-from raftsched.api.explain.scene import ExplainContext, make_explanation
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.durations import format_duration

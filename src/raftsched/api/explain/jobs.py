@@ -3,10 +3,10 @@
 from itertools import islice
 
 from raftsched.api.explain.backfills import explain_backfill
+from raftsched.api.explain.context import ExplainContext, make_explanation, pause_words, reason_of, remove_advice
 from raftsched.api.explain.executions import explain_execution
 from raftsched.api.explain.obstacles import lasting_obstacles, obstacles
 from raftsched.api.explain.occurrences import explain_annotations, explain_occurrence
-from raftsched.api.explain.scene import ExplainContext, make_explanation, pause_words, reason_of, remove_advice
 from raftsched.api.explain.upstreams import current_instance_ms, failed_upstreams, lost_upstreams, unfinished_upstreams
 from raftsched.api.schedules.preview import registered_plan, runs_left
 from raftsched.model.phrases import caller_name, counted, rough_span

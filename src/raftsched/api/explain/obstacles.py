@@ -5,7 +5,7 @@ from functools import cache
 from itertools import islice
 from typing import Any
 
-from raftsched.api.explain.scene import MAX_BLOCKING, ExplainContext, command_with_name, make_explanation, pause_words
+from raftsched.api.explain.context import MAX_BLOCKING, ExplainContext, command_with_name, make_explanation, pause_words
 from raftsched.model import suspicion
 from raftsched.model.handler_sets import Lack, lack_of, lack_words
 from raftsched.model.phrases import counted

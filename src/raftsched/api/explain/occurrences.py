@@ -1,7 +1,7 @@
 """Explains one scheduled time of a job: a recorded occurrence, or a tick that the schedule moved or left out."""
 
+from raftsched.api.explain.context import ExplainContext, command_with_name, make_explanation
 from raftsched.api.explain.executions import LATE_CAUSES, LATE_REMEDY, explain_execution
-from raftsched.api.explain.scene import ExplainContext, command_with_name, make_explanation
 from raftsched.api.explain.upstreams import failed_upstreams
 from raftsched.model.plans import Plan
 from raftsched.model.schedule_marks import MarkKind

@@ -5,6 +5,7 @@ from dataclasses import dataclass, replace
 from datetime import date, datetime, time, timedelta
 
 from raftsched.api.explain.backfills import explain_backfill
+from raftsched.api.explain.context import MAX_BLOCKING, ExplainContext, make_explanation
 from raftsched.api.explain.jobs import explain_state
 from raftsched.api.explain.occurrences import (
     backfill_remedy,
@@ -12,7 +13,6 @@ from raftsched.api.explain.occurrences import (
     explain_occurrence,
     scheduled_since_ms,
 )
-from raftsched.api.explain.scene import MAX_BLOCKING, ExplainContext, make_explanation
 from raftsched.api.explain.upstreams import open_instance_ms, unfinished_upstreams
 from raftsched.api.schedules.preview import registered_plan, runs_left
 from raftsched.model.errors import InvalidField

@@ -1,8 +1,8 @@
 """Explains a queue by the first execution of each of its lanes."""
 
+from raftsched.api.explain.context import ExplainContext, make_explanation
 from raftsched.api.explain.executions import explain_execution
 from raftsched.api.explain.obstacles import lane_heads, lasting_obstacles, obstacle_kinds
-from raftsched.api.explain.scene import ExplainContext, make_explanation
 from raftsched.model.errors import QueueNotFound
 from raftsched.model.phrases import counted, rough_span
 from raftsched.model.suspicion import ALONE, is_suspect

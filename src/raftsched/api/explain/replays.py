@@ -1,6 +1,6 @@
 """Finds out whether a dead letter can be replayed, and the command that does so."""
 
-from raftsched.api.explain.scene import ExplainContext
+from raftsched.api.explain.context import ExplainContext
 from raftsched.model import levels
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.executions import ExecutionRecord, get_execution

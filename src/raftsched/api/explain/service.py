@@ -8,11 +8,11 @@ from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.calls.validate import check_id, check_queue, timestamp_ms
 from raftsched.api.core_gate import CoreGate, remaining_s
 from raftsched.api.explain.backfills import explain_backfill
+from raftsched.api.explain.context import ExplainContext, make_explanation, reason_of, remove_advice
 from raftsched.api.explain.executions import explain_execution
 from raftsched.api.explain.jobs import explain_job, explain_unfinished
 from raftsched.api.explain.periods import day_period, explain_period, has_records, minute_period
 from raftsched.api.explain.queues import explain_queue
-from raftsched.api.explain.scene import ExplainContext, make_explanation, reason_of, remove_advice
 from raftsched.api.jobs.names import requested_job
 from raftsched.dispatch.cluster_view import ClusterView
 from raftsched.model.errors import ExecutionNotFound, InvalidField, JobNotFound, NoQuorum, QueueNotFound, ReadTimeout

@@ -3,8 +3,8 @@
 from enum import IntEnum
 from itertools import islice
 
+from raftsched.api.explain.context import MAX_BLOCKING, ExplainContext, make_explanation
 from raftsched.api.explain.replays import may_succeed
-from raftsched.api.explain.scene import MAX_BLOCKING, ExplainContext, make_explanation
 from raftsched.model.dag import Rule
 from raftsched.model.phrases import listed
 from raftsched.model.transitions import TERMINAL

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from itertools import islice, takewhile
 
-from raftsched.api.explain.scene import command_with_name
+from raftsched.api.explain.context import command_with_name
 from raftsched.api.health.problems import first_few, problem
 from raftsched.model.alert_words import add_words
 from raftsched.model.alerts import ms_of

@@ -4,7 +4,7 @@ import shlex
 from collections.abc import Collection, Sequence
 from typing import NamedTuple
 
-from raftsched.api.explain.scene import command_with_name
+from raftsched.api.explain.context import command_with_name
 from raftsched.api.health.problems import first_few, problem
 from raftsched.model.handler_sets import HandlerSet, Lack, lack_of, lack_words
 from raftsched.model.phrases import counted

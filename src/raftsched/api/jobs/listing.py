@@ -4,7 +4,7 @@ from raftsched.api.calls.canonical import canonical_bytes
 from raftsched.api.jobs.messages import job_message, run_message
 from raftsched.api.search.filters import check_job_filter, resolved_job_filter
 from raftsched.api.search.paging import Listing, Paging
-from raftsched.api.search.searching import SearchPage, progress
+from raftsched.api.search.search_page import SearchPage, progress
 from raftsched.model.errors import InvalidField
 from raftsched.state.queries.jobs import job_record
 from raftsched.state.queries.recent_runs import recent_runs

@@ -15,14 +15,14 @@ from raftsched.api.calls.unknown_fields import refuse_own_unknown_fields
 from raftsched.api.calls.validate import check_id, timestamp_ms
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.jobs.convert import job_difference
+from raftsched.api.jobs.create_batcher import CreateBatcher, create_each, read_created
 from raftsched.api.jobs.creation import THREAD_FROM_JOBS, convert_request, creation_command, is_plain
-from raftsched.api.jobs.joined_creates import CreateBatcher, create_each, read_created
+from raftsched.api.jobs.equivalent_retries import describes_jobs
 from raftsched.api.jobs.lifecycle import JobLifecycle, require_job, single_job_field
 from raftsched.api.jobs.listing import JobListing
 from raftsched.api.jobs.messages import job_message
 from raftsched.api.jobs.names import checked_name, id_of, resolve_job, resolve_upstreams
-from raftsched.api.jobs.reworded_creates import describes_jobs
-from raftsched.api.jobs.unstoppable import DROP_TIMEOUT_S, ShieldedTasks
+from raftsched.api.jobs.shielded_tasks import DROP_TIMEOUT_S, ShieldedTasks
 from raftsched.api.schedules.preview import DEFAULT_TICKS, MAX_TICKS, preview_new
 from raftsched.api.schedules.recurrence import calendars_for, has_exclusions, no_calendar, uses_calendars
 from raftsched.internal.v1 import command_pb2

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from prometheus_client import PROCESS_COLLECTOR, generate_latest
 from prometheus_client.core import Metric
 
-from raftsched.api.metrics import of_jobs, of_node
+from raftsched.api.metrics import job_families, node_families
 from raftsched.api.metrics.calls import CallMeters
 from raftsched.api.metrics.scrapers import Scrapers
 from raftsched.api.ports import Core
@@ -54,12 +54,12 @@ class Scrape:
     read: Reader = Meter.read
 
     def collect(self) -> Iterator[Metric]:
-        yield from of_node.consensus(self.vitals)
-        yield from of_node.disk(self.vitals, self.store)
-        yield from of_node.setup(self.vitals)
+        yield from node_families.consensus(self.vitals)
+        yield from node_families.disk(self.vitals, self.store)
+        yield from node_families.setup(self.vitals)
         yield from self.calls.collect(self.read)
         yield from PROCESS_COLLECTOR.collect()
-        yield from of_jobs.events(self.machine.tally, self.vitals.now_ms, self.read)
+        yield from job_families.events(self.machine.tally, self.vitals.now_ms, self.read)
         # The stale state of a node that is cut off would raise alerts about a healthy cluster.
         if self.vitals.view.health == cluster_pb2.NODE_HEALTH_SERVING:
             yield from self._state_metrics(self.vitals.now_ms)
@@ -68,10 +68,10 @@ class Scrape:
         try:
             with self.store.read() as view:
                 return [
-                    *of_jobs.queues(queue_figures(view, self.machine.queues, now_ms), view),
-                    *of_jobs.limits(self.machine.queues.limits),
-                    *of_jobs.stored(view, now_ms),
-                    *of_jobs.watched(view, now_ms),
+                    *job_families.queues(queue_figures(view, self.machine.queues, now_ms), view),
+                    *job_families.limits(self.machine.queues.limits),
+                    *job_families.stored(view, now_ms),
+                    *job_families.watched(view, now_ms),
                 ]
         except RaftschedError as error:
             log.warning("a scrape leaves out the state, which cannot be read now: %s", error)

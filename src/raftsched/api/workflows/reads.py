@@ -6,7 +6,7 @@ from typing import cast
 
 from raftsched.api.calls import validate
 from raftsched.api.jobs.messages import execution_message, job_message, optional_timestamp, timestamp
-from raftsched.api.search.holder_pages import page_across
+from raftsched.api.search.name_history import page_across
 from raftsched.api.search.paging import Listing, Paging
 from raftsched.model import levels, limits
 from raftsched.model.errors import InvalidField, WorkflowNotFound

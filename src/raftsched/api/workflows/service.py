@@ -10,8 +10,8 @@ from raftsched.api.calls.unknown_fields import refuse_unknown_fields
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.jobs import delays
 from raftsched.api.jobs.creation import COMMAND_MAX_BYTES, creation_command
+from raftsched.api.jobs.equivalent_retries import describes_workflow
 from raftsched.api.jobs.messages import node_message
-from raftsched.api.jobs.reworded_creates import describes_workflow
 from raftsched.api.search.paging import Listing, Paging
 from raftsched.api.workflows.convert import create_workflow_command
 from raftsched.api.workflows.lifecycle import WorkflowLifecycle, workflow_key

@@ -20,7 +20,7 @@ from raftsched.client import (
     WorkflowSpec,
 )
 from raftsched.client.calls import ensure_calls
-from tests.unit.api.apply.ensure_support import (
+from tests.unit.api.apply.support import (
     MINUTE,
     START,
     declared_rows,

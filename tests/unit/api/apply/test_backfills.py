@@ -8,7 +8,7 @@ import pytest
 
 from raftsched.client import BulkKind, Client, JobSpec, JobState, JobStateForbids, Node, WorkflowSpec
 from raftsched.internal.v1 import command_pb2
-from tests.unit.api.apply.ensure_support import MINUTE, START, differences, etl, follower, lease, outcomes, run_all
+from tests.unit.api.apply.support import MINUTE, START, differences, etl, follower, lease, outcomes, run_all
 from tests.unit.api.bulk.bulk_leader import Leader
 from tests.unit.api.support import Api
 

@@ -19,7 +19,7 @@ from raftsched.client import (
 )
 from raftsched.internal.v1 import command_pb2
 from raftsched.state.rules.jobs import declarations
-from tests.unit.api.apply.ensure_support import (
+from tests.unit.api.apply.support import (
     MINUTE,
     START,
     differences,

@@ -17,7 +17,7 @@ from raftsched.client import (
     WorkflowSpec,
 )
 from raftsched.client.calls.waiting import _Watch
-from tests.unit.api.apply.ensure_support import (
+from tests.unit.api.apply.support import (
     MINUTE,
     START,
     declared_rows,

@@ -8,7 +8,7 @@ from raftsched.client import Client, Explanation, JobSpec, Node, OverlapPolicy, 
 from raftsched.internal.v1 import command_pb2
 from raftsched.state.results import Leased
 from raftsched.state.rules.dependencies import work_queue
-from tests.unit.api.apply.ensure_support import MINUTE, START, lease, outcomes, received, run_all
+from tests.unit.api.apply.support import MINUTE, START, lease, outcomes, received, run_all
 from tests.unit.api.support import Api
 
 MINDFUL = [OverlapPolicy.SKIP, OverlapPolicy.QUEUE, OverlapPolicy.REPLACE]

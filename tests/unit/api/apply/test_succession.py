@@ -20,7 +20,7 @@ from raftsched.client import (
     WorkflowSpec,
 )
 from raftsched.internal.v1 import command_pb2
-from tests.unit.api.apply.ensure_support import (
+from tests.unit.api.apply.support import (
     MINUTE,
     START,
     declared_rows,

@@ -21,7 +21,7 @@ from raftsched.client import (
 )
 from raftsched.client.calls import ensure_calls
 from raftsched.state.commands import update
-from tests.unit.api.apply.ensure_support import (
+from tests.unit.api.apply.support import (
     MINUTE,
     START,
     differences,

@@ -26,7 +26,7 @@ from raftsched.client import (
 from raftsched.client.errors import DisksNearlyFull
 from raftsched.dispatch import bulk_loop
 from raftsched.state.commands import bulk
-from tests.unit.api.apply.ensure_support import expire, run_all
+from tests.unit.api.apply.support import expire, run_all
 from tests.unit.api.bulk.bulk_leader import Leader
 from tests.unit.api.support import Api
 

@@ -3,7 +3,7 @@
 import pytest
 
 from raftsched.client import Client, JobSpec
-from tests.unit.api.apply.ensure_support import follower, lease, outcomes, run_all
+from tests.unit.api.apply.support import follower, lease, outcomes, run_all
 from tests.unit.api.http.support import Http
 from tests.unit.api.support import Api
 

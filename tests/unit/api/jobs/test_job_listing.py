@@ -6,7 +6,7 @@ import grpc
 import pytest
 from google.protobuf.timestamp_pb2 import Timestamp
 
-from raftsched.api.search import searching
+from raftsched.api.search import search_page
 from raftsched.model.limits import BATCH_MAX_JOBS
 from raftsched.v1 import job_pb2, workflow_pb2
 from tests.unit.api.support import START_MS, Api, refused
@@ -136,8 +136,8 @@ async def test_a_token_must_come_from_the_same_list(api: Api) -> None:
 
 
 async def test_a_long_search_answers_short_pages_that_lead_on(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(searching, "PAGE_MAX_COST", 40)
-    monkeypatch.setattr(searching, "SLICE_COST", 10)
+    monkeypatch.setattr(search_page, "PAGE_MAX_COST", 40)
+    monkeypatch.setattr(search_page, "SLICE_COST", 10)
     jobs = [job("common") for _ in range(100)] + [job("rare")]
     (*_, rare) = await create(api, *jobs)
     wanted = job_pb2.JobFilter(handler="rare")
@@ -157,7 +157,7 @@ async def test_large_payloads_make_pages_short_enough_for_any_client(api: Api) -
 
 
 async def test_large_jobs_far_apart_make_pages_as_short(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(searching, "SLICE_COST", 3)
+    monkeypatch.setattr(search_page, "SLICE_COST", 3)
     large = [job("large", payload=bytes(250_000)), job("small"), job("small")]
     await create(api, *large * 20)
     request = job_pb2.ListJobsRequest(page_size=1_000, filter=job_pb2.JobFilter(handler="large"))

@@ -9,7 +9,7 @@ import pytest
 from raftsched.client import Client, IdempotencyConflict, NodeTooOld, OverlapPolicy
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.content_types import JSON, TEXT, UNKNOWN
-from tests.unit.api.apply.ensure_support import received
+from tests.unit.api.apply.support import received
 from tests.unit.api.http.support import NIGHTLY, serving_http
 from tests.unit.api.support import START_MS, Api, running_api
 

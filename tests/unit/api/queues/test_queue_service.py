@@ -4,7 +4,7 @@ from datetime import timedelta
 
 import pytest
 
-from raftsched.api.metrics import of_jobs
+from raftsched.api.metrics import job_families
 from raftsched.client import InvalidField, JobSpec, NodeTooOld, QueueNotFound
 from raftsched.state.queries import backlogs, queues
 from raftsched.state.queries.backlogs import queue_figures
@@ -42,7 +42,7 @@ async def test_due_jobs_that_have_not_fired_count_as_ready(
     assert [one.ready for one in (await client.status()).queues] == [queue.ready]
     assert f"{queue.ready:,} executions has waited 30s" in (await client.explain_queue("default")).summary
     with desk.core.store.read() as view:
-        ready, oldest_s, *_ = of_jobs.queues(queue_figures(view, desk.core.machine.queues, desk.core.now_ms), view)
+        ready, oldest_s, *_ = job_families.queues(queue_figures(view, desk.core.machine.queues, desk.core.now_ms), view)
     assert [metric.samples[0].value for metric in (ready, oldest_s)] == [queue.ready, 30]
 
 

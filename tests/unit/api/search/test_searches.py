@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from raftsched.api.search import searching
+from raftsched.api.search import search_page
 from raftsched.client import Client, ExecutionState, JobOrder, JobSpec, RaftschedError, RetryPolicy, RunOutcome
 from raftsched.v1 import execution_pb2
 from tests.unit.api.search.support import MINUTE, START, fail_next
@@ -15,10 +15,10 @@ from tests.unit.api.support import Api
 from tests.unit.cli.conftest import CommandLine
 
 
-@pytest.fixture(params=[1, searching.PAGE_MAX_COST], ids=["tiny pages", "whole pages"])
+@pytest.fixture(params=[1, search_page.PAGE_MAX_COST], ids=["tiny pages", "whole pages"])
 async def client(api: Api, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Client]:
     """Job n has execution n at minute n: 1, 2, 3 and 7 are dead, 4 will be retried, 5 has succeeded, and 6 runs."""
-    monkeypatch.setattr(searching, "PAGE_MAX_COST", request.param)
+    monkeypatch.setattr(search_page, "PAGE_MAX_COST", request.param)
     async with Client([api.address]) as client:
         for number in range(1, 8):
             await client.create(
@@ -80,7 +80,7 @@ async def test_failures_are_counted_by_group(client: Client) -> None:
     assert (timeouts.error_class, timeouts.pattern, timeouts.handlers) == ("db.Timeout", "row *", ("even", "odd"))
     assert (timeouts.count, timeouts.dead_letters, timeouts.example.id, others.count) == (3, 2, 4, 1)
     assert (timeouts.first_time, timeouts.last_time, found.complete) == (START + MINUTE, START + 4 * MINUTE, True)
-    assert (await client.failures(count_up_to=1)).complete == (searching.PAGE_MAX_COST > 1)
+    assert (await client.failures(count_up_to=1)).complete == (search_page.PAGE_MAX_COST > 1)
     await client.replay([one.execution.id async for one in client.dead_letters(failure_group=timeouts.id)])
     assert [group.count for group in (await client.failures()).groups] == [1, 1]
 

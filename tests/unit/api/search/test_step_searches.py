@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from raftsched.api.search import searching
+from raftsched.api.search import search_page
 from raftsched.client import BulkKind, Client, JobOrder, JobSpec, Node, NodeTooOld, RaftschedError, WorkflowSpec
 from raftsched.model import levels
 from tests.unit.api.bulk.bulk_leader import Leader
@@ -47,11 +47,11 @@ async def test_jobs_executions_and_failures_name_their_step(client: Client) -> N
     assert [one.scheduled_for for one in group.steps] == [START + MINUTE]
 
 
-@pytest.mark.parametrize("page_cost", [1, searching.PAGE_MAX_COST])
+@pytest.mark.parametrize("page_cost", [1, search_page.PAGE_MAX_COST])
 async def test_steps_and_recurring_jobs_are_found(
     client: Client, monkeypatch: pytest.MonkeyPatch, page_cost: int
 ) -> None:
-    monkeypatch.setattr(searching, "PAGE_MAX_COST", page_cost)
+    monkeypatch.setattr(search_page, "PAGE_MAX_COST", page_cost)
     cases: list[tuple[Any, list[int]]] = [
         ({"name_contains": "prices"}, [1]),
         ({"name_contains": "prices", "search_steps": True}, [1, 3]),

@@ -3,7 +3,7 @@
 import pytest
 
 from raftsched.client import Client, ExecutionNotFound
-from tests.unit.api.apply.ensure_support import expire, lease, run_all
+from tests.unit.api.apply.support import expire, lease, run_all
 from tests.unit.api.support import Api
 
 

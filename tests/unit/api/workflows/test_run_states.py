@@ -21,7 +21,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.store import id_columns, keys
 from raftsched.store.records import feed_rows
 from raftsched.v1 import event_pb2
-from tests.unit.api.apply.ensure_support import MINUTE, START, etl, expire, lease, run_all
+from tests.unit.api.apply.support import MINUTE, START, etl, expire, lease, run_all
 from tests.unit.api.bulk.bulk_leader import Leader
 from tests.unit.api.support import Api
 

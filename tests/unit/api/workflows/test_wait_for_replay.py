@@ -6,7 +6,7 @@ import pytest
 
 from raftsched.client import Client, DependencyRule, JobFailed, JobSpec, Node, WaitTimeout
 from raftsched.state.rules.dependencies import work_queue
-from tests.unit.api.apply.ensure_support import lease, run_all
+from tests.unit.api.apply.support import lease, run_all
 from tests.unit.api.support import Api
 
 

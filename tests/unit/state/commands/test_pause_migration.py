@@ -8,7 +8,7 @@ from raftsched.client import Client, JobSpec, Node
 from raftsched.internal.v1 import command_pb2
 from raftsched.state.rules.dependencies import work_queue
 from raftsched.store.jobs.declarations import queued_dependency_work
-from tests.unit.api.apply.ensure_support import MINUTE, lease, run_all
+from tests.unit.api.apply.support import MINUTE, lease, run_all
 from tests.unit.api.support import running_api
 
 

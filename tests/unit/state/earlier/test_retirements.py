@@ -7,7 +7,7 @@ import pytest
 
 from raftsched.client import Client, JobSpec, Node
 from raftsched.internal.v1 import command_pb2
-from tests.unit.api.apply.ensure_support import etl, follower, lease, outcomes, run_all
+from tests.unit.api.apply.support import etl, follower, lease, outcomes, run_all
 from tests.unit.api.support import Api, running_api
 
 

@@ -9,7 +9,7 @@ from raftsched.client import Client, DependencyRule, JobSpec, Node, OverlapPolic
 from raftsched.internal.v1 import command_pb2
 from raftsched.state.results import Leased, Result
 from raftsched.v1 import worker_pb2
-from tests.unit.api.apply.ensure_support import follower, lease, outcomes, run_all
+from tests.unit.api.apply.support import follower, lease, outcomes, run_all
 from tests.unit.api.support import Api
 
 RULES = (DependencyRule.ALL_SUCCESS, DependencyRule.ALL_DONE, DependencyRule.NONE_FAILED)

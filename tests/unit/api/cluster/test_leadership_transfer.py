@@ -17,7 +17,7 @@ from raftsched.state.commands import schedules
 from raftsched.state.results import Result
 from raftsched.store import keys, rows
 from raftsched.v1 import execution_pb2
-from tests.unit.api.apply.ensure_support import MINUTE, START, etl, run_all
+from tests.unit.api.apply.support import MINUTE, START, etl, run_all
 from tests.unit.api.support import START_MS, Api
 
 INDEX = Node("index", JobSpec("index"), depends_on=["mail"])

@@ -10,7 +10,7 @@ from raftsched.state.queries.overdue import OverdueSearch
 from raftsched.state.results import Leased
 from raftsched.store import keys
 from raftsched.v1.alert_pb2 import ALERT_KIND_NEVER_STARTED
-from tests.unit.api.apply.ensure_support import MINUTE, START, etl, follower, lease, outcomes, run_all
+from tests.unit.api.apply.support import MINUTE, START, etl, follower, lease, outcomes, run_all
 from tests.unit.api.bulk.bulk_leader import Leader
 from tests.unit.api.support import Api
 

@@ -8,7 +8,7 @@ import pytest
 
 from raftsched.api.calls.callers import CALLER_KEY
 from raftsched.api.core_gate import CoreGate
-from raftsched.api.jobs import joined_creates
+from raftsched.api.jobs import create_batcher
 from raftsched.api.jobs.service import JobService
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import DisksNearlyFull, IdempotencyConflict, NoQuorum
@@ -47,7 +47,7 @@ class Held:
         self._service = JobService(CoreGate(api.core), lambda: START_MS)
         self._go, self._submit = asyncio.Event(), api.core.submit
         monkeypatch.setattr(api.core, "submit", self._hold)
-        monkeypatch.setattr(joined_creates, "MAX_BATCH_WAIT_S", 1_000)
+        monkeypatch.setattr(create_batcher, "MAX_BATCH_WAIT_S", 1_000)
         self._first = self.create("first")
 
     def create(self, key: str, call: Call | None = None, **fields: object) -> asyncio.Task[Any]:
@@ -97,7 +97,7 @@ async def test_a_caller_who_gives_up_leaves_the_others_alone(held: Held) -> None
 
 
 async def test_a_create_that_hangs_holds_nobody_up(held: Held, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(joined_creates, "MAX_BATCH_WAIT_S", 0.001)
+    monkeypatch.setattr(create_batcher, "MAX_BATCH_WAIT_S", 0.001)
     assert [answer.job.id for answer in await asyncio.gather(*map(held.create, "ab"))] == [1, 2]
     await held.finish()
 

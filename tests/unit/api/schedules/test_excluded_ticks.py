@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from google.protobuf.field_mask_pb2 import FieldMask
 
-from raftsched.api.schedules import left_out as api_left_out
+from raftsched.api.schedules import excluded_ticks as api_left_out
 from raftsched.client import Client
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.calendars import Calendar, CalendarUse

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from raftsched.client import Calendar, Client, IdempotencyConflict, JobSpec, Node, WorkflowSpec
-from tests.unit.api.apply.ensure_support import follower, outcomes
+from tests.unit.api.apply.support import follower, outcomes
 
 A = JobSpec("a", name="a", cron="* * * * *")
 CHAIN = [A, follower("b", "a")]
