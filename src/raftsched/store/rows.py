@@ -147,7 +147,7 @@ RETENTION = struct.Struct(">QB")
 #   EXTRA_WORKFLOW: workflow u64
 #   EXTRA_TICK_NUMBER: the number u64 (see ticks) of the tick that a paused job waits for
 #   EXTRA_OUT_OF_ORDER: empty
-#   EXTRA_GAP: the execution u64 to go on at, see state/rules/retention/gaps.py
+#   EXTRA_GAP: the execution u64 to go on at, see state/rules/executions/gaps.py
 #   EXTRA_SCHEDULED_SINCE: up to when the job had the ticks of an earlier schedule, u64; absent: it has had no other
 #   EXTRA_UNSEARCHED: empty; any number of executions may be under way since before a change of policy
 #   EXTRA_READERS, then an execution: the follower u64 to go on at, see state/rules/dependencies/result_readers.py

@@ -14,8 +14,8 @@ from raftsched.api.workflows.lifecycle import wait_for_operations
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.errors import CalendarChanged, CalendarInUse, EtagMismatch
-from raftsched.state.commands.succession import HOLD_MAX_JOBS
 from raftsched.state.results import Ensured, Rejected
+from raftsched.state.rules.replacement.replace import HOLD_MAX_JOBS
 from raftsched.store import keys
 from raftsched.v1 import apply_pb2, job_pb2
 

@@ -13,7 +13,7 @@ from raftsched.model.errors import ChannelInUse, ChannelNotFound, InvalidField, 
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.alerts import Rule, rules_of_job
 from raftsched.state.results import Done
-from raftsched.state.rules.alerts import channel_health, ledger
+from raftsched.state.rules.alerts import channel_health, lifecycle
 from raftsched.store import keys, rows
 from raftsched.store.records import alert_rows
 from raftsched.v1 import alert_pb2
@@ -67,7 +67,7 @@ def apply_delete_rule(context: ApplyContext, command: alerting_pb2.DeleteAlertRu
 
 def _remove_rule(context: ApplyContext, rule: Rule) -> None:
     for alert in list(rule.open.values()):
-        ledger.resolve(context, alert, alert_pb2.ALERT_END_UNWATCHED)
+        lifecycle.resolve(context, alert, alert_pb2.ALERT_END_UNWATCHED)
     context.alerts.remove_rule(rule)
     context.writer.delete(context.tables.alerts, rule.key)
     context.writer.delete(context.tables.alerts, alert_rows.WINDOWS + rule.key)
@@ -91,7 +91,7 @@ def apply_put_channel(context: ApplyContext, command: alerting_pb2.PutAlertChann
     channel_health.note_put(context, channel.name, has_changed=has_changed)
     if channel.cluster_alarms and not (before and before.cluster_alarms):
         for alarm in context.alerts.alarms.values():
-            ledger.enqueue_alert(context, channel.name, alarm, alerts.RAISED)
+            lifecycle.enqueue_alert(context, channel.name, alarm, alerts.RAISED)
     return Done()
 
 
@@ -115,7 +115,7 @@ def apply_delete_channel(context: ApplyContext, command: alerting_pb2.DeleteAler
 def apply_test_channel(context: ApplyContext, command: alerting_pb2.TestAlertChannel) -> Done:
     """Queues a test message for a channel. Raises ChannelNotFound."""
     _require_channel(context, command.name, "name")
-    ledger.enqueue(context, AlertDelivery(channel=command.name, message_id=command.message_id, type=alerts.TEST))
+    lifecycle.enqueue(context, AlertDelivery(channel=command.name, message_id=command.message_id, type=alerts.TEST))
     return Done()
 
 
@@ -138,12 +138,12 @@ def apply_report(context: ApplyContext, command: alerting_pb2.ReportAlerts) -> D
     _invalidate_earlier_reports(context)
     for number in command.resolved:
         if number in context.alerts.open:
-            ledger.resolve(context, context.alerts.open[number])
+            lifecycle.resolve(context, context.alerts.open[number])
     for alert in command.raised:
         if not alert.rule:
-            ledger.raise_alarm(context, alert)
+            lifecycle.raise_alarm(context, alert)
         elif (rule := context.alerts.rule_of(alert)) and (job_row := _watched_job(context, rule, alert.job_id)):
-            ledger.raise_breach(context, rule, alert.job_id, job_row, alert)
+            lifecycle.raise_breach(context, rule, alert.job_id, job_row, alert)
     return Done()
 
 
@@ -179,6 +179,6 @@ def apply_record_delivery(context: ApplyContext, command: alerting_pb2.RecordDel
     else:
         delivery.ClearField("retry_time")
         delivery.state = alert_pb2.DELIVERY_STATE_FAILED if error else alert_pb2.DELIVERY_STATE_DELIVERED
-    ledger.save_delivery(context, delivery)
+    lifecycle.save_delivery(context, delivery)
     channel_health.note_attempt(context, command, delivery)
     return Done()

@@ -14,13 +14,12 @@ from raftsched.state.context import ApplyContext, check_column
 from raftsched.state.results import CancelNeedsWorker, JobCancelled
 from raftsched.state.rules.dependencies import work_queue
 from raftsched.state.rules.due_index import due, due_entry
-from raftsched.state.rules.executions import completions, lease_blocks, unfinished
+from raftsched.state.rules.executions import completions, gaps, lease_blocks, unfinished
 from raftsched.state.rules.executions.transitions import CANCEL
 from raftsched.state.rules.firing import backfills
 from raftsched.state.rules.jobs import declarations
 from raftsched.state.rules.occurrences import catch_up, overlap, predecessor_runs, skipped
 from raftsched.state.rules.replacement import retired
-from raftsched.state.rules.retention import gaps
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.jobs import retirement_flags
 from raftsched.store.jobs.backfill_rows import running_backfills

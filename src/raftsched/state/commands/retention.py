@@ -24,10 +24,10 @@ from raftsched.state.context import ApplyContext
 from raftsched.state.results import Reclaimed
 from raftsched.state.rules import audit
 from raftsched.state.rules.dependencies.result_readers import ResultReaders, is_finished
+from raftsched.state.rules.executions.gaps import Gaps
 from raftsched.state.rules.executions.transitions import IS_TERMINAL
 from raftsched.state.rules.occurrences import ran_ahead
 from raftsched.state.rules.requests import idempotency_keys
-from raftsched.state.rules.retention.gaps import Gaps
 from raftsched.state.rules.retention.max_executions import CutoffFinder, stored_cutoff
 from raftsched.state.rules.retention.removal import remove_closed_jobs, remove_executions
 from raftsched.store import keys, rows

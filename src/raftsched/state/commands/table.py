@@ -20,7 +20,6 @@ from raftsched.state.commands import (
     ensure,
     grants,
     retention,
-    succession,
     sweep,
     workflow_operations,
     workflows,
@@ -61,6 +60,7 @@ from raftsched.state.results import Result
 from raftsched.state.rules.dependencies import work_queue
 from raftsched.state.rules.metrics import event_counters
 from raftsched.state.rules.occurrences import overlap
+from raftsched.state.rules.replacement import replace
 
 _Apply = Callable[[ApplyContext, Any], Result]
 
@@ -135,7 +135,7 @@ _APPLY_FROM_LEVEL: dict[int, dict[str, _Apply]] = {
         "ensure": ensure.apply_ensure,
         "retry_now": apply_retry_now,
         "keep_notes": apply_keep_notes,
-        "hold_jobs": succession.apply_hold_jobs,
+        "hold_jobs": replace.apply_hold_jobs,
         "record_timings": apply_record_timings,
         "put_grant": grants.apply_put_grant,
         "revoke_grant": grants.apply_revoke_grant,

@@ -7,7 +7,7 @@ A channel that is throttled or stopped delays all of its messages, not only the 
 from raftsched.internal.v1.alerting_pb2 import RecordDelivery
 from raftsched.model import alerts, levels
 from raftsched.state.context import ApplyContext
-from raftsched.state.rules.alerts import ledger
+from raftsched.state.rules.alerts import lifecycle
 from raftsched.store.records import alert_rows
 from raftsched.v1 import alert_pb2
 from raftsched.v1.alert_pb2 import AlertDelivery, ChannelHealth
@@ -69,7 +69,7 @@ def _send_again(context: ApplyContext, name: str, number: int) -> None:
         delivery = AlertDelivery.FromString(value)
         if delivery.type != alerts.TEST:
             delivery.state = alert_pb2.DELIVERY_STATE_PENDING
-            ledger.save_delivery(context, delivery)
+            lifecycle.save_delivery(context, delivery)
 
 
 def _load(context: ApplyContext, name: str) -> ChannelHealth:

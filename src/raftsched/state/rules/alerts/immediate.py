@@ -16,7 +16,7 @@ from raftsched.state.context import ApplyContext
 from raftsched.state.memory import job_history
 from raftsched.state.memory.alerts import Rule, RuleGroup, rules_of_job
 from raftsched.state.memory.feed import Change
-from raftsched.state.rules.alerts import ledger
+from raftsched.state.rules.alerts import lifecycle
 from raftsched.state.rules.alerts.standing import _find_unresolved_failure
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.executions import columns
@@ -94,7 +94,7 @@ def _raise_breaches(context: ApplyContext, change: Change, groups: list[RuleGrou
                     continue
                 facts = _skip_breach(rule, change) if one is None else _breach(context, rule, job_row, one, offset)
                 if facts is not None:
-                    ledger.raise_breach(context, rule, job, job_row, facts)
+                    lifecycle.raise_breach(context, rule, job, job_row, facts)
 
 
 def _may_be_late(context: ApplyContext, one: Segment, groups: list[RuleGroup]) -> bool:
@@ -158,17 +158,17 @@ def _resolve_if_cleared(context: ApplyContext, alert: Alert, change: Change, one
     rule = context.alerts.rule_of(alert)
     job_row = context.writer.get(context.tables.jobs, keys.pack_id(alert.job_id))
     if rule is None or job_row is None or change.type in _JOB_ENDS:
-        ledger.resolve(context, alert, ALERT_END_JOB_ENDED)
+        lifecycle.resolve(context, alert, ALERT_END_JOB_ENDED)
     elif one is None:
         # After an update, the job may no longer match the rule.
         if rule not in rules_of_job(context.alerts.groups([alert.kind], change.source), alert.job_id, job_row):
-            ledger.resolve(context, alert, ALERT_END_UNWATCHED)
+            lifecycle.resolve(context, alert, ALERT_END_UNWATCHED)
     elif not _may_have_cleared(context, rule, alert, job_row, change, one, offset):
         return
     elif context.level >= levels.LEVEL_3 and alert.kind in alerts.FAILURE_KINDS:
         _resolve_failures(context, alert, job_row, _execution(one, offset))
     else:
-        ledger.resolve(context, alert)
+        lifecycle.resolve(context, alert)
 
 
 def _resolve_failures(context: ApplyContext, alert: Alert, job_row: bytes, ended: rows.ExecutionRow) -> None:
@@ -177,15 +177,15 @@ def _resolve_failures(context: ApplyContext, alert: Alert, job_row: bytes, ended
     The alert stays open if the job has another unresolved failure, and then refers to that execution.
     """
     if ended.status == ExecutionState.SUCCEEDED and alert.kind == ALERT_KIND_REPEATED_FAILURES:
-        ledger.resolve(context, alert)
+        lifecycle.resolve(context, alert)
     elif job_history.is_fresh_success(ended):
-        ledger.resolve(context, alert, ALERT_END_JOB_SUCCEEDED)
+        lifecycle.resolve(context, alert, ALERT_END_JOB_SUCCEEDED)
     elif ended.status == ExecutionState.SUCCEEDED:
         return
     elif found := _find_unresolved_failure(context.writer, alert, job_row):
-        ledger.set_execution(context, alert, found[0], found[1].error)
+        lifecycle.set_execution(context, alert, found[0], found[1].error)
     else:
-        ledger.resolve(context, alert)
+        lifecycle.resolve(context, alert)
 
 
 def _may_have_cleared(
