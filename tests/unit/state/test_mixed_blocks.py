@@ -53,7 +53,7 @@ def test_shortcuts_and_the_order_of_ids_change_no_lease(
     quick = Node(tmp_path / "quick")
     blocks = play(quick, seed)
     monkeypatch.setattr(Lanes, "may_be_limited", lambda *_arguments: True)
-    monkeypatch.setattr(Lanes, "has_parked", True)
+    monkeypatch.setattr(Lanes, "has_throttled", True)
     monkeypatch.setattr(lane_trees, "_LONG", 0)
     plain = Node(tmp_path / "plain")
     assert play(plain, seed, restarts=True) == blocks

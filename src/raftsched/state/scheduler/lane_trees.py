@@ -20,18 +20,18 @@ _LONG = 2_000
 class Tree:
     """Lanes that are neither empty nor parked, by the prefixes that they have in common."""
 
-    def __init__(self, counts: dict[bytes, int], parked: dict[bytes, int]) -> None:
+    def __init__(self, counts: dict[bytes, int], throttled: dict[bytes, int]) -> None:
         # Shared by all trees.
-        self._counts, self._parked = counts, parked
+        self._counts, self._throttled = counts, throttled
         # Executions whose lanes and shares are not parked, by queue.
         self.open: dict[bytes, int] = {}
         # Executions whose lanes are not parked, by share. A share is counted here from its first parking on.
-        self.open_by_share: dict[bytes, int] = {}
+        self.open_by_tenant_queue: dict[bytes, int] = {}
         # For each prefix, sorted: the next longer prefixes of its lanes that are neither empty nor parked.
         self.parts: dict[bytes, list[bytes]] = {}
 
-    def bring_in(self, prefix: bytes) -> None:
-        while (start := PARENT_BYTES.get(len(prefix))) and prefix not in self._parked:
+    def link(self, prefix: bytes) -> None:
+        while (start := PARENT_BYTES.get(len(prefix))) and prefix not in self._throttled:
             prefix, part = prefix[:start], prefix
             parts = self.parts.get(prefix)
             if parts is not None:
@@ -41,7 +41,7 @@ class Tree:
                 return
             self.parts[prefix] = [part]
 
-    def leave_out(self, prefixes: Sequence[bytes]) -> None:
+    def unlink(self, prefixes: Sequence[bytes]) -> None:
         """The prefixes have one length. A lease empties neighbours, so a long list closes up only once."""
         while prefixes and (start := PARENT_BYTES.get(len(prefixes[0]))):
             emptied: list[bytes] = []
@@ -67,37 +67,43 @@ class Tree:
                 del self.parts[parent]
             prefixes = emptied
 
-    def change_open(self, share: bytes, by: int) -> None:
+    def change_open(self, tenant_queue: bytes, by: int) -> None:
         """Changes the count of executions in the share's lanes that are not parked."""
-        if share in self.open_by_share:
-            add_count(self.open_by_share, share, by)
-        if share not in self._parked:
-            add_count(self.open, share[: lane_keys.QUEUE_BYTES], by)
+        if tenant_queue in self.open_by_tenant_queue:
+            add_count(self.open_by_tenant_queue, tenant_queue, by)
+        if tenant_queue not in self._throttled:
+            add_count(self.open, tenant_queue[: lane_keys.QUEUE_BYTES], by)
 
-    def park_share(self, share: bytes) -> None:
-        add_count(self.open, share[: lane_keys.QUEUE_BYTES], -self._open_in(share))
-        self.leave_out([share])
+    def throttle_tenant_queue(self, tenant_queue: bytes) -> None:
+        add_count(self.open, tenant_queue[: lane_keys.QUEUE_BYTES], -self._open_in(tenant_queue))
+        self.unlink([tenant_queue])
 
-    def unpark_share(self, share: bytes) -> None:
-        if share in self.parts:
-            add_count(self.open, share[: lane_keys.QUEUE_BYTES], self._open_in(share))
-            self.bring_in(share)
+    def unthrottle_tenant_queue(self, tenant_queue: bytes) -> None:
+        if tenant_queue in self.parts:
+            add_count(self.open, tenant_queue[: lane_keys.QUEUE_BYTES], self._open_in(tenant_queue))
+            self.link(tenant_queue)
 
-    def _open_in(self, share: bytes) -> int:
-        if share not in self.open_by_share:
-            add_count(self.open_by_share, share, sum(self._counts[lane] for lane in self.parts.get(share, ())))
-        return self.open_by_share.get(share, 0)
+    def _open_in(self, tenant_queue: bytes) -> int:
+        if tenant_queue not in self.open_by_tenant_queue:
+            add_count(
+                self.open_by_tenant_queue,
+                tenant_queue,
+                sum(self._counts[lane] for lane in self.parts.get(tenant_queue, ())),
+            )
+        return self.open_by_tenant_queue.get(tenant_queue, 0)
 
 
 class LimitedTree(Tree):
     """Lanes of one handler, or of one concurrency key and the same limit of it; the limit has the number `slot`."""
 
-    def __init__(self, counts: dict[bytes, int], parked: dict[bytes, int], slot: int, concurrency_limit: int) -> None:
-        super().__init__(counts, parked)
+    def __init__(
+        self, counts: dict[bytes, int], throttled: dict[bytes, int], slot: int, concurrency_limit: int
+    ) -> None:
+        super().__init__(counts, throttled)
         self.slot = slot
         # 0: a handler's.
         self.concurrency_limit = concurrency_limit
-        self.is_shut = False
+        self.is_throttled = False
         # All lanes, parked ones too, and their number by queue.
         self.lanes: set[bytes] = set()
         self.queues: dict[bytes, int] = {}

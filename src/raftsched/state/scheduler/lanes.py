@@ -23,7 +23,7 @@ from raftsched.store.queues import lane_keys
 # firing for one lane while workers have enough, so a lane that is alone is never full.
 FULL = 24_000
 # Lanes that such a limit holds back one by one; when there are more, they get a tree of their own.
-MANY = 64
+MOST_THROTTLED_SINGLY = 64
 
 
 class Lanes:
@@ -35,13 +35,13 @@ class Lanes:
         # Lanes with FULL executions or more.
         self._full: set[bytes] = set()
         # Lanes that are not empty, parked ones too, by share.
-        self.siblings: dict[bytes, int] = {}
+        self.lane_counts: dict[bytes, int] = {}
         # Lanes with a concurrency key that are not empty, by share.
-        self.keyed: dict[bytes, int] = {}
+        self.keyed_lane_counts: dict[bytes, int] = {}
         # Prefixes that are parked, with the slot of the limit, and the other way round.
-        self._parked: dict[bytes, int] = {}
-        self._parked_by: dict[int, dict[bytes, None]] = {}
-        self._common = Tree(self.counts, self._parked)
+        self._throttled: dict[bytes, int] = {}
+        self._throttled_by: dict[int, dict[bytes, None]] = {}
+        self._common = Tree(self.counts, self._throttled)
         # The open lanes of each share that have no tree of their own, in order of key.
         self.open: Mapping[bytes, Sequence[bytes]] = self._common.parts
         # By slot, and by queue and slot. None is empty.
@@ -57,17 +57,22 @@ class Lanes:
 
         Each lane is named once, and all changes have the same sign.
         """
-        counts, siblings, keyed, common = self.counts, self.siblings, self.keyed, self._common
-        has_trees, has_parked = bool(self._limited), bool(self._parked or common.open_by_share)
-        turned: list[bytes] = []
+        counts, lane_counts, keyed_lane_counts, common = (
+            self.counts,
+            self.lane_counts,
+            self.keyed_lane_counts,
+            self._common,
+        )
+        has_trees, has_throttled = bool(self._limited), bool(self._throttled or common.open_by_tenant_queue)
+        emptied_or_filled: list[bytes] = []
         emptied: list[bytes] = []
         total = 0
         for lane, by in changes:
             before, tree = counts.get(lane, 0), common
             count = before + by
-            if has_trees or (has_parked and self._is_limited(lane)):
+            if has_trees or (has_throttled and self._is_limited(lane)):
                 tree = self._tree_of(lane, is_new=not before)
-                if lane not in self._parked:
+                if lane not in self._throttled:
                     tree.change_open(lane[: lane_keys.TENANT_QUEUE_BYTES], by)
             else:
                 total += by
@@ -79,33 +84,37 @@ class Lanes:
                 counts[lane] = count
                 if before:
                     continue
-            turned.append(lane)
-            share = lane[: lane_keys.TENANT_QUEUE_BYTES]
+            emptied_or_filled.append(lane)
+            tenant_queue = lane[: lane_keys.TENANT_QUEUE_BYTES]
             if lane[lane_keys.LANE_CONCURRENCY_KEY] != lane_keys.NO_CONCURRENCY_KEY:
-                if left := keyed.get(share, 0) + (1 if count else -1):
-                    keyed[share] = left
+                if left := keyed_lane_counts.get(tenant_queue, 0) + (1 if count else -1):
+                    keyed_lane_counts[tenant_queue] = left
                 else:
-                    del keyed[share]
+                    del keyed_lane_counts[tenant_queue]
             if count:
-                siblings[share] = siblings.get(share, 0) + 1
-                tree.bring_in(lane)
+                lane_counts[tenant_queue] = lane_counts.get(tenant_queue, 0) + 1
+                tree.link(lane)
                 continue
             del counts[lane]
-            if left := siblings.pop(share) - 1:
-                siblings[share] = left
+            if left := lane_counts.pop(tenant_queue) - 1:
+                lane_counts[tenant_queue] = left
             if isinstance(tree, LimitedTree):
-                tree.leave_out([lane])
-                self._forget(tree, lane)
+                tree.unlink([lane])
+                self._leave_tree(tree, lane)
             else:
                 emptied.append(lane)
         if emptied:
-            common.leave_out(emptied)
+            common.unlink(emptied)
         add_count(common.open, queue, total)
-        return turned
+        return emptied_or_filled
 
     def _is_limited(self, lane: bytes) -> bool:
-        share = lane[: lane_keys.TENANT_QUEUE_BYTES]
-        return lane in self._parked or share in self._parked or share in self._common.open_by_share
+        tenant_queue = lane[: lane_keys.TENANT_QUEUE_BYTES]
+        return (
+            lane in self._throttled
+            or tenant_queue in self._throttled
+            or tenant_queue in self._common.open_by_tenant_queue
+        )
 
     @property
     def has_full(self) -> bool:
@@ -118,12 +127,12 @@ class Lanes:
         others = self._open_trees(queue)
         return sorted({*common, *(part for tree in others for part in tree.parts.get(queue, ()))}) if others else common
 
-    def around(
-        self, prefix: bytes, last: bytes, has_room: Callable[[int, int], bool], *, inclusive: bool = False
+    def children_after(
+        self, prefix: bytes, last: bytes, has_capacity: Callable[[int, int], bool], *, inclusive: bool = False
     ) -> Iterator[bytes]:
         """The shares of a priority, or the lanes of a share: each once, in key order from the ending `last` round.
 
-        Lanes that one limit holds back stop coming once `has_room` says that the limit is reached. `has_room` gets the
+        Lanes that one limit holds back stop coming once `has_capacity` says that the limit is reached. `has_capacity` gets the
         limit's slot, and for a concurrency key the limit too.
         """
         parts, last = self._common.parts.get(prefix, ()), prefix + last
@@ -131,97 +140,99 @@ class Lanes:
             start = bisect_left(parts, last) if inclusive else bisect_right(parts, last)
             # The negative places come first.
             return map(parts.__getitem__, range(start - len(parts), start))
-        return self._around_all(prefix, last, has_room, others, inclusive=inclusive)
+        return self._children_of_all_trees(prefix, last, has_capacity, others, inclusive=inclusive)
 
-    def _around_all(
+    def _children_of_all_trees(
         self,
         prefix: bytes,
         last: bytes,
-        has_room: Callable[[int, int], bool],
+        has_capacity: Callable[[int, int], bool],
         others: Sequence[LimitedTree],
         *,
         inclusive: bool,
     ) -> Iterator[bytes]:
-        common = _around(self._common.parts.get(prefix, ()), last, inclusive=inclusive)
+        common = _rotated(self._common.parts.get(prefix, ()), last, inclusive=inclusive)
 
-        def of_limit(tree: LimitedTree) -> Iterator[tuple[bool, bytes]]:
-            for found in _around(tree.parts.get(prefix, ()), last, inclusive=inclusive):
-                if not has_room(tree.slot, tree.concurrency_limit):
+        def while_admitted(tree: LimitedTree) -> Iterator[tuple[bool, bytes]]:
+            for found in _rotated(tree.parts.get(prefix, ()), last, inclusive=inclusive):
+                if not has_capacity(tree.slot, tree.concurrency_limit):
                     return
                 yield found
 
-        return _each_once(merge(common, *map(of_limit, others)))
+        return _each_once(merge(common, *map(while_admitted, others)))
 
-    def may_be_limited(self, share: bytes, handlers: Collection[bytes]) -> bool:
+    def may_be_limited(self, tenant_queue: bytes, handlers: Collection[bytes]) -> bool:
         """False if `open` has all open lanes of a share, and none has a concurrency key or one of these handlers."""
-        if share in self.keyed or (self._limited and self._open_trees(share[: lane_keys.QUEUE_BYTES])):
+        if tenant_queue in self.keyed_lane_counts or (
+            self._limited and self._open_trees(tenant_queue[: lane_keys.QUEUE_BYTES])
+        ):
             return True
-        lanes = self.open[share]
+        lanes = self.open[tenant_queue]
         return bool(handlers) and (len(lanes) > 1 or lanes[0][lane_keys.LANE_HANDLER] in handlers)
 
     def open_count(self, queue: bytes) -> int:
         """Executions of a queue that no limit is known to hold back."""
-        if queue in self._parked:
+        if queue in self._throttled:
             return 0
         return self._common.open.get(queue, 0) + sum(tree.open.get(queue, 0) for tree in self._open_trees(queue))
 
-    def park(self, prefix: bytes, slot: int, until_ms: int | None) -> None:
+    def throttle(self, prefix: bytes, slot: int, until_ms: int | None) -> None:
         """Leaves out a lane, share or queue that the limit at `slot` holds back; until a time, if that is known."""
-        if prefix in self._parked:
+        if prefix in self._throttled:
             return
         if len(prefix) == lane_keys.LANE_BYTES:
-            share, count = prefix[: lane_keys.TENANT_QUEUE_BYTES], self.counts[prefix]
+            tenant_queue, count = prefix[: lane_keys.TENANT_QUEUE_BYTES], self.counts[prefix]
             tree = self._tree_of(prefix)
             limited = self._limited.get(slot)
             if limited is not None and tree is limited:
-                self.shut(slot, until_ms)
+                self.throttle_tree(slot, until_ms)
                 return
-            tree.change_open(share, -count)
-            tree.leave_out([prefix])
+            tree.change_open(tenant_queue, -count)
+            tree.unlink([prefix])
             if limited is not None and (slot, limited.concurrency_limit) in _limits_of(prefix):
                 self._move(prefix, limited)
-                self.shut(slot, until_ms)
+                self.throttle_tree(slot, until_ms)
                 return
         elif len(prefix) == lane_keys.TENANT_QUEUE_BYTES:
             for tree in (self._common, *self._limited_in.get(prefix[: lane_keys.QUEUE_BYTES], {}).values()):
-                tree.park_share(prefix)
-        self._parked[prefix] = slot
-        parked = self._parked_by.setdefault(slot, {})
-        parked[prefix] = None
-        self._refill(slot, until_ms, (prefix[: lane_keys.QUEUE_BYTES], b""))
-        if len(parked) > MANY and len(prefix) == lane_keys.LANE_BYTES and slot not in self._limited:
-            self._gather(slot, dict(_limits_of(prefix))[slot])
+                tree.throttle_tenant_queue(prefix)
+        self._throttled[prefix] = slot
+        throttled = self._throttled_by.setdefault(slot, {})
+        throttled[prefix] = None
+        self._schedule_refill(slot, until_ms, (prefix[: lane_keys.QUEUE_BYTES], b""))
+        if len(throttled) > MOST_THROTTLED_SINGLY and len(prefix) == lane_keys.LANE_BYTES and slot not in self._limited:
+            self._create_limited_tree(slot, dict(_limits_of(prefix))[slot])
 
-    def shut(self, slot: int, until_ms: int | None) -> None:
+    def throttle_tree(self, slot: int, until_ms: int | None) -> None:
         """Leaves out all lanes that have been gathered, which the limit at `slot` holds back."""
-        self._limited[slot].is_shut = True
+        self._limited[slot].is_throttled = True
         # The limit's queues are looked up on demand: there may be very many.
-        self._refill(slot, until_ms, (b"",))
+        self._schedule_refill(slot, until_ms, (b"",))
 
     @property
-    def has_parked(self) -> bool:
-        return bool(self._parked or self._limited)
+    def has_throttled(self) -> bool:
+        return bool(self._throttled or self._limited)
 
-    def unpark(self, slots: Iterable[int]) -> None:
+    def unthrottle(self, slots: Iterable[int]) -> None:
         """The limits at these slots may let something through again."""
-        for slot in slots if self.has_parked else ():
-            if slot in self._parked_by or slot in self._limited or slot in self._refills:
-                self._unpark(slot)
+        for slot in slots if self.has_throttled else ():
+            if slot in self._throttled_by or slot in self._limited or slot in self._refills:
+                self._unthrottle(slot)
 
-    def _unpark(self, slot: int) -> None:
+    def _unthrottle(self, slot: int) -> None:
         if slot in self._limited:
-            self._limited[slot].is_shut = False
-        for prefix in self._parked_by.pop(slot, ()):
-            del self._parked[prefix]
+            self._limited[slot].is_throttled = False
+        for prefix in self._throttled_by.pop(slot, ()):
+            del self._throttled[prefix]
             if len(prefix) == lane_keys.LANE_BYTES:
                 if prefix not in self.counts:
                     continue
                 tree = self._tree_of(prefix)
                 tree.change_open(prefix[: lane_keys.TENANT_QUEUE_BYTES], self.counts[prefix])
-                tree.bring_in(prefix)
+                tree.link(prefix)
             elif len(prefix) == lane_keys.TENANT_QUEUE_BYTES:
                 for tree in (self._common, *self._limited_in.get(prefix[: lane_keys.QUEUE_BYTES], {}).values()):
-                    tree.unpark_share(prefix)
+                    tree.unthrottle_tenant_queue(prefix)
         self._refills.pop(slot, None)
 
     def unthrottle_refilled(self, now_ms: int) -> None:
@@ -230,11 +241,11 @@ class Lanes:
             refill_ms = self._next_refill_ms(b"")
             if refill_ms is None or now_ms < refill_ms:
                 return
-            self._unpark(self._refill_heaps[b""][0][1])
+            self._unthrottle(self._refill_heaps[b""][0][1])
 
     def refill_ms(self, queue: bytes) -> int | None:
         """When the next of the rates that hold something of a queue back lets it through."""
-        times = [self._refills.get(slot) for slot, tree in self._limited_in.get(queue, {}).items() if tree.is_shut]
+        times = [self._refills.get(slot) for slot, tree in self._limited_in.get(queue, {}).items() if tree.is_throttled]
         return min((time_ms for time_ms in (self._next_refill_ms(queue), *times) if time_ms is not None), default=None)
 
     def forget_queue(self, queue: bytes) -> None:
@@ -250,7 +261,7 @@ class Lanes:
             heappop(heap)
         return None
 
-    def _refill(self, slot: int, until_ms: int | None, queues: Sequence[bytes]) -> None:
+    def _schedule_refill(self, slot: int, until_ms: int | None, queues: Sequence[bytes]) -> None:
         if until_ms is None:
             return
         self._refills[slot] = until_ms
@@ -263,7 +274,7 @@ class Lanes:
 
     def _open_trees(self, queue: bytes) -> list[LimitedTree]:
         trees = self._limited_in.get(queue)
-        return [tree for tree in trees.values() if not tree.is_shut] if trees else []
+        return [tree for tree in trees.values() if not tree.is_throttled] if trees else []
 
     def _tree_of(self, lane: bytes, *, is_new: bool = False) -> Tree:
         for slot, concurrency_limit in _limits_of(lane) if self._limited else ():
@@ -271,18 +282,18 @@ class Lanes:
             if tree is None or tree.concurrency_limit != concurrency_limit:
                 continue
             if is_new:
-                self._enter(lane, tree)
+                self._join_tree(lane, tree)
             if lane in tree.lanes:
                 return tree
         return self._common
 
-    def _gather(self, slot: int, concurrency_limit: int) -> None:
+    def _create_limited_tree(self, slot: int, concurrency_limit: int) -> None:
         """Gives the lanes that a limit holds back a tree of their own."""
-        tree = self._limited[slot] = LimitedTree(self.counts, self._parked, slot, concurrency_limit)
-        tree.is_shut = True
-        parked = self._parked_by[slot]
-        for lane in [lane for lane in parked if (slot, concurrency_limit) in _limits_of(lane)]:
-            del self._parked[lane], parked[lane]
+        tree = self._limited[slot] = LimitedTree(self.counts, self._throttled, slot, concurrency_limit)
+        tree.is_throttled = True
+        throttled = self._throttled_by[slot]
+        for lane in [lane for lane in throttled if (slot, concurrency_limit) in _limits_of(lane)]:
+            del self._throttled[lane], throttled[lane]
             if lane in self.counts:
                 self._move(lane, tree)
 
@@ -290,18 +301,18 @@ class Lanes:
         """Moves a lane that was parked elsewhere into this tree."""
         before = self._tree_of(lane)
         if isinstance(before, LimitedTree):
-            self._forget(before, lane)
-        self._enter(lane, tree)
+            self._leave_tree(before, lane)
+        self._join_tree(lane, tree)
         tree.change_open(lane[: lane_keys.TENANT_QUEUE_BYTES], self.counts[lane])
-        tree.bring_in(lane)
+        tree.link(lane)
 
-    def _enter(self, lane: bytes, tree: LimitedTree) -> None:
+    def _join_tree(self, lane: bytes, tree: LimitedTree) -> None:
         queue = lane[: lane_keys.QUEUE_BYTES]
         tree.lanes.add(lane)
         tree.queues[queue] = tree.queues.get(queue, 0) + 1
         self._limited_in.setdefault(queue, {})[tree.slot] = tree
 
-    def _forget(self, tree: LimitedTree, lane: bytes) -> None:
+    def _leave_tree(self, tree: LimitedTree, lane: bytes) -> None:
         queue = lane[: lane_keys.QUEUE_BYTES]
         tree.lanes.remove(lane)
         tree.queues[queue] -= 1
@@ -321,7 +332,7 @@ def _limits_of(lane: bytes) -> list[tuple[int, int]]:
     return [of_handler, (key_slot(concurrency_key), concurrency_limit)] if concurrency_key else [of_handler]
 
 
-def _around(parts: Sequence[bytes], last: bytes, *, inclusive: bool) -> Iterator[tuple[bool, bytes]]:
+def _rotated(parts: Sequence[bytes], last: bytes, *, inclusive: bool) -> Iterator[tuple[bool, bytes]]:
     """Yields each part once, from the last one served round, and whether it comes before that one by key."""
     start = bisect_left(parts, last) if inclusive else bisect_right(parts, last)
     for at in range(start, len(parts)):

@@ -132,12 +132,12 @@ class Limits:
         row = self.find(slot)
         if row is None or not (row.concurrency or row.rate):
             return None
-        rooms = []
+        capacities = []
         if row.concurrency:
-            rooms.append(row.concurrency - self._leased.get(slot, 0))
+            capacities.append(row.concurrency - self._leased.get(slot, 0))
         if row.rate:
-            rooms.append(content_at(row, now_ms) // EXECUTION)
-        return max(0, min(rooms))
+            capacities.append(content_at(row, now_ms) // EXECUTION)
+        return max(0, min(capacities))
 
     def key_capacity(self, concurrency_key: int, concurrency_limit: int) -> int:
         """Like `capacity`, for jobs that name this key with this limit."""

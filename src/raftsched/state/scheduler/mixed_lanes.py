@@ -54,7 +54,7 @@ class MixedLanes:
         return self._total
 
     @property
-    def has_room(self) -> bool:
+    def has_capacity(self) -> bool:
         return self._total < MOST_MIXED
 
     def load(self) -> dict[bytes, int]:
@@ -63,7 +63,7 @@ class MixedLanes:
             self._append(ready, len(ready))
             self._queues.add_ready(lane_keys.lane_queue(priority), ready_ms, len(ready))
         for key, value in islice(self._writer.cursor(self._table), 0, None, 2):
-            self._list(_Range(key, *ready_rows.unpack_mixed(value)))
+            self._index_range(_Range(key, *ready_rows.unpack_mixed(value)))
         return {lane: len(ids) for lane, ids in self._ids.items()}
 
     def add(self, first: int, lanes: Sequence[bytes], ready_ms: int) -> None:
@@ -72,10 +72,10 @@ class MixedLanes:
         bits = (1 << len(lanes)) - 1
         values = ready_rows.pack_mixed(ready_ms, bits), ready_rows.pack_lanes(lanes, bits)
         self._writer.put_many(self._table, (key, key + ready_rows.LANES), values)
-        self._list(_Range(key, ready_ms, bits))
+        self._index_range(_Range(key, ready_ms, bits))
         self._append(enumerate(lanes, first), len(lanes))
 
-    def _list(self, newest: _Range) -> None:
+    def _index_range(self, newest: _Range) -> None:
         priority = newest.key[: lane_keys.PRIORITY_PREFIX_BYTES]
         self._firsts.setdefault(priority, []).append(keys.unpack_id(newest.key[lane_keys.RANGE_FIRST]))
         self._ranges.setdefault(priority, []).append(newest)
@@ -145,7 +145,7 @@ class MixedLanes:
             if left := mixed.bits.bit_count():
                 self._writer.put(self._table, mixed.key, ready_rows.pack_mixed(mixed.ready_ms, mixed.bits))
                 if left <= _FEW_LEFT < left + end - start or left <= _FEWEST_LEFT < left + end - start:
-                    self._keep_lanes(mixed.key + ready_rows.LANES, mixed.bits)
+                    self._compact_lanes(mixed.key + ready_rows.LANES, mixed.bits)
             else:
                 self._writer.delete_many(self._table, (mixed.key, mixed.key + ready_rows.LANES))
                 del firsts[place], ranges[place]
@@ -157,7 +157,7 @@ class MixedLanes:
         for second, count in by_second.items():
             self._queues.remove_ready(lane_keys.lane_queue(priority), second * 1_000, count)
 
-    def _keep_lanes(self, key: bytes, bits: int) -> None:
+    def _compact_lanes(self, key: bytes, bits: int) -> None:
         (value,) = self._writer.get_all(self._table, [key])
         self._writer.put(self._table, key, ready_rows.pack_lanes(ready_rows.unpack_lanes(value, bits), bits))
 

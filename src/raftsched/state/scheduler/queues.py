@@ -18,7 +18,7 @@ from raftsched.store.writer import Writer
 _OUTCOMES = (Flow.SUCCEEDED, Flow.FAILED)
 
 
-class Present(Protocol):
+class EntryClock(Protocol):
     """The clock and level of the entry that is being applied."""
 
     now_ms: int
@@ -48,11 +48,11 @@ class Queues:
     """The core thread changes it, and any thread may read it. Other threads copy a dict before they walk through it."""
 
     def __init__(
-        self, writer: Writer, catalog: Catalog, worker_groups: WorkerGroups, limits: Limits, present: Present
+        self, writer: Writer, catalog: Catalog, worker_groups: WorkerGroups, limits: Limits, clock: EntryClock
     ) -> None:
         self._writer = writer
         self._catalog = catalog
-        self._present = present
+        self._clock = clock
         self.worker_groups = worker_groups
         self.limits = limits
         self.pauses = {
@@ -89,8 +89,8 @@ class Queues:
     def stats(self, name: str, now_ms: int) -> QueueStats:
         """Counts fired work only; callers are shown queries/backlogs.py. Pass the node's clock, which never rests."""
         ages, since_ms = self._ages.get(name), self.ready_since_ms.get(name, 0)
-        if since_ms > self._present.now_ms:
-            since_ms = self._present.rewind.to_ms
+        if since_ms > self._clock.now_ms:
+            since_ms = self._clock.rewind.to_ms
         return QueueStats(
             name,
             ages.count if ages is not None else 0,
@@ -121,10 +121,10 @@ class Queues:
 
     def stamp(self) -> bytes:
         """The time that a new ready range stores; empty at level 1."""
-        return keys.pack_id(self._present.now_ms) if self._present.level >= levels.LEVEL_2 else b""
+        return keys.pack_id(self._clock.now_ms) if self._clock.level >= levels.LEVEL_2 else b""
 
     def became_ready(self, queue: int, count: int) -> None:
-        self.add_ready(queue, self._present.now_ms, count)
+        self.add_ready(queue, self._clock.now_ms, count)
         self.count(Flow.READY, queue, count)
 
     def add_ready(self, queue: int, ready_ms: int, count: int) -> None:
@@ -153,9 +153,9 @@ class Queues:
         name = self._catalog.queue_name(queue)
         if name not in self._rates:
             self._rates[name] = Rates()
-        self._rates[name].count(flow, count, self._present.now_ms)
-        self.total_rates.count(flow, count, self._present.now_ms)
-        if flow in _OUTCOMES and self._present.level >= levels.LEVEL_3:
+        self._rates[name].count(flow, count, self._clock.now_ms)
+        self.total_rates.count(flow, count, self._clock.now_ms)
+        if flow in _OUTCOMES and self._clock.level >= levels.LEVEL_3:
             self.outcomes.setdefault(name, [0] * len(Flow))[flow] += count
 
     def count_block(self, flow: Flow, profiles: Mapping[int, int]) -> None:

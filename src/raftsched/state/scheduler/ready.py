@@ -39,7 +39,7 @@ MIXED_FROM = 16
 CACHED_CURSORS = 100_000
 
 
-class _Turns(dict[bytes, bytes]):
+class _CursorCache(dict[bytes, bytes]):
     """The rows meta_keys.meta_cursor that were read or written, by prefix. A missing row is empty."""
 
     def __init__(self, writer: Writer) -> None:
@@ -48,13 +48,13 @@ class _Turns(dict[bytes, bytes]):
     def __missing__(self, prefix: bytes) -> bytes:
         if len(self) >= CACHED_CURSORS:
             self.clear()
-        turn = self[prefix] = self._writer.get(self._writer.tables.meta, meta_keys.meta_cursor(prefix)) or b""
-        return turn
+        cursor = self[prefix] = self._writer.get(self._writer.tables.meta, meta_keys.meta_cursor(prefix)) or b""
+        return cursor
 
-    def store(self, turns: Mapping[bytes, bytes]) -> None:
-        if changed := {prefix: turn for prefix, turn in turns.items() if self[prefix] != turn}:
-            turn_keys = list(map(meta_keys.meta_cursor(b"").__add__, changed))
-            self._writer.put_each(self._writer.tables.meta, turn_keys, list(changed.values()))
+    def store(self, cursors: Mapping[bytes, bytes]) -> None:
+        if changed := {prefix: cursor for prefix, cursor in cursors.items() if self[prefix] != cursor}:
+            cursor_keys = list(map(meta_keys.meta_cursor(b"").__add__, changed))
+            self._writer.put_each(self._writer.tables.meta, cursor_keys, list(changed.values()))
             self.update(changed)
 
 
@@ -72,12 +72,12 @@ class ReadyLanes:
         self._head = bytes((suspicion,)) if suspicion else b""
         self._meta = writer.tables.meta
         self._catalog = catalog
-        self._board = queues
+        self._queue_stats = queues
         self._worker_groups = queues.worker_groups
         self._lanes = Lanes()
         self._group_lanes = WorkerGroupLanes(self._lanes, catalog, queues.worker_groups)
         self._group_cursors = None if suspicion else WorkerGroupCursors(writer)
-        self._turns = _Turns(writer)
+        self._cursors = _CursorCache(writer)
         self.by_queue: dict[str, int] = {}
         # By name.
         self._queues: dict[str, bytes] = {}
@@ -100,14 +100,14 @@ class ReadyLanes:
                 # Ranges of level 1 store no time. The firing of the lane's first execution stands in for it.
                 (execution_row,) = ExecutionReader(self._writer).get_all([key[lane_keys.RANGE_FIRST]])
                 undated_lane, fired_ms = lane, rows.number_at(execution_row, rows.EXECUTION_FIRED_MS)
-            self._board.add_ready(lane_keys.lane_queue(lane), ready_ms or fired_ms, count)
+            self._queue_stats.add_ready(lane_keys.lane_queue(lane), ready_ms or fired_ms, count)
             add_count(counts, lane, count)
             add_count(self._in_ranges, lane, count)
         return counts
 
     def add_ranges(self, ranges: Sequence[tuple[bytes, int, int]]) -> None:
         """(lane, first id, count) each."""
-        stamp = self._board.stamp()
+        stamp = self._queue_stats.stamp()
         self._writer.put_many(
             self._table,
             [self._head + lane + keys.pack_id(first) for lane, first, _ in ranges],
@@ -120,26 +120,26 @@ class ReadyLanes:
 
     def add_new(self, first: int, lanes: Sequence[bytes]) -> None:
         """Adds the executions of one Fire, given the first id and the lane of each. None is a suspect."""
-        if len(few := list(islice(_stretches(first, lanes), MIXED_FROM))) < MIXED_FROM:
+        if len(few := list(islice(_runs_by_lane(first, lanes), MIXED_FROM))) < MIXED_FROM:
             self.add_ranges(few)
             return
-        ready_ms = int.from_bytes(self._board.stamp())
+        ready_ms = int.from_bytes(self._queue_stats.stamp())
         ranges: list[tuple[bytes, int, int]] = []
         for priority, found in groupby(lanes, priority_of):
             alike = list(found)
             # Level 1 has neither times nor mixed ranges.
-            if ready_ms and self._mixed.has_room and sum(map(ne, alike, alike[1:])) >= MIXED_FROM:
+            if ready_ms and self._mixed.has_capacity and sum(map(ne, alike, alike[1:])) >= MIXED_FROM:
                 self._mixed.add(first, alike, ready_ms)
                 self._became_ready(priority[: lane_keys.QUEUE_BYTES], Counter(alike))
             else:
-                ranges += _stretches(first, alike)
+                ranges += _runs_by_lane(first, alike)
             first += len(alike)
         if ranges:
             self.add_ranges(ranges)
 
     def _became_ready(self, queue: bytes, counts: Mapping[bytes, int]) -> None:
         self._count(queue, counts, counts.values())
-        self._board.became_ready(lane_keys.lane_queue(queue), sum(counts.values()))
+        self._queue_stats.became_ready(lane_keys.lane_queue(queue), sum(counts.values()))
 
     def add(self, by_lane: dict[bytes, list[int]]) -> None:
         """Executions of any order in each lane."""
@@ -157,7 +157,7 @@ class ReadyLanes:
             if self._group_cursors is None:
                 seen[queue] = lanes, lambda _prefix: b""
             elif lanes is self._lanes:
-                seen[queue] = lanes, self._turns.__getitem__
+                seen[queue] = lanes, self._cursors.__getitem__
             else:
                 seen[queue], in_part[queue] = (lanes, partial(self._group_cursors.get, handlers)), handlers
         return Selection(self._front_reader(), Allocator(limits, now_ms).select(seen, limit), in_part)
@@ -175,13 +175,13 @@ class ReadyLanes:
             self._count(priority[: lane_keys.QUEUE_BYTES], amounts, list(map(neg, amounts.values())))
         if self._group_cursors is None:
             return
-        for queue, turns in selection.turns.items():
+        for queue, cursors in selection.cursors.items():
             if (handlers := selection.partial.get(queue)) is None:
-                self._turns.store(turns)
+                self._cursors.store(cursors)
                 continue
             serving = self._worker_groups.serving(self._catalog.queue_name(lane_keys.lane_queue(queue)))
-            for prefix, turn in turns.items():
-                self._group_cursors.put(handlers, prefix, turn, serving)
+            for prefix, cursor in cursors.items():
+                self._group_cursors.put(handlers, prefix, cursor, serving)
         self._drop_idle_group_cursors(selection.amounts)
 
     def _remove_portions(self, portions: Sequence[Portion]) -> None:
@@ -198,7 +198,9 @@ class ReadyLanes:
             self._writer.put_many(self._table, *zip(*rests, strict=True))
         ages = [lane[: lane_keys.QUEUE_BYTES] + stamp for lane, stamp in zip(lanes, stamps, strict=True)]
         for age, count in sums(ages, amounts).items():
-            self._board.remove_ready(lane_keys.lane_queue(age), int.from_bytes(age[lane_keys.QUEUE_BYTES :]), count)
+            self._queue_stats.remove_ready(
+                lane_keys.lane_queue(age), int.from_bytes(age[lane_keys.QUEUE_BYTES :]), count
+            )
 
     def _row(self, lane: bytes, first: int, count: int, stamp: bytes) -> tuple[bytes, bytes]:
         return self._head + lane + keys.pack_id(first), keys.pack_small_id(count) + stamp
@@ -207,22 +209,22 @@ class ReadyLanes:
         """Removes the crews' turns where nothing waits any more, after executions have left these lanes."""
         if not self._group_cursors:
             return
-        for share in sorted({lane[: lane_keys.TENANT_QUEUE_BYTES] for lane in lanes}):
-            if not self._group_lanes.has_ready(share[: lane_keys.QUEUE_BYTES]):
-                self._group_cursors.forget_queue(share[: lane_keys.QUEUE_BYTES])
-            elif share not in self._lanes.siblings:
-                self._group_cursors.forget(share)
+        for tenant_queue in sorted({lane[: lane_keys.TENANT_QUEUE_BYTES] for lane in lanes}):
+            if not self._group_lanes.has_ready(tenant_queue[: lane_keys.QUEUE_BYTES]):
+                self._group_cursors.forget_queue(tenant_queue[: lane_keys.QUEUE_BYTES])
+            elif tenant_queue not in self._lanes.lane_counts:
+                self._group_cursors.forget(tenant_queue)
 
     def remove(self, lane: bytes, execution: int) -> None:
         """Takes one execution out of the middle. Raises ImpossibleState when it is not there."""
-        if self._catalog.moves_lanes and self._holds(older := lane_keys.without_namespace(lane), execution):
+        if self._catalog.moves_lanes and self._contains(older := lane_keys.without_namespace(lane), execution):
             lane = older
         if not self._mixed.remove(lane, execution):
             self._split_range(lane, execution)
         self._count(lane[: lane_keys.QUEUE_BYTES], [lane], [-1])
         self._drop_idle_group_cursors([lane])
 
-    def _holds(self, lane: bytes, execution: int) -> bool:
+    def _contains(self, lane: bytes, execution: int) -> bool:
         cursor, prefix = self._writer.cursor(self._table), self._head + lane
         key, value = cursor.item() if seek_back(cursor, prefix + keys.pack_id(execution)) else (b"", b"")
         end = int.from_bytes(key[lane_keys.RANGE_FIRST]) + int.from_bytes(value[RANGE_COUNT])
@@ -250,7 +252,7 @@ class ReadyLanes:
             self._writer.put(self._table, *self._row(lane, first, count, keys.pack_id(ready_ms)))
         add_count(self._in_ranges, lane, len(executions))
         self._count(lane[: lane_keys.QUEUE_BYTES], [lane], [len(executions)])
-        self._board.add_ready(lane_keys.lane_queue(lane), ready_ms, len(executions))
+        self._queue_stats.add_ready(lane_keys.lane_queue(lane), ready_ms, len(executions))
 
     def _split_range(self, lane: bytes, execution: int) -> None:
         cursor, prefix = self._writer.cursor(self._table), self._head + lane
@@ -264,7 +266,7 @@ class ReadyLanes:
         for start, stop in ((first, execution), (execution + 1, end)):
             if start < stop:
                 self._writer.put(self._table, *self._row(lane, start, stop - start, stamp))
-        self._board.remove_ready(lane_keys.lane_queue(lane), int.from_bytes(stamp), 1)
+        self._queue_stats.remove_ready(lane_keys.lane_queue(lane), int.from_bytes(stamp), 1)
 
     def forget_queues(self, names: Iterable[str]) -> None:
         """Forgets empty queues whose names were removed. A name that comes back has another number."""
@@ -278,12 +280,12 @@ class ReadyLanes:
 
     def remove_cursor(self, prefix: bytes) -> None:
         self._writer.delete(self._meta, meta_keys.meta_cursor(prefix))
-        self._turns.pop(prefix, None)
+        self._cursors.pop(prefix, None)
 
     def limits_eased(self, slots: Sequence[int]) -> None:
         """The limits at these slots may let something through that they held back."""
         for lanes in self._group_lanes:
-            lanes.unpark(slots)
+            lanes.unthrottle(slots)
 
     def unthrottle_refilled(self, now_ms: int) -> None:
         """Brings back, for every crew, the lanes that waited for a time that has come."""
@@ -314,8 +316,8 @@ class ReadyLanes:
 
     def last_tenant(self, priority: bytes) -> bytes:
         """The tenant that was served last at a priority of a queue; empty if none was."""
-        turn = self._turns[priority]
-        return limit_rows.TENANT_CURSOR.unpack(turn)[0] if turn else b""
+        cursor = self._cursors[priority]
+        return limit_rows.TENANT_CURSOR.unpack(cursor)[0] if cursor else b""
 
     @property
     def has_full_lane(self) -> bool:
@@ -333,7 +335,7 @@ class ReadyLanes:
         return self._group_lanes.seen_by(number, handlers).refill_ms(number) if number is not None else None
 
     def _unless_paused(self, queue: str) -> bytes | None:
-        return None if queue in self._board.pauses else self._queues.get(queue)
+        return None if queue in self._queue_stats.pauses else self._queues.get(queue)
 
     def _count(self, queue: bytes, lanes: Iterable[bytes], changes: Collection[int]) -> None:
         """Changes the counts of ready executions in these lanes of a queue."""
@@ -352,7 +354,7 @@ def _by_queue(counts: Iterable[tuple[bytes, int]]) -> dict[bytes, dict[bytes, in
     return queues
 
 
-def _stretches(first: int, lanes: Iterable[bytes]) -> Iterator[tuple[bytes, int, int]]:
+def _runs_by_lane(first: int, lanes: Iterable[bytes]) -> Iterator[tuple[bytes, int, int]]:
     """The lane, first id and length of each stretch of executions in one lane."""
     for lane, alike in groupby(lanes):
         count = len(list(alike))

@@ -34,10 +34,10 @@ class Allocation(NamedTuple):
     """The executions that a lease gets of each lane, in the order of turns, and each queue's turn rows after it."""
 
     amounts: dict[bytes, int]
-    turns: dict[bytes, dict[bytes, bytes]]
+    cursors: dict[bytes, dict[bytes, bytes]]
 
 
-class _Round:
+class _RoundRobin:
     """Deals executions among prefixes, which take turns of as many executions as their weight."""
 
     def __init__(
@@ -52,26 +52,26 @@ class _Round:
         self.used = used
         self.last = b""
 
-    def deal(self, wanted: int) -> int:
+    def allocate(self, wanted: int) -> int:
         """How much the members took: less than wanted only when none has any more."""
         left = wanted
         while left:
-            in_turn = 1 if self.used and self._served else 0
-            members = [*self._served[:in_turn], *islice(self._fresh, left), *self._served[in_turn:]]
+            in_serving_order = 1 if self.used and self._served else 0
+            members = [*self._served[:in_serving_order], *islice(self._fresh, left), *self._served[in_serving_order:]]
             if not members:
                 break
-            left = self._deal_once(members, left)
+            left = self._allocate_pass(members, left)
         return wanted - left
 
-    def _deal_once(self, members: Sequence[bytes], left: int) -> int:
+    def _allocate_pass(self, members: Sequence[bytes], left: int) -> int:
         """Gives each as many turns as all can have, and returns the rest."""
         weights = list(map(self._weights.get, members, repeat(1))) if self._weights else [1] * len(members)
         rounds, take, used = left // sum(weights) or 1, self._take, self.used
         waiting = iter(members)
         served: list[bytes] = []
         for weight, member in zip(weights, waiting, strict=True):
-            turn = rounds * weight - used
-            asked = turn if turn < left else left
+            cursor = rounds * weight - used
+            asked = cursor if cursor < left else left
             if got := take(member, asked):
                 self.last, left = member, left - got
             used = (used + got) % weight if got == asked else 0
@@ -110,103 +110,107 @@ class Allocator:
         self._amounts: dict[bytes, int] = {}
         # The lanes and turns of the queue that is being dealt out.
         self._lanes: Lanes
-        self._read_turn: ReadCursor
-        self._turns: dict[bytes, bytes] = {}
+        self._read_cursor: ReadCursor
+        self._cursors: dict[bytes, bytes] = {}
         # By priority, by share and by lane.
-        self._rounds: dict[bytes, _Round] = {}
+        self._round_robins: dict[bytes, _RoundRobin] = {}
         self._tenants: dict[bytes, _Tenant] = {}
         self._weights: dict[bytes, int] = {}
         self._caps: dict[bytes, Sequence[Cap]] = {}
         # The executions of this lease, by the slot of a cap or a concurrency key.
         self._spent: dict[int, int] = {}
         # Prefixes that a limit holds back, with its slot. They are parked when nobody walks through the lanes.
-        self._held: list[tuple[bytes, int]] = []
+        self._blocked: list[tuple[bytes, int]] = []
         # Slots of limits that hold back all lanes of theirs that were gathered.
-        self._shut: set[int] = set()
+        self._exhausted: set[int] = set()
 
     def select(self, queues: Mapping[bytes, tuple[Lanes, ReadCursor]], limit: int) -> Allocation:
         """Deals a lease of `limit` executions from the queues, in their order."""
-        turns: dict[bytes, dict[bytes, bytes]] = {}
-        for queue, (lanes, read_turn) in queues.items():
+        cursors: dict[bytes, dict[bytes, bytes]] = {}
+        for queue, (lanes, read_cursor) in queues.items():
             if limit and lanes.open_count(queue):
-                self._lanes, self._read_turn = lanes, read_turn
-                self._turns = turns[queue] = {}
-                limit -= self._of_queue(queue, limit)
-                self._park()
+                self._lanes, self._read_cursor = lanes, read_cursor
+                self._cursors = cursors[queue] = {}
+                limit -= self._allocate_queue(queue, limit)
+                self._apply_throttling()
         # The rounds refer to this object, and a cycle would wait for the collector.
-        self._rounds.clear()
+        self._round_robins.clear()
         self._tenants.clear()
-        return Allocation(self._amounts, turns)
+        return Allocation(self._amounts, cursors)
 
-    def _of_queue(self, queue: bytes, limit: int) -> int:
+    def _allocate_queue(self, queue: bytes, limit: int) -> int:
         slot = queue_slot(keys.unpack_small_id(queue))
         capacity = self._limits.capacity(slot, self._now_ms)
         if capacity == 0:
-            self._held.append((queue, slot))
+            self._blocked.append((queue, slot))
             return 0
         limit = limit if capacity is None else min(limit, capacity)
-        priorities = list(filter(self._open_round, self._lanes.priorities(queue)))
+        priorities = list(filter(self._start_round_robin, self._lanes.priorities(queue)))
         if len(priorities) <= 1:
-            return self._of_priority(priorities[0], limit) if priorities else 0
-        since, last = limit_rows.QUEUE_CURSOR.unpack(self._read_turn(queue) or bytes(limit_rows.QUEUE_CURSOR.size))
-        in_turn = sorted(priorities[1:], key=lambda priority: priority[lane_keys.LANE_PRIORITY] <= last)
-        lower = _Round(iter(in_turn), self._of_priority, {})
-        taken = lifted = lower.deal((since + limit) // LOWER_PRIORITY_EVERY)
-        if lifted:
+            return self._allocate_priority(priorities[0], limit) if priorities else 0
+        since_lower, last = limit_rows.QUEUE_CURSOR.unpack(
+            self._read_cursor(queue) or bytes(limit_rows.QUEUE_CURSOR.size)
+        )
+        in_serving_order = sorted(priorities[1:], key=lambda priority: priority[lane_keys.LANE_PRIORITY] <= last)
+        lower = _RoundRobin(iter(in_serving_order), self._allocate_priority, {})
+        taken = to_lower = lower.allocate((since_lower + limit) // LOWER_PRIORITY_EVERY)
+        if to_lower:
             # The row's place among the turns is part of the digest.
-            last, self._turns[queue] = lower.last[lane_keys.LANE_PRIORITY], b""
+            last, self._cursors[queue] = lower.last[lane_keys.LANE_PRIORITY], b""
         for priority in priorities:
-            taken += self._of_priority(priority, limit - taken)
-        since = min(max(since + taken - LOWER_PRIORITY_EVERY * lifted, 0), LOWER_PRIORITY_EVERY - 1)
-        self._turns[queue] = limit_rows.QUEUE_CURSOR.pack(since, last)
+            taken += self._allocate_priority(priority, limit - taken)
+        since_lower = min(max(since_lower + taken - LOWER_PRIORITY_EVERY * to_lower, 0), LOWER_PRIORITY_EVERY - 1)
+        self._cursors[queue] = limit_rows.QUEUE_CURSOR.pack(since_lower, last)
         return taken
 
-    def _open_round(self, priority: bytes) -> bool:
+    def _start_round_robin(self, priority: bytes) -> bool:
         """Begins the round of a priority's tenants. False when limits hold all of them back."""
-        turn = self._read_turn(priority)
-        tenant, used = limit_rows.TENANT_CURSOR.unpack(turn) if turn else (b"", 0)
-        shares = self._lanes.around(priority, tenant, self._has_room, inclusive=used > 0)
-        if len(self._limits) or self._lanes.keyed or self._lanes.has_parked:
-            shares = filter(self._admits, shares)
-        if (first := next(shares, None)) is None:
+        cursor = self._read_cursor(priority)
+        tenant, used = limit_rows.TENANT_CURSOR.unpack(cursor) if cursor else (b"", 0)
+        tenant_queues = self._lanes.children_after(priority, tenant, self._has_capacity, inclusive=used > 0)
+        if len(self._limits) or self._lanes.keyed_lane_counts or self._lanes.has_throttled:
+            tenant_queues = filter(self._admit_tenant, tenant_queues)
+        if (first := next(tenant_queues, None)) is None:
             return False
         # A tenant in the middle of its turn that has nothing to lease has had it.
         used = used if first == priority + tenant and used < self._weights.get(first, 1) else 0
-        self._rounds[priority] = _Round(chain((first,), shares), self._of_tenant, self._weights, used)
+        self._round_robins[priority] = _RoundRobin(
+            chain((first,), tenant_queues), self._allocate_tenant, self._weights, used
+        )
         return True
 
-    def _of_priority(self, priority: bytes, wanted: int) -> int:
-        tenants = self._rounds[priority]
-        if got := tenants.deal(wanted):
-            self._turns[priority] = limit_rows.TENANT_CURSOR.pack(tenants.last[lane_keys.LANE_TENANT], tenants.used)
+    def _allocate_priority(self, priority: bytes, wanted: int) -> int:
+        tenants = self._round_robins[priority]
+        if got := tenants.allocate(wanted):
+            self._cursors[priority] = limit_rows.TENANT_CURSOR.pack(tenants.last[lane_keys.LANE_TENANT], tenants.used)
         return got
 
-    def _of_tenant(self, share: bytes, wanted: int) -> int:
+    def _allocate_tenant(self, tenant_queue: bytes, wanted: int) -> int:
         """Its lanes take turns of one execution."""
         lanes, amounts = self._lanes, self._amounts
-        if (tenant := self._tenants.get(share)) is None:
-            own = lanes.open[share]
-            last = (self._turns.get(share) or self._read_turn(share)) if len(own) > 1 else b""
+        if (tenant := self._tenants.get(tenant_queue)) is None:
+            own = lanes.open[tenant_queue]
+            last = (self._cursors.get(tenant_queue) or self._read_cursor(tenant_queue)) if len(own) > 1 else b""
             if wanted == 1 or len(own) == 1:
-                lane = own[bisect_right(own, share + last) % len(own)] if last else own[0]
+                lane = own[bisect_right(own, tenant_queue + last) % len(own)] if last else own[0]
                 had = amounts.get(lane, 0)
                 if got := min(wanted, lanes.counts[lane] - had) if had or wanted > 1 else 1:
                     amounts[lane] = had + got
-                    if len(own) > 1 or lanes.siblings[share] > 1:
-                        self._turns[share] = lane[_AFTER_TENANT_QUEUE]
+                    if len(own) > 1 or lanes.lane_counts[tenant_queue] > 1:
+                        self._cursors[tenant_queue] = lane[_AFTER_TENANT_QUEUE]
                 if got or len(own) == 1:
                     return got
-            tenant = self._tenants[share] = _Tenant(lanes.around(share, last, self._has_room))
-        counts, lane_caps, last, is_keyed = lanes.counts, self._caps, b"", share in lanes.keyed
-        left = wanted = self._within(tenant.caps, wanted) if tenant.caps else wanted
+            tenant = self._tenants[tenant_queue] = _Tenant(lanes.children_after(tenant_queue, last, self._has_capacity))
+        counts, lane_caps, last, is_keyed = lanes.counts, self._caps, b"", tenant_queue in lanes.keyed_lane_counts
+        left = wanted = self._clamp(tenant.caps, wanted) if tenant.caps else wanted
         while left and (members := [*islice(tenant.fresh, left), *tenant.served]):
             each = left // len(members) or 1
             waiting, served = iter(members), []
             for lane in waiting:
                 caps, had = lane_caps and lane_caps.get(lane), amounts.get(lane, 0)
-                asked, rest = self._within(caps, each) if caps else each, counts[lane] - had
+                asked, rest = self._clamp(caps, each) if caps else each, counts[lane] - had
                 got = rest if rest < asked else asked
-                if got := self._take_key(lane, got) if is_keyed else got:
+                if got := self._charge_key(lane, got) if is_keyed else got:
                     amounts[lane], last = had + got, lane
                     if caps:
                         self._spend(caps, got)
@@ -217,51 +221,55 @@ class Allocator:
             tenant.served = [*waiting, *served]
         if tenant.caps:
             self._spend(tenant.caps, wanted - left)
-        if last and lanes.siblings[share] > 1:
-            self._turns[share] = last[_AFTER_TENANT_QUEUE]
+        if last and lanes.lane_counts[tenant_queue] > 1:
+            self._cursors[tenant_queue] = last[_AFTER_TENANT_QUEUE]
         return wanted - left
 
     # --- limits ---
 
-    def _admits(self, share: bytes) -> bool:
+    def _admit_tenant(self, tenant_queue: bytes) -> bool:
         """Whether a tenant may have something. Notes its weight, and the limits that concern it."""
         lanes, limits = self._lanes, self._limits
         caps: Sequence[Cap] = ()
-        if limits.tenants and share[lane_keys.LANE_TENANT] in limits.tenants:
-            tenant = keys.unpack_small_id(share[lane_keys.LANE_TENANT])
-            self._weights[share], slot = limits.weight(tenant), tenant_slot(tenant)
+        if limits.tenants and tenant_queue[lane_keys.LANE_TENANT] in limits.tenants:
+            tenant = keys.unpack_small_id(tenant_queue[lane_keys.LANE_TENANT])
+            self._weights[tenant_queue], slot = limits.weight(tenant), tenant_slot(tenant)
             if (capacity := limits.capacity(slot, self._now_ms)) == 0:
-                self._held.append((share, slot))
+                self._blocked.append((tenant_queue, slot))
                 return False
             caps = () if capacity is None else ((slot, capacity),)
-        has_limited_lanes = lanes.may_be_limited(share, limits.handlers)
+        has_limited_lanes = lanes.may_be_limited(tenant_queue, limits.handlers)
         if not caps and not has_limited_lanes:
             return True
-        fresh = lanes.around(share, self._read_turn(share) if lanes.siblings[share] > 1 else b"", self._has_room)
-        fresh = filter(self._admits_lane, fresh) if has_limited_lanes else fresh
+        fresh = lanes.children_after(
+            tenant_queue,
+            self._read_cursor(tenant_queue) if lanes.lane_counts[tenant_queue] > 1 else b"",
+            self._has_capacity,
+        )
+        fresh = filter(self._admit_lane, fresh) if has_limited_lanes else fresh
         if (first := next(fresh, None)) is not None:
-            self._tenants[share] = _Tenant(chain((first,), fresh), caps)
+            self._tenants[tenant_queue] = _Tenant(chain((first,), fresh), caps)
         return first is not None
 
-    def _admits_lane(self, lane: bytes) -> bool:
+    def _admit_lane(self, lane: bytes) -> bool:
         """Notes the limit of a lane's handler, and tells whether that and the concurrency key let anything through."""
         limits, (handler, concurrency_key, concurrency_limit) = self._limits, lane_keys.lane_limited(lane)
         # This lease may have used a limit up already. A limit's lanes may be very many, and are not all asked.
-        is_left = True
+        has_capacity_left = True
         if limits.handlers and (capacity := limits.capacity(slot := handler_slot(handler), self._now_ms)) is not None:
             if capacity <= 0:
-                self._held.append((lane, slot))
+                self._blocked.append((lane, slot))
                 return False
-            self._caps[lane], is_left = ((slot, capacity),), capacity > self._spent.get(slot, 0)
+            self._caps[lane], has_capacity_left = ((slot, capacity),), capacity > self._spent.get(slot, 0)
         if concurrency_key:
             slot, capacity = key_slot(concurrency_key), limits.key_capacity(concurrency_key, concurrency_limit)
             if capacity <= 0:
-                self._held.append((lane, slot))
+                self._blocked.append((lane, slot))
                 return False
-            return is_left and capacity > self._spent.get(slot, 0)
-        return is_left
+            return has_capacity_left and capacity > self._spent.get(slot, 0)
+        return has_capacity_left
 
-    def _take_key(self, lane: bytes, wanted: int) -> int:
+    def _charge_key(self, lane: bytes, wanted: int) -> int:
         """Spends as much of `wanted` as the lane's concurrency key lets through, and returns that."""
         _, concurrency_key, concurrency_limit = lane_keys.lane_limited(lane)
         if not concurrency_key:
@@ -272,7 +280,7 @@ class Allocator:
         self._spent[slot] = spent + wanted
         return wanted
 
-    def _within(self, caps: Sequence[Cap], wanted: int) -> int:
+    def _clamp(self, caps: Sequence[Cap], wanted: int) -> int:
         """The part of `wanted` that these limits let through."""
         for slot, capacity in caps:
             if (rest := capacity - self._spent.get(slot, 0)) < wanted:
@@ -283,20 +291,20 @@ class Allocator:
         for slot, _ in caps:
             self._spent[slot] = self._spent.get(slot, 0) + count
 
-    def _has_room(self, slot: int, concurrency_limit: int) -> bool:
+    def _has_capacity(self, slot: int, concurrency_limit: int) -> bool:
         """Whether the limit at that slot lets this lease have one more; `concurrency_limit` if its jobs name it."""
         capacity = self._limits.capacity(slot, self._now_ms)
         if concurrency_limit:
             capacity = max(0, concurrency_limit - self._limits.leased(slot))
         if capacity == 0:
-            self._shut.add(slot)
+            self._exhausted.add(slot)
         return capacity is None or capacity > self._spent.get(slot, 0)
 
-    def _park(self) -> None:
+    def _apply_throttling(self) -> None:
         # First, since parking may move lanes from one limit's to another's, and leave nothing behind.
-        for slot in self._shut:
-            self._lanes.shut(slot, self._limits.refill_ms(slot, self._now_ms))
-        for prefix, slot in self._held:
-            self._lanes.park(prefix, slot, self._limits.refill_ms(slot, self._now_ms))
-        self._held.clear()
-        self._shut.clear()
+        for slot in self._exhausted:
+            self._lanes.throttle_tree(slot, self._limits.refill_ms(slot, self._now_ms))
+        for prefix, slot in self._blocked:
+            self._lanes.throttle(prefix, slot, self._limits.refill_ms(slot, self._now_ms))
+        self._blocked.clear()
+        self._exhausted.clear()

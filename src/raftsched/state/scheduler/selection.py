@@ -54,14 +54,14 @@ class FrontReader:
         if not self.mixed:
             return Front(priority, amounts, self._portions(amounts), {}, [])
         mixed, with_own = amounts, filter(self.in_ranges.__contains__, amounts)
-        own = {lane: count for lane in with_own if (count := self._own_among(lane, amounts[lane]))}
+        own = {lane: count for lane in with_own if (count := self._count_in_lane_ranges(lane, amounts[lane]))}
         if own:
             mixed = dict(amounts)
             for lane, count in own.items():
                 add_count(mixed, lane, -count)
         return Front(priority, amounts, self._portions(own), mixed, sorted(self.mixed.oldest(mixed)))
 
-    def _own_among(self, lane: bytes, amount: int) -> int:
+    def _count_in_lane_ranges(self, lane: bytes, amount: int) -> int:
         """The number of executions in the lane's own ranges, among its `amount` oldest."""
         mixed = self.mixed.of(lane)
         most = min(amount, self.in_ranges[lane])
@@ -93,11 +93,11 @@ class FrontReader:
 
 
 class Selection:
-    """Valid until the ready queue changes. `turns` holds the rows meta_keys.meta_cursor as they are once it is taken."""
+    """Valid until the ready queue changes. `cursors` holds the rows meta_keys.meta_cursor as they are once it is taken."""
 
     def __init__(self, reader: FrontReader, deal: Allocation, partial: dict[bytes, HandlerSet]) -> None:
         self._reader = reader
-        self.amounts, self.turns = deal
+        self.amounts, self.cursors = deal
         self.fronts = reader.fronts(self.amounts)
         # The queues that the worker can run only a part of, with its handlers: their turns are its crew's own.
         self.partial = partial
@@ -122,11 +122,11 @@ class Selection:
     def cut(self, amount: int) -> None:
         """Keeps only the first `amount` executions in the order of turns. The stored turns stay near enough."""
         kept = {}
-        for lane, dealt in self.amounts.items():
+        for lane, allocated in self.amounts.items():
             if amount <= 0:
                 break
-            kept[lane] = min(dealt, amount)
-            amount -= dealt
+            kept[lane] = min(allocated, amount)
+            amount -= allocated
         self.amounts, self.fronts = kept, self._reader.fronts(kept)
 
 

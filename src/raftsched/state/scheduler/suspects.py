@@ -41,7 +41,7 @@ class Suspects:
         # By suspicion.
         self._ready: dict[int, ReadyLanes] = {}
         # How many suspects of each suspicion a session holds; no zeros.
-        self._held: dict[int, dict[int, int]] = {}
+        self._leased: dict[int, dict[int, int]] = {}
         for key, _ in writer.cursor(writer.tables.suspects):
             self.ready(key[lane_keys.SUSPECT_SUSPICION])
         for key, value in writer.cursor(writer.tables.leases):
@@ -52,7 +52,7 @@ class Suspects:
             )
 
     def __bool__(self) -> bool:
-        return bool(self._ready or self._held)
+        return bool(self._ready or self._leased)
 
     def trim(self) -> None:
         """Drops the ready queues that are empty. Call between entries."""
@@ -99,31 +99,31 @@ class Suspects:
         """Changes the number of executions of that suspicion that a session holds."""
         if not is_suspect(suspicion):
             return
-        held = self._held.setdefault(session, {})
-        held[suspicion] = held.get(suspicion, 0) + count
-        if not held[suspicion]:
-            del held[suspicion]
-        if not held:
-            del self._held[session]
+        leased = self._leased.setdefault(session, {})
+        leased[suspicion] = leased.get(suspicion, 0) + count
+        if not leased[suspicion]:
+            del leased[suspicion]
+        if not leased:
+            del self._leased[session]
 
     def any_leased_by(self, session: int) -> bool:
-        return session in self._held
+        return session in self._leased
 
     def runs_alone(self, session: int) -> bool:
         """Whether the session holds a suspect beside which nothing may run."""
-        return ALONE in self._held.get(session, ())
+        return ALONE in self._leased.get(session, ())
 
     def offers(self, session: int, now_ms: int) -> Iterator[tuple[ReadyLanes, int]]:
         """The ready queues that an open session may lease from, in order, and how many executions of each.
 
         An empty worker is rare, so a suspect that needs one goes first. The least suspect follow: most are innocent.
         """
-        is_heard = now_ms - self._sessions[session].renewed_ms <= RENEWED_WITHIN_MS
-        if ALONE in self._ready and is_heard and self._oldest_lease_ms(session) is None:
+        was_renewed_lately = now_ms - self._sessions[session].renewed_ms <= RENEWED_WITHIN_MS
+        if ALONE in self._ready and was_renewed_lately and self._oldest_lease_ms(session) is None:
             yield self._ready[ALONE], 1
-        held = self._held.get(session, {})
+        leased = self._leased.get(session, {})
         for suspicion in sorted(self._ready.keys() - {ALONE}):
-            capacity = min(map(group_size, (suspicion, *held))) - sum(held.values())
+            capacity = min(map(group_size, (suspicion, *leased))) - sum(leased.values())
             if capacity > 0:
                 yield self._ready[suspicion], capacity
 

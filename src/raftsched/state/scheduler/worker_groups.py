@@ -21,9 +21,9 @@ class WorkerGroups:
         self._sessions = sessions
         self._rows = {keys.unpack_id(key): HandlersRow.unpack(value) for key, value in writer.cursor(self._table)}
         # The handlers of the sessions that are kept to a namespace.
-        self._confined: dict[int, HandlerSet] = {}
+        self._restricted: dict[int, HandlerSet] = {}
         for key, namespace in with_prefix(writer, writer.tables.meta, META_SESSION_NAMESPACE):
-            self._confine(keys.unpack_id(key.removeprefix(META_SESSION_NAMESPACE)), namespace.decode())
+            self._restrict(keys.unpack_id(key.removeprefix(META_SESSION_NAMESPACE)), namespace.decode())
         # Sessions by queue and handlers; nothing is empty.
         self._members: dict[str, dict[HandlerSet, set[int]]] = {}
         # Answers of `newest` since a session last joined or left.
@@ -65,16 +65,16 @@ class WorkerGroups:
         return self._rows.get(session, _ANY)
 
     def handlers_of(self, session: int) -> HandlerSet:
-        return self._confined.get(session) or self.row_of(session).handlers
+        return self._restricted.get(session) or self.row_of(session).handlers
 
     def restrict_to_namespace(self, session: int, namespace: str) -> None:
         """Keeps a session to a namespace, before it joins."""
         self._writer.put(self._writer.tables.meta, META_SESSION_NAMESPACE + keys.pack_id(session), namespace.encode())
-        self._confine(session, namespace)
+        self._restrict(session, namespace)
 
-    def _confine(self, session: int, namespace: str) -> None:
+    def _restrict(self, session: int, namespace: str) -> None:
         named = self.row_of(session).handlers
-        self._confined[session] = HandlerSet(named.names, all_but=named.all_but, namespace=namespace)
+        self._restricted[session] = HandlerSet(named.names, all_but=named.all_but, namespace=namespace)
 
     def join(self, session: int) -> None:
         """Adds a session that has been opened."""
@@ -85,7 +85,7 @@ class WorkerGroups:
     def end(self, session: int) -> None:
         """Removes a session that is about to end, and its rows."""
         self._leave(session)
-        if self._confined.pop(session, None) is not None:
+        if self._restricted.pop(session, None) is not None:
             self._writer.delete(self._writer.tables.meta, META_SESSION_NAMESPACE + keys.pack_id(session))
 
     def _leave(self, session: int) -> None:
@@ -107,6 +107,6 @@ class WorkerGroups:
         if row is not None:
             self._rows[session] = row
             self._writer.put(self._table, keys.pack_id(session), row.pack())
-        if session in self._confined:
-            self._confine(session, self._confined[session].namespace)
+        if session in self._restricted:
+            self._restrict(session, self._restricted[session].namespace)
         self.join(session)

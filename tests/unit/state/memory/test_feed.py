@@ -23,7 +23,7 @@ def batch_of(node: Node, after_index: int = 0, **wanted: Any) -> event_pb2.Watch
     return read_batch(node.machine.view(), after_index, FeedFilter(**wanted))
 
 
-def told(node: Node, after_index: int = 0, **wanted: Any) -> list[str]:
+def events(node: Node, after_index: int = 0, **wanted: Any) -> list[str]:
     return [event.type.lower() for event in EventBatch(batch_of(node, after_index, **wanted))]
 
 
@@ -40,7 +40,7 @@ def test_each_step_of_an_execution_is_one_event(node: Node) -> None:
     node.ack(token, [2])
     node.ack(token, [2])
     steps = "pending leased running failed pending leased dead_letter pending replayed leased succeeded"
-    assert told(node) == ["job_created", *(f"execution_{step}" for step in steps.split())]
+    assert events(node) == ["job_created", *(f"execution_{step}" for step in steps.split())]
 
 
 def test_each_change_of_a_job_is_one_event_that_outlives_the_job(node: Node) -> None:
@@ -48,7 +48,7 @@ def test_each_change_of_a_job_is_one_event_that_outlives_the_job(node: Node) -> 
     pause, resume = command_pb2.PauseJob(job=job), command_pb2.ResumeJob(job=job)
     node.batch(pause, pause, resume, resume, pause, cancel_command(job), command_pb2.DeleteJob(job=job))
     steps = "created paused resumed paused skipped cancelled deleted"
-    assert told(node, handler="h") == [f"job_{step}" for step in steps.split()]
+    assert events(node, handler="h") == [f"job_{step}" for step in steps.split()]
 
 
 def test_a_block_is_one_event_with_one_range(node: Node) -> None:
@@ -66,19 +66,21 @@ def test_filters_pick_single_executions_out_of_a_block(node: Node) -> None:
     for wanted, jobs in (({"handler": "h1"}, [3, 4, 9, 10, 15, 16, 21, 22]), ({"jobs": frozenset({4, 7})}, [4, 7])):
         found = EventBatch(batch_of(node, 0, types=pending, **wanted))
         assert {one.job_id: one.execution_id for one in found} == {job: node.job(job).last_execution for job in jobs}
-    assert told(node, namespace="other") == told(node, queue="other") == []
+    assert events(node, namespace="other") == events(node, queue="other") == []
 
 
-def test_old_events_go_and_their_reader_is_told(node: Node, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_old_events_are_dropped_and_their_reader_gets_an_error(
+    node: Node, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(feed, "KEEP_BYTES", 1_000)
     for _ in range(30):
         node.create()
         node.machine.commit()
         node.reopen()
     with pytest.raises(FeedPositionLost) as lost:
-        told(node)
+        events(node)
     kept_after = int(lost.value.metadata["kept_after"])
-    assert 5 < len(told(node, kept_after)) == 30 - kept_after < 20
+    assert 5 < len(events(node, kept_after)) == 30 - kept_after < 20
     twin = replayed(node, tmp_path / "twin")
     assert twin.machine.digest == node.machine.digest
     twin.machine.close()
@@ -90,16 +92,16 @@ def test_the_feed_begins_with_level_2(tmp_path: Path) -> None:
     assert not node.table("feed")
     node.do(command_pb2.SetLevel(level=2, release="0.2.0"))
     node.fire()
-    assert told(node, 2) == ["execution_pending"]
+    assert events(node, 2) == ["execution_pending"]
     with pytest.raises(FeedPositionLost):
-        told(node, 0)
+        events(node, 0)
     node.machine.close()
 
 
-def test_the_rise_to_level_3_keeps_the_changes_of_its_own_entry(tmp_path: Path) -> None:
+def test_the_upgrade_to_level_3_keeps_the_changes_of_its_own_entry(tmp_path: Path) -> None:
     node = Node(tmp_path, level=2)
     node.batch(create_command(), command_pb2.SetLevel(level=3), cancel_command(1))
-    assert told(node) == ["job_created", "job_skipped", "job_cancelled"]
+    assert events(node) == ["job_created", "job_skipped", "job_cancelled"]
     node.machine.close()
 
 

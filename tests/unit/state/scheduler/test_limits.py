@@ -65,7 +65,7 @@ def test_no_more_than_the_limit_are_leased_at_once(node: Node, scope: int) -> No
 
 
 @pytest.mark.parametrize("scope", SETTINGS)
-def test_every_way_a_lease_ends_makes_room(node: Node, scope: int) -> None:
+def test_every_way_that_a_lease_ends_frees_capacity(node: Node, scope: int) -> None:
     put(node, scope, NAMES[scope], concurrency=1)
     jobs = node.create(20, run_timeout_ms=1_000, **SETTINGS[scope])
     node.fire()
@@ -126,7 +126,7 @@ def test_a_limit_counts_over_all_queues_and_priorities(node: Node) -> None:
     assert len(node.lease(node.open_session(), 100, "a", "b").executions) == 4
 
 
-def test_what_a_limit_holds_back_does_not_hold_up_others(node: Node) -> None:
+def test_throttled_executions_do_not_delay_others(node: Node) -> None:
     put(node, OF_TENANT, "slow", concurrency=1)
     put(node, OF_HANDLER, "heavy", concurrency=1)
     node.create(300, tenant="slow", priority=9)
@@ -139,7 +139,9 @@ def test_what_a_limit_holds_back_does_not_hold_up_others(node: Node) -> None:
     assert counts(node, node.lease(session, 100)) == {"light": 5}
 
 
-def test_a_backlog_that_must_not_run_any_more_makes_way_at_once(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_backlog_that_may_no_longer_run_does_not_delay_the_executions_behind_it(
+    node: Node, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(unfinished, "MAX_EXECUTIONS", 1)
     put(node, OF_QUEUE, QUEUE, concurrency=1)
     (job,) = node.create(every_ms=1_000, overlap=job_pb2.OVERLAP_POLICY_ALLOW)
@@ -153,7 +155,7 @@ def test_a_backlog_that_must_not_run_any_more_makes_way_at_once(node: Node, monk
     node.check()
 
 
-def test_a_limit_put_on_what_is_ready_and_leased_already_counts_that_too(node: Node) -> None:
+def test_a_new_limit_counts_executions_that_are_already_ready_or_leased(node: Node) -> None:
     node.create(20, handler="work")
     node.create(20, handler="play")
     node.fire()
@@ -167,7 +169,7 @@ def test_a_limit_put_on_what_is_ready_and_leased_already_counts_that_too(node: N
     assert node.lease(session, 100).executions == ()
 
 
-def test_a_limit_that_is_raised_or_deleted_lets_go_what_it_held_back(node: Node) -> None:
+def test_raising_or_deleting_a_limit_unthrottles_its_executions(node: Node) -> None:
     put(node, OF_TENANT, "t", concurrency=1)
     node.create(10, tenant="t")
     node.fire()
@@ -184,7 +186,7 @@ def test_a_limit_that_is_raised_or_deleted_lets_go_what_it_held_back(node: Node)
     assert node.table("limits") == []
 
 
-def test_what_is_leased_is_counted_anew_after_a_restart(node: Node) -> None:
+def test_leased_executions_are_recounted_after_a_restart(node: Node) -> None:
     put(node, OF_TENANT, "t", concurrency=3)
     for handler in ("a", "b"):
         node.create(5, tenant="t", handler=handler)
@@ -230,7 +232,7 @@ def test_jobs_may_name_one_key_with_different_limits(node: Node) -> None:
     assert node.lease(session, 100).executions == ()
 
 
-def test_a_key_goes_with_a_limit(node: Node) -> None:
+def test_a_concurrency_key_requires_a_limit(node: Node) -> None:
     for settings in ({"concurrency_key": "db"}, {"concurrency_limit": 2}):
         command = command_pb2.CreateJobs(profiles=[profile(**settings).SerializeToString()])
         command.jobs.add()
@@ -258,7 +260,7 @@ def test_a_rate_lets_its_burst_through_and_then_one_at_a_time(node: Node) -> Non
     assert len(node.lease(session, 100).executions) == 6
 
 
-def test_a_burst_of_none_is_what_a_second_brings_and_at_least_one(node: Node) -> None:
+def test_the_default_burst_is_one_second_of_the_rate_and_at_least_one(node: Node) -> None:
     assert put(node, OF_TENANT, "a", rate_per_s=20).row.burst == 20
     assert put(node, OF_TENANT, "b", rate_per_s=0.01).row.burst == 1
 
@@ -275,7 +277,7 @@ def test_a_slow_rate_is_exact_however_often_it_is_asked(node: Node) -> None:
     assert leased == 2 + 999 * 37 * 3 // 10_000
 
 
-def test_the_next_of_a_rate_is_told_for_the_first_millisecond_in_which_it_may_go(node: Node) -> None:
+def test_the_refill_time_is_the_first_millisecond_that_admits_an_execution(node: Node) -> None:
     put(node, OF_QUEUE, QUEUE, rate_per_s=3, burst=1)
     node.create(3)
     node.fire()
@@ -287,7 +289,7 @@ def test_the_next_of_a_rate_is_told_for_the_first_millisecond_in_which_it_may_go
     assert len(node.lease(session, 100).executions) == 1
 
 
-def test_a_rate_counts_attempts_and_not_what_it_did_not_lease(node: Node) -> None:
+def test_a_rate_limit_charges_each_attempt_and_nothing_that_was_not_leased(node: Node) -> None:
     put(node, OF_QUEUE, QUEUE, rate_per_s=1, burst=4)
     jobs = node.create(4)
     node.fire()
@@ -298,7 +300,7 @@ def test_a_rate_counts_attempts_and_not_what_it_did_not_lease(node: Node) -> Non
     assert len(node.lease(session, 100).executions) == 2
 
 
-def test_a_clock_that_stands_still_brings_nothing_and_one_that_jumps_no_more_than_the_burst(node: Node) -> None:
+def test_a_stopped_clock_refills_nothing_and_a_jump_refills_at_most_the_burst(node: Node) -> None:
     put(node, OF_TENANT, "t", rate_per_s=1_000, burst=5)
     node.create(100, tenant="t")
     node.fire()
@@ -310,7 +312,7 @@ def test_a_clock_that_stands_still_brings_nothing_and_one_that_jumps_no_more_tha
     assert node.lease(session, 3).executions == ()
 
 
-def test_putting_a_limit_again_fills_no_bucket(node: Node) -> None:
+def test_putting_a_limit_again_does_not_refill_its_bucket(node: Node) -> None:
     put(node, OF_QUEUE, QUEUE, rate_per_s=1, burst=5)
     node.create(100)
     node.fire()
@@ -325,7 +327,7 @@ def test_putting_a_limit_again_fills_no_bucket(node: Node) -> None:
     assert len(node.lease(session, 100).executions) == 2
 
 
-def test_a_smaller_burst_keeps_no_more_than_itself(node: Node) -> None:
+def test_lowering_the_burst_caps_the_bucket(node: Node) -> None:
     put(node, OF_QUEUE, QUEUE, rate_per_s=1, burst=50)
     put(node, OF_QUEUE, QUEUE, rate_per_s=1, burst=2)
     node.create(10)
@@ -334,7 +336,7 @@ def test_a_smaller_burst_keeps_no_more_than_itself(node: Node) -> None:
 
 
 @pytest.mark.parametrize("scope", SETTINGS)
-def test_what_waits_for_a_rate_is_not_asked_for_because_something_has_ended(node: Node, scope: int) -> None:
+def test_the_end_of_a_lease_does_not_unthrottle_a_rate_limit(node: Node, scope: int) -> None:
     put(node, scope, NAMES[scope], rate_per_s=1, burst=2)
     node.create(10, **{"queue": "q"} | SETTINGS[scope])
     node.fire()
@@ -347,7 +349,7 @@ def test_what_waits_for_a_rate_is_not_asked_for_because_something_has_ended(node
     assert len(node.lease(session, 100, "q").executions) == 1
 
 
-def test_what_waits_for_a_rate_and_for_room_waits_for_both(node: Node) -> None:
+def test_an_execution_waits_for_both_its_rate_and_its_concurrency_limit(node: Node) -> None:
     put(node, OF_QUEUE, QUEUE, rate_per_s=1, burst=2, concurrency=1)
     node.create(10)
     node.fire()
@@ -379,7 +381,7 @@ def pile_up(node: Node, count: int, **settings: object) -> None:
         context.ready.add_ranges([(lane, first + 2 * number, count // 20)])
 
 
-def test_a_million_that_wait_for_one_cost_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_million_throttled_executions_cost_a_lease_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     node = Node(tmp_path / "million")
     put(node, OF_TENANT, "noisy", concurrency=1)
     pile_up(node, 1_000_000, tenant="noisy")
@@ -412,7 +414,7 @@ def test_a_million_that_wait_for_one_cost_nothing(tmp_path: Path, monkeypatch: p
     node.machine.close()
 
 
-def test_many_blocked_keys_are_looked_at_once(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_each_blocked_concurrency_key_is_checked_only_once(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     for number in range(50):
         node.create(2, concurrency_key=f"k{number}", concurrency_limit=1)
     node.fire()
@@ -456,7 +458,7 @@ def test_deleting_what_is_not_there_is_harmless(node: Node) -> None:
     node.refused(InvalidField, command_pb2.DeleteLimit(scope=9, name="q"))
 
 
-def test_there_are_only_so_many_limits(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_number_of_limits_is_bounded(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(put_limit.limits, "LIMITS_MAX", 2)
     put(node, OF_QUEUE, "a", concurrency=1)
     put(node, OF_TENANT, "a", concurrency=1)
@@ -465,7 +467,7 @@ def test_there_are_only_so_many_limits(node: Node, monkeypatch: pytest.MonkeyPat
     assert [limit_rows.LimitRow.unpack(value).concurrency for _, value in node.table("limits")] == [2, 1]
 
 
-def test_a_node_that_leases_nothing_of_a_queue_remembers_no_more_of_its_rates_than_others(node: Node) -> None:
+def test_a_node_without_workers_does_not_accumulate_refill_times(node: Node) -> None:
     put = command_pb2.PutLimit(scope=limit_pb2.LIMIT_SCOPE_HANDLER, name="h", rate=50_000, burst=1)
     node.want(LimitStored, put)
     node.create(200, tenants=["a", "b", "c", "d"])

@@ -33,11 +33,11 @@ KEYS = st.sampled_from([("", 0), ("", 0), ("k", 1), ("k", 3), ("l", 2)])
 
 
 class LimitsInAnyOrder(RuleBasedStateMachine):
-    parked_singly = lanes.MANY
+    throttled_singly = lanes.MOST_THROTTLED_SINGLY
 
     @initialize()
     def begin(self) -> None:
-        self.singly_before, lanes.MANY = lanes.MANY, self.parked_singly
+        self.singly_before, lanes.MOST_THROTTLED_SINGLY = lanes.MOST_THROTTLED_SINGLY, self.throttled_singly
         self.directory = tempfile.TemporaryDirectory()
         self.node = Node(Path(self.directory.name) / "state")
         self.cold = Node(Path(self.directory.name) / "cold", node_id=9)
@@ -203,11 +203,11 @@ class LimitsInAnyOrder(RuleBasedStateMachine):
             self.node.machine.close()
             self.cold.machine.close()
             self.directory.cleanup()
-            lanes.MANY = self.singly_before
+            lanes.MOST_THROTTLED_SINGLY = self.singly_before
 
 
 class ManyLanesInAnyOrder(LimitsInAnyOrder):
-    parked_singly = 1
+    throttled_singly = 1
 
 
 LimitsInAnyOrder.TestCase.settings = settings(max_examples=12, stateful_step_count=30, deadline=None)

@@ -42,7 +42,7 @@ def test_a_paused_queue_fires_but_leases_nothing_until_it_is_resumed(node: Node)
     assert list(node.lease(session).jobs) == [2, 3]
 
 
-def test_nobody_asks_for_the_suspects_or_refills_of_a_paused_queue(node: Node) -> None:
+def test_a_paused_queue_offers_no_suspects_and_no_refill_time(node: Node) -> None:
     ready_for(node, 0)
     crash_with_all(node, 2)
     assert node.machine.has_suspects()
@@ -73,7 +73,7 @@ def test_bad_pauses_are_refused(node: Node) -> None:
     node.refused(InvalidField, command_pb2.PauseQueue(queue=QUEUE, note="n" * 501))
 
 
-def test_the_age_leaves_out_waiting_for_a_time_or_a_backoff(node: Node) -> None:
+def test_the_ready_age_excludes_the_wait_for_a_due_time_or_a_backoff(node: Node) -> None:
     node.create(due_ms=START_MS + 60 * MINUTE_MS)
     leased = node.run(node.open_session(), initial_backoff_ms=MINUTE_MS)
     node.fail(leased.token, leased.executions)

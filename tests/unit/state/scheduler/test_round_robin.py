@@ -44,14 +44,14 @@ def test_of_ten_executions_one_goes_to_a_lower_priority(node: Node) -> None:
     assert leased == ([9] * 9 + [1]) * 4
 
 
-def test_one_large_lease_is_dealt_out_as_many_small_ones(node: Node) -> None:
+def test_one_large_lease_is_allocated_like_many_small_ones(node: Node) -> None:
     node.create(100, priority=9)
     node.create(100, priority=1)
     node.fire()
     assert Counter(priorities(node, node.lease(node.open_session(), 40))) == {9: 36, 1: 4}
 
 
-def test_lower_priorities_take_turns_with_what_is_theirs(node: Node) -> None:
+def test_lower_priorities_share_their_tenth_round_robin(node: Node) -> None:
     for priority in (9, 5, 2, 0):
         node.create(200, priority=priority)
     node.fire()
@@ -61,7 +61,7 @@ def test_lower_priorities_take_turns_with_what_is_theirs(node: Node) -> None:
     assert Counter(leased)[9] == 54
 
 
-def test_with_one_priority_alone_nothing_is_kept_of_turns(node: Node) -> None:
+def test_a_queue_with_one_priority_stores_no_priority_cursor(node: Node) -> None:
     node.create(50, priority=3)
     node.fire()
     session = node.open_session()
@@ -71,7 +71,7 @@ def test_with_one_priority_alone_nothing_is_kept_of_turns(node: Node) -> None:
     assert priorities(node, node.lease(session, 9)) == [7] * 9
 
 
-def test_whose_turn_it_is_among_priorities_survives_a_restart(node: Node) -> None:
+def test_the_priority_cursor_survives_a_restart(node: Node) -> None:
     node.create(50, priority=9)
     node.create(50, priority=1)
     node.fire()
@@ -84,7 +84,7 @@ def test_whose_turn_it_is_among_priorities_survives_a_restart(node: Node) -> Non
     assert priorities(node, node.lease(session, 1)) == [1]
 
 
-def test_payloads_that_cut_a_lease_short_do_not_turn_priorities_round(node: Node) -> None:
+def test_a_lease_cut_short_by_payloads_does_not_invert_priorities(node: Node) -> None:
     node.create(60, priority=9, payloads=[bytes(100)] * 60)
     node.create(60, priority=1, payloads=[bytes(100)] * 60)
     node.fire()
@@ -152,7 +152,7 @@ def test_how_a_number_is_split_into_leases_does_not_change_the_shares(limits: li
 # --- tenants ---
 
 
-def test_a_tenants_turn_is_as_many_executions_as_its_weight(node: Node) -> None:
+def test_a_tenants_quantum_equals_its_weight(node: Node) -> None:
     for tenant in ("a", "b", "c"):
         node.create(60, tenant=tenant)
     put_weight(node, "b", 3)
@@ -162,7 +162,7 @@ def test_a_tenants_turn_is_as_many_executions_as_its_weight(node: Node) -> None:
     assert leased == ["a", "b", "b", "b", "c"] * 4
 
 
-def test_a_turn_that_was_begun_goes_on_with_the_next_lease(node: Node) -> None:
+def test_an_unfinished_quantum_continues_in_the_next_lease(node: Node) -> None:
     put_weight(node, "a", 4)
     for tenant in ("a", "b"):
         node.create(60, tenant=tenant)
@@ -185,7 +185,7 @@ def test_over_many_leases_tenants_get_shares_by_weight(node: Node) -> None:
     assert leased == {"a": 80, "b": 400, "c": 160}
 
 
-def test_who_has_nothing_ready_leaves_its_share_to_the_others(node: Node) -> None:
+def test_an_idle_tenant_leaves_its_share_to_the_others(node: Node) -> None:
     put_weight(node, "rich", 100)
     node.create(2, tenant="rich")
     node.create(20, tenant="poor")
@@ -194,7 +194,7 @@ def test_who_has_nothing_ready_leaves_its_share_to_the_others(node: Node) -> Non
     assert Counter(tenants(node, leased)) == {"rich": 2, "poor": 8}
 
 
-def test_a_weight_is_a_tenants_alone_and_at_most_one_hundred(node: Node) -> None:
+def test_only_a_tenant_may_have_a_weight_and_at_most_one_hundred(node: Node) -> None:
     for command, field in (
         (command_pb2.PutLimit(scope=limit_pb2.LIMIT_SCOPE_TENANT, name="a", weight=101), "limit.weight"),
         (command_pb2.PutLimit(scope=limit_pb2.LIMIT_SCOPE_QUEUE, name="a", weight=1), "limit.weight"),
@@ -205,7 +205,7 @@ def test_a_weight_is_a_tenants_alone_and_at_most_one_hundred(node: Node) -> None
 # --- handlers of a tenant ---
 
 
-def test_handlers_of_a_tenant_take_turns_and_each_is_served_oldest_first(node: Node) -> None:
+def test_a_tenants_handlers_are_served_round_robin_and_oldest_first(node: Node) -> None:
     first = node.create(30, handler="many")
     node.fire()
     second = node.create(3, handler="few")
@@ -218,7 +218,7 @@ def test_handlers_of_a_tenant_take_turns_and_each_is_served_oldest_first(node: N
     assert jobs[1:6:2] == second
 
 
-def test_a_thousand_handlers_cost_no_more_than_what_is_leased_of_them(node: Node) -> None:
+def test_the_cost_of_a_lease_does_not_grow_with_a_thousand_handlers(node: Node) -> None:
     for number in range(300):
         node.create(1, handler=f"h{number}")
     node.fire()
@@ -238,7 +238,7 @@ def test_a_thousand_handlers_cost_no_more_than_what_is_leased_of_them(node: Node
     assert reads == [2] * 5
 
 
-def test_the_short_way_for_queues_with_one_lane_leases_the_same(tmp_path: Path) -> None:
+def test_the_fast_path_for_queues_with_one_lane_leases_the_same(tmp_path: Path) -> None:
     quick, slow = Node(tmp_path / "quick"), Node(tmp_path / "slow")
     slow.machine._context.ready._lanes.sole = lambda _queue: None  # type: ignore[method-assign]
     for node in (quick, slow):

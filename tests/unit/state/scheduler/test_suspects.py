@@ -49,7 +49,7 @@ def work_off(node: Node, culprits: set[int], workers: int, slots: int) -> tuple[
         (300, set(range(1, 300, 7)), 5, 20, {}, 100),
     ],
 )
-def test_only_culprits_die_and_after_six_runs_at_most(
+def test_only_culprits_become_dead_letters_after_at_most_six_runs(
     node: Node, *, jobs: int, culprits: set[int], workers: int, slots: int, settings: dict[str, Any], most_rounds: int
 ) -> None:
     created = node.create(jobs, max_attempts=1, **settings)
@@ -64,7 +64,7 @@ def test_only_culprits_die_and_after_six_runs_at_most(
     assert not node.machine.has_suspects()
 
 
-def test_a_culprit_whose_timeout_takes_it_off_the_dead_worker_frames_nobody(node: Node) -> None:
+def test_no_other_execution_is_blamed_when_the_culprit_times_out_first(node: Node) -> None:
     (culprit,) = node.create(run_timeout_ms=2_000, max_attempts=12)
     (bystander,) = node.create(max_attempts=1)
     work_off(node, {culprit}, 1, 100)
@@ -87,7 +87,7 @@ def test_a_last_attempt_times_out_once_its_worker_proves_alive(node: Node, rewin
     assert (node.state_of(1), node.execution(1).error) == (DEAD_LETTER, "run timeout of 2000 ms exceeded")
 
 
-def test_one_crash_slows_nothing_and_after_two_other_work_goes_on_beside_the_suspects(node: Node) -> None:
+def test_one_crash_slows_nothing_and_after_two_other_work_runs_with_the_suspects(node: Node) -> None:
     node.create(1_000)
     node.fire()
     crash_with_all(node, 1)
@@ -116,7 +116,7 @@ def test_only_a_worker_that_fell_silent_raises_suspicion(node: Node, loss: str, 
     assert (node.execution(1).lost_leases, node.machine.has_suspects()) == (2, suspected)
 
 
-def test_a_suspect_can_be_given_back_and_cancelled_and_is_cleared_by_an_answer(node: Node) -> None:
+def test_a_suspect_can_be_released_and_cancelled_and_is_cleared_by_a_result(node: Node) -> None:
     node.create(2)
     node.fire()
     crash_with_all(node, 2)
@@ -130,7 +130,7 @@ def test_a_suspect_can_be_given_back_and_cancelled_and_is_cleared_by_an_answer(n
     assert (node.state_of(1), node.machine.has_suspects(), node.machine.leasable(QUEUE)) == (CANCELLED, False, 1)
 
 
-def busy_beside_the_last_suspect(node: Node, workers: int) -> list[Leased]:
+def busy_workers_and_a_lone_suspect(node: Node, workers: int) -> list[Leased]:
     """Workers that each run something while execution 1 waits to run alone, and more work is ready."""
     node.create()
     node.fire()
@@ -144,8 +144,8 @@ def busy_beside_the_last_suspect(node: Node, workers: int) -> list[Leased]:
     return busy
 
 
-def test_one_busy_worker_is_emptied_for_the_last_run_and_gets_nothing_beside_it(node: Node) -> None:
-    busy = busy_beside_the_last_suspect(node, 2)
+def test_one_busy_worker_is_reserved_for_the_last_run_and_gets_nothing_else(node: Node) -> None:
+    busy = busy_workers_and_a_lone_suspect(node, 2)
     newest = busy[1].session
     assert [node.machine.leasable_from_ms(block.session, QUEUE) for block in busy] == [0, None]
     node.ack(busy[1].token, busy[1].executions)
@@ -157,8 +157,8 @@ def test_one_busy_worker_is_emptied_for_the_last_run_and_gets_nothing_beside_it(
     assert len(node.lease(newest).executions) == 5
 
 
-def test_the_only_worker_does_not_stand_still_behind_a_long_run(node: Node) -> None:
-    (busy,) = busy_beside_the_last_suspect(node, 1)
+def test_the_only_worker_is_not_reserved_while_it_has_a_long_run(node: Node) -> None:
+    (busy,) = busy_workers_and_a_lone_suspect(node, 1)
     assert node.machine.leasable_from_ms(busy.session, QUEUE) is None
     node.advance(LONG_RUN_MS)
     node.tick()

@@ -38,7 +38,7 @@ def test_an_execution_waits_for_a_worker_with_its_handler(node: Node) -> None:
     assert list(node.lease(open_with(node, "old", "new")).attempts) == [1, 1]
 
 
-def test_handlers_add_up_and_go_with_their_session(node: Node) -> None:
+def test_named_handlers_accumulate_and_are_removed_with_their_session(node: Node) -> None:
     session = open_with(node, "a")
     node.want(Done, command_pb2.NameHandlers(session=session, handlers=["b"]))
     assert [worker_group.names for worker_group in node.machine.worker_groups_of(QUEUE)] == [{"a", "b"}]
@@ -53,7 +53,7 @@ def test_bad_names_are_refused(node: Node, handlers: list[str]) -> None:
 
 
 @pytest.mark.parametrize("by", ["tenant", "handler"])
-def test_another_crew_does_not_move_the_turn(node: Node, by: str) -> None:
+def test_another_worker_group_does_not_move_the_cursor(node: Node, by: str) -> None:
     for name in ("a", "b", "c"):
         node.create(10, **{"handler": name, by: name})
     node.fire()
@@ -75,7 +75,7 @@ def test_priorities_count_among_the_executions_that_a_worker_can_run(node: Node)
     assert Counter(settings_of(node, node.lease(session, 1), "priority")[0] for _ in range(20)) == {5: 18, 1: 2}
 
 
-def test_a_lease_does_not_look_at_lanes_of_other_handlers(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_lease_does_not_scan_the_lanes_of_other_handlers(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     node.create(300, handler="nobodys", tenants=[f"t{number}" for number in range(300)])
     node.create(1, handler="mine", tenant="last")
     node.fire()
@@ -101,7 +101,7 @@ def test_a_worker_that_refuses_a_handler_it_has_named_fails_the_attempt(node: No
     assert node.state_of(1) == DEAD_LETTER
 
 
-def test_a_replay_has_the_present_handler_and_queue(node: Node) -> None:
+def test_a_replay_uses_the_jobs_current_handler_and_queue(node: Node) -> None:
     leased = node.run(node.open_session(), handler="typo")
     node.fail(leased.token, leased.executions, permanent=True)
     node.do(update(node, 1, handler="right", queue="other"))
@@ -110,7 +110,7 @@ def test_a_replay_has_the_present_handler_and_queue(node: Node) -> None:
 
 
 @pytest.mark.parametrize(("has", "runs"), [(["new"], "new"), (["old", "new"], "old")])
-def test_an_execution_that_nobody_can_run_follows_its_job(node: Node, has: list[str], runs: str) -> None:
+def test_an_execution_that_no_worker_can_run_follows_its_jobs_update(node: Node, has: list[str], runs: str) -> None:
     session = open_with(node, *has)
     node.create(20, handler="old")
     node.fire()
