@@ -130,7 +130,7 @@ SCHEDULE_BUGS = (
     Bug(
         "deletes calendars in use",
         "the look at who uses a calendar removed",
-        lambda: mock.patch.object(tick_versions.TableRules, "is_calendar_used", return_value=False),
+        lambda: mock.patch.object(tick_versions.TickTableVersions, "is_calendar_used", return_value=False),
         ("which is not there", "there is no calendar"),
         (),
         client_pause_s=(0.02, 0.1),
@@ -140,7 +140,7 @@ SCHEDULE_BUGS = (
     Bug(
         "keeps ticks that are gone",
         "a calendar changes, and ticks are not evaluated anew",
-        _patched(tick_versions.TableRules, "calendar_changed"),
+        _patched(tick_versions.TickTableVersions, "calendar_changed"),
         "ticks by its calendars of",
         (),
         client_pause_s=(0.05, 0.3),

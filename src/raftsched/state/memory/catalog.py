@@ -78,7 +78,7 @@ class Profile:
     concurrency_key: int
     # Prefix of its executions' ready ranges.
     lane: bytes
-    # The other fields follow from `_rules`. The source has the names that the change feed records.
+    # The other fields follow from `_derive_settings`. The source has the names that the change feed records.
     source: Source
     jitter_ms: int
     # How long before its tick an occurrence may be due at most; 0 unless the jitter lies around it.
@@ -154,12 +154,12 @@ def decode_profile(profile_id: int, value: bytes, *, by_namespace: bool = False)
     limit = message.concurrency_limit if concurrency_key else namespace if by_namespace else 0
     lane = lane_keys.lane(queue, message.priority, tenant, handler, concurrency_key, limit)
     message.tenant = message.concurrency_key = ""
-    rules = _rules(message.SerializeToString())
+    rules = _derive_settings(message.SerializeToString())
     return Profile(profile_id, value, namespace, queue, tenant, handler, concurrency_key, lane, *rules)
 
 
 @lru_cache(maxsize=2_048)
-def _rules(serialized: bytes) -> tuple[Any, ...]:
+def _derive_settings(serialized: bytes) -> tuple[Any, ...]:
     """The fields of a Profile from `source` on. Very many profiles differ only in tenant and concurrency key."""
     message = command_pb2.Profile.FromString(serialized)
     overlap, limit = message.overlap, message.overlap_limit
@@ -214,7 +214,7 @@ class Catalog:
         self._queue_names: dict[int, str] = {}
         self._handler_names: dict[int, str] = {}
         # The rows meta_keys.meta_sole_lane that were read or written, by queue.
-        self._shares: dict[int, bytes | None] = {}
+        self._sole_lanes: dict[int, bytes | None] = {}
 
     def _forget_profiles(self) -> None:
         # Both have the same ids.
@@ -275,8 +275,8 @@ class Catalog:
         for profile in self.by_id(profile_ids):
             if (kind := self._kinds.get(alike := (profile.common, profile.tenant))) is None:
                 message = command_pb2.Profile.FromString(profile.row[rows.PROFILE.size :])
-                told = worker_pb2.LeaseBatch(kinds=[dict(zip(_IN_KIND, _kind_values(message), strict=True))])
-                kind = self._kinds[alike] = told.SerializeToString()
+                batch = worker_pb2.LeaseBatch(kinds=[dict(zip(_IN_KIND, _kind_values(message), strict=True))])
+                kind = self._kinds[alike] = batch.SerializeToString()
             found[profile.id] = kind
         return found
 
@@ -394,11 +394,11 @@ class Catalog:
             self._note_retention(message)
         names = (namespace, queue, tenant, handler, concurrency_key)
         self._writer.put(self._tables.profiles, key, rows.PROFILE.pack(*names) + serialized)
-        if (known := self._share(queue)) != b"":
+        if (known := self._sole_lane(queue)) != b"":
             end = lane_keys.LANE_BYTES if level_of(self._writer) >= levels.LEVEL_3 else lane_keys.TENANT_QUEUE_BYTES
-            if known != (share := self.profile(key).lane[lane_keys.QUEUE_BYTES : end]):
-                self._shares[queue] = b"" if known else share
-                self._writer.put(self._tables.meta, meta_keys.meta_sole_lane(queue), self._shares[queue] or b"")
+            if known != (lane := self.profile(key).lane[lane_keys.QUEUE_BYTES : end]):
+                self._sole_lanes[queue] = b"" if known else lane
+                self._writer.put(self._tables.meta, meta_keys.meta_sole_lane(queue), self._sole_lanes[queue] or b"")
         return key
 
     def _note_retention(self, message: command_pb2.Profile) -> None:
@@ -424,20 +424,20 @@ class Catalog:
 
     def is_shared(self, queue: int) -> bool:
         """Whether a queue may have had jobs of more than one lane. Only the pace of firing depends on it."""
-        share = self._share(queue)
-        if share and lane_keys.QUEUE_BYTES + len(share) < lane_keys.LANE_BYTES:
+        lane = self._sole_lane(queue)
+        if lane and lane_keys.QUEUE_BYTES + len(lane) < lane_keys.LANE_BYTES:
             # Earlier levels noted neither handlers nor concurrency keys, so those of all queues count.
             handlers, concurrency_keys = (
                 int.from_bytes(self._writer.get(self._tables.meta, meta_keys.meta_interned(kind)) or b"")
                 for kind in (keys.HANDLER, keys.CONCURRENCY_KEY)
             )
             return handlers > 1 or concurrency_keys > 0
-        return share == b""
+        return lane == b""
 
-    def _share(self, queue: int) -> bytes | None:
-        if queue not in self._shares:
-            self._shares[queue] = self._writer.get(self._tables.meta, meta_keys.meta_sole_lane(queue))
-        return self._shares[queue]
+    def _sole_lane(self, queue: int) -> bytes | None:
+        if queue not in self._sole_lanes:
+            self._sole_lanes[queue] = self._writer.get(self._tables.meta, meta_keys.meta_sole_lane(queue))
+        return self._sole_lanes[queue]
 
     def intern(self, kind: int, text: str) -> int:
         """The number of a namespace, queue, tenant, handler or concurrency key, from 1; a new one if need be."""
@@ -476,7 +476,7 @@ class Catalog:
         if kind == keys.QUEUE:
             self._writer.delete(self._tables.meta, meta_keys.meta_sole_lane(number))
             self._queue_names.pop(number, None)
-            self._shares.pop(number, None)
+            self._sole_lanes.pop(number, None)
         elif kind == keys.HANDLER:
             self._handler_names.pop(number, None)
 

@@ -40,10 +40,10 @@ class DependencyQueue:
 
         A mark stands for the waiting work. Without it, a job would be told once for each path from the root.
         """
-        writer, mark = self._writer, keys.excluded_flag(job_key, first_ms, last_ms)
-        is_followed = writer.get(writer.tables.edges, keys.edges_of(job_key)) == EDGES_RECURRING
-        if is_followed and writer.get(self._table, mark) is None:
-            writer.put(self._table, mark, b"")
+        writer, flag = self._writer, keys.excluded_flag(job_key, first_ms, last_ms)
+        has_downstreams = writer.get(writer.tables.edges, keys.edges_of(job_key)) == EDGES_RECURRING
+        if has_downstreams and writer.get(self._table, flag) is None:
+            writer.put(self._table, flag, b"")
             self.add(Work(WorkKind.EXCLUDED, keys.unpack_id(job_key), first_ms, opens_ms=last_ms))
 
     def is_end_pending(self, job_key: bytes, instance: bytes) -> bool:

@@ -15,7 +15,7 @@ from raftsched.store.meta import meta_keys, meta_rows
 from raftsched.store.writer import Writer
 
 
-class TableRules:
+class TickTableVersions:
     """The rules of all tables; the order in which they became known has no influence on any command."""
 
     def __init__(self, writer: Writer, catalog: Catalog) -> None:

@@ -18,7 +18,7 @@ from raftsched.model.errors import ImpossibleState
 from raftsched.model.limits import SECOND_MS
 from raftsched.model.schedule import latest_interval_tick
 from raftsched.state.memory.catalog import Catalog, Schedule
-from raftsched.state.memory.tick_versions import TableRules
+from raftsched.state.memory.tick_versions import TickTableVersions
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.meta import meta_keys, meta_rows
 from raftsched.store.writer import Writer
@@ -51,12 +51,12 @@ class TickTables:
         # schedule -> when it needs more ticks; the heap holds these and outdated entries.
         self._need_ms: dict[int, int] = {}
         self._needs: list[tuple[int, int]] = []
-        self.rules = TableRules(writer, catalog)
+        self.rules = TickTableVersions(writer, catalog)
         cursor = writer.cursor(self._tables.schedules)
         for key, value in cursor:
             if rows.SCHEDULE.unpack_from(value)[0]:
                 self.rules.used(catalog.schedule(key))
-                self._plan(catalog.schedule(key))
+                self._plan_extension(catalog.schedule(key))
 
     def needs(self, now_ms: int, limit: int | None = None) -> list[ScheduleNeed]:
         """Up to `limit` schedules that need more ticks now, the most urgent first."""
@@ -99,7 +99,7 @@ class TickTables:
         """Jobs that use the schedule may be due so long before their ticks. Nothing for an interval."""
         if not schedule.every_ms and early_ms > self.early_ms(schedule.id):
             self._writer.put(self._tables.meta, meta_keys.meta_early(schedule.id), keys.pack_id(early_ms))
-            self._plan(schedule)
+            self._plan_extension(schedule)
 
     def replace(self, schedule: Schedule, ticks_ms: list[int], rules: meta_rows.TickTableRow | None = None) -> None:
         """A new table of a schedule in use; the old one, if any, is no longer needed by any job."""
@@ -141,7 +141,7 @@ class TickTables:
                 [keys.tick(schedule.id, tick_ms) for tick_ms in ticks_ms],
                 id_columns.pack_id_range(first_number, len(ticks_ms)),
             )
-        self._plan(schedule)
+        self._plan_extension(schedule)
 
     def trim(self, schedule: Schedule, before_ms: int, keep_from: int) -> None:
         """Deletes ticks that are before that time and have lower numbers than that, never the last of the table."""
@@ -182,7 +182,7 @@ class TickTables:
         cursor = self._writer.cursor(self._tables.ticks)
         return keys.unpack_id(cursor.value()) if _seek_last(cursor, schedule) else 0
 
-    def have_read(self, ticks: int) -> None:
+    def charge_reads(self, ticks: int) -> None:
         """Counts so many ticks towards the command's budget."""
         self._writer.written_rows += ticks // TICKS_PER_ROW
 
@@ -209,7 +209,7 @@ class TickTables:
                 found.append(key)
         return found
 
-    def _plan(self, schedule: Schedule) -> None:
+    def _plan_extension(self, schedule: Schedule) -> None:
         """Notes when a cron schedule's table will need more."""
         if schedule.every_ms:
             return
@@ -325,7 +325,7 @@ class Timetable:
 
             first = bisect_left(range(len(found)), True, key=is_beyond) - 1
             self._back[tick_ms, steps] = keys.unpack_tick(found[first])[1]
-            self._tables.have_read(len(found))
+            self._tables.charge_reads(len(found))
         return self._back[tick_ms, steps]
 
     def before(self, tick_ms: int) -> int | None:
@@ -372,10 +372,10 @@ class Timetable:
 
     def _find(self, until_ms: int) -> tuple[int, int, int] | None:
         if until_ms not in self._latest:
-            self._latest[until_ms] = self._look(until_ms)
+            self._latest[until_ms] = self._read_latest(until_ms)
         return self._latest[until_ms]
 
-    def _look(self, until_ms: int) -> tuple[int, int, int] | None:
+    def _read_latest(self, until_ms: int) -> tuple[int, int, int] | None:
         cursor = self._cursor
         found = cursor.set_range(keys.tick(self._schedule, until_ms + 1))
         if not (cursor.prev() if found else cursor.last()):
