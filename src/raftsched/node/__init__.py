@@ -1,7 +1,13 @@
-"""One node: `engine.py` composes Raft, the state machine and the pumps, and `core.py` runs it on a thread.
+"""One server process of the cluster, below its API.
 
-* Settings and the data directory: `config`, `http_settings`, `auth_settings`, `identity`, `repair`, `restore`.
-* Health: `readiness`, `status_warnings`, `live_peers`. Damage: `divergence`, `verification`, `verify_timer`.
-* The cluster's time: `cluster_clock`; `clock_keeper` sets it back. The rise of the level: `upgrade`.
-* Full disks: `disk_watch` decides when new work is refused, and `disk_relief` finds the way out.
+`engine.py` composes Raft, the state machine and the background loops, and `core.py` runs the engine on the core thread:
+the one thread that runs Raft and writes the state.
+
+* Settings: `config`, `http_settings`, `auth_settings`, `credentials/`.
+* The data directory: `identity`, `repair`, `restore`.
+* Health: `readiness`, `status_warnings`, `vitals`, `alerts/`. Reports between nodes: `reports`, `live_peers`.
+* Corruption: `divergence`, `verification`, `verify_timer`, `corruption_note`.
+* Clocks: `cluster_clock` checks this machine's clock, and `clock_rewind` sets the replicated clock back.
+* Rolling upgrades: `upgrade`.
+* Full disks: `disk_watch` decides when new work is refused, and `disk_relief` frees and reserves space.
 """

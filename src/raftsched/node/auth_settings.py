@@ -1,4 +1,7 @@
-"""The settings with which a node checks its callers, whatever the replicated state says."""
+"""A node's `[auth]` settings.
+
+They apply to this node's callers in addition to the cluster's replicated grants and access mode.
+"""
 
 from dataclasses import dataclass, field
 from ipaddress import IPv4Network, IPv6Address, IPv6Network, ip_address
@@ -8,13 +11,14 @@ from raftsched.model.errors import InvalidField
 
 @dataclass(frozen=True, slots=True)
 class AuthSettings:
-    """Raises InvalidField."""
+    """The settings. Raises InvalidField if those for proxies are incomplete or unsafe."""
 
-    # An admin of all namespaces, at this node alone.
+    # A token with the admin role in all namespaces, valid only on this node.
     admin_token: str = field(default="", repr=False)
-    # This node enforces roles in every mode of the cluster.
+    # Whether this node enforces roles regardless of the cluster's access mode.
     enforce: bool = False
-    # The HTTP header in which a proxy names the person, and the addresses of the proxies that are believed.
+    # The HTTP header in which an authenticating proxy names the user, and the networks from which that header is
+    # trusted.
     user_header: str = ""
     trusted_proxies: tuple[IPv4Network | IPv6Network, ...] = ()
 

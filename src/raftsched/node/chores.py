@@ -1,24 +1,32 @@
-"""Spaces out the checks that need not follow every message. A single create takes the leader four steps."""
+"""Rate-limits the engine's periodic checks ("chores") while the node is busy.
+
+The engine steps several times per request: a single create takes four steps on the leader. Checks of disks, alerts and
+upgrades need not run that often.
+"""
 
 import math
 from collections.abc import Callable
 
-# While entries keep coming, the chores are done this often.
+# While the node is busy, the chores run at this interval, or sooner if they ask for it.
 BUSY_EVERY_S = 0.01
 
 
 class Chores:
-    """`do` gets the monotonic time, and returns the seconds until it is due again."""
+    """Calls `do` when it is due. `do` takes the monotonic time, and returns the seconds until it is due again."""
 
     def __init__(self, do: Callable[[float], float]) -> None:
         self._do = do
         self._not_before_s = -math.inf
 
     def hurry(self) -> None:
+        """Makes the next `step` run the chores."""
         self._not_before_s = -math.inf
 
     def step(self, now_s: float, *, is_busy: bool) -> float:
-        """Returns the seconds to the next call. An idle node puts nothing off, since that would cost a wake-up."""
+        """Runs the chores unless they are deferred, and returns the seconds until the next call is due.
+
+        An idle node defers nothing, because that would cost an extra wake-up.
+        """
         if now_s < self._not_before_s:
             return self._not_before_s - now_s
         wait_s = self._do(now_s)

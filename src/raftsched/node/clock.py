@@ -1,4 +1,4 @@
-"""The clocks of this machine, behind the interface that lets a simulator own time."""
+"""The real clocks of this machine. They implement `raft.ports.Clock`, which the simulator replaces."""
 
 import time
 

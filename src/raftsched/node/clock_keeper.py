@@ -1,7 +1,8 @@
-"""Compares the replicated clock with the nodes' clocks, and has the leader rewind it when they were set back.
+"""Has the leader rewind the replicated clock after the nodes' wall clocks were set back.
 
-The replicated clock stands still while it is ahead. A small difference is waited out. A large one is taken back once a
-majority's clocks have agreed on it for a moment; state/commands/rewind/ does the rest.
+The replicated clock is the time that leaders stamp on log entries. It normally never decreases, so it stands still
+while it is ahead of the wall clocks. A small difference is waited out. For a large one, the leader appends a rewind
+entry once a majority's clocks have agreed for a few seconds, and state/commands/rewind/ then adjusts the jobs.
 """
 
 import logging
@@ -17,21 +18,26 @@ from raftsched.state.machine import Machine
 
 logger = logging.getLogger(__name__)
 
-# The clocks must agree for this long. Every node then knows of the step, and has stopped dating requests.
+# The clocks must agree for this long before a rewind. By then every node has noticed the step, and refuses requests
+# that depend on the current time.
 CONFIRM_S = 3.0
-# Clocks that show an earlier time than this program's making were reset, not corrected.
+# A clock that shows a date before this software was written has been reset, not corrected, and causes no rewind.
 EARLIEST_MS = int(datetime(2026, 1, 1, tzinfo=UTC).timestamp()) * 1000
-# The alarm about a rewind stays this long.
+# The alarm about a rewind lasts this long.
 ALARM_MS = HOUR_MS
 
 
 def time_for_requests_ms(clock: ClusterClock, machine: Machine) -> int:
-    """The meaning of "now" in a request, never behind the replicated clock. Any thread. Raises ClockUnsure."""
+    """Returns the time that "now" means in a request. It is never behind the replicated clock.
+
+    Raises ClockUnsure if a rewind may be imminent, or if this node's clock is unchecked and ahead of the replicated
+    clock. Any thread may call this.
+    """
     wall_ms, replicated_ms = clock.wall_ms(), machine.now_ms
     now_ms = max(wall_ms, replicated_ms)
     if not clock.is_judged and now_ms > replicated_ms + BOUND_MS:
         raise ClockUnsure()
-    # A job for later today would fire at once if it were taken just before a rewind.
+    # A job for later today that was accepted just before a rewind would fire at once.
     may_be_corrected = clock.was_just_set_back and now_ms - clock.own_wall_ms > REWIND_FROM_MS
     if may_be_corrected or _needs_rewind(wall_ms, replicated_ms, machine):
         raise ClockUnsure()
@@ -43,17 +49,21 @@ def _needs_rewind(wall_ms: int, replicated_ms: int, machine: Machine) -> bool:
 
 
 class ClockKeeper:
-    """Used on the core thread."""
+    """Triggers rewinds, and describes the clocks for the node's status. Only the core thread uses it."""
 
     def __init__(self, clock: ClusterClock, machine: Machine, replica: Replica) -> None:
         self._clock = clock
         self._machine = machine
         self._replica = replica
+        # Since when a rewind has been needed and confirmed without interruption; None while it is not.
         self._ahead_since_s: float | None = None
 
     def step(self, now_s: float) -> float | None:
-        """Rewinds the replicated clock if this node leads and it is time. Returns the seconds to the next call."""
-        # The log's clock counts: the log may hold a rewind that is not applied yet.
+        """Appends a rewind entry if this node leads and one is due.
+
+        Returns the seconds until the next call, or None if no rewind is pending.
+        """
+        # The timestamp at the end of the log is compared, because the log may have a rewind that is not applied yet.
         stamped_ms = self._replica.stamped_ms
         is_needed = self._replica.is_leader and _needs_rewind(self._clock.wall_ms(), stamped_ms, self._machine)
         if not is_needed or not self._clock.is_confirmed:
@@ -71,7 +81,7 @@ class ClockKeeper:
         return 0.0
 
     def view(self) -> ClockView:
-        """The clocks as this node sees them."""
+        """Returns the state of the clocks, with the texts of any alarms, as this node sees it."""
         wall_ms, rewind = self._clock.wall_ms(), self._machine.rewind
         ahead_ms = max(0, self._machine.now_ms - wall_ms)
         own_ms = self._clock.own_wall_ms - wall_ms
@@ -81,7 +91,7 @@ class ClockKeeper:
             f"the clock of node {node} is {_span(offset_ms)} {'ahead of' if offset_ms > 0 else 'behind'} the "
             "cluster's: check NTP on its machine"
             for node, offset_ms in sorted(offsets_ms.items())
-            # A report that was held up looks like a clock that is a little behind.
+            # The lower bound is wider, because a delayed report looks like a clock that is slightly behind.
             if not -REWIND_FROM_MS <= offset_ms <= BOUND_MS
         ]
         if ahead_ms > BOUND_MS:
@@ -99,9 +109,9 @@ class ClockKeeper:
 
     def _outlook(self, wall_ms: int, ahead_ms: int) -> str:
         if wall_ms < EARLIEST_MS:
-            return "their date is long past, so set them right"
+            return "the nodes' date is far in the past, so correct their clocks"
         if ahead_ms <= REWIND_FROM_MS:
-            return "jobs go on when they have caught up"
+            return "jobs resume when the nodes' clocks have caught up"
         if self._machine.level < levels.LEVEL_2:
             return "finish the upgrade, so that it can be set back"
         return "it is set back once a majority's clocks agree"

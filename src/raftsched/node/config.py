@@ -1,4 +1,4 @@
-"""One node's settings, checked as a whole before anything is opened."""
+"""The settings of one node. They are validated together, before any file or port is opened."""
 
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -11,27 +11,29 @@ from raftsched.node.http_settings import HttpSettings
 from raftsched.raft.peer_connection import NO_PORT, split_address
 
 DEFAULT_CLUSTER_ID = "raftsched"
-# Members call a missing node every second, and TCP repeats an unanswered call within three.
+# How long a lone node with an empty disk waits for an existing cluster's members to connect. They redial every second,
+# and TCP retransmits a lost connection attempt within three.
 BOOTSTRAP_WAIT_MS = 5_000
 
 
 @dataclass(frozen=True, slots=True)
 class TlsFiles:
-    """PEM files: this node's certificate and key, and the authority that signs every node's and client's."""
+    """The PEM files for TLS: this node's certificate and key, and the CA that signs those of all nodes and clients."""
 
     certificate: Path
     key: Path
-    authority: Path
-    # Without this, the client port asks for no certificate, and callers prove themselves by tokens.
+    authority: Path  # released name
+    # If false, the client port asks for no certificate, and callers authenticate with tokens.
     require_client_certificate: bool = True
 
 
 @dataclass(frozen=True, slots=True)
 class NodeConfig:
-    """`peers` maps node ids to "host:port" and holds this node too. Raises InvalidField.
+    """A node's settings. Raises InvalidField if they are out of range or inconsistent.
 
-    They are the cluster at its first start. A node that joins later names those that are there and itself; from then
-    on the cluster's own record counts.
+    `peers` maps node ids to client addresses ("host:port"), and includes this node. It is the membership at the
+    cluster's first start. A node that joins later lists the existing members and itself. Once a node has joined, the
+    replicated membership overrides `peers`.
     """
 
     node_id: int
@@ -40,34 +42,34 @@ class NodeConfig:
     peers: dict[int, str] = field(hash=False)
     # Nodes of different clusters refuse each other.
     cluster_id: str = DEFAULT_CLUSTER_ID
-    # A worker that is silent for so long has lost its leases: how fast a crash is noticed, against how long a
-    # pause of a worker or an election may take.
+    # A worker that is silent for this long loses its leases. A shorter time detects a crash sooner; a longer one
+    # tolerates longer worker pauses and elections.
     session_ttl_ms: int = 10_000
     # Handlers that run longer are recorded as RUNNING.
     started_after_ms: int = 500
-    # Entries of the Raft log that are kept for nodes that were away; beyond that they get a snapshot.
+    # The number of Raft log entries that are kept for lagging nodes. A node that is further behind gets a snapshot.
     log_keep_entries: int = 10_000
-    # How long a node that is told to stop waits for calls and worker messages under way.
+    # How long a graceful stop waits for calls and worker messages in flight.
     drain_grace_s: float = 10.0
-    # The retention of jobs that have none of their own; the leader's settings count.
+    # The default retention, for jobs that set none. The leader's value applies.
     retention: RetentionSettings = field(default_factory=RetentionSettings)
-    # No new work is taken while too many nodes have less free room than this; None: chosen by the disk's size.
+    # New work is refused while too many nodes have less free space than this. None: derived from the disk's size.
     disk_reserve_bytes: int | None = None
-    # Keeps the cluster at its level, and with that the way back to the release before.
+    # Pins the cluster's level (the version of its replicated behaviour), so that a downgrade stays possible.
     upgrade_hold: bool = False
-    # A member that cannot run the next level for so long raises an alarm.
+    # An alarm is raised when a member has been unable to run the next level for this long.
     upgrade_alarm_after_ms: int = 3_600_000
-    # The interval at which the cluster verifies itself; 0: never. The leader's setting counts.
+    # The interval at which the nodes verify their data; 0 disables that. The leader's value applies.
     verify_every_ms: int = 7 * 24 * 3_600_000
     tls: TlsFiles | None = None
-    # The secrets by which nodes know each other, in place of certificates.
+    # A file of shared secrets with which nodes authenticate each other, instead of certificates.
     cluster_secret_file: Path | None = field(default=None, kw_only=True)
     alerts: AlertSettings = field(default_factory=AlertSettings, kw_only=True)
     auth: AuthSettings = field(default_factory=AuthSettings, kw_only=True)
-    # Where this node reaches others' ports for nodes, if that is not where everybody does, as behind a forwarded port.
+    # The "host:port" of other nodes' peer ports, where this node cannot use the usual address, as with port forwarding.
     routes: dict[int, str] = field(default_factory=dict, hash=False)
     http: HttpSettings = field(default_factory=HttpSettings)
-    # Both as in RaftConfig.
+    # See the fields of the same names in RaftConfig.
     new_cluster: bool | None = field(default=None, kw_only=True)
     bootstrap_wait_ms: int = field(default=0, kw_only=True)
 
@@ -92,17 +94,20 @@ class NodeConfig:
 
     @property
     def heartbeat_interval_ms(self) -> int:
-        """A worker may miss one heartbeat and still renew in time."""
+        """The interval of worker heartbeats. A worker can miss one and still renew its session in time."""
         return self.session_ttl_ms // 4
 
     @property
     def grant_timeout_ms(self) -> int:
-        """A lease that its worker does not know after this was lost on the way. Two heartbeats: one may cross it."""
+        """If a worker does not know a lease after this long, the grant was lost in transit.
+
+        It is two heartbeat intervals, because one heartbeat may cross the grant on the network.
+        """
         return self.session_ttl_ms // 2
 
 
 def _check_address(address: str, field_name: str) -> None:
-    """Raises InvalidField unless it is "host:port" or "[v6]:port"."""
+    """Raises InvalidField unless `address` is "host:port" or "[v6]:port"."""
     host, port = split_address(address)
     if not host or port == NO_PORT:
         raise InvalidField(f"{address!r} is not host:port", field=field_name)

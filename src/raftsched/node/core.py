@@ -1,7 +1,8 @@
-"""The core thread: runs a node's engine, and is its door to the event loop.
+"""The core thread: runs a node's engine, and connects it to the asyncio event loop that serves the API.
 
-Work reaches the thread through one queue and leaves it through one: calls posted to the inbox, and calls collected
-for the event loop, handed over once per round.
+The core thread owns Raft and every write to the state. The event loop passes it functions through one queue, the inbox.
+Calls in the other direction are collected, and passed to the event loop once per *round*: one iteration of the core
+thread's main loop.
 """
 
 import asyncio
@@ -40,20 +41,20 @@ from raftsched.v1 import cluster_pb2
 
 logger = logging.getLogger(__name__)
 
-# Calls taken from the inbox before the engine gets its turn.
+# The most calls taken from the inbox per round, so that the engine is stepped even under a flood of calls.
 CALLS_PER_ROUND = 256
-# The fraction of one processor that reading the whole state and log may take.
+# The fraction of one CPU that a verification of the whole state and log may use.
 VERIFY_SHARE = 0.25
-# The view that stands in for a hanging core thread's is renewed this often.
+# The interval at which the fallback status is refreshed. That status is served while the core thread is stalled.
 VIEW_EVERY_S = 1.0
-# A caller who waits for the status or the vitals looks this often whether the core thread hangs.
+# While a call waits for the status or the vitals, it checks this often whether the core thread is stalled.
 HANG_LOOK_EVERY_S = 0.25
 T = TypeVar("T")
 OnChanged = Callable[[RaftschedError | None], None]
 
 
 class LoopSide(Protocol):
-    """The core thread's calls to the event loop; every call runs there."""
+    """The notifications and requests that `Core` sends to the API layer. All of them run on the event loop."""
 
     def lease_ended(self, ended: LeaseEnded) -> None: ...
 
@@ -69,8 +70,17 @@ class LoopSide(Protocol):
 
 
 class Core:
-    """Made on the event loop; `start` runs the thread, `stop` ends it. `call_on_loop`, `lease_ended`, `session_ended`
-    belong to the core thread, the rest to the loop."""
+    """Owns the engine and its thread, and implements `api.ports.Core` for the event loop.
+
+    It is created on the event loop. `start` starts the thread, and `stop` ends it. The section comments below say on
+    which thread each method is called.
+
+    Invariant: only the core thread calls engine methods that change anything. The event loop uses `post` for that, and
+    directly reads only single values, such as `is_leader`, which may be slightly stale.
+
+    Invariant: futures are resolved only on the event loop, through `call_on_loop`. Calls keep their order in each
+    direction.
+    """
 
     def __init__(
         self,
@@ -85,30 +95,42 @@ class Core:
         self._peers = peers
         self._loop = loop
         self._loop_side = loop_side
-        # The posters bound this queue: calls under way, streams' unanswered messages, peers' unread bytes.
+        # Functions for the core thread, from any thread. The queue is unbounded, because its producers are limited:
+        # calls in flight, and unacknowledged messages of worker streams.
         self._inbox: queue.SimpleQueue[Callable[[], None]] = queue.SimpleQueue()
+        # Functions for the event loop, collected by the core thread during the current round.
         self._to_loop: list[Callable[[], None]] = []
+        # How long the next round may wait for work, as returned by the engine's last step.
         self._wait_s = 0.0
-        # A leader must not wait for its disk: the others would miss its heartbeats. A follower's answer has to anyway.
+        # Whether this node led at the end of the last round. A leader never flushes its log inline, because that would
+        # delay its heartbeats. A follower may, since its reply has to wait for the flush anyway.
         self._leads = True
         self._stopping = False
+        # The histogram of the durations of log flushes, for the metrics.
         self._log_flushes = Series(DISK_BOUNDS_S)
-        # Called on the loop when this node begins to lead, and when the outbox of alerts changes while it leads.
+        # Called on the event loop when this node becomes leader, and whenever the alert delivery queue changes while it
+        # leads. It is not called unless an alert channel exists.
         self.on_outbox: Callable[[], None] | None = None
+        # The version of the delivery queue in the last round; None if this node did not lead or had no channels.
         self._outbox_version: int | None = None
+        # The callers of `committed`, as (index, future). Only the core thread touches the list.
         self._commit_waiters: list[tuple[int, asyncio.Future[None]]] = []
         self._thread = threading.Thread(target=self._run, name="raftsched-core", daemon=True)
+        # Resolved by the core thread once it has opened the engine, or failed to.
         self._opened: Future[None] = Future()
 
     # --- called on the event loop -------------------------------------------------------------------------------
 
     async def start(self) -> None:
-        """Opens log and state and joins the cluster. Raises the opening's errors, such as StoreCorrupt."""
+        """Starts the thread, and waits until it has opened the log and the state.
+
+        Raises their errors, such as StoreCorrupt.
+        """
         self._thread.start()
         await asyncio.wrap_future(self._opened)
 
     async def stop(self) -> None:
-        """Ends the thread: commits, closes; remaining callers get OutcomeUnknown."""
+        """Ends the thread, which commits and closes the state. Commands still in flight fail with OutcomeUnknown."""
         self.post(self._stop)
         await asyncio.to_thread(self._thread.join)
 
@@ -129,18 +151,21 @@ class Core:
         return self._engine.lease_loop
 
     def wall_ms(self) -> int:
-        """The time of day by the cluster's clocks, never behind the replicated one. Raises ClockUnsure."""
+        """Returns the time that "now" means in a request, which is never behind the replicated clock.
+
+        Raises ClockUnsure.
+        """
         return time_for_requests_ms(self._engine.clock, self._engine.machine)
 
     def post(self, call: Callable[[], None]) -> None:
-        """Runs `call` on the core thread, after all posted before. Any thread."""
+        """Runs `call` on the core thread, after all calls posted before. Any thread may call this."""
         self._inbox.put(call)
         self._peers.wake()
 
     def submit_nowait(
         self, command: command_pb2.Command, ops: int, on_result: OnResult, timeout_s: float = 5.0
     ) -> None:
-        """Proposes `command`; `on_result` is called on the loop with its result."""
+        """Proposes `command`, which costs `ops` operations to apply. `on_result` is called on the event loop."""
 
         def hand_over(result: Result) -> None:
             self.call_on_loop(partial(on_result, result))
@@ -154,7 +179,11 @@ class Core:
         timeout_s: float = 10.0,
         look: Callable[[View, Result], None] | None = None,
     ) -> Result:
-        """See api.ports.Core. Errors come back as Rejected; an exception from `look` stops the node."""
+        """Proposes `command`, and returns its result once this node has applied it. A failure is returned as Rejected.
+
+        After a success, `on_applied` is called on the core thread with the state that the entry left. An exception from
+        it stops the node.
+        """
         future: asyncio.Future[Result] = self._loop.create_future()
 
         def answer(result: Result) -> None:
@@ -168,7 +197,10 @@ class Core:
     async def submit_many(
         self, commands: Sequence[command_pb2.Command], timeout_s: float, look: Callable[[View, Result], T]
     ) -> Sequence[tuple[Result, T | None]]:
-        """See api.ports.Core."""
+        """Like `submit` for each command.
+
+        Returns each result with the value of `on_applied`, or with None if it was rejected.
+        """
         if not commands:
             return []
         future: asyncio.Future[list[tuple[Result, T | None]]] = self._loop.create_future()
@@ -188,9 +220,10 @@ class Core:
         return await future
 
     async def read_barrier(self) -> int:
-        """An index at which all that was confirmed anywhere before this call is applied.
+        """Waits until every write that was acknowledged anywhere before this call is applied here, and returns that
+        index.
 
-        Raises NoQuorum, TooManyRequests.
+        Raises NoQuorum or TooManyRequests.
         """
         future: asyncio.Future[int | None] = self._loop.create_future()
 
@@ -210,7 +243,9 @@ class Core:
         return index
 
     async def committed(self, index: int) -> None:
-        """Returns once read transactions see everything up to `index`."""
+        """Waits until the entries up to `index` are applied and committed to the store, so that read transactions see
+        them.
+        """
         future: asyncio.Future[None] = self._loop.create_future()
 
         def wait() -> None:
@@ -224,13 +259,13 @@ class Core:
         await future
 
     async def session_exists(self, session: int) -> bool:
-        """Linearizable: whether the worker session is open."""
+        """Whether the worker session is open, by a linearizable read."""
         await self.read_barrier()
         return session in self.machine.sessions
 
     @property
     def health(self) -> int:
-        """The health at the core thread's last round, unless that thread hangs; see api.ports.Core."""
+        """The NodeHealth as of the core thread's last round, or STALLED if that round was too long ago."""
         return cluster_pb2.NODE_HEALTH_STALLED if self._hangs else self._health
 
     @property
@@ -238,32 +273,35 @@ class Core:
         return self._engine.clock.monotonic() > self._round_s + LONGEST_WAIT_S + HANGS_AFTER_S
 
     def refusal_of_work(self) -> RaftschedError | None:
-        """See api.ports.Core."""
+        """Returns the error with which new work is refused because disks are full, or None."""
         return self._engine.disk_watch.refusal()
 
     @property
     def is_leader(self) -> bool:
-        """Whether this node believes to lead."""
+        """Whether this node believes that it is the leader."""
         return self._engine.replica.is_leader
 
     @property
     def is_alone(self) -> bool:
-        """Whether there is no other member."""
+        """Whether this node is the cluster's only member."""
         return len(self._engine.replica.membership.members) == 1
 
     async def status(self) -> ClusterView:
-        """See api.ports.Core."""
+        """Returns this node's view of the cluster.
+
+        If the core thread is stalled, returns the last saved view, flagged as such.
+        """
         try:
             return await self._look(self._engine.view)
         except NodeNotReady:
             return replace(self._view, health=cluster_pb2.NODE_HEALTH_STALLED, has_quorum=False, leader_id=None)
 
     async def vitals(self) -> Vitals:
-        """See api.ports.Core. Raises NodeNotReady."""
+        """Returns the measurements for this node's metrics. Raises NodeNotReady if the core thread is stalled."""
         return await self._look(partial(vitals_of, self._engine, self._log_flushes))
 
     async def _look(self, find: Callable[[], T]) -> T:
-        """Runs `find` on the core thread. Raises NodeNotReady if that thread hangs."""
+        """Runs `find` on the core thread, and returns its result. Raises NodeNotReady if that thread is stalled."""
         future: asyncio.Future[T] = self._loop.create_future()
         if not self._hangs:
             self.post(lambda: self.call_on_loop(partial(_resolve, future, find())))
@@ -274,15 +312,15 @@ class Core:
         return future.result()
 
     async def add_node(self, node_id: int, address: str, timeout_s: float) -> None:
-        """See api.ports.Core."""
+        """Adds a member. `api.ports.Core` lists the errors."""
         await self._change(lambda done: self._engine.replica.add_node(node_id, address, done, timeout_s=timeout_s))
 
     async def remove_node(self, node_id: int, timeout_s: float) -> None:
-        """See api.ports.Core."""
+        """Removes a member. `api.ports.Core` lists the errors."""
         await self._change(lambda done: self._engine.replica.remove_node(node_id, done, timeout_s=timeout_s))
 
     async def transfer_leadership(self, target: int | None, timeout_s: float) -> None:
-        """See api.ports.Core."""
+        """Transfers leadership to `target`, or to any other voter if None. `api.ports.Core` lists the errors."""
         await self._change(lambda done: self._engine.replica.request_transfer(target, done, timeout_s=timeout_s))
 
     async def _change(self, ask: Callable[[OnChanged], None]) -> None:
@@ -301,25 +339,30 @@ class Core:
         await future
 
     async def ask_worker(self, session: int, execution: int, token: int, timeout_s: float) -> bool | None:
-        """See api.ports.Core."""
+        """Asks a worker to drop a leased execution.
+
+        Returns True if it dropped the execution before starting it, False if it had started, and None on a timeout.
+        """
         return await self._loop_side.ask_to_drop(session, execution, token, timeout_s)
 
     def relay_cancel(self, relayed: command_pb2.RelayCancel) -> bool:
-        """Passes a cancel's question or answer to all nodes. False while the cluster's level does not allow that."""
+        """Broadcasts a cancel request, or the worker's response, through the log, because the worker may be connected
+        to another node. Returns False if the cluster's level is too low for that.
+        """
         if self.machine.level < levels.LEVEL_2:
             return False
-        # If the command is lost, the cancel ends as it does with a silent worker.
+        # If the command is lost, the cancel times out, as it does when the worker does not respond.
         self.submit_nowait(command_pb2.Command(relay_cancel=relayed), 1, lambda _result: None)
         return True
 
     def drain(self) -> None:
-        """Leases and fires nothing more; work under way goes on."""
+        """Begins a graceful stop: this node fires and leases nothing more, while work in flight continues."""
         self.post(lambda: self._engine.drain())
 
     # --- on the core thread -------------------------------------------------------------------------------------
 
     def call_on_loop(self, call: Callable[[], None]) -> None:
-        """Runs `call` on the event loop at the end of this round, in order."""
+        """Runs `call` on the event loop after this round, in order with the other such calls."""
         self._to_loop.append(call)
 
     def lease_ended(self, ended: LeaseEnded) -> None:
@@ -343,13 +386,14 @@ class Core:
             while not self._stopping:
                 self._round()
         except Exception as error:
-            # An impossible state or a damaged disk: this node stops, the others go on.
+            # The cause is a broken invariant or a corrupt disk. This node stops, and the other nodes continue without
+            # it.
             logger.critical("the node stops: %s", error, exc_info=True)
             failure = error
         try:
             self._engine.close(commit=failure is None)
         except Exception as error:
-            # A disk that is full, say. Nothing is lost: the log has the entries that the state lacks.
+            # The disk may be full, for example. Nothing is lost, because the log has the entries that the state lacks.
             logger.critical("the node could not close its state: %s", error, exc_info=True)
             failure = failure or error
         self._peers.close()
@@ -376,7 +420,8 @@ class Core:
 
     def _take_engine(self, engine: Engine) -> None:
         self._engine, self._health, self._view = engine, engine.health, engine.view()
-        # When the latest round ended, and when the view was taken.
+        # The monotonic times at which the last round ended and the fallback status `_view` was saved. The core thread
+        # writes them, `_health` and `_view`; the event loop reads them.
         self._round_s = self._view_s = engine.clock.monotonic()
 
     def _round(self) -> None:
@@ -421,7 +466,7 @@ class Core:
             if index <= committed:
                 self.call_on_loop(partial(_resolve, future, None))
             elif not future.done():
-                # Waiters that gave up are dropped.
+                # A waiter whose future was cancelled is dropped.
                 waiting.append((index, future))
         self._commit_waiters = waiting
         if any(index <= applied for index, _ in waiting):
@@ -438,7 +483,7 @@ class Core:
 
 
 def _resolve(future: asyncio.Future[T], value: T) -> None:
-    """Sets the result unless the waiter has given up."""
+    """Sets the result, unless the future was cancelled."""
     if not future.done():
         future.set_result(value)
 

@@ -1,7 +1,8 @@
-"""A note in a node's directory that its state is damaged, or differs from the others': it counts until a repair.
+"""A marker file in the data directory, which says that the node's data is corrupt or differs from its peers'.
 
-Without it a restart would forget damage that only a comparison with the other nodes had shown, and the node would serve
-wrong answers, lead, and fill others with them.
+A node refuses to start while the file exists, and `raftsched repair` removes it. Without the file, a restart would
+forget corruption that only a comparison with the peers had revealed. The node could then serve wrong data, become
+leader, and send that data to other nodes in a snapshot.
 """
 
 import os
@@ -10,12 +11,12 @@ from pathlib import Path
 from raftsched.model.errors import StoreCorrupt
 from raftsched.store.files.durable import sync_directory
 
-NAME = "damaged.txt"
+NAME = "damaged.txt"  # released name
 
 
 def write(data_dir: Path, problem: str) -> None:
-    """Raises OSError."""
-    # The note is written in place: a full disk leaves at least an empty note, which counts too.
+    """Durably writes the note, with `problem` as its text. Raises OSError."""
+    # The note is written in place, so that a full disk leaves at least an empty file, which has the same effect.
     with (data_dir / NAME).open("w", encoding="utf-8") as file:
         file.write(f"{problem}\n")
         file.flush()
@@ -24,13 +25,13 @@ def write(data_dir: Path, problem: str) -> None:
 
 
 def refuse_if_there(data_dir: Path) -> None:
-    """Raises StoreCorrupt."""
+    """Raises StoreCorrupt, with the note's text, if the note exists."""
     note = data_dir / NAME
     if note.exists():
         raise StoreCorrupt(f"{note} says: {note.read_text(encoding='utf-8', errors='replace').strip()}")
 
 
 def remove(data_dir: Path) -> None:
-    """Raises OSError."""
+    """Durably removes the note, if it exists. Raises OSError."""
     (data_dir / NAME).unlink(missing_ok=True)
     sync_directory(data_dir)

@@ -1,8 +1,8 @@
-"""Keeps a way out of a full disk open, so that deleting jobs is enough to reopen the cluster.
+"""Makes a full disk recoverable, so that deleting jobs is enough for the cluster to accept work again.
 
-The space of deleted rows goes back to the disk when the disk needs it. A ballast file holds the space that a node needs
-to start and to delete jobs once its disk is completely full. Only the operator removes the ballast: a node that did so
-by itself would fill that space too, before anybody came.
+LMDB never shrinks its file, so when the disk runs low, the pages of deleted rows are returned to the file system by
+punching holes. A *ballast* file reserves the space that a node needs to start and to delete jobs on a completely full
+disk. Only an operator removes the ballast: a node that did so itself would fill that space too before anybody noticed.
 """
 
 import logging
@@ -18,16 +18,19 @@ from raftsched.store.files import disk_space
 logger = logging.getLogger(__name__)
 
 BALLAST = "ballast"
-# The time that one step may spend on making holes.
+# The time that one step may spend on punching holes.
 RELEASE_WITHIN_S = 0.02
-# The pause after the file system has refused.
+# The pause after a file system error.
 RETRY_AFTER_S = 60.0
-# Steps that gain nothing are spaced out, up to this.
+# The longest backoff between steps that release nothing.
 LONGEST_PAUSE_S = 16.0
 
 
 class DiskRelief:
-    """Runs on the core thread, between entries. `commit` ends the store's write transaction."""
+    """Releases free pages and creates the ballast.
+
+    `DiskWatch` calls it on the core thread, between entries. `commit` ends the store's write transaction.
+    """
 
     def __init__(self, store: Store, commit: Callable[[], None]) -> None:
         self._store = store
@@ -41,7 +44,11 @@ class DiskRelief:
         return disk_space.allocated_bytes(self._ballast)
 
     def step(self, *, free: int, reusable: int, reserve: int, now_s: float) -> bool:
-        """Returns whether the disk gained space. Raises StoreCorrupt, and the errors of `commit`."""
+        """Releases free pages or creates the ballast, as needed. Returns whether the disk gained space.
+
+        `free` is the disk's free bytes, `reusable` the bytes of free pages in the store, and `reserve` the threshold
+        for refusing work. Raises StoreCorrupt, and the errors of `commit`.
+        """
         if now_s < self._due_s:
             return False
         if wanted := disk_room.to_release(free, reusable, reserve):
@@ -53,7 +60,7 @@ class DiskRelief:
             if (size := disk_room.ballast(free, reusable, reserve)) and not self._ballast.exists():
                 disk_space.allocate(self._ballast, size)
         except OSError as error:
-            logger.warning("cannot set aside or give back disk space in %s: %s", self._ballast.parent, error)
+            logger.warning("cannot reserve or release disk space in %s: %s", self._ballast.parent, error)
             self._pause_s = RETRY_AFTER_S
         else:
             self._pause_s = min(2 * self._pause_s + 0.25, LONGEST_PAUSE_S) if wanted else 0.0
@@ -62,7 +69,9 @@ class DiskRelief:
 
 
 def advice(data_dir: Path) -> str:
-    """The way out for a node that could not write; empty when removing its ballast would not help."""
+    """Returns instructions for the operator of a node that could not write, or "" if removing the ballast would not
+    help.
+    """
     ballast = data_dir / BALLAST
     if not os.path.exists(ballast) or shutil.disk_usage(data_dir).free >= disk_space.allocated_bytes(ballast):
         return ""

@@ -1,7 +1,8 @@
-"""Whether the nodes' disks have room for new work, as one of the nodes sees it.
+"""Decides whether the cluster has enough disk space to accept new work, as this node sees it.
 
-Each tells the others when its own has not. One full disk ends one node, which the others can do without: new work is
-refused when no majority would be left if all disks that are short of room filled up.
+Each node measures its own disk, and reports to its peers when its usable space is below the reserve. One full disk
+stops only one node, which the cluster tolerates. So new work is refused only if no majority would remain once all the
+low disks had filled up.
 """
 
 import logging
@@ -21,9 +22,9 @@ from raftsched.store.environment import Store
 logger = logging.getLogger(__name__)
 
 MEASURE_EVERY_S = 1.0
-# The pause between steps while space goes back to the disk.
+# The interval between steps while space is being released to the file system.
 RELEASE_EVERY_S = 0.1
-# A node that has been silent for so long may have ended, and does not count as having room.
+# A node that has not reported for this long may be down, and does not count towards that majority.
 SILENT_AFTER_S = 10.0
 
 
@@ -38,7 +39,11 @@ class Usage(Protocol):
 
 
 class DiskReading(NamedTuple):
-    """A measurement in bytes; model/disk_room.py defines room and reserve."""
+    """One measurement, in bytes.
+
+    `room` is the usable space: the disk's free space plus some of the free space inside the node's own files. `reserve`
+    is the threshold below which the disk is low.
+    """
 
     free: int
     room: int
@@ -50,7 +55,11 @@ measure_disk: Measure = shutil.disk_usage
 
 
 class DiskWatch:
-    """Runs on the core thread; any thread may ask for `refusal`. `reserve` None: by the disk's size."""
+    """This node's measurements and its peers' reports. The core thread changes them; any thread may call `refusal`.
+
+    With `reserve` None, the reserve is derived from the disk's size. With `measure` None, nothing is measured or
+    refused.
+    """
 
     def __init__(
         self,
@@ -70,22 +79,25 @@ class DiskWatch:
         self._started_s = now_s
         self._due_s = now_s
         self.reading: DiskReading | None = None
-        # The room of this node while it is short of it; None: there is enough.
+        # This node's usable bytes while its disk is low, and otherwise None.
         self.little_room: int | None = None
-        # The same, from long before that on.
+        # The figures for the early warning, which begins well before the disk is low. None while there is plenty of
+        # space.
         self.full_disk: DiskView | None = None
-        # For each other node: when it was last heard, and its room if that was little.
+        # By peer: the monotonic time of its last report, and its usable bytes if its disk was low.
         self._others: dict[int, tuple[float, int | None]] = {}
-        # The nodes that are short of room, with their free bytes, and the silent ones; only while work is refused.
+        # Why work is refused: the low nodes as (id, usable bytes), and the silent nodes. None while work is accepted.
         self._refused_for: tuple[list[tuple[int, int]], list[int]] | None = None
 
     def reported(self, node_id: int, little_room: int | None, now_s: float) -> None:
-        """Takes note of another node's report on its disk."""
+        """Records a peer's report: its usable bytes if its disk is low, and otherwise None."""
         self._others[node_id] = now_s, little_room
 
     def step(self, voters: Collection[int], now_s: float) -> bool:
-        """Looks again once a second. Whether the others are to be told now: this node's disk has become short of room,
-        or is not any more."""
+        """Measures the disk about once a second, and updates the decision.
+
+        Returns whether this node's disk has become low, or stopped being low, so that the peers must be notified.
+        """
         if self._measure is None or now_s < self._due_s:
             return False
         self._due_s = now_s + MEASURE_EVERY_S
@@ -95,19 +107,19 @@ class DiskWatch:
         return was_short != (self.little_room is not None)
 
     def refusal(self) -> DisksNearlyFull | None:
-        """The error with which new work is refused; None: it is welcome."""
+        """Returns the error with which new work is refused, or None if it is accepted."""
         if (reason := self._refused_for) is None:
             return None
         short, silent = reason
         disks = ", ".join(
             [
                 *(f"node {node} has room for {room >> 20:,} MiB" for node, room in short),
-                *(f"node {node} does not answer" for node in silent),
+                *(f"node {node} does not respond" for node in silent),
             ]
         )
         return DisksNearlyFull(
-            f"The disks of the nodes are nearly full ({disks}), so no new work is taken, while what is registered goes"
-            " on. Delete jobs that are not needed any more, or make room on these disks.",
+            f"The disks of the nodes are nearly full ({disks}), so new work is refused. Registered jobs continue to"
+            " run. Delete jobs that are no longer needed, or free space on these disks.",
             nodes=",".join(str(node) for node, _ in short),
             room_bytes=",".join(str(room) for _, room in short),
         )
@@ -117,7 +129,7 @@ class DiskWatch:
             usage, reusable = measure(self._store.path), self._store.reusable_bytes()
             ballast = self._relief.ballast_bytes if self._relief else 0
         except (OSError, lmdb.Error, RaftschedError):
-            # The last measurement stands. A lasting fault also meets the writer, which reports it.
+            # The last measurement stays in effect. A persistent fault also hits the writer, which reports it.
             return
         reserve = disk_room.default_reserve(usage.total) if self._reserve is None else self._reserve
         room = disk_room.room(usage.free, reusable + ballast)
@@ -146,4 +158,4 @@ class DiskWatch:
             if not was_refused:
                 logger.warning("%s", refusal)
         elif was_refused:
-            logger.warning("new work is taken again: the disks have room")
+            logger.warning("new work is accepted again: the disks have enough free space")

@@ -1,36 +1,42 @@
-"""Compares this node's state digest with the others': a node that differs from the quorum must stop serving.
+"""Detects that this node's state has diverged from its peers', in which case the node must stop serving.
 
-Each node tells the others its applied index and digest now and then. Equal indexes must have equal digests, so one
-look decides whether two nodes agree; a node that disagrees with a majority, or with the leader while nobody agrees
-with it, is the one that is wrong.
+The *digest* is a running hash of all writes, so it must be equal on all nodes at the same applied index. Nodes report
+their index and digest to each other periodically. A node considers itself wrong if it differs from a majority, or if it
+differs from the leader and no peer agrees with it.
 """
 
 from collections import OrderedDict
 from collections.abc import Collection
 
-# Digests kept for peers that report an index this node has passed: some seconds of entries under full load.
+# The number of recent digests kept, for peers that report an index that this node has passed. It covers some seconds
+# under full load.
 HISTORY = 4_096
 
 
 class DivergenceWatch:
-    """`members` counts all nodes, this one included. Runs on the core thread."""
+    """The comparisons of this node's digests with its peers'. Only the core thread uses it.
+
+    `members` is the number of voters.
+    """
 
     def __init__(self, *, members: int) -> None:
         self._members = members
+        # This node's recent digests by applied index, oldest first.
         self._digests: OrderedDict[int, bytes] = OrderedDict()
-        # Peer -> (index, digest) that this node has not applied yet.
+        # By peer: a reported (index, digest) that cannot be compared until this node has applied that index.
         self._ahead: dict[int, tuple[int, bytes]] = {}
+        # By peer: whether the last comparison found equal digests.
         self._agrees: dict[int, bool] = {}
 
     def follow_members(self, members: int, peers: Collection[int]) -> None:
-        """Sets the number of the cluster's nodes, and the other nodes that have a say."""
+        """Sets the number of voters, and forgets all nodes but `peers`, the other voters."""
         self._members = members
         for known in (self._ahead, self._agrees):
             for gone in known.keys() - set(peers):
                 del known[gone]
 
     def applied(self, index: int, digest: bytes) -> None:
-        """This node's state at `index`."""
+        """Records this node's digest at `index`, and compares the reports that waited for it."""
         self._digests[index] = digest
         if len(self._digests) > HISTORY:
             self._digests.popitem(last=False)
@@ -40,7 +46,7 @@ class DivergenceWatch:
                 self._compare(peer, peer_index, peer_digest)
 
     def reported(self, peer: int, index: int, digest: bytes) -> None:
-        """A peer's state at `index`."""
+        """Compares a peer's digest at `index`, now or once this node has applied that index."""
         newest = next(reversed(self._digests), 0)
         if index > newest:
             self._ahead[peer] = (index, digest)
@@ -48,7 +54,7 @@ class DivergenceWatch:
             self._compare(peer, index, digest)
 
     def restarted_from_snapshot(self) -> None:
-        """The state was replaced: earlier comparisons say nothing about it."""
+        """Forgets all digests and comparisons, because a snapshot has replaced the state."""
         self._digests.clear()
         self._ahead.clear()
         self._agrees.clear()
@@ -59,11 +65,11 @@ class DivergenceWatch:
             self._agrees[peer] = own == digest
 
     def differs_from(self) -> list[int]:
-        """Peers whose newest comparable digest is not this node's."""
+        """Returns the peers whose last compared digest differed from this node's."""
         return [peer for peer, agrees in self._agrees.items() if not agrees]
 
     def is_diverged(self, leader: int | None) -> bool:
-        """Whether it is this node that is wrong."""
+        """Whether this node, rather than a peer, has the wrong state."""
         different = self.differs_from()
         majority = self._members // 2 + 1
         if len(different) >= majority:

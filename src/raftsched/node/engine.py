@@ -1,6 +1,8 @@
-"""One node without its threads, clocks and network: replica, state machine and pumps, driven step by step.
+"""One node's logic without threads, clocks or network: the Raft replica, the state machine and the background loops.
 
-Everything outside is injected, so that a simulator can run a whole cluster of engines in one process under one seed.
+The background loops (dispatch/) propose the commands that fire due jobs, lease executions to workers, and clean up. The
+engine does nothing except when it is called. Time, randomness and the transport are injected (environment.py), so
+core.py can run it on a thread, and the simulator can run a whole cluster in one process from one seed.
 """
 
 import logging
@@ -49,22 +51,33 @@ from raftsched.version import VERSION
 
 logger = logging.getLogger(__name__)
 
-# A step is due at least this often; everything an engine waits for wakes it before.
+# The longest time between two steps. Any event that the engine waits for wakes it sooner.
 LONGEST_WAIT_S = 1.0
-# This cap makes any credit fit in a report.
+# The cap on the worker credit in a report, so that any sum of credits fits into the message's field.
 MAX_REPORTED_CREDIT = 1 << 40
-# Longer than an election takes: after so long without a leader callers are better told than kept waiting.
+# After this long without a leader, which is longer than an election takes, calls fail at once instead of waiting.
 LEADERLESS_PATIENCE_S = 4.0
-# The size of a node's first request number. Even 2 ** 30 requests of each of two lives meet once in 2 ** 31 times.
+# The random bits in a process's first request number. Even with 2 ** 30 requests each, two processes of a node overlap
+# only once in 2 ** 31 times.
 REQUEST_BITS = 62
-# The most operations in an entry: some 10 ms of applying.
+# The most operations in one log entry, which take about 10 ms to apply.
 ENTRY_MAX_OPS = 4_000
 
 
 class Engine:
-    """Made, called and closed on one thread. Opening raises StoreCorrupt; `step` raises fatal errors."""
+    """All parts of one node. It is created, called and closed on one thread, the core thread.
 
-    # A simulator replaces these parts with others that it can watch, or make fail.
+    Opening raises StoreCorrupt. An exception from `step` is fatal. Other threads may read `store`, the clock, and
+    single values.
+
+    Invariant: every submitted command gets exactly one result. `_pending` proposes the command again until it has one,
+    or until it times out, so a command may be applied twice.
+
+    Invariant: `_draining`, `_diverged` and `_closing` never become false again. A diverged node applies nothing,
+    handles no Raft message, and rejects every command.
+    """
+
+    # The simulator replaces these classes with ones that it can observe or make fail.
     _store_type: Callable[..., Store] = Store
     _machine_type: Callable[..., Machine] = Machine
     _log_type: Callable[..., RaftLog] = RaftLog
@@ -75,15 +88,22 @@ class Engine:
         self._transport = outside.transport
         self._listener = outside.listener
         self.credential_status = outside.credential_status
+        # Set by `drain` (a graceful stop), by `close`, and by `_diverge` (the state is corrupt or differs from the
+        # peers').
         self._draining = False
         self._closing = False
         self._diverged = False
         self._watch = DivergenceWatch(members=len(config.peers))
+        # The last applied index whose digest `_divergence` has seen. If the state is ever beyond it, a snapshot was
+        # installed.
         self._watched_index = 0
+        # What the peers' reports say: which peers can dispatch work, and their details for the status.
         self._peers = LivePeers()
         self._notes = PeerNotes(config.node_id, config.http.url, self.clock.monotonic())
-        # The result of this node's last verification.
+        # The hash from this node's last verification, which its reports carry.
         self._verified: report_pb2.Verified | None = None
+        # The role and the leader at the last step, for detecting changes, and the last time at which a leader was
+        # known.
         self._was_leader = False
         self._leader_seen: int | None = None
         self._leaderless_since_s = self.clock.monotonic()
@@ -136,7 +156,8 @@ class Engine:
             clock=self.clock,
         )
         self._follow_clock()
-        # Request numbers start at random, whatever the clock says: entries of earlier processes may be applied again.
+        # Request numbers start at a random value, because a restart replays the entries of earlier processes, whose
+        # results must not match this process's requests. The clock would be unsafe for this, since it can be set back.
         first_request = 1 + outside.rng.getrandbits(REQUEST_BITS)
         self._pending = PendingTable(node_id=config.node_id, first_request=first_request, propose=self.replica.propose)
         self.lease_loop = LeaseLoop(machine=self.machine, submit=self.submit, clock=self.clock)
@@ -174,13 +195,14 @@ class Engine:
         )
         self._readiness = Readiness(self.replica, self._log, self.machine)
         self._chores = Chores(self._do_chores)
+        # The membership that the parts last received from `_sync_membership`.
         self._membership: Membership | None = None
         self._follow_membership()
         self._transport.report_for = self._report_for
         self._transport.on_report = self._on_report
 
     def step(self) -> float:
-        """Does all that is due now and applies at most one entry. Returns the seconds until the next step is due."""
+        """Does all work that is due, but applies at most one entry. Returns the seconds until the next step is due."""
         if not self._diverged:
             self._look_for_damage()
         if self._diverged:
@@ -196,10 +218,11 @@ class Engine:
         waits.append(self._chores.step(now_s, is_busy=applied_index < self.replica.last_log_index))
         alarm_s = self._pending.step(now_s)
         waits.append(None if alarm_s is None else max(0.0, alarm_s - now_s))
-        # A command leaves with the replica's next tick, which must not wait for a timer.
+        # A command that was just proposed is sent by the replica's next tick, so that tick is due at once.
         return 0.0 if self._pending.proposals > proposals else min(wait for wait in waits if wait is not None)
 
     def _do_chores(self, now_s: float) -> float:
+        """Runs the periodic checks and the leader's loops. Returns the seconds until they are due again."""
         if self.disk_watch.step(self.replica.membership.voters, now_s):
             self._reports.report_at_once()
         self._reports.send_overdue(now_s)
@@ -214,7 +237,10 @@ class Engine:
         return min(wait for wait in waits if wait is not None)
 
     def submit(self, command: command_pb2.Command, ops: int, on_result: OnResult, *, timeout_s: float = 5.0) -> None:
-        """Proposes `command` until it has a result; `on_result` is called once, from within a step or at once."""
+        """Proposes `command`, which costs `ops` operations to apply, and retries until it has a result or times out.
+
+        `on_result` is called once, in a later step or before this returns.
+        """
         if self._diverged or self._closing:
             on_result(Rejected(NodeDiverged() if self._diverged else NodeDraining()))
             return
@@ -224,7 +250,10 @@ class Engine:
     def submit_for_caller(
         self, command: command_pb2.Command, ops: int, on_result: OnResult, *, timeout_s: float
     ) -> None:
-        """Like `submit`, but answers NoQuorum at once when there has been no leader for a while."""
+        """Like `submit`, for a client's call: fails at once with NoQuorum if there has been no leader for a while.
+
+        A lone job that is due at once may also be fired and leased in the same entry (`HeadStart`).
+        """
         if self._is_leaderless:
             on_result(Rejected(NoQuorum()))
         else:
@@ -238,11 +267,11 @@ class Engine:
         return self.replica.leader_id is None and self._leaderless_since_s < since_s
 
     def _on_report(self, node_id: int, data: bytes) -> None:
-        """Takes in a peer's report about itself."""
+        """Handles a peer's serialized NodeReport: its applied index, digest, clock, disk and worker credit."""
         report = report_pb2.NodeReport.FromString(data)
         self._notes.reported(node_id, report, self.clock.monotonic())
         if node_id not in self.replica.membership.voters:
-            # A learner's report counts for no majority, and a node that is behind cannot dispatch.
+            # Only voters count in the majorities below, and a learner is too far behind to dispatch.
             return
         if node_id not in self._peers:
             self._duties.review_now()
@@ -250,7 +279,7 @@ class Engine:
         self._peers.reported(
             node_id, credit=report.worker_credit, applied_index=report.applied_index, own_index=own_index, now_s=now_s
         )
-        self.disk_watch.reported(node_id, report.little_room if report.HasField("little_room") else None, now_s)
+        self.disk_watch.reported(node_id, report.little_room if report.HasField("low_space_bytes") else None, now_s)
         self._judge_clock(node_id, report.wall_ms)
         self._watch.reported(node_id, report.applied_index, report.state_digest)
         if report.HasField("verified"):
@@ -260,13 +289,16 @@ class Engine:
             self._diverge(f"this node's state differs from that of the nodes {others}")
 
     def drain(self) -> None:
-        """Fires and leases nothing more, hands leadership over; work under way goes on."""
+        """Begins a graceful stop: stops firing and leasing, and transfers leadership. Work in flight continues."""
         self._draining = True
         self.lease_loop.stop()
         self.replica.transfer_leadership(None)
 
     def close(self, *, commit: bool) -> None:
-        """Answers waiting callers with OutcomeUnknown, closes log and store. `commit` saves replaying the log's end."""
+        """Fails the waiting commands, and closes the log and the store.
+
+        With `commit`, the state is committed first, so that the next start need not replay the end of the log.
+        """
         self._closing = True
         self._pending.fail_all(NodeDraining())
         if commit:
@@ -276,7 +308,7 @@ class Engine:
         self._log.close()
         self.machine.close()
 
-    # --- entries' effects -----------------------------------------------------------------------------------------
+    # --- the effects of applied entries ---
 
     def _on_effects(self, effects: Effects) -> None:
         self._watched_index = self.machine.applied_index
@@ -284,12 +316,14 @@ class Engine:
         if effects.verify:
             self._verifications.start()
         for request, result in effects.results:
-            # A lease that an earlier process of this node took may have reached a worker: its heartbeats tell.
+            # Only this process's duplicates are undone. A lease taken by an earlier process of this node may have
+            # reached a worker, and that worker's heartbeats show whether it did.
             if not self._pending.resolve(request, result) and self._pending.is_of_this_process(request):
                 self._give_back_orphan(result)
         if effects.results and not self._pending.is_of_this_process(effects.results[-1][0]):
-            # An earlier life of this node may have proposed the timings of this entry.
-            self.machine.tally.timings.take()
+            # This entry has commands of an earlier process of this node, which may already have proposed the timings
+            # measured for them. They are discarded, so that they are not counted twice.
+            self.machine.job_metrics.timings.take()
         self.lease_loop.applied(own=any(not isinstance(result, Leased) for _, result in effects.results))
         for ended in effects.leases_ended:
             self._listener.lease_ended(ended)
@@ -299,7 +333,9 @@ class Engine:
             self._listener.session_ended(session)
 
     def _give_back_orphan(self, result: Result) -> None:
-        """A command that had been proposed twice was applied twice: the second lease is given back."""
+        """Undoes a result that nobody waits for, because its command was applied twice or timed out: releases the
+        lease, or closes the session.
+        """
         if isinstance(result, Leased) and result.executions:
             self.lease_loop.release_undelivered(result)
         elif isinstance(result, SessionOpened):
@@ -321,7 +357,7 @@ class Engine:
 
     def _follow_snapshots(self) -> None:
         if self.machine.applied_index > self._watched_index:
-            # The state reached this index by a snapshot, so older comparisons say nothing about it.
+            # A snapshot brought the state to this index, so the earlier digests do not describe it.
             self._watched_index = self.machine.applied_index
             self._watch.restarted_from_snapshot()
 
@@ -343,7 +379,7 @@ class Engine:
     # --- reports between the nodes ---------------------------------------------------------------------------------
 
     def _report_for(self, node_id: int) -> bytes:
-        """The report that rides on the next message to a member; empty if none is due."""
+        """Returns the serialized report to attach to the next message to a member, or b"" if none is due."""
         if not self._reports.take_due(node_id, self.clock.monotonic()):
             return b""
         return report_pb2.NodeReport(
@@ -358,30 +394,34 @@ class Engine:
         ).SerializeToString()
 
     def _follow_clock(self) -> None:
+        """Lets the replica campaign only if this machine's clock is trusted, or as a last resort."""
         self.replica.may_lead = self.clock.may_lead
-        # Until `_judge_clock` makes it hand over, the node goes by the others' clocks, if it knows them.
+        # A node that leads as a last resort stamps entries with the peers' time, which it must therefore know.
+        # `_on_peer_clock` soon makes it transfer the leadership.
         self.replica.may_stand_in = self.clock.is_judged
 
     def _judge_clock(self, node_id: int, wall_ms: int) -> None:
+        """Records a peer's wall clock. A leader whose own clock turns out to be wrong gives up its leadership."""
         self.clock.reported(node_id, wall_ms)
         self._follow_clock()
         if self.replica.is_leader and not self.clock.is_trusted and not self.replica.transfer_leadership(None):
             self.replica.step_down()
 
     def _look_for_damage(self) -> None:
-        """Picks up the damage that readers on other threads have come across."""
+        """Stops serving if a verification, or a reader on another thread, has found corruption."""
         self._verifications.poll()
         verified = self._verifications.report()
         if verified != self._verified:
-            # The other nodes wait for this report.
+            # The other nodes are waiting for this hash, to compare it with theirs.
             self._verified = verified
             self._reports.report_at_once()
-        if problem := self._verifications.problem or self.store.damage:
+        if problem := self._verifications.problem or self.store.corruption:
             self._diverge(problem)
 
     def _diverge(self, problem: str) -> None:
+        """Stops serving permanently, and records `problem` on disk, so that a restart does not serve either."""
         self._diverged = True
-        # The node hears nobody from here on: its answers would wait for a step that never comes.
+        # The replica must ignore messages from now on. It is never ticked again, so its replies would pile up unsent.
         self.replica.fatal = NodeDiverged()
         logger.critical(
             "%s: it serves nothing until it is rebuilt from the others. Stop it, run: raftsched repair --data %s",
@@ -396,20 +436,24 @@ class Engine:
             logger.critical("could not note that, so the node would serve again after a restart: %s", error)
 
     def _live_nodes(self, now_s: float) -> dict[int, int]:
-        """Nodes that may dispatch, with their workers' credit."""
+        """Returns the nodes that can be assigned shards to fire, each with the credit of its workers."""
         live = self._peers.credits(now_s, self.replica.keeps_up)
         live[self._config.node_id] = self._dispatch_capacity
         return live
 
     @property
     def _dispatch_capacity(self) -> int:
-        """Workers go on giving credit while a node drains, but it fires and leases nothing: its shards are to go."""
+        """The credit of this node's workers: how many executions they hold or would take.
+
+        It is 0 during a graceful stop, although workers still send credit, so that the leader reassigns this node's
+        shards.
+        """
         return 0 if self._draining else self.lease_loop.capacity
 
     # --- status -----------------------------------------------------------------------------------------------------
 
     def view(self) -> ClusterView:
-        """This node's current view of the cluster."""
+        """Returns this node's current view of the cluster."""
         replica, machine = self.replica, self.machine
         return ClusterView(
             node_id=self._config.node_id,

@@ -1,4 +1,4 @@
-"""The settings of a node's HTTP port, and the rule for who may be able to reach it."""
+"""The `[http]` settings of a node, and the rule that a port which other machines can reach needs TLS and a token."""
 
 import re
 from dataclasses import dataclass, field
@@ -9,7 +9,7 @@ from urllib.parse import urlsplit
 from raftsched.model.errors import InvalidField
 from raftsched.raft.peer_connection import split_address
 
-# By default the port lies this far above the gRPC port, on loopback.
+# By default, the HTTP port is the gRPC port plus this number, and is bound to loopback.
 DEFAULT_PORT_DISTANCE = 1_000
 OFF = "off"
 _USUAL_PORTS = {"http": 80, "https": 443}
@@ -17,21 +17,21 @@ _USUAL_PORTS = {"http": 80, "https": 443}
 
 @dataclass(frozen=True, slots=True)
 class HttpSettings:
-    """Raises InvalidField."""
+    """The settings of the HTTP port. Raises InvalidField if they are inconsistent or unsafe."""
 
     # "host:port", OFF, or empty for the default.
     listen: str = ""
-    # Where browsers reach the port, if not at `listen`.
+    # The URL at which browsers reach the port, if it differs from `listen`.
     url: str = ""
-    # Further names that the Host header may hold.
+    # Additional names that are accepted in the Host header.
     hosts: tuple[str, ...] = ()
     certificate: Path | None = None
     key: Path | None = None
     read_token: str = field(default="", repr=False)
     write_token: str = field(default="", repr=False)
-    # Allows a port that lacks TLS or tokens where it would need them.
+    # Allows a port beyond loopback without TLS or a token.
     insecure: bool = False
-    # The node enforces roles by its own settings, so the port needs no token files.
+    # Whether `auth.enforce` is set. The node then checks roles itself, so the port needs no token files.
     is_enforced: bool = False
 
     def __post_init__(self) -> None:
@@ -53,7 +53,7 @@ class HttpSettings:
 
     @property
     def missing_protection(self) -> str:
-        """Names what a port beyond loopback lacks; empty if nothing."""
+        """What a port beyond loopback lacks: "TLS", "a token", both, or "" if nothing."""
         if self.listen in ("", OFF) or is_loopback(split_address(self.listen)[0]):
             return ""
         needs = (("TLS", self.certificate), ("a token", self.has_tokens or self.is_enforced))
@@ -61,7 +61,10 @@ class HttpSettings:
 
 
 def origin_of(url: str) -> str:
-    """The URL as a browser spells it in the Origin header. Raises ValueError if it is more or less than an origin."""
+    """Returns the URL as a browser sends it in the Origin header.
+
+    Raises ValueError unless it is only a scheme, a host and an optional port.
+    """
     if not re.fullmatch(r"https?://([\w.-]+|\[[\w:.%]+\])(:[0-9]+)?/?", url, re.IGNORECASE | re.ASCII):
         raise ValueError(f"{url!r} must be a URL without a path, such as https://node-1.example.com:8100")
     parts = urlsplit(url.lower())
@@ -70,7 +73,9 @@ def origin_of(url: str) -> str:
 
 
 def is_loopback(host: str) -> bool:
-    """No name but localhost counts, since another may lead elsewhere tomorrow."""
+    """Whether `host` is a loopback address or "localhost". No other name counts, because its DNS record
+    could change.
+    """
     try:
         address = ip_address(host)
     except ValueError:

@@ -1,4 +1,7 @@
-"""The file that names a data directory's owner. It is written before anything else in the directory."""
+"""The file that records which cluster and node a data directory belongs to.
+
+It is written before the log and the state, so that no other node can start with them.
+"""
 
 import json
 from dataclasses import asdict, dataclass
@@ -7,23 +10,23 @@ from pathlib import Path
 from raftsched.store.files.durable import write_file
 
 NAME = "node.json"
-# Beside the state while a restore is under way, and after one that was cut off. Until it is gone no node may start.
+# The staging directory of a restore, which an interrupted restore leaves behind. No node starts while it exists.
 RESTORING = "state.restoring"
 
 
 @dataclass(frozen=True, slots=True)
 class Identity:
-    """Node ids are those of their cluster."""
+    """The owner of a data directory. A node id is unique only within its cluster."""
 
     cluster_id: str
     node_id: int
 
 
 def write(data_dir: Path, identity: Identity) -> None:
-    """Raises OSError."""
+    """Writes the identity file. Raises OSError."""
     write_file(data_dir / NAME, json.dumps(asdict(identity)))
 
 
 def remove(data_dir: Path) -> None:
-    """Raises OSError."""
+    """Removes the identity file, if it exists. Raises OSError."""
     (data_dir / NAME).unlink(missing_ok=True)

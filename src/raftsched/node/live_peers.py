@@ -1,19 +1,25 @@
-"""Judges by the peers' reports which of them may dispatch shards."""
+"""Decides from the peers' reports which of them are live enough to dispatch work.
+
+The due jobs are split into shards, and the leader assigns each shard to one live node, which fires its jobs.
+"""
 
 from collections.abc import Callable, Set
 from dataclasses import dataclass
 
-# A peer that has not reported for so long does not dispatch: its shards go to the others.
+# A peer that has not reported for this long loses its shards to the other nodes.
 SILENT_AFTER_S = 2.0
-# A peer whose state is older than this does not dispatch either: it would fire and lease late.
+# So does a peer whose state lags by more than this, because it would fire and lease late.
 BEHIND_AFTER_S = 5.0
 
 
 @dataclass(slots=True)
 class _Peer:
+    # The credit of the peer's workers (how many executions they hold or would take), and when the peer last reported
+    # it.
     credit: int
     heard_s: float
-    # The last time that the peer had applied `expected_index`, which then moves on to this node's own index.
+    # The last time at which the peer reported that it had reached `expected_index`. At that moment, `expected_index`
+    # was raised to this node's own applied index.
     kept_up_s: float
     expected_index: int
 
@@ -37,7 +43,11 @@ class LivePeers:
             del self._peers[gone]
 
     def credits(self, now_s: float, keeps_up: Callable[[int, float], bool]) -> dict[int, int]:
-        """The workers' credit at each live peer. A peer may be heard and hear nothing, so Raft is asked too."""
+        """Returns the worker credit of each live peer.
+
+        A peer may be able to send but not receive, so `keeps_up(peer, since_s)` must confirm that it responds to Raft
+        too.
+        """
         since_s = now_s - SILENT_AFTER_S
         return {
             node_id: peer.credit

@@ -1,4 +1,4 @@
-"""Logging of a process: one line an event on standard error, as text for people or JSON for programs."""
+"""Configures a process's logging: one event per line on standard error, as text or as JSON."""
 
 import logging
 import sys
@@ -12,11 +12,11 @@ LogFormat = Literal["text", "json"]
 
 
 def configure_logging(log_format: LogFormat, level: str, **common: object) -> None:
-    """Sends everything logged through `logging` to standard error.
+    """Sends everything that is logged through `logging` to standard error.
 
-    `level` is a name known to logging, such as "INFO"; `common` (node=2, say) goes into every event, so that the logs
-    of several nodes can be put together. `extra` fields become keys of the event. Raises ValueError for a level that
-    does not exist.
+    `level` is a level name such as "INFO"; an unknown one raises ValueError. The fields in `common`, such as node=2,
+    are added to every event, so that the logs of several nodes can be merged. A record's `extra` fields become keys of
+    its event.
     """
     handler = logging.StreamHandler(sys.stderr)
     handler.setFormatter(event_formatter(log_format, **common))
@@ -26,7 +26,7 @@ def configure_logging(log_format: LogFormat, level: str, **common: object) -> No
 
 
 def event_formatter(log_format: LogFormat, **common: object) -> logging.Formatter:
-    """Formats a record as one event, with its `extra` fields and `common`."""
+    """Returns a formatter that renders a record as one event, with its `extra` fields and those in `common`."""
 
     def add_common(_logger: WrappedLogger, _method: str, event: EventDict) -> EventDict:
         # Another handler's formatter leaves these on the record, where they look like `extra` fields.
@@ -42,13 +42,13 @@ def event_formatter(log_format: LogFormat, **common: object) -> logging.Formatte
         structlog.stdlib.ExtraAdder(),
         add_common,
     ]
-    # Tracebacks without local variables: those hold payloads, which are not the operator's to read.
+    # Tracebacks omit local variables, which may contain job payloads that operators must not see.
     if log_format == "json":
         traceback = structlog.processors.ExceptionRenderer(ExceptionDictTransformer(show_locals=False))
         render: list[Processor] = [traceback, structlog.processors.JSONRenderer(default=str)]
     else:
         colors = sys.stderr.isatty()
-        # The padding goes by position: its name differs between releases of structlog.
+        # The padding is passed by position, because the parameter's name differs between releases of structlog.
         console = structlog.dev.ConsoleRenderer(0, colors=colors, exception_formatter=structlog.dev.plain_traceback)
         render = [console]
     return structlog.stdlib.ProcessorFormatter(

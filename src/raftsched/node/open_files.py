@@ -1,4 +1,4 @@
-"""The limit on a process's open files. Each connection takes one, and many systems start a process with only 1,024."""
+"""Raises the process's limit on open files. Each connection needs one, and many systems start with a limit of 1,024."""
 
 import logging
 import resource
@@ -9,7 +9,10 @@ WANTED_OPEN_FILES = 65_536
 
 
 def raise_open_files_limit() -> int:
-    """Raises the soft limit as far as is wanted and allowed. Returns the number of files to count on."""
+    """Raises the soft limit to WANTED_OPEN_FILES, or as far as allowed.
+
+    Returns the number of files that the process can rely on.
+    """
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     wanted = WANTED_OPEN_FILES if hard == resource.RLIM_INFINITY else min(hard, WANTED_OPEN_FILES)
     if soft != resource.RLIM_INFINITY and soft < wanted:

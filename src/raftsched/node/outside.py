@@ -1,4 +1,7 @@
-"""The surroundings of an engine: the parts that a real node and the simulator each supply."""
+"""The dependencies that are injected into an engine.
+
+A real node, the test cluster and the simulator each supply their own.
+"""
 
 import random
 from collections.abc import Callable
@@ -16,7 +19,7 @@ from raftsched.version import VERSION
 
 
 class Listener(Protocol):
-    """Receives the engine's notices, from within `step`."""
+    """Receives the engine's notifications about workers' leases and sessions. It is called during `Engine.step`."""
 
     def lease_ended(self, ended: LeaseEnded) -> None: ...
 
@@ -27,7 +30,10 @@ class Listener(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Outside:
-    """The parts that an engine is given. Backgrounds run work off the engine's thread, or in line."""
+    """An engine's time, randomness, network and threads.
+
+    Each `Background` runs blocking work on a thread, or inline.
+    """
 
     clock: Clock
     rng: random.Random
@@ -35,10 +41,10 @@ class Outside:
     log_background: Background
     snapshot_background: Background
     listener: Listener
-    # The reader of the whole state and log for a verification, and the share of the time that it may take.
+    # Runs the scan of a verification, which may work for this fraction of the time.
     verify_background: Background = field(default_factory=InlineBackground)
     verify_share: float = 1.0
-    # Tells of the node's disk; None: it is never short of room.
+    # Measures the node's disk. None: the disk is never considered low.
     measure_disk: Measure | None = None
     release: Release = field(default=Release(VERSION))
     credential_status: Callable[[], CredentialStatus] = CredentialStatus

@@ -1,4 +1,4 @@
-"""Keeps the facts that the members report of themselves for the cluster's status."""
+"""Keeps the details that each member reports about itself, such as its health, for the cluster's status."""
 
 from typing import NamedTuple
 
@@ -7,6 +7,7 @@ from raftsched.internal.v1 import report_pb2
 from raftsched.node.reports import BETWEEN_FOLLOWERS_EVERY_S
 from raftsched.raft.replica import Replica
 
+# A member is shown as silent after it has missed this many seconds of reports.
 SILENT_AFTER_S = 3 * BETWEEN_FOLLOWERS_EVERY_S
 
 
@@ -17,18 +18,19 @@ class _Note(NamedTuple):
 
 
 class PeerNotes:
-    """Used on the core thread. Times are monotonic."""
+    """The last report of each member. Only the core thread uses it, and all times are monotonic."""
 
     def __init__(self, node_id: int, http_url: str, now_s: float) -> None:
         self._node_id = node_id
         self._notes = {node_id: _Note(float("inf"), http_url)}
+        # Stands in for a member that has never reported. Its silence is measured from this node's start.
         self._unheard = _Note(now_s)
 
     def reported(self, node_id: int, report: report_pb2.NodeReport, now_s: float) -> None:
         self._notes[node_id] = _Note(now_s, report.http_url, report.health)
 
     def views(self, replica: Replica, now_s: float) -> tuple[PeerView, ...]:
-        """All members, this node included."""
+        """Returns the status of every member, including this node."""
         connected = replica.connected_ids
         matches = replica.match_indexes if replica.is_leader else {}
         return tuple(

@@ -1,7 +1,8 @@
-"""Decides whether this node can serve: it is a member, its disk answers, and it keeps up with a leader.
+"""Decides whether this node is ready to serve: it is a member, its disk responds, and it keeps up with a leader.
 
-A node finds out whether it keeps up by a linearizable read of its own. That read takes the way of every entry, so it
-notices a slow line, a backlog of entries and a slow disk alike, whichever release the leader runs.
+The node probes whether it keeps up by making a linearizable read. That read completes only once all committed entries
+are replicated, flushed and applied here. So it detects a slow network, a backlog and a slow disk alike, whichever
+release the leader runs.
 """
 
 import logging
@@ -16,27 +17,33 @@ from raftsched.v1 import cluster_pb2
 
 logger = logging.getLogger(__name__)
 
-# A flush, or a round of the core thread, that takes longer hangs.
+# A log flush, or an iteration of the core thread's loop, that takes longer than this counts as stalled.
 HANGS_AFTER_S = 3.0
-# A node that has kept up reads again after this time, if more has been committed since.
+# A ready node probes again after this time, if more entries have been committed since.
 READ_EVERY_S = 3.0
-# So many reads in a row must succeed after one has failed, so that a node at the limit does not flap.
+# After a failed probe, this many in a row must succeed, so that a borderline node does not flap.
 READS_AFTER_FAILURE = 3
 
 
 class Readiness:
-    """Used on the core thread."""
+    """Tracks this node's health, and makes a leader with a stalled or slow disk transfer its leadership.
+
+    Only the core thread uses it.
+    """
 
     def __init__(self, replica: Replica, log: RaftLog, machine: StateMachine) -> None:
         self._replica, self._log, self._machine = replica, log, machine
+        # Whether a probe is in flight, whether the current flush is stalled, and whether the last probe failed while
+        # committed entries were not on this disk.
         self._is_reading = self._disk_hangs = self._disk_lags = False
-        # The node keeps up once so many more reads have succeeded.
+        # The number of probes that must still succeed before the node is ready.
         self._reads_owed = 1
-        # The index at which this node caught up. Callers see it once the state is committed.
+        # The index of the probe that made the node ready. Readers see that index only once the state is committed.
         self._caught_up_index = 0
-        # The commit index that was known when the latest read began, and the time for the next read.
+        # The commit index that was known when the last probe began, and the earliest time for the next periodic probe.
         self._read_commit, self._read_at_s = 0, -math.inf
-        # The flush that was under way at the last look, and the time from which it hangs.
+        # The ticket of the flush that was in flight at the last step (0: none), and the time from which it counts as
+        # stalled.
         self._flush, self._hangs_at_s = 0, math.inf
         self._stepped_s = self._handed_over_s = -math.inf
 
@@ -57,8 +64,12 @@ class Readiness:
         return cluster_pb2.NODE_HEALTH_SERVING
 
     def step(self, now_s: float) -> float | None:
-        """Returns 0.0 if the replica has been given work."""
-        # A process that was stopped finds old messages, which look like a leader with no news.
+        """Checks the disk, and starts a probe or a leadership transfer if one is due.
+
+        Returns 0.0 if the replica needs a tick for that, and otherwise None.
+        """
+        # A process that was suspended finds old messages in its sockets, which look like an idle leader. So it must
+        # probe again.
         if not self._replica.has_quorum or now_s > self._stepped_s + HANGS_AFTER_S:
             self._reads_owed = max(self._reads_owed, 1)
         self._stepped_s = now_s
@@ -72,13 +83,13 @@ class Readiness:
         if self._disk_hangs != (now_s >= self._hangs_at_s):
             self._disk_hangs = not self._disk_hangs
             if self._disk_hangs:
-                logger.error("the disk hangs: a flush of the log does not end", extra={"after_s": HANGS_AFTER_S})
+                logger.error("the disk is stalled: a log flush has not finished", extra={"after_s": HANGS_AFTER_S})
             else:
-                logger.info("the disk answers again")
+                logger.info("the disk responds again")
 
     def _hand_over(self, now_s: float) -> bool:
         replica = self._replica
-        # A handover holds proposals back, so one that fails is not repeated at once.
+        # A leadership transfer blocks proposals, so a failed one is not repeated at once.
         if not (self._disk_hangs or self._disk_lags) or now_s < self._handed_over_s + HANGS_AFTER_S:
             return False
         self._handed_over_s = now_s
@@ -90,7 +101,7 @@ class Readiness:
         has_news = commit_index > self._read_commit and now_s >= self._read_at_s
         if self._is_reading or not (self._reads_owed or has_news) or not replica.has_quorum:
             return False
-        # A node with too many reads stays as it is, and tries again in its next step.
+        # If too many reads are waiting, the health stays unchanged, and the next step tries again.
         with suppress(TooManyRequests):
             replica.read_barrier(self._on_read)
             self._is_reading, self._read_commit, self._read_at_s = True, commit_index, now_s + READ_EVERY_S

@@ -1,7 +1,8 @@
-"""Sets damaged files of a stopped node aside, so that it starts empty where it must and is filled by the others.
+"""Implements `raftsched repair`: moves a stopped node's corrupt files aside, so that its peers restore its data.
 
-The log holds this node's promises to the others: as long as it is whole it stays, and the node goes on voting. The
-state can always be had again. A node without its log counts for nothing until it has recovered (raft/recovery.py).
+The state is always moved, because it can be rebuilt from the log or from a snapshot. The log holds this node's votes
+and acknowledgements, so it stays if it is intact, and the node keeps its vote. A node without its log counts towards no
+quorum until it has recovered (raft/recovery.py).
 """
 
 import tempfile
@@ -25,10 +26,10 @@ LOG, STATE, SNAPSHOTS = "log", "state", "snapshots"
 
 @dataclass(frozen=True, slots=True)
 class Findings:
-    """The problems of a stopped node's files; empty where nothing was found.
+    """The problems found in a stopped node's log and state. Each is "" if none was found.
 
-    Damage inside of the state's values cannot be seen from one node alone: `raftsched cluster verify` finds it, and the
-    node notes it.
+    Corrupt values inside the state cannot be detected on one node alone. `raftsched cluster verify` finds them by
+    comparing the nodes, and the affected node records that in its corruption note.
     """
 
     log_problem: str
@@ -37,7 +38,9 @@ class Findings:
 
 @dataclass(frozen=True, slots=True)
 class Repaired:
-    """The files that were moved, their new directory and their bytes; `directory` is None if nothing was moved."""
+    """The result of a repair: the names that were moved, their new directory (None if there were none), and their size
+    in bytes.
+    """
 
     directory: Path | None
     moved: tuple[str, ...]
@@ -46,31 +49,35 @@ class Repaired:
 
 
 def examine(data_dir: Path) -> Findings:
-    """Reads all of the log and the state. Nothing may have them open.
+    """Reads the whole log and state, and returns their problems. No process may have them open.
 
-    Raises OtherFormat: those files are whole, and if all nodes gave them up, nobody could fill them again. OSError.
+    Raises OSError, or OtherFormat for files of another release. Such files are not corrupt, and if every node discarded
+    them, the data would be lost.
     """
     log, state = _problem(_read_log, data_dir / LOG), _problem(_read_state, data_dir / STATE)
-    # If the log is damaged, the note is about the log.
+    # If the log is corrupt, the corruption note is taken to be about the log, and not reported for the state.
     return Findings(log, state or ("" if log else _noted(data_dir)))
 
 
 def set_aside(data_dir: Path, *, everything: bool) -> Repaired:
-    """Moves the state away, and the log when it is damaged or `everything` is to go. Raises as `examine`."""
+    """Moves the state and the snapshots into a new subdirectory.
+
+    Moves the log too if it is corrupt, or if `everything` is set. Raises the errors of `examine`.
+    """
     findings = examine(data_dir)
     names = [SNAPSHOTS, STATE] + ([LOG] if everything or findings.log_problem else [])
     present = tuple(name for name in names if (data_dir / name).exists())
     if not present:
         damage_note.remove(data_dir)
         return Repaired(None, (), 0, findings)
-    prefix = time.strftime("damaged-%Y%m%dT%H%M%SZ-", time.gmtime())
+    prefix = time.strftime("damaged-%Y%m%dT%H%M%SZ-", time.gmtime())  # released name
     directory = data_dir / Path(tempfile.mkdtemp(prefix=prefix, dir=data_dir)).name
     for name in present:
         # A rename within one file system is atomic.
         (data_dir / name).rename(directory / name)
     for changed in (directory, data_dir):
         sync_directory(changed)
-    # The note goes last: a damaged state must not be served without it.
+    # The note is removed last, so that a crash cannot leave a corrupt state without it.
     damage_note.remove(data_dir)
     size = sum(path.stat().st_blocks * 512 for path in directory.rglob("*") if path.is_file())
     return Repaired(directory, present, size, findings)
@@ -88,12 +95,14 @@ def _problem(read: Callable[[Path], None], directory: Path) -> str:
         return error.message
     finally:
         if not had_lock:
-            # Made by root, as after a restore, it would keep the node's own user from opening the files.
+            # A lock file that root created here, as after a restore, would keep the node's own user from opening the
+            # database.
             lock.unlink(missing_ok=True)
     return ""
 
 
 def _noted(data_dir: Path) -> str:
+    """Returns the message of the corruption note, or "" if there is no note."""
     try:
         damage_note.refuse_if_there(data_dir)
     except StoreCorrupt as error:

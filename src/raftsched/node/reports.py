@@ -1,20 +1,26 @@
-"""Decides when a node reports to each other member. A report rides on a Raft message where it can."""
+"""Decides when a node sends its status report (internal.v1.NodeReport) to each other member.
+
+A report carries the node's applied index, digest, clock, disk space and worker credit. It is piggybacked on a Raft
+message where possible.
+"""
 
 from collections.abc import Callable, Iterable
 
-# The leader judges by reports which nodes dispatch. Followers only compare states and clocks, which is in no hurry.
+# The leader uses the reports to decide which nodes dispatch work, so those to and from the leader are frequent.
+# Followers only compare digests and clocks, which is not urgent.
 WITH_LEADER_EVERY_S = 0.5
 BETWEEN_FOLLOWERS_EVERY_S = 2.0
-# Without a leader, nodes wait for each other's clocks before they elect one.
+# Without a leader, reports are frequent, because a node campaigns only after it has checked its clock against its
+# peers'.
 WITHOUT_LEADER_EVERY_S = 0.1
-# A due report waits this long for another message to the same node, then it goes alone.
+# A due report waits this long for another message to the same node, and is then sent alone.
 PATIENCE_S = 0.5
 
 _AT_ONCE_S = float("-inf")
 
 
 class ReportSchedule:
-    """Used on the core thread."""
+    """The monotonic time at which each member's next report is due. Only the core thread uses it."""
 
     def __init__(self, node_id: int, *, leader: Callable[[], int | None], send_alone: Callable[[int], bool]) -> None:
         """`send_alone(member)` sends a report without a Raft message, and returns False if it cannot."""
@@ -31,7 +37,10 @@ class ReportSchedule:
         self._due_s = dict.fromkeys(self._due_s, _AT_ONCE_S)
 
     def take_due(self, member: int, now_s: float) -> bool:
-        """Whether a report to the member is due. The caller must then send it."""
+        """Whether a report to the member is due.
+
+        If so, the next one is scheduled, and the caller must send this one.
+        """
         due_s = self._due_s.get(member)
         if due_s is None or now_s < due_s:
             return False
@@ -47,7 +56,7 @@ class ReportSchedule:
 
     @property
     def next_overdue_s(self) -> float:
-        """The time at which the next report has waited long enough for another message."""
+        """The time at which the next report must be sent alone, unless another message carries it first."""
         return min(self._due_s.values(), default=float("inf")) + self._patience_s
 
     @property

@@ -1,4 +1,7 @@
-"""Makes the state of a new cluster's node from a backup file; its log begins where that state ends."""
+"""Restores a backup into an empty data directory, as the state of a node in a new cluster.
+
+No log is written. When the node starts, its log begins at the restored state's index.
+"""
 
 import os
 import shutil
@@ -19,13 +22,14 @@ from raftsched.store.files.structure import check_structure
 from raftsched.store.meta import meta_keys
 from raftsched.store.records.feed_rows import META_FEED, FeedHead
 
-# Callers still ask for the index that an earlier cluster told them last, and fencing tokens are made of the index, so a
-# guarded resource refuses smaller ones. That cluster need not be the backup's: another one may have been restored from
-# the same file. So indexes begin with the time, with room for 4,096 entries a second, more than any cluster writes.
-# Nodes restored in different periods have different ones, and the last one fills the others.
+# The new cluster's log indexes must exceed all of the old cluster's: clients still pass the last index that they saw,
+# and fencing tokens derive from the index. The old cluster may be far beyond the backup, or may itself have been
+# restored from the same file. So the first index is derived from the time, at 4,096 entries per second, which is more
+# than any cluster writes. Nodes that are restored in different periods get different indexes, and the node with the
+# highest sends the others a snapshot.
 _PERIOD_S = 256
 _ENTRIES_A_PERIOD = 1 << 20
-# For a clock that is behind the backup: room for the entries that the old cluster may have written since.
+# If the clock is behind the backup, the index jumps by this instead, past any entries that the old cluster wrote since.
 _INDEX_LEAP = 1 << 32
 
 
@@ -33,14 +37,14 @@ Read = Callable[[Callable[[bytes], object]], BackupHeader]
 
 
 def restore(backup: Path, data_dir: Path, owner: Identity, read: Read | None = None) -> BackupHeader:
-    """Makes the directory, which must hold neither state nor log, that node's.
+    """Restores `backup` into `data_dir` for the node `owner`, and returns the backup's header.
 
-    `read` takes the place of `read_backup` for a backup that is no file.
+    The directory must have neither a state nor a log. `read`, if given, replaces `read_backup` for a backup that is not
+    a file. Raises StoreCorrupt for a bad backup, or OSError. After a failure, the directory is unchanged. After an
+    interruption, no node starts from it until it is restored again.
 
-    Raises StoreCorrupt for a bad backup, OSError. A failure leaves the directory as it was. An interruption leaves a
-    directory that no node starts with: restore it again. Without a log the node takes the state's index for the log's
-    start when it opens, and does not count as one that has held all that was committed; nor do the others of the new
-    cluster, so they elect each other as at any cluster's first start.
+    The restored nodes have no logs, so none of them has joined (`RaftLog.joined`). They elect their first leader
+    unanimously, as in any new cluster.
     """
     staged = data_dir / RESTORING
     if staged.exists():
@@ -56,8 +60,8 @@ def restore(backup: Path, data_dir: Path, owner: Identity, read: Read | None = N
         except lmdb.Error as error:
             raise unusable(staged, error) from error
         sync_directory(staged)
-        # The owner is written first. A state without one would go to any node started there, even one of the old
-        # cluster.
+        # The identity is written first. A state without one would be adopted by any node started there, even by a node
+        # of the old cluster.
         identity.write(data_dir, owner)
         staged.rename(data_dir / "state")
         sync_directory(data_dir)
@@ -71,20 +75,20 @@ def restore(backup: Path, data_dir: Path, owner: Identity, read: Read | None = N
 
 
 def _new_index(old: int) -> int:
-    """The new cluster's first index."""
+    """Returns the new cluster's first index, given the backup's index `old`."""
     by_time = int(time.time()) // _PERIOD_S * _ENTRIES_A_PERIOD
     return by_time if by_time > old else old + _INDEX_LEAP
 
 
 def _clear(data_dir: Path) -> None:
-    """Removes the files of a restore. Raises OSError."""
+    """Removes the files of an unfinished restore. Raises OSError."""
     identity.remove(data_dir)
-    # The staging directory goes last: no node starts while it is there.
+    # The staging directory is removed last, because its presence keeps a node from starting.
     shutil.rmtree(data_dir / RESTORING)
 
 
 def _make_new(directory: Path, header: BackupHeader, backup: Path) -> None:
-    """Checks the state, removes the old cluster's members and duties, and moves the index beyond the old ones."""
+    """Verifies the staged state, removes the old cluster's membership and shard assignments, and raises the index."""
     data = directory / "data.mdb"
     check_structure(data, max_bytes=None)
     store = Store(directory)
@@ -92,18 +96,19 @@ def _make_new(directory: Path, header: BackupHeader, backup: Path) -> None:
         with store.read() as view:
             state, feed = view.state(), FeedHead.read(view)
         if (state.applied_index, state.applied_term, state.digest.hex()) != (header.index, header.term, header.digest):
-            raise StoreCorrupt(f"{backup} is damaged: its state is not the one that its header tells of")
+            raise StoreCorrupt(f"{backup} is corrupt: its state does not match its header")
         for key in (meta_keys.META_MEMBERSHIP, meta_keys.META_SHARD_OWNERS):
             store.write.delete(key, db=store.tables.meta)
         state.applied_index = _new_index(state.applied_index)
         store.write.put(meta_keys.META_STATE, state.pack(), db=store.tables.meta)
         if store.write.get(META_FEED, db=store.tables.meta) is not None:
-            # Readers of the old feed may have seen changes that the backup lacks, so their positions are lost.
+            # Readers of the old change feed may have seen changes that the backup lacks, so their positions are
+            # invalidated.
             store.write.put(META_FEED, FeedHead(state.applied_index, feed.size_bytes).pack(), db=store.tables.meta)
         store.commit()
     finally:
         store.close()
     (directory / "lock.mdb").unlink(missing_ok=True)
     with data.open("rb") as file:
-        # The store's commits leave their root page to the next one.
+        # The store's commit does not sync LMDB's meta page, so the file is synced here.
         os.fsync(file.fileno())

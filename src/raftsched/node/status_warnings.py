@@ -1,4 +1,7 @@
-"""The risks that a node reports in its status. Unlike alarms, an operator may choose to live with them."""
+"""Builds the warnings in a node's status.
+
+They describe risks which, unlike alarms, an operator may choose to accept.
+"""
 
 from collections.abc import Collection
 
@@ -18,9 +21,10 @@ def warnings_of(
     is_open: bool = False,
     members: Membership | None = None,
 ) -> tuple[str, ...]:
-    """A sentence for each risk. `verification` is the node's newest, and `waits_for` is as in Replica.
+    """Returns one sentence for each risk.
 
-    `is_open` says that the cluster is known not to enforce roles.
+    `verification` is the node's latest verification. `waits_for` holds the members that it needs in order to recover
+    from an empty disk. `is_open` means that the cluster is known not to enforce roles.
     """
     found = []
     is_reachable = not is_loopback(split_address(config.listen)[0])
@@ -37,7 +41,7 @@ def warnings_of(
         )
     if is_reachable and config.tls is None:
         risk = (
-            "anyone on the way can read tokens"
+            "anyone on the network path can read tokens"
             if config.auth.enforce
             else "anyone who reaches it can read and run jobs"
         )
@@ -54,12 +58,12 @@ def warnings_of(
     if waits_for:
         missing_nodes = " and ".join(f"node {number}" for number in sorted(waits_for))
         found.append(
-            f"node {config.node_id} has a new or restored disk, and counts for nothing while it waits for"
+            f"node {config.node_id} has a new or restored disk, and counts towards no quorum while it waits for"
             f" {missing_nodes}: see docs/operating/everyday.md"
         )
     if members and members.voters - {config.node_id} and len(config.peers) == 1 and config.new_cluster is not False:
         found.append(
-            f"the peers of node {config.node_id} name no other member, so it could found a second cluster after losing"
-            " its directory: see docs/operating/membership.md"
+            f"the peers of node {config.node_id} name no other member, so it could bootstrap a second cluster after"
+            " losing its directory: see docs/operating/membership.md"
         )
     return tuple(found)

@@ -1,4 +1,7 @@
-"""Proposes the waits and durations that this node has measured, for the history of queues."""
+"""The background loop that proposes the wait times and run times that this node has measured.
+
+The state machine adds them to each queue's replicated history, which needs cluster level 3.
+"""
 
 from itertools import count
 
@@ -8,24 +11,28 @@ from raftsched.model import levels
 from raftsched.state.commands.record_timings import MAX_QUEUES
 from raftsched.state.machine import Machine
 
-# The engine steps at least once a second, so the pump adds no wake-ups. Without measurements it proposes nothing.
+# The interval between proposals. The engine steps at least once a second anyway, so this loop adds no wake-ups.
 EVERY_S = 5.0
-# Outlasts an election. After that the measurements are given up: the counts of the history do not depend on them.
+# The timeout outlasts an election. After it the measurements are dropped, which does not affect the history's counts.
 _TIMEOUT_S = 60.0
 
 
 class TimingsLoop:
-    """Stepped on every node. `first_batch` must be far from the batches of other nodes and earlier lives."""
+    """The engine steps this loop on every node.
+
+    Commands are numbered from `first_batch`, which must be far from the numbers of other nodes and of earlier
+    processes.
+    """
 
     def __init__(self, machine: Machine, submit: Submit, first_batch: int) -> None:
         self._machine = machine
-        self._timings = machine.tally.timings
+        self._timings = machine.job_metrics.timings
         self._submit = submit
         self._batches = count(first_batch)
         self._not_before_s = 0.0
 
     def step(self, now_s: float, *, is_draining: bool) -> None:
-        """A node that is about to stop does not wait."""
+        """Proposes the new measurements if the interval has passed, or at once during a graceful stop."""
         if not self._timings or (now_s < self._not_before_s and not is_draining):
             return
         self._not_before_s = now_s + EVERY_S

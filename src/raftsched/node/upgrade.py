@@ -1,7 +1,8 @@
-"""Decides when the cluster's level rises, and tells operators which nodes hold it back.
+"""Finishes a rolling upgrade by raising the cluster's level, and reports which nodes prevent that.
 
-Each node names its release in the Hello of its connections, so the knowledge ends with the process that it is about.
-The leader raises the level once every member, learners too, is in contact, can run the next level and does not hold it.
+The *level* is the replicated version of the cluster's behaviour and stored formats. The leader raises it once every
+member, including learners, is in contact, can run the next level, and does not pin the level (`upgrade_hold`). A node
+announces its release in the Hello of each connection, so that knowledge ends with the connection.
 """
 
 import logging
@@ -16,12 +17,12 @@ from raftsched.state.machine import Machine
 
 logger = logging.getLogger(__name__)
 
-# A member that has been silent for longer may be on its way back to the old release.
+# A member must have responded this recently. After a longer silence it may be restarting with the old release.
 IN_CONTACT_S = 1.0
 
 
 class Upgrade:
-    """Used on the core thread."""
+    """Tracks the members' releases against the level. Only the core thread uses it."""
 
     def __init__(
         self, own: Release, *, machine: Machine, replica: Replica, transport: PeerTransport, alarm_after_s: float
@@ -32,14 +33,18 @@ class Upgrade:
         self._transport = transport
         self._alarm_after_s = alarm_after_s
         self._level = machine.level
-        # The term and level of this node's latest SetLevel. A leader's entry is lost only with its term.
+        # The term and level of the last SetLevel that this node appended. It is not repeated in the same term, because
+        # a leader's entry can be lost only after a term change.
         self._proposed = (0, 0)
-        # Members that are not known to run the next level, and since when.
+        # The members that are not known to support the next level, each with the monotonic time since which that is so.
         self._behind_since_s: dict[int, float] = {}
         transport.set_release(own.at_level(self._level))
 
     def step(self, now_s: float) -> float | None:
-        """Raises the level if this node leads and all members are ready. Returns 0.0 if it did: a step is due."""
+        """Appends SetLevel if this node leads and all members are ready.
+
+        Returns 0.0 if it did, since a step is then due, and otherwise None.
+        """
         if self._machine.level != self._level:
             self._follow_level()
         if self._level >= self._own.highest:
@@ -61,7 +66,7 @@ class Upgrade:
         return 0.0
 
     def view(self, now_s: float) -> LevelView:
-        """The level as this node sees it."""
+        """Returns the level, the members' releases, and what blocks the upgrade, as this node sees them."""
         releases = self._releases()
         newest = max([self._own.highest, *(release.highest for release in releases.values() if release)])
         obstacles, alarms = [], []
@@ -84,16 +89,18 @@ class Upgrade:
         self._level = self._machine.level
         self._behind_since_s = {}
         self._transport.set_release(self._own.at_level(self._level))
-        # Once the state on disk names the level, an older release refuses it before it writes anything.
+        # The state is committed soon: once the new level is on disk, an older release refuses to start before it writes
+        # anything.
         self._replica.request_commit()
         logger.info("the cluster's level has risen", extra={"cluster_level": self._level})
 
     def _releases(self) -> dict[int, Release | None]:
-        """The release of each member; None for a member that is not connected to this node."""
+        """Returns the release of each member, or None for a member that is not connected to this node."""
         known = {**self._transport.peer_releases, self._replica.node_id: self._own}
         return {member: known.get(member) for member in self._replica.membership.members}
 
     def _leads_all(self, now_s: float) -> bool:
+        """Whether this node leads, and every other member has responded recently and needs no snapshot."""
         replica = self._replica
         others = replica.membership.members.keys() - {replica.node_id}
         return replica.is_leader and all(replica.keeps_up(member, now_s - IN_CONTACT_S) for member in others)

@@ -1,8 +1,8 @@
-"""Verification of one node: reads its whole state and log in search of damage, and compares with the other nodes.
+"""Verifies a node's data: scans its whole state and log for corruption, and compares the state with the other nodes'.
 
-A Verify command marks an entry. Every node, when it has applied it, commits, takes a view of exactly that state and has
-every row hashed beside its work; then every entry of its log is checked. Nodes tell each other their hashes. The
-majority is right: a node with another content is damaged, and so is one that cannot read all it has.
+When a node applies a Verify command, it commits the state and opens a read view of exactly that index. A background
+thread hashes every row of the view, and then checks every log entry. The nodes exchange their hashes in their reports.
+A node is corrupt if it cannot read all its data, or if its hash differs from the majority's.
 """
 
 import logging
@@ -27,14 +27,16 @@ from raftsched.v1 import cluster_pb2
 
 logger = logging.getLogger(__name__)
 
-# The reader works so long at a stretch, then rests in proportion to its share.
+# The scan works for this long at a time, and then sleeps to stay within its CPU fraction.
 STRETCH_S = 0.005
 _UNDECIDED = (cluster_pb2.VERIFICATION_STATE_RUNNING, cluster_pb2.VERIFICATION_STATE_ALONE)
 _DAMAGED = (cluster_pb2.VERIFICATION_STATE_DAMAGED, cluster_pb2.VERIFICATION_STATE_DIFFERS)
 
 
 class _CancelledError(Exception):
-    """The reading was ended: the node stops, a newer one begins, the state is to be replaced, or the disk fills up."""
+    """The scan was aborted: the node is stopping, a newer scan has begun, a snapshot arrived, or the disk is filling
+    up.
+    """
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,7 +48,11 @@ class _Found:
 
 @dataclass(slots=True, eq=False)
 class _Check:
-    """One verification on this node. `state` is a raftsched.v1.VerificationState."""
+    """One verification on this node, of the state at `index`. The background thread reads only `cancelled`.
+
+    `state` is a raftsched.v1.VerificationState. `result` is set once the scan has succeeded. `same` and `other` hold
+    the nodes whose hashes are equal to this node's, and different from it.
+    """
 
     index: int
     began_s: float
@@ -60,7 +66,11 @@ class _Check:
 
 
 class Verifications:
-    """On the core thread; only the reading itself happens in the background. At most one runs, the newest."""
+    """Runs this node's verifications. Only the scan runs in the background; all fields change on the core thread.
+
+    Invariant: `_check` is the newest verification, and every older scan has been cancelled. A majority's verdict on it
+    is final.
+    """
 
     def __init__(
         self,
@@ -74,7 +84,10 @@ class Verifications:
         background: Background,
         share: float,
     ) -> None:
-        """`members`: the nodes whose majority decides. `share`: the reader's fraction of the time, up to 1."""
+        """`members` returns the nodes whose majority decides.
+
+        `cpu_fraction` is the part of the time that the scan may work, up to 1.
+        """
         self._node_id = node_id
         self._members = members
         self._machine = machine
@@ -84,19 +97,19 @@ class Verifications:
         self._background = background
         self._share = share
         self._check: _Check | None = None
-        # The views of the reading under way, and of readings that wait for a cancelled one to end.
+        # The open read views: that of the running scan, and those of scans that wait for a cancelled one to end.
         self._held: list[DetachedView] = []
-        # Peer -> the index and hash of the newest verification that it has completed.
+        # By peer: the index and hash of the newest verification that it has completed.
         self._peers: dict[int, tuple[int, bytes]] = {}
 
     def start(self) -> None:
-        """The entry just applied asks for it. Commits, so that a reader sees exactly this state."""
+        """Starts verifying the state as of the Verify entry that was just applied, and cancels any older scan."""
         if self._check is not None:
             self._check.cancelled.set()
         self._machine.commit()
         check = self._check = _Check(self._machine.applied_index, self._clock.monotonic())
         logger.info("verifying state and log", extra={"index": check.index})
-        held = self._store.hold()
+        held = self._store.open_detached_view()
         self._held.append(held)
         pace = _Pace(check.cancelled, held, self._share, self._store.path)
         self._background.submit(
@@ -104,28 +117,28 @@ class Verifications:
         )
 
     def poll(self) -> None:
-        """Takes note of a reading that has ended."""
+        """Handles the result of a finished scan."""
         self._background.poll()
 
     def reported(self, peer: int, verified: report_pb2.Verified) -> None:
-        """Takes in a peer's hash."""
+        """Records a peer's hash, and compares it with this node's."""
         self._peers[peer] = (verified.index, verified.content_hash)
         self._judge()
 
     def report(self) -> report_pb2.Verified | None:
-        """This node's hash, for the others to compare with."""
+        """Returns this node's hash for its peers, or None unless the newest scan has succeeded."""
         if self._check is None or self._check.found is None:
             return None
         return report_pb2.Verified(index=self._check.index, content_hash=self._check.found.content_hash)
 
     @property
     def began_s(self) -> float | None:
-        """The start of the newest verification, by the monotonic clock; None: there was none since the node's start."""
+        """The monotonic time at which the newest verification began, or None if this process has run none."""
         return self._check.began_s if self._check is not None else None
 
     @property
     def problem(self) -> str:
-        """Why this node must not serve any more; empty when there is no reason."""
+        """The corruption for which this node must stop serving, or "" if none was found."""
         return self._check.problem if self._check is not None and self._check.state in _DAMAGED else ""
 
     def view(self) -> VerificationView | None:
@@ -146,7 +159,7 @@ class Verifications:
         )
 
     def close(self) -> None:
-        """Ends the current reading, and waits for it."""
+        """Cancels the running scan, and waits for it to end."""
         if self._check is not None:
             self._check.cancelled.set()
         self._background.close()
@@ -166,12 +179,13 @@ class Verifications:
         else:
             check.found = found
         if check.state == cluster_pb2.VERIFICATION_STATE_CANCELLED and check.problem:
-            logger.warning("gave up verifying state and log: %s", check.problem, extra={"index": check.index})
+            logger.warning("aborted the verification of state and log: %s", check.problem, extra={"index": check.index})
         elif check is self._check:
             self._judge()
             logger.info("verified state and log", extra={"index": check.index, "duration_ms": check.duration_ms})
 
     def _judge(self) -> None:
+        """Compares the hashes of the newest verification, and sets its verdict once a majority agrees."""
         check = self._check
         if check is None or check.found is None:
             return
@@ -179,14 +193,14 @@ class Verifications:
         hashes[self._node_id] = own = check.found.content_hash
         check.same = tuple(sorted({*check.same, *(peer for peer, told in hashes.items() if told == own)}))
         check.other = tuple(sorted({*check.other, *(peer for peer, told in hashes.items() if told != own)}))
-        # A majority's verdict stands when the peers go on to their next verification.
+        # A majority's verdict is final, even when the peers later report a newer verification.
         if check.state not in _UNDECIDED:
             return
         members = self._members()
         votes = Counter(told for peer, told in hashes.items() if peer in members)
-        # None when this node has no vote and has not heard from those that have one.
+        # `votes` is empty if this node is a learner and has no hash from a voter yet.
         winner, count = max(votes.items(), key=lambda vote: vote[1], default=(own, 0))
-        # Less than a majority decides nothing: of two nodes that differ either may be the damaged one.
+        # Less than a majority decides nothing: of two nodes that differ, either may be the corrupt one.
         if count <= len(members) // 2:
             check.state = cluster_pb2.VERIFICATION_STATE_ALONE
         elif winner == own:
@@ -199,10 +213,10 @@ class Verifications:
 
 
 class _Pace:
-    """The reader's regular callback: rests, since the node's own work comes first, and ends a cancelled reading.
+    """The callback that the scan calls regularly. It sleeps to throttle the scan, and raises to abort a cancelled one.
 
-    It also ends a reading that takes too much room. No page of a state is reused while that state is read, so a large
-    and busy state would fill the disks of all nodes at the same time.
+    It also aborts the scan once half of the disk's free space is used up. LMDB reuses no page while a read view is
+    open, so a large and busy state could fill the disks of all nodes at the same time.
     """
 
     def __init__(self, cancelled: threading.Event, held: DetachedView, share: float, directory: Path) -> None:
@@ -222,15 +236,15 @@ class _Pace:
         if self._cancelled.is_set() or self._held.is_blocking_store:
             raise _CancelledError
         if (free := shutil.disk_usage(self._directory).free) < self._must_stay_free:
-            raise _CancelledError(f"half of what was free on the disk was used up meanwhile, {free >> 20} MiB are left")
+            raise _CancelledError(f"half of the disk's free space was used up meanwhile, {free >> 20} MiB are left")
 
 
 def _read(held: DetachedView, state: Path, log: RaftLog, pace: _Pace) -> _Found:
-    """Runs in the background. The view of the state is let go before the log is read."""
+    """Hashes the state and checks the log, in the background. The state's view is closed before the log is read."""
     try:
         digest, rows = content_hash(held.view, pace)
     except CORRUPTION_ERRORS as error:
-        raise StoreCorrupt(f"{state / 'data.mdb'} is damaged: {error}") from error
+        raise StoreCorrupt(f"{state / 'data.mdb'} is corrupt: {error}") from error
     finally:
         held.close()
     return _Found(digest, rows, log.check(pace))

@@ -1,4 +1,6 @@
-"""Has the leader start a verification at an interval, so that damage is found before a second node has some."""
+"""Makes the leader start a verification periodically, so that one corrupt node is found before a second one
+is corrupt.
+"""
 
 from raftsched.dispatch.ports import Clock, Submit
 from raftsched.internal.v1 import command_pb2
@@ -8,12 +10,13 @@ from raftsched.state.results import Result
 from raftsched.v1 import cluster_pb2
 
 LOOK_EVERY_S = 1.0
-# A new verification cancels the one under way, so slower nodes get this many times the leader's own duration.
+# The interval is at least this many times the duration of the leader's last verification. A new verification cancels a
+# running one, and slower nodes need time to finish.
 DURATIONS_BETWEEN = 3
 
 
 class VerifyTimer:
-    """Stepped at least once a second while this node leads. `every_ms` 0: never."""
+    """The engine steps this timer at least once a second while this node leads. `every_ms` 0 disables it."""
 
     def __init__(
         self, *, every_ms: int, machine: Machine, verifications: Verifications, submit: Submit, clock: Clock
@@ -37,9 +40,12 @@ class VerifyTimer:
             self._submit(command_pb2.Command(verify=command_pb2.Verify()), 1, self._on_result)
 
     def _elapsed_ms(self, now_s: float) -> float:
-        """The state keeps the interval's start through restarts, except at level 1."""
+        """Returns the time since the last verification.
+
+        From cluster level 2 on, the replicated state keeps that across restarts.
+        """
         since_ms, now_ms = self._machine.unverified_since_ms(), self._clock.wall_ms()
-        # A start in the future was noted by clocks that have been corrected since.
+        # A start in the future was recorded before the clocks were corrected, and is ignored.
         if 0 < since_ms <= now_ms:
             return now_ms - since_ms
         return 1000 * (now_s - (self._verifications.began_s or self._started_s))

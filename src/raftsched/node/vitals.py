@@ -1,4 +1,7 @@
-"""The measurements of a node itself that its metrics show, taken on the core thread at one moment."""
+"""Collects the measurements of the node itself for its metrics.
+
+They are all taken at one moment, on the core thread.
+"""
 
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -12,7 +15,7 @@ from raftsched.node.engine import Engine
 
 @dataclass(frozen=True, slots=True)
 class Vitals:
-    """`disk` and `clock_offset_ms` are None until they are known."""
+    """One set of measurements. `disk` and `clock_offset_ms` are None until they are known."""
 
     view: ClusterView
     now_ms: int
@@ -22,7 +25,7 @@ class Vitals:
     round_trips_s: Mapping[int, float]
     disk: DiskReading | None
     refuses_work: bool
-    # The lead of this machine's clock on the cluster's clocks.
+    # How far this machine's clock is ahead of the cluster's time.
     clock_offset_ms: int | None
     certificates: tuple[CertificateExpiry, ...] = ()
 

@@ -99,7 +99,7 @@ class RaftConfig:
             "command_max_bytes",
             "entries_in_flight",
             "queue_max_ops",
-            "queue_hold_ms",
+            "queue_timeout_ms",
             "commit_notice_ms",
             "append_max_bytes",
             "append_max_entries",

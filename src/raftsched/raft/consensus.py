@@ -34,7 +34,7 @@ _INSTANT_S = 1e-6
 # The library reads the time and random numbers from module globals, but a simulation runs many nodes in one process. So
 # `Consensus._call` injects its node's time and random generator for the duration of each call. The injected time does
 # not advance during the call. Any other SyncObj in the process gets the real clock and generator.
-_injected: ContextVar[tuple[float, random.Random] | None] = ContextVar("lent", default=None)
+_injected: ContextVar[tuple[float, random.Random] | None] = ContextVar("injected", default=None)
 _real_random = syncobj.random
 syncobj.monotonicTime = lambda: injected[0] if (injected := _injected.get()) else monotonic()
 syncobj.random = SimpleNamespace(

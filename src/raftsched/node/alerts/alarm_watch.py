@@ -1,6 +1,7 @@
-"""Compares the cluster's condition with its open alarms.
+"""Detects cluster alarms: the built-in alerts about nodes, disks, clocks, certificates and stalled queues.
 
-Each node answers for its own disk and certificates. The leader answers for everything else.
+It compares the current conditions with the open alarms in the replicated state, and reports the differences. Each node
+is responsible for the alarms about its own disk and certificates, and the leader for all others.
 """
 
 from collections.abc import Callable, Iterator, Sequence
@@ -20,15 +21,19 @@ from raftsched.v1.alert_pb2 import Alert
 
 MOST_STALLED_QUEUES = 100
 _QUEUES_A_LOOK = 1_000
-# These conditions raise their alarm only when they last, so that a restart or a late report raises none.
+# These conditions must last this long to raise an alarm, so that a restart or a late report raises none.
 PATIENCE_S: dict[int, float] = {alert_pb2.ALERT_KIND_NODE_DOWN: 60.0, alert_pb2.ALERT_KIND_CLOCK: 15.0}
-# A condition must be gone for this long. A new leader has heard the other nodes by then.
+# A condition must be gone for this long before its alarm is resolved. By then a new leader has reports from the other
+# nodes.
 SETTLE_S = 3.0
 _OWN_KINDS = (alert_pb2.ALERT_KIND_DISK_FULL, alert_pb2.ALERT_KIND_CERTIFICATE_EXPIRING)
 
 
 class AlarmWatch:
-    """Made anew for each term, and asked about once a second."""
+    """The pending alarm changes of this node.
+
+    `AlertLoop` creates one per term, and calls `check` about once a second.
+    """
 
     def __init__(
         self, machine: Machine, settings: AlertSettings, certificates: Callable[[], Sequence[CertificateExpiry]]
@@ -36,12 +41,17 @@ class AlarmWatch:
         self._machine = machine
         self._settings = settings
         self._certificates = certificates
-        # For each condition that differs from the open alarms: whether it holds, and since when.
+        # The conditions that differ from the open alarms. The key is (subject, whether the condition is present), and
+        # the value is the monotonic time since which it has differed.
         self._differs_since_s: dict[tuple[Subject, bool], float] = {}
+        # The names of the queues that the current round of stall checks has yet to reach.
         self._queues: Iterator[str] = iter(())
 
     def look(self, view: ClusterView, report: ReportAlerts, *, takes_work: bool, now_ms: int, now_s: float) -> None:
-        """Adds the alarms to raise and to resolve to the report."""
+        """Adds the alarms to raise and to resolve to `report`.
+
+        `takes_work` is false while full disks block new work.
+        """
         found = list(self._of_this_node(view, now_ms))
         if view.leader_id == view.node_id:
             found += [*self._of_cluster(view, takes_work=takes_work), *self._stalled_queues(now_ms)]
@@ -73,14 +83,14 @@ class AlarmWatch:
 
     def _of_cluster(self, view: ClusterView, *, takes_work: bool) -> Iterator[Alert]:
         if not takes_work:
-            message = "The nodes' disks are nearly full, so new work is refused. Registered jobs go on."
+            message = "The nodes' disks are nearly full, so new work is refused. Registered jobs continue to run."
             yield Alert(kind=alert_pb2.ALERT_KIND_NO_NEW_WORK, message=message)
         if 0 < view.dead_letter_quota < self._machine.counters.dead_letters:
             message = f"There are more than {view.dead_letter_quota:,} dead letters."
             yield Alert(kind=alert_pb2.ALERT_KIND_TOO_MANY_DEAD_LETTERS, message=message)
         for peer in view.peers:
             if not peer.connected:
-                message = f"Node {peer.node_id} at {peer.address} does not answer."
+                message = f"Node {peer.node_id} at {peer.address} does not respond."
                 yield Alert(kind=alert_pb2.ALERT_KIND_NODE_DOWN, node=peer.node_id, message=message)
         for kind, texts in (
             (alert_pb2.ALERT_KIND_NODE_BEHIND, view.level.alarms),
@@ -90,7 +100,10 @@ class AlarmWatch:
                 yield Alert(kind=kind, message=" ".join(f"{text[0].upper()}{text[1:]}." for text in texts))
 
     def _stalled_queues(self, now_ms: int) -> Iterator[Alert]:
-        """Looks at the queues that have an alarm, and at some of the others in turn."""
+        """Yields an alarm for each stalled queue.
+
+        Checks all queues that have an alarm, and the next batch of the others.
+        """
         limit_ms = self._settings.queue_stalled_after_ms
         if not limit_ms:
             return
@@ -103,7 +116,7 @@ class AlarmWatch:
         room = MOST_STALLED_QUEUES - len(alarmed)
         for name in alarmed | dict.fromkeys(others):
             stats = figures.stats(name)
-            # An alarm ends at half the limit, so a queue that hovers around the limit raises only one.
+            # An alarm is resolved only at half the limit, so a queue that hovers around the limit does not flap.
             if stats.pause or stats.oldest_ready_age_ms <= (limit_ms // 2 if name in alarmed else limit_ms):
                 continue
             room -= name not in alarmed
@@ -117,6 +130,7 @@ class AlarmWatch:
 
 
 def _answers_for(view: ClusterView, subject: Subject) -> bool:
+    """Whether this node may resolve the alarm. The leader takes over the alarms of a node that was removed."""
     if subject.kind in _OWN_KINDS and any(peer.node_id == subject.node for peer in view.peers):
         return subject.node == view.node_id
     return view.leader_id == view.node_id

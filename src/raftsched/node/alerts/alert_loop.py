@@ -1,4 +1,7 @@
-"""Runs a node's watches, and proposes their findings, one report at a time."""
+"""The background loop that runs a node's alert watches, and proposes their findings as ReportAlerts commands.
+
+Only one report is in flight at a time. Alerts need cluster level 2, and the loop is idle while the node is not serving.
+"""
 
 from collections.abc import Callable
 from itertools import islice
@@ -17,14 +20,14 @@ from raftsched.state.machine import Machine
 from raftsched.state.results import Result
 from raftsched.v1 import cluster_pb2
 
-# The engine steps at least once a second, so the pump adds no wake-ups to an idle node.
+# The engine steps at least once a second, so this interval adds no wake-ups to an idle node.
 LOOK_EVERY_S = 0.9
 BUSY_PAUSE_S = 0.05
 _SUMMARIES_A_REPORT = 100
 
 
 class AlertLoop:
-    """Stepped on every node. `refusal` says why new work is refused, if it is."""
+    """The engine steps this loop on every node. `refusal` returns the error that refuses new work, or None."""
 
     def __init__(
         self,
@@ -47,12 +50,16 @@ class AlertLoop:
         self._is_busy = self._is_reporting = False
         self._alarms = AlarmWatch(machine, self._settings, self._certificates)
         self._jobs, self._summaries = JobWatch(machine), SummaryWatch(machine)
-        # The circumstances for which the watches were made.
+        # The term for which the alarm watch was created, and the values for which the other two watches were. A watch
+        # is replaced when they change.
         self._alarms_term = 0
         self._jobs_basis: tuple[object, ...] = ()
 
     def step(self, now_s: float) -> float | None:
-        """Returns the seconds until its next step while it has work left."""
+        """Runs the watches if they are due.
+
+        Returns the seconds until the next step if they have work left, and otherwise None.
+        """
         if self._is_reporting:
             return None
         if now_s >= self._step_at_s:
@@ -90,5 +97,5 @@ class AlertLoop:
             self._jobs_basis, self._jobs, self._summaries = basis, JobWatch(machine), SummaryWatch(machine)
 
     def _on_result(self, _result: Result) -> None:
-        """The watches compare with the state again, so a report that failed needs no retry of its own."""
+        """Allows the next report. A failed report needs no retry, because the watches compare with the state again."""
         self._is_reporting = False

@@ -1,7 +1,8 @@
-"""The leader's search for jobs that breach a timed rule.
+"""The leader's search for jobs that breach a timed alert rule, such as "runs too long" or "never started".
 
-It looks at every watched job once, and then again when the job's time runs out or the change feed names it. Each step
-does a bounded amount of work. When there is more to remember than it may hold, it forgets and plans another pass.
+A full scan checks every watched job once. After that, a job is checked again when its timer expires, or when the change
+feed shows that it has changed. Each step does a bounded amount of work. If the timers or the changed jobs exceed their
+limits, the excess is dropped and another full scan is scheduled.
 """
 
 import heapq
@@ -22,7 +23,8 @@ from raftsched.store.jobs import names as job_names
 from raftsched.store.records import feed_rows
 from raftsched.v1.alert_pb2 import ALERT_KIND_RUNS_TOO_LONG
 
-# Work is counted in jobs passed over, of about 2 µs each. Timers, changes and the pass each get this much a step.
+# The work budget per step, for each of the three sources of jobs: timers, changes and the full scan. One unit is a job
+# without rules, which takes about 2 µs.
 STEP_WORK = 600
 _EXECUTION_WORK = 4
 _SEARCH_WORK = 10
@@ -33,28 +35,34 @@ MOST_TIMERS = 50_000
 
 class _Timer(NamedTuple):
     at_ms: int
-    # The last answer of OverdueSearch for each kind of rule.
+    # The last result of `OverdueSearch.since` for each kind of rule, from which the next search continues.
     known: dict[int, Since | None]
 
 
 class JobWatch:
-    """Made anew for each term, rewind of the clock and change of the timed rules."""
+    """The state of the search. It is only in memory, and only the core thread uses it.
+
+    `AlertLoop` replaces it for each new term, rewind of the replicated clock, and change of the timed rules.
+    """
 
     def __init__(self, machine: Machine) -> None:
         self._machine = machine
         self._book = machine.alerts
+        # The log index up to which the change feed has been read.
         self._position = machine.applied_index
+        # The keys of the jobs to check again, as an ordered set.
         self._changed: dict[bytes, None] = {}
         self._timers: dict[bytes, _Timer] = {}
-        # May also hold timers that have been replaced.
+        # The timers as a heap of (time, job key). An item is stale unless `_timers` has the same time for that job.
         self._heap: list[tuple[int, bytes]] = []
+        # The remaining jobs of the full scan in progress, and the time for the next full scan.
         self._pass: Iterator[bytes] | None = None
         self._next_pass_ms: float = 0
-        # The rules for each profile, during one step.
+        # A cache for one step: the timed rules that may apply to each profile (the settings that jobs share).
         self._groups: dict[bytes, list[RuleGroup]] = {}
 
     def step(self, now_ms: int, report: ReportAlerts) -> bool:
-        """Adds its findings to the report. Returns whether work is left."""
+        """Checks some jobs, and adds the alerts to raise and to resolve to `report`. Returns whether work is left."""
         self._groups.clear()
         is_busy = self._read_feed()
         if self._pass is None and now_ms >= self._next_pass_ms:
@@ -63,13 +71,13 @@ class JobWatch:
         is_busy |= self._look_at_some(self._changed_jobs(), now_ms, report)
         if self._pass is not None and not self._look_at_some(self._pass, now_ms, report):
             self._pass = None
-        # The report may be lost or dropped, so its jobs get another look.
+        # The report may be lost or dropped, so its jobs are checked again.
         for alert in [*report.raised, *(self._book.open[number] for number in report.resolved)]:
             self._changed[keys.pack_id(alert.job_id)] = None
         return is_busy or self._pass is not None or bool(self._changed)
 
     def _read_feed(self) -> bool:
-        """Notes the jobs that have changed. Returns whether the feed has more."""
+        """Collects changed jobs from the change feed. Returns whether it stopped before the end of the feed."""
         room_bytes = _FEED_BYTES_A_STEP
         try:
             for index, row in rows_after(self._machine.view(), self._position):
@@ -101,9 +109,12 @@ class JobWatch:
             yield job_key if is_current else keys.NO_JOB
 
     def _watched_jobs(self) -> Iterator[bytes]:
-        """Jobs with open alerts, jobs that a rule names, and then all jobs if a rule names none.
+        """Yields the keys of the jobs that a full scan checks.
 
-        The pass spans many transactions, so it keeps no cursor.
+        These are the jobs with open alerts, those that a rule names, and then all jobs if some
+        rule names no job.
+
+        The scan spans many transactions, so it keeps no LMDB cursor.
         """
         yield from list(self._book.by_job)
         watches_unnamed = False
@@ -124,7 +135,7 @@ class JobWatch:
         return list(islice(cursor.iternext(values=False), STEP_WORK)) if cursor.set_range(job_key + b"\0") else []
 
     def _look_at_some(self, job_keys: Iterator[bytes], now_ms: int, report: ReportAlerts) -> bool:
-        """Returns whether the step's work ran out before the jobs did."""
+        """Checks jobs from `job_keys`. Returns whether the work budget ran out first."""
         view, work = self._machine.view(), 0
         for job_key in job_keys:
             job_row = view.get(view.tables.jobs, job_key)
@@ -148,6 +159,7 @@ class JobWatch:
     def _judge(
         self, job_key: bytes, rules: list[Rule], search: OverdueSearch, now_ms: int, report: ReportAlerts
     ) -> None:
+        """Reports the job's new and ended breaches, and sets a timer for the earliest time at which that can change."""
         job, timer = keys.unpack_id(job_key), self._timers.pop(job_key, None)
         known = timer.known if timer else {}
         next_looks_ms = []
@@ -156,9 +168,10 @@ class JobWatch:
             before = Since(alerts.ms_of(alert.since_time), alert.execution_id) if alert else known.get(message.kind)
             since = known[message.kind] = search.since(message.kind, before, is_open=alert is not None)
             if search.awaits_upstreams and message.kind != ALERT_KIND_RUNS_TOO_LONG:
-                # The feed names only the upstream that changes. No breach that begins later is due before this look.
+                # The change feed names only the upstream that changes, so this job is polled. A breach that begins
+                # after now cannot exceed the threshold before that next check.
                 next_looks_ms.append(now_ms + (alerts.WINDOW_MS if alert else rule.threshold_ms))
-            # A new leader's clock may be a little behind, which must not end a breach.
+            # A new leader's clock may be slightly behind, which must not resolve an open alert.
             judged_ms = max(now_ms, before.time_ms + rule.threshold_ms) if alert and before else now_ms
             if since is None or judged_ms < since.time_ms + rule.threshold_ms:
                 if alert is not None:

@@ -1,4 +1,4 @@
-"""The `[alerts]` settings of a node: the thresholds of alarms, and the addresses to which it may send."""
+"""The `[alerts]` settings of a node: alarm thresholds, and the allowlists of webhook URLs and e-mail addresses."""
 
 import re
 from collections.abc import Callable
@@ -16,29 +16,31 @@ SMTP_SECURITY = ("starttls", "tls", "none")
 URL_MAX_LENGTH = 2_048
 NO_PROXY = "none"
 _DOMAIN = r"[A-Za-z0-9-]{1,63}(?:\.[A-Za-z0-9-]{1,63}){0,8}"
-# Without % and !, which some mail servers read as a route to another domain.
+# The pattern excludes % and !, which some mail servers treat as a route to another domain.
 _EMAIL = re.compile(rf"(?=.{{3,254}}$)[A-Za-z0-9_+'=-]+(?:\.[A-Za-z0-9_+'=-]+)*@{_DOMAIN}")
 
 
 def parse_url(text: str, field_name: str) -> URL:
-    """Reads a webhook's URL with the parser that sends to it. Raises InvalidField, without repeating the URL."""
+    """Parses a webhook URL with the HTTP client's own parser. Raises InvalidField, without quoting the URL."""
     wrong = InvalidField("must be a URL such as https://example.com/hooks/1, without a user name", field=field_name)
     if len(text) > URL_MAX_LENGTH or not text.isprintable() or " " in text:
         raise wrong
     try:
         url = URL(text)
-        if url.scheme not in ("http", "https") or not url.host or not url.port or "@" in url.raw_authority:
+        if (
+            url.scheme not in ("http", "https") or not url.host or not url.port or "@" in url.raw_authority
+        ):  # released name
             raise wrong
     except ValueError:
         raise wrong from None
-    # A receiver might resolve these to a path outside the allowed one.
+    # The receiver might resolve ".." to a path outside the allowed prefix.
     if ".." in re.split(r"[/\\;]", unquote(url.path)):
         raise InvalidField('must not have ".." in its path', field=field_name)
     return url
 
 
 def _parse_proxy(text: str, field_name: str) -> URL:
-    """Raises InvalidField, without repeating the URL: it may hold a password."""
+    """Parses a proxy URL. Raises InvalidField, without quoting the URL, which may contain a password."""
     wrong = InvalidField("must be the URL of an HTTP proxy, such as http://proxy.example.com:3128", field=field_name)
     try:
         url = URL(text if "://" in text else f"http://{text}")
@@ -50,25 +52,25 @@ def _parse_proxy(text: str, field_name: str) -> URL:
 
 
 def check_email(address: str, field_name: str) -> None:
-    """Raises InvalidField."""
+    """Raises InvalidField unless `address` is one plain e-mail address."""
     if not _EMAIL.fullmatch(address):
         raise InvalidField("must be one plain address such as ops@example.com", field=field_name)
 
 
 @dataclass(frozen=True, slots=True)
 class SmtpSettings:
-    """The mail server, as "host:port". Raises InvalidField."""
+    """The mail server for alerts. `server` is "host:port". Raises InvalidField if the settings are inconsistent."""
 
     server: str
     sender: str
     security: str = "starttls"
     user: str = ""
     password: str = field(default="", repr=False)
-    # Reads the password's file again. Raises ValueError.
+    # Rereads the password file, so that the password can be rotated without a restart. Raises ValueError.
     read_password: Callable[[], str] | None = field(default=None, repr=False, compare=False, kw_only=True)
 
     def current_password(self) -> str:
-        """Raises OSError, so that a letter waits while the file is unfit."""
+        """Returns the current password. Raises OSError if the file is unusable, so that the e-mail is retried later."""
         try:
             password = self.read_password() if self.read_password else self.password
         except ValueError as error:
@@ -89,21 +91,22 @@ class SmtpSettings:
 
 @dataclass(frozen=True, slots=True)
 class AlertSettings:
-    """By default a node sends nothing anywhere. Raises InvalidField."""
+    """A node's alert settings. By default nothing is allowed, so it sends no messages. Raises InvalidField."""
 
-    # URLs that allow themselves and the paths below them.
+    # Allowed URL prefixes. Each allows the URL itself and the paths below it.
     allow_webhooks: tuple[str, ...] = field(default=(), repr=False)
-    # Addresses, or "@domain" for a whole domain.
+    # Allowed addresses, or "@domain" for a whole domain.
     allow_emails: tuple[str, ...] = ()
     smtp: SmtpSettings | None = None
-    # A PEM file of authorities to trust beside the system's.
-    authority: Path | None = None
+    # A PEM file of CA certificates to trust in addition to the system's.
+    authority: Path | None = None  # released name
     # The proxy for webhooks, or NO_PROXY. Empty: HTTP_PROXY and HTTPS_PROXY decide.
     proxy: str = field(default="", repr=False, kw_only=True)
-    # The only directory from which channels may take their secrets.
+    # The only directory from which alert channels may read their secrets.
     secrets_dir: Path | None = field(default=None, kw_only=True)
-    # 0: never.
+    # A queue is stalled once a ready execution has waited this long. 0 disables the alarm.
     queue_stalled_after_ms: int = 300_000
+    # The alarm about a certificate is raised this long before it expires.
     certificate_notice_ms: int = 30 * DAY_MS
 
     def __post_init__(self) -> None:
@@ -120,7 +123,7 @@ class AlertSettings:
             raise InvalidField("needs a mail server in [alerts.smtp]", field="alerts.allow_emails")
 
     def allowed_url(self, text: str) -> URL:
-        """Raises InvalidField unless this node may post to the URL."""
+        """Returns the parsed URL. Raises InvalidField unless `allow_webhooks` allows it."""
         url = parse_url(text, "channel.url")
         for allowed in map(URL, self.allow_webhooks):
             is_same_server = (url.scheme, url.raw_host, url.port) == (allowed.scheme, allowed.raw_host, allowed.port)
@@ -129,14 +132,17 @@ class AlertSettings:
         raise InvalidField(_not_allowed(str(url.origin()), "allow_webhooks"), field="channel.url")
 
     def proxy_for(self, url: URL) -> URL | None:
-        """The proxy through which to post, unless the variable NO_PROXY names the host. Raises InvalidField."""
+        """Returns the proxy for a URL, or None if there is none or the environment exempts the host.
+
+        Raises InvalidField.
+        """
         text = self.proxy or getproxies().get(url.scheme)
         if not text or text == NO_PROXY or proxy_bypass(f"{url.raw_host}:{url.port}"):
             return None
         return _parse_proxy(text, "alerts.proxy" if self.proxy else f"{url.scheme.upper()}_PROXY")
 
     def server_for(self, address: str) -> SmtpSettings:
-        """Raises InvalidField unless this node may write to the address."""
+        """Returns the mail server for a recipient. Raises InvalidField unless `allow_emails` allows the address."""
         check_email(address, "channel.email")
         forms = (address.lower(), address[address.index("@") :].lower())
         if self.smtp is None or not any(allowed.lower() in forms for allowed in self.allow_emails):

@@ -1,4 +1,8 @@
-"""The leader's search for summary alerts that no longer stand for any job."""
+"""The leader's search for summary alerts that can be resolved.
+
+When a rule exceeds its limits on alerts, one summary alert represents all further jobs that breach it (docs/alerts.md).
+The summary is resolved once it no longer represents any job.
+"""
 
 from collections.abc import Iterator
 
@@ -12,22 +16,24 @@ from raftsched.v1.alert_pb2 import Alert
 
 LETTERS_A_LOOK = 200
 _RUNS_FOR_SUCCESS = 16
-# JobWatch looks at a job that found no room again after a window.
+# JobWatch rechecks a job whose alert was rate-limited after one window. A timed rule's summary waits for that.
 _SECOND_LOOK_MS = alerts.WINDOW_MS + 10_000
 
 
 class SummaryWatch:
-    """Made anew with the JobWatch, and asked about once a second."""
+    """The state of the search. `AlertLoop` replaces it together with the JobWatch, and calls it about once a second."""
 
     def __init__(self, machine: Machine) -> None:
         self._machine = machine
-        # By the summary's id: since when its rule has had room, and the dead letter at which the search goes on.
+        # By summary id: since when its rule has been within its limits, and the key at which the scan of dead letters
+        # resumes.
         self._calm_since_ms: dict[int, int] = {}
         self._places: dict[int, bytes] = {}
+        # The number of dead letters that the current call of `ended` may still read.
         self._letters_left = 0
 
     def ended(self, now_ms: int) -> Iterator[int]:
-        """The ids of the summaries that are over."""
+        """Yields the ids of the summaries to resolve."""
         calm = list(_calm_summaries(self._machine.alerts, now_ms))
         self._calm_since_ms = {one.id: self._calm_since_ms.get(one.id, now_ms) for _, one in calm}
         self._places = {one.id: self._places[one.id] for _, one in calm if one.id in self._places}
@@ -39,7 +45,11 @@ class SummaryWatch:
                 yield summary.id
 
     def _may_have_letters(self, rule: Rule, summary: Alert) -> bool:
-        """Goes on through the dead letters since the summary was raised, and halts at the first that it stands for."""
+        """Whether the summary may still represent a dead letter.
+
+        Scans the dead letters since the summary was raised, and stops at the first such one. The result is also true if
+        the scan's budget runs out.
+        """
         view = self._machine.view()
         namespace = view.get(view.tables.interned, keys.interned(keys.NAMESPACE, summary.namespace))
         if namespace is None:
@@ -56,7 +66,9 @@ class SummaryWatch:
         return False
 
     def _is_untold(self, rule: Rule, number: int) -> bool:
-        """Whether a dead letter breaches the rule, and its job has neither an alert nor a later success."""
+        """Whether the dead letter with id `number` breaches the rule, while its job has no alert and no
+        later success.
+        """
         machine, view = self._machine, self._machine.view()
         letter = rows.ExecutionRow.unpack(ExecutionReader(view).get_all([keys.pack_id(number)])[0])
         job_key = keys.pack_id(letter.job)
@@ -72,7 +84,9 @@ class SummaryWatch:
 
 
 def _calm_summaries(book: AlertIndex, now_ms: int) -> Iterator[tuple[Rule, Alert]]:
-    """The summaries whose earlier alerts are over, and whose rules have gone a whole window without filling up."""
+    """Yields the summaries that have no older open alert, and whose rules have stayed within their limits for a whole
+    window.
+    """
     for summary in book.by_job.get(keys.NO_JOB, {}).values():
         rule = book.rule_of(summary)
         if rule is None or book.is_full(rule, now_ms) or abs(now_ms - rule.filled_ms) < 2 * alerts.WINDOW_MS:

@@ -1,5 +1,5 @@
-"""A node's certificates and cluster secrets: the checks of their files, their renewal and their expiry.
+"""Loads a node's certificates and cluster secrets, reloads them when they are rotated, and tracks their expiry.
 
-`watched.py` decides when a renewed file is taken, and `files.py` whether it is fit. `api/credential_reload.py` looks at the files
-at intervals and on SIGHUP, and hands them to the ports.
+`watched.py` detects changed files, and `files.py` validates them. `api/credential_reload.py` triggers the reload
+periodically and on SIGHUP, and passes the new credentials to the listeners.
 """

@@ -1,14 +1,17 @@
-"""Reads the file of cluster secrets. Messages never quote it."""
+"""Parses the cluster secret file: the shared secrets with which nodes authenticate each other, one per line.
+
+Several lines allow a rotation without downtime. Error messages never quote the file.
+"""
 
 import re
 
 MIN_LENGTH = 32
-# This line admits nodes that have no secret.
+# A line with this word also admits nodes that have no secret, so that a running cluster can introduce one.
 NONE = "none"
 
 
 def read_secrets(content: bytes) -> tuple[str, ...]:
-    """The file's lines, apart from blank lines and comments, with NONE last. Raises ValueError."""
+    """Returns the file's distinct lines, without blank lines and comments, and with NONE last. Raises ValueError."""
     lines = [line.strip() for line in content.decode("utf-8-sig", errors="replace").splitlines()]
     found = {line: number for number, line in enumerate(lines, 1) if line and line.split()[0] != "#"}
     advice = "make one with: raftsched certs secret"

@@ -1,4 +1,4 @@
-"""Reads when a node's certificates expire."""
+"""Reads the expiry times of a node's certificates, for its alarms and metrics."""
 
 import logging
 from dataclasses import dataclass
@@ -6,11 +6,14 @@ from pathlib import Path
 
 logger = logging.getLogger(__name__)
 
+CA_USE = "authority"  # released name
+
 
 @dataclass(frozen=True, slots=True)
 class CertificateExpiry:
-    """The time at which the certificates in a file stop working. `use` is "node", "authority" or "http"."""
+    """The time at which the certificates in one file stop working."""
 
+    # The certificate's purpose, as a metric label: "node", "http", or CA_USE.
     use: str
     path: Path
     expires_ms: int
@@ -24,8 +27,8 @@ class Certificate:
 
 
 def read_certificates(path: Path, content: bytes) -> list[Certificate]:
-    """Empty if the content cannot be parsed."""
-    # Nodes without TLS start faster without this library.
+    """Parses the PEM certificates in `content`. Logs a warning and returns an empty list if that fails."""
+    # The import is lazy, so that nodes without TLS start faster.
     from cryptography import x509
 
     try:
@@ -40,11 +43,14 @@ def read_certificates(path: Path, content: bytes) -> list[Certificate]:
 
 
 def chain_expiry(use: str, path: Path, chain: list[Certificate]) -> tuple[CertificateExpiry, ...]:
+    """Returns the earliest expiry in a certificate chain, as a tuple of one, or () for an empty chain."""
     return (CertificateExpiry(use, path, min(one.expires_ms for one in chain)),) if chain else ()
 
 
 def authority_expiry(path: Path, bundle: list[Certificate], chain: list[Certificate]) -> tuple[CertificateExpiry, ...]:
-    """A bundle may also hold unrelated authorities, or an old one beside its renewal."""
+    """Returns the latest expiry among the CAs in `bundle` that issued `chain`, as a tuple of one, or () if there is
+    none. The bundle may also have unrelated CAs, or both an old CA and its replacement.
+    """
     names = {one.issuer for one in chain}
     ends_ms = [one.expires_ms for one in bundle if one.subject in names]
-    return (CertificateExpiry("authority", path, max(ends_ms)),) if ends_ms else ()
+    return (CertificateExpiry(CA_USE, path, max(ends_ms)),) if ends_ms else ()

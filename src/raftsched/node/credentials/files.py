@@ -1,4 +1,4 @@
-"""The certificates and cluster secrets that a node has in use."""
+"""Loads and validates the files of a node's credentials: its TLS and HTTPS certificates, and the cluster secrets."""
 
 import logging
 import ssl
@@ -18,12 +18,12 @@ logger = logging.getLogger(__name__)
 
 @dataclass(frozen=True, slots=True)
 class NodeTls:
-    """The content of the `[tls]` files, known to fit together."""
+    """The contents of the `[tls]` files, after they were validated together."""
 
     files: TlsFiles
     certificate: bytes
     key: bytes = field(repr=False)
-    authority: bytes
+    ca_bundle: bytes
     auth: PeerAuth
     expiries: tuple[CertificateExpiry, ...]
 
@@ -43,10 +43,13 @@ class CredentialStatus:
 
 
 class Credentials:
-    """One thread at a time may call `refresh`, and any thread the rest."""
+    """All of a node's credentials.
+
+    Only one thread at a time may call `refresh`; any thread may call the other methods.
+    """
 
     def __init__(self, config: NodeConfig) -> None:
-        """Raises OSError, which names the unfit file."""
+        """Loads the files. Raises OSError, which names the unusable file."""
         self._node_id = config.node_id
         self.tls = watch_tls(config.tls) if config.tls else None
         self.https = watch_https(config.http)
@@ -63,7 +66,10 @@ class Credentials:
             one.refresh()
 
     def peer_proofs(self) -> tuple[PeerAuth, ...]:
-        """The proofs that this node accepts, in the order in which it tries them. A secret replaces certificates."""
+        """Returns the methods with which this node authenticates peers, in the order in which it tries them.
+
+        A cluster secret replaces certificates, except where its file has the line "none".
+        """
         without_secret = self.tls.value.auth if self.tls else NO_AUTH
         auth_methods = self._secrets.value if self._secrets else (NO_AUTH,)
         return tuple(without_secret if auth == NO_AUTH else auth for auth in auth_methods)
@@ -78,25 +84,26 @@ class Credentials:
 
 
 def watch_tls(files: TlsFiles) -> Watched[NodeTls]:
-    """Raises OSError."""
-    logger.info("using TLS", extra={"certificate": str(files.certificate), "authority": str(files.authority)})
+    """Loads the `[tls]` files into a value that can be reloaded. Raises OSError."""
+    ca_path = files.authority  # released name
+    logger.info("using TLS", extra={"certificate": str(files.certificate), "authority": str(ca_path)})  # released name
 
-    def make(certificate: bytes, key: bytes, authority: bytes) -> NodeTls:
+    def make(certificate: bytes, key: bytes, ca_bundle: bytes) -> NodeTls:
         _server_context(files.certificate, files.key, certificate, key)
         try:
-            auth = certificate_auth(certificate, key, authority)
+            auth = certificate_auth(certificate, key, ca_bundle)
         except ssl.SSLError as error:
-            what = f"{files.authority} is not the certificate of an authority"
+            what = f"{ca_path} is not a CA certificate"
             raise OSError(f"{what}: {error.reason or error}") from error
-        chain, bundle = read_certificates(files.certificate, certificate), read_certificates(files.authority, authority)
-        expiries = chain_expiry("node", files.certificate, chain) + authority_expiry(files.authority, bundle, chain)
-        return NodeTls(files, certificate, key, authority, auth, expiries)
+        chain, bundle = read_certificates(files.certificate, certificate), read_certificates(ca_path, ca_bundle)
+        expiries = chain_expiry("node", files.certificate, chain) + authority_expiry(ca_path, bundle, chain)
+        return NodeTls(files, certificate, key, ca_bundle, auth, expiries)
 
-    return Watched([files.certificate, files.key, files.authority], make)
+    return Watched([files.certificate, files.key, ca_path], make)
 
 
 def watch_https(settings: HttpSettings) -> Watched[HttpTls] | None:
-    """None unless the port serves HTTPS. Raises OSError."""
+    """Loads the HTTPS certificate into a value that can be reloaded. Returns None if HTTPS is off. Raises OSError."""
     path, key_path = settings.certificate, settings.key
     if path is None or key_path is None or settings.listen == OFF:
         return None

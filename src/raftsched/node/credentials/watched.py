@@ -1,4 +1,4 @@
-"""A value that is made from files, and made anew when their content changes."""
+"""A value that is built from files, and rebuilt when their contents change."""
 
 import logging
 from collections.abc import Callable, Sequence
@@ -11,22 +11,26 @@ T = TypeVar("T")
 
 
 class Watched(Generic[T]):
-    """Keeps the last good value, since a renewal writes its files one by one. Any thread may read the attributes.
+    """Holds the last valid value. A rotation writes its files one at a time, so they may briefly not fit together.
 
-    `make` gets the content of each file, and raises OSError if they are unfit.
+    `make` receives the content of each file, and raises OSError if they are unusable. Any thread may read `value` and
+    `problem`.
     """
 
     def __init__(self, paths: Sequence[Path], make: Callable[..., T]) -> None:
-        """Raises OSError."""
+        """Reads the files and builds the first value. Raises OSError."""
         self._paths = paths
         self._make = make
         self._contents = self._read()
         self.value = make(*self._contents)
-        # The reason why the present files are not in use; empty if they are.
+        # Why the current files are not in use, or "" if they are.
         self.problem = ""
 
     def refresh(self) -> None:
-        """Reads the files again. Content is compared, since a replaced link or a copy may keep a file's times."""
+        """Rereads the files, and rebuilds the value if they changed.
+
+        It compares contents, because a replaced symlink or a copy may keep the modification time.
+        """
         try:
             if (contents := self._read()) != self._contents:
                 self.value, self._contents = self._make(*contents), contents
