@@ -1,4 +1,8 @@
-"""Carries out one request: plans everything, then submits a command for each change, a few at a time."""
+"""Executes one apply request: plans all resources first, then submits one command per change, in small batches.
+
+An apply is not atomic. It uses optimistic concurrency: the state machine rejects a change whose resource was modified
+after planning, and the rollout then plans that resource again.
+"""
 
 import asyncio
 from collections.abc import Callable, Iterator
@@ -14,23 +18,27 @@ from raftsched.api.workflows.lifecycle import wait_for_operations
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.errors import CalendarChanged, CalendarInUse, EtagMismatch
+from raftsched.state.commands.ensure import HOLD_MAX_JOBS
 from raftsched.state.results import Ensured, Rejected
-from raftsched.state.rules.replacement.replace import HOLD_MAX_JOBS
 from raftsched.store import keys
 from raftsched.v1 import apply_pb2, job_pb2
 
 T = TypeVar("T")
 Step = tuple[Resource, Plan]
 
-# The jobs and bytes that are under way at once, unless a single change has more.
+# A batch is closed once it reaches this many jobs or bytes. A single change is never split.
 _BATCH_JOBS = 50
 _BATCH_BYTES = 1024 * 1024
-# A change may lose to other callers so many times. One of them wins in each round.
+# How often a change may conflict with other callers before the apply fails. In each round, at least one caller
+# succeeds.
 _ROUNDS = 100
 
 
 class Rollout:
-    """One per call. The request has a checked namespace and application."""
+    """The execution of one apply request, whose namespace and application have been validated.
+
+    A `Step` here is a resource with its plan, not a step of a workflow.
+    """
 
     def __init__(
         self,
@@ -43,13 +51,13 @@ class Rollout:
         self._gate, self._wall_ms, self._planners = gate, wall_ms, planners
         self._request, self._context = request, context
         self._results: dict[bytes, apply_pb2.Ensured] = {}
-        # The parts of the first Ground that hold for later plans too.
+        # The parts of the first PlanContext that are reused when resources are planned again.
         self._listed: set[str] = set()
         self._pruned: set[int] = set()
         self._removed: dict[str, Upstream] = {}
 
     async def run(self) -> list[apply_pb2.Ensured]:
-        """Returns the effect on each resource."""
+        """Plans the request and, unless it is a dry run, applies it. Returns the result for each resource."""
         await self._gate.wait_readable(job_pb2.ReadOptions(linearizable=True), self._context)
         steps, downstreams = await self._on_thread(self._plan_all)
         await self._require_queues(steps)
@@ -58,7 +66,8 @@ class Rollout:
         await self._suppress_downstreams(steps, downstreams)
         has_put_calendars = is_contended = False
         for batch in _batches(steps):
-            # Ticks carry the version of their calendars, which is known only once these are stored.
+            # A plan's first ticks record the versions of their calendars, which are known only after the calendars are
+            # stored. Jobs that use calendars must therefore be planned again.
             is_stale = is_contended or (has_put_calendars and any(one.uses_calendars for one, _ in batch))
             is_stale |= any(plan.is_draft for _, plan in batch)
             has_put_calendars |= any(plan.change.HasField("put_calendar") for _, plan in batch)
@@ -66,19 +75,25 @@ class Rollout:
         return list(self._results.values())
 
     def _plan_all(self, ctx: PlanContext) -> tuple[list[Step], list[int]]:
-        """Returns the steps that write, in their order, and the jobs to hold meanwhile."""
+        """Returns the steps that write, in stage order, and the ids of the dependent jobs to suppress during the
+        rollout.
+        """
         steps = sorted(self._record_results(plan_all(self._request, ctx)), key=lambda step: step[0].stage)
         self._listed, self._pruned = ctx.listed, ctx.pruned
         self._removed = {name: one for name, one in ctx.planned.items() if one.id}
         if len(steps) < 2 or ctx.level < levels.LEVEL_3:
             return steps, []
-        # The steps of a workflow follow only each other, and end together.
+        # Workflows need no suppression: their steps depend only on each other, and are retired in one command.
         singles = [plan for _, plan in steps if plan.result.kind == apply_pb2.RESOURCE_KIND_JOB]
         job_keys = [keys.pack_id(job) for plan in singles for job in plan.retiring_jobs]
         return steps, [keys.unpack_id(job_key) for job_key, _ in ctx.view.get_many(ctx.view.tables.waits, job_keys)]
 
     async def _suppress_downstreams(self, steps: list[Step], downstreams: list[int]) -> None:
-        """Keeps the change of one job from starting another that is to end; see state/rules/dependencies/suppression.py."""
+        """Suppresses the dependent jobs that this request will retire, so that their upstreams cannot start them.
+
+        Otherwise, retiring an upstream first could satisfy a downstream job's rule, and start that job just before its
+        own retirement.
+        """
         if downstreams:
             await self._raise_if_refused(steps)
         for start in range(0, len(downstreams), HOLD_MAX_JOBS):
@@ -91,7 +106,7 @@ class Rollout:
                 raise refusal
 
     async def _apply_batch(self, steps: list[Step]) -> bool:
-        """Returns whether another caller came first with some change."""
+        """Submits a batch, and plans and submits again after each conflict. Returns whether there was any conflict."""
         for round_number in range(_ROUNDS):
             conflicted = await self._submit(steps)
             if not conflicted:
@@ -102,7 +117,7 @@ class Rollout:
         raise EtagMismatch("other callers keep changing the same resources; try again")
 
     async def _submit(self, steps: list[Step]) -> list[Step]:
-        """Returns the steps whose plans were out of date."""
+        """Submits the steps' commands. Returns the steps that were not applied because their plans were out of date."""
         commands, conflicted = [plan.command for _, plan in steps], []
         await self._raise_if_refused(steps)
         unscheduled = [job for _, plan in steps for job in plan.unscheduled_jobs]
@@ -138,7 +153,7 @@ class Rollout:
         )
 
     def _record_results(self, steps: list[Step]) -> list[Step]:
-        """Keeps the results, and returns the steps that write."""
+        """Records the result of each plan, and returns the steps that write."""
         self._results.update({resource.key: plan.result for resource, plan in steps})
         return [(resource, plan) for resource, plan in steps if plan.writes]
 
@@ -147,13 +162,13 @@ class Rollout:
             with self._gate.core.store.read() as view:
                 return work(PlanContext.of(self._request, view, self._wall_ms()))
 
-        # Planners share the interpreter with the core thread, which twenty of them at once would starve.
+        # Planning threads compete with the core thread for the GIL. Twenty of them at once would starve it.
         async with self._planners:
             return await asyncio.to_thread(run)
 
 
 def _batches(steps: list[Step]) -> Iterator[list[Step]]:
-    """Splits the steps in order. A batch stays within one stage."""
+    """Splits the steps into consecutive batches of limited size. A batch never spans two stages."""
     batch: list[Step] = []
     jobs = size_bytes = stage = 0
     for resource, plan in steps:

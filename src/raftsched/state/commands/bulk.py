@@ -17,7 +17,6 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model import errors, levels, limits
 from raftsched.model.bulk_kinds import ENDS_JOBS, ON_EXECUTIONS, due_job_rank, length
 from raftsched.model.errors import InvalidField, TooManyBulkActions
-from raftsched.state.commands import workflow_operations
 from raftsched.state.commands.cancel import apply_cancel_job
 from raftsched.state.commands.cancel_execution import apply_cancel_execution
 from raftsched.state.commands.dead_letters import apply_discard_dead_letters, apply_replay_dead_letters
@@ -26,9 +25,9 @@ from raftsched.state.commands.pause import pause_job, resume_job
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import BulkActionCreated, CancelNeedsWorker, Done
 from raftsched.state.rules import audit
-from raftsched.state.rules.dependencies import suppression
+from raftsched.state.rules.dependencies import workflows
 from raftsched.state.rules.firing import overdue_runs
-from raftsched.state.rules.jobs import bulk_actions
+from raftsched.state.rules.jobs import bulk_actions, operation_queue
 from raftsched.state.rules.requests import idempotency_keys
 from raftsched.state.rules.row_budget import Budget
 from raftsched.store import keys, rows
@@ -103,7 +102,7 @@ def apply_bulk_step(context: ApplyContext, command: command_pb2.BulkStep) -> Don
         if stored.passed < (rank := bulk_actions.rank(action, item)) <= action.newest_id:
             stored.passed = rank
             if ends_jobs:
-                workflow = suppression.workflow_of(context, keys.pack_id(item))
+                workflow = workflows.workflow_of(context, keys.pack_id(item))
             # The namespace is read first, because the action may delete the job.
             reached = set() if action.kind in ON_EXECUTIONS else audit.namespaces_of(context, [item])
             if _change(context, action, status, item):
@@ -166,7 +165,7 @@ def _suppress_workflow(context: ApplyContext, stored: command_pb2.StoredBulkActi
     about to cancel too.
     """
     if (before := stored.held_workflow) not in (0, workflow):
-        workflow_operations.begin(
+        operation_queue.begin(
             context, command_pb2.WALK_ACTION_RELEASE, before, workflow_size(context.writer, before) or 0
         )
     stored.held_workflow = workflow

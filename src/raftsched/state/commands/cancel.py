@@ -17,9 +17,9 @@ from raftsched.state.rules.due_index import due, due_entry
 from raftsched.state.rules.executions import completions, gaps, lease_blocks, unfinished
 from raftsched.state.rules.executions.transitions import CANCEL
 from raftsched.state.rules.firing import backfills
-from raftsched.state.rules.jobs import declarations
+from raftsched.state.rules.jobs import operation_queue
 from raftsched.state.rules.occurrences import catch_up, overlap, predecessor_runs, skipped
-from raftsched.state.rules.replacement import retired
+from raftsched.state.rules.replacement import retirement
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.jobs import retirement_flags
 from raftsched.store.jobs.backfill_rows import running_backfills
@@ -53,7 +53,7 @@ def apply_cancel_job(context: ApplyContext, command: command_pb2.CancelJob) -> J
     if job_row is None:
         raise JobNotFound(job=str(command.job))
     named = {job_key: job_row} | (
-        declarations.retiring_predecessors(context, job_key, job_row) if command.by_name else {}
+        retirement.retiring_predecessors(context, job_key, job_row) if command.by_name else {}
     )
     jobs = [one for one in (find_cancellable(context, *item) for item in named.items()) if one is not None]
     if not jobs and job_row[rows.JOB_STATE] != rows.JOB_CANCELLED:
@@ -109,7 +109,7 @@ def set_cancelled(context: ApplyContext, job_key: bytes, job_row: bytes) -> None
     if context.level >= levels.LEVEL_3:
         backfills.cancel_running(context, job_key)
     work_queue.cancelled(context, job_key, job_row[rows.JOB_LAST_EXECUTION])
-    retired.wake_retirement(context, job_key)
+    operation_queue.wake_retirement(context, job_key)
 
 
 def cancel_when_leased(context: ApplyContext, job_key: bytes) -> None:

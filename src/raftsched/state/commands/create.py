@@ -22,7 +22,7 @@ from raftsched.state.rules.creation.new_jobs import (
     write_jobs,
 )
 from raftsched.state.rules.dependencies import new_edges, workflows
-from raftsched.state.rules.occurrences import predecessor_runs
+from raftsched.state.rules.replacement import overlap_links
 from raftsched.state.rules.requests import idempotency_keys
 from raftsched.store import id_columns
 from raftsched.store.jobs import declared_keys
@@ -72,7 +72,7 @@ def apply_create_jobs(
         context.names.put_many([*names], [job_keys[number] for number in names.values()])
         if any(with_prefix(context.writer, context.tables.declared, declared_keys.RETIRING)):
             for name, number in names.items():
-                predecessor_runs.link_by_name(context, *name, job_keys[number])
+                overlap_links.link_by_name(context, *name, job_keys[number])
     if command.key:
         idempotency_keys.remember(context, command.key_namespace, command.key, command.fingerprint, first, count)
     return JobsCreated(range(first, first + count), existed=False)

@@ -16,6 +16,7 @@ from raftsched.state.rules.executions.transitions import IS_TERMINAL
 from raftsched.state.rules.firing import backfills
 from raftsched.state.rules.jobs import declarations
 from raftsched.state.rules.metrics import stored_counts
+from raftsched.state.rules.replacement import retirement
 from raftsched.state.rules.retention import removal
 from raftsched.store import keys, rows
 from raftsched.store.executions.table import beyond_gap
@@ -41,7 +42,7 @@ def apply_delete_job(context: ApplyContext, command: command_pb2.DeleteJob) -> J
             raise JobNotFound(job=str(command.job))
         return JobChanged(command.job)
     in_flight, _ = unfinished.in_flight(context, job_key, job_row)
-    named = declarations.retiring_predecessors(context, job_key, job_row) if command.by_name else {}
+    named = retirement.retiring_predecessors(context, job_key, job_row) if command.by_name else {}
     predecessor_jobs = [one for one in (find_cancellable(context, *item) for item in named.items()) if one is not None]
     for execution_key, execution_row in (
         *in_flight,

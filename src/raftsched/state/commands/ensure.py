@@ -18,18 +18,18 @@ from raftsched.state.commands.calendars import apply_delete_calendar, apply_put_
 from raftsched.state.commands.create import apply_create_jobs
 from raftsched.state.commands.put_limit import apply_delete_limit, apply_put_limit
 from raftsched.state.context import ApplyContext
-from raftsched.state.results import Ensured
+from raftsched.state.results import Done, Ensured
 from raftsched.state.rules.jobs import completed_pause, declarations
 from raftsched.state.rules.jobs import lookup as job_lookup
 from raftsched.state.rules.occurrences import skipped
-from raftsched.state.rules.replacement import replace
+from raftsched.state.rules.replacement import prune, replace, retired
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.jobs import declared_keys, retirement_flags
 from raftsched.store.jobs.declarations import guard, has_operation_in_progress, workflow_size
-from raftsched.store.jobs.dependency_rows import Work, WorkKind
 from raftsched.v1 import apply_pb2, execution_pb2
 
 _UPDATED = execution_pb2.SKIP_REASON_UPDATED
+HOLD_MAX_JOBS = 1_000
 
 
 def apply_ensure(context: ApplyContext, change: command_pb2.Ensure) -> Ensured:
@@ -37,7 +37,7 @@ def apply_ensure(context: ApplyContext, change: command_pb2.Ensure) -> Ensured:
 
     Writes nothing in either case.
     """
-    return ensure_with(context, change, _create, replace.prune)
+    return ensure_with(context, change, _create, prune.prune)
 
 
 def ensure_with(
@@ -77,7 +77,7 @@ def ensure_with(
         declarations.forget(context, declared_keys.key_of(declared))
         return Ensured(declared.id)
     if declared.kind == apply_pb2.RESOURCE_KIND_JOB:
-        clear_flag(context, declared.id)
+        retired.clear_flag(context, declared.id)
     declared.version = context.token
     declarations.put(context, declared)
     if declared.kind == apply_pb2.RESOURCE_KIND_WORKFLOW and workflow_size(context.writer, declared.id):
@@ -95,15 +95,6 @@ def _name_workflow(context: ApplyContext, declared: command_pb2.Declaration, *, 
         writer.put(table, declared_keys.adopted(declared.id), id_columns.pack_ids((context.state.jobs, context.token)))
     named = command_pb2.Declaration(kind=declared.kind, namespace=declared.namespace, name=declared.name)
     writer.put(table, key, named.SerializeToString())
-
-
-def clear_flag(context: ApplyContext, job: int) -> None:
-    """Clears the flag of a job that stays after all: a suppressed downstream, or a pruned one-off that has fired."""
-    job_key = keys.pack_id(job)
-    if flag := retirement_flags.flag_of(context.writer, job_key):
-        context.writer.delete(context.tables.extras, keys.extra(job_key, keys.EXTRA_RETIREMENT))
-    if flag == retirement_flags.SUPPRESSED:
-        context.graph.add(Work(WorkKind.EVALUATE, job))
 
 
 def _check(context: ApplyContext, change: command_pb2.Ensure) -> None:
@@ -187,3 +178,16 @@ def _complete_ended(context: ApplyContext, change: command_pb2.Ensure, created: 
 
 def _state(context: ApplyContext, job: int) -> int:
     return job_lookup.find(context, job)[1][rows.JOB_STATE]
+
+
+def apply_hold_jobs(context: ApplyContext, command: command_pb2.HoldJobs) -> Done:
+    """Suppresses the jobs that an apply is about to replace or prune; see rules/dependencies/suppression.py.
+
+    Ignores missing jobs, and jobs that already have a retirement flag. Raises InvalidField.
+    """
+    if len(command.jobs) > HOLD_MAX_JOBS:
+        raise InvalidField(f"holds more than {HOLD_MAX_JOBS} jobs", field="jobs")
+    for job_key, _ in context.writer.get_many(context.tables.jobs, [keys.pack_id(job) for job in command.jobs]):
+        if not retirement_flags.flag_of(context.writer, job_key):
+            retired.set_flag(context, job_key, retirement_flags.SUPPRESSED + keys.pack_id(context.state.jobs))
+    return Done()

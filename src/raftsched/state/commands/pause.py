@@ -16,10 +16,10 @@ from raftsched.state.commands import schedules
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.ended_executions import EndedExecutions
 from raftsched.state.results import JobChanged
-from raftsched.state.rules.dependencies import suppression
+from raftsched.state.rules.dependencies import workflows
 from raftsched.state.rules.due_index import due_entry
 from raftsched.state.rules.executions.transitions import IS_TERMINAL
-from raftsched.state.rules.jobs import completed_pause
+from raftsched.state.rules.jobs import completed_pause, operation_queue
 from raftsched.state.rules.jobs import lookup as job_lookup
 from raftsched.state.rules.occurrences import catch_up, overlap, overlap_queue, predecessor_runs
 from raftsched.state.rules.replacement import retired
@@ -115,7 +115,7 @@ def resume_job(context: ApplyContext, command: command_pb2.ResumeJob) -> JobChan
         elif _is_over(context, job_row):
             raise JobStateForbids("the job will not run again, so it cannot be resumed", job=str(command.job))
         return JobChanged(command.job)
-    if job_row[rows.JOB_STATE] == rows.JOB_PAUSED or not suppression.workflow_of(context, job_key):
+    if job_row[rows.JOB_STATE] == rows.JOB_PAUSED or not workflows.workflow_of(context, job_key):
         # A replaced or pruned job cannot be resumed. The exception is a dependent step of a workflow, which may have to
         # finish runs that are in progress.
         retired.refuse_new_work(context, job_key)
@@ -146,7 +146,7 @@ def _resume_dependent(context: ApplyContext, job_key: bytes, job_row: bytes) -> 
         context.writer.delete(context.tables.extras, keys.extra(job_key, kind))
     overlap.start_next_queued(context, job_key)
     context.graph.add(Work(WorkKind.EVALUATE, keys.unpack_id(job_key)))
-    retired.wake_retirement(context, job_key)
+    operation_queue.wake_retirement(context, job_key)
 
 
 def _is_over(context: ApplyContext, job_row: bytes) -> bool:
@@ -209,7 +209,7 @@ def _pause(context: ApplyContext, job_key: bytes, job_row: bytes, note: str) -> 
     context.feed.job(event_pb2.EVENT_TYPE_JOB_PAUSED, job_key, job_row)
     pause = rows.PAUSE.pack(context.now_ms, 0) + note.encode()
     context.writer.put(context.tables.extras, keys.extra(job_key, keys.EXTRA_PAUSE), pause)
-    retired.wake_retirement(context, job_key)
+    operation_queue.wake_retirement(context, job_key)
 
 
 def _replace_note(context: ApplyContext, job_key: bytes, note: str) -> None:

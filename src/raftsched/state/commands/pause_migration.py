@@ -5,9 +5,9 @@ The migration runs in bounded steps, as an item of the dependency work queue.
 """
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.state.commands import workflow_operations
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.dependencies import workflows
+from raftsched.state.rules.jobs import operation_queue
 from raftsched.store import keys
 from raftsched.store.jobs import retirement_flags
 from raftsched.store.jobs.declarations import has_operation_in_progress, workflow_size
@@ -40,7 +40,7 @@ def advance(context: ApplyContext, work_key: bytes, work: Work, limit: int) -> i
             writer, workflow
         )
         if is_idle and workflows.has_only_paused_steps(context, workflow):
-            workflow_operations.start(
+            operation_queue.start(
                 context, command_pb2.Walk(action=command_pb2.WALK_ACTION_PAUSE, first=workflow, count=size)
             )
     context.graph.add(Work(WorkKind.EARLIER_PAUSES, 0, resume_after=workflow))

@@ -9,8 +9,8 @@ from raftsched.state.results import Retried
 from raftsched.state.rules.executions import retries, unfinished
 from raftsched.state.rules.executions.transitions import RETRY
 from raftsched.state.rules.executions.unfinished import Execution
-from raftsched.state.rules.jobs import declarations
 from raftsched.state.rules.jobs import lookup as job_lookup
+from raftsched.state.rules.replacement import retirement
 from raftsched.state.rules.requests import idempotency_keys
 from raftsched.store import id_columns, keys, rows
 
@@ -67,7 +67,7 @@ def _waiting_execution(context: ApplyContext, execution: int) -> Execution:
 def _waiting_executions_of_job(context: ApplyContext, job: int, *, by_name: bool) -> list[Execution]:
     named = job_lookup.find(context, job)
     found, has_more = unfinished.in_flight(context, *named)
-    for earlier in declarations.retiring_predecessors(context, *named).items() if by_name else ():
+    for earlier in retirement.retiring_predecessors(context, *named).items() if by_name else ():
         found += unfinished.in_flight(context, *earlier)[0]
     if waiting := [
         (key, execution_row) for key, execution_row in found if execution_row[rows.EXECUTION_STATUS] in RETRY

@@ -21,7 +21,6 @@ from raftsched.state.commands import (
     grants,
     retention,
     sweep,
-    workflow_operations,
     workflows,
 )
 from raftsched.state.commands.acknowledge import apply_ack, apply_release, apply_started
@@ -60,7 +59,7 @@ from raftsched.state.results import Result
 from raftsched.state.rules.dependencies import work_queue
 from raftsched.state.rules.metrics import event_counters
 from raftsched.state.rules.occurrences import overlap
-from raftsched.state.rules.replacement import replace
+from raftsched.state.rules.replacement import retirement
 
 _Apply = Callable[[ApplyContext, Any], Result]
 
@@ -135,7 +134,7 @@ _APPLY_FROM_LEVEL: dict[int, dict[str, _Apply]] = {
         "ensure": ensure.apply_ensure,
         "retry_now": apply_retry_now,
         "keep_notes": apply_keep_notes,
-        "hold_jobs": replace.apply_hold_jobs,
+        "hold_jobs": ensure.apply_hold_jobs,
         "record_timings": apply_record_timings,
         "put_grant": grants.apply_put_grant,
         "revoke_grant": grants.apply_revoke_grant,
@@ -149,7 +148,7 @@ COMPLETION_LISTENERS: tuple[Callable[[ApplyContext, EndedExecutions, ExecutionSt
     work_queue.on_executions_ended,
     overlap.on_executions_ended,
     event_counters.on_executions_ended,
-    workflow_operations.on_executions_ended,
+    retirement.on_executions_ended,
 )
 # Commands that contain times from their proposer's clock. They are rejected if the clock was rewound in the meantime.
 TIMESTAMPED = frozenset(

@@ -16,7 +16,7 @@ from raftsched.state.results import JobChanged
 from raftsched.state.rules.creation import checks as job_checks
 from raftsched.state.rules.creation import columns as job_columns
 from raftsched.state.rules.creation import new_jobs
-from raftsched.state.rules.dependencies import suppression, workflows
+from raftsched.state.rules.dependencies import workflows
 from raftsched.state.rules.due_index import due_entry
 from raftsched.state.rules.executions import current_handler, unfinished
 from raftsched.state.rules.firing import backfills, fire_singly
@@ -91,7 +91,7 @@ def _is_paused_while_completed(context: ApplyContext, job_key: bytes) -> bool:
     """Whether a COMPLETED job is paused, individually or with its workflow. Its state field cannot show that."""
     if context.level < levels.LEVEL_3:
         return False
-    workflow = suppression.workflow_of(context, job_key)
+    workflow = workflows.workflow_of(context, job_key)
     return completed_pause.is_paused(context, job_key) or bool(
         workflow and workflows.has_only_paused_steps(context, workflow)
     )

@@ -8,10 +8,10 @@ one or more entries.
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import IdempotencyConflict, InvalidField, JobStateForbids, OverlapRefused, WorkflowNotFound
 from raftsched.model.limits import PAUSE_NOTE_MAX_LENGTH
-from raftsched.state.commands import pause, trigger, update, workflow_operations
+from raftsched.state.commands import pause, trigger, update
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import WorkflowChanged
-from raftsched.state.rules.jobs import declarations
+from raftsched.state.rules.jobs import declarations, operation_queue
 from raftsched.state.rules.occurrences import overlap
 from raftsched.state.rules.replacement import retired
 from raftsched.state.rules.requests import idempotency_keys
@@ -59,10 +59,8 @@ def apply_change_workflow(context: ApplyContext, command: command_pb2.ChangeWork
         if is_over and not earlier and command.action != command_pb2.WALK_ACTION_CANCEL:
             raise JobStateForbids("no step of the workflow is left to run", workflow_id=str(workflow))
     for first in earlier:
-        workflow_operations.begin(
-            context, command.action, first, workflow_size(context.writer, first) or 0, command.note
-        )
-    workflow_operations.begin(context, command.action, workflow, size, command.note)
+        operation_queue.begin(context, command.action, first, workflow_size(context.writer, first) or 0, command.note)
+    operation_queue.begin(context, command.action, workflow, size, command.note)
     return WorkflowChanged(workflow)
 
 

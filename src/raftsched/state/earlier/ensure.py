@@ -7,11 +7,12 @@ once, and transfer no work to their successors.
 from collections.abc import Sequence
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.state.commands import ensure, update, workflow_operations
+from raftsched.state.commands import ensure, update
 from raftsched.state.commands.create import apply_create_jobs
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Ensured
-from raftsched.state.rules.replacement import replace
+from raftsched.state.rules.jobs import operation_queue
+from raftsched.state.rules.replacement import retirement
 from raftsched.state.rules.retention import removal
 from raftsched.store import id_columns, rows
 from raftsched.v1.execution_pb2 import SKIP_REASON_UPDATED
@@ -45,7 +46,7 @@ def _retire(context: ApplyContext, declared: command_pb2.Declaration) -> int:
             fired_row = update.fire_due_ticks(context, job_key, job_row)
             processed_ms = max(processed_ms, update.end_schedule(context, job_key, fired_row, SKIP_REASON_UPDATED))
         else:
-            replace.stop_one_off(context, declared, job_key, job_row)
+            retirement.stop_one_off(context, declared, job_key, job_row)
     if jobs:
-        workflow_operations.begin(context, command_pb2.WALK_ACTION_DRAIN, declared.id, declared.count)
+        operation_queue.begin(context, command_pb2.WALK_ACTION_DRAIN, declared.id, declared.count)
     return processed_ms

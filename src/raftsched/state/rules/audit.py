@@ -15,7 +15,8 @@ from raftsched.model import levels
 from raftsched.model.errors import WorkflowNotFound
 from raftsched.state.context import ApplyContext, check_column
 from raftsched.state.results import BulkActionCreated, Result
-from raftsched.state.rules.jobs import bulk_actions, declarations
+from raftsched.state.rules.jobs import bulk_actions
+from raftsched.state.rules.replacement import retirement
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.environment import Table
 from raftsched.store.jobs import declared_keys, predecessors
@@ -144,7 +145,7 @@ def _affected_predecessors(context: ApplyContext, action: str, operation: Any, j
         return [job for first in workflows for job in range(first, first + (workflow_size(writer, first) or 0))]
     job_key = keys.pack_id(jobs[0])
     job_row = writer.get(context.tables.jobs, job_key)
-    named = declarations.retiring_predecessors(context, job_key, job_row) if job_row is not None else {}
+    named = retirement.retiring_predecessors(context, job_key, job_row) if job_row is not None else {}
     return sorted({*map(keys.unpack_id, named), *predecessors.of_step(writer, jobs[0])})
 
 

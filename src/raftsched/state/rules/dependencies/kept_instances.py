@@ -11,7 +11,8 @@ job's instances.
 
 from raftsched.model import levels
 from raftsched.state.context import ApplyContext
-from raftsched.state.rules.dependencies import replayable, result_readers
+from raftsched.state.rules.dependencies import result_readers
+from raftsched.state.rules.dependencies.excluded_upstreams import is_cancelled
 from raftsched.state.rules.dependencies.instance_rows import (
     FINAL_STATES,
     UPSTREAM,
@@ -99,7 +100,7 @@ def _drop_oldest(context: ApplyContext, job: DependentJob, kept: Kept) -> None:
             kept.passed_ms = time_ms
             continue
         kept.count -= 1
-        if context.level >= levels.LEVEL_3 and replayable._may_still_run(context, job, time_ms, state):
+        if context.level >= levels.LEVEL_3 and _may_still_run(context, job, time_ms, state):
             state.place, kept.passed_ms = Place.ASIDE, max(kept.passed_ms, time_ms)
             save(context, job, time_ms, state)
         else:
@@ -131,7 +132,7 @@ def release(context: ApplyContext, job_key: bytes, instance_ms: int) -> int:
     state = Instance.unpack(value) if value is not None else Instance()
     if state.place != Place.ASIDE or (job := load(context, job_key)) is None:
         return 1
-    if not replayable._may_still_run(context, job, instance_ms, state):
+    if not _may_still_run(context, job, instance_ms, state):
         kept = _kept(context, job_key)
         if state.state == InstanceState.OPEN:
             state.place, kept.count = Place.LATE, kept.count + 1
@@ -256,3 +257,54 @@ def _kept(context: ApplyContext, job_key: bytes) -> Kept:
 
 def _save_kept(context: ApplyContext, job: DependentJob, kept: Kept) -> None:
     context.writer.put(context.tables.waits, job.job_key + keys.LAST_ID, kept.pack())
+
+
+def _may_still_run(context: ApplyContext, job: DependentJob, instance_ms: int, state: Instance) -> bool:
+    """Whether an old instance must be kept because it may still run. From level 3 on.
+
+    It may run if it is queued or running, has a dead letter, or lacks an upstream success that a replay may still
+    bring. Only direct upstreams are checked. When such a reason ends, the work queue causes a new check:
+
+    * A finished execution adds a NOTIFY for its downstreams, and a CLOSE for the instance that started it.
+    * A discarded dead letter adds a RELEASE and a CLOSE. A dropped upstream instance adds a RELEASE.
+    * A cancelled or deleted upstream adds a GONE.
+    """
+    if state.state == InstanceState.QUEUED:
+        return True
+    if state.state == InstanceState.FIRED:
+        return _has_unfinished(context, job.job_key, instance_ms, state.execution)
+    if state.state == InstanceState.OPEN and not state.revived:
+        return False
+    upstreams = id_columns.split_ids(job.wait.upstreams)
+    return any(_may_succeed(context, job, instance_ms, upstream) for upstream in upstreams)
+
+
+def _may_succeed(context: ApplyContext, job: DependentJob, instance_ms: int, upstream: bytes) -> bool:
+    """Whether a recurring upstream that has not succeeded for this tick may still do so.
+
+    One-off upstreams are ignored, because a single dead letter would otherwise keep the instances of all future ticks.
+    """
+    writer, tables, instance = context.writer, context.tables, keys.pack_id(instance_ms)
+    value = writer.get(tables.waits, job.job_key + instance + upstream)
+    outcome = Outcome.unpack(value) if value is not None else Outcome(Ended.NONE, 0)
+    if outcome.ended == Ended.SUCCEEDED or is_cancelled(context, upstream):
+        return False
+    if writer.get(tables.edges, keys.edges_of(upstream)) != EDGES_RECURRING:
+        return False
+    own = writer.get(tables.waits, upstream + instance)
+    return (
+        (own is not None and Instance.unpack(own).state != InstanceState.FIRED)
+        or _has_unfinished(context, upstream, instance_ms, outcome.execution)
+        or context.graph.is_end_pending(upstream, instance)
+    )
+
+
+def _has_unfinished(context: ApplyContext, job_key: bytes, instance_ms: int, execution: int) -> bool:
+    """Whether the job has an execution for this tick that is unfinished or can be replayed.
+
+    Checks `execution`, unless it belongs to a predecessor of the job, and the job's replays for the tick.
+    """
+    execution_row = context.executions.get(keys.pack_id(execution))
+    if execution_row and execution_row[rows.EXECUTION_JOB] == job_key and not result_readers.is_finished(execution_row):
+        return True
+    return result_readers.has_open_replay(context, job_key, instance_ms)

@@ -17,8 +17,8 @@ prunes of an apply.
 
 from raftsched.model import levels
 from raftsched.state.context import ApplyContext
+from raftsched.state.rules.dependencies import workflows
 from raftsched.state.rules.jobs import bulk_actions
-from raftsched.store import keys
 from raftsched.store.jobs import retirement_flags
 
 
@@ -32,12 +32,7 @@ def is_suppressed(context: ApplyContext, job_key: bytes) -> bool:
 
 def is_suppressed_by_bulk_action(context: ApplyContext, job_key: bytes) -> bool:
     running = bulk_actions.running(context.writer.view())
-    workflow = workflow_of(context, job_key) if running else 0
+    workflow = workflows.workflow_of(context, job_key) if running else 0
     return bool(workflow) and any(
         bulk_actions.get_action(context.writer, number).held_workflow == workflow for number in running
     )
-
-
-def workflow_of(context: ApplyContext, job_key: bytes) -> int:
-    """Returns the id of the job's workflow, or 0 if it is in none."""
-    return int.from_bytes(context.writer.get(context.tables.extras, keys.extra(job_key, keys.EXTRA_WORKFLOW)) or b"")

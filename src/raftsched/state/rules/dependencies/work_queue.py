@@ -23,7 +23,6 @@ from raftsched.state.rules.dependencies import (
     new_edges,
     one_off_successes,
     recurring_successes,
-    suppression,
     workflows,
 )
 from raftsched.state.rules.jobs import declarations
@@ -271,7 +270,7 @@ def _forward_to_successor(context: ApplyContext, work: Work) -> None:
     """
     successor = retirement_flags.successor_of(context.writer, keys.pack_id(work.job))
     if successor and context.writer.get(context.tables.edges, keys.edges_of(successor)) != EDGES_ONCE:
-        workflow = suppression.workflow_of(context, successor)
+        workflow = workflows.workflow_of(context, successor)
         last_step = workflow + (workflow_size(context.writer, workflow) or 1) - 1 if workflow else 0
         context.graph.add(dataclasses.replace(work, job=keys.unpack_id(successor), resume_after=last_step))
 

@@ -70,3 +70,8 @@ def job_removed(context: ApplyContext, job: int) -> int | None:
     nodes, left = rows.WORKFLOW.unpack(value)
     context.writer.put(table, key, rows.WORKFLOW.pack(nodes, left - 1))
     return workflow if left == 1 else None
+
+
+def workflow_of(context: ApplyContext, job_key: bytes) -> int:
+    """Returns the id of the job's workflow, or 0 if it is in none."""
+    return int.from_bytes(context.writer.get(context.tables.extras, keys.extra(job_key, keys.EXTRA_WORKFLOW)) or b"")

@@ -9,7 +9,7 @@ from dataclasses import replace
 from raftsched.model import levels
 from raftsched.model.limits import JITTER_MAX_MS
 from raftsched.state.context import ApplyContext
-from raftsched.state.rules.dependencies import suppression, workflows
+from raftsched.state.rules.dependencies import workflows
 from raftsched.state.rules.firing.backfills import chunks, end, exclude_ticks, exclude_ticks_until
 from raftsched.state.rules.jobs import completed_pause
 from raftsched.state.rules.occurrences import overlap, predecessor_runs
@@ -121,7 +121,7 @@ def _is_paused(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
         row[rows.JOB_STATE] in rows.PAUSED_STATES for _, row in predecessor_runs.current_successors(context, job_key)
     ):
         return True
-    workflow = suppression.workflow_of(context, job_key)
+    workflow = workflows.workflow_of(context, job_key)
     named = get_declaration(writer, declared_keys.workflow_name(workflow))
     declared = get_declaration(writer, declared_keys.key_of(named)) if named is not None else None
     return workflows.has_only_paused_steps(context, declared.id if declared is not None else workflow)

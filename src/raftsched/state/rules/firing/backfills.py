@@ -7,8 +7,7 @@ backfill's id throughout.
 from dataclasses import replace
 
 from raftsched.state.context import ApplyContext
-from raftsched.state.rules.jobs import completed_pause
-from raftsched.state.rules.replacement import retired
+from raftsched.state.rules.jobs import completed_pause, operation_queue
 from raftsched.store import id_columns, keys
 from raftsched.store.jobs.backfill_rows import (
     BackfillRow,
@@ -36,7 +35,7 @@ def end(context: ApplyContext, number: int, row: BackfillRow, state: int) -> Non
     ended = replace(row, state=state, next_ms=0, search=0)
     context.writer.put(context.tables.backfills, backfill_key(number), ended.pack())
     completed_pause.clear_if_idle(context, keys.pack_id(row.job))
-    retired.wake_retirement(context, keys.pack_id(row.job))
+    operation_queue.wake_retirement(context, keys.pack_id(row.job))
 
 
 def cancel_running(context: ApplyContext, job_key: bytes) -> None:

@@ -11,7 +11,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.state.context import ApplyContext
 from raftsched.store import id_columns, keys, rows
-from raftsched.store.jobs import declared_keys, predecessors
+from raftsched.store.jobs import declared_keys
 from raftsched.store.jobs.declarations import get_declaration, with_prefix
 from raftsched.v1 import apply_pb2
 
@@ -111,19 +111,6 @@ def on_workflow_removed(context: ApplyContext, workflow: int) -> None:
         context.writer.delete(context.tables.declared, declared_keys.workflow_name(workflow))
         if context.level >= levels.LEVEL_3:
             context.writer.delete(context.tables.declared, declared_keys.adopted(workflow))
-
-
-def retiring_predecessors(context: ApplyContext, job_key: bytes, job_row: bytes) -> dict[bytes, bytes]:
-    """Returns the rows, by key, of the retiring jobs that had this job's name.
-
-    The newest comes first, and callers must end the jobs in that order: ending an older job's execution first would
-    start an occurrence from its successor's overlap queue.
-    """
-    if job_row[rows.JOB_NAME_BYTES] == rows.NO_NAME:
-        return {}
-    namespace = context.catalog.profile(job_row[rows.JOB_PROFILE]).message.namespace
-    found = predecessors.of_job(context.writer, namespace, rows.job_name(job_row), keys.unpack_id(job_key))
-    return dict(sorted(context.writer.get_many(context.tables.jobs, [*map(keys.pack_id, found)]), reverse=True))
 
 
 def _keep_if_has_run(context: ApplyContext, declared: command_pb2.Declaration) -> None:

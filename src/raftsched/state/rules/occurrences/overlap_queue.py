@@ -6,8 +6,7 @@ A queued occurrence has no execution yet. overlap.py decides when occurrences en
 from dataclasses import dataclass
 
 from raftsched.state.context import ApplyContext
-from raftsched.state.rules.jobs import completed_pause
-from raftsched.state.rules.replacement import retired
+from raftsched.state.rules.jobs import completed_pause, operation_queue
 from raftsched.store import keys, rows
 from raftsched.store.writer import has_at_least
 
@@ -89,4 +88,4 @@ def remove(context: ApplyContext, job_key: bytes, place: int) -> None:
     context.writer.delete(context.tables.extras, keys.extra_waiting(job_key, place))
     context.catalog.marks.note_reference_dropped()
     completed_pause.clear_if_idle(context, job_key)
-    retired.wake_retirement(context, job_key)
+    operation_queue.wake_retirement(context, job_key)

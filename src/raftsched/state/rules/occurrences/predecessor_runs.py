@@ -5,43 +5,17 @@ executions. The two must not overlap any more than two executions of one job wou
 such jobs; `replacement/overlap_links.py` writes them.
 """
 
-from collections.abc import Iterable
-
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.executions import unfinished
 from raftsched.state.rules.jobs import completed_pause
 from raftsched.state.rules.occurrences import overlap_queue
-from raftsched.store import keys
-from raftsched.store.jobs import declared_keys, retirement_flags
 from raftsched.store.jobs import predecessors as namesakes
-from raftsched.store.meta import meta_keys
-
-
-def link(context: ApplyContext, job_key: bytes, predecessors: Iterable[bytes]) -> None:
-    """Links a new job to retiring predecessors.
-
-    The link is made under every overlap policy, because a later update may change the policy.
-    """
-    if found := sorted(predecessors):
-        context.writer.put_same(
-            context.tables.declared, [declared_keys.successors_of(key) + job_key for key in found], b""
-        )
-        _save(context, job_key, sorted({*namesakes.predecessors_of(context.writer, job_key), *found}))
-
-
-def link_by_name(context: ApplyContext, namespace: str, name: str, job_key: bytes) -> None:
-    """Links a new job to the retiring jobs and workflow steps that had its name."""
-    link(context, job_key, map(keys.pack_id, namesakes.of_name(context.writer, namespace, name)))
-
-
-def unlink(context: ApplyContext, predecessor: bytes, job_key: bytes) -> None:
-    context.writer.delete(context.tables.declared, declared_keys.successors_of(predecessor) + job_key)
-    _save(context, job_key, [key for key in namesakes.predecessors_of(context.writer, job_key) if key != predecessor])
+from raftsched.store.jobs import retirement_flags
 
 
 def linked_successors(context: ApplyContext, predecessor: bytes) -> list[bytes]:
     """Returns the keys of the jobs whose overlap policies count this job's executions."""
-    return namesakes.successors_of(context.writer, predecessor) if context.heirs else []
+    return namesakes.successors_of(context.writer, predecessor) if context.successors else []
 
 
 def current_successors(context: ApplyContext, predecessor: bytes) -> list[tuple[bytes, bytes]]:
@@ -54,7 +28,7 @@ def current_successors(context: ApplyContext, predecessor: bytes) -> list[tuple[
 
 def inherited_executions(context: ApplyContext, job_key: bytes) -> list[unfinished.Execution]:
     """Returns the unfinished executions of the job's predecessors."""
-    if job_key not in context.heirs:
+    if job_key not in context.successors:
         return []
     found = linked_predecessors(context, job_key)
     return [execution for key, job_row in found for execution in unfinished.in_flight(context, key, job_row)[0]]
@@ -62,7 +36,7 @@ def inherited_executions(context: ApplyContext, job_key: bytes) -> list[unfinish
 
 def linked_predecessors(context: ApplyContext, job_key: bytes) -> list[tuple[bytes, bytes]]:
     """Returns the keys and rows of the job's linked predecessors, oldest first."""
-    if job_key not in context.heirs:
+    if job_key not in context.successors:
         return []
     return context.writer.get_many(context.tables.jobs, namesakes.predecessors_of(context.writer, job_key))
 
@@ -72,14 +46,5 @@ def has_stalled_queue(context: ApplyContext, job_key: bytes) -> bool:
 
     That is the case for a job with a linked predecessor, and for a paused COMPLETED job.
     """
-    may_wait = job_key in context.heirs or completed_pause.is_paused(context, job_key)
+    may_wait = job_key in context.successors or completed_pause.is_paused(context, job_key)
     return may_wait and overlap_queue.length_reaches(context, job_key, 1)
-
-
-def _save(context: ApplyContext, job_key: bytes, predecessors: list[bytes]) -> None:
-    if predecessors:
-        context.writer.put(context.tables.meta, meta_keys.META_SUCCESSOR + job_key, b"".join(predecessors))
-        context.heirs.add(job_key)
-    else:
-        context.writer.delete(context.tables.meta, meta_keys.META_SUCCESSOR + job_key)
-        context.heirs.discard(job_key)

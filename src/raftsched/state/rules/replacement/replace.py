@@ -7,32 +7,22 @@ backfills continue, and retirement.py cancels the predecessor after them.
 A single job is treated as a workflow of one step. A *root* is a job without upstreams.
 """
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model.errors import InvalidField
-from raftsched.state.commands import cancel, pause, update, workflow_operations
+from raftsched.state.commands import update
 from raftsched.state.context import ApplyContext
-from raftsched.state.results import Done
 from raftsched.state.rules.due_index import due_entry
-from raftsched.state.rules.executions import unfinished
-from raftsched.state.rules.executions.revoke import revoke
-from raftsched.state.rules.firing import backfills
-from raftsched.state.rules.occurrences import catch_up, overlap, overlap_queue, predecessor_runs, start_deadline
-from raftsched.state.rules.replacement import instance_transfer, retired
-from raftsched.store import id_columns, keys, rows
+from raftsched.state.rules.occurrences import catch_up, overlap, overlap_queue, start_deadline
+from raftsched.state.rules.replacement import instance_transfer, overlap_links, retired, retirement
+from raftsched.store import keys, rows
 from raftsched.store.jobs import declared_keys, retirement_flags
-from raftsched.store.jobs.declarations import retiring_ids, workflow_size
+from raftsched.store.jobs.declarations import retiring_ids
 from raftsched.store.jobs.predecessors import steps_of
-from raftsched.v1 import apply_pb2, execution_pb2, job_pb2, worker_pb2
+from raftsched.v1 import apply_pb2, execution_pb2, job_pb2
 
-HOLD_MAX_JOBS = 1_000
-
-_CANCELLED = execution_pb2.SKIP_REASON_CANCELLED
 _UPDATED = execution_pb2.SKIP_REASON_UPDATED
-_REPLAY = execution_pb2.EXECUTION_CAUSE_REPLAY
-_NOTE = "replaced or pruned"
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,123 +40,18 @@ class EndedSchedule:
     takers: Sequence[bytes] = ()
 
 
-def apply_hold_jobs(context: ApplyContext, command: command_pb2.HoldJobs) -> Done:
-    """Suppresses the jobs that an apply is about to replace or prune; see rules/dependencies/suppression.py.
-
-    Ignores missing jobs, and jobs that already have a retirement flag. Raises InvalidField.
-    """
-    if len(command.jobs) > HOLD_MAX_JOBS:
-        raise InvalidField(f"holds more than {HOLD_MAX_JOBS} jobs", field="jobs")
-    for job_key, _ in context.writer.get_many(context.tables.jobs, [keys.pack_id(job) for job in command.jobs]):
-        if not retirement_flags.flag_of(context.writer, job_key):
-            retired.set_flag(context, job_key, retirement_flags.SUPPRESSED + keys.pack_id(context.state.jobs))
-    return Done()
-
-
-def prune(context: ApplyContext, declared: command_pb2.Declaration) -> None:
-    """Prunes the declared job or workflow, and all predecessors of its name that are still retiring."""
-    is_single, name = declared.kind == apply_pb2.RESOURCE_KIND_JOB, declared_keys.key_of(declared)
-    earlier = [first for first in retiring_ids(context.writer, name) if first != declared.id]
-    if jobs := jobs_in_range(context, declared.id, declared.count):
-        workflow_operations.start_retirement(context, declared, drops_unbegun=_prune_jobs(context, declared, jobs))
-        if not is_single:
-            context.writer.put(context.tables.declared, declared_keys.pruned(name), keys.pack_id(declared.id))
-    # Newest first, because ending a predecessor's execution would start the next occurrence in its successor's queue.
-    for first in reversed(earlier):
-        predecessor = command_pb2.Declaration(
-            kind=declared.kind, namespace=declared.namespace, name=declared.name, id=first
-        )
-        predecessor.count = 1 if is_single else workflow_size(context.writer, first) or 0
-        jobs = jobs_in_range(context, first, predecessor.count)
-        # The earlier retirement of a one-off workflow would keep waiting for its unstarted executions, so a second
-        # retirement is started that ignores them.
-        if _prune_jobs(context, predecessor, jobs) and not any(map(is_recurring, jobs.values())):
-            workflow_operations.start_retirement(context, predecessor, drops_unbegun=True)
-
-
-def _prune_jobs(context: ApplyContext, declared: command_pb2.Declaration, jobs: Mapping[bytes, bytes]) -> bool:
-    """Prunes the jobs of one job or workflow declaration.
-
-    Returns true for a workflow in which no run that has begun needs an unstarted execution of a root. The retirement
-    then need not wait for such executions.
-    """
-    is_single = declared.kind == apply_pb2.RESOURCE_KIND_JOB
-    roots = {key: row for key, row in jobs.items() if not context.catalog.profile(row[rows.JOB_PROFILE]).depends}
-    unstarted, has_others = ({}, True) if is_single else _unstarted_runs(context, roots)
-    for job_key, job_row in jobs.items():
-        retired.set_flag(
-            context, job_key, retirement_flags.PRUNED, retirement_flags.successor_of(context.writer, job_key)
-        )
-        retired.wake_retirement(context, job_key)
-        # Steps with upstreams keep their queues and backfills, because they serve runs that have already begun.
-        if is_single or job_key in roots:
-            backfills.cancel_running(context, job_key)
-            overlap.skip_queued(context, job_key, job_row, _CANCELLED)
-        if is_single and _cancel_unstarted(context, job_key, job_row):
-            continue
-        if is_recurring(job_row):
-            _revoke_unstarted(context, unstarted.get(job_key, ()))
-            update.end_schedule(context, job_key, job_row, _CANCELLED)
-        else:
-            stop_one_off(context, declared, job_key, job_row)
-    # A later step of a one-off workflow can fire before the roots have run, if a step between them was cancelled.
-    has_later = any(row[rows.JOB_STATE] == rows.JOB_FIRED for key, row in jobs.items() if key not in roots)
-    return not (has_others or has_later)
-
-
-def _unstarted_runs(
-    context: ApplyContext, roots: Mapping[bytes, bytes]
-) -> tuple[dict[bytes, list[unfinished.Execution]], bool]:
-    """Returns each root's unstarted executions that belong to a run that no root has begun.
-
-    A run is all executions of the workflow for one tick. The second result says whether there are further unstarted
-    executions, which must stay because another root has begun their run.
-    """
-    recurs = any(job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE for job_row in roots.values())
-
-    def run_of(execution_row: bytes) -> int:
-        return rows.number_at(execution_row, rows.EXECUTION_SCHEDULED_FOR) if recurs else 0
-
-    waiting = {
-        job_key: [one for one in unfinished.in_flight(context, job_key, job_row)[0] if unfinished.is_unstarted(one[1])]
-        for job_key, job_row in roots.items()
-    }
-    runs = {run_of(execution_row) for found in waiting.values() for _, execution_row in found}
-    begun = {
-        run_of(execution_row)
-        for job_row in (roots.values() if runs and (len(roots) > 1 or not recurs) else ())
-        for execution_row in _history(context, job_row, min(runs))
-        if not unfinished.is_unstarted(execution_row) or (not recurs and rows.cause_of(execution_row) == _REPLAY)
-    }
-    dropped = {job_key: [one for one in found if run_of(one[1]) not in begun] for job_key, found in waiting.items()}
-    return dropped, not runs.isdisjoint(begun)
-
-
-def _history(context: ApplyContext, job_row: bytes, since_ms: int) -> Iterator[bytes]:
-    """Yields the rows of the job's executions, newest first, until a scheduled execution is older than `since_ms`."""
-    execution_key = job_row[rows.JOB_LAST_EXECUTION]
-    for _ in range(unfinished.MAX_EXECUTIONS):
-        if (execution_row := context.executions.get(execution_key)) is None:
-            return
-        is_tick = rows.cause_of(execution_row) in (0, execution_pb2.EXECUTION_CAUSE_SCHEDULE)
-        if is_tick and rows.number_at(execution_row, rows.EXECUTION_SCHEDULED_FOR) < since_ms:
-            return
-        yield execution_row
-        execution_key = execution_row[rows.EXECUTION_PREVIOUS]
-
-
 def replace(context: ApplyContext, declared: command_pb2.Declaration, created: Sequence[int]) -> list[EndedSchedule]:
     """Retires the declared jobs in favour of the jobs with the ids `created`. Returns the schedules that this ended.
 
     The caller has already paused the new jobs that inherit a pause.
     """
-    jobs = jobs_in_range(context, declared.id, declared.count)
+    jobs = retirement.jobs_in_range(context, declared.id, declared.count)
     is_single = declared.kind == apply_pb2.RESOURCE_KIND_JOB
     successors = _jobs_by_step_name(context, declared, created[0])
     successor_of = {
         key: successors.get(name) for name, key in _jobs_by_step_name(context, declared, declared.id).items()
     }
-    new_roots = [key for key in successors.values() if is_recurring(_row(context, key))]
+    new_roots = [key for key in successors.values() if retirement.is_recurring(_row(context, key))]
     ended: list[EndedSchedule] = []
     taken = set(successor_of.values())
     newest_job = retirement_flags.newest_job_at_suppression(context.writer, keys.pack_id(declared.id))
@@ -180,8 +65,8 @@ def replace(context: ApplyContext, declared: command_pb2.Declaration, created: S
         # link to its successor.
         needs_link = is_single or job_row[rows.JOB_NAME_BYTES] != rows.NO_NAME
         retired.set_flag(context, job_key, retirement_flags.REPLACED, successor if successor and needs_link else b"")
-        if not is_recurring(job_row):
-            stop_one_off(context, declared, job_key, job_row)
+        if not retirement.is_recurring(job_row):
+            retirement.stop_one_off(context, declared, job_key, job_row)
             continue
         # A root's missed ticks go to its successor. New roots without a predecessor take those of the first old root,
         # so that all roots run the same ticks.
@@ -190,24 +75,20 @@ def replace(context: ApplyContext, declared: command_pb2.Declaration, created: S
             _transfer_queue(context, job_key, job_row, takers, successor)
         ended.append(_end_recurring(context, job_key, job_row, takers, keeps_pace=keeps_pace))
     if jobs:
-        workflow_operations.start_retirement(context, declared)
+        retirement.start_retirement(context, declared)
     earlier = [
         _jobs_by_step_name(context, declared, first)
         for first in retiring_ids(context.writer, declared_keys.key_of(declared))
     ]
     for name, job_key in successors.items() if earlier else ():
-        predecessor_runs.link(context, job_key, [nodes[name] for nodes in earlier if name in nodes])
+        overlap_links.link(context, job_key, [nodes[name] for nodes in earlier if name in nodes])
         # The job name may have belonged to a step with a different step name, which the link above misses.
         if job_name := rows.job_name(_row(context, job_key)):
-            predecessor_runs.link_by_name(context, declared.namespace, job_name, job_key)
+            overlap_links.link_by_name(context, declared.namespace, job_name, job_key)
     for job_key, job_row in jobs.items() if is_single else ():
         if job_row[rows.JOB_STATE] != rows.JOB_CANCELLED:
             instance_transfer.transfer_instances(context, job_key, keys.pack_id(created[0]), newest_job)
     return ended
-
-
-def jobs_in_range(context: ApplyContext, first: int, count: int) -> dict[bytes, bytes]:
-    return dict(context.writer.get_many(context.tables.jobs, id_columns.pack_id_range(first, count)))
 
 
 def _row(context: ApplyContext, job_key: bytes) -> bytes:
@@ -221,41 +102,6 @@ def _jobs_by_step_name(context: ApplyContext, declared: command_pb2.Declaration,
     return {name: keys.pack_id(job) for name, job in steps_of(context.writer, first).items()}
 
 
-def is_recurring(job_row: bytes) -> bool:
-    return job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE and job_row[rows.JOB_STATE] != rows.JOB_CANCELLED
-
-
-def stop_one_off(context: ApplyContext, declared: command_pb2.Declaration, job_key: bytes, job_row: bytes) -> None:
-    """Keeps a retired job without a schedule from starting, by pausing it until the retirement cancels it.
-
-    A workflow's steps with upstreams are not paused, because they must finish the runs that have begun.
-    """
-    state = job_row[rows.JOB_STATE]
-    is_single = declared.kind == apply_pb2.RESOURCE_KIND_JOB
-    if state == rows.JOB_WAITING or (is_single and pause.is_pausable(context, job_row)):
-        pause.pause_job(context, command_pb2.PauseJob(job=keys.unpack_id(job_key), note=_NOTE))
-
-
-def _cancel_unstarted(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
-    """Cancels the job's unstarted executions. If it has some and no others, cancels the job too.
-
-    Returns whether the job was cancelled.
-    """
-    executions, has_older = unfinished.in_flight(context, job_key, job_row)
-    all_unstarted = all(unfinished.is_unstarted(execution_row) for _, execution_row in executions)
-    if executions and all_unstarted and not has_older and job_row[rows.JOB_STATE] != rows.JOB_CANCELLED:
-        cancel.cancel_unstarted(context, cancel.CancellableJob(job_key, job_row, executions, has_older))
-        return True
-    _revoke_unstarted(context, executions)
-    return False
-
-
-def _revoke_unstarted(context: ApplyContext, executions: Sequence[unfinished.Execution]) -> None:
-    for execution_key, execution_row in executions:
-        if unfinished.is_unstarted(execution_row):
-            revoke(context, execution_key, execution_row, worker_pb2.CANCEL_REASON_REQUESTED)
-
-
 def _may_keep_pace(
     context: ApplyContext, jobs: Mapping[bytes, bytes], successor_of: Mapping[bytes, bytes | None]
 ) -> bool:
@@ -264,7 +110,7 @@ def _may_keep_pace(
 
     That requires all roots to be paced and at the same tick, each with a successor that has the same ticks.
     """
-    roots = {job_key: job_row for job_key, job_row in jobs.items() if is_recurring(job_row)}
+    roots = {job_key: job_row for job_key, job_row in jobs.items() if retirement.is_recurring(job_row)}
     return len({job_row[rows.JOB_SCHEDULED_FOR] for job_row in roots.values()}) == 1 and all(
         context.writer.get(context.tables.extras, keys.extra(job_key, keys.EXTRA_PACED)) is not None
         and (successor := successor_of.get(job_key)) is not None

@@ -8,7 +8,7 @@ from collections.abc import Iterable
 from raftsched.model.errors import JobStateForbids
 from raftsched.state.context import ApplyContext
 from raftsched.store import keys
-from raftsched.store.jobs import declared_keys, retirement_flags
+from raftsched.store.jobs import retirement_flags
 from raftsched.store.jobs.dependency_rows import Work, WorkKind
 
 
@@ -42,14 +42,10 @@ def refuse_new_work(context: ApplyContext, job_key: bytes) -> None:
         raise JobStateForbids("the job was replaced or pruned; apply it again", job=str(keys.unpack_id(job_key)))
 
 
-def wake_retirement(context: ApplyContext, job_key: bytes) -> None:
-    """Resumes the retirement that is suspended on this job, if there is one, so that it checks the job again.
-
-    Call whenever the job's pending work may have ended: the job is paused, resumed, cancelled or no longer suppressed,
-    a backfill ends, or an occurrence leaves its overlap queue.
-    """
-    place = declared_keys.awaited_job(job_key)
-    if (operation_key := context.writer.get(context.tables.declared, place)) is not None:
-        context.writer.delete(context.tables.declared, place)
-        first, token = declared_keys.unpack_operation(operation_key)
-        context.graph.add(Work(WorkKind.WORKFLOW_OPERATION, first, execution=token))
+def clear_flag(context: ApplyContext, job: int) -> None:
+    """Clears the flag of a job that stays after all: a suppressed downstream, or a pruned one-off that has fired."""
+    job_key = keys.pack_id(job)
+    if flag := retirement_flags.flag_of(context.writer, job_key):
+        context.writer.delete(context.tables.extras, keys.extra(job_key, keys.EXTRA_RETIREMENT))
+    if flag == retirement_flags.SUPPRESSED:
+        context.graph.add(Work(WorkKind.EVALUATE, job))

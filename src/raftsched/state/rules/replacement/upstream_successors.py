@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from itertools import islice
 
 from raftsched.state.context import ApplyContext
-from raftsched.state.rules.dependencies import new_edges, suppression
+from raftsched.state.rules.dependencies import new_edges, workflows
 from raftsched.state.rules.dependencies.kept_instances import live_times_ms
 from raftsched.state.rules.executions import unfinished
 from raftsched.state.rules.occurrences import overlap_queue
@@ -96,7 +96,7 @@ def _add_ticks(context: ApplyContext, job_key: bytes, found: PendingTicks) -> li
     )
     found.times_ms.update(one.scheduled_for_ms for one in overlap_queue.of_job(context, job_key))
     # The steps of a replaced workflow still finish its runs. Any other retired job starts nothing new.
-    if retirement_flags.is_retired(context.writer, job_key) and not suppression.workflow_of(context, job_key):
+    if retirement_flags.is_retired(context.writer, job_key) and not workflows.workflow_of(context, job_key):
         return []
     if (wait := context.writer.get(context.tables.waits, job_key)) is not None:
         found.times_ms.update(unstarted(context, job_key))

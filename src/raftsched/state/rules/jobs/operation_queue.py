@@ -1,0 +1,50 @@
+"""New."""
+
+from raftsched.internal.v1 import command_pb2
+from raftsched.state.context import ApplyContext
+from raftsched.store.jobs import declared_keys
+from raftsched.store.jobs.dependency_rows import Work, WorkKind
+
+
+def begin(context: ApplyContext, action: command_pb2.WalkAction, first: int, count: int, note: str = "") -> None:
+    """Starts an operation on the `count` jobs from the id `first` on, identified by the current command's token."""
+    start(context, command_pb2.Walk(action=action, first=first, count=count, note=note, token=context.token))
+
+
+def start(context: ApplyContext, walk: command_pb2.Walk) -> None:
+    """Stores and queues the operation, unless it exists.
+
+    Unlike `begin`, this works outside a command, which has no token.
+    """
+    if context.writer.get(context.tables.declared, key_of(walk)) is None:
+        save(context, walk)
+        enqueue(context, walk)
+
+
+def enqueue(context: ApplyContext, walk: command_pb2.Walk) -> None:
+    context.graph.add(Work(WorkKind.WORKFLOW_OPERATION, walk.first, execution=walk.token))
+
+
+def key_of(walk: command_pb2.Walk) -> bytes:
+    return declared_keys.operation(walk.first, walk.token)
+
+
+def load(context: ApplyContext, key: bytes) -> command_pb2.Walk:
+    return command_pb2.Walk.FromString(context.writer.get_all(context.tables.declared, [key])[0])
+
+
+def save(context: ApplyContext, walk: command_pb2.Walk) -> None:
+    context.writer.put(context.tables.declared, key_of(walk), walk.SerializeToString(deterministic=True))
+
+
+def wake_retirement(context: ApplyContext, job_key: bytes) -> None:
+    """Resumes the retirement that is suspended on this job, if there is one, so that it checks the job again.
+
+    Call whenever the job's pending work may have ended: the job is paused, resumed, cancelled or no longer suppressed,
+    a backfill ends, or an occurrence leaves its overlap queue.
+    """
+    place = declared_keys.awaited_job(job_key)
+    if (operation_key := context.writer.get(context.tables.declared, place)) is not None:
+        context.writer.delete(context.tables.declared, place)
+        first, token = declared_keys.unpack_operation(operation_key)
+        context.graph.add(Work(WorkKind.WORKFLOW_OPERATION, first, execution=token))

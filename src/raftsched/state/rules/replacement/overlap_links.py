@@ -1,0 +1,40 @@
+"""New."""
+
+from collections.abc import Iterable
+
+from raftsched.state.context import ApplyContext
+from raftsched.store import keys
+from raftsched.store.jobs import declared_keys
+from raftsched.store.jobs import predecessors as namesakes
+from raftsched.store.meta import meta_keys
+
+
+def link(context: ApplyContext, job_key: bytes, predecessors: Iterable[bytes]) -> None:
+    """Links a new job to retiring predecessors.
+
+    The link is made under every overlap policy, because a later update may change the policy.
+    """
+    if found := sorted(predecessors):
+        context.writer.put_same(
+            context.tables.declared, [declared_keys.successors_of(key) + job_key for key in found], b""
+        )
+        _save(context, job_key, sorted({*namesakes.predecessors_of(context.writer, job_key), *found}))
+
+
+def link_by_name(context: ApplyContext, namespace: str, name: str, job_key: bytes) -> None:
+    """Links a new job to the retiring jobs and workflow steps that had its name."""
+    link(context, job_key, map(keys.pack_id, namesakes.of_name(context.writer, namespace, name)))
+
+
+def unlink(context: ApplyContext, predecessor: bytes, job_key: bytes) -> None:
+    context.writer.delete(context.tables.declared, declared_keys.successors_of(predecessor) + job_key)
+    _save(context, job_key, [key for key in namesakes.predecessors_of(context.writer, job_key) if key != predecessor])
+
+
+def _save(context: ApplyContext, job_key: bytes, predecessors: list[bytes]) -> None:
+    if predecessors:
+        context.writer.put(context.tables.meta, meta_keys.META_SUCCESSOR + job_key, b"".join(predecessors))
+        context.successors.add(job_key)
+    else:
+        context.writer.delete(context.tables.meta, meta_keys.META_SUCCESSOR + job_key)
+        context.successors.discard(job_key)

@@ -1,0 +1,132 @@
+"""New."""
+
+from collections.abc import Iterator, Mapping, Sequence
+
+from raftsched.internal.v1 import command_pb2
+from raftsched.state.commands import cancel, update
+from raftsched.state.context import ApplyContext
+from raftsched.state.rules.executions import unfinished
+from raftsched.state.rules.executions.revoke import revoke
+from raftsched.state.rules.firing import backfills
+from raftsched.state.rules.jobs import operation_queue
+from raftsched.state.rules.occurrences import overlap
+from raftsched.state.rules.replacement import retired, retirement
+from raftsched.store import keys, rows
+from raftsched.store.jobs import declared_keys, retirement_flags
+from raftsched.store.jobs.declarations import retiring_ids, workflow_size
+from raftsched.v1 import apply_pb2, execution_pb2, worker_pb2
+
+_CANCELLED = execution_pb2.SKIP_REASON_CANCELLED
+_REPLAY = execution_pb2.EXECUTION_CAUSE_REPLAY
+
+
+def prune(context: ApplyContext, declared: command_pb2.Declaration) -> None:
+    """Prunes the declared job or workflow, and all predecessors of its name that are still retiring."""
+    is_single, name = declared.kind == apply_pb2.RESOURCE_KIND_JOB, declared_keys.key_of(declared)
+    earlier = [first for first in retiring_ids(context.writer, name) if first != declared.id]
+    if jobs := retirement.jobs_in_range(context, declared.id, declared.count):
+        retirement.start_retirement(context, declared, drops_unbegun=_prune_jobs(context, declared, jobs))
+        if not is_single:
+            context.writer.put(context.tables.declared, declared_keys.pruned(name), keys.pack_id(declared.id))
+    # Newest first, because ending a predecessor's execution would start the next occurrence in its successor's queue.
+    for first in reversed(earlier):
+        predecessor = command_pb2.Declaration(
+            kind=declared.kind, namespace=declared.namespace, name=declared.name, id=first
+        )
+        predecessor.count = 1 if is_single else workflow_size(context.writer, first) or 0
+        jobs = retirement.jobs_in_range(context, first, predecessor.count)
+        # The earlier retirement of a one-off workflow would keep waiting for its unstarted executions, so a second
+        # retirement is started that ignores them.
+        if _prune_jobs(context, predecessor, jobs) and not any(map(retirement.is_recurring, jobs.values())):
+            retirement.start_retirement(context, predecessor, drops_unbegun=True)
+
+
+def _prune_jobs(context: ApplyContext, declared: command_pb2.Declaration, jobs: Mapping[bytes, bytes]) -> bool:
+    """Prunes the jobs of one job or workflow declaration.
+
+    Returns true for a workflow in which no run that has begun needs an unstarted execution of a root. The retirement
+    then need not wait for such executions.
+    """
+    is_single = declared.kind == apply_pb2.RESOURCE_KIND_JOB
+    roots = {key: row for key, row in jobs.items() if not context.catalog.profile(row[rows.JOB_PROFILE]).depends}
+    unstarted, has_others = ({}, True) if is_single else _unstarted_runs(context, roots)
+    for job_key, job_row in jobs.items():
+        retired.set_flag(
+            context, job_key, retirement_flags.PRUNED, retirement_flags.successor_of(context.writer, job_key)
+        )
+        operation_queue.wake_retirement(context, job_key)
+        # Steps with upstreams keep their queues and backfills, because they serve runs that have already begun.
+        if is_single or job_key in roots:
+            backfills.cancel_running(context, job_key)
+            overlap.skip_queued(context, job_key, job_row, _CANCELLED)
+        if is_single and _cancel_unstarted(context, job_key, job_row):
+            continue
+        if retirement.is_recurring(job_row):
+            _revoke_unstarted(context, unstarted.get(job_key, ()))
+            update.end_schedule(context, job_key, job_row, _CANCELLED)
+        else:
+            retirement.stop_one_off(context, declared, job_key, job_row)
+    # A later step of a one-off workflow can fire before the roots have run, if a step between them was cancelled.
+    has_later = any(row[rows.JOB_STATE] == rows.JOB_FIRED for key, row in jobs.items() if key not in roots)
+    return not (has_others or has_later)
+
+
+def _unstarted_runs(
+    context: ApplyContext, roots: Mapping[bytes, bytes]
+) -> tuple[dict[bytes, list[unfinished.Execution]], bool]:
+    """Returns each root's unstarted executions that belong to a run that no root has begun.
+
+    A run is all executions of the workflow for one tick. The second result says whether there are further unstarted
+    executions, which must stay because another root has begun their run.
+    """
+    recurs = any(job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE for job_row in roots.values())
+
+    def run_of(execution_row: bytes) -> int:
+        return rows.number_at(execution_row, rows.EXECUTION_SCHEDULED_FOR) if recurs else 0
+
+    waiting = {
+        job_key: [one for one in unfinished.in_flight(context, job_key, job_row)[0] if unfinished.is_unstarted(one[1])]
+        for job_key, job_row in roots.items()
+    }
+    runs = {run_of(execution_row) for found in waiting.values() for _, execution_row in found}
+    begun = {
+        run_of(execution_row)
+        for job_row in (roots.values() if runs and (len(roots) > 1 or not recurs) else ())
+        for execution_row in _history(context, job_row, min(runs))
+        if not unfinished.is_unstarted(execution_row) or (not recurs and rows.cause_of(execution_row) == _REPLAY)
+    }
+    dropped = {job_key: [one for one in found if run_of(one[1]) not in begun] for job_key, found in waiting.items()}
+    return dropped, not runs.isdisjoint(begun)
+
+
+def _history(context: ApplyContext, job_row: bytes, since_ms: int) -> Iterator[bytes]:
+    """Yields the rows of the job's executions, newest first, until a scheduled execution is older than `since_ms`."""
+    execution_key = job_row[rows.JOB_LAST_EXECUTION]
+    for _ in range(unfinished.MAX_EXECUTIONS):
+        if (execution_row := context.executions.get(execution_key)) is None:
+            return
+        is_tick = rows.cause_of(execution_row) in (0, execution_pb2.EXECUTION_CAUSE_SCHEDULE)
+        if is_tick and rows.number_at(execution_row, rows.EXECUTION_SCHEDULED_FOR) < since_ms:
+            return
+        yield execution_row
+        execution_key = execution_row[rows.EXECUTION_PREVIOUS]
+
+
+def _cancel_unstarted(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
+    """Cancels the job's unstarted executions. If it has some and no others, cancels the job too.
+
+    Returns whether the job was cancelled.
+    """
+    executions, has_older = unfinished.in_flight(context, job_key, job_row)
+    all_unstarted = all(unfinished.is_unstarted(execution_row) for _, execution_row in executions)
+    if executions and all_unstarted and not has_older and job_row[rows.JOB_STATE] != rows.JOB_CANCELLED:
+        cancel.cancel_unstarted(context, cancel.CancellableJob(job_key, job_row, executions, has_older))
+        return True
+    _revoke_unstarted(context, executions)
+    return False
+
+
+def _revoke_unstarted(context: ApplyContext, executions: Sequence[unfinished.Execution]) -> None:
+    for execution_key, execution_row in executions:
+        if unfinished.is_unstarted(execution_row):
+            revoke(context, execution_key, execution_row, worker_pb2.CANCEL_REASON_REQUESTED)

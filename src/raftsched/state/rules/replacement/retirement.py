@@ -1,0 +1,185 @@
+"""New."""
+
+from raftsched.internal.v1 import command_pb2
+from raftsched.model.transitions import ExecutionState
+from raftsched.state.commands import pause
+from raftsched.state.context import ApplyContext
+from raftsched.state.memory.ended_executions import EndedExecutions
+from raftsched.state.rules.dependencies import suppression, workflows
+from raftsched.state.rules.executions import unfinished
+from raftsched.state.rules.jobs import declarations, operation_queue
+from raftsched.state.rules.occurrences import overlap, predecessor_runs
+from raftsched.state.rules.replacement import instance_transfer, overlap_links
+from raftsched.store import id_columns, keys, rows
+from raftsched.store.jobs import declared_keys, predecessors, retirement_flags
+from raftsched.store.jobs.backfill_rows import running_backfills
+from raftsched.store.jobs.declarations import operation_actions, queued_dependency_work, with_prefix
+from raftsched.store.jobs.dependency_rows import WorkKind
+from raftsched.v1 import apply_pb2, execution_pb2
+
+# The most items of the work queue that a retirement scans. If there are more, it requeues itself behind them.
+_MAX_WORK_SCANNED = 1_000
+# Reading this many items of the work queue counts as one step of work.
+_READS_PER_STEP = 4
+# The states in which a job may have instances to start. That includes a job whose upstreams are all cancelled.
+WAITING_STATES = (rows.JOB_BLOCKED, rows.JOB_UPSTREAM_FAILED)
+_STOPPING = {command_pb2.WALK_ACTION_PAUSE, command_pb2.WALK_ACTION_CANCEL, command_pb2.WALK_ACTION_DELETE}
+_REPLAY = execution_pb2.EXECUTION_CAUSE_REPLAY
+_NOTE = "replaced or pruned"
+
+
+def start_retirement(context: ApplyContext, declared: command_pb2.Declaration, *, drops_unbegun: bool = False) -> None:
+    """Starts the retirement of the declared jobs. Until it ends, commands that use their name also affect them.
+
+    With `drops_unbegun`, the retirement does not wait for the roots' unstarted executions. From level 3 on.
+    """
+    walk = command_pb2.Walk(
+        action=command_pb2.WALK_ACTION_DRAIN,
+        first=declared.id,
+        count=declared.count,
+        token=context.token,
+        declaration=declared_keys.key_of(declared),
+        drops_unbegun=drops_unbegun,
+    )
+    context.writer.put(context.tables.declared, retiring_key(walk), b"")
+    declarations.index_retired_steps(context, declared, retiring_key(walk))
+    operation_queue.save(context, walk)
+    operation_queue.enqueue(context, walk)
+
+
+def on_executions_ended(context: ApplyContext, ended: EndedExecutions, _status: ExecutionState) -> None:
+    """Starts the successors' queued occurrences, and resumes the retirements, that waited for these executions.
+
+    Waiting retirements are indexed by profile, so unrelated executions cost only one seek per profile.
+    """
+    for _, execution_row in ended.items if context.successors else ():
+        for successor in predecessor_runs.linked_successors(context, execution_row[rows.EXECUTION_JOB]):
+            # If an operation is about to pause, cancel or delete the successor, the occurrence must not start first.
+            if _STOPPING.isdisjoint(operation_actions(context.writer, workflows.workflow_of(context, successor))):
+                overlap.start_next_queued(context, successor)
+    writer, table, prefix = context.writer, context.tables.declared, declared_keys.AWAITED_EXECUTIONS
+    if not any(with_prefix(writer, table, prefix)):
+        return
+    if not any(any(with_prefix(writer, table, prefix + profile)) for profile in ended.profiles):
+        return
+    for place, key in writer.get_many(table, {_awaited_key(execution_row): None for _, execution_row in ended.items}):
+        writer.delete(table, place)
+        operation_queue.enqueue(context, operation_queue.load(context, key))
+
+
+def suspend_if_busy(context: ApplyContext, walk: command_pb2.Walk, job_key: bytes, job_row: bytes) -> bool:
+    """Suspends the retirement if the job has an unfinished execution or pending runs.
+
+    Returns whether the retirement must leave the work queue. `on_executions_ended` or `wake_retirement` queues it
+    again.
+    """
+    executions, _ = unfinished.in_flight(context, job_key, job_row)
+    if walk.drops_unbegun and not context.catalog.profile(job_row[rows.JOB_PROFILE]).depends:
+        # The prune has already handled earlier replays. This replay was requested since, so the retirement waits for
+        # it.
+        executions = [
+            one for one in executions if not unfinished.is_unstarted(one[1]) or rows.cause_of(one[1]) == _REPLAY
+        ]
+    if not executions and not _has_pending_runs(context, job_key, job_row):
+        return False
+    place = _awaited_key(executions[0][1]) if executions else declared_keys.awaited_job(job_key)
+    if context.writer.get(context.tables.declared, place) is not None:
+        # An earlier retirement of the same jobs is suspended here and will cancel them, so this one is redundant.
+        context.writer.delete(context.tables.declared, operation_queue.key_of(walk))
+        return True
+    walk.has_waited = True
+    operation_queue.save(context, walk)
+    context.writer.put(context.tables.declared, place, operation_queue.key_of(walk))
+    return True
+
+
+def _has_pending_runs(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
+    """Whether a job without unfinished executions may still start one that the retirement must wait for.
+
+    That is so if its overlap queue is stalled, or a bulk action suppresses it. A replaced job, unlike a pruned job,
+    also waits for its backfills, and for the runs that are stopped at a paused step.
+    """
+    if job_row[rows.JOB_STATE] not in rows.PAUSED_STATES and predecessor_runs.has_stalled_queue(context, job_key):
+        return True
+    if job_row[rows.JOB_STATE] in WAITING_STATES and suppression.is_suppressed_by_bulk_action(context, job_key):
+        return True
+    if retirement_flags.flag_of(context.writer, job_key) != retirement_flags.REPLACED:
+        return False
+    if job_row[rows.JOB_STATE] == rows.JOB_BLOCKED_PAUSED:
+        return bool(workflows.workflow_of(context, job_key)) and instance_transfer.has_unstarted(context, job_key)
+    return job_row[rows.JOB_STATE] != rows.JOB_CANCELLED and bool(running_backfills(context.writer, job_key))
+
+
+def unblock_successors(context: ApplyContext, walk: command_pb2.Walk, job_key: bytes) -> None:
+    """Starts the successors' occurrences that were queued behind this job, which has no unfinished execution left.
+
+    In the final pass, which cancels the job, the links to the successors are removed too.
+    """
+    for successor in predecessor_runs.linked_successors(context, job_key):
+        if walk.action != command_pb2.WALK_ACTION_DRAIN:
+            overlap_links.unlink(context, job_key, successor)
+        overlap.start_next_queued(context, successor)
+
+
+def end_pass(context: ApplyContext, walk: command_pb2.Walk, work_key: bytes) -> int:
+    """Ends one pass of a retirement over its jobs, and returns the steps taken.
+
+    If the pass never waited and no queued work concerns these jobs, the retirement turns into a cancel. Otherwise it is
+    queued for another pass.
+    """
+    is_quiet, scanned, others = not walk.has_waited, 0, 0
+    for work in queued_dependency_work(context.writer) if is_quiet and walk.count > 1 else ():
+        scanned += 1
+        if work.kind != WorkKind.WORKFLOW_OPERATION:
+            others += 1
+            if others > _MAX_WORK_SCANNED or walk.first <= work.job < walk.first + walk.count:
+                is_quiet = False
+                break
+    walk.position, walk.has_waited = 0, False
+    if is_quiet:
+        walk.action = command_pb2.WALK_ACTION_CANCEL
+    else:
+        context.graph.done(work_key)
+        operation_queue.enqueue(context, walk)
+    operation_queue.save(context, walk)
+    return scanned // _READS_PER_STEP
+
+
+def _awaited_key(execution_row: bytes) -> bytes:
+    return declared_keys.AWAITED_EXECUTIONS + execution_row[rows.EXECUTION_PROFILE] + execution_row[rows.EXECUTION_JOB]
+
+
+def retiring_key(walk: command_pb2.Walk) -> bytes:
+    return declared_keys.RETIRING + walk.declaration + keys.pack_id(walk.first)
+
+
+def jobs_in_range(context: ApplyContext, first: int, count: int) -> dict[bytes, bytes]:
+    return dict(context.writer.get_many(context.tables.jobs, id_columns.pack_id_range(first, count)))
+
+
+def is_recurring(job_row: bytes) -> bool:
+    return job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE and job_row[rows.JOB_STATE] != rows.JOB_CANCELLED
+
+
+def stop_one_off(context: ApplyContext, declared: command_pb2.Declaration, job_key: bytes, job_row: bytes) -> None:
+    """Keeps a retired job without a schedule from starting, by pausing it until the retirement cancels it.
+
+    A workflow's steps with upstreams are not paused, because they must finish the runs that have begun.
+    """
+    state = job_row[rows.JOB_STATE]
+    is_single = declared.kind == apply_pb2.RESOURCE_KIND_JOB
+    if state == rows.JOB_WAITING or (is_single and pause.is_pausable(context, job_row)):
+        pause.pause_job(context, command_pb2.PauseJob(job=keys.unpack_id(job_key), note=_NOTE))
+
+
+def retiring_predecessors(context: ApplyContext, job_key: bytes, job_row: bytes) -> dict[bytes, bytes]:
+    """Returns the rows, by key, of the retiring jobs that had this job's name.
+
+    The newest comes first, and callers must end the jobs in that order: ending an older job's execution first would
+    start an occurrence from its successor's overlap queue.
+    """
+    if job_row[rows.JOB_NAME_BYTES] == rows.NO_NAME:
+        return {}
+    namespace = context.catalog.profile(job_row[rows.JOB_PROFILE]).message.namespace
+    found = predecessors.of_job(context.writer, namespace, rows.job_name(job_row), keys.unpack_id(job_key))
+    return dict(sorted(context.writer.get_many(context.tables.jobs, [*map(keys.pack_id, found)]), reverse=True))
