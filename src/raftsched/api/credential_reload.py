@@ -28,7 +28,7 @@ async def reload_credentials(credentials: Credentials, set_auth_methods: Callabl
             logger.info("SIGHUP: reading certificates and secrets again")
         asked.clear()
         await asyncio.to_thread(credentials.refresh)
-        set_auth_methods(credentials.peer_proofs())
+        set_auth_methods(credentials.peer_auth_methods())
 
 
 def grpc_credentials(credentials: Credentials) -> grpc.ServerCredentials | None:

@@ -74,7 +74,7 @@ class Node:
             run=1 + secrets.randbits(63),
             listen=config.listen,
             deliver=lambda call: self._core.post(call),
-            auth_methods=credentials.peer_proofs(),
+            auth_methods=credentials.peer_auth_methods(),
             routes=config.routes,
         )
         self._core = Core(config, peers, loop, self, credentials.status)
@@ -138,7 +138,7 @@ class Node:
         delivery_loop = DeliveryLoop(
             core, sender, node_id=config.node_id, leads=lambda: core.is_leader, wall_ms=core.wall_ms
         )
-        core.on_outbox = delivery_loop.wake
+        core.on_delivery_queue_changed = delivery_loop.wake
         await delivery_loop.run()
 
     async def _publish_health(self, server: ApiServer) -> None:

@@ -35,7 +35,7 @@ def time_for_requests_ms(clock: ClusterClock, machine: Machine) -> int:
     """
     wall_ms, replicated_ms = clock.wall_ms(), machine.now_ms
     now_ms = max(wall_ms, replicated_ms)
-    if not clock.is_judged and now_ms > replicated_ms + BOUND_MS:
+    if not clock.is_checked and now_ms > replicated_ms + BOUND_MS:
         raise ClockUnsure()
     # A job for later today that was accepted just before a rewind would fire at once.
     may_be_corrected = clock.was_just_set_back and now_ms - clock.own_wall_ms > REWIND_FROM_MS
@@ -48,7 +48,7 @@ def _needs_rewind(wall_ms: int, replicated_ms: int, machine: Machine) -> bool:
     return EARLIEST_MS <= wall_ms < replicated_ms - REWIND_FROM_MS and machine.level >= levels.LEVEL_2
 
 
-class ClockKeeper:
+class ClockRewinder:
     """Triggers rewinds, and describes the clocks for the node's status. Only the core thread uses it."""
 
     def __init__(self, clock: ClusterClock, machine: Machine, replica: Replica) -> None:
@@ -88,7 +88,7 @@ class ClockKeeper:
         offsets_ms = {self._replica.node_id: own_ms}
         offsets_ms |= {peer: round(own_ms + offset_ms) for peer, offset_ms in self._clock.peer_offsets_ms().items()}
         alarms = [
-            f"the clock of node {node} is {_span(offset_ms)} {'ahead of' if offset_ms > 0 else 'behind'} the "
+            f"the clock of node {node} is {_duration(offset_ms)} {'ahead of' if offset_ms > 0 else 'behind'} the "
             "cluster's: check NTP on its machine"
             for node, offset_ms in sorted(offsets_ms.items())
             # The lower bound is wider, because a delayed report looks like a clock that is slightly behind.
@@ -96,18 +96,18 @@ class ClockKeeper:
         ]
         if ahead_ms > BOUND_MS:
             alarms.append(
-                f"the replicated clock is {_span(ahead_ms)} ahead of the nodes' clocks and stands still: "
-                + self._outlook(wall_ms, ahead_ms)
+                f"the replicated clock is {_duration(ahead_ms)} ahead of the nodes' clocks and stands still: "
+                + self._remedy(wall_ms, ahead_ms)
             )
         if rewind.phase or (rewind.epoch and wall_ms < rewind.to_ms + ALARM_MS):
             progress = "jobs are being moved to" if rewind.phase else "jobs follow"
             alarms.append(
-                f"the nodes' clocks were {_span(rewind.by_ms)} ahead and have been set back; {progress} the corrected "
+                f"the nodes' clocks were {_duration(rewind.by_ms)} ahead and have been set back; {progress} the corrected "
                 "time: check for jobs that ran early"
             )
         return ClockView(ahead_ms if ahead_ms > BOUND_MS else 0, rewind.to_ms, rewind.by_ms, tuple(alarms))
 
-    def _outlook(self, wall_ms: int, ahead_ms: int) -> str:
+    def _remedy(self, wall_ms: int, ahead_ms: int) -> str:
         if wall_ms < EARLIEST_MS:
             return "the nodes' date is far in the past, so correct their clocks"
         if ahead_ms <= REWIND_FROM_MS:
@@ -117,5 +117,5 @@ class ClockKeeper:
         return "it is set back once a majority's clocks agree"
 
 
-def _span(span_ms: int) -> timedelta:
+def _duration(span_ms: int) -> timedelta:
     return timedelta(seconds=round(abs(span_ms) / 1000))

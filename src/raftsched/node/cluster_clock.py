@@ -32,7 +32,7 @@ REWIND_FROM_MS = 30_000
 REPORTS_KEPT = 8
 REPORT_LIFE_S = 5.0
 # The interval of the error log that no majority agrees on the time, so that no node may lead.
-TELL_UNDECIDED_EVERY_S = 600.0
+LOG_UNDECIDED_EVERY_S = 600.0
 
 
 class ClusterClock:
@@ -59,12 +59,12 @@ class ClusterClock:
         self._set_back_s = float("-inf")
         # See the properties of the same names. `_is_checked` never becomes false again.
         self._is_trusted = True
-        self._is_judged = False
+        self._is_checked = False
         # The recent reports by peer, each as (monotonic time of arrival, the peer's wall clock minus this monotonic
         # clock in ms).
         self._reports: dict[int, deque[tuple[float, float]]] = {}
         # When to log next that the clocks disagree. None while they agree, or too few nodes have reported.
-        self._tell_undecided_s: float | None = None
+        self._log_undecided_s: float | None = None
 
     def monotonic(self) -> float:
         """Returns seconds since an arbitrary start."""
@@ -101,9 +101,9 @@ class ClusterClock:
         return self._is_trusted
 
     @property
-    def is_judged(self) -> bool:
+    def is_checked(self) -> bool:
         """Whether this machine's clock has ever been checked against a majority. Always true for a single node."""
-        return self._members == 1 or self._is_judged
+        return self._members == 1 or self._is_checked
 
     @property
     def was_just_set_back(self) -> bool:
@@ -124,9 +124,9 @@ class ClusterClock:
 
         Only then may the node lead, since a leader's time becomes the cluster's.
         """
-        return self._members == 1 or (self._is_trusted and self._is_judged)
+        return self._members == 1 or (self._is_trusted and self._is_checked)
 
-    def follow_members(self, members: int, peers: Collection[int]) -> None:
+    def sync_members(self, members: int, peers: Collection[int]) -> None:
         """Sets the number of voters, and drops the reports of all nodes but `peers`, the other voters."""
         with self._lock:
             self._members = members
@@ -149,7 +149,7 @@ class ClusterClock:
         is_decided = agreeing > self._members // 2 or len(offsets) >= self._members
         if high - low <= self._bound_ms and is_decided:
             return round(low if abs(low) <= abs(high) else high)
-        if not self._is_judged:
+        if not self._is_checked:
             return None
         with self._lock:
             expected = self._expected_ms(self._clock.monotonic()) - self._clock.wall_ms()
@@ -168,9 +168,9 @@ class ClusterClock:
         reports.append((now_s, ahead_ms))
         offset_ms = self.offset_ms()
         if offset_ms is None:
-            self._tell_undecided(now_s)
+            self._log_undecided(now_s)
             return
-        self._tell_undecided_s = None
+        self._log_undecided_s = None
         is_trusted = abs(offset_ms) <= self._bound_ms
         if is_trusted != self._is_trusted:
             log: Callable[..., None] = logger.info if is_trusted else logger.error
@@ -181,22 +181,22 @@ class ClusterClock:
                 extra={"offset_ms": offset_ms, "bound_ms": self._bound_ms},
             )
         with self._lock:
-            self._is_judged = True
+            self._is_checked = True
             self._is_trusted = is_trusted
             # This also adopts a jump that the peers have confirmed, which `wall_ms` alone would never do.
             self._believed_ms = self._clock.wall_ms() + (0.0 if is_trusted else float(offset_ms))
             self._believed_at_s = self._clock.monotonic()
 
-    def _tell_undecided(self, now_s: float) -> None:
+    def _log_undecided(self, now_s: float) -> None:
         """Logs why this node does not lead, once the clocks have disagreed for longer than a report counts."""
         ahead_ms = {peer: round(offset) for peer, offset in sorted(self.peer_offsets_ms().items())}
         if 1 + len(ahead_ms) <= self._members // 2:
             # Too few nodes are running to elect a leader anyway.
-            self._tell_undecided_s = None
-        elif self._tell_undecided_s is None:
-            self._tell_undecided_s = now_s + REPORT_LIFE_S
-        elif now_s >= self._tell_undecided_s:
-            self._tell_undecided_s = now_s + TELL_UNDECIDED_EVERY_S
+            self._log_undecided_s = None
+        elif self._log_undecided_s is None:
+            self._log_undecided_s = now_s + REPORT_LIFE_S
+        elif now_s >= self._log_undecided_s:
+            self._log_undecided_s = now_s + LOG_UNDECIDED_EVERY_S
             logger.error(
                 "this node does not lead: the nodes' clocks differ, and no majority agrees on the time. "
                 "Correct them (check NTP on each machine), or start the nodes that are missing",

@@ -29,8 +29,8 @@ from raftsched.node.config import NodeConfig
 from raftsched.node.credentials.files import CredentialStatus
 from raftsched.node.disk_watch import measure_disk
 from raftsched.node.engine import LONGEST_WAIT_S, Engine
-from raftsched.node.outside import Outside
-from raftsched.node.readiness import HANGS_AFTER_S
+from raftsched.node.outside import EngineEnvironment
+from raftsched.node.readiness import STALLED_AFTER_S
 from raftsched.node.vitals import Vitals, vitals_of
 from raftsched.raft.background import ThreadBackground
 from raftsched.raft.tcp_peers import TcpPeers
@@ -44,11 +44,11 @@ logger = logging.getLogger(__name__)
 # The most calls taken from the inbox per round, so that the engine is stepped even under a flood of calls.
 CALLS_PER_ROUND = 256
 # The fraction of one CPU that a verification of the whole state and log may use.
-VERIFY_SHARE = 0.25
+VERIFY_CPU_FRACTION = 0.25
 # The interval at which the fallback status is refreshed. That status is served while the core thread is stalled.
 VIEW_EVERY_S = 1.0
 # While a call waits for the status or the vitals, it checks this often whether the core thread is stalled.
-HANG_LOOK_EVERY_S = 0.25
+STALL_CHECK_EVERY_S = 0.25
 T = TypeVar("T")
 OnChanged = Callable[[RaftschedError | None], None]
 
@@ -110,9 +110,9 @@ class Core:
         self._log_flushes = Series(DISK_BOUNDS_S)
         # Called on the event loop when this node becomes leader, and whenever the alert delivery queue changes while it
         # leads. It is not called unless an alert channel exists.
-        self.on_outbox: Callable[[], None] | None = None
+        self.on_delivery_queue_changed: Callable[[], None] | None = None
         # The version of the delivery queue in the last round; None if this node did not lead or had no channels.
-        self._outbox_version: int | None = None
+        self._delivery_queue_version: int | None = None
         # The callers of `committed`, as (index, future). Only the core thread touches the list.
         self._commit_waiters: list[tuple[int, asyncio.Future[None]]] = []
         self._thread = threading.Thread(target=self._run, name="raftsched-core", daemon=True)
@@ -167,17 +167,17 @@ class Core:
     ) -> None:
         """Proposes `command`, which costs `ops` operations to apply. `on_result` is called on the event loop."""
 
-        def hand_over(result: Result) -> None:
+        def pass_to_loop(result: Result) -> None:
             self.call_on_loop(partial(on_result, result))
 
-        self.post(lambda: self._engine.submit_for_caller(command, ops, hand_over, timeout_s=timeout_s))
+        self.post(lambda: self._engine.submit_for_caller(command, ops, pass_to_loop, timeout_s=timeout_s))
 
     async def submit(
         self,
         command: command_pb2.Command,
         ops: int = 1,
         timeout_s: float = 10.0,
-        look: Callable[[View, Result], None] | None = None,
+        on_applied: Callable[[View, Result], None] | None = None,
     ) -> Result:
         """Proposes `command`, and returns its result once this node has applied it. A failure is returned as Rejected.
 
@@ -186,16 +186,16 @@ class Core:
         """
         future: asyncio.Future[Result] = self._loop.create_future()
 
-        def answer(result: Result) -> None:
-            if look is not None and not isinstance(result, Rejected):
-                look(self.machine.view(), result)
+        def on_result(result: Result) -> None:
+            if on_applied is not None and not isinstance(result, Rejected):
+                on_applied(self.machine.view(), result)
             self.call_on_loop(partial(_resolve, future, result))
 
-        self.post(lambda: self._engine.submit_for_caller(command, ops, answer, timeout_s=timeout_s))
+        self.post(lambda: self._engine.submit_for_caller(command, ops, on_result, timeout_s=timeout_s))
         return await future
 
     async def submit_many(
-        self, commands: Sequence[command_pb2.Command], timeout_s: float, look: Callable[[View, Result], T]
+        self, commands: Sequence[command_pb2.Command], timeout_s: float, on_applied: Callable[[View, Result], T]
     ) -> Sequence[tuple[Result, T | None]]:
         """Like `submit` for each command.
 
@@ -204,17 +204,17 @@ class Core:
         if not commands:
             return []
         future: asyncio.Future[list[tuple[Result, T | None]]] = self._loop.create_future()
-        answers: dict[int, tuple[Result, T | None]] = {}
+        results: dict[int, tuple[Result, T | None]] = {}
 
-        def answer(number: int, result: Result) -> None:
-            found = None if isinstance(result, Rejected) else look(self.machine.view(), result)
-            answers[number] = result, found
-            if len(answers) == len(commands):
-                self.call_on_loop(partial(_resolve, future, [answers[position] for position in range(len(commands))]))
+        def on_result(number: int, result: Result) -> None:
+            found = None if isinstance(result, Rejected) else on_applied(self.machine.view(), result)
+            results[number] = result, found
+            if len(results) == len(commands):
+                self.call_on_loop(partial(_resolve, future, [results[position] for position in range(len(commands))]))
 
         def propose() -> None:
             for number, command in enumerate(commands):
-                self._engine.submit_for_caller(command, 1, partial(answer, number), timeout_s=timeout_s)
+                self._engine.submit_for_caller(command, 1, partial(on_result, number), timeout_s=timeout_s)
 
         self.post(propose)
         return await future
@@ -234,7 +234,7 @@ class Core:
             try:
                 self._engine.replica.read_barrier(done)
             except TooManyRequests as error:
-                self.call_on_loop(partial(_refuse, future, error))
+                self.call_on_loop(partial(_fail, future, error))
 
         self.post(ask)
         index = await future
@@ -266,11 +266,11 @@ class Core:
     @property
     def health(self) -> int:
         """The NodeHealth as of the core thread's last round, or STALLED if that round was too long ago."""
-        return cluster_pb2.NODE_HEALTH_STALLED if self._hangs else self._health
+        return cluster_pb2.NODE_HEALTH_STALLED if self._is_stalled else self._health
 
     @property
-    def _hangs(self) -> bool:
-        return self._engine.clock.monotonic() > self._round_s + LONGEST_WAIT_S + HANGS_AFTER_S
+    def _is_stalled(self) -> bool:
+        return self._engine.clock.monotonic() > self._round_s + LONGEST_WAIT_S + STALLED_AFTER_S
 
     def refusal_of_work(self) -> RaftschedError | None:
         """Returns the error with which new work is refused because disks are full, or None."""
@@ -292,23 +292,23 @@ class Core:
         If the core thread is stalled, returns the last saved view, flagged as such.
         """
         try:
-            return await self._look(self._engine.view)
+            return await self._call_on_core(self._engine.view)
         except NodeNotReady:
             return replace(self._view, health=cluster_pb2.NODE_HEALTH_STALLED, has_quorum=False, leader_id=None)
 
     async def vitals(self) -> Vitals:
         """Returns the measurements for this node's metrics. Raises NodeNotReady if the core thread is stalled."""
-        return await self._look(partial(vitals_of, self._engine, self._log_flushes))
+        return await self._call_on_core(partial(vitals_of, self._engine, self._log_flushes))
 
-    async def _look(self, find: Callable[[], T]) -> T:
+    async def _call_on_core(self, find: Callable[[], T]) -> T:
         """Runs `find` on the core thread, and returns its result. Raises NodeNotReady if that thread is stalled."""
         future: asyncio.Future[T] = self._loop.create_future()
-        if not self._hangs:
+        if not self._is_stalled:
             self.post(lambda: self.call_on_loop(partial(_resolve, future, find())))
         while not future.done():
-            if self._hangs:
+            if self._is_stalled:
                 raise NodeNotReady()
-            await asyncio.wait([future], timeout=HANG_LOOK_EVERY_S)
+            await asyncio.wait([future], timeout=STALL_CHECK_EVERY_S)
         return future.result()
 
     async def add_node(self, node_id: int, address: str, timeout_s: float) -> None:
@@ -327,7 +327,7 @@ class Core:
         future: asyncio.Future[None] = self._loop.create_future()
 
         def done(error: RaftschedError | None) -> None:
-            self.call_on_loop(partial(_resolve, future, None) if error is None else partial(_refuse, future, error))
+            self.call_on_loop(partial(_resolve, future, None) if error is None else partial(_fail, future, error))
 
         def begin() -> None:
             try:
@@ -402,7 +402,7 @@ class Core:
 
     def _open(self) -> None:
         wake = self._peers.wake
-        outside = Outside(
+        environment = EngineEnvironment(
             clock=SystemClock(),
             rng=random.Random(),
             transport=self._peers,
@@ -412,11 +412,11 @@ class Core:
             snapshot_background=ThreadBackground(wake, name="raftsched-snapshots"),
             listener=self,
             verify_background=ThreadBackground(wake, name="raftsched-verify"),
-            verify_share=VERIFY_SHARE,
+            verify_cpu_fraction=VERIFY_CPU_FRACTION,
             measure_disk=measure_disk,
             credential_status=self._credential_status,
         )
-        self._take_engine(Engine(self._config, outside))
+        self._take_engine(Engine(self._config, environment))
 
     def _take_engine(self, engine: Engine) -> None:
         self._engine, self._health, self._view = engine, engine.health, engine.view()
@@ -428,12 +428,12 @@ class Core:
         self._take_calls()
         self._wait_s = self._engine.step()
         self._leads = self._engine.replica.is_leader
-        self._answer_committed()
-        self._follow_health()
-        self._follow_outbox()
+        self._resolve_commit_waiters()
+        self._update_health()
+        self._notify_delivery_queue()
         self._flush_to_loop()
 
-    def _follow_health(self) -> None:
+    def _update_health(self) -> None:
         health = self._engine.health
         self._round_s = self._engine.clock.monotonic()
         if self._round_s >= self._view_s + VIEW_EVERY_S:
@@ -442,12 +442,12 @@ class Core:
             self._health = health
             self.call_on_loop(self._loop_side.health_changed)
 
-    def _follow_outbox(self) -> None:
+    def _notify_delivery_queue(self) -> None:
         book = self.machine.alerts
         version = book.delivery_queue_version if self._leads and book.channels else None
-        if version not in (None, self._outbox_version) and self.on_outbox is not None:
-            self.call_on_loop(self.on_outbox)
-        self._outbox_version = version
+        if version not in (None, self._delivery_queue_version) and self.on_delivery_queue_changed is not None:
+            self.call_on_loop(self.on_delivery_queue_changed)
+        self._delivery_queue_version = version
 
     def _take_calls(self) -> None:
         self._peers.wait(self._wait_s if self._inbox.empty() else 0.0)
@@ -457,7 +457,7 @@ class Core:
         except queue.Empty:
             pass
 
-    def _answer_committed(self) -> None:
+    def _resolve_commit_waiters(self) -> None:
         if not self._commit_waiters:
             return
         committed, applied = self.machine.committed_index, self.machine.applied_index
@@ -488,7 +488,7 @@ def _resolve(future: asyncio.Future[T], value: T) -> None:
         future.set_result(value)
 
 
-def _refuse(future: asyncio.Future[T], error: Exception) -> None:
+def _fail(future: asyncio.Future[T], error: Exception) -> None:
     if not future.done():
         future.set_exception(error)
 

@@ -24,7 +24,7 @@ def write(data_dir: Path, problem: str) -> None:
     sync_directory(data_dir)
 
 
-def refuse_if_there(data_dir: Path) -> None:
+def raise_if_present(data_dir: Path) -> None:
     """Raises StoreCorrupt, with the note's text, if the note exists."""
     note = data_dir / NAME
     if note.exists():

@@ -80,18 +80,18 @@ class DiskWatch:
         self._due_s = now_s
         self.reading: DiskReading | None = None
         # This node's usable bytes while its disk is low, and otherwise None.
-        self.little_room: int | None = None
+        self.low_space_bytes: int | None = None
         # The figures for the early warning, which begins well before the disk is low. None while there is plenty of
         # space.
         self.full_disk: DiskView | None = None
         # By peer: the monotonic time of its last report, and its usable bytes if its disk was low.
-        self._others: dict[int, tuple[float, int | None]] = {}
+        self._peer_reports: dict[int, tuple[float, int | None]] = {}
         # Why work is refused: the low nodes as (id, usable bytes), and the silent nodes. None while work is accepted.
         self._refused_for: tuple[list[tuple[int, int]], list[int]] | None = None
 
-    def reported(self, node_id: int, little_room: int | None, now_s: float) -> None:
+    def reported(self, node_id: int, low_space_bytes: int | None, now_s: float) -> None:
         """Records a peer's report: its usable bytes if its disk is low, and otherwise None."""
-        self._others[node_id] = now_s, little_room
+        self._peer_reports[node_id] = now_s, low_space_bytes
 
     def step(self, voters: Collection[int], now_s: float) -> bool:
         """Measures the disk about once a second, and updates the decision.
@@ -101,10 +101,10 @@ class DiskWatch:
         if self._measure is None or now_s < self._due_s:
             return False
         self._due_s = now_s + MEASURE_EVERY_S
-        was_short = self.little_room is not None
-        self._look(self._measure, now_s)
-        self._judge(voters, now_s)
-        return was_short != (self.little_room is not None)
+        was_short = self.low_space_bytes is not None
+        self._measure_disk(self._measure, now_s)
+        self._update_refusal(voters, now_s)
+        return was_short != (self.low_space_bytes is not None)
 
     def refusal(self) -> DisksNearlyFull | None:
         """Returns the error with which new work is refused, or None if it is accepted."""
@@ -124,7 +124,7 @@ class DiskWatch:
             room_bytes=",".join(str(room) for _, room in short),
         )
 
-    def _look(self, measure: Measure, now_s: float) -> None:
+    def _measure_disk(self, measure: Measure, now_s: float) -> None:
         try:
             usage, reusable = measure(self._store.path), self._store.reusable_bytes()
             ballast = self._relief.ballast_bytes if self._relief else 0
@@ -134,23 +134,23 @@ class DiskWatch:
         reserve = disk_room.default_reserve(usage.total) if self._reserve is None else self._reserve
         room = disk_room.room(usage.free, reusable + ballast)
         self.reading = DiskReading(usage.free, room, reserve)
-        is_short = disk_room.is_short(room, reserve, was_short=self.little_room is not None)
-        self.little_room = room if is_short else None
+        is_short = disk_room.is_short(room, reserve, was_short=self.low_space_bytes is not None)
+        self.low_space_bytes = room if is_short else None
         self.full_disk = DiskView(room, reserve) if disk_room.is_nearly_short(room, usage.total, reserve) else None
         if self._relief and self._relief.step(free=usage.free, reusable=reusable, reserve=reserve, now_s=now_s):
             self._due_s = now_s + RELEASE_EVERY_S
 
-    def _judge(self, voters: Collection[int], now_s: float) -> None:
+    def _update_refusal(self, voters: Collection[int], now_s: float) -> None:
         short: list[tuple[int, int]] = []
         silent: list[int] = []
         for node in sorted(voters):
-            heard_s, little_room = self._others.get(node, (self._started_s, None))
+            reported_s, low_space_bytes = self._peer_reports.get(node, (self._started_s, None))
             if node == self._node_id:
-                heard_s, little_room = now_s, self.little_room
-            if heard_s < now_s - SILENT_AFTER_S:
+                reported_s, low_space_bytes = now_s, self.low_space_bytes
+            if reported_s < now_s - SILENT_AFTER_S:
                 silent.append(node)
-            elif little_room is not None:
-                short.append((node, little_room))
+            elif low_space_bytes is not None:
+                short.append((node, low_space_bytes))
         would_be_left = len(voters) - len(silent) - len(short)
         is_refused = bool(short) and would_be_left < len(voters) // 2 + 1
         was_refused, self._refused_for = self._refused_for is not None, (short, silent) if is_refused else None

@@ -28,7 +28,7 @@ class DivergenceWatch:
         # By peer: whether the last comparison found equal digests.
         self._agrees: dict[int, bool] = {}
 
-    def follow_members(self, members: int, peers: Collection[int]) -> None:
+    def sync_members(self, members: int, peers: Collection[int]) -> None:
         """Sets the number of voters, and forgets all nodes but `peers`, the other voters."""
         self._members = members
         for known in (self._ahead, self._agrees):

@@ -22,14 +22,14 @@ from raftsched.model.levels import LEVEL_2
 from raftsched.node import damage_note
 from raftsched.node.alerts.alert_loop import AlertLoop
 from raftsched.node.chores import Chores
-from raftsched.node.clock_keeper import ClockKeeper
+from raftsched.node.clock_keeper import ClockRewinder
 from raftsched.node.cluster_clock import ClusterClock
 from raftsched.node.config import NodeConfig
 from raftsched.node.disk_relief import DiskRelief
 from raftsched.node.disk_watch import DiskWatch
 from raftsched.node.divergence import DivergenceWatch
 from raftsched.node.live_peers import LivePeers
-from raftsched.node.outside import Outside
+from raftsched.node.outside import EngineEnvironment
 from raftsched.node.peer_notes import PeerNotes
 from raftsched.node.readiness import Readiness
 from raftsched.node.reports import ReportSchedule
@@ -56,7 +56,7 @@ LONGEST_WAIT_S = 1.0
 # The cap on the worker credit in a report, so that any sum of credits fits into the message's field.
 MAX_REPORTED_CREDIT = 1 << 40
 # After this long without a leader, which is longer than an election takes, calls fail at once instead of waiting.
-LEADERLESS_PATIENCE_S = 4.0
+LEADERLESS_TIMEOUT_S = 4.0
 # The random bits in a process's first request number. Even with 2 ** 30 requests each, two processes of a node overlap
 # only once in 2 ** 31 times.
 REQUEST_BITS = 62
@@ -82,18 +82,18 @@ class Engine:
     _machine_type: Callable[..., Machine] = Machine
     _log_type: Callable[..., RaftLog] = RaftLog
 
-    def __init__(self, config: NodeConfig, outside: Outside) -> None:
+    def __init__(self, config: NodeConfig, environment: EngineEnvironment) -> None:
         self._config = config
-        self.clock = ClusterClock(outside.clock, members=len(config.peers))
-        self._transport = outside.transport
-        self._listener = outside.listener
-        self.credential_status = outside.credential_status
+        self.clock = ClusterClock(environment.clock, members=len(config.peers))
+        self._transport = environment.transport
+        self._listener = environment.listener
+        self.credential_status = environment.credential_status
         # Set by `drain` (a graceful stop), by `close`, and by `_diverge` (the state is corrupt or differs from the
         # peers').
         self._draining = False
         self._closing = False
         self._diverged = False
-        self._watch = DivergenceWatch(members=len(config.peers))
+        self._divergence = DivergenceWatch(members=len(config.peers))
         # The last applied index whose digest `_divergence` has seen. If the state is ever beyond it, a snapshot was
         # installed.
         self._watched_index = 0
@@ -108,10 +108,10 @@ class Engine:
         self._leader_seen: int | None = None
         self._leaderless_since_s = self.clock.monotonic()
         config.data_dir.mkdir(parents=True, exist_ok=True)
-        damage_note.refuse_if_there(config.data_dir)
+        damage_note.raise_if_present(config.data_dir)
         self.store = self._store_type(config.data_dir / "state")
         self.machine = self._machine_type(self.store, node_id=config.node_id)
-        self._log = self._log_type(config.data_dir / "log", background=outside.log_background)
+        self._log = self._log_type(config.data_dir / "log", background=environment.log_background)
         self.replica = Replica(
             RaftConfig(
                 node_id=config.node_id,
@@ -124,17 +124,17 @@ class Engine:
             ),
             log=self._log,
             machine=self.machine,
-            transport=outside.transport,
+            transport=environment.transport,
             clock=self.clock,
-            rng=outside.rng,
+            rng=environment.rng,
             on_effects=self._on_effects,
-            background=outside.snapshot_background,
+            background=environment.snapshot_background,
         )
         self.disk_watch = DiskWatch(
             node_id=config.node_id,
             store=self.store,
             reserve=config.disk_reserve_bytes,
-            measure=outside.measure_disk,
+            measure=environment.measure_disk,
             relief=DiskRelief(self.store, self.machine.commit),
             now_s=self.clock.monotonic(),
         )
@@ -145,8 +145,8 @@ class Engine:
             store=self.store,
             log=self._log,
             clock=self.clock,
-            background=outside.verify_background,
-            share=outside.verify_share,
+            background=environment.verify_background,
+            cpu_fraction=environment.verify_cpu_fraction,
         )
         self._verify_timer = VerifyTimer(
             every_ms=config.verify_every_ms,
@@ -155,10 +155,10 @@ class Engine:
             submit=self.submit,
             clock=self.clock,
         )
-        self._follow_clock()
+        self._update_may_lead()
         # Request numbers start at a random value, because a restart replays the entries of earlier processes, whose
         # results must not match this process's requests. The clock would be unsafe for this, since it can be set back.
-        first_request = 1 + outside.rng.getrandbits(REQUEST_BITS)
+        first_request = 1 + environment.rng.getrandbits(REQUEST_BITS)
         self._pending = PendingTable(node_id=config.node_id, first_request=first_request, propose=self.replica.propose)
         self.lease_loop = LeaseLoop(machine=self.machine, submit=self.submit, clock=self.clock)
         self._head_start = HeadStart(self.machine, self.submit, self.clock, self.lease_loop)
@@ -179,39 +179,39 @@ class Engine:
         )
         self._bulk_loop = BulkLoop(self.machine, self.submit, self.clock, refusal_of_work=self.disk_watch.refusal)
         self._upgrade = Upgrade(
-            replace(outside.release, holds=config.upgrade_hold),
+            replace(environment.release, holds=config.upgrade_hold),
             machine=self.machine,
             replica=self.replica,
-            transport=outside.transport,
+            transport=environment.transport,
             alarm_after_s=config.upgrade_alarm_after_ms / 1000,
         )
         self._alerts = AlertLoop(
             config, self.machine, self.submit, self.clock, self.view, self.disk_watch.refusal, self.credential_status
         )
         self._timings = TimingsLoop(self.machine, self.submit, first_batch=first_request)
-        self._clock_keeper = ClockKeeper(self.clock, self.machine, self.replica)
+        self._clock_rewinder = ClockRewinder(self.clock, self.machine, self.replica)
         self._reports = ReportSchedule(
-            config.node_id, leader=lambda: self.replica.leader_id, send_alone=outside.transport.send_report
+            config.node_id, leader=lambda: self.replica.leader_id, send_alone=environment.transport.send_report
         )
         self._readiness = Readiness(self.replica, self._log, self.machine)
         self._chores = Chores(self._do_chores)
         # The membership that the parts last received from `_sync_membership`.
         self._membership: Membership | None = None
-        self._follow_membership()
+        self._sync_membership()
         self._transport.report_for = self._report_for
         self._transport.on_report = self._on_report
 
     def step(self) -> float:
         """Does all work that is due, but applies at most one entry. Returns the seconds until the next step is due."""
         if not self._diverged:
-            self._look_for_damage()
+            self._check_for_corruption()
         if self._diverged:
             return LONGEST_WAIT_S
         proposals, applied_index = self._pending.proposals, self.machine.applied_index
         waits: list[float | None] = [self.replica.tick()]
-        self._follow_membership()
-        self._follow_snapshots()
-        self._follow_leadership()
+        self._sync_membership()
+        self._detect_snapshot()
+        self._sync_leadership()
         now_s = self.clock.monotonic()
         if not self._draining:
             waits += self._fire_loop.step(), self.lease_loop.step()
@@ -227,7 +227,7 @@ class Engine:
             self._reports.report_at_once()
         self._reports.send_overdue(now_s)
         self._transport.flush()
-        waits = [LONGEST_WAIT_S, self._upgrade.step(now_s), self._clock_keeper.step(now_s), self._alerts.step(now_s)]
+        waits = [LONGEST_WAIT_S, self._upgrade.step(now_s), self._clock_rewinder.step(now_s), self._alerts.step(now_s)]
         waits.append(self._readiness.step(now_s))
         self._timings.step(now_s, is_draining=self._draining)
         if self.replica.is_leader:
@@ -263,7 +263,7 @@ class Engine:
     @property
     def _is_leaderless(self) -> bool:
         """Whether there has been no leader for longer than an election takes."""
-        since_s = self.clock.monotonic() - LEADERLESS_PATIENCE_S
+        since_s = self.clock.monotonic() - LEADERLESS_TIMEOUT_S
         return self.replica.leader_id is None and self._leaderless_since_s < since_s
 
     def _on_report(self, node_id: int, data: bytes) -> None:
@@ -279,13 +279,13 @@ class Engine:
         self._peers.reported(
             node_id, credit=report.worker_credit, applied_index=report.applied_index, own_index=own_index, now_s=now_s
         )
-        self.disk_watch.reported(node_id, report.little_room if report.HasField("low_space_bytes") else None, now_s)
-        self._judge_clock(node_id, report.wall_ms)
-        self._watch.reported(node_id, report.applied_index, report.state_digest)
+        self.disk_watch.reported(node_id, report.low_space_bytes if report.HasField("low_space_bytes") else None, now_s)
+        self._on_peer_clock(node_id, report.wall_ms)
+        self._divergence.reported(node_id, report.applied_index, report.state_digest)
         if report.HasField("verified"):
             self._verifications.reported(node_id, report.verified)
-        if not self._diverged and self._watch.is_diverged(self.replica.leader_id):
-            others = ", ".join(map(str, self._watch.differs_from()))
+        if not self._diverged and self._divergence.is_diverged(self.replica.leader_id):
+            others = ", ".join(map(str, self._divergence.differs_from()))
             self._diverge(f"this node's state differs from that of the nodes {others}")
 
     def drain(self) -> None:
@@ -312,14 +312,14 @@ class Engine:
 
     def _on_effects(self, effects: Effects) -> None:
         self._watched_index = self.machine.applied_index
-        self._watch.applied(self._watched_index, self.machine.digest)
+        self._divergence.applied(self._watched_index, self.machine.digest)
         if effects.verify:
             self._verifications.start()
         for request, result in effects.results:
             # Only this process's duplicates are undone. A lease taken by an earlier process of this node may have
             # reached a worker, and that worker's heartbeats show whether it did.
             if not self._pending.resolve(request, result) and self._pending.is_of_this_process(request):
-                self._give_back_orphan(result)
+                self._undo_orphan(result)
         if effects.results and not self._pending.is_of_this_process(effects.results[-1][0]):
             # This entry has commands of an earlier process of this node, which may already have proposed the timings
             # measured for them. They are discarded, so that they are not counted twice.
@@ -332,7 +332,7 @@ class Engine:
         for session in effects.sessions_ended:
             self._listener.session_ended(session)
 
-    def _give_back_orphan(self, result: Result) -> None:
+    def _undo_orphan(self, result: Result) -> None:
         """Undoes a result that nobody waits for, because its command was applied twice or timed out: releases the
         lease, or closes the session.
         """
@@ -342,26 +342,26 @@ class Engine:
             close = command_pb2.CloseSession(session=result.session)
             self.submit(command_pb2.Command(close_session=close), 1, lambda _result: None)
 
-    def _follow_membership(self) -> None:
+    def _sync_membership(self) -> None:
         membership = self.replica.membership
         if membership is self._membership:
             return
         self._membership = membership
         peers = membership.voters - {self._config.node_id}
-        for follower in (self.clock, self._watch):
-            follower.follow_members(len(membership.voters), peers)
-        self._follow_clock()
-        self._peers.follow_members(peers)
-        self._reports.follow_members(membership.members)
+        for part in (self.clock, self._divergence):
+            part.sync_members(len(membership.voters), peers)
+        self._update_may_lead()
+        self._peers.sync_members(peers)
+        self._reports.sync_members(membership.members)
         self._duties.review_now()
 
-    def _follow_snapshots(self) -> None:
+    def _detect_snapshot(self) -> None:
         if self.machine.applied_index > self._watched_index:
             # A snapshot brought the state to this index, so the earlier digests do not describe it.
             self._watched_index = self.machine.applied_index
-            self._watch.restarted_from_snapshot()
+            self._divergence.restarted_from_snapshot()
 
-    def _follow_leadership(self) -> None:
+    def _sync_leadership(self) -> None:
         is_leader, leader = self.replica.is_leader, self.replica.leader_id
         if is_leader and not self._was_leader:
             self._duties.lead(self.replica.term)
@@ -390,24 +390,24 @@ class Engine:
             verified=self._verified,
             http_url=self._config.http.url if self.machine.level >= LEVEL_2 else "",
             health=self.health if self.machine.level >= LEVEL_2 else 0,
-            little_room=self.disk_watch.little_room,
+            low_space_bytes=self.disk_watch.low_space_bytes,
         ).SerializeToString()
 
-    def _follow_clock(self) -> None:
+    def _update_may_lead(self) -> None:
         """Lets the replica campaign only if this machine's clock is trusted, or as a last resort."""
         self.replica.may_lead = self.clock.may_lead
         # A node that leads as a last resort stamps entries with the peers' time, which it must therefore know.
         # `_on_peer_clock` soon makes it transfer the leadership.
-        self.replica.may_stand_in = self.clock.is_judged
+        self.replica.may_lead_as_last_resort = self.clock.is_checked
 
-    def _judge_clock(self, node_id: int, wall_ms: int) -> None:
+    def _on_peer_clock(self, node_id: int, wall_ms: int) -> None:
         """Records a peer's wall clock. A leader whose own clock turns out to be wrong gives up its leadership."""
         self.clock.reported(node_id, wall_ms)
-        self._follow_clock()
+        self._update_may_lead()
         if self.replica.is_leader and not self.clock.is_trusted and not self.replica.transfer_leadership(None):
             self.replica.step_down()
 
-    def _look_for_damage(self) -> None:
+    def _check_for_corruption(self) -> None:
         """Stops serving if a verification, or a reader on another thread, has found corruption."""
         self._verifications.poll()
         verified = self._verifications.report()
@@ -470,7 +470,7 @@ class Engine:
             cluster_id=self._config.cluster_id,
             version=VERSION,
             level=self._upgrade.view(self.clock.monotonic()),
-            clock=self._clock_keeper.view(),
+            clock=self._clock_rewinder.view(),
             is_cut_off=replica.has_joined and self._is_leaderless,
             dead_letter_quota=self._config.retention.dead_letter_quota,
             full_disk=self.disk_watch.full_disk,

@@ -68,8 +68,8 @@ def origin_of(url: str) -> str:
     if not re.fullmatch(r"https?://([\w.-]+|\[[\w:.%]+\])(:[0-9]+)?/?", url, re.IGNORECASE | re.ASCII):
         raise ValueError(f"{url!r} must be a URL without a path, such as https://node-1.example.com:8100")
     parts = urlsplit(url.lower())
-    authority = parts.netloc.rpartition(":")[0] if parts.port == _USUAL_PORTS[parts.scheme] else parts.netloc
-    return f"{parts.scheme}://{authority}"
+    netloc = parts.netloc.rpartition(":")[0] if parts.port == _USUAL_PORTS[parts.scheme] else parts.netloc
+    return f"{parts.scheme}://{netloc}"
 
 
 def is_loopback(host: str) -> bool:

@@ -17,7 +17,7 @@ class _Peer:
     # The credit of the peer's workers (how many executions they hold or would take), and when the peer last reported
     # it.
     credit: int
-    heard_s: float
+    reported_s: float
     # The last time at which the peer reported that it had reached `expected_index`. At that moment, `expected_index`
     # was raised to this node's own applied index.
     kept_up_s: float
@@ -38,7 +38,7 @@ class LivePeers:
         else:
             self._peers[node_id] = _Peer(credit, now_s, before.kept_up_s, before.expected_index)
 
-    def follow_members(self, peers: Set[int]) -> None:
+    def sync_members(self, peers: Set[int]) -> None:
         for gone in self._peers.keys() - peers:
             del self._peers[gone]
 
@@ -52,5 +52,5 @@ class LivePeers:
         return {
             node_id: peer.credit
             for node_id, peer in self._peers.items()
-            if peer.heard_s > since_s and peer.kept_up_s > now_s - BEHIND_AFTER_S and keeps_up(node_id, since_s)
+            if peer.reported_s > since_s and peer.kept_up_s > now_s - BEHIND_AFTER_S and keeps_up(node_id, since_s)
         }

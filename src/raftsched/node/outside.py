@@ -29,7 +29,7 @@ class Listener(Protocol):
 
 
 @dataclass(frozen=True, slots=True)
-class Outside:
+class EngineEnvironment:
     """An engine's time, randomness, network and threads.
 
     Each `Background` runs blocking work on a thread, or inline.
@@ -43,7 +43,7 @@ class Outside:
     listener: Listener
     # Runs the scan of a verification, which may work for this fraction of the time.
     verify_background: Background = field(default_factory=InlineBackground)
-    verify_share: float = 1.0
+    verify_cpu_fraction: float = 1.0
     # Measures the node's disk. None: the disk is never considered low.
     measure_disk: Measure | None = None
     release: Release = field(default=Release(VERSION))

@@ -12,7 +12,7 @@ SILENT_AFTER_S = 3 * BETWEEN_FOLLOWERS_EVERY_S
 
 
 class _Note(NamedTuple):
-    heard_s: float
+    reported_s: float
     http_url: str = ""
     health: int = 0
 
@@ -24,7 +24,7 @@ class PeerNotes:
         self._node_id = node_id
         self._notes = {node_id: _Note(float("inf"), http_url)}
         # Stands in for a member that has never reported. Its silence is measured from this node's start.
-        self._unheard = _Note(now_s)
+        self._never_reported = _Note(now_s)
 
     def reported(self, node_id: int, report: report_pb2.NodeReport, now_s: float) -> None:
         self._notes[node_id] = _Note(now_s, report.http_url, report.health)
@@ -42,8 +42,8 @@ class PeerNotes:
                 is_voter=member.is_voter,
                 http_url=note.http_url,
                 health=note.health,
-                is_silent=now_s - note.heard_s > SILENT_AFTER_S,
+                is_silent=now_s - note.reported_s > SILENT_AFTER_S,
             )
             for node_id, member in replica.membership.members.items()
-            for note in [self._notes.get(node_id, self._unheard)]
+            for note in [self._notes.get(node_id, self._never_reported)]
         )

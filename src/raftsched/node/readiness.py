@@ -18,7 +18,7 @@ from raftsched.v1 import cluster_pb2
 logger = logging.getLogger(__name__)
 
 # A log flush, or an iteration of the core thread's loop, that takes longer than this counts as stalled.
-HANGS_AFTER_S = 3.0
+STALLED_AFTER_S = 3.0
 # A ready node probes again after this time, if more entries have been committed since.
 READ_EVERY_S = 3.0
 # After a failed probe, this many in a row must succeed, so that a borderline node does not flap.
@@ -35,17 +35,17 @@ class Readiness:
         self._replica, self._log, self._machine = replica, log, machine
         # Whether a probe is in flight, whether the current flush is stalled, and whether the last probe failed while
         # committed entries were not on this disk.
-        self._is_reading = self._disk_hangs = self._disk_lags = False
+        self._is_reading = self._is_disk_stalled = self._is_disk_lagging = False
         # The number of probes that must still succeed before the node is ready.
-        self._reads_owed = 1
+        self._probes_needed = 1
         # The index of the probe that made the node ready. Readers see that index only once the state is committed.
         self._caught_up_index = 0
         # The commit index that was known when the last probe began, and the earliest time for the next periodic probe.
         self._read_commit, self._read_at_s = 0, -math.inf
         # The ticket of the flush that was in flight at the last step (0: none), and the time from which it counts as
         # stalled.
-        self._flush, self._hangs_at_s = 0, math.inf
-        self._stepped_s = self._handed_over_s = -math.inf
+        self._flush, self._stalled_at_s = 0, math.inf
+        self._stepped_s = self._transferred_s = -math.inf
 
     @property
     def health(self) -> int:
@@ -53,13 +53,13 @@ class Readiness:
         replica = self._replica
         if not replica.is_member:
             return cluster_pb2.NODE_HEALTH_NOT_A_MEMBER
-        if self._disk_hangs:
+        if self._is_disk_stalled:
             return cluster_pb2.NODE_HEALTH_STALLED
         if not replica.has_joined and replica.leader_id is not None:
             return cluster_pb2.NODE_HEALTH_JOINING
         if not replica.has_quorum:
             return cluster_pb2.NODE_HEALTH_NO_QUORUM
-        if self._reads_owed or self._machine.committed_index < self._caught_up_index:
+        if self._probes_needed or self._machine.committed_index < self._caught_up_index:
             return cluster_pb2.NODE_HEALTH_BEHIND
         return cluster_pb2.NODE_HEALTH_SERVING
 
@@ -70,36 +70,36 @@ class Readiness:
         """
         # A process that was suspended finds old messages in its sockets, which look like an idle leader. So it must
         # probe again.
-        if not self._replica.has_quorum or now_s > self._stepped_s + HANGS_AFTER_S:
-            self._reads_owed = max(self._reads_owed, 1)
+        if not self._replica.has_quorum or now_s > self._stepped_s + STALLED_AFTER_S:
+            self._probes_needed = max(self._probes_needed, 1)
         self._stepped_s = now_s
         self._watch_disk(now_s)
-        hands_over, reads = self._hand_over(now_s), self._read(now_s)
-        return 0.0 if hands_over or reads else None
+        has_transferred, reads = self._transfer_leadership(now_s), self._read(now_s)
+        return 0.0 if has_transferred or reads else None
 
     def _watch_disk(self, now_s: float) -> None:
         if (flush := self._log.flushing_ticket) != self._flush:
-            self._flush, self._hangs_at_s = flush, now_s + HANGS_AFTER_S if flush else math.inf
-        if self._disk_hangs != (now_s >= self._hangs_at_s):
-            self._disk_hangs = not self._disk_hangs
-            if self._disk_hangs:
-                logger.error("the disk is stalled: a log flush has not finished", extra={"after_s": HANGS_AFTER_S})
+            self._flush, self._stalled_at_s = flush, now_s + STALLED_AFTER_S if flush else math.inf
+        if self._is_disk_stalled != (now_s >= self._stalled_at_s):
+            self._is_disk_stalled = not self._is_disk_stalled
+            if self._is_disk_stalled:
+                logger.error("the disk is stalled: a log flush has not finished", extra={"after_s": STALLED_AFTER_S})
             else:
                 logger.info("the disk responds again")
 
-    def _hand_over(self, now_s: float) -> bool:
+    def _transfer_leadership(self, now_s: float) -> bool:
         replica = self._replica
         # A leadership transfer blocks proposals, so a failed one is not repeated at once.
-        if not (self._disk_hangs or self._disk_lags) or now_s < self._handed_over_s + HANGS_AFTER_S:
+        if not (self._is_disk_stalled or self._is_disk_lagging) or now_s < self._transferred_s + STALLED_AFTER_S:
             return False
-        self._handed_over_s = now_s
+        self._transferred_s = now_s
         return replica.is_leader and replica.has_quorum_without_self and replica.transfer_leadership(None)
 
     def _read(self, now_s: float) -> bool:
         replica = self._replica
         commit_index = max(replica.commit_index, replica.seen_commit_index)
-        has_news = commit_index > self._read_commit and now_s >= self._read_at_s
-        if self._is_reading or not (self._reads_owed or has_news) or not replica.has_quorum:
+        has_new_commits = commit_index > self._read_commit and now_s >= self._read_at_s
+        if self._is_reading or not (self._probes_needed or has_new_commits) or not replica.has_quorum:
             return False
         # If too many reads are waiting, the health stays unchanged, and the next step tries again.
         with suppress(TooManyRequests):
@@ -109,12 +109,12 @@ class Readiness:
 
     def _on_read(self, index: int | None) -> None:
         self._is_reading = False
-        self._disk_lags = index is None and self._log.durable_index < self._read_commit
+        self._is_disk_lagging = index is None and self._log.durable_index < self._read_commit
         if index is None:
-            if not self._reads_owed:
+            if not self._probes_needed:
                 logger.warning("this node does not keep up with the cluster, and is not ready until it does")
-            self._reads_owed = READS_AFTER_FAILURE
-        elif self._reads_owed:
-            self._reads_owed -= 1
+            self._probes_needed = READS_AFTER_FAILURE
+        elif self._probes_needed:
+            self._probes_needed -= 1
             self._caught_up_index = index
             self._replica.request_commit()

@@ -56,7 +56,7 @@ def examine(data_dir: Path) -> Findings:
     """
     log, state = _problem(_read_log, data_dir / LOG), _problem(_read_state, data_dir / STATE)
     # If the log is corrupt, the corruption note is taken to be about the log, and not reported for the state.
-    return Findings(log, state or ("" if log else _noted(data_dir)))
+    return Findings(log, state or ("" if log else _read_note(data_dir)))
 
 
 def set_aside(data_dir: Path, *, everything: bool) -> Repaired:
@@ -101,10 +101,10 @@ def _problem(read: Callable[[Path], None], directory: Path) -> str:
     return ""
 
 
-def _noted(data_dir: Path) -> str:
+def _read_note(data_dir: Path) -> str:
     """Returns the message of the corruption note, or "" if there is no note."""
     try:
-        damage_note.refuse_if_there(data_dir)
+        damage_note.raise_if_present(data_dir)
     except StoreCorrupt as error:
         return error.message
     return ""

@@ -14,7 +14,7 @@ BETWEEN_FOLLOWERS_EVERY_S = 2.0
 # peers'.
 WITHOUT_LEADER_EVERY_S = 0.1
 # A due report waits this long for another message to the same node, and is then sent alone.
-PATIENCE_S = 0.5
+PIGGYBACK_WAIT_S = 0.5
 
 _AT_ONCE_S = float("-inf")
 
@@ -29,7 +29,7 @@ class ReportSchedule:
         self._send_alone = send_alone
         self._due_s: dict[int, float] = {}
 
-    def follow_members(self, members: Iterable[int]) -> None:
+    def sync_members(self, members: Iterable[int]) -> None:
         others = sorted(member for member in members if member != self._node_id)
         self._due_s = {member: self._due_s.get(member, _AT_ONCE_S) for member in others}
 
@@ -51,17 +51,17 @@ class ReportSchedule:
         if self.next_overdue_s > now_s:
             return
         for member, due_s in self._due_s.items():
-            if due_s + self._patience_s <= now_s and not self._send_alone(member):
+            if due_s + self._piggyback_wait_s <= now_s and not self._send_alone(member):
                 self._due_s[member] = now_s + self._every_s(member)
 
     @property
     def next_overdue_s(self) -> float:
         """The time at which the next report must be sent alone, unless another message carries it first."""
-        return min(self._due_s.values(), default=float("inf")) + self._patience_s
+        return min(self._due_s.values(), default=float("inf")) + self._piggyback_wait_s
 
     @property
-    def _patience_s(self) -> float:
-        return PATIENCE_S if self._leader() is not None else 0.0
+    def _piggyback_wait_s(self) -> float:
+        return PIGGYBACK_WAIT_S if self._leader() is not None else 0.0
 
     def _every_s(self, member: int) -> float:
         leader = self._leader()

@@ -28,7 +28,7 @@ from raftsched.store.records.feed_rows import META_FEED, FeedHead
 # than any cluster writes. Nodes that are restored in different periods get different indexes, and the node with the
 # highest sends the others a snapshot.
 _PERIOD_S = 256
-_ENTRIES_A_PERIOD = 1 << 20
+_ENTRIES_PER_PERIOD = 1 << 20
 # If the clock is behind the backup, the index jumps by this instead, past any entries that the old cluster wrote since.
 _INDEX_LEAP = 1 << 32
 
@@ -56,7 +56,7 @@ def restore(backup: Path, data_dir: Path, owner: Identity, read: Read | None = N
             file.flush()
             os.fsync(file.fileno())
         try:
-            _make_new(staged, header, backup)
+            _prepare_state(staged, header, backup)
         except lmdb.Error as error:
             raise unusable(staged, error) from error
         sync_directory(staged)
@@ -76,7 +76,7 @@ def restore(backup: Path, data_dir: Path, owner: Identity, read: Read | None = N
 
 def _new_index(old: int) -> int:
     """Returns the new cluster's first index, given the backup's index `old`."""
-    by_time = int(time.time()) // _PERIOD_S * _ENTRIES_A_PERIOD
+    by_time = int(time.time()) // _PERIOD_S * _ENTRIES_PER_PERIOD
     return by_time if by_time > old else old + _INDEX_LEAP
 
 
@@ -87,7 +87,7 @@ def _clear(data_dir: Path) -> None:
     shutil.rmtree(data_dir / RESTORING)
 
 
-def _make_new(directory: Path, header: BackupHeader, backup: Path) -> None:
+def _prepare_state(directory: Path, header: BackupHeader, backup: Path) -> None:
     """Verifies the staged state, removes the old cluster's membership and shard assignments, and raises the index."""
     data = directory / "data.mdb"
     check_structure(data, max_bytes=None)

@@ -46,23 +46,23 @@ class Upgrade:
         Returns 0.0 if it did, since a step is then due, and otherwise None.
         """
         if self._machine.level != self._level:
-            self._follow_level()
+            self._on_level_changed()
         if self._level >= self._own.highest:
             return None
-        following, releases = self._level + 1, self._releases()
+        next_level, releases = self._level + 1, self._releases()
         self._behind_since_s = {
             member: self._behind_since_s.get(member, now_s)
             for member, release in releases.items()
-            if release is None or release.highest < following
+            if release is None or release.highest < next_level
         }
         if self._behind_since_s or any(release.holds for release in releases.values() if release):
             return None
-        if self._proposed == (self._replica.term, following) or not self._leads_all(now_s):
+        if self._proposed == (self._replica.term, next_level) or not self._leads_all_members(now_s):
             return None
-        set_level = command_pb2.SetLevel(level=following, release=levels.RELEASE_OF_LEVEL[following])
+        set_level = command_pb2.SetLevel(level=next_level, release=levels.RELEASE_OF_LEVEL[next_level])
         if not self._replica.append_level(command_pb2.Command(set_level=set_level).SerializeToString()):
             return None
-        self._proposed = (self._replica.term, following)
+        self._proposed = (self._replica.term, next_level)
         return 0.0
 
     def view(self, now_s: float) -> LevelView:
@@ -85,7 +85,7 @@ class Upgrade:
                     )
         return LevelView(self._level, self._own.highest, releases, tuple(obstacles), tuple(alarms))
 
-    def _follow_level(self) -> None:
+    def _on_level_changed(self) -> None:
         self._level = self._machine.level
         self._behind_since_s = {}
         self._transport.set_release(self._own.at_level(self._level))
@@ -99,7 +99,7 @@ class Upgrade:
         known = {**self._transport.peer_releases, self._replica.node_id: self._own}
         return {member: known.get(member) for member in self._replica.membership.members}
 
-    def _leads_all(self, now_s: float) -> bool:
+    def _leads_all_members(self, now_s: float) -> bool:
         """Whether this node leads, and every other member has responded recently and needs no snapshot."""
         replica = self._replica
         others = replica.membership.members.keys() - {replica.node_id}

@@ -30,7 +30,7 @@ logger = logging.getLogger(__name__)
 # The scan works for this long at a time, and then sleeps to stay within its CPU fraction.
 STRETCH_S = 0.005
 _UNDECIDED = (cluster_pb2.VERIFICATION_STATE_RUNNING, cluster_pb2.VERIFICATION_STATE_ALONE)
-_DAMAGED = (cluster_pb2.VERIFICATION_STATE_DAMAGED, cluster_pb2.VERIFICATION_STATE_DIFFERS)
+_CORRUPT = (cluster_pb2.VERIFICATION_STATE_DAMAGED, cluster_pb2.VERIFICATION_STATE_DIFFERS)
 
 
 class _CancelledError(Exception):
@@ -40,7 +40,7 @@ class _CancelledError(Exception):
 
 
 @dataclass(frozen=True, slots=True)
-class _Found:
+class _ScanResult:
     content_hash: bytes
     rows: int
     log_entries: int
@@ -58,7 +58,7 @@ class _Check:
     began_s: float
     cancelled: threading.Event = field(default_factory=threading.Event)
     state: int = cluster_pb2.VERIFICATION_STATE_RUNNING
-    found: _Found | None = None
+    result: _ScanResult | None = None
     duration_ms: int = 0
     problem: str = ""
     same: tuple[int, ...] = ()
@@ -82,7 +82,7 @@ class Verifications:
         log: RaftLog,
         clock: Clock,
         background: Background,
-        share: float,
+        cpu_fraction: float,
     ) -> None:
         """`members` returns the nodes whose majority decides.
 
@@ -95,7 +95,7 @@ class Verifications:
         self._log = log
         self._clock = clock
         self._background = background
-        self._share = share
+        self._cpu_fraction = cpu_fraction
         self._check: _Check | None = None
         # The open read views: that of the running scan, and those of scans that wait for a cancelled one to end.
         self._held: list[DetachedView] = []
@@ -111,9 +111,9 @@ class Verifications:
         logger.info("verifying state and log", extra={"index": check.index})
         held = self._store.open_detached_view()
         self._held.append(held)
-        pace = _Pace(check.cancelled, held, self._share, self._store.path)
+        throttle = _Throttle(check.cancelled, held, self._cpu_fraction, self._store.path)
         self._background.submit(
-            partial(_read, held, self._store.path, self._log, pace), partial(self._finished, check, held)
+            partial(_scan, held, self._store.path, self._log, throttle), partial(self._finished, check, held)
         )
 
     def poll(self) -> None:
@@ -123,13 +123,13 @@ class Verifications:
     def reported(self, peer: int, verified: report_pb2.Verified) -> None:
         """Records a peer's hash, and compares it with this node's."""
         self._peers[peer] = (verified.index, verified.content_hash)
-        self._judge()
+        self._compare_hashes()
 
     def report(self) -> report_pb2.Verified | None:
         """Returns this node's hash for its peers, or None unless the newest scan has succeeded."""
-        if self._check is None or self._check.found is None:
+        if self._check is None or self._check.result is None:
             return None
-        return report_pb2.Verified(index=self._check.index, content_hash=self._check.found.content_hash)
+        return report_pb2.Verified(index=self._check.index, content_hash=self._check.result.content_hash)
 
     @property
     def began_s(self) -> float | None:
@@ -139,19 +139,19 @@ class Verifications:
     @property
     def problem(self) -> str:
         """The corruption for which this node must stop serving, or "" if none was found."""
-        return self._check.problem if self._check is not None and self._check.state in _DAMAGED else ""
+        return self._check.problem if self._check is not None and self._check.state in _CORRUPT else ""
 
     def view(self) -> VerificationView | None:
         check = self._check
         if check is None:
             return None
-        found = check.found or _Found(b"", 0, 0)
+        result = check.result or _ScanResult(b"", 0, 0)
         return VerificationView(
             index=check.index,
             state=check.state,
-            content_hash=found.content_hash.hex(),
-            state_rows=found.rows,
-            log_entries=found.log_entries,
+            content_hash=result.content_hash.hex(),
+            state_rows=result.rows,
+            log_entries=result.log_entries,
             duration_ms=check.duration_ms,
             problem=check.problem,
             same=check.same,
@@ -166,7 +166,7 @@ class Verifications:
         for held in self._held:
             held.close()
 
-    def _finished(self, check: _Check, held: DetachedView, found: _Found | None, error: Exception | None) -> None:
+    def _finished(self, check: _Check, held: DetachedView, result: _ScanResult | None, error: Exception | None) -> None:
         held.close()
         self._held.remove(held)
         check.duration_ms = round((self._clock.monotonic() - check.began_s) * 1000)
@@ -177,27 +177,27 @@ class Verifications:
         elif error is not None:
             raise error
         else:
-            check.found = found
+            check.result = result
         if check.state == cluster_pb2.VERIFICATION_STATE_CANCELLED and check.problem:
             logger.warning("aborted the verification of state and log: %s", check.problem, extra={"index": check.index})
         elif check is self._check:
-            self._judge()
+            self._compare_hashes()
             logger.info("verified state and log", extra={"index": check.index, "duration_ms": check.duration_ms})
 
-    def _judge(self) -> None:
+    def _compare_hashes(self) -> None:
         """Compares the hashes of the newest verification, and sets its verdict once a majority agrees."""
         check = self._check
-        if check is None or check.found is None:
+        if check is None or check.result is None:
             return
-        hashes = {peer: told for peer, (index, told) in self._peers.items() if index == check.index}
-        hashes[self._node_id] = own = check.found.content_hash
-        check.same = tuple(sorted({*check.same, *(peer for peer, told in hashes.items() if told == own)}))
-        check.other = tuple(sorted({*check.other, *(peer for peer, told in hashes.items() if told != own)}))
+        hashes = {peer: content for peer, (index, content) in self._peers.items() if index == check.index}
+        hashes[self._node_id] = own = check.result.content_hash
+        check.same = tuple(sorted({*check.same, *(peer for peer, content in hashes.items() if content == own)}))
+        check.other = tuple(sorted({*check.other, *(peer for peer, content in hashes.items() if content != own)}))
         # A majority's verdict is final, even when the peers later report a newer verification.
         if check.state not in _UNDECIDED:
             return
         members = self._members()
-        votes = Counter(told for peer, told in hashes.items() if peer in members)
+        votes = Counter(content for peer, content in hashes.items() if peer in members)
         # `votes` is empty if this node is a learner and has no hash from a voter yet.
         winner, count = max(votes.items(), key=lambda vote: vote[1], default=(own, 0))
         # Less than a majority decides nothing: of two nodes that differ, either may be the corrupt one.
@@ -212,17 +212,17 @@ class Verifications:
             )
 
 
-class _Pace:
+class _Throttle:
     """The callback that the scan calls regularly. It sleeps to throttle the scan, and raises to abort a cancelled one.
 
     It also aborts the scan once half of the disk's free space is used up. LMDB reuses no page while a read view is
     open, so a large and busy state could fill the disks of all nodes at the same time.
     """
 
-    def __init__(self, cancelled: threading.Event, held: DetachedView, share: float, directory: Path) -> None:
+    def __init__(self, cancelled: threading.Event, held: DetachedView, cpu_fraction: float, directory: Path) -> None:
         self._cancelled = cancelled
         self._held = held
-        self._rest_per_work = 1 / share - 1
+        self._rest_per_work = 1 / cpu_fraction - 1
         self._since_s = time.monotonic()
         self._directory = directory
         self._must_stay_free = shutil.disk_usage(directory).free // 2
@@ -239,12 +239,12 @@ class _Pace:
             raise _CancelledError(f"half of the disk's free space was used up meanwhile, {free >> 20} MiB are left")
 
 
-def _read(held: DetachedView, state: Path, log: RaftLog, pace: _Pace) -> _Found:
+def _scan(held: DetachedView, state: Path, log: RaftLog, throttle: _Throttle) -> _ScanResult:
     """Hashes the state and checks the log, in the background. The state's view is closed before the log is read."""
     try:
-        digest, rows = content_hash(held.view, pace)
+        digest, rows = content_hash(held.view, throttle)
     except CORRUPTION_ERRORS as error:
         raise StoreCorrupt(f"{state / 'data.mdb'} is corrupt: {error}") from error
     finally:
         held.close()
-    return _Found(digest, rows, log.check(pace))
+    return _ScanResult(digest, rows, log.check(throttle))

@@ -9,7 +9,7 @@ from raftsched.state.machine import Machine
 from raftsched.state.results import Result
 from raftsched.v1 import cluster_pb2
 
-LOOK_EVERY_S = 1.0
+CHECK_EVERY_S = 1.0
 # The interval is at least this many times the duration of the leader's last verification. A new verification cancels a
 # running one, and slower nodes need time to finish.
 DURATIONS_BETWEEN = 3
@@ -26,17 +26,17 @@ class VerifyTimer:
         self._verifications = verifications
         self._submit = submit
         self._clock = clock
-        self._started_s = self._look_at_s = clock.monotonic()
+        self._started_s = self._check_at_s = clock.monotonic()
 
     def step(self, now_s: float) -> None:
-        if not self._every_ms or now_s < self._look_at_s:
+        if not self._every_ms or now_s < self._check_at_s:
             return
-        self._look_at_s = now_s + LOOK_EVERY_S
+        self._check_at_s = now_s + CHECK_EVERY_S
         newest = self._verifications.view()
         if newest is not None and newest.state == cluster_pb2.VERIFICATION_STATE_RUNNING:
             return
         if self._elapsed_ms(now_s) >= max(self._every_ms, DURATIONS_BETWEEN * newest.duration_ms if newest else 0):
-            self._look_at_s = float("inf")
+            self._check_at_s = float("inf")
             self._submit(command_pb2.Command(verify=command_pb2.Verify()), 1, self._on_result)
 
     def _elapsed_ms(self, now_s: float) -> float:
@@ -51,4 +51,4 @@ class VerifyTimer:
         return 1000 * (now_s - (self._verifications.began_s or self._started_s))
 
     def _on_result(self, _result: Result) -> None:
-        self._look_at_s = self._clock.monotonic() + LOOK_EVERY_S
+        self._check_at_s = self._clock.monotonic() + CHECK_EVERY_S

@@ -47,7 +47,7 @@ class Elections:
         self._has_logged_missing_members = False
         # The engine sets these two through the `Replica` properties of the same names, which explain them.
         self.may_lead = True
-        self.may_stand_in = False
+        self.may_lead_as_last_resort = False
         # Whether a candidate with a log behind this node's has asked for a vote, since the last election timeout and
         # while no leader is known. That candidate may be unable to win without this node's entries.
         self._saw_outdated_candidate = False
@@ -95,7 +95,7 @@ class Elections:
     def on_timeout(self) -> None:
         """Handles an election timeout: starts a pre-vote if this node may become the leader."""
         self._consensus.restart_election_timer()
-        may_campaign = self.may_lead or (self.may_stand_in and self._saw_outdated_candidate)
+        may_campaign = self.may_lead or (self.may_lead_as_last_resort and self._saw_outdated_candidate)
         self._saw_outdated_candidate = False
         if may_campaign and self._can_lead():
             self._consensus.forget_leader("election timeout")

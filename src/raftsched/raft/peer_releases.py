@@ -15,7 +15,7 @@ def with_release(hello: peer_pb2.Hello, release: Release) -> peer_pb2.Hello:
     # Release 0.1.0 admits only peers that send "0.1.0" here. Once the cluster's level has risen, it is right to refuse
     # them, and its log then names the release to install.
     hello.version = levels.RELEASE_OF_LEVEL[release.lowest]
-    hello.release, hello.holds_level = release.name, release.holds
+    hello.release, hello.pins_level = release.name, release.holds
     hello.lowest_level, hello.highest_level = release.lowest, release.highest
     return hello
 
@@ -23,7 +23,7 @@ def with_release(hello: peer_pb2.Hello, release: Release) -> peer_pb2.Hello:
 def release_of(hello: peer_pb2.Hello) -> Release:
     """Returns the sender's release. A Hello without levels is from release 0.1.0, or from one that shares no level."""
     if hello.highest_level:
-        return Release(hello.release[:_NAME_MAX_LENGTH], hello.lowest_level, hello.highest_level, hello.holds_level)
+        return Release(hello.release[:_NAME_MAX_LENGTH], hello.lowest_level, hello.highest_level, hello.pins_level)
     level = levels.LEVEL_1 if hello.version == levels.RELEASE_OF_LEVEL[levels.LEVEL_1] else 0
     return Release(hello.version[:_NAME_MAX_LENGTH] or "of an unknown release", level, level)
 

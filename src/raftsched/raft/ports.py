@@ -129,7 +129,7 @@ class PeerTransport(Transport):  # type: ignore[misc]
         # release.
         self.peer_releases: dict[int, Release] = {}
         # The highest membership index that an admitted peer has sent in its Hello.
-        self.heard_membership_index = 0
+        self.seen_membership_index = 0
 
     def set_release(self, release: Release) -> None:
         """Sets this node's release. From now on, only peers that can run one of its levels are admitted."""

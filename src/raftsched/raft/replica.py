@@ -201,16 +201,16 @@ class Replica:
         self._elections.may_lead = may
 
     @property
-    def may_stand_in(self) -> bool:
+    def may_lead_as_last_resort(self) -> bool:
         """Whether this node may campaign despite `may_lead`, after a candidate with an outdated log asked for its vote.
 
         This node may then be the only one that can win.
         """
-        return self._elections.may_stand_in
+        return self._elections.may_lead_as_last_resort
 
-    @may_stand_in.setter
-    def may_stand_in(self, may: bool) -> None:
-        self._elections.may_stand_in = may
+    @may_lead_as_last_resort.setter
+    def may_lead_as_last_resort(self, may: bool) -> None:
+        self._elections.may_lead_as_last_resort = may
 
     # --- status ---
 

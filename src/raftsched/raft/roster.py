@@ -42,7 +42,7 @@ class Roster:
     @property
     def has_seen_newer_membership(self) -> bool:
         """Whether a peer's Hello has named a newer membership than this node has."""
-        return self._transport.heard_membership_index > self.history.index
+        return self._transport.seen_membership_index > self.history.index
 
     def electors(self, log: RaftLog) -> frozenset[int]:
         """Returns the nodes to ask for votes and terms: the members, and any voter whose removal is not

@@ -126,15 +126,15 @@ class SnapshotReceiver:
         if not is_intact:
             logger.error("snapshot is corrupt: hash mismatch", extra={"index": incoming.index})
             self.stop()
-            self._reply_to_leader(damaged=True)
+            self._reply_to_leader(corrupt=True)
             return
         self._install(self._leader, self._transfer, incoming)
         self.stop()
 
-    def _reply_to_leader(self, *, received: int = 0, rewind: bool = False, damaged: bool = False) -> None:
+    def _reply_to_leader(self, *, received: int = 0, rewind: bool = False, corrupt: bool = False) -> None:
         self._reply(
             self._leader,
-            peer_pb2.SnapshotReply(transfer=self._transfer, received=received, rewind=rewind, damaged=damaged),
+            peer_pb2.SnapshotReply(transfer=self._transfer, received=received, rewind=rewind, corrupt=corrupt),
         )
 
 

@@ -181,7 +181,7 @@ class SnapshotSender:
             return reply.installed_index
         if reply.received > self._furthest.get(node, 0):
             self._furthest[node], self._advanced_s = reply.received, now_s
-        if reply.damaged:
+        if reply.corrupt:
             logger.warning("snapshot was corrupted in transit", extra={"peer": node})
             self._discard()
             for other in self._transfers.values():

@@ -424,7 +424,7 @@ class TcpPeers(PeerTransport):
         inbound = _Inbound(PeerNode(hello.node), hello, connection, displaced_process, is_back)
         self._inbound[hello.node] = inbound
         self.peer_releases[hello.node] = release_of(hello)
-        self.heard_membership_index = max(self.heard_membership_index, hello.membership_index)
+        self.seen_membership_index = max(self.seen_membership_index, hello.membership_index)
         self._selector.register(connection, selectors.EVENT_READ, partial(self._on_readable, inbound))
         self._sync_connections()
         logger.info("peer connected to this node", extra={"peer": hello.node})

@@ -21,7 +21,7 @@ from raftsched.model.limits import DAY_MS
 from raftsched.node.config import NodeConfig
 from raftsched.node.core import Core, LoopSide
 from raftsched.node.engine import LONGEST_WAIT_S, Engine
-from raftsched.node.outside import Outside
+from raftsched.node.outside import EngineEnvironment
 from raftsched.raft.background import InlineBackground
 from raftsched.raft.log import RaftLog
 from raftsched.raft.ports import PeerTransport
@@ -80,7 +80,7 @@ class _SteppedCore(Core):
         self.is_busy = False
         # Set while only a shift's own messages come. The shift settles the core when it needs to.
         self.is_hurried = False
-        outside = Outside(
+        outside = EngineEnvironment(
             clock=clock,
             rng=random.Random(0),
             transport=peers,

@@ -6,7 +6,7 @@ from functools import partial
 from raftsched.node.config import NodeConfig
 from raftsched.node.core import Core, LoopSide
 from raftsched.node.engine import Engine
-from raftsched.node.outside import Outside
+from raftsched.node.outside import EngineEnvironment
 from raftsched.raft.log import RaftLog
 from tests.sim.checks.witness import SimMachine, Witness
 from tests.sim.world.disk import MAP_BYTES, Disk, SimStore
@@ -23,7 +23,7 @@ WAKE_US = 30
 class SimEngine(Engine):
     """An engine on a disk of the simulation, watched."""
 
-    def __init__(self, config: NodeConfig, outside: Outside, disk: Disk, witness: Witness) -> None:
+    def __init__(self, config: NodeConfig, outside: EngineEnvironment, disk: Disk, witness: Witness) -> None:
         self._store_type = partial(SimStore, disk=disk)
         self._machine_type = partial(SimMachine, witness=witness, disk=disk)
         self._log_type = partial(LOG_TYPES[-1], map_size=MAP_BYTES, cache_bytes=LOG_CACHE_BYTES)
@@ -88,7 +88,7 @@ class SimCore(Core):
         self._wait_s = 0.0
         self._take_calls()
         wait_s = self._engine.step()
-        self._answer_committed()
-        self._follow_health()
+        self._resolve_commit_waiters()
+        self._update_health()
         self._flush_to_loop()
         return wait_s if self._inbox.empty() else 0.0

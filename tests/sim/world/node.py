@@ -31,7 +31,7 @@ from raftsched.internal.v1 import command_pb2, peer_pb2
 from raftsched.model.errors import RaftschedError, StoreCorrupt
 from raftsched.model.levels import Release
 from raftsched.node.config import NodeConfig
-from raftsched.node.outside import Outside
+from raftsched.node.outside import EngineEnvironment
 from raftsched.raft import log_records
 from raftsched.raft.log import RaftLog
 from raftsched.raft.replica import Replica
@@ -230,8 +230,8 @@ class SimNode:
         self._calls: dict[object, Callable[[Answer], None]] = {}
         self.fatal = None
 
-    def _outside(self) -> Outside:
-        return Outside(
+    def _outside(self) -> EngineEnvironment:
+        return EngineEnvironment(
             clock=self.clock,
             rng=random.Random(self._rng.random()),
             transport=self._peers,

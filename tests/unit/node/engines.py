@@ -9,7 +9,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.node.clock import SystemClock
 from raftsched.node.config import NodeConfig
 from raftsched.node.engine import Engine
-from raftsched.node.outside import Outside
+from raftsched.node.outside import EngineEnvironment
 from raftsched.raft.background import InlineBackground
 from raftsched.state.results import Result
 from tests.unit.node.listeners import Deaf
@@ -23,7 +23,7 @@ def open_engine(
     config = NodeConfig(node_id=1, data_dir=directory, listen=peers[1], peers=peers)
     return of_type(
         config,
-        Outside(
+        EngineEnvironment(
             clock=clock_type(),
             rng=random.Random(),
             transport=MemoryTransport(),

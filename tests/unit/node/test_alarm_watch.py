@@ -12,7 +12,7 @@ from raftsched.cli.node.settings import SettingsError, node_config, read_setting
 from raftsched.dispatch.cluster_view import ClusterView, DiskView, PeerView
 from raftsched.internal.v1 import alerting_pb2, command_pb2
 from raftsched.model.alerts import kind_name
-from raftsched.node.alerts.alarm_watch import MOST_STALLED_QUEUES, AlarmWatch
+from raftsched.node.alerts.alarm_watch import MAX_STALLED_QUEUES, AlarmWatch
 from raftsched.node.alerts.settings import AlertSettings, SmtpSettings
 from tests.unit.state.support.machines import Node, create_command
 
@@ -33,7 +33,7 @@ def watch_for(node: Node, view: ClusterView, seconds: int) -> list[str]:
     for passed_s in (0, seconds):
         node.advance(passed_s * 1000)
         report = alerting_pb2.ReportAlerts(seen_index=node.machine.applied_index, seen_term=1)
-        watch.look(view, report, takes_work=True, now_ms=node.now_ms, now_s=passed_s)
+        watch.check(view, report, takes_work=True, now_ms=node.now_ms, now_s=passed_s)
         node.do(report)
     return [f"{one.id} {kind_name(one.kind)} {one.node or one.queue}" for one in node.machine.alerts.alarms.values()]
 
@@ -54,11 +54,11 @@ def test_a_follower_answers_for_its_disk_until_it_is_removed(node: Node) -> None
 
 
 def test_stalled_queues_are_bounded_and_a_paused_one_is_not_stalled(node: Node) -> None:
-    node.batch(*[create_command(queue=f"q{number}") for number in range(MOST_STALLED_QUEUES + 20)])
+    node.batch(*[create_command(queue=f"q{number}") for number in range(MAX_STALLED_QUEUES + 20)])
     node.fire()
     assert watch_for(node, LEADER, 298) == []
     first, *others = watch_for(node, LEADER, 4)
-    assert len(others) == MOST_STALLED_QUEUES - 1
+    assert len(others) == MAX_STALLED_QUEUES - 1
     node.do(command_pb2.PauseQueue(queue=first.split()[-1]))
     assert watch_for(node, LEADER, 10) == others
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from raftsched.node.cluster_clock import BOUND_MS, REPORT_LIFE_S, TELL_UNDECIDED_EVERY_S, ClusterClock
+from raftsched.node.cluster_clock import BOUND_MS, LOG_UNDECIDED_EVERY_S, REPORT_LIFE_S, ClusterClock
 from tests.unit.dispatch.support import ManualClock
 
 HOUR_MS = 3_600_000
@@ -185,12 +185,12 @@ def test_who_may_not_lead_since_clocks_differ_says_so_once_and_rarely_again(capl
         return len(caplog.records)
 
     assert hear_for(REPORT_LIFE_S) == 0, "the third node may be about to decide it"
-    assert hear_for(TELL_UNDECIDED_EVERY_S / 2) == 1
+    assert hear_for(LOG_UNDECIDED_EVERY_S / 2) == 1
     assert vars(caplog.records[0])["others_ahead_ms"] == {2: HOUR_MS}
-    assert hear_for(TELL_UNDECIDED_EVERY_S) == 2
+    assert hear_for(LOG_UNDECIDED_EVERY_S) == 2
     clock.reported(3, machine.wall)
     assert clock.may_lead
-    assert hear_for(TELL_UNDECIDED_EVERY_S) == 2
+    assert hear_for(LOG_UNDECIDED_EVERY_S) == 2
 
 
 def test_old_reports_prove_nothing(node: Node) -> None:
@@ -203,9 +203,9 @@ def test_clocks_of_nodes_that_left_do_not_count_and_those_of_new_ones_do() -> No
     node.jump(HOUR_MS)
     node.hear()
     assert not node.clock.is_trusted
-    node.clock.follow_members(1, [])
+    node.clock.sync_members(1, [])
     assert node.clock.may_lead, "alone"
-    node.clock.follow_members(3, [2, 3])
+    node.clock.sync_members(3, [2, 3])
     assert node.clock.offset_ms() is None, "they have to be heard anew"
     node.hear()
     assert node.clock.offset_ms() == -HOUR_MS

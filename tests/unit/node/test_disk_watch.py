@@ -87,7 +87,7 @@ def test_a_disk_that_is_nearly_full_is_told_of_before_its_reserve_is_touched(
 ) -> None:
     watch = watch_of(store, FakeDisk(total=total_gib << 30, free=free_mib << 20), reserve=None)
     watch.step((1,), 0.0)
-    assert watch.little_room is None
+    assert watch.low_space_bytes is None
     assert (watch.full_disk is not None) == is_told
     if watch.full_disk is not None:
         assert watch.full_disk.room >> 20 == free_mib

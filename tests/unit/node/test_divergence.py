@@ -71,7 +71,7 @@ def test_who_is_no_member_any_more_has_no_say() -> None:
     watched.reported(2, 1, b"other")
     watched.reported(3, 1, b"other")
     assert watched.is_diverged(leader=2)
-    watched.follow_members(2, [3])
+    watched.sync_members(2, [3])
     assert watched.differs_from() == [3]
-    watched.follow_members(5, [2, 3, 4, 5])
+    watched.sync_members(5, [2, 3, 4, 5])
     assert not watched.is_diverged(leader=2), "one of five"

@@ -102,7 +102,7 @@ def test_a_backlog_that_a_limit_holds_back_is_left_alone_until_there_is_room(tmp
 
 def test_a_node_that_drains_does_not_count_for_dispatch_though_workers_go_on_giving_credit(tmp_path: Path) -> None:
     engine = open_engine(tmp_path)
-    engine._reports.follow_members([1, 2])
+    engine._reports.sync_members([1, 2])
     engine.lease_loop.open(1, 7, [QUEUE], lambda _leased: None)
     engine.lease_loop.credit(1, 10)
     assert report_pb2.NodeReport.FromString(engine._report_for(2)).worker_credit == 10
@@ -153,10 +153,10 @@ def test_a_node_whose_state_is_far_behind_does_not_dispatch_until_it_has_caught_
 
 def test_a_node_whose_clock_is_off_leads_only_to_hand_over_and_only_if_it_knows_the_time(tmp_path: Path) -> None:
     engine = open_engine(tmp_path, nodes=3, clock_type=ClockAhead)
-    assert not engine.replica.may_stand_in
+    assert not engine.replica.may_lead_as_last_resort
     for peer in (2, 3):
         engine._on_report(peer, report_pb2.NodeReport(wall_ms=SystemClock().wall_ms()).SerializeToString())
-    assert (engine.replica.may_lead, engine.replica.may_stand_in) == (False, True)
+    assert (engine.replica.may_lead, engine.replica.may_lead_as_last_resort) == (False, True)
     assert abs(engine.clock.wall_ms() - SystemClock().wall_ms()) < 1_000
     engine.close(commit=False)
 

@@ -142,7 +142,7 @@ async def test_a_core_thread_that_hangs_is_stalled_also_in_its_status(
     try:
         core.post(goes_on.wait)
         with monkeypatch.context() as impatient:
-            impatient.setattr(core_module, "HANGS_AFTER_S", 0.0)
+            impatient.setattr(core_module, "STALLED_AFTER_S", 0.0)
             status = await asyncio.wait_for(core.status(), DEADLINE_S)
             with pytest.raises(NodeNotReady):
                 await core.vitals()

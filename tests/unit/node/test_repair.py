@@ -105,9 +105,9 @@ def test_a_repair_that_fails_leaves_the_note_that_keeps_the_state_from_serving(
         with pytest.raises(OSError, match="No space"):
             set_aside(data_dir, everything=False)
     with pytest.raises(StoreCorrupt, match="it differs"):
-        damage_note.refuse_if_there(data_dir)
+        damage_note.raise_if_present(data_dir)
     set_aside(data_dir, everything=False)
-    damage_note.refuse_if_there(data_dir)
+    damage_note.raise_if_present(data_dir)
 
 
 def test_an_empty_directory_is_left_alone(tmp_path: Path) -> None:

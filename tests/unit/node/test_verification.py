@@ -69,9 +69,9 @@ class Node:
         self.directory = directory
         self.create(JOBS)
         self.machine.commit()
-        self.verifications = self.make(share=1.0)
+        self.verifications = self.make(cpu_fraction=1.0)
 
-    def make(self, share: float) -> Verifications:
+    def make(self, cpu_fraction: float) -> Verifications:
         return Verifications(
             node_id=1,
             members=lambda: self.members,
@@ -80,7 +80,7 @@ class Node:
             log=self.log,
             clock=StillClock(),
             background=self.background,
-            share=share,
+            cpu_fraction=cpu_fraction,
         )
 
     def create(self, count: int) -> None:
@@ -311,7 +311,7 @@ def test_a_state_that_is_to_be_replaced_is_not_held_up(node: Node, tmp_path: Pat
     ended = threading.Event()
     node.verifications.close()
     node.background = Slow(ended.set, name="verify")
-    node.verifications = node.make(share=1.0)
+    node.verifications = node.make(cpu_fraction=1.0)
     node.verifications.start()
     assert reading.wait(DEADLINE_S)
     # The store waits for its reader, which sees that it is in the way.
@@ -343,7 +343,7 @@ def test_resting_does_not_change_what_is_found(node: Node) -> None:
     node.verifications.close()
     ended = threading.Event()
     node.background = ThreadBackground(ended.set, name="verify")
-    node.verifications = node.make(share=0.5)
+    node.verifications = node.make(cpu_fraction=0.5)
     node.verifications.start()
     assert ended.wait(DEADLINE_S)
     node.verifications.poll()

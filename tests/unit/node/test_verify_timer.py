@@ -11,7 +11,7 @@ import pytest
 from raftsched.internal.v1 import command_pb2
 from raftsched.node.config import NodeConfig
 from raftsched.node.engine import Engine
-from raftsched.node.outside import Outside
+from raftsched.node.outside import EngineEnvironment
 from raftsched.raft.background import InlineBackground
 from raftsched.v1 import cluster_pb2
 from tests.unit.dispatch.support import ManualClock
@@ -23,7 +23,9 @@ from tests.unit.state.support.machines import START_MS
 @contextmanager
 def running(directory: Path, clock: ManualClock, **settings: Any) -> Iterator[Engine]:
     config = NodeConfig(node_id=1, data_dir=directory, listen="127.0.0.1:7100", peers={1: "127.0.0.1:7100"}, **settings)
-    outside = Outside(clock, random.Random(1), MemoryTransport(), InlineBackground(), InlineBackground(), Deaf())
+    outside = EngineEnvironment(
+        clock, random.Random(1), MemoryTransport(), InlineBackground(), InlineBackground(), Deaf()
+    )
     engine = Engine(config, outside)
     try:
         yield engine

@@ -129,7 +129,7 @@ def test_who_may_not_lead_stands_in_when_a_candidate_lacks_what_it_has(tmp_path:
     solo = Solo(tmp_path)
     solo.append(prev=0, prev_term=0, entries=[(1, A), (1, A)], commit=1)
     solo.replica.may_lead = False
-    solo.replica.may_stand_in = True
+    solo.replica.may_lead_as_last_resort = True
     solo.tick(after_s=5)
     solo.tick(after_s=5)
     assert not solo.transport.take(body="vote_request"), "others may be elected"

@@ -102,7 +102,7 @@ def test_a_snapshot_that_was_damaged_on_its_way_is_asked_for_again(tmp_path: Pat
         follower.replica.receive(2, chunk)
         follower.tick()
     answers = [message.snapshot_reply for message in follower.transport.take(body="snapshot_reply")]
-    assert answers[-1].damaged
+    assert answers[-1].corrupt
     assert not any(answer.installed_index for answer in answers)
     assert follower.machine.applied_index == 0
     leader.receive(2, snapshot_reply=answers[-1])

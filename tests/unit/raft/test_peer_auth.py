@@ -164,7 +164,7 @@ def framed(data: bytes) -> bytes:
 
 
 @st.composite
-def damaged(draw: st.DrawFn, whole: bytes) -> bytes:
+def corrupt(draw: st.DrawFn, whole: bytes) -> bytes:
     at = draw(st.integers(0, len(whole)))
     return whole[:at] + draw(st.binary(max_size=8)) + whole[draw(st.integers(at, len(whole))) :]
 
@@ -173,12 +173,12 @@ FIRST_BYTES = st.one_of(
     st.binary(max_size=64),
     st.binary(max_size=64).map(framed),
     st.integers(MAX_HANDSHAKE_BYTES - 1, 2**32 - 1).map(struct.Struct(">I").pack),
-    damaged(framed(HELLO.SerializeToString())),
-    damaged(HELLO.SerializeToString()).map(framed),
+    corrupt(framed(HELLO.SerializeToString())),
+    corrupt(HELLO.SerializeToString()).map(framed),
     # The beginning of a TLS handshake.
     st.binary(max_size=64).map(lambda body: b"\x16\x03\x01" + struct.pack(">H", len(body) + 1) + b"\x01" + body),
 )
-OPENINGS = st.sampled_from([b"", SECRET_PREFIX, OLD.preamble]) | damaged(OLD.preamble)
+OPENINGS = st.sampled_from([b"", SECRET_PREFIX, OLD.preamble]) | corrupt(OLD.preamble)
 
 
 def exchange(address: str, data: bytes) -> bytes:

@@ -19,13 +19,13 @@ from raftsched.state.queries.backlogs import queue_figures
 from raftsched.v1 import alert_pb2
 from raftsched.v1.alert_pb2 import Alert
 
-MOST_STALLED_QUEUES = 100
-_QUEUES_A_LOOK = 1_000
+MAX_STALLED_QUEUES = 100
+_QUEUES_PER_CHECK = 1_000
 # These conditions must last this long to raise an alarm, so that a restart or a late report raises none.
-PATIENCE_S: dict[int, float] = {alert_pb2.ALERT_KIND_NODE_DOWN: 60.0, alert_pb2.ALERT_KIND_CLOCK: 15.0}
+RAISE_AFTER_S: dict[int, float] = {alert_pb2.ALERT_KIND_NODE_DOWN: 60.0, alert_pb2.ALERT_KIND_CLOCK: 15.0}
 # A condition must be gone for this long before its alarm is resolved. By then a new leader has reports from the other
 # nodes.
-SETTLE_S = 3.0
+RESOLVE_AFTER_S = 3.0
 _OWN_KINDS = (alert_pb2.ALERT_KIND_DISK_FULL, alert_pb2.ALERT_KIND_CERTIFICATE_EXPIRING)
 
 
@@ -47,31 +47,31 @@ class AlarmWatch:
         # The names of the queues that the current round of stall checks has yet to reach.
         self._queues: Iterator[str] = iter(())
 
-    def look(self, view: ClusterView, report: ReportAlerts, *, takes_work: bool, now_ms: int, now_s: float) -> None:
+    def check(self, view: ClusterView, report: ReportAlerts, *, takes_work: bool, now_ms: int, now_s: float) -> None:
         """Adds the alarms to raise and to resolve to `report`.
 
         `takes_work` is false while full disks block new work.
         """
-        found = list(self._of_this_node(view, now_ms))
+        found = list(self._node_alarms(view, now_ms))
         if view.leader_id == view.node_id:
-            found += [*self._of_cluster(view, takes_work=takes_work), *self._stalled_queues(now_ms)]
+            found += [*self._cluster_alarms(view, takes_work=takes_work), *self._stalled_queues(now_ms)]
         present, alarms = {subject_of(alarm): alarm for alarm in found}, self._machine.alerts.alarms
         differences = [(subject, True) for subject in present if subject not in alarms]
         differences += [
-            (subject, False) for subject in alarms if subject not in present and _answers_for(view, subject)
+            (subject, False) for subject in alarms if subject not in present and _is_responsible_for(view, subject)
         ]
         self._differs_since_s = {one: self._differs_since_s.get(one, now_s) for one in differences}
-        for (subject, holds), since_s in self._differs_since_s.items():
-            if holds and now_s - since_s >= PATIENCE_S.get(subject.kind, 0.0):
+        for (subject, is_present), since_s in self._differs_since_s.items():
+            if is_present and now_s - since_s >= RAISE_AFTER_S.get(subject.kind, 0.0):
                 report.raised.append(present[subject])
-            elif not holds and now_s - since_s >= SETTLE_S:
+            elif not is_present and now_s - since_s >= RESOLVE_AFTER_S:
                 report.resolved.append(alarms[subject].id)
 
-    def _of_this_node(self, view: ClusterView, now_ms: int) -> Iterator[Alert]:
+    def _node_alarms(self, view: ClusterView, now_ms: int) -> Iterator[Alert]:
         node = view.node_id
         if disk := view.full_disk:
             message = (
-                f"The disk of node {node} has room for {disk.room >> 20:,} MiB; new work is refused when most nodes"
+                f"The disk of node {node} has room for {disk.alarms_left >> 20:,} MiB; new work is refused when most nodes"
                 f" have less than {disk.reserve >> 20:,} MiB."
             )
             yield Alert(kind=alert_pb2.ALERT_KIND_DISK_FULL, node=node, message=message)
@@ -81,7 +81,7 @@ class AlarmWatch:
             message = f"The {first.use} certificate of node {node} expires on {expiry:%Y-%m-%d at %H:%M} UTC."
             yield Alert(kind=alert_pb2.ALERT_KIND_CERTIFICATE_EXPIRING, node=node, message=message)
 
-    def _of_cluster(self, view: ClusterView, *, takes_work: bool) -> Iterator[Alert]:
+    def _cluster_alarms(self, view: ClusterView, *, takes_work: bool) -> Iterator[Alert]:
         if not takes_work:
             message = "The nodes' disks are nearly full, so new work is refused. Registered jobs continue to run."
             yield Alert(kind=alert_pb2.ALERT_KIND_NO_NEW_WORK, message=message)
@@ -109,18 +109,18 @@ class AlarmWatch:
             return
         figures = queue_figures(self._machine.view(), self._machine.queues, now_ms, behind_ms=limit_ms // 2)
         alarmed = {subject.queue: None for subject in self._machine.alerts.alarms if subject.queue}
-        others = list(islice(self._queues, _QUEUES_A_LOOK))
+        others = list(islice(self._queues, _QUEUES_PER_CHECK))
         if not others:
             self._queues = iter(figures.live.ready_since_ms | dict.fromkeys(figures.backlogs, 0))
-            others = list(islice(self._queues, _QUEUES_A_LOOK))
-        room = MOST_STALLED_QUEUES - len(alarmed)
+            others = list(islice(self._queues, _QUEUES_PER_CHECK))
+        alarms_left = MAX_STALLED_QUEUES - len(alarmed)
         for name in alarmed | dict.fromkeys(others):
             stats = figures.stats(name)
             # An alarm is resolved only at half the limit, so a queue that hovers around the limit does not flap.
             if stats.pause or stats.oldest_ready_age_ms <= (limit_ms // 2 if name in alarmed else limit_ms):
                 continue
-            room -= name not in alarmed
-            if room < 0:
+            alarms_left -= name not in alarmed
+            if alarms_left < 0:
                 return
             message = (
                 f"The queue {name} is stalled: an execution has waited for more than {format_duration(limit_ms)}"
@@ -129,7 +129,7 @@ class AlarmWatch:
             yield Alert(kind=alert_pb2.ALERT_KIND_QUEUE_STALLED, queue=name, message=message)
 
 
-def _answers_for(view: ClusterView, subject: Subject) -> bool:
+def _is_responsible_for(view: ClusterView, subject: Subject) -> bool:
     """Whether this node may resolve the alarm. The leader takes over the alarms of a node that was removed."""
     if subject.kind in _OWN_KINDS and any(peer.node_id == subject.node for peer in view.peers):
         return subject.node == view.node_id

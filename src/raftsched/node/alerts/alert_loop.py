@@ -21,9 +21,9 @@ from raftsched.state.results import Result
 from raftsched.v1 import cluster_pb2
 
 # The engine steps at least once a second, so this interval adds no wake-ups to an idle node.
-LOOK_EVERY_S = 0.9
+CHECK_EVERY_S = 0.9
 BUSY_PAUSE_S = 0.05
-_SUMMARIES_A_REPORT = 100
+_SUMMARIES_PER_REPORT = 100
 
 
 class AlertLoop:
@@ -65,11 +65,11 @@ class AlertLoop:
         if now_s >= self._step_at_s:
             self._is_busy = False
             if self._machine.level >= levels.LEVEL_2:
-                self._look(now_s)
-            self._step_at_s = now_s + (BUSY_PAUSE_S if self._is_busy else LOOK_EVERY_S)
+                self._run_watches(now_s)
+            self._step_at_s = now_s + (BUSY_PAUSE_S if self._is_busy else CHECK_EVERY_S)
         return self._step_at_s - now_s if self._is_busy else None
 
-    def _look(self, now_s: float) -> None:
+    def _run_watches(self, now_s: float) -> None:
         machine, view = self._machine, self._view()
         if view.health != cluster_pb2.NODE_HEALTH_SERVING or machine.applied_term != view.term:
             return
@@ -80,10 +80,10 @@ class AlertLoop:
         if leads and any(machine.alerts.rule_counts[kind] for kind in alerts.TIMED_KINDS):
             self._is_busy = self._jobs.step(now_ms, report)
         if now_s >= self._alarms_at_s:
-            self._alarms_at_s = now_s + LOOK_EVERY_S
-            self._alarms.look(view, report, takes_work=self._refusal() is None, now_ms=now_ms, now_s=now_s)
+            self._alarms_at_s = now_s + CHECK_EVERY_S
+            self._alarms.check(view, report, takes_work=self._refusal() is None, now_ms=now_ms, now_s=now_s)
             if leads:
-                report.resolved.extend(islice(self._summaries.ended(now_ms), _SUMMARIES_A_REPORT))
+                report.resolved.extend(islice(self._summaries.ended(now_ms), _SUMMARIES_PER_REPORT))
         if findings := len(report.raised) + len(report.resolved):
             self._is_reporting = True
             self._submit(command_pb2.Command(report_alerts=report), findings, self._on_result)

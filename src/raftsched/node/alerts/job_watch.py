@@ -28,9 +28,9 @@ from raftsched.v1.alert_pb2 import ALERT_KIND_RUNS_TOO_LONG
 STEP_WORK = 600
 _EXECUTION_WORK = 4
 _SEARCH_WORK = 10
-_FEED_BYTES_A_STEP = 16 << 10
-MOST_CHANGED = 20_000
-MOST_TIMERS = 50_000
+_FEED_BYTES_PER_STEP = 16 << 10
+MAX_CHANGED = 20_000
+MAX_TIMERS = 50_000
 
 
 class _Timer(NamedTuple):
@@ -56,8 +56,8 @@ class JobWatch:
         # The timers as a heap of (time, job key). An item is stale unless `_timers` has the same time for that job.
         self._heap: list[tuple[int, bytes]] = []
         # The remaining jobs of the full scan in progress, and the time for the next full scan.
-        self._pass: Iterator[bytes] | None = None
-        self._next_pass_ms: float = 0
+        self._scan: Iterator[bytes] | None = None
+        self._next_scan_ms: float = 0
         # A cache for one step: the timed rules that may apply to each profile (the settings that jobs share).
         self._groups: dict[bytes, list[RuleGroup]] = {}
 
@@ -65,35 +65,35 @@ class JobWatch:
         """Checks some jobs, and adds the alerts to raise and to resolve to `report`. Returns whether work is left."""
         self._groups.clear()
         is_busy = self._read_feed()
-        if self._pass is None and now_ms >= self._next_pass_ms:
-            self._pass, self._next_pass_ms = self._watched_jobs(), math.inf
-        is_busy |= self._look_at_some(self._due_jobs(now_ms), now_ms, report)
-        is_busy |= self._look_at_some(self._changed_jobs(), now_ms, report)
-        if self._pass is not None and not self._look_at_some(self._pass, now_ms, report):
-            self._pass = None
+        if self._scan is None and now_ms >= self._next_scan_ms:
+            self._scan, self._next_scan_ms = self._watched_jobs(), math.inf
+        is_busy |= self._check_some(self._due_jobs(now_ms), now_ms, report)
+        is_busy |= self._check_some(self._changed_jobs(), now_ms, report)
+        if self._scan is not None and not self._check_some(self._scan, now_ms, report):
+            self._scan = None
         # The report may be lost or dropped, so its jobs are checked again.
         for alert in [*report.raised, *(self._book.open[number] for number in report.resolved)]:
             self._changed[keys.pack_id(alert.job_id)] = None
-        return is_busy or self._pass is not None or bool(self._changed)
+        return is_busy or self._scan is not None or bool(self._changed)
 
     def _read_feed(self) -> bool:
         """Collects changed jobs from the change feed. Returns whether it stopped before the end of the feed."""
-        room_bytes = _FEED_BYTES_A_STEP
+        bytes_left = _FEED_BYTES_PER_STEP
         try:
             for index, row in rows_after(self._machine.view(), self._position):
                 self._position = index
                 for section in feed_rows.sections_of(row):
                     if self._book.groups(alerts.TIMED_KINDS, section.source):
                         self._changed.update(dict.fromkeys(id_columns.split_ids(section.jobs)))
-                if len(self._changed) > MOST_CHANGED:
+                if len(self._changed) > MAX_CHANGED:
                     self._changed.clear()
-                    self._next_pass_ms = 0
+                    self._next_scan_ms = 0
                     break
-                room_bytes -= len(row)
-                if room_bytes <= 0:
+                bytes_left -= len(row)
+                if bytes_left <= 0:
                     return True
         except FeedPositionLost:
-            self._next_pass_ms = 0
+            self._next_scan_ms = 0
         self._position = self._machine.applied_index
         return False
 
@@ -134,14 +134,14 @@ class JobWatch:
         cursor = view.cursor(view.tables.jobs)
         return list(islice(cursor.iternext(values=False), STEP_WORK)) if cursor.set_range(job_key + b"\0") else []
 
-    def _look_at_some(self, job_keys: Iterator[bytes], now_ms: int, report: ReportAlerts) -> bool:
+    def _check_some(self, job_keys: Iterator[bytes], now_ms: int, report: ReportAlerts) -> bool:
         """Checks jobs from `job_keys`. Returns whether the work budget ran out first."""
         view, work = self._machine.view(), 0
         for job_key in job_keys:
             job_row = view.get(view.tables.jobs, job_key)
             if job_row and (rules := self._rules_of(job_key, job_row)):
                 search = OverdueSearch(view, self._machine.catalog, job_key, job_row)
-                self._judge(job_key, rules, search, now_ms, report)
+                self._check_job(job_key, rules, search, now_ms, report)
                 work += _SEARCH_WORK * len(rules) + _EXECUTION_WORK * search.examined
             else:
                 self._timers.pop(job_key, None)
@@ -156,13 +156,13 @@ class JobWatch:
             self._groups[profile] = self._book.groups(alerts.TIMED_KINDS, self._machine.catalog.profile(profile).source)
         return rules_of_job(self._groups[profile], int.from_bytes(job_key), job_row) if self._groups[profile] else []
 
-    def _judge(
+    def _check_job(
         self, job_key: bytes, rules: list[Rule], search: OverdueSearch, now_ms: int, report: ReportAlerts
     ) -> None:
         """Reports the job's new and ended breaches, and sets a timer for the earliest time at which that can change."""
         job, timer = keys.unpack_id(job_key), self._timers.pop(job_key, None)
         known = timer.known if timer else {}
-        next_looks_ms = []
+        next_checks_ms = []
         for rule in rules:
             message, alert = rule.message, rule.open.get(job)
             before = Since(alerts.ms_of(alert.since_time), alert.execution_id) if alert else known.get(message.kind)
@@ -170,33 +170,33 @@ class JobWatch:
             if search.awaits_upstreams and message.kind != ALERT_KIND_RUNS_TOO_LONG:
                 # The change feed names only the upstream that changes, so this job is polled. A breach that begins
                 # after now cannot exceed the threshold before that next check.
-                next_looks_ms.append(now_ms + (alerts.WINDOW_MS if alert else rule.threshold_ms))
+                next_checks_ms.append(now_ms + (alerts.WINDOW_MS if alert else rule.threshold_ms))
             # A new leader's clock may be slightly behind, which must not resolve an open alert.
-            judged_ms = max(now_ms, before.time_ms + rule.threshold_ms) if alert and before else now_ms
-            if since is None or judged_ms < since.time_ms + rule.threshold_ms:
+            effective_ms = max(now_ms, before.time_ms + rule.threshold_ms) if alert and before else now_ms
+            if since is None or effective_ms < since.time_ms + rule.threshold_ms:
                 if alert is not None:
                     report.resolved.append(alert.id)
                 if since is not None:
-                    next_looks_ms.append(since.time_ms + rule.threshold_ms)
+                    next_checks_ms.append(since.time_ms + rule.threshold_ms)
             elif alert is None:
-                next_looks_ms.append(now_ms + alerts.WINDOW_MS)
+                next_checks_ms.append(now_ms + alerts.WINDOW_MS)
                 if not self._book.is_muted(rule, now_ms):
                     facts = report.raised.add(namespace=message.namespace, rule=message.name, job_id=job)
                     facts.execution_id = since.execution
                     facts.since_time.CopyFrom(alerts.stamp(since.time_ms))
-        if not next_looks_ms:
+        if not next_checks_ms:
             return
-        if timer is not None and now_ms < timer.at_ms <= min(next_looks_ms):
+        if timer is not None and now_ms < timer.at_ms <= min(next_checks_ms):
             self._timers[job_key] = timer
         else:
-            self._set_timer(job_key, _Timer(min(next_looks_ms), known))
+            self._set_timer(job_key, _Timer(min(next_checks_ms), known))
 
     def _set_timer(self, job_key: bytes, timer: _Timer) -> None:
-        if len(self._timers) >= MOST_TIMERS:
-            self._next_pass_ms = min(self._next_pass_ms, timer.at_ms)
+        if len(self._timers) >= MAX_TIMERS:
+            self._next_scan_ms = min(self._next_scan_ms, timer.at_ms)
             return
         self._timers[job_key] = timer
         heapq.heappush(self._heap, (timer.at_ms, job_key))
-        if len(self._heap) > len(self._timers) + MOST_TIMERS:
+        if len(self._heap) > len(self._timers) + MAX_TIMERS:
             self._heap = [(kept.at_ms, key) for key, kept in self._timers.items()]
             heapq.heapify(self._heap)

@@ -14,10 +14,10 @@ from raftsched.store import keys, rows
 from raftsched.store.executions.table import ExecutionReader
 from raftsched.v1.alert_pb2 import Alert
 
-LETTERS_A_LOOK = 200
+DEAD_LETTERS_PER_CHECK = 200
 _RUNS_FOR_SUCCESS = 16
 # JobWatch rechecks a job whose alert was rate-limited after one window. A timed rule's summary waits for that.
-_SECOND_LOOK_MS = alerts.WINDOW_MS + 10_000
+_RECHECK_MS = alerts.WINDOW_MS + 10_000
 
 
 class SummaryWatch:
@@ -28,23 +28,23 @@ class SummaryWatch:
         # By summary id: since when its rule has been within its limits, and the key at which the scan of dead letters
         # resumes.
         self._calm_since_ms: dict[int, int] = {}
-        self._places: dict[int, bytes] = {}
+        self._resume_keys: dict[int, bytes] = {}
         # The number of dead letters that the current call of `ended` may still read.
-        self._letters_left = 0
+        self._dead_letters_left = 0
 
     def ended(self, now_ms: int) -> Iterator[int]:
         """Yields the ids of the summaries to resolve."""
         calm = list(_calm_summaries(self._machine.alerts, now_ms))
         self._calm_since_ms = {one.id: self._calm_since_ms.get(one.id, now_ms) for _, one in calm}
-        self._places = {one.id: self._places[one.id] for _, one in calm if one.id in self._places}
-        self._letters_left = LETTERS_A_LOOK
+        self._resume_keys = {one.id: self._resume_keys[one.id] for _, one in calm if one.id in self._resume_keys}
+        self._dead_letters_left = DEAD_LETTERS_PER_CHECK
         for rule, summary in calm:
-            if summary.kind in alerts.TIMED_KINDS and now_ms - self._calm_since_ms[summary.id] < _SECOND_LOOK_MS:
+            if summary.kind in alerts.TIMED_KINDS and now_ms - self._calm_since_ms[summary.id] < _RECHECK_MS:
                 continue
-            if summary.kind not in alerts.FAILURE_KINDS or not self._may_have_letters(rule, summary):
+            if summary.kind not in alerts.FAILURE_KINDS or not self._may_cover_dead_letters(rule, summary):
                 yield summary.id
 
-    def _may_have_letters(self, rule: Rule, summary: Alert) -> bool:
+    def _may_cover_dead_letters(self, rule: Rule, summary: Alert) -> bool:
         """Whether the summary may still represent a dead letter.
 
         Scans the dead letters since the summary was raised, and stops at the first such one. The result is also true if
@@ -56,27 +56,27 @@ class SummaryWatch:
             return False
         first = keys.dead_letter(keys.unpack_small_id(namespace), alerts.ms_of(summary.raise_time), 0)
         cursor = view.cursor(view.tables.dead_letters)
-        for key in cursor.iternext(values=False) if cursor.set_range(self._places.get(summary.id, first)) else ():
+        for key in cursor.iternext(values=False) if cursor.set_range(self._resume_keys.get(summary.id, first)) else ():
             if not key.startswith(namespace):
                 break
-            self._places[summary.id] = key
-            if not self._letters_left or self._is_untold(rule, keys.unpack_dead_letter(key)[2]):
+            self._resume_keys[summary.id] = key
+            if not self._dead_letters_left or self._is_unreported(rule, keys.unpack_dead_letter(key)[2]):
                 return True
-            self._letters_left -= 1
+            self._dead_letters_left -= 1
         return False
 
-    def _is_untold(self, rule: Rule, number: int) -> bool:
+    def _is_unreported(self, rule: Rule, number: int) -> bool:
         """Whether the dead letter with id `number` breaches the rule, while its job has no alert and no
         later success.
         """
         machine, view = self._machine, self._machine.view()
-        letter = rows.ExecutionRow.unpack(ExecutionReader(view).get_all([keys.pack_id(number)])[0])
-        job_key = keys.pack_id(letter.job)
+        dead_letter = rows.ExecutionRow.unpack(ExecutionReader(view).get_all([keys.pack_id(number)])[0])
+        job_key = keys.pack_id(dead_letter.job)
         job_row = view.get(view.tables.jobs, job_key)
-        if job_row is None or job_row[rows.JOB_STATE] == rows.JOB_CANCELLED or letter.job in rule.open:
+        if job_row is None or job_row[rows.JOB_STATE] == rows.JOB_CANCELLED or dead_letter.job in rule.open:
             return False
         groups = machine.alerts.groups([rule.message.kind], machine.catalog.profile(job_row[rows.JOB_PROFILE]).source)
-        if letter.failures < rule.message.failures or rule not in rules_of_job(groups, letter.job, job_row):
+        if dead_letter.failures < rule.message.failures or rule not in rules_of_job(groups, dead_letter.job, job_row):
             return False
         newest = rows.number_at(job_row, rows.JOB_LAST_EXECUTION)
         recent = job_history.newest_first(view, job_key, newest, _RUNS_FOR_SUCCESS)

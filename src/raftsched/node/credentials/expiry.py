@@ -47,7 +47,7 @@ def chain_expiry(use: str, path: Path, chain: list[Certificate]) -> tuple[Certif
     return (CertificateExpiry(use, path, min(one.expires_ms for one in chain)),) if chain else ()
 
 
-def authority_expiry(path: Path, bundle: list[Certificate], chain: list[Certificate]) -> tuple[CertificateExpiry, ...]:
+def ca_expiry(path: Path, bundle: list[Certificate], chain: list[Certificate]) -> tuple[CertificateExpiry, ...]:
     """Returns the latest expiry among the CAs in `bundle` that issued `chain`, as a tuple of one, or () if there is
     none. The bundle may also have unrelated CAs, or both an old CA and its replacement.
     """

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from raftsched.node.config import NodeConfig, TlsFiles
 from raftsched.node.credentials.cluster_secret import NONE, read_secrets
-from raftsched.node.credentials.expiry import CertificateExpiry, authority_expiry, chain_expiry, read_certificates
+from raftsched.node.credentials.expiry import CertificateExpiry, ca_expiry, chain_expiry, read_certificates
 from raftsched.node.credentials.watched import Watched
 from raftsched.node.http_settings import OFF, HttpSettings
 from raftsched.raft.peer_auth import NO_AUTH, PeerAuth, certificate_auth, load_key_pair, secret_auth
@@ -65,7 +65,7 @@ class Credentials:
         for one in self._watched:
             one.refresh()
 
-    def peer_proofs(self) -> tuple[PeerAuth, ...]:
+    def peer_auth_methods(self) -> tuple[PeerAuth, ...]:
         """Returns the methods with which this node authenticates peers, in the order in which it tries them.
 
         A cluster secret replaces certificates, except where its file has the line "none".
@@ -96,7 +96,7 @@ def watch_tls(files: TlsFiles) -> Watched[NodeTls]:
             what = f"{ca_path} is not a CA certificate"
             raise OSError(f"{what}: {error.reason or error}") from error
         chain, bundle = read_certificates(files.certificate, certificate), read_certificates(ca_path, ca_bundle)
-        expiries = chain_expiry("node", files.certificate, chain) + authority_expiry(ca_path, bundle, chain)
+        expiries = chain_expiry("node", files.certificate, chain) + ca_expiry(ca_path, bundle, chain)
         return NodeTls(files, certificate, key, ca_bundle, auth, expiries)
 
     return Watched([files.certificate, files.key, ca_path], make)

@@ -44,7 +44,7 @@ def test_a_renewal_counts_once_its_files_fit_together(tmp_path: Path, caplog: py
     certs = Certs(tmp_path)
     own, new = certs.node("own", "--days=5"), certs.node("new", "--days=90")
     credentials = credentials_of(tls=own)
-    auth_methods = credentials.peer_proofs()
+    auth_methods = credentials.peer_auth_methods()
     for spoil in (own.key.unlink, own.key.touch, lambda: own.key.write_bytes(new.key.read_bytes())):
         spoil()
         caplog.clear()
@@ -57,22 +57,22 @@ def test_a_renewal_counts_once_its_files_fit_together(tmp_path: Path, caplog: py
     new.certificate.replace(own.certificate)
     credentials.refresh()
     assert (days_left(credentials)["node"], credentials.status().warnings) == (90, ())
-    assert credentials.peer_proofs() == auth_methods
+    assert credentials.peer_auth_methods() == auth_methods
     certs.do("init", "--next")
     credentials.refresh()
-    assert credentials.peer_proofs() != auth_methods
+    assert credentials.peer_auth_methods() != auth_methods
 
 
 def test_the_line_none_stands_for_the_proof_without_a_secret(tmp_path: Path) -> None:
     file, tls = tmp_path / "secret", Certs(tmp_path).node()
     file.write_bytes(f"\ufeff# since May\r\nnone\r\n\r\n {SECRET}\r\n".encode())
-    assert credentials_of(cluster_secret_file=file).peer_proofs() == (secret_auth(SECRET), NO_AUTH)
+    assert credentials_of(cluster_secret_file=file).peer_auth_methods() == (secret_auth(SECRET), NO_AUTH)
     credentials = credentials_of(cluster_secret_file=file, tls=tls)
-    assert credentials.peer_proofs() == (secret_auth(SECRET), *credentials_of(tls=tls).peer_proofs())
+    assert credentials.peer_auth_methods() == (secret_auth(SECRET), *credentials_of(tls=tls).peer_auth_methods())
     assert "still admits nodes without the cluster secret" in credentials.status().warnings[0]
     file.write_text(f"{OTHER}\n{SECRET}")
     credentials.refresh()
-    assert credentials.peer_proofs() == (secret_auth(OTHER), secret_auth(SECRET))
+    assert credentials.peer_auth_methods() == (secret_auth(OTHER), secret_auth(SECRET))
     assert credentials.status().warnings == ()
 
 
@@ -85,10 +85,10 @@ def test_a_spoilt_file_opens_nothing_and_is_not_quoted(
     credentials = credentials_of(cluster_secret_file=file)
     file.write_text(content, encoding="utf-8")
     credentials.refresh()
-    assert credentials.peer_proofs() == (secret_auth(SECRET),)
+    assert credentials.peer_auth_methods() == (secret_auth(SECRET),)
     with pytest.raises(ValueError, match="raftsched certs secret") as caught:
         read_secrets(file.read_bytes())
-    assert "s3cret" not in f"{caught.value}{credentials.status()}{caplog.text}{credentials.peer_proofs()}"
+    assert "s3cret" not in f"{caught.value}{credentials.status()}{caplog.text}{credentials.peer_auth_methods()}"
 
 
 def test_the_settings_name_the_files(tmp_path: Path) -> None:

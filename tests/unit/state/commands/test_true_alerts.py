@@ -130,7 +130,7 @@ def test_a_summary_stays_open_for_the_dead_letters_that_it_stands_for(
     node: Node, session: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(alerts, "RAISED_PER_WINDOW", 2)
-    monkeypatch.setattr(summary_watch, "LETTERS_A_LOOK", 2)
+    monkeypatch.setattr(summary_watch, "DEAD_LETTERS_PER_CHECK", 2)
     node.do(put_rule(ALERT_KIND_DEAD_LETTER, handler="h"))
     node.create(5, handler="unwatched")
     node.create(4)
