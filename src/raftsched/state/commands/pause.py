@@ -37,7 +37,7 @@ def apply_pause_job(context: ApplyContext, command: command_pb2.PauseJob) -> Job
     changed = pause_job(context, command)
     for job_key, job_row in _predecessor_steps(context, command.job):
         if is_pausable(context, job_row):
-            _pause(context, job_key, job_row, command.note)
+            set_paused(context, job_key, job_row, command.note)
     return changed
 
 
@@ -68,23 +68,23 @@ def pause_job(context: ApplyContext, command: command_pb2.PauseJob) -> JobChange
         return JobChanged(command.job)
     if completed_pause.is_paused(context, job_key):
         return JobChanged(command.job)
-    if is_pausable(context, job_row) or _has_queued_occurrences(context, job_key, job_row):
-        _pause(context, job_key, job_row, command.note)
+    if is_pausable(context, job_row) or has_queued_occurrences(context, job_key, job_row):
+        set_paused(context, job_key, job_row, command.note)
     elif not completed_pause.pause_if_work_pending(context, job_key, job_row):
         raise JobStateForbids("the job has no future occurrence, so it cannot be paused", job=str(command.job))
-    for earlier in _paused_predecessors(context, job_key):
+    for earlier in paused_predecessors(context, job_key):
         completed_pause.pause_if_work_pending(context, *earlier)
     return JobChanged(command.job)
 
 
-def _paused_predecessors(context: ApplyContext, job_key: bytes) -> list[tuple[bytes, bytes]]:
+def paused_predecessors(context: ApplyContext, job_key: bytes) -> list[tuple[bytes, bytes]]:
     """Returns the key and row of each predecessor whose overlap queue and backfill are paused along with this job."""
     earlier = predecessor_runs.linked_predecessors(context, job_key)
     return earlier if earlier and not retirement_flags.is_retired(context.writer, job_key) else []
 
 
 def _release_replaced(context: ApplyContext, job_key: bytes) -> None:
-    for earlier, _ in _paused_predecessors(context, job_key):
+    for earlier, _ in paused_predecessors(context, job_key):
         overlap.resume_completed(context, earlier)
 
 
@@ -97,7 +97,7 @@ def is_pausable(context: ApplyContext, job_row: bytes) -> bool:
     return state in _PAUSABLE or (state == rows.JOB_UPSTREAM_FAILED and context.level >= levels.LEVEL_3)
 
 
-def _has_queued_occurrences(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
+def has_queued_occurrences(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
     """Whether the job is UPSTREAM_FAILED but still has occurrences in its overlap queue."""
     return job_row[rows.JOB_STATE] == rows.JOB_UPSTREAM_FAILED and bool(overlap_queue.of_job(context, job_key, 1))
 
@@ -187,13 +187,13 @@ def _count_failure(context: ApplyContext, job_key: bytes, status: ExecutionState
     allowed = context.catalog.profile(job_row[rows.JOB_PROFILE]).message.pause_after_failures
     if not allowed or failures < allowed:
         return
-    if not is_pausable(context, job_row) and not _has_queued_occurrences(context, job_key, job_row):
+    if not is_pausable(context, job_row) and not has_queued_occurrences(context, job_key, job_row):
         return
     if job_row[rows.JOB_STATE] != rows.JOB_WAITING or due_entry.is_indexed(context, job_key, job_row):
-        _pause(context, job_key, job_row, f"{failures} executions in a row became dead letters")
+        set_paused(context, job_key, job_row, f"{failures} executions in a row became dead letters")
 
 
-def _pause(context: ApplyContext, job_key: bytes, job_row: bytes, note: str) -> None:
+def set_paused(context: ApplyContext, job_key: bytes, job_row: bytes, note: str) -> None:
     # A job that is awaiting ticks stays in that table, so that it is still assigned its next tick. Its due time is
     # unknown until then.
     waits = job_row[rows.JOB_STATE] == rows.JOB_WAITING

@@ -57,10 +57,10 @@ def apply_update_job(context: ApplyContext, command: command_pb2.UpdateJob) -> J
     # new.
     if changes_schedule and (settings.schedules or job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE):
         job_row = fire_due_ticks(context, job_key, job_row)
-        _skip_what_is_due(context, job_key, job_row, execution_pb2.SKIP_REASON_UPDATED)
+        skip_due_ticks(context, job_key, job_row, execution_pb2.SKIP_REASON_UPDATED)
     processed_ms = processed_until_ms(context, job_key, job_row) if changes_schedule else 0
     if changes_schedule:
-        _leave_schedule(context, job_key, job_row)
+        leave_schedule(context, job_key, job_row)
         if not settings.schedules and context.level >= levels.LEVEL_3:
             backfills.cancel_running(context, job_key)
     # Unfinished executions keep the old payload. That includes those just fired, which were due before the update.
@@ -134,7 +134,7 @@ def end_schedule(context: ApplyContext, job_key: bytes, job_row: bytes, reason: 
 
     Returns the time up to which the job has run or skipped its ticks.
     """
-    _skip_what_is_due(context, job_key, job_row, reason)
+    skip_due_ticks(context, job_key, job_row, reason)
     processed_ms = processed_until_ms(context, job_key, job_row)
     complete_now(context, job_key, job_row)
     return processed_ms
@@ -142,7 +142,7 @@ def end_schedule(context: ApplyContext, job_key: bytes, job_row: bytes, reason: 
 
 def complete_now(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
     """Removes a recurring job from its schedule, and sets it to COMPLETED."""
-    _leave_schedule(context, job_key, job_row)
+    leave_schedule(context, job_key, job_row)
     context.writer.put(context.tables.jobs, job_key, rows.changed_job(job_row, state=rows.JOB_COMPLETED))
     if job_row[rows.JOB_STATE] != rows.JOB_COMPLETED:
         context.feed.job(event_pb2.EVENT_TYPE_JOB_COMPLETED, job_key, job_row)
@@ -155,7 +155,7 @@ def begin_after(context: ApplyContext, job_key: bytes, schedule: command_pb2.New
     if tick_ms <= processed_ms:
         settings = command_pb2.CreateJobs(jobs=[command_pb2.NewJob(schedule=1, due_ms=tick_ms)], schedules=[schedule])
         profile = context.catalog.profile(job_row[rows.JOB_PROFILE])
-        _leave_schedule(context, job_key, job_row)
+        leave_schedule(context, job_key, job_row)
         _change_schedule(context, settings, job_key, job_row, profile, after_ms=processed_ms)
         since = keys.extra(job_key, keys.EXTRA_SCHEDULED_SINCE)
         context.writer.put(context.tables.extras, since, keys.pack_id(processed_ms))
@@ -273,7 +273,7 @@ def fire_due_ticks(context: ApplyContext, job_key: bytes, job_row: bytes) -> byt
     return job_row
 
 
-def _skip_what_is_due(context: ApplyContext, job_key: bytes, job_row: bytes, reason: int) -> None:
+def skip_due_ticks(context: ApplyContext, job_key: bytes, job_row: bytes, reason: int) -> None:
     """Records the job's past ticks that have not fired as skipped, for `reason`, or as PAUSED if the job is paused."""
     if job_row[rows.JOB_STATE] == rows.JOB_PAUSED:
         reason = execution_pb2.SKIP_REASON_PAUSED
@@ -282,7 +282,7 @@ def _skip_what_is_due(context: ApplyContext, job_key: bytes, job_row: bytes, rea
     if (
         job_row[rows.JOB_STATE] in (rows.JOB_WAITING, rows.JOB_PAUSED)
         and not is_awaiting_ticks
-        and _has_come(context, job_row)
+        and _is_tick_reached(context, job_row)
     ):
         _record_passed(context, job_key, job_row, reason)
     elif is_awaiting_ticks and context.level >= levels.LEVEL_3:
@@ -295,7 +295,7 @@ def _is_due(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
     return keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR]) <= context.now_ms + early_ms
 
 
-def _has_come(context: ApplyContext, job_row: bytes) -> bool:
+def _is_tick_reached(context: ApplyContext, job_row: bytes) -> bool:
     return keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR]) <= context.now_ms
 
 
@@ -422,7 +422,7 @@ def _change_schedule(
         pause.remember_tick(context, job_key, changed, waits=state == rows.JOB_WAITING)
 
 
-def _leave_schedule(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
+def leave_schedule(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
     """Detaches the job from its old schedule: removes it from the due index, or from the jobs awaiting ticks."""
     if job_row[rows.JOB_STATE] == rows.JOB_WAITING:
         due_entry.remove(context, job_key, job_row)

@@ -5,16 +5,16 @@ from collections.abc import Iterable
 from raftsched.state.context import ApplyContext
 from raftsched.store import keys
 from raftsched.store.jobs import declared_keys
-from raftsched.store.jobs import predecessors as namesakes
+from raftsched.store.jobs import predecessor_keys as namesakes
 from raftsched.store.meta import meta_keys
 
 
-def link(context: ApplyContext, job_key: bytes, predecessors: Iterable[bytes]) -> None:
+def link(context: ApplyContext, job_key: bytes, predecessor_keys: Iterable[bytes]) -> None:
     """Links a new job to retiring predecessors.
 
     The link is made under every overlap policy, because a later update may change the policy.
     """
-    if found := sorted(predecessors):
+    if found := sorted(predecessor_keys):
         context.writer.put_same(
             context.tables.declared, [declared_keys.successors_of(key) + job_key for key in found], b""
         )
@@ -31,9 +31,9 @@ def unlink(context: ApplyContext, predecessor: bytes, job_key: bytes) -> None:
     _save(context, job_key, [key for key in namesakes.predecessors_of(context.writer, job_key) if key != predecessor])
 
 
-def _save(context: ApplyContext, job_key: bytes, predecessors: list[bytes]) -> None:
-    if predecessors:
-        context.writer.put(context.tables.meta, meta_keys.META_SUCCESSOR + job_key, b"".join(predecessors))
+def _save(context: ApplyContext, job_key: bytes, predecessor_keys: list[bytes]) -> None:
+    if predecessor_keys:
+        context.writer.put(context.tables.meta, meta_keys.META_SUCCESSOR + job_key, b"".join(predecessor_keys))
         context.successors.add(job_key)
     else:
         context.writer.delete(context.tables.meta, meta_keys.META_SUCCESSOR + job_key)
