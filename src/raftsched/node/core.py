@@ -24,12 +24,12 @@ from raftsched.model import levels
 from raftsched.model.errors import NodeNotReady, NoQuorum, RaftschedError, TooManyRequests
 from raftsched.model.meters import DISK_BOUNDS_S, Series
 from raftsched.node.clock import SystemClock
-from raftsched.node.clock_keeper import time_for_requests_ms
+from raftsched.node.clock_rewind import time_for_requests_ms
 from raftsched.node.config import NodeConfig
 from raftsched.node.credentials.files import CredentialStatus
 from raftsched.node.disk_watch import measure_disk
 from raftsched.node.engine import LONGEST_WAIT_S, Engine
-from raftsched.node.outside import EngineEnvironment
+from raftsched.node.environment import EngineEnvironment
 from raftsched.node.readiness import STALLED_AFTER_S
 from raftsched.node.vitals import Vitals, vitals_of
 from raftsched.raft.background import ThreadBackground

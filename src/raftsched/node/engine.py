@@ -19,17 +19,17 @@ from raftsched.dispatch.pending import OnResult, PendingTable
 from raftsched.internal.v1 import command_pb2, report_pb2
 from raftsched.model.errors import NodeDiverged, NodeDraining, NoQuorum
 from raftsched.model.levels import LEVEL_2
-from raftsched.node import damage_note
+from raftsched.node import corruption_note
 from raftsched.node.alerts.alert_loop import AlertLoop
 from raftsched.node.chores import Chores
-from raftsched.node.clock_keeper import ClockRewinder
+from raftsched.node.clock_rewind import ClockRewinder
 from raftsched.node.cluster_clock import ClusterClock
 from raftsched.node.config import NodeConfig
 from raftsched.node.disk_relief import DiskRelief
 from raftsched.node.disk_watch import DiskWatch
 from raftsched.node.divergence import DivergenceWatch
+from raftsched.node.environment import EngineEnvironment
 from raftsched.node.live_peers import LivePeers
-from raftsched.node.outside import EngineEnvironment
 from raftsched.node.peer_notes import PeerNotes
 from raftsched.node.readiness import Readiness
 from raftsched.node.reports import ReportSchedule
@@ -108,7 +108,7 @@ class Engine:
         self._leader_seen: int | None = None
         self._leaderless_since_s = self.clock.monotonic()
         config.data_dir.mkdir(parents=True, exist_ok=True)
-        damage_note.raise_if_present(config.data_dir)
+        corruption_note.raise_if_present(config.data_dir)
         self.store = self._store_type(config.data_dir / "state")
         self.machine = self._machine_type(self.store, node_id=config.node_id)
         self._log = self._log_type(config.data_dir / "log", background=environment.log_background)
@@ -431,7 +431,7 @@ class Engine:
         )
         self._pending.fail_all(NodeDiverged())
         try:
-            damage_note.write(self._config.data_dir, problem)
+            corruption_note.write(self._config.data_dir, problem)
         except OSError as error:
             logger.critical("could not note that, so the node would serve again after a restart: %s", error)
 

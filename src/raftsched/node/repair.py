@@ -14,7 +14,7 @@ from pathlib import Path
 import lmdb
 
 from raftsched.model.errors import StoreCorrupt
-from raftsched.node import damage_note
+from raftsched.node import corruption_note
 from raftsched.raft.log import RaftLog
 from raftsched.store.content import content_hash
 from raftsched.store.environment import Store, unusable
@@ -68,7 +68,7 @@ def set_aside(data_dir: Path, *, everything: bool) -> Repaired:
     names = [SNAPSHOTS, STATE] + ([LOG] if everything or findings.log_problem else [])
     present = tuple(name for name in names if (data_dir / name).exists())
     if not present:
-        damage_note.remove(data_dir)
+        corruption_note.remove(data_dir)
         return Repaired(None, (), 0, findings)
     prefix = time.strftime("damaged-%Y%m%dT%H%M%SZ-", time.gmtime())  # released name
     directory = data_dir / Path(tempfile.mkdtemp(prefix=prefix, dir=data_dir)).name
@@ -78,7 +78,7 @@ def set_aside(data_dir: Path, *, everything: bool) -> Repaired:
     for changed in (directory, data_dir):
         sync_directory(changed)
     # The note is removed last, so that a crash cannot leave a corrupt state without it.
-    damage_note.remove(data_dir)
+    corruption_note.remove(data_dir)
     size = sum(path.stat().st_blocks * 512 for path in directory.rglob("*") if path.is_file())
     return Repaired(directory, present, size, findings)
 
@@ -104,7 +104,7 @@ def _problem(read: Callable[[Path], None], directory: Path) -> str:
 def _read_note(data_dir: Path) -> str:
     """Returns the message of the corruption note, or "" if there is no note."""
     try:
-        damage_note.raise_if_present(data_dir)
+        corruption_note.raise_if_present(data_dir)
     except StoreCorrupt as error:
         return error.message
     return ""

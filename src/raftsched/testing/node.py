@@ -21,7 +21,7 @@ from raftsched.model.limits import DAY_MS
 from raftsched.node.config import NodeConfig
 from raftsched.node.core import Core, LoopSide
 from raftsched.node.engine import LONGEST_WAIT_S, Engine
-from raftsched.node.outside import EngineEnvironment
+from raftsched.node.environment import EngineEnvironment
 from raftsched.raft.background import InlineBackground
 from raftsched.raft.log import RaftLog
 from raftsched.raft.ports import PeerTransport

@@ -6,7 +6,7 @@ from functools import partial
 from raftsched.node.config import NodeConfig
 from raftsched.node.core import Core, LoopSide
 from raftsched.node.engine import Engine
-from raftsched.node.outside import EngineEnvironment
+from raftsched.node.environment import EngineEnvironment
 from raftsched.raft.log import RaftLog
 from tests.sim.checks.witness import SimMachine, Witness
 from tests.sim.world.disk import MAP_BYTES, Disk, SimStore

@@ -31,7 +31,7 @@ from raftsched.internal.v1 import command_pb2, peer_pb2
 from raftsched.model.errors import RaftschedError, StoreCorrupt
 from raftsched.model.levels import Release
 from raftsched.node.config import NodeConfig
-from raftsched.node.outside import EngineEnvironment
+from raftsched.node.environment import EngineEnvironment
 from raftsched.raft import log_records
 from raftsched.raft.log import RaftLog
 from raftsched.raft.replica import Replica

@@ -9,7 +9,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.node.clock import SystemClock
 from raftsched.node.config import NodeConfig
 from raftsched.node.engine import Engine
-from raftsched.node.outside import EngineEnvironment
+from raftsched.node.environment import EngineEnvironment
 from raftsched.raft.background import InlineBackground
 from raftsched.state.results import Result
 from tests.unit.node.listeners import Deaf

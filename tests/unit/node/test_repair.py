@@ -6,7 +6,7 @@ import pytest
 
 from raftsched.model import levels
 from raftsched.model.errors import OtherFormat, StoreCorrupt
-from raftsched.node import damage_note
+from raftsched.node import corruption_note
 from raftsched.node.repair import Findings, examine, set_aside
 from raftsched.raft import log_records
 from raftsched.raft.log import RaftLog
@@ -95,7 +95,7 @@ def test_damage_in_the_structure_of_the_state_is_found(data_dir: Path) -> None:
 def test_a_repair_that_fails_leaves_the_note_that_keeps_the_state_from_serving(
     data_dir: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    damage_note.write(data_dir, "it differs")
+    corruption_note.write(data_dir, "it differs")
 
     def fail(_directory: Path, **_options: int) -> None:
         raise OSError(28, "No space left on device")
@@ -105,9 +105,9 @@ def test_a_repair_that_fails_leaves_the_note_that_keeps_the_state_from_serving(
         with pytest.raises(OSError, match="No space"):
             set_aside(data_dir, everything=False)
     with pytest.raises(StoreCorrupt, match="it differs"):
-        damage_note.raise_if_present(data_dir)
+        corruption_note.raise_if_present(data_dir)
     set_aside(data_dir, everything=False)
-    damage_note.raise_if_present(data_dir)
+    corruption_note.raise_if_present(data_dir)
 
 
 def test_an_empty_directory_is_left_alone(tmp_path: Path) -> None:

@@ -11,7 +11,7 @@ import pytest
 from raftsched.internal.v1 import command_pb2
 from raftsched.node.config import NodeConfig
 from raftsched.node.engine import Engine
-from raftsched.node.outside import EngineEnvironment
+from raftsched.node.environment import EngineEnvironment
 from raftsched.raft.background import InlineBackground
 from raftsched.v1 import cluster_pb2
 from tests.unit.dispatch.support import ManualClock

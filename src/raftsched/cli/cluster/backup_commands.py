@@ -29,7 +29,7 @@ from raftsched.cli.printing.responses import print_response
 from raftsched.client import NodeHealth, SyncClient
 from raftsched.client.errors import RaftschedError as CallFailed
 from raftsched.model.errors import RaftschedError
-from raftsched.node import damage_note, identity
+from raftsched.node import corruption_note, identity
 from raftsched.node.identity import RESTORING, Identity
 from raftsched.store.files.backup_file import BackupHeader, read_backup, read_backup_from
 from raftsched.store.files.durable import make_directory, sync_directory
@@ -270,7 +270,7 @@ def _refuse_if_used(data_dir: Path) -> None:
     """Raises Failure if the directory already contains a node's files."""
     # An identity file is allowed if an interrupted restore left it behind.
     own = () if (data_dir / RESTORING).exists() else (identity.NAME,)
-    for name in (*own, "log", "state", damage_note.NAME):
+    for name in (*own, "log", "state", corruption_note.NAME):
         if (data_dir / name).exists():
             raise Failure(
                 f"the data directory {data_dir} holds a {name} already",

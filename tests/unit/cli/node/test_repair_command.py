@@ -4,12 +4,12 @@ from pathlib import Path
 
 import pytest
 from click.testing import CliRunner
-from raftsched.cli.node.data_directory import claimed
 
 from raftsched.cli.main import main
 from raftsched.cli.node import command as node_command
+from raftsched.cli.node.data_directory import claimed
 from raftsched.model import levels
-from raftsched.node import damage_note
+from raftsched.node import corruption_note
 from raftsched.store.environment import Store
 
 
@@ -37,7 +37,7 @@ def test_a_check_finds_what_only_the_other_nodes_could_tell(data_dir: Path) -> N
     """The node has noted it, and does not start."""
     command = ["repair", "--check", "--data", str(data_dir)]
     assert CliRunner().invoke(main, command).exit_code == 0
-    damage_note.write(data_dir, "it differs from the others")
+    corruption_note.write(data_dir, "it differs from the others")
     result = CliRunner().invoke(main, command)
     assert result.exit_code == 1
     assert "says: it differs from the others" in result.stdout
