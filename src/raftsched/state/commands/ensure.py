@@ -22,7 +22,7 @@ from raftsched.state.results import Done, Ensured
 from raftsched.state.rules.jobs import completed_pause, declarations
 from raftsched.state.rules.jobs import lookup as job_lookup
 from raftsched.state.rules.occurrences import skipped
-from raftsched.state.rules.replacement import prune, replace, retired
+from raftsched.state.rules.replacement import pruning, replacing, retired
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.jobs import declared_keys, retirement_flags
 from raftsched.store.jobs.declarations import guard, has_operation_in_progress, workflow_size
@@ -37,7 +37,7 @@ def apply_ensure(context: ApplyContext, change: command_pb2.Ensure) -> Ensured:
 
     Writes nothing in either case.
     """
-    return ensure_with(context, change, _create, prune.prune)
+    return ensure_with(context, change, _create, pruning.prune)
 
 
 def ensure_with(
@@ -124,7 +124,7 @@ def _create(context: ApplyContext, change: command_pb2.Ensure, replaced: range) 
     created = apply_create_jobs(context, change.create, replaced, change.removed_upstreams).job_ids
     _complete_ended(context, change, created)
     pause_new(context, change, created)
-    ended = replace.replace(context, change.declaration, created)
+    ended = replacing.replace(context, change.declaration, created)
     # If every old root has transferred its missed ticks, the new roots that received none start from now.
     processed_ms = max((one.processed_ms for one in ended), default=0) or (context.now_ms if ended else 0)
     for one in ended:
