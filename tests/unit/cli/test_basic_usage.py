@@ -61,7 +61,7 @@ async def test_waiting_ends_with_the_result_or_with_the_reason_why_there_is_none
         await serving
 
 
-def test_a_wait_that_times_out_tells_why_the_job_waits(cli: CommandLine) -> None:
+def test_a_wait_that_times_out_says_why_the_job_waits(cli: CommandLine) -> None:
     with SyncClient([cli.nodes]) as client:
         run = client.trigger(client.create("x", queue="misspelt", delay=3_600).id)
         with pytest.raises(WaitTimeout, match=r"no worker.*misspelt"):

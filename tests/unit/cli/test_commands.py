@@ -92,7 +92,7 @@ def test_without_a_schedule_a_job_runs_once_now(cli: CommandLine) -> None:
     assert abs(moment(job["run_at"]) - datetime.now(UTC)) < timedelta(seconds=30)
 
 
-def test_an_interval_starts_when_told(cli: CommandLine) -> None:
+def test_an_interval_starts_at_its_start_time(cli: CommandLine) -> None:
     job = cli.document("job", "create", "x", "--every", "1h", "--start", "2099-01-01T00:00", "--tz", "Asia/Tokyo")
     assert (job["every_ms"], job["next_run_time"]) == (3_600_000, "2098-12-31T15:00:00.000Z")
 
@@ -138,7 +138,7 @@ def test_cancel_is_repeatable_and_frees_the_name(cli: CommandLine) -> None:
     assert cli.document("job", "create", "x", "--run-at", "in 2h", "--name", "cancel-me")["id"] != first["id"]
 
 
-def test_an_id_and_a_name_are_one_too_many_to_cancel(cli: CommandLine) -> None:
+def test_cancel_refuses_an_id_together_with_a_name(cli: CommandLine) -> None:
     job = cli.document("job", "create", "x", "--run-at", "in 1h")
     assert cli.run("job", "cancel", str(job["id"]), "--name", "another").exit_code == 2
     assert cli.document("job", "get", str(job["id"]))["state"] != "CANCELLED"
@@ -256,9 +256,7 @@ def test_cluster_status_shows_nodes_queues_and_workers(cli: CommandLine) -> None
         (("job", "create", "x", "--max-attempts", "20000"), "job.retry.max_attempts"),
     ],
 )
-def test_what_the_cluster_refuses_ends_with_2_and_names_the_field(
-    cli: CommandLine, arguments: tuple[str, ...], field: str
-) -> None:
+def test_an_invalid_field_exits_with_2_and_is_named(cli: CommandLine, arguments: tuple[str, ...], field: str) -> None:
     code, error = cli.failure(*arguments)
     assert (code, error["reason"], error["field"]) == (2, "INVALID_FIELD", field)
 
@@ -279,7 +277,7 @@ def test_a_payload_that_is_too_large_is_refused(cli: CommandLine) -> None:
         (("job", "list", "--queue", "never-used"), "UNKNOWN_NAME"),
     ],
 )
-def test_what_is_not_there_ends_with_3(cli: CommandLine, arguments: tuple[str, ...], reason: str) -> None:
+def test_an_unknown_id_exits_with_3(cli: CommandLine, arguments: tuple[str, ...], reason: str) -> None:
     code, error = cli.failure(*arguments)
     assert (code, error["reason"]) == (3, reason)
     assert error["advice"]
@@ -338,7 +336,7 @@ def test_wrong_usage_ends_with_2_before_any_cluster_is_asked(arguments: tuple[st
     assert reason in result.output
 
 
-def test_a_create_without_an_answer_tells_how_to_repeat_it() -> None:
+def test_a_create_without_a_response_says_how_to_repeat_it() -> None:
     code, error = CommandLine("127.0.0.1:1").failure("--timeout", "300ms", "job", "create", "x", "--run-at", "in 1m")
     assert code == 5
     assert re.search(r"repeat it with --request-id \S+: it will not be done twice", error["advice"])

@@ -17,7 +17,7 @@ def follow(cli: CommandLine, response: str, *more: str) -> None:
     cli.text(*shlex.split(response.splitlines()[2])[1:], *more)
 
 
-def test_the_commands_of_the_answers_lead_from_a_pause_to_a_replay(cli: CommandLine) -> None:
+def test_the_commands_that_why_suggests_lead_from_a_pause_to_a_replay(cli: CommandLine) -> None:
     until(lambda: "shell.run" in cli.text("queue", "workers", SHELL_QUEUE), "the worker")
     assert "paused" in cli.text("queue", "pause", SHELL_QUEUE, "--note", "disk\u202e swap")
     try:

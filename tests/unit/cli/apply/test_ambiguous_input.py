@@ -76,7 +76,7 @@ def test_one_block_of_defaults_serves_every_kind_of_job() -> None:
     assert len(create_jobs_command(jobs, "key", 1_800_000_000_000, batch=True).create_jobs.jobs) == 4
 
 
-def test_a_setting_without_effect_is_not_lost_in_silence() -> None:
+def test_a_setting_without_effect_is_not_dropped_silently() -> None:
     (job,), (warning,) = read(JOB + "    <<: {calendars: [closed]}\n")
     assert not job.calendars
     assert warning.startswith("jobs.a: runs without the shared calendars")
@@ -90,7 +90,7 @@ REAL_ZEROS = ("priority", "retry.jitter", "pause_after_failures")
 
 
 @pytest.mark.parametrize("field", [one for one in FIELDS if one.kind in (int, float)], ids=lambda one: one.flag)
-def test_a_written_zero_is_meant_refused_or_explained(field: Field) -> None:
+def test_an_explicit_zero_is_honoured_refused_or_warned_about(field: Field) -> None:
     zero = {field.group: {field.key: 0}} if field.group else {field.key: 0}
     job, name = {"handler": "h", "every": "1h", **zero}, field.setting.name
     text = json.dumps({"jobs": {"a": job}})
@@ -148,7 +148,7 @@ def test_the_ranges_of_all_calendars_are_bounded(monkeypatch: pytest.MonkeyPatch
 
 @settings(max_examples=40)
 @given(st.integers(1, 10**11), st.datetimes(datetime(2030, 1, 1), datetime(2100, 1, 1)), st.dates(date(1971, 1, 1)))
-def test_the_words_of_a_dry_run_read_back_the_same(every_ms: int, start: datetime, day: date) -> None:
+def test_the_times_that_a_dry_run_prints_parse_to_the_same_values(every_ms: int, start: datetime, day: date) -> None:
     def file(every: str, start: str, day: str) -> str:
         job = {"handler": "h", "every": every, "start": start}
         return json.dumps({"jobs": {"a": job}, "calendars": {"c": {"dates": [day]}}})
@@ -212,11 +212,11 @@ def test_a_resource_with_a_doubtful_name_is_applied_with_a_warning(text: str, na
     assert "is applied under this name" in warning
 
 
-def test_a_pattern_of_paths_is_no_comment() -> None:
+def test_a_glob_pattern_is_not_taken_for_a_comment() -> None:
     assert quietly(JOB + "    payload: {/*: a, /*.html: b}")[0].payload == {"/*": "a", "/*.html": "b"}
 
 
-def test_an_emoji_does_not_multiply_the_memory_of_a_file_past_a_bound(tmp_path: Path) -> None:
+def test_an_emoji_does_not_multiply_the_memory_for_an_oversized_file(tmp_path: Path) -> None:
     content = '{"a": "🚀",\r\n"b": '.encode() + b"[" * (9 << 20)
     (file := tmp_path / "deep.json").write_bytes(content)
     for refuse in (lambda: read_documents(file), lambda: parse_workflow(content)):

@@ -26,7 +26,7 @@ def read(directory: Path, text: str, encoding: str = "utf-8") -> Manifest:
 
 @pytest.mark.parametrize("example", [TOML, YAML])
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "cp1252"])
-def test_both_examples_say_the_same_however_they_are_saved(tmp_path: Path, example: Path, encoding: str) -> None:
+def test_both_examples_declare_the_same_resources_in_any_encoding(tmp_path: Path, example: Path, encoding: str) -> None:
     text = ("# Büro\n" + example.read_text()).replace("\n", "\r\n")
     assert read(tmp_path, text, encoding).resources == Manifest([TOML]).resources
 
@@ -80,13 +80,13 @@ def test_errors_name_file_line_and_key(tmp_path: Path, message: str) -> None:
     assert message in caught.value.message
 
 
-def test_files_know_every_setting() -> None:
+def test_files_accept_every_job_setting() -> None:
     assert {one.name for one in fields(JobSpec)} == {*file_schema.JOB_FIELDS, "name", "namespace", "depends_on", "rule"}
     assert {one.name for one in fields(RetryPolicy)} == set(file_schema.JOB_FIELDS["retry"].schema["properties"])
     assert {one.name for one in fields(Retention)} == set(file_schema.JOB_FIELDS["retention"].schema["properties"])
 
 
-def test_the_published_schema_is_current_and_judges_files() -> None:
+def test_the_published_schema_is_current_and_validates_files() -> None:
     schema = json.loads((ROOT / "docs" / "apply.schema.json").read_text())
     assert schema == file_schema.json_schema(), "run: raftsched apply --schema > docs/apply.schema.json"
     example = json.loads(json.dumps(tomllib.loads(TOML.read_text()), default=str))

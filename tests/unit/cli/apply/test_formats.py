@@ -72,7 +72,7 @@ def test_yaml_in_braces_stays_yaml() -> None:
         ("payload: Note: done", "put a value in quotes"),
     ],
 )
-def test_a_slip_of_yaml_is_named(lines: str, message: str) -> None:
+def test_a_common_yaml_mistake_gets_a_hint(lines: str, message: str) -> None:
     assert message in refusal(f"{JOB}    {lines}\n")
 
 
@@ -85,7 +85,7 @@ def test_a_slip_of_yaml_is_named(lines: str, message: str) -> None:
         ("\n      to:\n        -ada\n        -bob", "for a list, write a blank after each dash"),
     ],
 )
-def test_text_that_may_be_a_slip_gets_a_warning(payload: str, warning: str) -> None:
+def test_text_that_may_be_a_mistake_gets_a_warning(payload: str, warning: str) -> None:
     (reported,) = read(f"{JOB}    payload:{payload}\n")[1]
     assert warning in reported
 
@@ -115,7 +115,7 @@ BEYOND = {
 
 
 @pytest.mark.parametrize("case", BEYOND)
-def test_a_file_past_a_bound_is_refused_before_its_values_are_built(case: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_file_over_a_limit_is_refused_before_its_values_are_built(case: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(outline, "MAX_ENTRIES", 2_000)
     monkeypatch.setattr(outline, "MAX_VALUES", 5_000)
     monkeypatch.setattr(toml_reader, "MAX_TABLES", 1_000)
@@ -129,7 +129,7 @@ def test_a_file_past_a_bound_is_refused_before_its_values_are_built(case: str, m
         tracemalloc.stop()
 
 
-def test_signs_within_strings_and_comments_count_for_no_bound() -> None:
+def test_brackets_in_strings_and_comments_do_not_count_towards_limits() -> None:
     signs = "[{a." * 100
     toml = f"# {signs}\n[jobs.a]\nhandler = 'h'\nevery = '5m'\npayload = ['{signs}', \"\"\"\n{signs}\"\"\"]"
     assert quietly(toml, ".toml")[0].payload == [signs, signs]
@@ -182,7 +182,7 @@ SCRAPS = st.sampled_from(
 
 @settings(max_examples=120)
 @given(st.lists(st.tuples(st.integers(0, 1_000), st.integers(0, 6), SCRAPS), min_size=1, max_size=3))
-def test_a_damaged_file_is_read_or_refused(edits: list[tuple[int, int, str]]) -> None:
+def test_a_randomly_mutated_file_is_parsed_or_refused(edits: list[tuple[int, int, str]]) -> None:
     def mutated(text: str) -> str:
         for share, length, scrap in edits:
             start = len(text) * share // 1_000

@@ -82,7 +82,7 @@ def test_ranges_that_repeat_each_other_are_bounded() -> None:
         read("".join(f"2030-01-01/2042-01-01 break no {number}\n" for number in range(300)))
 
 
-def test_the_search_for_a_match_is_short_and_counts_for_the_whole_file(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_recurrence_searches_are_short_and_share_one_budget_per_file(monkeypatch: pytest.MonkeyPatch) -> None:
     # The budget covers one search of 400 years, but neither two of them nor one up to the year 9999.
     monkeypatch.setattr(ics_rules, "_MAX_STEPS", 10_000)
     never = "DTSTART:20301224 RRULE:FREQ=YEARLY;BYMONTH=2;BYMONTHDAY=30;UNTIL=20310101"

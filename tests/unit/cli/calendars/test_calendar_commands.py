@@ -89,7 +89,7 @@ def test_an_update_replaces_all_expressions(cli: CommandLine) -> None:
     assert (shown["cron"], shown["more_crons"], shown["exclude"]) == ("0 3 * * *", ["0 4 * * *"], ["* * * * 0"])
 
 
-def test_every_is_an_interval_and_h_a_number(cli: CommandLine) -> None:
+def test_at_every_becomes_an_interval_and_h_resolves_to_a_number(cli: CommandLine) -> None:
     every = cli.document("job", "create", "x", "--cron", "@every 90s")
     assert (every["cron"], every["every_ms"]) == (None, 90_000)
     hashed = cli.document("job", "create", "x", "--cron", "H 2 * * *", "--name", "hashed")
@@ -144,7 +144,7 @@ def test_a_job_whose_schedule_has_ended_is_completed(cli: CommandLine) -> None:
     assert done["next_run_time"] is None
 
 
-def test_a_foreign_expression_is_stored_in_its_translation(cli: CommandLine) -> None:
+def test_an_expression_of_another_dialect_is_stored_translated(cli: CommandLine) -> None:
     create = ("job", "create", "x", "--cron", "cron(0 8 ? * 2-6 *)", "--request-id", "from-aws")
     job = cli.document(*create)
     assert cli.document("job", "get", str(job["id"]))["cron"] == "0 8 ? * MON-FRI"

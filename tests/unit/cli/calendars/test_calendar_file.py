@@ -115,7 +115,7 @@ def test_a_doubtful_file_is_refused_with_the_cause(text: str, cause: str) -> Non
         read(text)
 
 
-def test_options_answer_what_a_file_leaves_open() -> None:
+def test_options_resolve_the_ambiguities_of_a_file() -> None:
     text = "date,Observed\n01/02/2030,01/03/2030"
     assert read(text, date_column="observed", date_order="mdy").days == {date(2030, 1, 3)}
     assert read(text, date_column="date", date_order="dmy").days == {date(2030, 2, 1)}

@@ -58,7 +58,7 @@ def table(header: str, days: tuple[str, ...], rests: str, delimiter: str = ",") 
         ("", "2/0/0", "2=2"),
     ],
 )
-def test_a_column_that_marks_days_needs_a_choice(
+def test_a_status_column_requires_where_or_every_row(
     header: str, rests: str, where: str, days: tuple[str, ...], delimiter: str
 ) -> None:
     text = table(header, days, rests, delimiter)
@@ -115,7 +115,7 @@ def test_other_lists_of_open_days_are_noticed(text: str) -> None:
         ("start,end,days", RUN, "2031-05-01,1/2031-05-03,2/2031-05-03,1"),
     ],
 )
-def test_weekdays_names_and_kinds_are_no_marks(header: str, days: tuple[str, ...], rests: str) -> None:
+def test_weekdays_names_and_categories_are_not_status_columns(header: str, days: tuple[str, ...], rests: str) -> None:
     assert read(table(header, days, rests)).days == set(map(date.fromisoformat, days))
 
 
@@ -133,7 +133,7 @@ def test_a_cell_may_list_several_regions_or_none() -> None:
     assert "--where 'state='" in read(text, "state=BY").warnings[0]
 
 
-def test_choosing_a_region_does_not_settle_the_open_days() -> None:
+def test_filtering_by_region_still_checks_for_open_days() -> None:
     with pytest.raises(ValueError, match="'frei' holds"):
         read(table("date,country,frei", APART, "de,j/de,n/de,n/at,j"), "country=de")
 
@@ -176,7 +176,7 @@ def test_a_date_that_cannot_be_read_is_refused_with_its_cause(text: str, cause: 
         read(text, date_order="dmy")
 
 
-def test_an_implausible_share_gets_a_warning(tmp_path: Path) -> None:
+def test_implausibly_many_closed_days_get_a_warning(tmp_path: Path) -> None:
     file = tmp_path / "office.csv"
     file.write_text(OFFICE)
 
@@ -193,7 +193,7 @@ def test_an_implausible_share_gets_a_warning(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("text", [table("date,off", RUN[:2], "2/0"), table("date,is_week_off", RUN, "ano/ne/ne")])
-def test_a_mark_in_a_very_short_table_is_noticed(text: str) -> None:
+def test_a_status_column_in_a_very_short_table_is_detected(text: str) -> None:
     with pytest.raises(ValueError, match="marks only some rows"):
         read(text)
 

@@ -59,7 +59,7 @@ def test_certificates_pass_the_strict_checks_for_their_hosts_and_uses(certs: Cer
     assert len(list(certs.directory.iterdir())) == 6
 
 
-def test_a_renewal_changes_only_the_named_certificate_and_ends_with_the_authority(certs: Certs) -> None:
+def test_a_renewal_changes_only_the_named_certificate_and_expires_with_the_ca(certs: Certs) -> None:
     node, client = certs.node("node", "--days=1"), certs.issue("client")
     before = {file: file.read_bytes() for file in certs.directory.iterdir()}
     (response,) = json.loads(certs.do("renew", "node", "--days=9999", "--json"))["certificates"]
@@ -69,7 +69,7 @@ def test_a_renewal_changes_only_the_named_certificate_and_ends_with_the_authorit
     shake_hands(node, client)
 
 
-def test_an_exchange_ends_only_when_all_certificates_are_of_the_new_authority(certs: Certs, tmp_path: Path) -> None:
+def test_a_ca_rotation_finishes_only_when_the_new_ca_signed_all_certificates(certs: Certs, tmp_path: Path) -> None:
     node, client = certs.node(), certs.issue("client")
     old = TlsFiles(tmp_path / "old.pem", client.key, certs.authority)
     old.certificate.write_bytes(client.certificate.read_bytes())
@@ -87,7 +87,7 @@ def test_an_exchange_ends_only_when_all_certificates_are_of_the_new_authority(ce
     assert "no authority" in certs.run("renew", "client").stderr
 
 
-def test_certificates_of_openssl_are_renewed_and_move_to_a_strict_authority(certs: Certs, tmp_path: Path) -> None:
+def test_openssl_certificates_are_renewed_and_move_to_a_strict_ca(certs: Certs, tmp_path: Path) -> None:
     authority = make_certificate(tmp_path / "authority", "DNS:authority")
     for made in (authority, make_certificate(tmp_path / "node", "IP:127.0.0.1", authority)):
         (made / "certificate.pem").replace(certs.directory / f"{made.name}.pem")
@@ -123,6 +123,6 @@ def test_a_refused_command_changes_no_file(
     assert {file: file.read_bytes() for file in certs.directory.iterdir()} == before
 
 
-def test_each_secret_is_new_and_fit_for_the_file() -> None:
+def test_each_secret_is_unique_and_valid_as_a_cluster_secret() -> None:
     printed = b"".join(CliRunner().invoke(main, ["certs", "secret"]).stdout_bytes for _ in range(2))
     assert len(read_secrets(printed)) == 2

@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 from click.testing import CliRunner
-from raftsched.cli.node.data_directory import claimed
 
 from raftsched.cli.main import main
+from raftsched.cli.node.data_directory import claimed
 from raftsched.node.identity import RESTORING
 from raftsched.store.files.backup_file import backup_chunks, describe
 from raftsched.store.meta.meta_rows import StateRow
@@ -31,7 +31,7 @@ def test_json_may_be_asked_for_before_the_command(command: tuple[str, ...], tmp_
 
 
 @pytest.mark.parametrize(("command", "code"), [(("repair", "--data"), 1), (("cluster", "backup"), 2)])
-def test_a_directory_that_only_root_may_enter_is_told_in_a_line(
+def test_an_inaccessible_directory_is_reported_in_one_line(
     command: tuple[str, ...], code: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def refused(path: Path) -> bool:
@@ -44,7 +44,7 @@ def test_a_directory_that_only_root_may_enter_is_told_in_a_line(
     assert "Permission denied" in result.stderr
 
 
-def test_after_a_restore_that_failed_midway_the_directory_is_still_nobodys(tmp_path: Path) -> None:
+def test_a_failed_restore_leaves_the_directory_without_an_owner(tmp_path: Path) -> None:
     wrong, right = backup_of(StateRow(applied_index=7), tmp_path, "wrong"), backup_of(StateRow(), tmp_path, "right")
     command = ["restore", "--data", str(tmp_path / "data"), "--cluster-id", "new"]
     assert CliRunner().invoke(main, [*command, "--id", "1", str(wrong)]).exit_code == 1
@@ -54,7 +54,7 @@ def test_after_a_restore_that_failed_midway_the_directory_is_still_nobodys(tmp_p
         assert (tmp_path / "data" / "state").exists()
 
 
-def test_no_node_starts_where_a_restore_was_cut_off_and_the_next_restore_mends_it(tmp_path: Path) -> None:
+def test_an_interrupted_restore_blocks_the_node_until_it_is_repeated(tmp_path: Path) -> None:
     """Started empty it could become a new cluster without the jobs that were to be restored."""
     right, data = backup_of(StateRow(), tmp_path, "right"), tmp_path / "data"
     (data / RESTORING).mkdir(parents=True)
@@ -68,7 +68,7 @@ def test_no_node_starts_where_a_restore_was_cut_off_and_the_next_restore_mends_i
 
 
 @pytest.mark.parametrize("left", ["log", "state", "damaged.txt", "node.json"])
-def test_a_restore_leaves_a_directory_alone_that_holds_anything_of_another_node(left: str, tmp_path: Path) -> None:
+def test_a_restore_refuses_a_directory_with_another_nodes_files(left: str, tmp_path: Path) -> None:
     """With the note of its damage the new node would not start, and be told to give up the restored state."""
     (tmp_path / "copy").write_bytes(b"state")
     header = describe(StateRow(), size=5, cluster_id="old", node=1, version="0")

@@ -76,12 +76,12 @@ def backup(file: Path, asked: list[Node], *arguments: str) -> str:
     return str(json.loads(result.stdout)["from"])
 
 
-def test_the_next_node_makes_it_where_one_has_no_room(nodes: list[Node], tmp_path: Path) -> None:
+def test_the_next_node_makes_the_backup_if_a_disk_is_full(nodes: list[Node], tmp_path: Path) -> None:
     nodes[1].is_full = True
     assert backup(tmp_path / "b", nodes[1:]) == nodes[2].address
 
 
-def test_no_room_on_any_node_is_told_and_leaves_nothing_behind(nodes: list[Node], tmp_path: Path) -> None:
+def test_full_disks_on_all_nodes_are_reported_and_leave_no_file(nodes: list[Node], tmp_path: Path) -> None:
     for node in nodes:
         node.is_full = True
     known = {"RAFTSCHED_NODES": " ".join(node.address for node in nodes)}
@@ -91,19 +91,17 @@ def test_no_room_on_any_node_is_told_and_leaves_nothing_behind(nodes: list[Node]
     assert [path.name for path in tmp_path.iterdir()] == ["state"]
 
 
-def test_the_leader_makes_it_only_where_no_follower_can(nodes: list[Node], tmp_path: Path) -> None:
+def test_the_leader_makes_the_backup_only_if_no_follower_can(nodes: list[Node], tmp_path: Path) -> None:
     assert backup(tmp_path / "first", nodes) == nodes[1].address
     nodes[1].is_full = nodes[2].is_full = True
     assert backup(tmp_path / "second", nodes) == nodes[0].address
 
 
-def test_a_node_that_is_named_alone_makes_it_though_it_leads(nodes: list[Node], tmp_path: Path) -> None:
+def test_the_only_given_node_makes_the_backup_even_if_it_leads(nodes: list[Node], tmp_path: Path) -> None:
     assert backup(tmp_path / "b", nodes, "--node", nodes[0].address) == nodes[0].address
 
 
-def test_a_backup_that_is_complete_stays_as_it_is_though_another_to_the_same_file_goes_on(
-    nodes: list[Node], tmp_path: Path
-) -> None:
+def test_a_concurrent_backup_does_not_overwrite_a_finished_one(nodes: list[Node], tmp_path: Path) -> None:
     file, slow = tmp_path / "b", nodes[1]
     slow.may_respond.clear()
     command = [sys.executable, "-m", "raftsched.cli.main", "cluster", "backup", str(file), "--node", slow.address]
@@ -120,7 +118,7 @@ def test_a_backup_that_is_complete_stays_as_it_is_though_another_to_the_same_fil
     assert {path.name for path in tmp_path.iterdir()} == {"b", "state"}
 
 
-def test_without_a_quorum_the_node_that_knows_most_makes_it(nodes: list[Node], tmp_path: Path) -> None:
+def test_without_a_quorum_the_most_up_to_date_node_makes_the_backup(nodes: list[Node], tmp_path: Path) -> None:
     nodes[0].applied_index, nodes[1].applied_index, nodes[2].applied_index = 7, 8, 9
     nodes[2].stop()
     assert backup(tmp_path / "b", nodes, "--without-quorum") == nodes[1].address

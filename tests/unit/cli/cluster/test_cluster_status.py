@@ -46,7 +46,7 @@ def address() -> Iterator[str]:
         node.stop()
 
 
-def test_the_alarms_of_all_nodes_are_shown_and_what_they_share_once(address: str) -> None:
+def test_each_nodes_alarms_are_shown_and_cluster_alarms_only_once(address: str) -> None:
     arguments = ["cluster", "status", "--node", address]
     result = CliRunner().invoke(main, [*arguments, "--json"])
     reported = [alarm["message"] for alarm in json.loads(result.stdout)["cluster"]["alarms"]]
@@ -67,7 +67,7 @@ class NodeWithVerdict(Node):
         return cluster_pb2.GetHealthResponse(verdict=cluster_pb2.VERDICT_UNHEALTHY, problems=[problem])
 
 
-def test_a_newer_follower_gives_the_verdict_and_failing_work_leaves_the_exit_code() -> None:
+def test_a_newer_follower_gives_the_verdict_and_failing_jobs_exit_with_0() -> None:
     nodes: list[Node] = []
     nodes += [Node(1, nodes), NodeWithVerdict(2, nodes)]
     arguments = ["cluster", "status", "--node", nodes[0].address]

@@ -51,13 +51,13 @@ def reported(node: Forwarded, command: str, key: str) -> tuple[int, list[str]]:
     return result.exit_code, [one[key] for one in json.loads(result.stdout)["nodes"]]
 
 
-def test_the_answering_node_tells_which_others_are_there(node: Forwarded) -> None:
+def test_the_reachable_node_reports_which_peers_are_connected(node: Forwarded) -> None:
     assert reported(node, "status", "error") == (0, ["", "connected to node 1", "connected to node 1"])
     node.connected = [2]
     assert reported(node, "status", "error") == (1, ["", "connected to node 1", "does not answer"])
 
 
-def test_the_answering_node_tells_the_results_of_the_others(node: Forwarded) -> None:
+def test_the_reachable_node_relays_its_peers_verification_results(node: Forwarded) -> None:
     assert reported(node, "verify", "verdict") == (0, ["SAME", "SAME", "SAME"])
     node.same = [1, 2]
     assert reported(node, "verify", "verdict") == (1, ["SAME", "SAME", "NO_ANSWER"])

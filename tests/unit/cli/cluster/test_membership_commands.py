@@ -17,7 +17,7 @@ def with_learner(cli: CommandLine) -> Iterator[CommandLine]:
     cli.text("cluster", "remove", "2")
 
 
-def test_a_node_that_was_added_is_a_learner_until_it_comes(with_learner: CommandLine) -> None:
+def test_an_added_node_is_a_learner_until_it_starts(with_learner: CommandLine) -> None:
     again = with_learner.document("cluster", "add", f"2={NOWHERE}")
     assert [(node["id"], node["role"]) for node in again["nodes"]] == [(1, "VOTER"), (2, "LEARNER")]
     assert "it votes once it has caught up" in with_learner.text("cluster", "add", f"2={NOWHERE}")
@@ -26,7 +26,7 @@ def test_a_node_that_was_added_is_a_learner_until_it_comes(with_learner: Command
     assert "does not answer" in result.stdout
 
 
-def test_what_is_refused_says_why_and_what_to_do(with_learner: CommandLine) -> None:
+def test_a_refused_membership_change_gives_the_reason_and_advice(with_learner: CommandLine) -> None:
     code, error = with_learner.failure("cluster", "add", "3=127.0.0.1:8")
     assert (code, error["reason"]) == (4, "MEMBERSHIP_CHANGE_IN_PROGRESS")
     assert "cluster status" in error["advice"]
@@ -39,7 +39,7 @@ def test_what_is_refused_says_why_and_what_to_do(with_learner: CommandLine) -> N
     assert (code, error["field"]) == (2, "address")
 
 
-def test_a_node_that_is_no_member_is_removed_already(cli: CommandLine) -> None:
+def test_removing_a_non_member_succeeds(cli: CommandLine) -> None:
     response = cli.document("cluster", "remove", "7")
     assert [node["id"] for node in response["nodes"]] == [1]
     reported = cli.text("cluster", "remove", "7")
@@ -48,7 +48,7 @@ def test_a_node_that_is_no_member_is_removed_already(cli: CommandLine) -> None:
     assert "connected" not in reported
 
 
-def test_leadership_stays_where_it_is_asked_to_be(cli: CommandLine) -> None:
+def test_a_transfer_to_the_current_leader_changes_nothing(cli: CommandLine) -> None:
     until(lambda: cli.run("cluster", "status").exit_code == 0, "the cluster is itself again")
     assert cli.document("cluster", "transfer", "1") == {"leader": 1}
     assert cli.text("cluster", "transfer", "1") == "node 1 leads\n"

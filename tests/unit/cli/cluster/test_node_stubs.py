@@ -44,21 +44,21 @@ def first_of(responses: dict[str, str | RaftschedError], tried: list[str]) -> st
     return first_response(list(responses), ask)
 
 
-def test_the_first_node_that_answers_is_the_last_that_is_asked() -> None:
+def test_no_node_is_tried_after_the_first_response() -> None:
     tried: list[str] = []
     assert first_of({"a": Unavailable("down"), "b": "here", "c": "not asked"}, tried) == "here"
     assert tried == ["a", "b"]
 
 
 @pytest.mark.parametrize("order", [("a", "b", "c"), ("c", "a", "b"), ("b", "c", "a")])
-def test_a_node_without_a_quorum_tells_more_than_those_that_are_down(order: tuple[str, ...]) -> None:
+def test_a_no_quorum_error_is_preferred_to_unreachable_nodes(order: tuple[str, ...]) -> None:
     responses = {"a": NoQuorum("no majority"), "b": Unavailable("down"), "c": DeadlineExceeded("silent")}
     with pytest.raises(NoQuorum, match="no majority"):
         first_of({address: responses[address] for address in order}, [])
 
 
 @pytest.mark.parametrize("order", [("a", "b", "c"), ("c", "a", "b"), ("b", "c", "a")])
-def test_what_a_node_cannot_do_tells_more_than_who_is_not_there(order: tuple[str, ...]) -> None:
+def test_a_nodes_own_failure_is_preferred_to_unavailability(order: tuple[str, ...]) -> None:
     responses = {"a": RaftschedError("no room"), "b": Unavailable("down"), "c": NoQuorum("no majority")}
     tried: list[str] = []
     with pytest.raises(RaftschedError, match="no room"):
@@ -66,11 +66,11 @@ def test_what_a_node_cannot_do_tells_more_than_who_is_not_there(order: tuple[str
     assert tried == list(order)
 
 
-def test_a_node_that_cannot_do_it_is_no_reason_not_to_ask_the_next() -> None:
+def test_the_next_node_is_tried_after_a_nodes_own_failure() -> None:
     assert first_of({"a": RaftschedError("no room"), "b": "here"}, []) == "here"
 
 
-def test_a_node_that_is_far_away_is_reached() -> None:
+def test_a_node_with_high_latency_is_reached() -> None:
     node = Node()
     with socket.create_server(("127.0.0.1", 0)) as line:
 

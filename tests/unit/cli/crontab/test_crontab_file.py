@@ -31,20 +31,20 @@ def test_a_system_crontab_line_has_a_user_before_the_command() -> None:
     assert (entry.expression, entry.user, entry.command) == ("17 * * * *", "root", "cd / && run-parts x")
 
 
-def test_comments_and_blank_lines_count_as_lines_and_hold_nothing() -> None:
+def test_comments_and_blank_lines_are_numbered_but_ignored() -> None:
     crontab = read("# one\n\n   # three\n\t\n0 0 * * * true # part of the command\n")
     (entry,) = crontab.entries
     assert (entry.line, entry.command) == (5, "true # part of the command")
     assert crontab.refused == []
 
 
-def test_a_setting_holds_for_the_lines_after_it_only() -> None:
+def test_a_setting_applies_only_to_later_lines() -> None:
     first, second = read("0 0 * * * a\nX=1\nCRON_TZ=Europe/Berlin\n0 0 * * * b\n").entries
     assert (first.environment, first.time_zone) == ({}, "")
     assert (second.environment, second.time_zone) == ({"X": "1", "CRON_TZ": "Europe/Berlin"}, "Europe/Berlin")
 
 
-def test_tz_is_only_environment() -> None:
+def test_tz_changes_only_the_environment() -> None:
     (entry,) = read("TZ=Asia/Tokyo\n0 0 * * * a").entries
     assert (entry.time_zone, entry.environment) == ("", {"TZ": "Asia/Tokyo"})
 
@@ -87,7 +87,7 @@ def test_a_command_that_assigns_is_a_command() -> None:
         ("@hourly", "0 * * * *"),
     ],
 )
-def test_nicknames_stand_for_their_expressions(nickname: str, expression: str) -> None:
+def test_shorthands_expand_to_their_expressions(nickname: str, expression: str) -> None:
     (entry,) = read(f"{nickname} root cmd", system=True).entries
     assert (entry.expression, entry.user, entry.command) == (expression, "root", "cmd")
 
@@ -125,7 +125,7 @@ def test_percent_signs_split_off_the_input(written: str, command: str, stdin: st
         ("a\0b", "NUL"),
     ],
 )
-def test_what_it_cannot_take_is_refused_with_the_reason(line: str, reason: str) -> None:
+def test_an_invalid_line_is_refused_with_the_reason(line: str, reason: str) -> None:
     assert reason in only_refusal(line)
 
 
@@ -140,7 +140,7 @@ def test_a_system_line_without_user_or_command_is_refused(line: str, reason: str
     assert reason in only_refusal(line, system=True)
 
 
-def test_a_refused_line_is_numbered_and_the_rest_goes_in() -> None:
+def test_a_refused_line_is_numbered_and_other_lines_are_accepted() -> None:
     crontab = read("0 0 * * * a\n@reboot b\n0 1 * * * c\n")
     assert [entry.line for entry in crontab.entries] == [1, 3]
     assert [(remark.line, remark.text) for remark in crontab.refused] == [(2, "@reboot b")]

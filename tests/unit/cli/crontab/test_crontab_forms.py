@@ -93,7 +93,7 @@ def test_a_line_that_may_surprise_is_taken_with_a_note(text: str, note: str) -> 
     assert note in result.stdout
 
 
-def test_lines_that_only_resemble_mistakes_are_taken_without_a_word() -> None:
+def test_lines_that_only_resemble_mistakes_get_no_note() -> None:
     crontab = parse_crontab(b"WHEN=0 3 * * *\n0 3 L * * 7z a x\n0 3 * * * tr -d '\r' \\%\n", system=False)
     assert [entry.command for entry in crontab.entries] == ["7z a x", "tr -d '\r' %"]
     assert crontab.refused == crontab.notes == []
@@ -113,14 +113,14 @@ def test_a_dialect_selects_one_crons_reading(dialect: str | None, zone: str, com
     assert (entry.time_zone, entry.command) == (zone, command)
 
 
-def test_files_that_cron_skips_do_not_come_alive_unnoticed() -> None:
+def test_files_that_cron_ignores_are_not_imported_silently() -> None:
     with pytest.raises(ValueError, match="cron skips"):
         name_notes(Path("/etc/cron.d/shop.dpkg-old"), None)
     assert "may never have run" in name_notes(Path("/etc/cron.d/shop.cron"), None)[0].reason
     assert name_notes(Path("/etc/cron.d/shop"), None) == name_notes(Path("/srv/shop.cron"), None) == []
 
 
-def test_options_settle_whether_a_word_is_a_user() -> None:
+def test_options_decide_whether_a_word_is_a_user() -> None:
     assert dry_run("0 1 * * * shoptool /opt/shop\n", "--user", "ada").exit_code == 0
     assert dry_run("0 1 * * * mon /opt/poll\n", "--system").exit_code == 0
     assert dry_run("0 1 * * * root /opt/shop\n", "--user", "ada").exit_code == 2

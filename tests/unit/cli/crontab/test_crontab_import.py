@@ -55,7 +55,7 @@ def imported(cli: CommandLine, *arguments: str, code: int = 0) -> Any:
 
 
 @pytest.mark.cluster
-def test_good_lines_go_in_and_bad_ones_are_named_with_number_and_reason(cli: CommandLine, tmp_path: Path) -> None:
+def test_valid_lines_are_registered_and_invalid_ones_reported(cli: CommandLine, tmp_path: Path) -> None:
     document = imported(cli, written(tmp_path), "--tz", "UTC", code=1)
     lines = {line["line"]: line for line in document["lines"]}
     assert outcomes(document) == {
@@ -148,7 +148,7 @@ def test_imports_at_the_same_time_register_a_line_once(cli: CommandLine) -> None
 
 
 @pytest.mark.cluster
-def test_a_paused_job_stands_for_its_line(cli: CommandLine, tmp_path: Path) -> None:
+def test_a_paused_job_is_not_registered_again(cli: CommandLine, tmp_path: Path) -> None:
     file = written(tmp_path, "0 1 * * * a\n")
     (paused,) = imported(cli, file)["lines"]
     cli.text("job", "pause", str(paused["job_id"]))
@@ -163,7 +163,7 @@ def test_a_paused_job_stands_for_its_line(cli: CommandLine, tmp_path: Path) -> N
 
 
 @pytest.mark.cluster
-def test_sync_fails_when_a_job_that_runs_is_left(cli: CommandLine, tmp_path: Path) -> None:
+def test_sync_fails_if_it_cannot_cancel_a_running_job(cli: CommandLine, tmp_path: Path) -> None:
     file = written(tmp_path, f"0 1 * * * touch {tmp_path}/runs; sleep 60\n")
     (running,) = imported(cli, file, "--queue", SHELL_QUEUE)["lines"]
     triggered = cli.document("job", "trigger", str(running["job_id"]))
@@ -176,7 +176,7 @@ def test_sync_fails_when_a_job_that_runs_is_left(cli: CommandLine, tmp_path: Pat
 
 
 @pytest.mark.cluster
-def test_only_a_file_that_holds_something_cancels_all(cli: CommandLine) -> None:
+def test_sync_cancels_all_jobs_only_for_a_non_empty_file(cli: CommandLine) -> None:
     arguments = ("crontab", "import", "-", "--source", "eve@host")
     (job,) = cli.document(*arguments, given=b"0 1 * * * a\n")["lines"]
     code, error = cli.failure(*arguments, "--sync", given=b"\n")
@@ -209,7 +209,7 @@ def test_other_options_differ_until_sync_replaces_the_job(cli: CommandLine, tmp_
 
 
 @pytest.mark.cluster
-def test_a_job_outlives_options_that_the_cluster_refuses(cli: CommandLine, tmp_path: Path) -> None:
+def test_a_job_survives_an_update_that_the_cluster_refuses(cli: CommandLine, tmp_path: Path) -> None:
     file = written(tmp_path, "0 1 * * * a\n")
     (job,) = imported(cli, file)["lines"]
     code, error = cli.failure("crontab", "import", file, "--jitter", "2h", "--sync")
@@ -227,7 +227,7 @@ def test_standard_input_needs_a_source(cli: CommandLine) -> None:
     assert line["user"] == "ada"
 
 
-def test_a_user_column_is_not_guessed_away(tmp_path: Path) -> None:
+def test_a_possible_user_column_requires_an_option(tmp_path: Path) -> None:
     file = written(tmp_path, f"0 1 * * * {getpass.getuser()} a\n")
     result = CliRunner().invoke(main, ["crontab", "import", "--dry-run", file])
     assert result.exit_code == 2

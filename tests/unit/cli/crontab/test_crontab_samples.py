@@ -19,7 +19,7 @@ from tests.unit.cli.crontab.crontab_support import DIRECTORY, LINES, REFUSED
 ENVIRONMENT = {"bakery": {"SHELL", "PATH"}, "ferry": {"MAILTO", "SETTINGS", "NICENESS"}}
 
 
-def test_every_file_is_expected() -> None:
+def test_every_sample_file_has_expected_lines() -> None:
     assert sorted(path.name for path in DIRECTORY.iterdir()) == sorted(LINES)
 
 

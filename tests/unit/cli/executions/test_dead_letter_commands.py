@@ -12,7 +12,7 @@ pytestmark = pytest.mark.cluster
 FAILS = ("--max-attempts", "1", "--payload", json.dumps({"command": "false"}))
 
 
-def test_dead_letters_of_a_cancelled_job_do_not_hold_up_the_others(cli: CommandLine) -> None:
+def test_dead_letters_of_a_cancelled_job_do_not_block_the_others(cli: CommandLine) -> None:
     place = ("--queue", SHELL_QUEUE, "--namespace", "some-cancelled")
     over = cli.document("job", "create", "shell.run", "--every", "1h", "--overlap", "allow", *place, *FAILS)
     stuck = [cli.document("job", "trigger", str(over["id"]))["execution_id"] for _ in range(2)]

@@ -19,12 +19,12 @@ from tests.unit.cli.conftest import SHELL_QUEUE, CommandLine
         (Progress(value=None, message="\x1b[2J", attempt=1), "\\x1b[2J (attempt 1)"),
     ],
 )
-def test_progress_is_one_harmless_line(reported: Progress, text: str) -> None:
+def test_progress_is_one_escaped_line(reported: Progress, text: str) -> None:
     assert cell(progress_text(reported)).plain == text
 
 
 @pytest.mark.cluster
-def test_a_shell_job_keeps_its_output_on_success_and_it_steers_no_terminal(cli: CommandLine) -> None:
+def test_a_successful_shell_jobs_output_is_kept_and_escaped(cli: CommandLine) -> None:
     payload = json.dumps({"command": r"printf 'one\n\033[2Jtwo\n'"})
     job = cli.document("job", "create", "shell.run", "--queue", SHELL_QUEUE, "--payload", payload)["id"]
     cli.wait_for_state(job, "SUCCEEDED")

@@ -24,7 +24,7 @@ def job(name: str) -> JobSpec:
         "workflow cancel w",
     ],
 )
-def test_no_tick_starts_that_waits_behind_an_earlier_holder(tmp_path: Path, line: str) -> None:
+def test_no_tick_starts_that_is_queued_behind_a_predecessor(tmp_path: Path, line: str) -> None:
     """Job 2 has the step of job 1, and job 3 has its name."""
     with reachable(tmp_path, SMALL_STEPS) as wire:
         client = wire.client("default")

@@ -46,13 +46,13 @@ def test_all_but_the_schedule_itself_can_be_unset() -> None:
             assert PART_OF_OPTION[name] in whole.__dataclass_fields__
 
 
-def test_what_is_given_and_unset_at_once_is_refused() -> None:
+def test_an_option_that_is_both_given_and_unset_is_refused() -> None:
     said = refusal("job", "update", "1", "--jitter", "5s", "--unset", "jitter")
     assert "--jitter and --unset jitter exclude each other" in said
     assert "'cron' is not one of" in refusal("job", "update", "1", "--unset", "cron")
 
 
-def test_help_of_update_tells_no_default_of_what_stays_as_it_is() -> None:
+def test_the_help_of_update_shows_no_defaults() -> None:
     reported = {
         option.name for option in update.params if isinstance(option, click.Option) and "[" in (option.help or "")
     }
@@ -77,19 +77,19 @@ def test_help_of_update_tells_no_default_of_what_stays_as_it_is() -> None:
         ("limit", "put", "tenant", "t", "--weight", "101"),
     ],
 )
-def test_numbers_that_mean_nothing_are_refused(arguments: tuple[str, ...]) -> None:
+def test_meaningless_numbers_are_refused(arguments: tuple[str, ...]) -> None:
     assert ("is not in the range" if arguments[-2] == "--rate" else "must be a whole number") in refusal(*arguments)
 
 
 @pytest.mark.parametrize(
     "arguments", [("job", "create", "x", "--priority", "foo"), ("execution", "get", "foo"), ("backfill", "get", "foo")]
 )
-def test_what_is_no_number_is_called_that(arguments: tuple[str, ...]) -> None:
+def test_a_non_numeric_value_gets_a_clear_error(arguments: tuple[str, ...]) -> None:
     assert re.search("must be a whole number, .*, not 'foo'", refusal(*arguments))
 
 
 @pytest.mark.parametrize("flags", [(), ("--every", "1h"), ("--depends-on", "1")])
-def test_a_time_zone_of_nothing_is_refused(flags: tuple[str, ...]) -> None:
+def test_a_time_zone_that_applies_to_nothing_is_refused(flags: tuple[str, ...]) -> None:
     said = refusal("job", "create", "x", *flags, "--tz", "Europe/Berlin")
     assert "--tz belongs to --cron, or to times without offset (--run-at, --start, --end)" in said
     assert "--tz belongs to --cron" in refusal("job", "update", "1", "--every", "1h", "--tz", "Europe/Berlin")
@@ -99,9 +99,7 @@ def test_a_time_zone_of_nothing_is_refused(flags: tuple[str, ...]) -> None:
 @pytest.mark.parametrize(
     "option", [("--calendar", "holidays"), ("--exclude", "* * * * 0"), ("--gap", "skip"), ("--fold", "last")]
 )
-def test_what_belongs_to_a_cron_expression_is_refused_of_an_interval(
-    flags: tuple[str, ...], option: tuple[str, ...]
-) -> None:
+def test_cron_only_options_are_refused_for_an_interval(flags: tuple[str, ...], option: tuple[str, ...]) -> None:
     wanted = f"{option[0]} belongs to --cron with an expression such as '0 9 * * *', not to an interval"
     for command in (("create", "x"), ("update", "1")):
         assert f"{wanted} (--every, @every)" in refusal("job", *command, *flags, *option)

@@ -81,7 +81,7 @@ def test_a_one_off_is_rescheduled(cli: CommandLine) -> None:
     assert cli.run("job", "update", str(job["id"])).exit_code == 2
 
 
-def test_the_past_of_a_job_is_filled(cli: CommandLine) -> None:
+def test_a_job_is_backfilled(cli: CommandLine) -> None:
     job = str(cli.document("job", "create", "nobody.runs", "--cron", "0 * * * *", "--overlap", "allow")["id"])
     start = (datetime.now(UTC) - timedelta(hours=3)).isoformat()
     assert "3 scheduled times" in cli.text("backfill", "preview", job, "--start", start)
@@ -96,7 +96,7 @@ def test_the_past_of_a_job_is_filled(cli: CommandLine) -> None:
     assert (code, error["reason"]) == (3, "BACKFILL_NOT_FOUND")
 
 
-def test_an_execution_that_runs_is_cancelled_with_what_it_started(cli: CommandLine, tmp_path: Path) -> None:
+def test_cancelling_a_running_execution_kills_its_child_processes(cli: CommandLine, tmp_path: Path) -> None:
     file = tmp_path / "pid"
     payload = json.dumps({"command": f"echo $$ > {file}.new; mv {file}.new {file}; sleep 600"})
     job = cli.document("job", "create", "shell.run", "--queue", SHELL_QUEUE, "--payload", payload)

@@ -4,7 +4,7 @@ from tests.unit.cli.conftest import SHELL_QUEUE, CommandLine
 from tests.waiting import until
 
 
-def test_what_decides_which_occurrences_run_is_given_and_shown(cli: CommandLine) -> None:
+def test_overlap_and_catch_up_options_are_stored_and_shown(cli: CommandLine) -> None:
     job = cli.document(
         *("job", "create", "x", "--every", "1h", "--overlap", "queue", "--overlap-limit", "7"),
         *("--catch-up", "all", "--catch-up-window", "2h", "--catch-up-limit", "3", "--catch-up-interval", "5s"),

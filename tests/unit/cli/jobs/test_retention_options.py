@@ -4,7 +4,7 @@ from tests.unit.cli.conftest import CommandLine
 from tests.waiting import until
 
 
-def test_a_job_says_what_is_kept_of_it(cli: CommandLine) -> None:
+def test_a_jobs_retention_is_shown(cli: CommandLine) -> None:
     job = cli.document("job", "create", "x", "--run-at", "in 1h", "--keep-for", "2d", "--keep-last", "500")
     assert job["retention"] == {"max_age_ms": 172_800_000, "max_executions": 500}
     shown = cli.text("job", "get", str(job["id"]))
@@ -16,7 +16,7 @@ def test_a_job_says_what_is_kept_of_it(cli: CommandLine) -> None:
     assert (code, error["field"]) == (2, "job.retention.max_executions")
 
 
-def test_what_is_kept_of_a_job_can_be_changed_and_taken_back(cli: CommandLine) -> None:
+def test_a_jobs_retention_can_be_changed_and_unset(cli: CommandLine) -> None:
     job = cli.document("job", "create", "x", "--run-at", "in 1h", "--keep-for", "2d")
     number = str(job["id"])
     changed = cli.document("job", "update", number, "--keep-last", "500")
@@ -26,7 +26,7 @@ def test_what_is_kept_of_a_job_can_be_changed_and_taken_back(cli: CommandLine) -
     assert cli.document("job", "update", number, "--keep-last", "0")["retention"]["max_executions"] == 0
 
 
-def test_the_status_says_what_is_kept(cli: CommandLine) -> None:
+def test_the_status_counts_the_retained_records(cli: CommandLine) -> None:
     cli.text("job", "create", "x", "--every", "1h", "--request-id", "kept-once")
     until(lambda: cli.document("cluster", "status")["cluster"]["kept"]["sessions"], "the worker's session")
     cluster = cli.document("cluster", "status")["cluster"]

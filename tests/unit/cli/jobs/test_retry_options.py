@@ -16,7 +16,7 @@ def test_a_retry_policy_is_given_and_shown(cli: CommandLine) -> None:
     assert "LINEAR" in shown
 
 
-def test_a_long_first_delay_needs_no_word_on_the_longest(cli: CommandLine) -> None:
+def test_a_long_initial_backoff_needs_no_explicit_max_backoff(cli: CommandLine) -> None:
     job = cli.document("job", "create", "x", "--run-at", "in 1h", "--initial-backoff", "2h")
     assert job["retry"]["max_backoff_ms"] == 7_200_000
     cli.text("job", "update", str(job["id"]), "--initial-backoff", "3h", "--unset", "max-backoff")

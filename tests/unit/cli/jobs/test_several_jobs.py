@@ -24,7 +24,7 @@ def nothing_starts(client: SyncClient, queue: str) -> Iterator[None]:
 
 
 @pytest.mark.parametrize("command", ["cancel", "delete"])
-def test_ending_several_jobs_starts_none_of_them(cli: CommandLine, command: str) -> None:
+def test_cancelling_or_deleting_several_jobs_starts_none_of_them(cli: CommandLine, command: str) -> None:
     step, rule = JobSpec("h", queue="several"), DependencyRule.ALL_DONE
     with SyncClient([cli.nodes]) as client:
         nodes = [
@@ -41,7 +41,7 @@ def test_ending_several_jobs_starts_none_of_them(cli: CommandLine, command: str)
 
 @pytest.mark.parametrize("unlisted", [0, 2])
 @pytest.mark.parametrize("command", ["cancel", "delete"])
-def test_ending_a_name_does_not_start_the_listed_follower_of_its_replaced_job(
+def test_cancelling_a_name_does_not_start_a_listed_downstream_of_its_predecessor(
     cli: CommandLine, command: str, unlisted: int
 ) -> None:
     name = f"replaced-{command}-{unlisted}"
@@ -58,7 +58,7 @@ def test_ending_a_name_does_not_start_the_listed_follower_of_its_replaced_job(
 
 @pytest.mark.parametrize("order", [1, -1])
 @pytest.mark.parametrize("command", ["cancel", "delete"])
-def test_ending_names_starts_nothing_after_their_dependency_was_turned_round(
+def test_cancelling_names_starts_nothing_after_their_dependency_was_reversed(
     cli: CommandLine, command: str, order: int
 ) -> None:
     queue, rule, allow = f"turned-{command}{order}", DependencyRule.ALL_DONE, OverlapPolicy.ALLOW

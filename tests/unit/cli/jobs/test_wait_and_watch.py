@@ -125,7 +125,7 @@ def test_a_watch_prints_each_change_once(cli: CommandLine, monkeypatch: pytest.M
 
 
 @pytest.mark.parametrize("is_terminal", ["0", "1"])
-def test_a_watch_outlasts_an_outage_but_not_a_typo(
+def test_a_watch_survives_an_outage_but_not_an_unknown_job(
     cli: CommandLine, monkeypatch: pytest.MonkeyPatch, is_terminal: str
 ) -> None:
     monkeypatch.setenv("TTY_COMPATIBLE", is_terminal)

@@ -72,7 +72,7 @@ def verdict(checks: list) -> list[bool]:  # type: ignore[type-arg]
 ONCE_RUNS = [run(ONCE_HANDLER, 1), run(ONCE_HANDLER, 2)]
 
 
-def test_once_jobs_hold_when_all_succeeded_and_ran_even_twice() -> None:
+def test_one_off_checks_pass_if_all_succeeded_even_if_some_ran_twice() -> None:
     checks = once_checks([1, 2], [job(1), job(2)], [*ONCE_RUNS, ONCE_RUNS[0]])
     assert verdict(checks) == [True, True, True]
     assert checks[2].found == "2, 1 of them once more after the kill"
@@ -93,7 +93,7 @@ def test_a_once_job_that_no_worker_ran_is_noticed_and_named() -> None:
 FLAKY_RUNS = [run(FLAKY_HANDLER, 1, attempt=attempt) for attempt in (1, 2, 3)]
 
 
-def test_flaky_jobs_hold_when_the_third_attempt_succeeded() -> None:
+def test_flaky_checks_pass_if_the_third_attempt_succeeded() -> None:
     assert verdict(flaky_checks([1], [job(1)], [execution(1, attempt=3)], FLAKY_RUNS)) == [True, True]
 
 
@@ -145,7 +145,7 @@ def skipped(first_s: float, last_s: float, count: int) -> SkippedOccurrence:
     )
 
 
-def test_ticks_hold_when_each_ran_or_is_recorded_as_skipped() -> None:
+def test_the_tick_check_passes_if_each_tick_ran_or_was_skipped() -> None:
     assert tick_check(TICKING, 2, ticks(*TICKS), [], tick_runs(*TICKS)).passed
     assert tick_check(TICKING, 2, ticks(*TICKS, 10), [], tick_runs(*TICKS, 10)).passed
     check = tick_check(TICKING, 2, ticks(2, 8), [skipped(4, 6, 2)], tick_runs(2, 8))

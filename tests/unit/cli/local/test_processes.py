@@ -3,7 +3,7 @@ from pathlib import Path
 from raftsched.cli.local.processes import Child, stop_children
 
 
-def test_a_worker_that_is_ended_while_it_starts_has_ended_well(tmp_path: Path) -> None:
+def test_stopping_a_worker_during_startup_counts_as_a_clean_exit(tmp_path: Path) -> None:
     worker = Child("worker", ["worker", "--shell", "--node", "127.0.0.1:1"], tmp_path / "worker.log")
     worker.start()
     assert stop_children([worker], grace_s=60.0) == []

@@ -18,7 +18,7 @@ def test_a_directory_is_made_for_its_owner_only(tmp_path: Path) -> None:
     assert (tmp_path / "new" / "data").stat().st_mode & 0o777 == 0o700
 
 
-def test_the_same_node_may_have_its_directory_again(tmp_path: Path) -> None:
+def test_the_same_node_can_reopen_its_directory(tmp_path: Path) -> None:
     for _ in range(2):
         with claimed(tmp_path, 1, "c"):
             pass
@@ -67,7 +67,7 @@ def test_a_directory_that_cannot_be_made_is_named(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("name", ["log", "state"])
-def test_what_does_not_say_whose_it_is_becomes_nobodys_by_itself(name: str, tmp_path: Path) -> None:
+def test_data_without_an_identity_file_is_not_adopted(name: str, tmp_path: Path) -> None:
     """Copied from another node's directory without the rest, say."""
     (tmp_path / name).mkdir()
     with pytest.raises(Failure, match=f"holds a {name}, but no node.json") as refused, claimed(tmp_path, 1, "c"):
@@ -78,7 +78,7 @@ def test_what_does_not_say_whose_it_is_becomes_nobodys_by_itself(name: str, tmp_
 
 
 @pytest.mark.parametrize("text", ["{", "", "null"])
-def test_a_damaged_identity_is_named(text: str, tmp_path: Path) -> None:
+def test_a_corrupt_identity_file_is_reported(text: str, tmp_path: Path) -> None:
     (tmp_path / identity.NAME).write_text(text)
     with pytest.raises(Failure, match="is damaged") as refused, claimed(tmp_path, 1, "c"):
         pass

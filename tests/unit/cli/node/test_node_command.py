@@ -24,7 +24,7 @@ FULL = lmdb.DiskError("mdb_txn_commit: No space left on device")
         (StoreCorrupt("state: no LMDB file"), True),
     ],
 )
-def test_a_full_disk_is_told_in_a_line_and_is_no_damage(
+def test_a_full_disk_is_reported_in_one_line_and_not_as_corruption(
     error: Exception, is_corruption: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def stop(_node: Node) -> None:

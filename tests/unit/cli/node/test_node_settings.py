@@ -95,7 +95,7 @@ def test_a_wrong_key_or_value_of_a_file_is_named(tmp_path: Path, text: str, reas
     assert str(raised.value).startswith(f"{path}: ")
 
 
-def test_what_is_kept_is_a_setting_of_the_node(tmp_path: Path) -> None:
+def test_retention_is_a_node_setting(tmp_path: Path) -> None:
     text = "[retention]\nmax_age = '2d'\nmax_executions = 50\nrequest_ids = '0s'\ndead_letter_quota = 7\n"
     settings = read_settings_file(written(tmp_path, text))
     base = {"node_id": 1, "data_dir": tmp_path, "listen": "10.0.0.1:1"}
@@ -111,7 +111,7 @@ def test_a_file_that_is_not_there_is_named(tmp_path: Path) -> None:
         read_settings_file(tmp_path / "gone.toml")
 
 
-def test_what_is_given_comes_before_the_file() -> None:
+def test_options_override_the_file() -> None:
     merged = combine({"listen": "a:1", "cluster_id": None, "peers": {}}, {"listen": "b:1", "peers": {1: "c:1"}})
     assert merged == {"listen": "a:1", "peers": {1: "c:1"}}
 
@@ -127,7 +127,7 @@ def test_a_node_that_listens_everywhere_must_say_its_address() -> None:
 
 
 @pytest.mark.parametrize("listen", ["10.0.0.1:7100", "0.0.0.0:7100"])
-def test_a_number_that_is_none_of_the_nodes_is_named_with_the_file_it_is_in(
+def test_a_node_id_missing_from_peers_is_reported_with_its_file(
     started: list[NodeConfig], tmp_path: Path, listen: str
 ) -> None:
     text = f'node_id = 7\ndata_dir = "d"\nlisten = "{listen}"\n[peers]\n'
@@ -180,9 +180,7 @@ def test_the_environment_makes_a_node(started: list[NodeConfig], tmp_path: Path)
     assert (config.node_id, config.cluster_id, len(config.peers)) == (3, "c", 3)
 
 
-def test_a_joining_node_names_those_that_are_there_and_a_way_of_its_own(
-    started: list[NodeConfig], tmp_path: Path
-) -> None:
+def test_a_joining_node_lists_the_members_and_its_own_routes(started: list[NodeConfig], tmp_path: Path) -> None:
     path = written(
         tmp_path,
         'node_id = 2\ndata_dir = "d"\nlisten = "10.0.0.2:1"\n[peers]\n1 = "10.0.0.1:1"\n[routes]\n1 = "127.0.0.1:9"\n',

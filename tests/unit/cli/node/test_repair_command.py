@@ -21,7 +21,7 @@ def data_dir(tmp_path: Path) -> Path:
     return tmp_path
 
 
-def test_nobody_is_told_to_give_up_what_another_release_wrote(data_dir: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_no_repair_is_advised_for_another_releases_files(data_dir: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(levels, "HIGHEST", 0)
     monkeypatch.setattr(node_command, "_run", lambda config: Store(config.data_dir / "state"))
     monkeypatch.setattr(node_command, "configure_logging", lambda *_, **__: None)
@@ -33,7 +33,7 @@ def test_nobody_is_told_to_give_up_what_another_release_wrote(data_dir: Path, mo
     assert (data_dir / "state" / "data.mdb").exists()
 
 
-def test_a_check_finds_what_only_the_other_nodes_could_tell(data_dir: Path) -> None:
+def test_a_check_reports_a_recorded_divergence(data_dir: Path) -> None:
     """The node has noted it, and does not start."""
     command = ["repair", "--check", "--data", str(data_dir)]
     assert CliRunner().invoke(main, command).exit_code == 0

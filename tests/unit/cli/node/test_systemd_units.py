@@ -14,7 +14,7 @@ def service(name: str) -> Mapping[str, str]:
     return unit["Service"]
 
 
-def test_what_handlers_have_begun_is_not_told_to_end_with_the_worker() -> None:
+def test_sigterm_does_not_reach_the_child_processes_of_handlers() -> None:
     # systemd's default sends SIGTERM to every process of the service.
     assert service("raftsched-worker@.service").get("KillMode") == "mixed"
 

@@ -66,7 +66,7 @@ def test_a_wrong_variable_is_named(name: str) -> None:
     assert (result.exit_code, f"RAFTSCHED_{name}" in result.stderr) == (2, True)
 
 
-def test_every_option_stands_for_a_key_with_a_variable() -> None:
+def test_every_option_corresponds_to_a_key_with_a_variable() -> None:
     other_names = {"config_file", "session_ttl_ms", "allow_webhooks", "alert_secrets_dir"}
     names = {f"RAFTSCHED_{one.name}".upper() for one in node_command.node.params if one.name not in other_names}
     assert names <= VARIABLES.keys()

@@ -37,7 +37,7 @@ def test_a_name_is_found_in_its_namespace(cli: CommandLine) -> None:
         assert (code, error["message"]) == (3, "There is no job named 'yearly' in the namespace default.")
 
 
-def test_a_refused_job_does_not_hold_up_the_others(cli: CommandLine) -> None:
+def test_a_refused_job_does_not_block_the_others(cli: CommandLine) -> None:
     first, second = (cli.document(*YEARLY, "--name", name)["id"] for name in ("several-1", "several-2"))
     assert [job["id"] for job in cli.document("job", "pause", str(first), "several-2")["jobs"]] == [first, second]
     result = cli.run("job", "cancel", "several-1", "several-3", str(second))
@@ -45,7 +45,7 @@ def test_a_refused_job_does_not_hold_up_the_others(cli: CommandLine) -> None:
     assert "several-3" in result.stderr
 
 
-def test_a_repeated_command_spares_the_next_holder_of_the_name(cli: CommandLine) -> None:
+def test_a_repeated_command_does_not_affect_the_names_next_job(cli: CommandLine) -> None:
     for _ in range(2):
         job = cli.document(*YEARLY, "--name", "reused")["id"]
         cli.text("job", "delete", "reused", "--request-id", "once")

@@ -78,7 +78,7 @@ def test_a_size_is_a_number_with_a_unit() -> None:
             values.parse_size(text)
 
 
-def test_a_bare_number_is_answered_with_a_guess() -> None:
+def test_a_number_without_a_unit_gets_a_suggestion() -> None:
     with pytest.raises(ValueError, match="did you mean 90s"):
         parse_duration_ms("90")
 
@@ -157,7 +157,7 @@ def test_a_moment_is_now_or_relative_or_iso(text: str, zone: str | None, expecte
         ("0001-01-01T00:00", "Asia/Tokyo", "not within the years"),
     ],
 )
-def test_a_moment_that_could_mean_several_or_none_is_refused(text: str, zone: str | None, reason: str) -> None:
+def test_an_ambiguous_or_nonexistent_time_is_refused(text: str, zone: str | None, reason: str) -> None:
     parsed_zone = values.parse_zone(zone) if zone else None
     with pytest.raises(ValueError, match=reason):
         parse_moment_ms(text, parsed_zone, NOW_MS)
@@ -169,7 +169,7 @@ def test_an_unknown_zone_is_refused(name: str) -> None:
         values.parse_zone(name)
 
 
-def test_this_machines_zone_is_asked_for_where_it_has_no_name(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_tz_is_required_if_the_local_zone_has_no_name(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delenv("TZ", raising=False)
     place = tmp_path / "localtime"
     monkeypatch.setattr(values, "_LOCALTIME", place)
@@ -212,7 +212,7 @@ def test_a_peer_is_number_and_address(text: str) -> None:
         ("New York", "mean America/New_York"),
     ],
 )
-def test_the_advice_for_an_unknown_zone_is_never_another_time(name: str, advice: str) -> None:
+def test_the_suggestion_for_an_unknown_zone_never_has_another_offset(name: str, advice: str) -> None:
     with pytest.raises(ValueError, match=advice):
         values.parse_zone(name)
 

@@ -14,20 +14,20 @@ def test_the_job_that_is_not_there_is_named(key: str) -> None:
     assert (failure.message, failure.exit_code) == ("job_id: There is no job 77.", NOT_FOUND)
 
 
-def test_what_says_more_of_a_job_than_that_it_is_not_there_stays_as_it_is() -> None:
+def test_a_more_specific_job_not_found_message_is_kept() -> None:
     said = "The job of this request was created, and has been removed since."
     assert failure_of(errors.JobNotFound(said, metadata={"job_id": "77"})).message == said
     assert failure_of(errors.JobNotFound()).message == "There is no such job."
 
 
-def test_of_a_job_that_runs_the_advice_is_to_pause_a_recurring_one_first() -> None:
+def test_job_running_advises_pausing_a_recurring_job_first() -> None:
     failure = failure_of(errors.JobRunning())
     assert failure.exit_code == CONFLICT
     assert "raftsched job pause JOB" in failure.advice
 
 
 @pytest.mark.parametrize("kind", [errors.OutcomeUnknown, errors.DeadlineExceeded])
-def test_who_is_to_repeat_a_command_is_given_the_id_without_which_it_would_be_done_twice(
+def test_the_advice_to_repeat_a_command_includes_the_request_id(
     kind: type[errors.RaftschedError],
 ) -> None:
     error = kind()

@@ -41,7 +41,7 @@ def test_a_job_is_registered_with_a_concurrency_key(cli: CommandLine) -> None:
     assert "concurrency key" in cli.text("job", "get", str(job["id"]))
 
 
-def test_what_a_rate_holds_back_runs_when_its_time_comes(cli: CommandLine) -> None:
+def test_a_rate_throttled_execution_runs_once_the_limit_allows(cli: CommandLine) -> None:
     """The worker is idle all the while: the node itself has to ask again when the next may go."""
     cli.document("limit", "put", "tenant", "slowly", "--rate", "4", "--burst", "1")
     jobs = [
@@ -56,7 +56,7 @@ def test_what_a_rate_holds_back_runs_when_its_time_comes(cli: CommandLine) -> No
     cli.document("limit", "delete", "tenant", "slowly")
 
 
-def test_one_that_waits_for_room_runs_when_the_other_ends(cli: CommandLine, tmp_path: Path) -> None:
+def test_a_concurrency_throttled_execution_runs_when_the_other_finishes(cli: CommandLine, tmp_path: Path) -> None:
     cli.document("limit", "put", "handler", "shell.run", "--concurrency", "1")
     flag = tmp_path / "seen"
     payload = json.dumps({"command": f"until [ -e {flag} ]; do sleep 0.1; done"})

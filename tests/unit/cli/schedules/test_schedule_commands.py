@@ -20,14 +20,14 @@ def ticks(*arguments: str) -> list[tuple[str, str]]:
     return [(tick["tick"], tick["clock_change"]) for tick in json.loads(out)["ticks"]]
 
 
-def test_a_tick_in_a_gap_is_moved_and_marked() -> None:
+def test_a_tick_in_a_gap_is_moved_and_annotated() -> None:
     assert ticks("30 2 * * *", "--tz", "Europe/Berlin", "--after", "2026-03-28T12:00", "-n", "2") == [
         ("2026-03-29T03:00:00+02:00", "gap"),
         ("2026-03-30T02:30:00+02:00", ""),
     ]
 
 
-def test_both_instants_of_a_fold_are_marked() -> None:
+def test_both_instants_of_a_fold_are_annotated() -> None:
     assert ticks("*/30 * * * *", "--tz", "Europe/Berlin", "--after", "2026-10-25T01:31", "-n", "5") == [
         ("2026-10-25T02:00:00+02:00", "fold, first"),
         ("2026-10-25T02:30:00+02:00", "fold, first"),
@@ -37,12 +37,12 @@ def test_both_instants_of_a_fold_are_marked() -> None:
     ]
 
 
-def test_a_tick_that_falls_on_the_first_instant_after_a_gap_by_itself_is_not_marked() -> None:
+def test_a_regular_tick_right_after_a_gap_is_not_annotated() -> None:
     first, *_ = ticks("0 3 * * *", "--tz", "Europe/Berlin", "--after", "2026-03-28T12:00", "-n", "1")
     assert first == ("2026-03-29T03:00:00+02:00", "")
 
 
-def test_intervals_end_where_time_does() -> None:
+def test_intervals_stop_at_the_latest_supported_time() -> None:
     many = ticks("@every 3650d", "--tz", "Asia/Tokyo", "--after", "2026-01-01T12:00", "-n", "1000")
     assert many[-1][0].startswith("999")
     assert ticks("@every 3650d", "--after", "9998-12-30") == []
@@ -72,7 +72,7 @@ def test_a_calendar_is_read_from_a_file(tmp_path: Path) -> None:
     assert ticks(*after, "--calendar", str(file)) == [("2027-01-01T09:00:00+00:00", "")]
 
 
-def test_an_h_follows_from_the_name_and_every_counts_from_the_time_asked() -> None:
+def test_h_is_hashed_from_the_name_and_intervals_count_from_after() -> None:
     after = ("--after", "2026-01-01T00:00", "-n", "1")
     assert ticks("H H * * *", "--name", "nightly", *after) == [("2026-01-01T18:29:00+00:00", "")]
     assert ticks("@every 90s", *after) == [("2026-01-01T00:01:30+00:00", "")]
@@ -98,7 +98,7 @@ def test_people_get_a_table() -> None:
         (("* * * * *", "--tz", "Europe/Berlim"), "Europe/Berlin"),
     ],
 )
-def test_what_cannot_be_is_refused_with_the_reason(arguments: tuple[str, ...], said: str) -> None:
+def test_an_invalid_schedule_is_refused_with_the_reason(arguments: tuple[str, ...], said: str) -> None:
     code, _, err = run(*arguments)
     assert code == 2
     assert said in err

@@ -29,12 +29,12 @@ def berlin_ms(text: str) -> int:
         ("2030-01-05", "05T00:00"),
     ],
 )
-def test_times_are_read_looking_back(text: str, meant: str) -> None:
+def test_relative_filter_times_point_to_the_past(text: str, meant: str) -> None:
     assert parse_past_ms(text, ZoneInfo("Europe/Berlin"), berlin_ms("10T08:00")) == berlin_ms(meant)
 
 
 @pytest.mark.parametrize(("verb", "state"), [("list", "failed"), ("pause", "RUNNING")])
-def test_a_state_of_runs_points_to_last(verb: str, state: str) -> None:
+def test_an_execution_state_in_a_job_filter_suggests_last(verb: str, state: str) -> None:
     result = CliRunner().invoke(main, ["job", verb, "--state", state])
     assert result.exit_code == 2
     assert f"use --last {state.lower()}" in result.output

@@ -76,7 +76,7 @@ def run(client: SyncClient, order: dict[str, Any], *, to: str = QUEUE, retry: Re
     return client.get_execution(ended.id)
 
 
-def test_the_request_describes_the_execution_and_its_answer_is_the_result(client: SyncClient) -> None:
+def test_the_request_describes_the_execution_and_the_response_is_the_result(client: SyncClient) -> None:
     execution = run(client, {"status": 201})
     headers = json.loads(client.get_result(execution.id))
     assert datetime.fromisoformat(headers["Raftsched-Scheduled-For"]) == execution.scheduled_for
@@ -92,12 +92,12 @@ def test_the_request_describes_the_execution_and_its_answer_is_the_result(client
     assert {name: headers[name] for name in expected} == expected
 
 
-def test_a_long_answer_still_completes_the_execution(client: SyncClient) -> None:
+def test_a_long_response_still_completes_the_execution(client: SyncClient) -> None:
     assert client.get_result(run(client, {"body": "x" * 200_000}).id) == b"x" * 65_536
 
 
 @pytest.mark.parametrize("headers", [{"Set-Cookie": "a" * 100_000}, {f"X-{number}": "a" for number in range(1_000)}])
-def test_long_and_many_headers_are_an_answer(client: SyncClient, headers: dict[str, str]) -> None:
+def test_a_response_may_have_long_and_many_headers(client: SyncClient, headers: dict[str, str]) -> None:
     execution = run(client, {"headers": headers})
     assert (execution.state, execution.attempt) == (ExecutionState.SUCCEEDED, 1)
 
@@ -112,7 +112,7 @@ def test_long_and_many_headers_are_an_answer(client: SyncClient, headers: dict[s
         ({"body": "cut", "headers": {"Content-Length": "100"}}, "http.NoAnswer"),
     ],
 )
-def test_a_passing_fault_is_retried(client: SyncClient, order: dict[str, Any], error_class: str) -> None:
+def test_a_transient_failure_is_retried(client: SyncClient, order: dict[str, Any], error_class: str) -> None:
     execution = run(client, order)
     assert execution.state is ExecutionState.SUCCEEDED
     assert [attempt.error_class for attempt in execution.attempts] == [error_class, ""]
@@ -125,7 +125,7 @@ def test_a_passing_fault_is_retried(client: SyncClient, order: dict[str, Any], e
         ({"status": 307, "headers": {"Location": "/jobs/"}}, "not followed; this one leads to /jobs/"),
     ],
 )
-def test_a_refusal_fails_for_good(client: SyncClient, order: dict[str, Any], error: str) -> None:
+def test_a_refusal_fails_permanently(client: SyncClient, order: dict[str, Any], error: str) -> None:
     execution = run(client, order)
     assert (execution.state, execution.attempt) == (ExecutionState.DEAD_LETTER, 1)
     assert execution.error.endswith(error)

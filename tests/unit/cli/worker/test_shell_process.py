@@ -66,7 +66,7 @@ async def test_the_input_reaches_the_command_and_may_be_ignored(account: Account
     assert (await run_command("cat", account=account)).output_tail == b""
 
 
-async def test_a_failure_is_told_with_the_end_of_all_output(account: Account) -> None:
+async def test_a_failure_is_reported_with_the_tail_of_the_output(account: Account) -> None:
     end = await run_command("echo out; echo why >&2; exit 3", account=account)
     assert end.describe() == "exit status 3, output:\nout\nwhy"
 
@@ -79,11 +79,11 @@ async def test_of_long_output_the_end_is_kept(account: Account) -> None:
     assert end.describe().endswith("the end")
 
 
-async def test_death_by_a_signal_is_told(account: Account) -> None:
+async def test_death_by_a_signal_is_reported(account: Account) -> None:
     assert (await run_command("kill -9 $$", account=account)).describe() == "killed by SIGKILL, no output"
 
 
-async def test_a_daemon_left_behind_neither_holds_the_run_nor_is_killed(account: Account, tmp_path: Path) -> None:
+async def test_a_daemon_left_behind_neither_blocks_the_run_nor_is_killed(account: Account, tmp_path: Path) -> None:
     end = await asyncio.wait_for(run_command("sleep 600 & echo $! > pid", account=account), DEADLINE_S)
     pid = int((tmp_path / "pid").read_text())
     assert end.status == 0
@@ -91,7 +91,7 @@ async def test_a_daemon_left_behind_neither_holds_the_run_nor_is_killed(account:
     os.kill(pid, 9)
 
 
-async def test_a_daemon_left_behind_may_go_on_writing(account: Account, tmp_path: Path) -> None:
+async def test_a_daemon_left_behind_may_keep_writing(account: Account, tmp_path: Path) -> None:
     command = "(until [ -e over ]; do sleep 0.05; done; echo line; echo line; touch alive) &"
     end = await asyncio.wait_for(run_command(command, account=account), DEADLINE_S)
     assert end.status == 0
@@ -140,7 +140,7 @@ async def test_a_command_that_ignores_sigterm_is_killed(
     await eventually(lambda: not alive(pid))
 
 
-async def test_what_a_cancelled_command_has_begun_may_clean_up(account: Account, tmp_path: Path) -> None:
+async def test_the_children_of_a_cancelled_command_get_time_to_clean_up(account: Account, tmp_path: Path) -> None:
     script = "trap 'sleep 0.3; touch clean; exit' TERM; touch begun; while :; do sleep 0.05; done"
     (tmp_path / "script").write_text(script)
     running = asyncio.create_task(run_command("sh ./script; echo ended", account=account))
@@ -151,7 +151,7 @@ async def test_what_a_cancelled_command_has_begun_may_clean_up(account: Account,
     assert (tmp_path / "clean").exists()
 
 
-async def test_the_first_process_of_a_container_does_not_wait_for_the_dead(
+async def test_a_worker_as_pid_1_does_not_wait_for_zombies(
     account: Account, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(shell_process, "STOP_GRACE_S", 60.0)
@@ -205,7 +205,7 @@ async def test_long_output_is_cut_to_fit_a_result_and_stays_text(account: Accoun
     assert result.endswith(b"end\n")
 
 
-def test_no_user_and_the_own_user_are_the_own_account() -> None:
+def test_no_user_or_the_workers_user_selects_the_workers_account() -> None:
     own = own_account()
     assert account_for(None) == own
     assert account_for(own.name) == own

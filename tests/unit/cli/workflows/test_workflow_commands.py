@@ -59,7 +59,7 @@ def test_a_workflow_from_a_pipe_is_refused_with_the_path_of_its_cycle(cli: Comma
     assert "a -> b -> a is a cycle" in error["message"]
 
 
-def test_a_file_that_cannot_be_used_is_told_why(cli: CommandLine, tmp_path: Path) -> None:
+def test_an_unusable_file_is_refused_with_the_reason(cli: CommandLine, tmp_path: Path) -> None:
     result = cli.run("workflow", "create", write(tmp_path, {"name": "a", "job": {"handler": "h", "qeue": "x"}}))
     assert result.exit_code == 2
     assert "nodes[0].job.qeue: unknown key" in result.output

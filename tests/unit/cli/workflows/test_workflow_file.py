@@ -27,7 +27,7 @@ def parse(*nodes: Any) -> Any:
     return parse_workflow(json.dumps({"nodes": nodes}))
 
 
-def test_a_file_holds_what_a_job_can_have() -> None:
+def test_a_workflow_file_accepts_the_fields_of_a_job() -> None:
     first, second = parse(
         {
             "name": "extract",
@@ -58,7 +58,7 @@ def test_a_file_holds_what_a_job_can_have() -> None:
     assert second.job.run_timeout == timedelta(minutes=30)
 
 
-def test_a_schedule_has_all_that_the_command_line_gives_it() -> None:
+def test_a_workflow_file_accepts_every_schedule_option() -> None:
     (root,) = parse(
         {
             "name": "a",
@@ -86,7 +86,7 @@ def test_a_schedule_has_all_that_the_command_line_gives_it() -> None:
     )
 
 
-def test_every_field_of_a_job_is_checked_for_its_kind() -> None:
+def test_every_field_of_a_job_is_type_checked() -> None:
     for field in dataclasses.fields(JobSpec):
         # These two are for the cluster to judge.
         if field.name not in ("_", "payload", "labels"):
@@ -139,7 +139,7 @@ def test_a_root_may_run_now() -> None:
         ),
     ],
 )
-def test_what_is_wrong_is_said_with_its_place(text: str, message: str) -> None:
+def test_an_error_names_the_path_of_its_field(text: str, message: str) -> None:
     with pytest.raises(ValueError, match=re.escape(message)):
         parse_workflow(text)
 
