@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from raftsched.state.commands import workflow_operations
+from raftsched.state.rules.replacement import retirement
 from raftsched.state.rules.requests import pinned_names
 from tests.sim.faults.plan import FaultPlan
 from tests.sim.simulation import Settings, simulate
@@ -19,7 +19,7 @@ def test_replicas_deploy_at_once_under_faults() -> None:
 
 
 def test_a_replacement_that_cuts_runs_short_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(workflow_operations, "suspend_if_busy", lambda *_: False)
+    monkeypatch.setattr(retirement, "suspend_if_busy", lambda *_: False)
     with pytest.raises(Violation, match="runs of a replaced workflow"):
         simulate(1, settings=replace(SETTINGS, plan=FaultPlan(())))
 

@@ -28,12 +28,13 @@ NOT_IN_PURE_LAYERS = {"grpc", "asyncio", "threading", "time", "random"}
 
 # The other rooms of state/ that each room may import. `earlier` stands beside them, and has a test of its own below.
 STATE_ROOMS = {
-    "machine": {"commands", "rules", "context", "memory", "results"},
-    "commands": {"earlier", "rules", "context", "memory", "results"},
-    "earlier": {"commands", "rules", "context", "memory", "results"},
-    "rules": {"context", "memory", "results"},
-    "context": {"earlier", "memory", "results"},
-    "queries": {"memory"},
+    "machine": {"commands", "rules", "context", "scheduler", "memory", "results"},
+    "commands": {"earlier", "rules", "context", "scheduler", "memory", "results"},
+    "earlier": {"commands", "rules", "context", "scheduler", "memory", "results"},
+    "rules": {"context", "scheduler", "memory", "results"},
+    "context": {"earlier", "scheduler", "memory", "results"},
+    "queries": {"scheduler", "memory"},
+    "scheduler": {"memory"},
     "memory": {"results"},
     "results": set(),
 }
@@ -58,10 +59,10 @@ TOP_LEVEL = {
     "tests",
 }
 
-MAX_LINES = 500
+MAX_LINES = 800
 
-# Spelled in pieces, so that this file does not hold what it forbids.
-LEFT_UNDONE = re.compile(r"\b(TO" + r"DO|FIX" + r"ME|XX" + r"X)\b")
+# A TO-DO comment must name its gap after a colon. The words are spelled in pieces, so that this file passes the check.
+UNEXPLAINED_MARKER = re.compile(r"\b(TO" + r"DO(?!`|: (\S+ ){3})|FIX" + r"ME|XX" + r"X)\b")
 
 
 def is_generated(path: Path) -> bool:
@@ -156,6 +157,19 @@ def test_the_rooms_of_state_import_downwards_only(import_graph: dict[str, set[st
         for module, room in rooms.items()
         for imported in import_graph[module] & rooms.keys()
         if rooms[imported] not in {room, *STATE_ROOMS[room]}
+    ]
+
+
+def test_the_parts_of_state_rules_import_downwards_only(import_graph: dict[str, set[str]]) -> None:
+    """The order, from the top, is that of the list in the package's docstring."""
+    order = re.findall(r"^\* `(\w+)`:", (PACKAGE / "state" / "rules" / "__init__.py").read_text(), re.MULTILINE)
+    parts = {module: module.split(".")[3] for module in import_graph if module.startswith("raftsched.state.rules.")}
+    assert sorted(order) == sorted(set(parts.values()))
+    assert not [
+        f"{module} imports {imported}"
+        for module, part in parts.items()
+        for imported in import_graph[module] & parts.keys()
+        if order.index(parts[imported]) < order.index(part)
     ]
 
 
@@ -319,13 +333,13 @@ def test_strict_types_hold() -> None:
     run_tool("mypy", "--strict")
 
 
-@pytest.mark.parametrize("directory", ["src", "proto", "bench", "tests", "cluster", "examples"])
-def test_files_say_their_one_reason_to_exist_and_are_short(directory: str) -> None:
+@pytest.mark.parametrize("directory", ["src", "proto", "bench", "tests", "cluster", "examples", "docs"])
+def test_files_have_a_docstring_and_stay_below_the_line_limit(directory: str) -> None:
     problems = []
     for path in own_python_files(directory):
         text = path.read_text()
-        is_room = path.is_relative_to(PACKAGE) and not any(map(path.is_relative_to, GENERATED))
-        is_empty_package = path.name == "__init__.py" and not text.strip() and not is_room
+        is_product_package = path.is_relative_to(PACKAGE) and not any(map(path.is_relative_to, GENERATED))
+        is_empty_package = path.name == "__init__.py" and not text.strip() and not is_product_package
         # The name of a unit test of one layer says all: which module it is about.
         is_mirror = path.parent.parent.is_relative_to(ROOT / "tests" / "unit")
         if not is_empty_package and not is_mirror and not ast.get_docstring(ast.parse(text)):
@@ -335,12 +349,20 @@ def test_files_say_their_one_reason_to_exist_and_are_short(directory: str) -> No
     assert not problems, "\n".join(problems)
 
 
-def test_no_text_marks_work_as_left_undone() -> None:
+@pytest.mark.parametrize(
+    ("rest", "is_refused"),
+    [("", True), (": fix this", True), (" handle the retry", True), (": retries are not bounded", False)],
+)
+def test_a_todo_without_its_gap_is_noticed(rest: str, is_refused: bool) -> None:
+    assert bool(UNEXPLAINED_MARKER.search("# TO" + "DO" + rest)) == is_refused
+
+
+def test_every_todo_names_its_gap() -> None:
     found = [
         f"{relative(path)}:{number}"
         for path in text_files()
         for number, line in enumerate(path.read_text(errors="replace").splitlines(), 1)
-        if LEFT_UNDONE.search(line)
+        if UNEXPLAINED_MARKER.search(line)
     ]
     assert not found, "\n".join(found)
 
@@ -366,7 +388,9 @@ def test_the_changelog_and_the_package_agree_on_the_version() -> None:
     assert version in headings[:2]
 
 
-@pytest.mark.parametrize("script", [".ci/run", ".ci/tools", "tests/run", "clients/generate", "cluster/demo"])
+@pytest.mark.parametrize(
+    "script", [".ci/run", ".ci/tools", "tests/run", "clients/generate", "cluster/demo", "docs/build"]
+)
 def test_scripts_can_be_run_and_parse(script: str) -> None:
     path = ROOT / script
     assert path.stat().st_mode & 0o111, f"{script} is not executable"

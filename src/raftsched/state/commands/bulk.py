@@ -21,7 +21,7 @@ from raftsched.state.commands.cancel import apply_cancel_job
 from raftsched.state.commands.cancel_execution import apply_cancel_execution
 from raftsched.state.commands.dead_letters import apply_discard_dead_letters, apply_replay_dead_letters
 from raftsched.state.commands.delete import apply_delete_job
-from raftsched.state.commands.pause import pause_job, resume_job
+from raftsched.state.commands.pause import resume_job
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import BulkActionCreated, CancelNeedsWorker, Done
 from raftsched.state.rules import audit
@@ -30,6 +30,7 @@ from raftsched.state.rules.firing import overdue_runs
 from raftsched.state.rules.jobs import bulk_actions, operation_queue
 from raftsched.state.rules.requests import idempotency_keys
 from raftsched.state.rules.row_budget import Budget
+from raftsched.state.rules.stopping.pausing import pause_job
 from raftsched.store import keys, rows
 from raftsched.store.jobs import bulk_rows
 from raftsched.store.jobs.declarations import workflow_size

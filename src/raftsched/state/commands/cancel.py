@@ -4,39 +4,14 @@ If an execution is LEASED, only its worker knows whether it has started. The com
 the proposer repeats it once the worker has dropped the execution.
 """
 
-from typing import NamedTuple
-
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
-from raftsched.model.errors import ImpossibleState, JobFinished, JobNotFound, JobRunning
+from raftsched.model.errors import JobFinished, JobNotFound, JobRunning
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext, check_column
 from raftsched.state.results import CancelNeedsWorker, JobCancelled
-from raftsched.state.rules.dependencies import work_queue
-from raftsched.state.rules.due_index import due, due_entry
-from raftsched.state.rules.executions import completions, gaps, lease_blocks, unfinished
-from raftsched.state.rules.executions.transitions import CANCEL
-from raftsched.state.rules.firing import backfills
-from raftsched.state.rules.jobs import operation_queue
-from raftsched.state.rules.occurrences import catch_up, overlap, predecessor_runs, skipped
 from raftsched.state.rules.replacement import retirement
+from raftsched.state.rules.stopping import cancellation
 from raftsched.store import id_columns, keys, rows
-from raftsched.store.jobs import retirement_flags
-from raftsched.store.jobs.backfill_rows import running_backfills
-from raftsched.store.meta import meta_keys
-from raftsched.v1 import event_pb2, execution_pb2
-
-
-class CancellableJob(NamedTuple):
-    """A job that can still be cancelled, with its unfinished executions.
-
-    `has_older` is true if the search stopped early, so that older executions may be unfinished too.
-    """
-
-    job_key: bytes
-    job_row: bytes
-    in_flight: list[unfinished.Execution]
-    has_older: bool
 
 
 def apply_cancel_job(context: ApplyContext, command: command_pb2.CancelJob) -> JobCancelled | CancelNeedsWorker:
@@ -55,7 +30,7 @@ def apply_cancel_job(context: ApplyContext, command: command_pb2.CancelJob) -> J
     named = {job_key: job_row} | (
         retirement.retiring_predecessors(context, job_key, job_row) if command.by_name else {}
     )
-    jobs = [one for one in (find_cancellable(context, *item) for item in named.items()) if one is not None]
+    jobs = [one for one in (cancellation.find_cancellable(context, *item) for item in named.items()) if one is not None]
     if not jobs and job_row[rows.JOB_STATE] != rows.JOB_CANCELLED:
         raise JobFinished(job=str(command.job))
     in_flight = sorted((execution for one in jobs for execution in one.in_flight), reverse=True)
@@ -67,114 +42,5 @@ def apply_cancel_job(context: ApplyContext, command: command_pb2.CancelJob) -> J
         if execution_row[rows.EXECUTION_STATUS] == ExecutionState.LEASED and (execution_key, token) not in dropped:
             return CancelNeedsWorker(command.job, keys.unpack_id(execution_key), token, session)
     for one in jobs:
-        cancel_unstarted(context, one)
+        cancellation.cancel_unstarted(context, one)
     return JobCancelled(command.job)
-
-
-def find_cancellable(context: ApplyContext, job_key: bytes, job_row: bytes) -> CancellableJob | None:
-    """Returns the job with its unfinished executions; None if it is cancelled or has nothing left to run."""
-    if job_row[rows.JOB_STATE] == rows.JOB_CANCELLED:
-        return None
-    in_flight, has_older = unfinished.in_flight(context, job_key, job_row)
-    has_work = in_flight or predecessor_runs.has_stalled_queue(context, job_key)
-    is_over = job_row[rows.JOB_STATE] in (rows.JOB_FIRED, rows.JOB_COMPLETED) and not has_work
-    if is_over and not (context.level >= levels.LEVEL_3 and running_backfills(context.writer, job_key)):
-        return None
-    return CancellableJob(job_key, job_row, in_flight, has_older)
-
-
-def cancel_unstarted(context: ApplyContext, job: CancellableJob) -> None:
-    """Cancels a job and its unfinished executions. The caller has checked that none of them has started."""
-    # The overlap queue is emptied first. Otherwise cancelling an execution would start the next queued occurrence.
-    overlap.skip_queued(context, job.job_key, job.job_row, execution_pb2.SKIP_REASON_CANCELLED)
-    for execution_key, execution_row in job.in_flight:
-        _cancel_execution(context, execution_key, execution_row)
-    if job.has_older:
-        cancel_when_leased(context, job.job_key)
-    set_cancelled(context, job.job_key, job.job_row)
-
-
-def set_cancelled(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
-    """Sets a job's state to CANCELLED and notifies its downstreams. The caller has already handled its executions."""
-    number, job = keys.unpack_id(job_key), rows.JobRow.unpack(job_row)
-    _stop_waiting(context, number, job_row, job)
-    # Retention removes the job together with its newest remaining execution.
-    newest = gaps.newest_left(context, job_key, job_row[rows.JOB_LAST_EXECUTION])
-    value = rows.changed_job(job_row, state=rows.JOB_CANCELLED, last_execution=newest, cancelled_ms=context.now_ms)
-    context.writer.put(context.tables.jobs, job_key, value)
-    context.feed.job(event_pb2.EVENT_TYPE_JOB_CANCELLED, job_key, job_row)
-    context.state.jobs_cancelled += 1
-    if newest == keys.NO_EXECUTION:
-        context.writer.put(context.tables.deadlines, keys.deadline(keys.CANCELLED, context.now_ms, number), b"")
-    if context.level >= levels.LEVEL_3:
-        backfills.cancel_running(context, job_key)
-    work_queue.cancelled(context, job_key, job_row[rows.JOB_LAST_EXECUTION])
-    operation_queue.wake_retirement(context, job_key)
-
-
-def cancel_when_leased(context: ApplyContext, job_key: bytes) -> None:
-    """Flags the job so that Lease cancels its executions instead of granting them, until `forget_cancelling`."""
-    context.writer.put(context.tables.meta, meta_keys.META_CANCELLING + job_key, b"")
-    context.cancelling.add(job_key)
-
-
-def _cancel_execution(context: ApplyContext, execution_key: bytes, execution_row: bytes) -> None:
-    """Removes the execution from the ready queue, the due index or its lease, and sets it to CANCELLED."""
-    status = execution_row[rows.EXECUTION_STATUS]
-    number = keys.unpack_id(execution_key)
-    if status == ExecutionState.PENDING:
-        ready = context.ready_for(execution_row[rows.EXECUTION_SUSPICION])
-        ready.remove(context.catalog.profile(execution_row[rows.EXECUTION_PROFILE]).lane, number)
-    elif status in (ExecutionState.FAILED, ExecutionState.SNOOZED):
-        decoded = rows.ExecutionRow.unpack(execution_row)
-        if not due.remove(context, keys.due(decoded.job, decoded.changed_ms, number)):
-            raise ImpossibleState(f"execution {number} waits to run again but has no due row")
-    else:
-        lease_blocks.remove(context, execution_row[rows.EXECUTION_LEASE], execution_key)
-    end_as_cancelled(context, execution_key, execution_row)
-
-
-def end_as_cancelled(context: ApplyContext, execution_key: bytes, execution_row: bytes) -> None:
-    """Sets an execution to CANCELLED. The caller has removed it from the ready queue, the due index or its lease."""
-    value = rows.changed_execution(execution_row, status=CANCEL[execution_row[rows.EXECUTION_STATUS]], changed_ms=0)
-    context.executions.put(execution_key, value)
-    completions.one_ended(context, execution_key, value, ExecutionState.CANCELLED)
-
-
-def _stop_waiting(context: ApplyContext, number: int, job_row: bytes, job: rows.JobRow) -> None:
-    """Stops the job from waiting for its next occurrence, and records occurrences already due as skipped."""
-    job_key = keys.pack_id(number)
-    tick_number, is_awaiting_ticks = None, False
-    if job.schedule and job.state != rows.JOB_COMPLETED:
-        schedule = context.catalog.schedule(job_row[rows.JOB_SCHEDULE])
-        context.ticks.use(schedule, -1)
-        # The row is deleted whatever the job's state, because a paused job can be awaiting ticks too.
-        is_awaiting_ticks = context.writer.delete(
-            context.tables.awaiting_ticks, keys.awaiting_ticks(job.schedule, number)
-        )
-        timetable = context.ticks.timetable(schedule)
-        tick_number = catch_up.saved_tick_number(context, timetable, job_key, job.scheduled_for_ms)
-        catch_up.caught_up(context, job_key, job_row)
-    if job.state == rows.JOB_WAITING:
-        due_entry.remove(context, job_key, job_row)
-    elif job.state != rows.JOB_PAUSED and not is_awaiting_ticks:
-        return
-    # Pruning or replacing a one-off job pauses it only so that it cannot fire before this cancel. Its occurrence is
-    # therefore recorded as cancelled, not as paused.
-    is_paused = job.state == rows.JOB_PAUSED and not retirement_flags.is_retired(context.writer, job_key)
-    reason = execution_pb2.SKIP_REASON_PAUSED if is_paused else execution_pb2.SKIP_REASON_CANCELLED
-    jitter_ms = context.catalog.profile(job_row[rows.JOB_PROFILE]).jitter_of(number)
-    if is_awaiting_ticks:
-        if context.level >= levels.LEVEL_3:
-            skipped.record_between(context, job_key, job_row, reason, job.scheduled_for_ms, context.now_ms - jitter_ms)
-        return
-    if job.scheduled_for_ms + jitter_ms > context.now_ms:
-        return
-    last_ms, count = job.scheduled_for_ms, 1
-    if not job.schedule:
-        skip = rows.SkippedRow(reason, count, last_ms)
-        context.writer.put(context.tables.skipped, keys.skipped(number, last_ms), skip.pack())
-        skipped.announce(context, job_key, reason)
-        return
-    last_ms, _, missed = timetable.latest(job.scheduled_for_ms, context.now_ms - jitter_ms, number=tick_number)
-    skipped.record(context, timetable, job_key, reason, job.scheduled_for_ms, last_ms, 1 + missed)

@@ -7,7 +7,7 @@ table holds the id of the newest execution that has yet to be removed.
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import JobNotFound, JobStateForbids
 from raftsched.model.transitions import ExecutionState
-from raftsched.state.commands.cancel import apply_cancel_job, cancel_unstarted, cancel_when_leased, find_cancellable
+from raftsched.state.commands.cancel import apply_cancel_job
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import JobChanged
 from raftsched.state.rules.executions import unfinished
@@ -18,6 +18,7 @@ from raftsched.state.rules.jobs import declarations
 from raftsched.state.rules.metrics import stored_counts
 from raftsched.state.rules.replacement import retirement
 from raftsched.state.rules.retention import removal
+from raftsched.state.rules.stopping.cancellation import cancel_unstarted, cancel_when_leased, find_cancellable
 from raftsched.store import keys, rows
 from raftsched.store.executions.table import beyond_gap
 from raftsched.v1 import worker_pb2

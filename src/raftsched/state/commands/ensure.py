@@ -13,7 +13,7 @@ from raftsched.model.errors import (
     EtagMismatch,
     InvalidField,
 )
-from raftsched.state.commands import pause, update
+from raftsched.state.commands import update
 from raftsched.state.commands.calendars import apply_delete_calendar, apply_put_calendar
 from raftsched.state.commands.create import apply_create_jobs
 from raftsched.state.commands.put_limit import apply_delete_limit, apply_put_limit
@@ -21,14 +21,13 @@ from raftsched.state.context import ApplyContext
 from raftsched.state.results import Done, Ensured
 from raftsched.state.rules.jobs import completed_pause, declarations
 from raftsched.state.rules.jobs import lookup as job_lookup
-from raftsched.state.rules.occurrences import skipped
 from raftsched.state.rules.replacement import pruning, replacing, retired
+from raftsched.state.rules.stopping import pausing, schedule_end
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.jobs import declared_keys, retirement_flags
 from raftsched.store.jobs.declarations import guard, has_operation_in_progress, workflow_size
-from raftsched.v1 import apply_pb2, execution_pb2
+from raftsched.v1 import apply_pb2
 
-_UPDATED = execution_pb2.SKIP_REASON_UPDATED
 HOLD_MAX_JOBS = 1_000
 
 
@@ -104,7 +103,7 @@ def _check(context: ApplyContext, change: command_pb2.Ensure) -> None:
     if declared.count > limits.WORKFLOW_MAX_NODES or declared.id + declared.count > context.state.jobs + 1:
         raise InvalidField("is not a range of jobs", field="count")
     if change.create.HasField("packed"):
-        raise InvalidField("holds packed jobs", field="create")
+        raise InvalidField("must not contain packed jobs", field="create")
     if declared.remembered > context.state.jobs or change.create.key or (change.updates and change.WhichOneof("op")):
         raise InvalidField("is not a planned change", field="ensure")
     if len({one.job for one in change.updates}) < len(change.updates) or any(
@@ -125,13 +124,7 @@ def _create(context: ApplyContext, change: command_pb2.Ensure, replaced: range) 
     _complete_ended(context, change, created)
     pause_new(context, change, created)
     ended = replacing.replace(context, change.declaration, created)
-    # If every old root has transferred its missed ticks, the new roots that received none start from now.
-    processed_ms = max((one.processed_ms for one in ended), default=0) or (context.now_ms if ended else 0)
-    for one in ended:
-        # Another old root has run a tick early because of jitter, and the successors start after that tick. This root
-        # will never run the tick, so it is recorded as skipped.
-        if 0 < one.processed_ms < processed_ms and one.job_row[rows.JOB_STATE] != rows.JOB_COMPLETED:
-            skipped.record_between(context, one.job_key, one.job_row, _UPDATED, one.processed_ms, processed_ms)
+    processed_ms = replacing.align_ended_schedules(context, ended)
     takers = {keys.unpack_id(job_key) for one in ended for job_key in one.takers}
     begin_after(context, change, created, processed_ms, but=takers)
     return created
@@ -157,7 +150,7 @@ def pause_new(context: ApplyContext, change: command_pb2.Ensure, created: Sequen
     """Pauses the new jobs that inherit a pause from their predecessors, as listed in the plan."""
     for paused in change.pauses:
         if _state(context, created[paused.job]) != rows.JOB_COMPLETED:
-            pause.pause_job(context, command_pb2.PauseJob(job=created[paused.job], note=paused.note))
+            pausing.pause_job(context, command_pb2.PauseJob(job=created[paused.job], note=paused.note))
         else:
             completed_pause.set_paused(context, keys.pack_id(created[paused.job]))
 
@@ -173,7 +166,7 @@ def _complete_ended(context: ApplyContext, change: command_pb2.Ensure, created: 
             job_key, job_row = job_lookup.find(context, job)
             is_interval = context.catalog.schedule(job_row[rows.JOB_SCHEDULE]).every_ms
             if is_interval or job_row[rows.JOB_STATE] == rows.JOB_AWAITING_TICKS:
-                update.complete_now(context, job_key, job_row)
+                schedule_end.complete_now(context, job_key, job_row)
 
 
 def _state(context: ApplyContext, job: int) -> int:
@@ -186,7 +179,7 @@ def apply_hold_jobs(context: ApplyContext, command: command_pb2.HoldJobs) -> Don
     Ignores missing jobs, and jobs that already have a retirement flag. Raises InvalidField.
     """
     if len(command.jobs) > HOLD_MAX_JOBS:
-        raise InvalidField(f"holds more than {HOLD_MAX_JOBS} jobs", field="jobs")
+        raise InvalidField(f"has more than {HOLD_MAX_JOBS} jobs", field="jobs")
     for job_key, _ in context.writer.get_many(context.tables.jobs, [keys.pack_id(job) for job in command.jobs]):
         if not retirement_flags.flag_of(context.writer, job_key):
             retired.set_flag(context, job_key, retirement_flags.SUPPRESSED + keys.pack_id(context.state.jobs))

@@ -14,7 +14,6 @@ from raftsched.model.errors import ImpossibleState
 from raftsched.model.limits import SESSION_QUEUES_MAX
 from raftsched.model.suspicion import ALONE
 from raftsched.model.transitions import ExecutionState
-from raftsched.state.commands.cancel import end_as_cancelled
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Leased
 from raftsched.state.rules import traces
@@ -24,6 +23,7 @@ from raftsched.state.rules.executions.transitions import LEASE
 from raftsched.state.rules.metrics import event_counters
 from raftsched.state.rules.occurrences import start_deadline
 from raftsched.state.rules.row_budget import Budget
+from raftsched.state.rules.stopping.cancellation import end_as_cancelled
 from raftsched.state.scheduler.ready import ReadyLanes
 from raftsched.store import id_columns, rows
 from raftsched.store.executions import groups

@@ -9,7 +9,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.errors import EtagMismatch, InvalidField, JobStateForbids, NameTaken
 from raftsched.model.schedule import next_interval_tick
-from raftsched.state.commands import pause, schedules
+from raftsched.state.commands import schedules
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.catalog import Profile
 from raftsched.state.results import JobChanged
@@ -19,20 +19,18 @@ from raftsched.state.rules.creation import new_jobs
 from raftsched.state.rules.dependencies import workflows
 from raftsched.state.rules.due_index import due_entry
 from raftsched.state.rules.executions import current_handler, unfinished
-from raftsched.state.rules.firing import backfills, fire_singly
+from raftsched.state.rules.firing import backfills
 from raftsched.state.rules.jobs import completed_pause, declarations
 from raftsched.state.rules.jobs import lookup as job_lookup
-from raftsched.state.rules.occurrences import catch_up, overlap, skipped
+from raftsched.state.rules.occurrences import catch_up, overlap
 from raftsched.state.rules.occurrences.processed_ticks import processed_until_ms
 from raftsched.state.rules.replacement import retired
+from raftsched.state.rules.stopping import pausing, schedule_end
 from raftsched.store import keys, rows
 from raftsched.store.jobs import names as job_names
 from raftsched.store.jobs.etag import etag_of
 from raftsched.v1 import event_pb2, execution_pb2, job_pb2
 
-# The most ticks of the old schedule that fire during an update. A job has more due only after a stall, or with a large
-# jitter.
-FIRE_AT_ONCE = 200
 # The most unfinished executions that can be given a copy of the old payload. With more, a payload change is rejected.
 KEEP_PAYLOADS = 100
 
@@ -56,11 +54,11 @@ def apply_update_job(context: ApplyContext, command: command_pb2.UpdateJob) -> J
     # This is skipped for a one-off job that stays one-off: it does not fire for its old time, and only waits for the
     # new.
     if changes_schedule and (settings.schedules or job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE):
-        job_row = fire_due_ticks(context, job_key, job_row)
-        skip_due_ticks(context, job_key, job_row, execution_pb2.SKIP_REASON_UPDATED)
+        job_row = schedule_end.fire_due_ticks(context, job_key, job_row)
+        schedule_end.skip_due_ticks(context, job_key, job_row, execution_pb2.SKIP_REASON_UPDATED)
     processed_ms = processed_until_ms(context, job_key, job_row) if changes_schedule else 0
     if changes_schedule:
-        leave_schedule(context, job_key, job_row)
+        schedule_end.leave_schedule(context, job_key, job_row)
         if not settings.schedules and context.level >= levels.LEVEL_3:
             backfills.cancel_running(context, job_key)
     # Unfinished executions keep the old payload. That includes those just fired, which were due before the update.
@@ -103,8 +101,8 @@ def _pause_again(context: ApplyContext, job_key: bytes) -> None:
     If that schedule has no tick, the job is COMPLETED again, and only its overlap queue and backfill can be paused.
     """
     job_row = context.writer.get_all(context.tables.jobs, [job_key])[0]
-    if pause.is_pausable(context, job_row):
-        pause.pause_job(context, command_pb2.PauseJob(job=keys.unpack_id(job_key)))
+    if pausing.is_pausable(context, job_row):
+        pausing.pause_job(context, command_pb2.PauseJob(job=keys.unpack_id(job_key)))
     else:
         completed_pause.pause_if_work_pending(context, job_key, job_row)
 
@@ -129,25 +127,6 @@ def check_payloads_kept(job: int, count: int) -> None:
         )
 
 
-def end_schedule(context: ApplyContext, job_key: bytes, job_row: bytes, reason: int) -> int:
-    """Completes a recurring job, and records its due ticks as skipped for `reason`.
-
-    Returns the time up to which the job has run or skipped its ticks.
-    """
-    skip_due_ticks(context, job_key, job_row, reason)
-    processed_ms = processed_until_ms(context, job_key, job_row)
-    complete_now(context, job_key, job_row)
-    return processed_ms
-
-
-def complete_now(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
-    """Removes a recurring job from its schedule, and sets it to COMPLETED."""
-    leave_schedule(context, job_key, job_row)
-    context.writer.put(context.tables.jobs, job_key, rows.changed_job(job_row, state=rows.JOB_COMPLETED))
-    if job_row[rows.JOB_STATE] != rows.JOB_COMPLETED:
-        context.feed.job(event_pb2.EVENT_TYPE_JOB_COMPLETED, job_key, job_row)
-
-
 def begin_after(context: ApplyContext, job_key: bytes, schedule: command_pb2.NewSchedule, processed_ms: int) -> None:
     """Moves a new recurring job past the ticks that the job it replaces has already run or skipped."""
     job_row = context.writer.get_all(context.tables.jobs, [job_key])[0]
@@ -155,7 +134,7 @@ def begin_after(context: ApplyContext, job_key: bytes, schedule: command_pb2.New
     if tick_ms <= processed_ms:
         settings = command_pb2.CreateJobs(jobs=[command_pb2.NewJob(schedule=1, due_ms=tick_ms)], schedules=[schedule])
         profile = context.catalog.profile(job_row[rows.JOB_PROFILE])
-        leave_schedule(context, job_key, job_row)
+        schedule_end.leave_schedule(context, job_key, job_row)
         _change_schedule(context, settings, job_key, job_row, profile, after_ms=processed_ms)
         since = keys.extra(job_key, keys.EXTRA_SCHEDULED_SINCE)
         context.writer.put(context.tables.extras, since, keys.pack_id(processed_ms))
@@ -260,53 +239,6 @@ def _executions_using_job_payload(context: ApplyContext, job_key: bytes, job_row
         for execution_key, execution_row in found
         if not execution_row[rows.EXECUTION_CAUSE] & rows.OWN_PAYLOAD
     ]
-
-
-def fire_due_ticks(context: ApplyContext, job_key: bytes, job_row: bytes) -> bytes:
-    """Fires the ticks that are due, including those delayed by jitter or paced catch-up. Returns the job's new row."""
-    for _ in range(FIRE_AT_ONCE):
-        if job_row[rows.JOB_STATE] != rows.JOB_WAITING or not _is_due(context, job_key, job_row):
-            break
-        due_entry.remove(context, job_key, job_row)
-        fire_singly.fire_job(context, job_key)
-        job_row = context.writer.get_all(context.tables.jobs, [job_key])[0]
-    return job_row
-
-
-def skip_due_ticks(context: ApplyContext, job_key: bytes, job_row: bytes, reason: int) -> None:
-    """Records the job's past ticks that have not fired as skipped, for `reason`, or as PAUSED if the job is paused."""
-    if job_row[rows.JOB_STATE] == rows.JOB_PAUSED:
-        reason = execution_pb2.SKIP_REASON_PAUSED
-    awaiting_key = keys.awaiting_ticks(keys.unpack_small_id(job_row[rows.JOB_SCHEDULE]), keys.unpack_id(job_key))
-    is_awaiting_ticks = context.writer.get(context.tables.awaiting_ticks, awaiting_key) is not None
-    if (
-        job_row[rows.JOB_STATE] in (rows.JOB_WAITING, rows.JOB_PAUSED)
-        and not is_awaiting_ticks
-        and _is_tick_reached(context, job_row)
-    ):
-        _record_passed(context, job_key, job_row, reason)
-    elif is_awaiting_ticks and context.level >= levels.LEVEL_3:
-        processed_ms = keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR])
-        skipped.record_between(context, job_key, job_row, reason, processed_ms, context.now_ms)
-
-
-def _is_due(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
-    early_ms = context.catalog.profile(job_row[rows.JOB_PROFILE]).early_by(keys.unpack_id(job_key))
-    return keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR]) <= context.now_ms + early_ms
-
-
-def _is_tick_reached(context: ApplyContext, job_row: bytes) -> bool:
-    return keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR]) <= context.now_ms
-
-
-def _record_passed(context: ApplyContext, job_key: bytes, job_row: bytes, reason: int) -> None:
-    first_ms = keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR])
-    if job_row[rows.JOB_SCHEDULE] == rows.NO_SCHEDULE:
-        return
-    timetable = context.ticks.timetable(context.catalog.schedule(job_row[rows.JOB_SCHEDULE]))
-    number = catch_up.saved_tick_number(context, timetable, job_key, first_ms)
-    last_ms, _, missed = timetable.latest(first_ms, context.now_ms, number=number)
-    skipped.record(context, timetable, job_key, reason, first_ms, last_ms, missed + 1)
 
 
 def _change_payload(context: ApplyContext, job_key: bytes, job_row: bytes, payload: bytes) -> bytes:
@@ -419,17 +351,4 @@ def _change_schedule(
     elif not is_paused:
         due_entry.put(context, job_key, changed)
     if is_paused:
-        pause.remember_tick(context, job_key, changed, waits=state == rows.JOB_WAITING)
-
-
-def leave_schedule(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
-    """Detaches the job from its old schedule: removes it from the due index, or from the jobs awaiting ticks."""
-    if job_row[rows.JOB_STATE] == rows.JOB_WAITING:
-        due_entry.remove(context, job_key, job_row)
-    if job_row[rows.JOB_SCHEDULE] == rows.NO_SCHEDULE:
-        return
-    schedule = context.catalog.schedule(job_row[rows.JOB_SCHEDULE])
-    context.writer.delete(context.tables.awaiting_ticks, keys.awaiting_ticks(schedule.id, keys.unpack_id(job_key)))
-    catch_up.caught_up(context, job_key, job_row)
-    if job_row[rows.JOB_STATE] != rows.JOB_COMPLETED:
-        context.ticks.use(schedule, -1)
+        pausing.remember_tick(context, job_key, changed, waits=state == rows.JOB_WAITING)

@@ -11,13 +11,14 @@ workflow; its rules are in rules/replacement/retirement.py.
 from itertools import islice
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.state.commands import cancel, delete, pause
+from raftsched.state.commands import delete, pause
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.executions import unfinished
 from raftsched.state.rules.executions.revoke import revoke
 from raftsched.state.rules.jobs import completed_pause, operation_queue
 from raftsched.state.rules.occurrences import overlap
 from raftsched.state.rules.replacement import retirement
+from raftsched.state.rules.stopping import cancellation, pausing
 from raftsched.store import keys, rows
 from raftsched.store.jobs import declared_keys, retirement_flags
 from raftsched.store.jobs.declarations import with_prefix
@@ -62,8 +63,8 @@ def _apply_action(context: ApplyContext, walk: command_pb2.Walk, job_key: bytes,
     job, state = keys.unpack_id(job_key), job_row[rows.JOB_STATE]
     if walk.action == command_pb2.WALK_ACTION_PAUSE:
         completed_pause.pause_if_work_pending(context, job_key, job_row)
-        if pause.is_pausable(context, job_row) or state in rows.PAUSED_STATES:
-            pause.pause_job(context, command_pb2.PauseJob(job=job, note=walk.note))
+        if pausing.is_pausable(context, job_row) or state in rows.PAUSED_STATES:
+            pausing.pause_job(context, command_pb2.PauseJob(job=job, note=walk.note))
     elif walk.action == command_pb2.WALK_ACTION_RESUME:
         if state == rows.JOB_BLOCKED_PAUSED or (
             state == rows.JOB_PAUSED and not retirement_flags.is_retired(context.writer, job_key)
@@ -91,8 +92,8 @@ def _cancel(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
         revoke(context, execution_key, execution_row, worker_pb2.CANCEL_REASON_REQUESTED)
     if job_row[rows.JOB_STATE] not in (rows.JOB_FIRED, rows.JOB_CANCELLED):
         if has_older:
-            cancel.cancel_when_leased(context, job_key)
-        cancel.set_cancelled(context, job_key, job_row)
+            cancellation.cancel_when_leased(context, job_key)
+        cancellation.set_cancelled(context, job_key, job_row)
 
 
 def _history_steps(context: ApplyContext, walk: command_pb2.Walk, job_key: bytes) -> int:

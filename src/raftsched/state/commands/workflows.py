@@ -8,13 +8,14 @@ one or more entries.
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import IdempotencyConflict, InvalidField, JobStateForbids, OverlapRefused, WorkflowNotFound
 from raftsched.model.limits import PAUSE_NOTE_MAX_LENGTH
-from raftsched.state.commands import pause, trigger, update
+from raftsched.state.commands import trigger, update
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import WorkflowChanged
 from raftsched.state.rules.jobs import declarations, operation_queue
 from raftsched.state.rules.occurrences import overlap
 from raftsched.state.rules.replacement import retired
 from raftsched.state.rules.requests import idempotency_keys
+from raftsched.state.rules.stopping import pausing
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.jobs import declared_keys, predecessors
 from raftsched.store.jobs.declarations import find_workflow, has_operation_in_progress, retiring_ids, workflow_size
@@ -53,7 +54,7 @@ def apply_change_workflow(context: ApplyContext, command: command_pb2.ChangeWork
             declarations.forget(context, declared_keys.key_of(declared))
     else:
         is_over = all(
-            job_row[rows.JOB_STATE] in _OVER and not pause.is_pausable(context, job_row)
+            job_row[rows.JOB_STATE] in _OVER and not pausing.is_pausable(context, job_row)
             for job_row in _jobs(context, workflow).values()
         )
         if is_over and not earlier and command.action != command_pb2.WALK_ACTION_CANCEL:

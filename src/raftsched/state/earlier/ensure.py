@@ -7,13 +7,14 @@ once, and transfer no work to their successors.
 from collections.abc import Sequence
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.state.commands import ensure, update
+from raftsched.state.commands import ensure
 from raftsched.state.commands.create import apply_create_jobs
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Ensured
 from raftsched.state.rules.jobs import operation_queue
 from raftsched.state.rules.replacement import retirement
 from raftsched.state.rules.retention import removal
+from raftsched.state.rules.stopping import schedule_end
 from raftsched.store import id_columns, rows
 from raftsched.v1.execution_pb2 import SKIP_REASON_UPDATED
 
@@ -43,8 +44,10 @@ def _retire(context: ApplyContext, declared: command_pb2.Declaration) -> int:
         if job_row[rows.JOB_NAME_BYTES] != rows.NO_NAME:
             removal.free_name(context, job_key, job_row)
         if job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE:
-            fired_row = update.fire_due_ticks(context, job_key, job_row)
-            processed_ms = max(processed_ms, update.end_schedule(context, job_key, fired_row, SKIP_REASON_UPDATED))
+            fired_row = schedule_end.fire_due_ticks(context, job_key, job_row)
+            processed_ms = max(
+                processed_ms, schedule_end.end_schedule(context, job_key, fired_row, SKIP_REASON_UPDATED)
+            )
         else:
             retirement.stop_one_off(context, declared, job_key, job_row)
     if jobs:

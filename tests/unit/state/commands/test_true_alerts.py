@@ -12,7 +12,7 @@ from raftsched.node.alerts import summary_watch
 from raftsched.node.alerts.job_watch import JobWatch
 from raftsched.node.alerts.summary_watch import SummaryWatch
 from raftsched.state.queries import overdue
-from raftsched.state.rules.alerts import standing
+from raftsched.state.rules.alerts import immediate
 from raftsched.store import id_columns
 from raftsched.store.records import alert_rows
 from raftsched.v1 import job_pb2
@@ -81,7 +81,7 @@ def test_level_2_ends_an_alert_with_its_first_dead_letter(tmp_path: Path) -> Non
 def test_dead_letters_are_found_beyond_the_reach_of_one_search(
     node: Node, session: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(standing, "MAX_EXAMINED", 3)
+    monkeypatch.setattr(immediate, "MAX_EXAMINED", 3)
     node.do(put_rule(ALERT_KIND_DEAD_LETTER))
     bury(node, session, 9)
     for batch in ([1], [9, 8], [7, 6], [5, 4], [3]):

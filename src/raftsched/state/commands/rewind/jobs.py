@@ -7,13 +7,14 @@ clock was set back to, `context.rewind.to_ms`.
 from dataclasses import replace
 
 from raftsched.model.schedule import next_interval_tick
-from raftsched.state.commands import pause, schedules
+from raftsched.state.commands import schedules
 from raftsched.state.commands.rewind import history
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.catalog import Schedule
 from raftsched.state.memory.tick_versions import calendar_keys
 from raftsched.state.rules.creation.checks import current_job_of_name
 from raftsched.state.rules.due_index import due_entry
+from raftsched.state.rules.stopping import pausing
 from raftsched.store import keys, rows
 from raftsched.store.jobs import retirement_flags
 from raftsched.store.jobs.dependency_rows import Kept
@@ -201,7 +202,7 @@ def _wait_after(context: ApplyContext, schedule: Schedule, job_key: bytes, job_r
     if state == rows.JOB_WAITING:
         due_entry.put(context, job_key, job_row)
     elif state == rows.JOB_PAUSED:
-        pause.remember_tick(context, job_key, job_row, waits=next_ms is not None)
+        pausing.remember_tick(context, job_key, job_row, waits=next_ms is not None)
 
 
 def _extra(context: ApplyContext, job_key: bytes, kind: int) -> int:

@@ -69,7 +69,7 @@ def _eligible_downstreams(context: ApplyContext, job_keys: Sequence[bytes]) -> d
     for job_key, job_row in zip(job_keys, context.writer.get_each(context.tables.jobs, job_keys), strict=True):
         if not (job_row and job_row.startswith(_BLOCKED_AND_NEVER_RUN) and is_free(job_row[rows.JOB_PROFILE])):
             continue
-        if job_key in context.tracked or job_key in context.heirs or not (wait := cursor.get(job_key)):
+        if job_key in context.tracked or job_key in context.successors or not (wait := cursor.get(job_key)):
             continue
         counted = 0
         if cursor.next() and cursor.key() == job_key + keys.NO_INSTANCE:

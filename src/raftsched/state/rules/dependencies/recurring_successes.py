@@ -192,7 +192,7 @@ def _free_to_start(context: ApplyContext, job_keys: Sequence[bytes]) -> dict[byt
         and job_row[rows.JOB_PROFILE] in plain
         and job_key not in busy
         and job_key not in context.tracked
-        and job_key not in context.heirs
+        and job_key not in context.successors
     }
 
 

@@ -239,13 +239,13 @@ def _notify_downstreams(context: ApplyContext, key: bytes, work: Work, limit: in
     steps = 0
     if work.kind == WorkKind.EXCLUDED and not (work.resume_after or work.seen_ms):
         context.graph.begin_excluded(work)
-    told = 0
-    while told < len(downstreams):
+    notified = 0
+    while notified < len(downstreams):
         if steps >= limit:
-            last = keys.unpack_id(downstreams[told - 1]) if told else work.resume_after
+            last = keys.unpack_id(downstreams[notified - 1]) if notified else work.resume_after
             context.graph.replace(key, dataclasses.replace(work, resume_after=last))
             return steps
-        downstream = downstreams[told]
+        downstream = downstreams[notified]
         if work.kind == WorkKind.NOTIFY:
             taken, work.seen_ms = instances.notify(context, downstream, work)
         elif work.kind == WorkKind.GONE:
@@ -256,7 +256,7 @@ def _notify_downstreams(context: ApplyContext, key: bytes, work: Work, limit: in
             taken = kept_instances.release(context, downstream, work.instance)
         steps += taken
         if not work.seen_ms:
-            told += 1
+            notified += 1
     context.graph.done(key)
     if work.kind == WorkKind.NOTIFY and work.instance:
         _forward_to_successor(context, work)
@@ -275,11 +275,11 @@ def _forward_to_successor(context: ApplyContext, work: Work) -> None:
         context.graph.add(dataclasses.replace(work, job=keys.unpack_id(successor), resume_after=last_step))
 
 
-def _edges_after(context: ApplyContext, upstream: bytes, told: int, limit: int) -> list[bytes]:
+def _edges_after(context: ApplyContext, upstream: bytes, after_job: int, limit: int) -> list[bytes]:
     """Returns the keys of up to `limit` downstreams whose ids are greater than `after_job`."""
     found: list[bytes] = []
     cursor = context.writer.cursor(context.tables.edges)
-    if cursor.set_range(keys.edge(upstream, keys.pack_id(told + 1))):
+    if cursor.set_range(keys.edge(upstream, keys.pack_id(after_job + 1))):
         for edge in cursor.iternext(values=False):
             if len(found) == limit or not edge.startswith(upstream):
                 break

@@ -31,7 +31,7 @@ def select_batchable(context: ApplyContext, jobs: DueJobs, batch: Batch) -> DueJ
 
 
 def needs_decision(context: ApplyContext, profile: Profile, job_key: bytes, tick_ms: int) -> bool:
-    if profile.message.max_runs or job_key in context.tracked or job_key in context.heirs:
+    if profile.message.max_runs or job_key in context.tracked or job_key in context.successors:
         return True
     if profile.tracks_unfinished and (
         unfinished.count_reaches(context, job_key, 1) or overlap_queue.length_reaches(context, job_key, 1)

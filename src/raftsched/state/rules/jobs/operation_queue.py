@@ -1,4 +1,9 @@
-"""New."""
+"""Stores workflow operations, and schedules them in the dependency work queue.
+
+A workflow operation (the message Walk) applies one action, such as a pause, to each step of a workflow over several log
+entries. Its row records its position. commands/workflow_operations.py runs it. The retirement of a replaced or pruned
+job is such an operation too; see rules/replacement/.
+"""
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.state.context import ApplyContext
@@ -22,6 +27,7 @@ def start(context: ApplyContext, walk: command_pb2.Walk) -> None:
 
 
 def enqueue(context: ApplyContext, walk: command_pb2.Walk) -> None:
+    """Appends an item to the work queue that continues the stored operation."""
     context.graph.add(Work(WorkKind.WORKFLOW_OPERATION, walk.first, execution=walk.token))
 
 

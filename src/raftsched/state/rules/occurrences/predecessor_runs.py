@@ -9,13 +9,12 @@ from raftsched.state.context import ApplyContext
 from raftsched.state.rules.executions import unfinished
 from raftsched.state.rules.jobs import completed_pause
 from raftsched.state.rules.occurrences import overlap_queue
-from raftsched.store.jobs import predecessors as namesakes
-from raftsched.store.jobs import retirement_flags
+from raftsched.store.jobs import predecessors, retirement_flags
 
 
 def linked_successors(context: ApplyContext, predecessor: bytes) -> list[bytes]:
     """Returns the keys of the jobs whose overlap policies count this job's executions."""
-    return namesakes.successors_of(context.writer, predecessor) if context.successors else []
+    return predecessors.successors_of(context.writer, predecessor) if context.successors else []
 
 
 def current_successors(context: ApplyContext, predecessor: bytes) -> list[tuple[bytes, bytes]]:
@@ -38,7 +37,7 @@ def linked_predecessors(context: ApplyContext, job_key: bytes) -> list[tuple[byt
     """Returns the keys and rows of the job's linked predecessors, oldest first."""
     if job_key not in context.successors:
         return []
-    return context.writer.get_many(context.tables.jobs, namesakes.predecessors_of(context.writer, job_key))
+    return context.writer.get_many(context.tables.jobs, predecessors.predecessors_of(context.writer, job_key))
 
 
 def has_stalled_queue(context: ApplyContext, job_key: bytes) -> bool:

@@ -1,19 +1,63 @@
 """Replaces and prunes the jobs and workflows that `apply` manages by name. docs/replacing-jobs.md is the user's view.
 
 Some changes, such as new dependencies, cannot be made in place. The Ensure command then creates a *successor* that
-takes the name, and *retires* the *predecessor*. A *prune* retires a job that is no longer listed, and creates no
-successor. A retiring job finishes the work that it has begun, and is then cancelled. This describes level 3;
-`state/earlier/ensure.py` has the simpler rules of level 2.
+takes the name, and *retires* the *predecessor*. A *prune* retires a job that is no longer listed, without a successor.
+A retiring job finishes the work that it has begun, and is then cancelled. These are the rules of level 3.
 
-The diagram shows a job's retirement flag (store/jobs/retirement_flags.py), which is separate from its job state:
+The capitals are the values of a job's retirement flag, which is stored separately from the job's state:
 
-    .                HoldJobs
-    .   current  ----------------->  SUPPRESSED   only upstream successes can start the job
-    .      |     <-----------------      |
-    .      |      Ensure keeps it        |
-    .      +--------------+--------------+
-    .      | Ensure       |              | Ensure
-    .      | replaces it  |              | prunes it
+                              HoldJobs: an apply will end this downstream
+          +-----------+ -------------------------------------------------> +------------+
+          |  no flag  |                                                    | SUPPRESSED |
+          +-----------+ <------------------------------------------------- +------------+
+                |             Ensure: a later apply keeps the job                 |
+                +--------------------------------+--------------------------------+
+                                                 |
+                +--------------------------------+--------------------------------+
+                | Ensure replaces the job                   Ensure prunes the job |
+                v                                                                 v
+          +-----------+            Ensure prunes the job's name            +------------+
+          | REPLACED  | -------------------------------------------------> |   PRUNED   |
+          +-----------+                                                    +------------+
+                | executions, overlap queue                      executions that  |
+                | and backfills have finished          had begun have finished    |
+                +--------------------------------+--------------------------------+
+                                                 v
+                        the job is CANCELLED; the flag stays until the job is deleted
 
-* `replace` and `prune` make the two transitions. `retired` writes the flag.
+A one-off that has fired is not cancelled, but keeps the state of its execution. If it was pruned and is listed again,
+it loses its flag and does not run again.
+
+Invariants:
+
+1. A name has at most one current job or workflow. A retired job is never current, so its name is free at once.
+2. Each tick of a schedule belongs to the predecessor or to the successor, never to both.
+3. A retired job rejects triggers, backfills, and changes of its schedule or name.
+4. A retirement waits for every execution that a worker has begun.
+5. Until the predecessor is cancelled, its executions count against the successor's overlap policy.
+6. A recurring predecessor's outcomes count as the successor's for the successor's downstreams. The exception is the new
+   workflow's steps, because a replaced workflow finishes its runs with its old steps.
+7. An apply does not start a job that it is ending: only upstream successes start a SUPPRESSED job.
+
+In this package:
+
+* `replacing` and `pruning` make the two transitions, and `retired` writes the flag.
+* `retirement` waits for the remaining work, and decides when to cancel.
+* `overlap_links` links predecessors to successors, for invariant 5.
+* `instance_transfer` and `upstream_successors` move a downstream job's partly counted ticks to its successor.
+
+Elsewhere in the state machine:
+
+* `commands/ensure.py` and `commands/workflow_operations.py` are the entry points. `earlier/ensure.py` has level 2.
+* Rules lower in the import order read what this package writes: `occurrences/predecessor_runs.py` for invariant 5,
+  `dependencies/work_queue.py` for invariant 6, and `dependencies/suppression.py` for invariant 7. They resume a waiting
+  retirement through `jobs/operation_queue.py`.
+* `store/jobs/retirement_flags.py` and `store/jobs/declared_keys.py` define the bytes.
+
+Outside the state machine:
+
+* `api/apply/plans.py` decides that a job must be replaced, and `api/apply/stages.py` orders an apply's commands.
+* `cli/jobs/ending_order.py` orders the jobs that one command line cancels or deletes.
+* The API's lists of executions and occurrences for a name include its predecessors, which they find through
+  `store/jobs/predecessors.py`.
 """

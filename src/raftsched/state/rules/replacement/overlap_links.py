@@ -1,11 +1,14 @@
-"""New."""
+"""Links a successor to its retiring predecessors, so that its overlap policy counts their executions. From level 3 on.
+
+A link is stored in both directions, and lasts until the retirement cancels the predecessor. `context.successors` caches
+which jobs have a link. occurrences/predecessor_runs.py reads the links.
+"""
 
 from collections.abc import Iterable
 
 from raftsched.state.context import ApplyContext
 from raftsched.store import keys
-from raftsched.store.jobs import declared_keys
-from raftsched.store.jobs import predecessor_keys as namesakes
+from raftsched.store.jobs import declared_keys, predecessors
 from raftsched.store.meta import meta_keys
 
 
@@ -18,17 +21,19 @@ def link(context: ApplyContext, job_key: bytes, predecessor_keys: Iterable[bytes
         context.writer.put_same(
             context.tables.declared, [declared_keys.successors_of(key) + job_key for key in found], b""
         )
-        _save(context, job_key, sorted({*namesakes.predecessors_of(context.writer, job_key), *found}))
+        _save(context, job_key, sorted({*predecessors.predecessors_of(context.writer, job_key), *found}))
 
 
 def link_by_name(context: ApplyContext, namespace: str, name: str, job_key: bytes) -> None:
     """Links a new job to the retiring jobs and workflow steps that had its name."""
-    link(context, job_key, map(keys.pack_id, namesakes.of_name(context.writer, namespace, name)))
+    link(context, job_key, map(keys.pack_id, predecessors.of_name(context.writer, namespace, name)))
 
 
 def unlink(context: ApplyContext, predecessor: bytes, job_key: bytes) -> None:
     context.writer.delete(context.tables.declared, declared_keys.successors_of(predecessor) + job_key)
-    _save(context, job_key, [key for key in namesakes.predecessors_of(context.writer, job_key) if key != predecessor])
+    _save(
+        context, job_key, [key for key in predecessors.predecessors_of(context.writer, job_key) if key != predecessor]
+    )
 
 
 def _save(context: ApplyContext, job_key: bytes, predecessor_keys: list[bytes]) -> None:

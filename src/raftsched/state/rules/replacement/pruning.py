@@ -1,9 +1,15 @@
-"""New."""
+"""Prunes a job or workflow: retires it without a successor. From level 3 on.
+
+Its schedule ends, and its backfills, its queued occurrences and the executions that no worker has begun are cancelled.
+Executions that have begun continue, and a workflow completes the runs that have begun. retirement.py then cancels the
+jobs.
+
+A *root* is a job without upstreams.
+"""
 
 from collections.abc import Iterator, Mapping, Sequence
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.state.commands import cancel, update
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.executions import unfinished
 from raftsched.state.rules.executions.revoke import revoke
@@ -11,6 +17,7 @@ from raftsched.state.rules.firing import backfills
 from raftsched.state.rules.jobs import operation_queue
 from raftsched.state.rules.occurrences import overlap
 from raftsched.state.rules.replacement import retired, retirement
+from raftsched.state.rules.stopping import cancellation, schedule_end
 from raftsched.store import keys, rows
 from raftsched.store.jobs import declared_keys, retirement_flags
 from raftsched.store.jobs.declarations import retiring_ids, workflow_size
@@ -63,7 +70,7 @@ def _prune_jobs(context: ApplyContext, declared: command_pb2.Declaration, jobs: 
             continue
         if retirement.is_recurring(job_row):
             _revoke_unstarted(context, unstarted.get(job_key, ()))
-            update.end_schedule(context, job_key, job_row, _CANCELLED)
+            schedule_end.end_schedule(context, job_key, job_row, _CANCELLED)
         else:
             retirement.stop_one_off(context, declared, job_key, job_row)
     # A later step of a one-off workflow can fire before the roots have run, if a step between them was cancelled.
@@ -120,7 +127,7 @@ def _cancel_unstarted(context: ApplyContext, job_key: bytes, job_row: bytes) -> 
     executions, has_older = unfinished.in_flight(context, job_key, job_row)
     all_unstarted = all(unfinished.is_unstarted(execution_row) for _, execution_row in executions)
     if executions and all_unstarted and not has_older and job_row[rows.JOB_STATE] != rows.JOB_CANCELLED:
-        cancel.cancel_unstarted(context, cancel.CancellableJob(job_key, job_row, executions, has_older))
+        cancellation.cancel_unstarted(context, cancellation.CancellableJob(job_key, job_row, executions, has_older))
         return True
     _revoke_unstarted(context, executions)
     return False

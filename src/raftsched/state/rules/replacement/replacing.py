@@ -11,11 +11,11 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.state.commands import update
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.due_index import due_entry
-from raftsched.state.rules.occurrences import catch_up, overlap, overlap_queue, start_deadline
+from raftsched.state.rules.occurrences import catch_up, overlap, overlap_queue, skipped, start_deadline
 from raftsched.state.rules.replacement import instance_transfer, overlap_links, retired, retirement
+from raftsched.state.rules.stopping import schedule_end
 from raftsched.store import keys, rows
 from raftsched.store.jobs import declared_keys, retirement_flags
 from raftsched.store.jobs.declarations import retiring_ids
@@ -91,6 +91,20 @@ def replace(context: ApplyContext, declared: command_pb2.Declaration, created: S
     return ended
 
 
+def align_ended_schedules(context: ApplyContext, ended: Sequence[EndedSchedule]) -> int:
+    """Returns the time after which the new roots start, or 0 if no schedule has ended.
+
+    All new roots start after the same time, so that they run the same ticks. If one old root has run a tick early
+    because of jitter, the other old roots' occurrences of that tick are therefore recorded as skipped.
+    """
+    # If every old root has transferred its missed ticks, the new roots that received none start from now.
+    processed_ms = max((one.processed_ms for one in ended), default=0) or (context.now_ms if ended else 0)
+    for one in ended:
+        if 0 < one.processed_ms < processed_ms and one.job_row[rows.JOB_STATE] != rows.JOB_COMPLETED:
+            skipped.record_between(context, one.job_key, one.job_row, _UPDATED, one.processed_ms, processed_ms)
+    return processed_ms
+
+
 def _row(context: ApplyContext, job_key: bytes) -> bytes:
     return context.writer.get_all(context.tables.jobs, [job_key])[0]
 
@@ -129,13 +143,13 @@ def _end_recurring(
     """
     before = job_row
     if not keeps_pace:
-        job_row = update.fire_due_ticks(context, job_key, job_row)
+        job_row = schedule_end.fire_due_ticks(context, job_key, job_row)
     takers = [key for key in takers if _can_take_ticks(context, job_key, job_row, _row(context, key))]
     if not takers:
-        return EndedSchedule(job_key, before, update.end_schedule(context, job_key, job_row, _UPDATED))
+        return EndedSchedule(job_key, before, schedule_end.end_schedule(context, job_key, job_row, _UPDATED))
     for taker in takers:
         _transfer_missed_ticks(context, job_key, job_row, taker)
-    update.complete_now(context, job_key, job_row)
+    schedule_end.complete_now(context, job_key, job_row)
     return EndedSchedule(job_key, before, 0, takers)
 
 

@@ -13,7 +13,7 @@ from raftsched.store.jobs.dependency_rows import Work, WorkKind
 
 
 def set_flag(context: ApplyContext, job_key: bytes, value: bytes, successor: bytes = b"") -> None:
-    """See store/jobs/retirement_flags.py."""
+    """Sets the job's flag to `value`. If a successor's key is given, links the two jobs in both directions."""
     context.writer.put(context.tables.extras, keys.extra(job_key, keys.EXTRA_RETIREMENT), value + successor)
     if successor:
         context.writer.put(context.tables.extras, keys.extra(successor, keys.EXTRA_PREDECESSOR), job_key)

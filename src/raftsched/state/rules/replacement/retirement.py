@@ -1,8 +1,16 @@
-"""New."""
+"""Waits until replaced or pruned jobs have finished their work, and then has them cancelled.
+
+A retirement is a workflow operation with the action DRAIN (see commands/workflow_operations.py); a single job is
+treated as a workflow of one step. It makes passes over its jobs. At a job that still has work, it *suspends*: it leaves
+the dependency work queue, and is queued again when that work ends.
+
+While the retirement is suspended, a finished step may start another step that the pass has already visited. Therefore
+only a pass that never had to wait proves that all jobs are idle. The operation's action then changes to CANCEL, for a
+final pass.
+"""
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.transitions import ExecutionState
-from raftsched.state.commands import pause
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.ended_executions import EndedExecutions
 from raftsched.state.rules.dependencies import suppression, workflows
@@ -10,6 +18,7 @@ from raftsched.state.rules.executions import unfinished
 from raftsched.state.rules.jobs import declarations, operation_queue
 from raftsched.state.rules.occurrences import overlap, predecessor_runs
 from raftsched.state.rules.replacement import instance_transfer, overlap_links
+from raftsched.state.rules.stopping import pausing
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.jobs import declared_keys, predecessors, retirement_flags
 from raftsched.store.jobs.backfill_rows import running_backfills
@@ -168,8 +177,8 @@ def stop_one_off(context: ApplyContext, declared: command_pb2.Declaration, job_k
     """
     state = job_row[rows.JOB_STATE]
     is_single = declared.kind == apply_pb2.RESOURCE_KIND_JOB
-    if state == rows.JOB_WAITING or (is_single and pause.is_pausable(context, job_row)):
-        pause.pause_job(context, command_pb2.PauseJob(job=keys.unpack_id(job_key), note=_NOTE))
+    if state == rows.JOB_WAITING or (is_single and pausing.is_pausable(context, job_row)):
+        pausing.pause_job(context, command_pb2.PauseJob(job=keys.unpack_id(job_key), note=_NOTE))
 
 
 def retiring_predecessors(context: ApplyContext, job_key: bytes, job_row: bytes) -> dict[bytes, bytes]:

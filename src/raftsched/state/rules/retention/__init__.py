@@ -1,4 +1,4 @@
-"""Helps `commands/retention.py` and the delete commands to remove old executions and jobs.
+"""Removes old executions and jobs, for `commands/retention.py` and the delete commands.
 
 `max_executions` finds the cutoff for jobs that keep a fixed number of executions. `removal` deletes the rows.
 """

@@ -79,7 +79,7 @@ class CutoffFinder:
         return int(position)
 
     def _count_new(self, newest: int, newest_seen: int, most: int) -> int | None:
-        """Counts the job's executions after `newest_seen`. Returns None if they exceed `most` or the remaining read budget."""
+        """Counts the job's executions after `newest_seen`. Returns None if they exceed `most` or the read budget."""
         count = 0
         while newest > newest_seen:
             if count >= most or self._steps <= 0:

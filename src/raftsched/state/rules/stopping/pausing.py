@@ -1,0 +1,112 @@
+"""Pauses a job, on behalf of the pause commands, a series of failures, or a replacement.
+
+A paused job leaves the due index, and its overlap queue starts nothing. The pause extends to the job's retiring
+predecessors: the jobs that it has replaced under the same name. commands/pause.py resumes jobs.
+"""
+
+from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
+from raftsched.model.errors import InvalidField, JobStateForbids
+from raftsched.model.limits import PAUSE_NOTE_MAX_LENGTH
+from raftsched.state.context import ApplyContext
+from raftsched.state.results import JobChanged
+from raftsched.state.rules.due_index import due_entry
+from raftsched.state.rules.jobs import completed_pause, operation_queue
+from raftsched.state.rules.jobs import lookup as job_lookup
+from raftsched.state.rules.occurrences import catch_up, overlap_queue, predecessor_runs
+from raftsched.store import keys, rows
+from raftsched.store.jobs import retirement_flags
+from raftsched.v1 import event_pb2
+
+_PAUSABLE = (rows.JOB_WAITING, rows.JOB_AWAITING_TICKS, rows.JOB_BLOCKED)
+
+
+def pause_job(context: ApplyContext, command: command_pb2.PauseJob) -> JobChanged:
+    """Pauses a job. Raises InvalidField, JobNotFound or JobStateForbids.
+
+    If the job is already paused, a new note replaces the old one.
+    """
+    if len(command.note) > PAUSE_NOTE_MAX_LENGTH:
+        raise InvalidField(f"is longer than {PAUSE_NOTE_MAX_LENGTH} characters", field="note")
+    job_key, job_row = job_lookup.find(context, command.job)
+    if job_row[rows.JOB_STATE] in rows.PAUSED_STATES:
+        if command.note:
+            _replace_note(context, job_key, command.note)
+        return JobChanged(command.job)
+    if completed_pause.is_paused(context, job_key):
+        return JobChanged(command.job)
+    if is_pausable(context, job_row) or has_queued_occurrences(context, job_key, job_row):
+        set_paused(context, job_key, job_row, command.note)
+    elif not completed_pause.pause_if_work_pending(context, job_key, job_row):
+        raise JobStateForbids("the job has no future occurrence, so it cannot be paused", job=str(command.job))
+    for earlier in paused_predecessors(context, job_key):
+        completed_pause.pause_if_work_pending(context, *earlier)
+    return JobChanged(command.job)
+
+
+def paused_predecessors(context: ApplyContext, job_key: bytes) -> list[tuple[bytes, bytes]]:
+    """Returns the key and row of each predecessor whose overlap queue and backfill are paused along with this job."""
+    earlier = predecessor_runs.linked_predecessors(context, job_key)
+    return earlier if earlier and not retirement_flags.is_retired(context.writer, job_key) else []
+
+
+def is_pausable(context: ApplyContext, job_row: bytes) -> bool:
+    """Whether a job that is not paused may still start a run.
+
+    An UPSTREAM_FAILED job may, because replaying its upstream can unblock it. Levels 1 and 2 ignore that.
+    """
+    state = job_row[rows.JOB_STATE]
+    return state in _PAUSABLE or (state == rows.JOB_UPSTREAM_FAILED and context.level >= levels.LEVEL_3)
+
+
+def has_queued_occurrences(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
+    """Whether the job is UPSTREAM_FAILED but still has occurrences in its overlap queue."""
+    return job_row[rows.JOB_STATE] == rows.JOB_UPSTREAM_FAILED and bool(overlap_queue.of_job(context, job_key, 1))
+
+
+def set_paused(context: ApplyContext, job_key: bytes, job_row: bytes, note: str) -> None:
+    """Writes the job as paused, without the checks of `pause_job`."""
+    # A job that is awaiting ticks stays in that table, so that it is still assigned its next tick. Its due time is
+    # unknown until then.
+    waits = job_row[rows.JOB_STATE] == rows.JOB_WAITING
+    if waits:
+        due_entry.remove(context, job_key, job_row)
+    remember_tick(context, job_key, job_row, waits=waits)
+    paused = (
+        rows.JOB_BLOCKED_PAUSED
+        if job_row[rows.JOB_STATE] in (rows.JOB_BLOCKED, rows.JOB_UPSTREAM_FAILED)
+        else rows.JOB_PAUSED
+    )
+    context.writer.put(context.tables.jobs, job_key, rows.changed_job(job_row, state=paused))
+    context.feed.job(event_pb2.EVENT_TYPE_JOB_PAUSED, job_key, job_row)
+    pause = rows.PAUSE.pack(context.now_ms, 0) + note.encode()
+    context.writer.put(context.tables.extras, keys.extra(job_key, keys.EXTRA_PAUSE), pause)
+    operation_queue.wake_retirement(context, job_key)
+
+
+def _replace_note(context: ApplyContext, job_key: bytes, note: str) -> None:
+    key = keys.extra(job_key, keys.EXTRA_PAUSE)
+    before = context.writer.get(context.tables.extras, key)
+    if before is not None:
+        context.writer.put(context.tables.extras, key, before[: rows.PAUSE.size] + note.encode())
+
+
+def remember_tick(context: ApplyContext, job_key: bytes, job_row: bytes, *, waits: bool) -> None:
+    """Stores the sequence number of a cron job's next tick, from which the ticks missed in a pause are later counted.
+
+    `waits` is true if the job's `scheduled_for` is a tick still to fire, and false if the job is awaiting ticks.
+    """
+    if job_row[rows.JOB_SCHEDULE] == rows.NO_SCHEDULE:
+        return
+    schedule = context.catalog.schedule(job_row[rows.JOB_SCHEDULE])
+    if schedule.every_ms:
+        return
+    catch_up.keep_ticks(context, job_key, job_row)
+    timetable, tick_ms = context.ticks.timetable(schedule), keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR])
+    # For a job that is awaiting ticks, `tick_ms` is already done. The next tick may have been computed without having
+    # been assigned to the job yet.
+    next_ms = tick_ms if waits else timetable.after(tick_ms)
+    number = timetable.number(next_ms) if next_ms is not None else context.ticks.last_number(schedule.id) + 1
+    if number is not None:
+        extra = keys.extra(job_key, keys.EXTRA_TICK_NUMBER)
+        context.writer.put(context.tables.extras, extra, keys.pack_id(number))

@@ -1,0 +1,96 @@
+"""Takes a recurring job off its schedule, when an update changes the schedule or an apply retires the job.
+
+The ticks that are already due either fire or are recorded as skipped, so that none is lost without a trace.
+"""
+
+from raftsched.model import levels
+from raftsched.state.context import ApplyContext
+from raftsched.state.rules.due_index import due_entry
+from raftsched.state.rules.firing import fire_singly
+from raftsched.state.rules.occurrences import catch_up, skipped
+from raftsched.state.rules.occurrences.processed_ticks import processed_until_ms
+from raftsched.store import keys, rows
+from raftsched.v1 import event_pb2, execution_pb2
+
+# The most ticks of the old schedule that fire when it ends. A job has more due only after a stall, or with a large
+# jitter.
+FIRE_AT_ONCE = 200
+
+
+def end_schedule(context: ApplyContext, job_key: bytes, job_row: bytes, reason: int) -> int:
+    """Completes a recurring job, and records its due ticks as skipped for `reason`.
+
+    Returns the time up to which the job has run or skipped its ticks.
+    """
+    skip_due_ticks(context, job_key, job_row, reason)
+    processed_ms = processed_until_ms(context, job_key, job_row)
+    complete_now(context, job_key, job_row)
+    return processed_ms
+
+
+def complete_now(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
+    """Removes a recurring job from its schedule, and sets it to COMPLETED."""
+    leave_schedule(context, job_key, job_row)
+    context.writer.put(context.tables.jobs, job_key, rows.changed_job(job_row, state=rows.JOB_COMPLETED))
+    if job_row[rows.JOB_STATE] != rows.JOB_COMPLETED:
+        context.feed.job(event_pb2.EVENT_TYPE_JOB_COMPLETED, job_key, job_row)
+
+
+def fire_due_ticks(context: ApplyContext, job_key: bytes, job_row: bytes) -> bytes:
+    """Fires the ticks that are due, including those delayed by jitter or paced catch-up. Returns the job's new row."""
+    for _ in range(FIRE_AT_ONCE):
+        if job_row[rows.JOB_STATE] != rows.JOB_WAITING or not _is_due(context, job_key, job_row):
+            break
+        due_entry.remove(context, job_key, job_row)
+        fire_singly.fire_job(context, job_key)
+        job_row = context.writer.get_all(context.tables.jobs, [job_key])[0]
+    return job_row
+
+
+def skip_due_ticks(context: ApplyContext, job_key: bytes, job_row: bytes, reason: int) -> None:
+    """Records the job's past ticks that have not fired as skipped, for `reason`, or as PAUSED if the job is paused."""
+    if job_row[rows.JOB_STATE] == rows.JOB_PAUSED:
+        reason = execution_pb2.SKIP_REASON_PAUSED
+    awaiting_key = keys.awaiting_ticks(keys.unpack_small_id(job_row[rows.JOB_SCHEDULE]), keys.unpack_id(job_key))
+    is_awaiting_ticks = context.writer.get(context.tables.awaiting_ticks, awaiting_key) is not None
+    if (
+        job_row[rows.JOB_STATE] in (rows.JOB_WAITING, rows.JOB_PAUSED)
+        and not is_awaiting_ticks
+        and _is_tick_reached(context, job_row)
+    ):
+        _record_passed(context, job_key, job_row, reason)
+    elif is_awaiting_ticks and context.level >= levels.LEVEL_3:
+        processed_ms = keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR])
+        skipped.record_between(context, job_key, job_row, reason, processed_ms, context.now_ms)
+
+
+def _is_due(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
+    early_ms = context.catalog.profile(job_row[rows.JOB_PROFILE]).early_by(keys.unpack_id(job_key))
+    return keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR]) <= context.now_ms + early_ms
+
+
+def _is_tick_reached(context: ApplyContext, job_row: bytes) -> bool:
+    return keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR]) <= context.now_ms
+
+
+def _record_passed(context: ApplyContext, job_key: bytes, job_row: bytes, reason: int) -> None:
+    first_ms = keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR])
+    if job_row[rows.JOB_SCHEDULE] == rows.NO_SCHEDULE:
+        return
+    timetable = context.ticks.timetable(context.catalog.schedule(job_row[rows.JOB_SCHEDULE]))
+    number = catch_up.saved_tick_number(context, timetable, job_key, first_ms)
+    last_ms, _, missed = timetable.latest(first_ms, context.now_ms, number=number)
+    skipped.record(context, timetable, job_key, reason, first_ms, last_ms, missed + 1)
+
+
+def leave_schedule(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
+    """Detaches the job from its old schedule: removes it from the due index, or from the jobs awaiting ticks."""
+    if job_row[rows.JOB_STATE] == rows.JOB_WAITING:
+        due_entry.remove(context, job_key, job_row)
+    if job_row[rows.JOB_SCHEDULE] == rows.NO_SCHEDULE:
+        return
+    schedule = context.catalog.schedule(job_row[rows.JOB_SCHEDULE])
+    context.writer.delete(context.tables.awaiting_ticks, keys.awaiting_ticks(schedule.id, keys.unpack_id(job_key)))
+    catch_up.caught_up(context, job_key, job_row)
+    if job_row[rows.JOB_STATE] != rows.JOB_COMPLETED:
+        context.ticks.use(schedule, -1)
