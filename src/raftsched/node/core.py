@@ -53,7 +53,7 @@ T = TypeVar("T")
 OnChanged = Callable[[RaftschedError | None], None]
 
 
-class LoopSide(Protocol):
+class LoopCallbacks(Protocol):
     """The notifications and requests that `Core` sends to the API layer. All of them run on the event loop."""
 
     def lease_ended(self, ended: LeaseEnded) -> None: ...
@@ -87,14 +87,14 @@ class Core:
         config: NodeConfig,
         peers: TcpPeers,
         loop: asyncio.AbstractEventLoop,
-        loop_side: LoopSide,
+        loop_callbacks: LoopCallbacks,
         credential_status: Callable[[], CredentialStatus] = CredentialStatus,
     ) -> None:
         self._credential_status = credential_status
         self._config = config
         self._peers = peers
         self._loop = loop
-        self._loop_side = loop_side
+        self._loop_callbacks = loop_callbacks
         # Functions for the core thread, from any thread. The queue is unbounded, because its producers are limited:
         # calls in flight, and unacknowledged messages of worker streams.
         self._inbox: queue.SimpleQueue[Callable[[], None]] = queue.SimpleQueue()
@@ -343,7 +343,7 @@ class Core:
 
         Returns True if it dropped the execution before starting it, False if it had started, and None on a timeout.
         """
-        return await self._loop_side.ask_to_drop(session, execution, token, timeout_s)
+        return await self._loop_callbacks.ask_to_drop(session, execution, token, timeout_s)
 
     def relay_cancel(self, relayed: command_pb2.RelayCancel) -> bool:
         """Broadcasts a cancel request, or the worker's response, through the log, because the worker may be connected
@@ -366,13 +366,13 @@ class Core:
         self._to_loop.append(call)
 
     def lease_ended(self, ended: LeaseEnded) -> None:
-        self.call_on_loop(partial(self._loop_side.lease_ended, ended))
+        self.call_on_loop(partial(self._loop_callbacks.lease_ended, ended))
 
     def session_ended(self, session: int) -> None:
-        self.call_on_loop(partial(self._loop_side.session_ended, session, "the session is over"))
+        self.call_on_loop(partial(self._loop_callbacks.session_ended, session, "the session is over"))
 
     def cancel_relayed(self, relayed: command_pb2.RelayCancel) -> None:
-        self.call_on_loop(partial(self._loop_side.cancel_relayed, relayed))
+        self.call_on_loop(partial(self._loop_callbacks.cancel_relayed, relayed))
 
     def _run(self) -> None:
         try:
@@ -397,7 +397,7 @@ class Core:
             logger.critical("the node could not close its state: %s", error, exc_info=True)
             failure = failure or error
         self._peers.close()
-        self.call_on_loop(partial(self._loop_side.core_stopped, failure))
+        self.call_on_loop(partial(self._loop_callbacks.core_stopped, failure))
         self._flush_to_loop()
 
     def _open(self) -> None:
@@ -440,7 +440,7 @@ class Core:
             self._view, self._view_s = self._engine.view(), self._round_s
         if health != self._health:
             self._health = health
-            self.call_on_loop(self._loop_side.health_changed)
+            self.call_on_loop(self._loop_callbacks.health_changed)
 
     def _notify_delivery_queue(self) -> None:
         book = self.machine.alerts

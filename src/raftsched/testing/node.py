@@ -19,7 +19,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.limits import DAY_MS
 from raftsched.node.config import NodeConfig
-from raftsched.node.core import Core, LoopSide
+from raftsched.node.core import Core, LoopCallbacks
 from raftsched.node.engine import LONGEST_WAIT_S, Engine
 from raftsched.node.environment import EngineEnvironment
 from raftsched.raft.background import InlineBackground
@@ -72,7 +72,7 @@ class _ThrowawayEngine(Engine):
 class _SteppedCore(Core):
     """The core without a thread of its own: its rounds run on the event loop, until nothing is left to do."""
 
-    def __init__(self, config: NodeConfig, clock: _Clock, loop_side: LoopSide) -> None:
+    def __init__(self, config: NodeConfig, clock: _Clock, loop_side: LoopCallbacks) -> None:
         peers = _NoPeers(self._wake)
         super().__init__(config, cast("TcpPeers", peers), asyncio.get_running_loop(), loop_side)
         self._clock = clock

@@ -4,7 +4,7 @@ from collections.abc import Callable
 from functools import partial
 
 from raftsched.node.config import NodeConfig
-from raftsched.node.core import Core, LoopSide
+from raftsched.node.core import Core, LoopCallbacks
 from raftsched.node.engine import Engine
 from raftsched.node.environment import EngineEnvironment
 from raftsched.raft.log import RaftLog
@@ -59,7 +59,7 @@ class SimCore(Core):
     """The real core without its thread: the timeline runs its rounds."""
 
     def __init__(
-        self, config: NodeConfig, peers: SimPeers, loop: SimLoop, loop_side: LoopSide, wake: Callable[[int], None]
+        self, config: NodeConfig, peers: SimPeers, loop: SimLoop, loop_side: LoopCallbacks, wake: Callable[[int], None]
     ) -> None:
         """`wake(in_us)` has a round happen soon."""
         super().__init__(config, peers, loop, loop_side)  # type: ignore[arg-type]  # peers stand in for TCP's

@@ -366,7 +366,7 @@ class SimNode:
         self.is_corrupt = True
         self._end(commit=False, loses_power=False, core=core)
 
-    # --- what the core tells, as LoopSide ---------------------------------------------------------------------------
+    # --- what the core tells, as LoopCallbacks ---------------------------------------------------------------------------
 
     def lease_ended(self, ended: LeaseEnded) -> None:
         self._hub.lease_ended(ended)

@@ -10,7 +10,7 @@ from raftsched.raft.tcp_peers import TcpPeers
 from raftsched.state.results import LeaseEnded
 
 
-class LoopSide:
+class LoopCallbacks:
     """What the core tells."""
 
     def __init__(self) -> None:
@@ -29,7 +29,7 @@ class LoopSide:
         self.stopped.set_result(error)
 
 
-async def started(directory: Path) -> tuple[Core, LoopSide]:
+async def started(directory: Path) -> tuple[Core, LoopCallbacks]:
     config = NodeConfig(node_id=1, data_dir=directory, listen="127.0.0.1:1", peers={1: "127.0.0.1:1"})
     peers = TcpPeers(
         node_id=1,
@@ -39,7 +39,7 @@ async def started(directory: Path) -> tuple[Core, LoopSide]:
         listen=config.listen,
         deliver=lambda call: core.post(call),
     )
-    side = LoopSide()
+    side = LoopCallbacks()
     core = Core(config, peers, asyncio.get_running_loop(), side)
     await core.start()
     return core, side

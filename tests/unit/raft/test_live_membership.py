@@ -126,9 +126,9 @@ async def test_a_stranger_is_told_by_which_entry_it_is_no_member_unless_it_knows
     await propose(node)
     hello = peer_pb2.Hello(node=9, cluster="test", to=node.number, address="127.0.0.1:9", membership_index=1)
     connection = call(nodes.addresses[node.number], peer_pb2.PeerMessage(hello=hello))
-    assert connection.hear().refusal.membership_index == 1
+    assert connection.receive_blocking().refusal.membership_index == 1
     connection.close()
     hello.membership_index = 1_000
     connection = call(nodes.addresses[node.number], peer_pb2.PeerMessage(hello=hello))
-    assert connection.hear().welcome.node == node.number
+    assert connection.receive_blocking().welcome.node == node.number
     connection.close()

@@ -58,11 +58,11 @@ def test_a_question_that_got_no_answer_is_asked_again() -> None:
     answers: list[int | None] = []
     reads.add(answers.append, 0.0)
     first, second = 1, 2
-    reads.asked(first, 0.0)
-    reads.answered(first, 0)
+    reads.on_request_sent(first, 0.0)
+    reads.on_reply(first, 0)
     assert (reads.wants_request(0.5), reads.wants_request(0.6)) == (False, True)
-    reads.asked(second, 0.6)
-    reads.answered(second, 5)
+    reads.on_request_sent(second, 0.6)
+    reads.on_reply(second, 5)
     reads.applied(5)
     assert answers == [5]
     assert not reads
@@ -73,10 +73,10 @@ def test_a_late_answer_counts_for_the_reads_that_came_before_its_question() -> N
     early: list[int | None] = []
     late: list[int | None] = []
     reads.add(early.append, 0.0)
-    reads.asked(1, 0.0)
+    reads.on_request_sent(1, 0.0)
     reads.add(late.append, 0.1)
-    reads.asked(2, 0.6)
-    reads.answered(1, 5)
+    reads.on_request_sent(2, 0.6)
+    reads.on_reply(1, 5)
     reads.applied(5)
     assert (early, late) == ([5], [])
     reads.expire(3.1)
@@ -145,17 +145,17 @@ def test_a_busy_state_is_committed_later_while_entries_keep_coming_and_no_reader
 def test_progress_allows_one_probe_and_then_a_window() -> None:
     progress = Progress(responded_s=0.0)
     assert progress.may_send(100)
-    progress.sent(12, 50)
+    progress.on_entries_sent(12, 50)
     assert not progress.may_send(100), "a probe waits for its answer"
-    progress.accepted(9)
+    progress.on_accepted(9)
     assert progress.mode is Mode.REPLICATE
-    progress.sent(12, 60)
-    progress.sent(15, 60)
+    progress.on_entries_sent(12, 60)
+    progress.on_entries_sent(15, 60)
     assert not progress.may_send(100)
     for match in (12, 11):
-        progress.accepted(match)
+        progress.on_accepted(match)
         assert progress.in_flight_bytes == 60
-    progress.probe()
+    progress.become_probe()
     assert (progress.mode, progress.in_flight_bytes) == (Mode.PROBE, 0)
 
 
