@@ -54,7 +54,7 @@ class PeerMessage(_message.Message):
     def __init__(self, term: _Optional[int] = ..., report: _Optional[bytes] = ..., hello: _Optional[_Union[Hello, _Mapping]] = ..., welcome: _Optional[_Union[Welcome, _Mapping]] = ..., refusal: _Optional[_Union[Refusal, _Mapping]] = ..., append: _Optional[_Union[AppendEntries, _Mapping]] = ..., append_reply: _Optional[_Union[AppendReply, _Mapping]] = ..., vote_request: _Optional[_Union[VoteRequest, _Mapping]] = ..., vote_reply: _Optional[_Union[VoteReply, _Mapping]] = ..., timeout_now: _Optional[_Union[TimeoutNow, _Mapping]] = ..., forward: _Optional[_Union[Forward, _Mapping]] = ..., read_request: _Optional[_Union[ReadRequest, _Mapping]] = ..., read_reply: _Optional[_Union[ReadReply, _Mapping]] = ..., change_request: _Optional[_Union[ChangeRequest, _Mapping]] = ..., change_reply: _Optional[_Union[ChangeReply, _Mapping]] = ..., snapshot_chunk: _Optional[_Union[SnapshotChunk, _Mapping]] = ..., snapshot_reply: _Optional[_Union[SnapshotReply, _Mapping]] = ...) -> None: ...
 
 class Hello(_message.Message):
-    __slots__ = ("node", "cluster", "to", "address", "membership_index", "version", "run", "release", "lowest_level", "highest_level", "holds_level")
+    __slots__ = ("node", "cluster", "to", "address", "membership_index", "version", "run", "release", "lowest_level", "highest_level", "pins_level")
     NODE_FIELD_NUMBER: _ClassVar[int]
     CLUSTER_FIELD_NUMBER: _ClassVar[int]
     TO_FIELD_NUMBER: _ClassVar[int]
@@ -65,7 +65,7 @@ class Hello(_message.Message):
     RELEASE_FIELD_NUMBER: _ClassVar[int]
     LOWEST_LEVEL_FIELD_NUMBER: _ClassVar[int]
     HIGHEST_LEVEL_FIELD_NUMBER: _ClassVar[int]
-    HOLDS_LEVEL_FIELD_NUMBER: _ClassVar[int]
+    PINS_LEVEL_FIELD_NUMBER: _ClassVar[int]
     node: int
     cluster: str
     to: int
@@ -76,8 +76,8 @@ class Hello(_message.Message):
     release: str
     lowest_level: int
     highest_level: int
-    holds_level: bool
-    def __init__(self, node: _Optional[int] = ..., cluster: _Optional[str] = ..., to: _Optional[int] = ..., address: _Optional[str] = ..., membership_index: _Optional[int] = ..., version: _Optional[str] = ..., run: _Optional[int] = ..., release: _Optional[str] = ..., lowest_level: _Optional[int] = ..., highest_level: _Optional[int] = ..., holds_level: bool = ...) -> None: ...
+    pins_level: bool
+    def __init__(self, node: _Optional[int] = ..., cluster: _Optional[str] = ..., to: _Optional[int] = ..., address: _Optional[str] = ..., membership_index: _Optional[int] = ..., version: _Optional[str] = ..., run: _Optional[int] = ..., release: _Optional[str] = ..., lowest_level: _Optional[int] = ..., highest_level: _Optional[int] = ..., pins_level: bool = ...) -> None: ...
 
 class Welcome(_message.Message):
     __slots__ = ("node", "run")
@@ -252,15 +252,15 @@ class SnapshotChunk(_message.Message):
     def __init__(self, transfer: _Optional[int] = ..., index: _Optional[int] = ..., index_term: _Optional[int] = ..., size: _Optional[int] = ..., sha256: _Optional[bytes] = ..., offset: _Optional[int] = ..., data: _Optional[bytes] = ...) -> None: ...
 
 class SnapshotReply(_message.Message):
-    __slots__ = ("transfer", "received", "rewind", "damaged", "installed_index")
+    __slots__ = ("transfer", "received", "rewind", "corrupt", "installed_index")
     TRANSFER_FIELD_NUMBER: _ClassVar[int]
     RECEIVED_FIELD_NUMBER: _ClassVar[int]
     REWIND_FIELD_NUMBER: _ClassVar[int]
-    DAMAGED_FIELD_NUMBER: _ClassVar[int]
+    CORRUPT_FIELD_NUMBER: _ClassVar[int]
     INSTALLED_INDEX_FIELD_NUMBER: _ClassVar[int]
     transfer: int
     received: int
     rewind: bool
-    damaged: bool
+    corrupt: bool
     installed_index: int
-    def __init__(self, transfer: _Optional[int] = ..., received: _Optional[int] = ..., rewind: bool = ..., damaged: bool = ..., installed_index: _Optional[int] = ...) -> None: ...
+    def __init__(self, transfer: _Optional[int] = ..., received: _Optional[int] = ..., rewind: bool = ..., corrupt: bool = ..., installed_index: _Optional[int] = ...) -> None: ...

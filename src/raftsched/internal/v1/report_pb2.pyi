@@ -5,13 +5,13 @@ from typing import ClassVar as _ClassVar, Mapping as _Mapping, Optional as _Opti
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class NodeReport(_message.Message):
-    __slots__ = ("applied_index", "state_digest", "worker_credit", "wall_ms", "verified", "little_room", "http_url", "health")
+    __slots__ = ("applied_index", "state_digest", "worker_credit", "wall_ms", "verified", "low_space_bytes", "http_url", "health")
     APPLIED_INDEX_FIELD_NUMBER: _ClassVar[int]
     STATE_DIGEST_FIELD_NUMBER: _ClassVar[int]
     WORKER_CREDIT_FIELD_NUMBER: _ClassVar[int]
     WALL_MS_FIELD_NUMBER: _ClassVar[int]
     VERIFIED_FIELD_NUMBER: _ClassVar[int]
-    LITTLE_ROOM_FIELD_NUMBER: _ClassVar[int]
+    LOW_SPACE_BYTES_FIELD_NUMBER: _ClassVar[int]
     HTTP_URL_FIELD_NUMBER: _ClassVar[int]
     HEALTH_FIELD_NUMBER: _ClassVar[int]
     applied_index: int
@@ -19,10 +19,10 @@ class NodeReport(_message.Message):
     worker_credit: int
     wall_ms: int
     verified: Verified
-    little_room: int
+    low_space_bytes: int
     http_url: str
     health: int
-    def __init__(self, applied_index: _Optional[int] = ..., state_digest: _Optional[bytes] = ..., worker_credit: _Optional[int] = ..., wall_ms: _Optional[int] = ..., verified: _Optional[_Union[Verified, _Mapping]] = ..., little_room: _Optional[int] = ..., http_url: _Optional[str] = ..., health: _Optional[int] = ...) -> None: ...
+    def __init__(self, applied_index: _Optional[int] = ..., state_digest: _Optional[bytes] = ..., worker_credit: _Optional[int] = ..., wall_ms: _Optional[int] = ..., verified: _Optional[_Union[Verified, _Mapping]] = ..., low_space_bytes: _Optional[int] = ..., http_url: _Optional[str] = ..., health: _Optional[int] = ...) -> None: ...
 
 class Verified(_message.Message):
     __slots__ = ("index", "content_hash")

@@ -71,7 +71,7 @@ class AlarmWatch:
         node = view.node_id
         if disk := view.full_disk:
             message = (
-                f"The disk of node {node} has room for {disk.alarms_left >> 20:,} MiB; new work is refused when most nodes"
+                f"The disk of node {node} has room for {disk.room >> 20:,} MiB; new work is refused when most nodes"
                 f" have less than {disk.reserve >> 20:,} MiB."
             )
             yield Alert(kind=alert_pb2.ALERT_KIND_DISK_FULL, node=node, message=message)

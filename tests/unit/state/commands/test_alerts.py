@@ -196,7 +196,7 @@ def test_a_late_copy_of_a_report_or_one_of_a_former_leader_raises_nothing(node: 
 
 
 @pytest.mark.parametrize(
-    ("module", "bound"), [(job_watch, "MOST_TIMERS"), (job_watch, "MOST_CHANGED"), (feed, "KEEP_BYTES")]
+    ("module", "bound"), [(job_watch, "MAX_TIMERS"), (job_watch, "MAX_CHANGED"), (feed, "KEEP_BYTES")]
 )
 def test_a_watch_that_cannot_remember_all_jobs_still_finds_them(
     node: Node, monkeypatch: pytest.MonkeyPatch, module: object, bound: str
