@@ -81,7 +81,7 @@ def cost_of_drain(node: Node, monkeypatch: pytest.MonkeyPatch, *, fired_ahead: i
     )
 
 
-def test_a_one_off_costs_no_more_than_it_did(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_one_off_stays_within_its_cost_bounds(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     spent = cost(node, monkeypatch)
     assert spent.rows_written < 1.09, "the job; the rest is shared by neighbours, or by a batch"
     assert spent.writer_calls < 0.027, "the execution index takes 0.005, the feed 0.004 and the census 0.001"
@@ -89,7 +89,7 @@ def test_a_one_off_costs_no_more_than_it_did(node: Node, monkeypatch: pytest.Mon
     assert spent.pages < 0.025, "the change feed takes 7 bytes"
 
 
-def test_a_recurring_job_shares_the_row_for_its_next_tick_too(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_recurring_jobs_share_the_due_row_of_their_next_tick(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     spent = cost(node, monkeypatch, ticks_ms=minutely(64))
     assert spent.rows_written < 1.11
     assert spent.writer_calls < 0.029
@@ -97,7 +97,7 @@ def test_a_recurring_job_shares_the_row_for_its_next_tick_too(node: Node, monkey
     assert spent.pages < 0.041
 
 
-def test_what_tenants_have_in_turn_is_leased_and_ended_side_by_side(node: Node) -> None:
+def test_interleaved_tenants_are_leased_and_acknowledged_as_consecutive_ids(node: Node) -> None:
     session = node.open_session(ttl_ms=3_600_000)
     for _ in range(0, JOBS, 4_000):
         node.create(4_000, due_ms=node.now_ms + MINUTE_MS, tenants=[f"tenant-{number}" for number in range(500)])
@@ -127,7 +127,7 @@ def test_what_tenants_have_in_turn_is_leased_and_ended_side_by_side(node: Node) 
     ],
     ids=["priorities", "recurring", "tenants", "settings"],
 )
-def test_jobs_of_random_lanes_stay_neighbours(
+def test_jobs_of_random_lanes_keep_consecutive_execution_ids(
     unchecked: Node,
     monkeypatch: pytest.MonkeyPatch,
     *,
@@ -147,7 +147,7 @@ def test_jobs_of_random_lanes_stay_neighbours(
     assert spent.entry_bytes < 24.5
 
 
-def test_a_job_among_others_that_are_not_due_costs_its_own_rows_alone(
+def test_a_due_job_among_jobs_that_are_not_due_writes_only_its_own_rows(
     unchecked: Node, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     command = create_command(4_000, due_ms=unchecked.now_ms + 60 * MINUTE_MS)
@@ -160,7 +160,7 @@ def test_a_job_among_others_that_are_not_due_costs_its_own_rows_alone(
     assert spent.pages < 0.083
 
 
-def test_an_ack_of_many_is_bytes_and_not_messages() -> None:
+def test_a_large_ack_is_encoded_as_columns_instead_of_messages() -> None:
     executions = range(1, BATCH + 1)
     size = ack_command(1 << 40, executions, 1_800_000_000_000, 1_800_000_000_000).ByteSize()
     assert size < (3 * keys.ID_BYTES + 1) * BATCH

@@ -26,7 +26,7 @@ from raftsched.state.rules.jobs import bulk_actions
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.records.stored_count_rows import WATCH_LABEL, WATCH_VALUE
 from raftsched.v1 import apply_pb2, bulk_pb2, job_pb2, worker_pb2, workflow_pb2
-from tests.unit.state.support.alerts import put_channel, put_rule, story
+from tests.unit.state.support.alerts import alert_events, put_channel, put_rule
 from tests.unit.state.support.applications import drawn_application
 from tests.unit.state.support.machines import ALL_SHARDS, QUEUE, Node, ack_command, create_command, wrapped
 
@@ -76,12 +76,12 @@ def by_workers(node: Node, chance: random.Random) -> Iterator[Any]:
         if chance.random() < 0.2:
             yield commands.CloseSession(session=session)
     for key, value in node.table("leases"):
-        (_, token), held = keys.unpack_pair(key), id_columns.unpack_ids(rows.LeaseRow.unpack(value).executions)
+        (_, token), leased = keys.unpack_pair(key), id_columns.unpack_ids(rows.LeaseRow.unpack(value).executions)
         report, permanent = worker_pb2.Fail(), chance.random() < 0.5
-        for execution in held:
+        for execution in leased:
             report.failures.add(token=token, execution_id=execution, error="no", permanent=permanent)
         yield from (command for command, _ in fail_commands(report, node.machine.level))
-        yield ack_command(token, held)
+        yield ack_command(token, leased)
 
 
 def by_nodes(node: Node, chance: random.Random) -> Iterator[Any]:
@@ -102,7 +102,9 @@ def by_nodes(node: Node, chance: random.Random) -> Iterator[Any]:
 
 
 @pytest.mark.parametrize("seed", [*range(3), *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(3, 90))])
-def test_replicas_agree_and_stay_whole(node: Node, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
+def test_replicas_agree_and_keep_their_invariants(
+    node: Node, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int
+) -> None:
     chance, other = random.Random(seed), Node(tmp_path / "other", node_id=9)
     monkeypatch.setattr(work_queue, "MAX_STEPS", (1_000, 30, 10)[seed % 3])
     node.do(put_channel())
@@ -121,4 +123,4 @@ def test_replicas_agree_and_stay_whole(node: Node, tmp_path: Path, monkeypatch: 
             other.reopen()
     with closing(other.machine):
         assert other.dump() == node.dump()
-    assert sum(1 if event.startswith("+") else -1 for event in story(node)) == len(node.machine.alerts.open)
+    assert sum(1 if event.startswith("+") else -1 for event in alert_events(node)) == len(node.machine.alerts.open)

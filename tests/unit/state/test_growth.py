@@ -29,7 +29,7 @@ def test_an_occurrence_is_refused_at_the_same_cost_however_many_others_wait_or_r
     assert calls[1] < calls[0] + 50, calls
 
 
-def test_jobs_that_catch_up_with_very_much_are_fired_a_few_at_a_time(node: Node) -> None:
+def test_jobs_with_a_long_catch_up_fire_a_few_at_a_time(node: Node) -> None:
     missed = CATCH_UP_MAX + 100
     settings = {"overlap": job_pb2.OVERLAP_POLICY_ALLOW, "catch_up": job_pb2.CATCH_UP_POLICY_ALL}
     jobs: list[int] = []
@@ -49,7 +49,7 @@ def test_jobs_that_catch_up_with_very_much_are_fired_a_few_at_a_time(node: Node)
     assert {node.executions_of(job)[-1].scheduled_for_ms for job in jobs} == {first_ms}
 
 
-def test_what_ticks_of_many_schedules_have_changed_is_forgotten_a_part_at_a_time(node: Node) -> None:
+def test_records_of_replaced_ticks_are_removed_in_bounded_steps(node: Node) -> None:
     old, new = (command_pb2.TickRules(time_zone_database=release) for release in ("2026a", "2026b"))
     create = create_command()
     del create.jobs[:]
@@ -70,7 +70,7 @@ def test_what_ticks_of_many_schedules_have_changed_is_forgotten_a_part_at_a_time
     assert not [key for key, _ in node.table("meta") if key.startswith(meta_keys.META_RESTAMP_AFTER)]
 
 
-def test_schedules_of_another_release_are_found_at_the_same_cost_however_many_there_are(node: Node) -> None:
+def test_outdated_schedules_are_found_at_the_same_cost_however_many_there_are(node: Node) -> None:
     class Number(int):
         def __lt__(self, other: int) -> bool:
             """Is counted."""

@@ -80,11 +80,11 @@ def test_replicas_agree_to_the_byte_wherever_they_commit(node: Node, other_direc
 
 
 @pytest.mark.parametrize("share", [0.05, 0.4, 0.6, 0.95])
-def test_a_restart_in_the_middle_and_a_replay_of_the_tail_lead_to_the_same(
-    node: Node, other_directory: Path, share: float
+def test_a_restart_and_a_replay_of_the_log_tail_give_the_same_state(
+    node: Node, other_directory: Path, fraction: float
 ) -> None:
     busy_history(node)
-    committed = int(len(node.entries) * share)
+    committed = int(len(node.entries) * fraction)
     other = replayed(node, other_directory, [committed])
     other.reopen()
     assert other.machine.applied_index == other.machine.committed_index == committed
@@ -122,7 +122,7 @@ def test_an_entry_that_was_applied_already_is_fatal(node: Node) -> None:
         node.machine.apply_entry(node.machine.applied_index, 1, b"")
 
 
-def test_results_are_for_the_node_that_asked_only(node: Node) -> None:
+def test_only_the_proposing_node_gets_results(node: Node) -> None:
     for origin, request, expected in ((1, 5, [5]), (2, 5, []), (1, 0, [])):
         command = wrapped(create_command())
         command.origin, command.request = origin, request
@@ -160,7 +160,7 @@ def test_every_entry_may_be_proposed_twice(node: Node, other_directory: Path, pl
 # --- durability ---
 
 
-def test_what_was_not_committed_is_gone_after_a_crash(node: Node) -> None:
+def test_uncommitted_entries_are_lost_in_a_crash(node: Node) -> None:
     node.create()
     node.machine.commit()
     committed = node.dump()
@@ -203,7 +203,7 @@ def test_views_are_the_same_after_a_restart(node: Node) -> None:
     assert views() == expected
 
 
-def test_a_profile_can_be_asked_for_from_another_thread(node: Node) -> None:
+def test_a_profile_can_be_read_from_another_thread(node: Node) -> None:
     (job,) = node.create(handler="h1")
     number = node.job(job).profile
     node.machine.commit()
@@ -247,7 +247,7 @@ def test_a_snapshot_taken_on_another_thread_installs_as_the_same_state(node: Nod
 
 
 @pytest.mark.parametrize("damage", ["cut", "garbage", "empty", "another file"])
-def test_a_damaged_snapshot_is_refused_and_the_state_kept(node: Node, tmp_path: Path, damage: str) -> None:
+def test_a_corrupt_snapshot_is_refused_and_the_state_kept(node: Node, tmp_path: Path, corruption: str) -> None:
     node.create(50, payloads=[bytes(5_000)] * 50)
     node.machine.commit()
     expected = node.dump()
@@ -260,7 +260,7 @@ def test_a_damaged_snapshot_is_refused_and_the_state_kept(node: Node, tmp_path: 
             "garbage": random.Random(1).randbytes(len(whole)),
             "empty": b"",
             "another file": b"PK" * 50_000,
-        }[damage]
+        }[corruption]
     )
     with pytest.raises(StoreCorrupt):
         node.machine.install_snapshot(snapshot)
@@ -282,7 +282,7 @@ def fuzzed(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Node]:
 
 @settings(max_examples=100, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
 @given(st.binary(max_size=200))
-def test_any_bytes_are_an_entry(fuzzed: Node, entry: bytes) -> None:
+def test_arbitrary_bytes_as_an_entry_do_not_stop_the_machine(fuzzed: Node, entry: bytes) -> None:
     index = fuzzed.machine.applied_index
     fuzzed.machine.apply_entry(index + 1, 1, entry)
     assert fuzzed.machine.applied_index == index + 1
@@ -290,7 +290,7 @@ def test_any_bytes_are_an_entry(fuzzed: Node, entry: bytes) -> None:
 
 @settings(max_examples=100, deadline=None)
 @given(st.lists(st.binary(max_size=100), max_size=4))
-def test_any_bytes_are_commands(fuzzed: Node, commands: list[bytes]) -> None:
+def test_arbitrary_bytes_as_commands_do_not_stop_the_machine(fuzzed: Node, commands: list[bytes]) -> None:
     entry = command_pb2.Entry(now_ms=fuzzed.now_ms, commands=commands).SerializeToString()
     fuzzed.machine.apply_entry(fuzzed.machine.applied_index + 1, 1, entry)
 

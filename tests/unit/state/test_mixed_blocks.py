@@ -47,7 +47,7 @@ def play(node: Node, seed: int, *, restarts: bool = False) -> list[list[int]]:
 
 
 @pytest.mark.parametrize("seed", range(6))
-def test_shortcuts_and_the_order_of_ids_change_no_lease(
+def test_fast_paths_and_the_order_of_ids_do_not_change_what_is_leased(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int
 ) -> None:
     quick = Node(tmp_path / "quick")
@@ -61,7 +61,7 @@ def test_shortcuts_and_the_order_of_ids_change_no_lease(
     assert play(Node(tmp_path / "old", level=1), seed) == blocks
 
 
-def test_a_lease_of_any_size_takes_neighbours_however_uneven_the_tenants_are(node: Node) -> None:
+def test_a_lease_of_any_size_takes_consecutive_ids_however_uneven_the_tenants_are(node: Node) -> None:
     node.do(mixed_command(3_000, 12, 1, random.Random(1)))
     node.fire(3_000)
     session, first = node.open_session(), 1
@@ -73,7 +73,7 @@ def test_a_lease_of_any_size_takes_neighbours_however_uneven_the_tenants_are(nod
 
 
 @pytest.mark.parametrize("most", [0, 200])
-def test_executions_beyond_the_bound_of_mixed_runs_keep_their_order(
+def test_executions_beyond_the_limit_on_mixed_ranges_keep_their_order(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, most: int
 ) -> None:
     blocks = play(Node(tmp_path / "mixed"), 0)
@@ -81,7 +81,7 @@ def test_executions_beyond_the_bound_of_mixed_runs_keep_their_order(
     assert play(Node(tmp_path / "bounded"), 0) == blocks
 
 
-def test_a_mixed_run_goes_with_its_last_execution(node: Node) -> None:
+def test_a_mixed_range_is_removed_with_its_last_execution(node: Node) -> None:
     node.create(100, tenants=[f"tenant-{number}" for number in range(10)])
     node.fire()
     assert (len(node.table("mixed_runs")), node.table("ready")) == (2, [])
@@ -91,7 +91,7 @@ def test_a_mixed_run_goes_with_its_last_execution(node: Node) -> None:
     assert node.table("mixed_runs") == []
 
 
-def test_a_mixed_run_shrinks_with_its_executions(node: Node) -> None:
+def test_a_mixed_range_shrinks_with_its_executions(node: Node) -> None:
     node.create(2_000, tenants=[f"tenant-{number}" for number in range(20)])
     node.fire(2_000)
     node.do(command_pb2.CancelExecution(execution=1_998))
@@ -105,7 +105,7 @@ def test_a_mixed_run_shrinks_with_its_executions(node: Node) -> None:
     assert len(jobs) == 1_999
 
 
-def test_a_tenant_s_first_limit_counts_the_leases_from_before(node: Node) -> None:
+def test_a_tenants_first_limit_counts_existing_leases(node: Node) -> None:
     node.create(20, tenants=["a", "b"])
     node.fire()
     session = node.open_session()
@@ -116,7 +116,7 @@ def test_a_tenant_s_first_limit_counts_the_leases_from_before(node: Node) -> Non
     assert len(node.lease(session).executions) == 3
 
 
-def test_shards_that_are_due_together_fire_side_by_side(node: Node) -> None:
+def test_shards_that_are_due_together_fire_interleaved(node: Node) -> None:
     node.create(5_000)
     node.fire(1_000)
     assert max(node.lease(node.open_session()).jobs) < 2 * keys.SHARDS * keys.ADJACENT_IDS

@@ -26,20 +26,20 @@ def results(effects: Effects) -> list[Result]:
     return [result for _, result in effects.results]
 
 
-def test_a_name_that_was_taken_stays_refused_to_a_second_copy(node: Node) -> None:
-    (holder,) = node.create(names=["n"], due_ms=node.now_ms + MINUTE_MS)
+def test_a_duplicate_of_a_create_refused_for_a_taken_name_does_not_succeed_later(node: Node) -> None:
+    (current_job,) = node.create(names=["n"], due_ms=node.now_ms + MINUTE_MS)
     again = command(create_command(names=["n"], due_ms=node.now_ms + MINUTE_MS), 1_000)
     (first,) = results(apply(node, again))
     assert isinstance(first, Rejected)
     assert isinstance(first.error, NameTaken)
-    node.want(JobCancelled, command_pb2.CancelJob(job=holder))
+    node.want(JobCancelled, command_pb2.CancelJob(job=current_job))
     assert results(apply(node, again)) == []
     assert len(node.table("jobs")) == 1
     (second,) = results(apply(node, command(create_command(names=["n"], due_ms=node.now_ms + MINUTE_MS), 1_001)))
     assert isinstance(second, JobsCreated), "another request is another matter"
 
 
-def test_a_running_job_is_not_cancelled_by_a_second_copy_once_it_no_longer_runs(node: Node) -> None:
+def test_a_duplicate_of_a_refused_cancel_does_not_cancel_the_job_later(node: Node) -> None:
     leased = node.run(node.open_session())
     node.start(leased.token, leased.executions)
     cancel = command(command_pb2.CancelJob(job=leased.jobs[0]), 1_000)
@@ -52,7 +52,7 @@ def test_a_running_job_is_not_cancelled_by_a_second_copy_once_it_no_longer_runs(
     assert node.dump() == before
 
 
-def test_a_job_whose_calendar_came_later_is_not_created_by_a_second_copy(node: Node) -> None:
+def test_a_duplicate_of_a_create_refused_for_a_missing_calendar_does_not_succeed_later(node: Node) -> None:
     create = command(job_with("closed", version=1), 1_000)
     (first,) = results(apply(node, create))
     assert isinstance(first, Rejected)
@@ -62,7 +62,7 @@ def test_a_job_whose_calendar_came_later_is_not_created_by_a_second_copy(node: N
     assert not node.table("jobs")
 
 
-def test_refusals_are_forgotten_in_time_the_same_on_a_node_that_was_restarted(node: Node, tmp_path: Path) -> None:
+def test_refusals_expire_identically_on_a_restarted_node(node: Node, tmp_path: Path) -> None:
     node.create(names=["n"], due_ms=node.now_ms + 10 * REMEMBERED_MS)
     taken = create_command(names=["n"], due_ms=node.now_ms)
     # Several in one millisecond, not in the order of their numbers.

@@ -118,7 +118,7 @@ def test_the_code_of_earlier_levels_runs_only_until_the_rise_to_level_3(tmp_path
         assert bool(called) == (level < levels.LEVEL_3), called
 
 
-def test_results_and_runs_reach_their_own_executions(drained: Node) -> None:
+def test_results_and_run_times_are_stored_with_the_right_executions(drained: Node) -> None:
     results = {keys.unpack_id(key): value for key, value in drained.table("results")}
     assert len(results) > 300
     for execution, result in results.items():
@@ -191,7 +191,7 @@ def test_each_execution_takes_few_calls_and_rows_whatever_the_backlog(tmp_path: 
 
 
 @pytest.mark.parametrize("by", ["tenant", "concurrency_key"])
-def test_a_turn_costs_the_same_however_many_lanes_wait(tmp_path: Path, by: str) -> None:
+def test_a_lease_costs_the_same_however_many_lanes_wait(tmp_path: Path, by: str) -> None:
     def calls_of_lease(lanes: int) -> int:
         node = Node(tmp_path / str(lanes))
         with closing(node.machine):
@@ -223,7 +223,7 @@ def test_jobs_with_schedules_and_policies_of_their_own_fire_together(node: Node,
     ]
 
 
-def test_a_lease_that_measures_its_payloads_several_times_has_one_allowance(
+def test_a_lease_that_selects_several_times_splits_segments_only_once(
     node: Node, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(table, "MOST_LOOSENED", 1)

@@ -25,10 +25,12 @@ from tests.unit.state.support.machines import (
 BLOCK = 500
 # What one item more than the budget allows may be: a whole lease block, three rows for each execution.
 MAX_ROWS = row_budget.MAX_ROWS + 3 * BLOCK + 10
-HELD = 5_000
+LEASED_COUNT = 5_000
 
 
-def hold(node: Node, count: int = HELD, *, ttl_ms: int = 10_000, **settings: Any) -> tuple[int, list[Leased]]:
+def lease_many(
+    node: Node, count: int = LEASED_COUNT, *, ttl_ms: int = 10_000, **settings: Any
+) -> tuple[int, list[Leased]]:
     session = node.open_session(ttl_ms=ttl_ms)
     node.create(count, due_ms=node.now_ms, **settings)
     while getattr(node.fire(), "more", False):
@@ -54,21 +56,21 @@ def statuses(node: Node, blocks: list[Leased]) -> Counter[int]:
     return Counter(node.state_of(number) for block in blocks for number in block.executions)
 
 
-def test_a_session_that_holds_very_much_ends_in_several_ticks(node: Node) -> None:
-    session, blocks = hold(node)
+def test_a_session_with_very_many_leases_expires_over_several_ticks(node: Node) -> None:
+    session, blocks = lease_many(node)
     node.advance(10_000)
     written = ticks_until_quiet(node)
     assert len(written) > 1
     assert max(written) < MAX_ROWS
     assert session not in node.machine.sessions
     assert node.effects.sessions_ended == [session]
-    assert statuses(node, blocks) == {PENDING: HELD}
+    assert statuses(node, blocks) == {PENDING: LEASED_COUNT}
     assert {node.execution(number).lost_leases for block in blocks for number in block.executions} == {1}
     node.check()
 
 
-def test_a_session_that_is_renewed_while_it_ends_keeps_the_rest_and_is_told_what_it_lost(node: Node) -> None:
-    session, blocks = hold(node)
+def test_a_session_renewed_while_it_expires_keeps_its_other_leases_and_is_notified_of_lost_ones(node: Node) -> None:
+    session, blocks = lease_many(node)
     node.advance(10_000)
     node.tick()
     lost = [(ended.token, ended.reason) for ended in node.effects.leases_ended]
@@ -83,20 +85,20 @@ def test_a_session_that_is_renewed_while_it_ends_keeps_the_rest_and_is_told_what
     assert node.ack(blocks[0].token, blocks[0].executions) == list(blocks[0].executions)
 
 
-def test_a_session_that_is_closed_with_very_much_is_ended_by_tick(node: Node) -> None:
-    session, blocks = hold(node, ttl_ms=3_600_000)
+def test_closing_a_session_with_very_many_leases_is_finished_by_tick(node: Node) -> None:
+    session, blocks = lease_many(node, ttl_ms=3_600_000)
     assert rows_written(node, command_pb2.CloseSession(session=session)) < MAX_ROWS
     node.check()
     assert max(ticks_until_quiet(node)) < MAX_ROWS
     assert session not in node.machine.sessions
-    assert statuses(node, blocks) == {PENDING: HELD}
+    assert statuses(node, blocks) == {PENDING: LEASED_COUNT}
 
 
-def test_many_grants_that_never_arrived_are_taken_back_by_several_heartbeats(node: Node) -> None:
-    session, blocks = hold(node, ttl_ms=3_600_000)
+def test_many_undelivered_leases_are_revoked_over_several_heartbeats(node: Node) -> None:
+    session, blocks = lease_many(node, ttl_ms=3_600_000)
     node.advance(6_000)
     written = []
-    while statuses(node, blocks) != {PENDING: HELD}:
+    while statuses(node, blocks) != {PENDING: LEASED_COUNT}:
         renew = command_pb2.Renew(grant_timeout_ms=5_000)
         renew.sessions.add(session=session)
         written.append(rows_written(node, renew))
@@ -104,13 +106,13 @@ def test_many_grants_that_never_arrived_are_taken_back_by_several_heartbeats(nod
     assert max(written) < MAX_ROWS
 
 
-def test_run_timeouts_of_very_many_are_ended_by_several_ticks(node: Node) -> None:
-    _, blocks = hold(node, ttl_ms=3_600_000, run_timeout_ms=1_000)
+def test_very_many_run_timeouts_expire_over_several_ticks(node: Node) -> None:
+    _, blocks = lease_many(node, ttl_ms=3_600_000, run_timeout_ms=1_000)
     node.advance(1_000)
     written = ticks_until_quiet(node)
     assert len(written) > 2
     assert max(written) < MAX_ROWS
-    assert statuses(node, blocks) == {FAILED: HELD}
+    assert statuses(node, blocks) == {FAILED: LEASED_COUNT}
     node.check()
 
 
@@ -127,7 +129,7 @@ def fires_until_quiet(node: Node, limit: int = 2_000) -> tuple[list[int], int]:
     return written, count
 
 
-def test_jobs_that_are_fired_one_by_one_wait_their_turn_oldest_first(node: Node) -> None:
+def test_jobs_that_fire_singly_do_so_in_bounded_steps_oldest_first(node: Node) -> None:
     first = node.create(500, due_ms=node.now_ms + 2_000, every_ms=MINUTE_MS, max_runs=5)
     second = node.create(1_000, due_ms=node.now_ms + 1_000, every_ms=MINUTE_MS, max_runs=5)
     node.advance(2_000)
@@ -139,7 +141,7 @@ def test_jobs_that_are_fired_one_by_one_wait_their_turn_oldest_first(node: Node)
     assert max(executions[job] for job in second) < min(executions[job] for job in first)
 
 
-def test_replacing_what_is_leased_is_done_for_some_jobs_at_a_time(node: Node) -> None:
+def test_the_replace_policy_revokes_leases_in_bounded_steps(node: Node) -> None:
     session = node.open_session(ttl_ms=3_600_000)
     jobs = node.create(1_000, every_ms=MINUTE_MS, overlap=job_pb2.OVERLAP_POLICY_REPLACE)
     fires_until_quiet(node)

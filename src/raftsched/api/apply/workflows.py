@@ -121,7 +121,7 @@ def _compare(plan: Plan, nodes: Nodes, stored: Mapping[str, NodeRecord], ctx: Pl
                 for one in compared[number].differences
                 if not one.field.startswith(("dependencies.", "namespace"))
             ]
-        plan.result.paused |= job.row.state in rows.PAUSED_STATES or bool(job.held_ms)
+        plan.result.paused |= job.row.state in rows.PAUSED_STATES or bool(job.completed_paused_ms)
     plan.result.differences.extend(_lost_ticks(plan, nodes, stored, ctx) + reshaped + settings)
     changed = {number: one for number, one in compared.items() if one.differences}
     # Roots share their ticks only if their schedules change together.
@@ -175,7 +175,7 @@ def _with_kept_times(
 def _keep_pauses(plan: Plan, nodes: Nodes, stored: Mapping[str, NodeRecord], ctx: PlanContext) -> None:
     """Pauses the successor of each paused step. The new steps and all roots of a paused workflow are paused too."""
     jobs = {name: old.job for name, old in stored.items() if old.job}
-    notes = {name: job.pause_note for name, job in jobs.items() if job.paused_ms or job.held_ms}
+    notes = {name: job.pause_note for name, job in jobs.items() if job.paused_ms or job.completed_paused_ms}
     is_paused = bool(notes) and Graph(ctx.view, plan.declared.id).is_paused
     for position, node in enumerate(nodes):
         if node.name in notes or (is_paused and not (node.depends_on and _live_job(stored, node.name))):

@@ -85,7 +85,7 @@ def job_message(record: JobRecord) -> job_pb2.Job:
         cancel_time=optional_timestamp(row.cancelled_ms),
         etag=record.etag,
         pause_note=record.pause_note,
-        pause_time=optional_timestamp(record.paused_ms or record.held_ms),
+        pause_time=optional_timestamp(record.paused_ms or record.completed_paused_ms),
         workflow_id=record.workflow,
     )
     job.MergeFromString(_settings(profile.SerializeToString()))

@@ -53,7 +53,7 @@ class JobRecord:
     last_execution_row: bytes | None = None
     step: StepName | None = None
     # When a COMPLETED job was paused, or 0. Such a pause affects only its overlap queue and its backfill.
-    held_ms: int = 0
+    completed_paused_ms: int = 0
 
     @property
     def waits(self) -> bool:
@@ -169,7 +169,7 @@ def job_record(view: View, job: int, job_row: bytes) -> JobRecord:
         wait,
         keys.unpack_id(workflow) if workflow is not None else 0,
         step=step_name(view, job) if workflow is not None else None,
-        held_ms=_completed_paused_ms(view, job) if row.state == rows.JOB_COMPLETED else 0,
+        completed_paused_ms=_completed_paused_ms(view, job) if row.state == rows.JOB_COMPLETED else 0,
         last_execution_row=last_execution_row(view, job_row),
         etag=etag_of(job_row, payload, schedule.every_ms if schedule is not None else 0),
         size_bytes=len(job_row) + len(payload) + shared_bytes + (len(wait.upstreams) if wait is not None else 0),

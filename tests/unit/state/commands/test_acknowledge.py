@@ -71,7 +71,7 @@ def test_blocks_may_be_acknowledged_in_parts_and_any_order(node: Node) -> None:
     assert node.table("leases") == []
 
 
-def test_one_command_may_settle_many_blocks(node: Node) -> None:
+def test_one_command_may_acknowledge_many_blocks(node: Node) -> None:
     session = node.open_session()
     first, second = node.run(session, 2), node.run(session, 3)
     command = ack_command(first.token, first.executions)
@@ -116,7 +116,7 @@ def test_an_ack_after_the_lease_was_lost_is_stale(node: Node) -> None:
     assert node.ack(again.token, [1]) == []
 
 
-def test_unknown_executions_are_stale_and_the_others_are_taken(node: Node) -> None:
+def test_unknown_executions_are_stale_and_the_others_are_accepted(node: Node) -> None:
     leased = node.run(node.open_session(), 2)
     assert node.ack(leased.token, [1, 999, 2, keys.MAX_ID, 999]) == [999, keys.MAX_ID]
     assert node.state_of(2) == SUCCEEDED
@@ -172,7 +172,7 @@ def test_started_under_another_token_is_stale(node: Node) -> None:
 # --- Release ---
 
 
-def test_a_released_execution_is_ready_again_without_a_mark(node: Node) -> None:
+def test_a_released_execution_is_ready_again_without_using_an_attempt(node: Node) -> None:
     session = node.open_session()
     leased = node.run(session, 3)
     assert node.release(leased.token, [2]) == []
@@ -191,7 +191,7 @@ def test_a_repeated_release_changes_nothing(node: Node) -> None:
     assert node.dump() == before
 
 
-def test_what_runs_cannot_be_released(node: Node) -> None:
+def test_a_running_execution_cannot_be_released(node: Node) -> None:
     leased = node.run(node.open_session())
     node.start(leased.token, [1])
     assert node.release(leased.token, [1]) == [1]
@@ -287,7 +287,7 @@ def test_an_error_is_cut_to_four_kibibytes(node: Node) -> None:
     assert node.execution(1).error == "ü" * 2_048
 
 
-def test_failures_and_lost_leases_are_kept_when_it_is_leased_again(node: Node) -> None:
+def test_the_counts_of_failures_and_lost_leases_survive_a_new_lease(node: Node) -> None:
     session = node.open_session(ttl_ms=100_000)
     leased = node.run(session)
     node.fail(leased.token, [1])
@@ -330,6 +330,6 @@ def ack(**changes: bytes) -> command_pb2.Ack:
         command_pb2.Fail(failures=[command_pb2.FailedExecution(token=3, execution=1, ended_ms=1 << 60)]),
     ],
 )
-def test_a_malformed_settlement_is_refused_whole(node: Node, command: object) -> None:
+def test_a_malformed_report_is_refused_entirely(node: Node, command: object) -> None:
     node.run(node.open_session(), 2)
     node.refused(InvalidField, command)

@@ -25,7 +25,15 @@ from raftsched.v1.alert_pb2 import (
     ALERT_KIND_SKIPPED,
     ALERT_KIND_STARTS_LATE,
 )
-from tests.unit.state.support.alerts import THRESHOLD_MS, fail_all, look, new_report, put_channel, put_rule, story
+from tests.unit.state.support.alerts import (
+    THRESHOLD_MS,
+    alert_events,
+    evaluate_alerts,
+    fail_all,
+    new_report,
+    put_channel,
+    put_rule,
+)
 from tests.unit.state.support.call_counts import calls_of
 from tests.unit.state.support.machines import MINUTE_MS, Node, cancel_command, replayed
 from tests.unit.state.support.retention import succeed_all
@@ -57,7 +65,7 @@ def test_a_rule_watches_the_jobs_that_match(node: Node, session: int, wanted: di
     node.create(labels={"team": "x", "tier": "1"}, handler="other")
     node.batch(put_rule(ALERT_KIND_DEAD_LETTER, **wanted), put_rule(ALERT_KIND_SILENT, name="silent", **wanted))
     fail_all(node, session)
-    assert sorted(look(node, after_ms=THRESHOLD_MS)) == sorted(f"+{job}" for job in jobs * 2)
+    assert sorted(evaluate_alerts(node, after_ms=THRESHOLD_MS)) == sorted(f"+{job}" for job in jobs * 2)
 
 
 @pytest.mark.parametrize(("kind", "needed"), [(ALERT_KIND_DEAD_LETTER, 1), (ALERT_KIND_REPEATED_FAILURES, 3)])
@@ -69,7 +77,7 @@ def test_failures_are_one_breach_until_a_success(
     for before in ([], ["+1", "-1"]):
         for failures in range(1, 5):
             fail_all(node, session)
-            assert story(node) == before + ["+1"] * (failures >= needed)
+            assert alert_events(node) == before + ["+1"] * (failures >= needed)
             node.advance(MINUTE_MS)
             node.machine.commit()
             node.reopen()
@@ -86,7 +94,7 @@ def test_an_alert_ends_with_its_cause(node: Node, session: int, ending: str) -> 
     node.create(every_ms=MINUTE_MS)
     fail_all(node, session)
     node.batch(put_channel(), put_rule(ALERT_KIND_DEAD_LETTER, handler="h", channels=["ops"]))
-    assert story(node) == ["+1"]
+    assert alert_events(node) == ["+1"]
     commands = {
         "discard": command_pb2.DiscardDeadLetters(executions=keys.pack_id(1)),
         "cancel": cancel_command(1),
@@ -96,7 +104,7 @@ def test_an_alert_ends_with_its_cause(node: Node, session: int, ending: str) -> 
         "change rule": put_rule(ALERT_KIND_SKIPPED),
     }
     node.do(commands[ending])
-    assert story(node) == ["+1", "-1"]
+    assert alert_events(node) == ["+1", "-1"]
 
 
 def test_late_starts_are_one_breach_until_a_start_in_time(node: Node, session: int) -> None:
@@ -105,7 +113,7 @@ def test_late_starts_are_one_breach_until_a_start_in_time(node: Node, session: i
     for late_ms, expected in ((THRESHOLD_MS, []), (THRESHOLD_MS + 1, ["+1"]), (30_000, ["+1"]), (0, ["+1", "-1"])):
         node.advance(late_ms)
         succeed_all(node, session)
-        assert story(node) == expected
+        assert alert_events(node) == expected
         node.advance(MINUTE_MS - late_ms)
 
 
@@ -116,7 +124,7 @@ def test_jitter_retries_and_times_before_a_job_existed_are_not_late(node: Node, 
     node.fail(node.lease(session).token, [1])
     node.create(10, every_ms=HOUR_MS, jitter_ms=MINUTE_MS)
     for _ in range(20):
-        assert look(node, after_ms=4_000) == []
+        assert evaluate_alerts(node, after_ms=4_000) == []
         succeed_all(node, session)
 
 
@@ -128,25 +136,25 @@ def test_only_skips_for_the_rules_reasons_count(node: Node, session: int) -> Non
         node.advance(MINUTE_MS)
         node.fire()
     node.ack(leased.token, [1])
-    assert story(node) == ["+1"]
+    assert alert_events(node) == ["+1"]
     node.advance(MINUTE_MS)
     succeed_all(node, session)
-    assert story(node) == ["+1", "-1"]
+    assert alert_events(node) == ["+1", "-1"]
 
 
-def test_a_run_first_never_starts_and_then_runs_too_long(node: Node, session: int) -> None:
+def test_a_run_breaches_never_started_and_then_runs_too_long(node: Node, session: int) -> None:
     node.batch(put_rule(ALERT_KIND_NEVER_STARTED), put_rule(ALERT_KIND_RUNS_TOO_LONG, name="long"))
     watch = JobWatch(node.machine)
-    look(node, watch)
+    evaluate_alerts(node, watch)
     node.create()
     node.fire()
-    assert look(node, watch, THRESHOLD_MS - 1) == []
-    assert look(node, watch, 1) == look(node) == ["+1"]
+    assert evaluate_alerts(node, watch, THRESHOLD_MS - 1) == []
+    assert evaluate_alerts(node, watch, 1) == evaluate_alerts(node) == ["+1"]
     token = node.lease(session).token
-    assert look(node, watch, THRESHOLD_MS - 1) == ["+1", "-1"]
-    assert look(node, watch, 1) == look(node, after_ms=-500) == ["+1", "-1", "+1"]
+    assert evaluate_alerts(node, watch, THRESHOLD_MS - 1) == ["+1", "-1"]
+    assert evaluate_alerts(node, watch, 1) == evaluate_alerts(node, after_ms=-500) == ["+1", "-1", "+1"]
     node.ack(token, [1])
-    assert look(node, watch) == ["+1", "-1"] * 2
+    assert evaluate_alerts(node, watch) == ["+1", "-1"] * 2
 
 
 def test_a_long_run_is_found_behind_many_short_ones(node: Node, session: int) -> None:
@@ -154,9 +162,9 @@ def test_a_long_run_is_found_behind_many_short_ones(node: Node, session: int) ->
     node.run(session, every_ms=1_000, overlap=job_pb2.OVERLAP_POLICY_ALLOW)
     watch = JobWatch(node.machine)
     for _ in range(40):
-        look(node, watch, 1_000)
+        evaluate_alerts(node, watch, 1_000)
         succeed_all(node, session)
-    assert look(node) == ["+1"]
+    assert evaluate_alerts(node) == ["+1"]
 
 
 @pytest.mark.parametrize("cause", ["no worker", "paused", "fails", "expires"])
@@ -173,38 +181,38 @@ def test_a_job_that_is_silent_all_night_raises_one_alert(node: Node, session: in
         node.fire()
         if cause == "fails":
             fail_all(node, session)
-        assert look(node, watch) == look(node) == ["+1"] * (hour >= 3)
+        assert evaluate_alerts(node, watch) == evaluate_alerts(node) == ["+1"] * (hour >= 3)
     node.do(command_pb2.ResumeJob(job=1))
     node.advance(HOUR_MS)
     node.tick()
     assert succeed_all(node, session)
-    assert look(node, watch) == ["+1", "-1"]
+    assert evaluate_alerts(node, watch) == ["+1", "-1"]
 
 
-def test_a_late_copy_of_a_report_or_one_of_a_former_leader_raises_nothing(node: Node, session: int) -> None:
+def test_a_stale_report_or_one_from_a_former_leader_raises_nothing(node: Node, session: int) -> None:
     node.do(put_rule(ALERT_KIND_NEVER_STARTED))
     node.create()
     report = new_report(node)
     JobWatch(node.machine).step(node.now_ms + THRESHOLD_MS, report)
     node.batch(report, report)
     succeed_all(node, session)
-    look(node)
+    evaluate_alerts(node)
     node.do(report)
     report.seen_index, report.seen_term = node.machine.applied_index, 0
     node.do(report)
-    assert story(node) == ["+1", "-1"]
+    assert alert_events(node) == ["+1", "-1"]
 
 
 @pytest.mark.parametrize(
     ("module", "bound"), [(job_watch, "MAX_TIMERS"), (job_watch, "MAX_CHANGED"), (feed, "KEEP_BYTES")]
 )
-def test_a_watch_that_cannot_remember_all_jobs_still_finds_them(
+def test_the_evaluation_finds_all_jobs_even_when_its_cache_is_full(
     node: Node, monkeypatch: pytest.MonkeyPatch, module: object, bound: str
 ) -> None:
     monkeypatch.setattr(module, bound, 3)
     node.do(put_rule(ALERT_KIND_NEVER_STARTED))
     watch = JobWatch(node.machine)
-    look(node, watch)
+    evaluate_alerts(node, watch)
     node.create(20)
     for _ in range(10):
         node.advance(1_000)
@@ -221,7 +229,7 @@ def test_a_flood_of_breaches_becomes_one_summary_at_a_bounded_cost(node: Node, s
     node.do(put_rule(ALERT_KIND_STARTS_LATE))
     first = node.lease(session)
     assert calls_of(lambda: node.lease(session)) < unwatched + 500, "far less than a call for each of 1,000"
-    assert story(node)[alerts.RAISED_PER_WINDOW :] == ["+0"]
+    assert alert_events(node)[alerts.RAISED_PER_WINDOW :] == ["+0"]
     book, later_ms = node.machine.alerts, node.now_ms + 2 * alerts.WINDOW_MS
     summaries = SummaryWatch(node.machine)
     assert not list(summaries.ended(later_ms))
@@ -236,10 +244,10 @@ def test_a_flood_of_timed_breaches_is_found_in_steps_and_capped(node: Node, monk
     node.create(2_000)
     assert calls_of(lambda: JobWatch(node.machine).step(node.now_ms + DAY_MS, new_report(node))) < 10_000
     watch = JobWatch(node.machine)
-    assert [len(look(node, watch, MINUTE_MS)) for _ in range(3)] == [101, 150, 150]
+    assert [len(evaluate_alerts(node, watch, MINUTE_MS)) for _ in range(3)] == [101, 150, 150]
 
 
-def test_histories_are_bounded_and_go_with_their_channel(
+def test_delivery_histories_are_bounded_and_deleted_with_their_channel(
     node: Node, session: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(alerts, "RESOLVED_KEPT", 3)
@@ -274,4 +282,4 @@ def test_a_profile_may_be_swept_in_the_entry_of_its_last_lease(node: Node, sessi
         command_pb2.Sweep(limit=1_000),
     )
     assert len(node.table("profiles")) == 1
-    assert story(node) == [f"+{late}"]
+    assert alert_events(node) == [f"+{late}"]

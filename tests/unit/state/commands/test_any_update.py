@@ -62,7 +62,7 @@ class AnyUpdate(AnyCommand):
         )
 
     @invariant()
-    def nothing_runs_beside_another_where_it_must_not(self) -> None:
+    def overlap_policies_are_respected(self) -> None:
         """What ran before a policy was changed goes on."""
 
     def _ticks(self) -> list[int]:

@@ -21,7 +21,7 @@ pytestmark = on_both_paths
         (True, "update", execution_pb2.SKIP_REASON_PAUSED),
     ],
 )
-def test_ticks_that_came_after_the_job_starved_are_recorded(
+def test_ticks_that_passed_while_the_job_awaited_ticks_are_recorded(
     node: Node, monkeypatch: pytest.MonkeyPatch, is_paused: bool, how: str, reason: int
 ) -> None:
     monkeypatch.setattr(schedules, "STAMP_AT_ONCE", 0)

@@ -76,7 +76,7 @@ def test_every_time_of_the_range_runs_oldest_first(node: Node, policy: int) -> N
     assert [key[:1] for key, _ in node.table("backfills")] == [b"\x01", b"\x02"]
 
 
-def test_executions_fire_as_far_apart_as_is_asked(node: Node) -> None:
+def test_executions_fire_at_the_requested_interval(node: Node) -> None:
     (job,) = node.create(ticks_ms=minutely(5), overlap=ALLOW)
     node.do(create(node, job, earlier(5), interval_ms=10 * SECOND_MS))
     for _ in range(50):
@@ -104,7 +104,7 @@ def test_a_hundred_backfills_do_not_wait_for_each_other(node: Node) -> None:
     assert ticks < 5, "one looks for what has run, then each fires"
 
 
-def test_backfills_that_have_much_to_look_at_take_turns(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_backfills_with_long_searches_advance_round_robin(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(deadlines, "BACKGROUND_ROWS", 20)
     jobs = node.create(3, every_ms=MINUTE_MS, overlap=ALLOW)
     for _ in range(30):
@@ -116,7 +116,7 @@ def test_backfills_that_have_much_to_look_at_take_turns(node: Node, monkeypatch:
         assert sum(backfill(node, number).search == 0 for number in (1, 2, 3)) == searched
 
 
-def test_what_has_an_execution_is_passed_over(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_tick_that_already_has_an_execution_is_not_run_again(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(backfill_steps, "SEARCH_AT_ONCE", 2)
     monkeypatch.setattr(backfill_states, "CHUNK", 3)
     session = node.open_session(ttl_ms=3_600_000)
@@ -135,7 +135,7 @@ def test_what_has_an_execution_is_passed_over(node: Node, monkeypatch: pytest.Mo
     assert counts(node, 2) == (DONE, 9, 0, 9)
 
 
-def test_nothing_is_run_of_which_the_history_is_not_kept_any_more(node: Node) -> None:
+def test_ticks_whose_history_has_expired_are_not_run(node: Node) -> None:
     session = node.open_session(ttl_ms=3_600_000)
     (job,) = node.create(ticks_ms=minutely(20))
     for minutes in (3, 6):
@@ -152,7 +152,7 @@ def test_nothing_is_run_of_which_the_history_is_not_kept_any_more(node: Node) ->
 
 
 @pytest.mark.parametrize("is_kept", [True, False])
-def test_a_time_that_ran_early_is_passed_over_though_a_trigger_came_before_it(node: Node, is_kept: bool) -> None:
+def test_a_tick_that_ran_early_is_not_run_again_even_after_an_earlier_trigger(node: Node, is_kept: bool) -> None:
     job = early_job(node)
     tick_ms = node.job(job).scheduled_for_ms
     session = node.open_session(ttl_ms=3_600_000)
@@ -178,7 +178,7 @@ def test_a_time_that_ran_early_is_passed_over_though_a_trigger_came_before_it(no
     assert counts(node) == (DONE, 1, 0, 1)
 
 
-def test_it_waits_for_what_runs_whatever_the_policy(node: Node) -> None:
+def test_a_backfill_waits_for_a_running_execution_whatever_the_overlap_policy(node: Node) -> None:
     session = node.open_session(ttl_ms=3_600_000)
     for policy in (SKIP, QUEUE, REPLACE):
         (job,) = node.create(every_ms=60 * MINUTE_MS, due_ms=node.now_ms, overlap=policy, overlap_limit=3)
@@ -198,7 +198,7 @@ def test_it_waits_for_what_runs_whatever_the_policy(node: Node) -> None:
         assert node.skipped(job) == []
 
 
-def test_a_paused_job_is_left_alone(node: Node) -> None:
+def test_a_backfill_does_not_advance_while_its_job_is_paused(node: Node) -> None:
     (job,) = node.create(ticks_ms=minutely(5))
     node.do(create(node, job, earlier(2)))
     node.do(command_pb2.PauseJob(job=job))
@@ -210,7 +210,7 @@ def test_a_paused_job_is_left_alone(node: Node) -> None:
     assert run(node) == earlier(2)
 
 
-def test_a_cancelled_one_fires_nothing_more(node: Node) -> None:
+def test_a_cancelled_backfill_fires_nothing_more(node: Node) -> None:
     (job,) = node.create(ticks_ms=minutely(5), overlap=ALLOW)
     node.do(create(node, job, earlier(9)))
     run(node, steps=3)
@@ -228,7 +228,7 @@ def test_a_cancelled_one_fires_nothing_more(node: Node) -> None:
     assert run(node, number=2) == earlier(9)[fired:]
 
 
-def test_cancelling_or_deleting_the_job_ends_it(node: Node) -> None:
+def test_cancelling_or_deleting_the_job_ends_its_backfill(node: Node) -> None:
     jobs = node.create(2, ticks_ms=minutely(5), overlap=ALLOW)
     for job in jobs:
         node.do(create(node, job, earlier(9)))
@@ -252,7 +252,7 @@ def test_the_same_key_makes_one_backfill(node: Node) -> None:
     assert node.do(command) == BackfillChanged(1)
 
 
-def test_what_cannot_be_filled_is_refused(node: Node) -> None:
+def test_an_invalid_backfill_is_refused(node: Node) -> None:
     (job,) = node.create(ticks_ms=minutely(5))
     (once,) = node.create(due_ms=START_MS + 1)
     good = create(node, job, earlier(3))
@@ -274,7 +274,7 @@ def test_what_cannot_be_filled_is_refused(node: Node) -> None:
     node.refused(JobStateForbids, good)
 
 
-def test_a_restart_goes_on_where_it_was(node: Node) -> None:
+def test_a_backfill_resumes_after_a_restart(node: Node) -> None:
     (job,) = node.create(ticks_ms=minutely(5), overlap=ALLOW)
     node.do(create(node, job, earlier(6)))
     first = run(node, steps=4)

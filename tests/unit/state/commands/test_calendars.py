@@ -30,7 +30,7 @@ def test_a_calendar_is_put_replaced_and_deleted(node: Node) -> None:
     assert version(node) == 0
 
 
-def test_who_saw_another_version_changes_nothing(node: Node) -> None:
+def test_a_change_based_on_a_stale_version_is_refused(node: Node) -> None:
     node.do(put("2026-12-25"))
     node.do(put("2026-12-26", replaced=version(node)))
     node.refused(CalendarChanged, put("2026-12-25"))
@@ -39,7 +39,7 @@ def test_who_saw_another_version_changes_nothing(node: Node) -> None:
     node.refused(CalendarNotFound, delete(1))
 
 
-def test_putting_what_is_there_changes_nothing(node: Node) -> None:
+def test_putting_an_unchanged_calendar_changes_nothing(node: Node) -> None:
     node.do(put("2026-12-25"))
     before = node.dump()
     assert node.do(put("2026-12-25")) == Done()
@@ -69,7 +69,7 @@ def test_a_job_needs_its_calendars(node: Node) -> None:
     assert isinstance(node.do(job_with("closed", version=1)), JobsCreated)
 
 
-def test_a_calendar_that_a_job_uses_stays(node: Node) -> None:
+def test_a_calendar_in_use_cannot_be_deleted(node: Node) -> None:
     node.do(put("2026-12-25"))
     (job,) = node.want(JobsCreated, job_with("closed", version=version(node))).job_ids
     node.refused(CalendarInUse, delete(version(node)))
@@ -80,7 +80,7 @@ def test_a_calendar_that_a_job_uses_stays(node: Node) -> None:
     assert node.do(delete(version(node))) == Done()
 
 
-def test_tables_of_a_changed_calendar_are_out_of_date(node: Node) -> None:
+def test_changing_a_calendar_outdates_its_tick_tables(node: Node) -> None:
     node.do(put("2026-12-25"))
     node.do(put("2026-12-25", name="other"))
     node.do(job_with("closed", "other", version=version(node, "other")))
@@ -106,7 +106,7 @@ def test_tables_of_a_changed_calendar_are_out_of_date(node: Node) -> None:
     assert [one.schedule_id for one in node.machine.schedules_to_replace("2026a", 10)] == [1]
 
 
-def test_a_table_evaluated_before_a_change_that_came_first_is_out_of_date(node: Node) -> None:
+def test_ticks_computed_before_a_concurrent_calendar_change_are_outdated(node: Node) -> None:
     node.do(put("2026-12-25"))
     seen = version(node)
     node.do(put("2026-12-26", replaced=seen))
@@ -133,7 +133,7 @@ def test_lists_are_in_order_of_name_and_of_one_namespace(node: Node) -> None:
         assert get_calendar(view, "default", "none") is None
 
 
-def test_a_schedule_names_calendars_that_are_there() -> None:
+def test_a_schedule_may_only_name_existing_calendars() -> None:
     schedule = command_pb2.Schedule(expression="* * * * *", time_zone="UTC")
     schedule.calendars.add(namespace="default", calendar="a")
     schedule.calendars.add(namespace="default", calendar="b")

@@ -23,7 +23,7 @@ from tests.unit.state.support.updates import update
 ALLOW = job_pb2.OVERLAP_POLICY_ALLOW
 
 
-def test_a_job_that_waits_never_fires(node: Node) -> None:
+def test_a_cancelled_waiting_job_never_fires(node: Node) -> None:
     (job,) = node.create(due_ms=START_MS + 1_000)
     assert node.do(cancel_command(job)) == JobCancelled(job)
     assert (node.job(job).state, node.job(job).cancelled_ms) == (rows.JOB_CANCELLED, START_MS)
@@ -56,7 +56,7 @@ def test_a_pending_execution_is_taken_out_of_the_ready_queue(node: Node) -> None
     assert list(node.lease(node.open_session()).executions) == [2, 4]
 
 
-def test_a_backoff_is_ended(node: Node) -> None:
+def test_an_execution_in_backoff_is_cancelled(node: Node) -> None:
     leased = node.run(node.open_session())
     node.fail(leased.token, [1])
     assert node.state_of(1) == FAILED
@@ -66,7 +66,7 @@ def test_a_backoff_is_ended(node: Node) -> None:
     assert node.table("due") == []
 
 
-def test_a_leased_execution_is_for_its_worker_to_say(node: Node) -> None:
+def test_cancelling_a_leased_execution_needs_its_workers_response(node: Node) -> None:
     session = node.open_session()
     leased = node.run(session)
     before = node.dump()
@@ -81,7 +81,7 @@ def test_an_execution_that_its_worker_dropped_is_cancelled(node: Node) -> None:
     assert node.ack(leased.token, [1, 2, 3]) == [2]
 
 
-def test_what_was_dropped_under_an_older_lease_is_asked_for_again(node: Node) -> None:
+def test_a_drop_under_an_older_lease_does_not_count(node: Node) -> None:
     session = node.open_session()
     first = node.run(session)
     node.release(first.token, [1])
@@ -89,7 +89,7 @@ def test_what_was_dropped_under_an_older_lease_is_asked_for_again(node: Node) ->
     assert node.do(cancel_command(1, {1: first.token})) == CancelNeedsWorker(1, 1, second.token, session)
 
 
-def test_a_running_execution_refuses(node: Node) -> None:
+def test_a_running_execution_prevents_the_cancel(node: Node) -> None:
     leased = node.run(node.open_session())
     node.start(leased.token, [1])
     error = node.refused(JobRunning, cancel_command(1))
@@ -97,7 +97,7 @@ def test_a_running_execution_refuses(node: Node) -> None:
     node.refused(JobRunning, cancel_command(1, {1: leased.token}))
 
 
-def test_a_finished_one_off_refuses(node: Node) -> None:
+def test_a_finished_one_off_cannot_be_cancelled(node: Node) -> None:
     session = node.open_session()
     leased = node.run(session)
     node.ack(leased.token, [1])
@@ -119,7 +119,7 @@ def test_a_recurring_job_is_never_finished(node: Node) -> None:
     assert node.machine.next_due_ms(ALL_SHARDS) is None
 
 
-def test_a_starved_job_is_cancelled(node: Node) -> None:
+def test_a_job_awaiting_ticks_is_cancelled(node: Node) -> None:
     (job,) = node.create(ticks_ms=minutely(1))
     node.advance(MINUTE_MS)
     node.fire()
@@ -128,7 +128,7 @@ def test_a_starved_job_is_cancelled(node: Node) -> None:
     assert node.table("starved") == []
 
 
-def test_a_jittered_job_is_found_in_due(node: Node) -> None:
+def test_a_job_with_jitter_is_removed_from_the_due_index(node: Node) -> None:
     for job in node.create(20, due_ms=START_MS + 5, jitter_ms=60_000):
         node.do(cancel_command(job))
     assert node.table("due") == []
@@ -158,17 +158,17 @@ def overlapping(node: Node) -> tuple[int, int]:
     return job, session
 
 
-def test_every_execution_under_way_is_cancelled(node: Node) -> None:
+def test_every_unfinished_execution_is_cancelled(node: Node) -> None:
     job, session = overlapping(node)
-    answer = node.do(cancel_command(job))
-    assert isinstance(answer, CancelNeedsWorker)
-    assert (answer.execution, answer.session) == (2, session)
-    assert node.do(cancel_command(job, {2: answer.token})) == JobCancelled(job)
+    result = node.do(cancel_command(job))
+    assert isinstance(result, CancelNeedsWorker)
+    assert (result.execution, result.session) == (2, session)
+    assert node.do(cancel_command(job, {2: result.token})) == JobCancelled(job)
     assert [node.state_of(number) for number in (1, 2, 3)] == [CANCELLED] * 3
 
 
 @pytest.mark.parametrize("at_once", [True, False])
-def test_each_leased_execution_is_for_its_worker_to_say(node: Node, at_once: bool) -> None:
+def test_each_leased_execution_needs_its_workers_response(node: Node, at_once: bool) -> None:
     (job,) = node.create(ticks_ms=minutely(10), overlap=ALLOW)
     session = node.open_session(ttl_ms=1_000_000)
     for _ in range(2):
@@ -186,13 +186,13 @@ def test_each_leased_execution_is_for_its_worker_to_say(node: Node, at_once: boo
     assert [node.state_of(number) for number in (1, 2)] == [SUCCEEDED, CANCELLED]
 
 
-def test_one_running_execution_of_several_refuses(node: Node) -> None:
+def test_one_running_execution_among_several_prevents_the_cancel(node: Node) -> None:
     job, _ = overlapping(node)
     node.start(node.execution(2).token, [2])
     node.refused(JobRunning, cancel_command(job))
 
 
-def test_an_answer_of_the_worker_that_comes_late_finds_the_job_running(node: Node) -> None:
+def test_a_late_response_from_the_worker_finds_the_job_running(node: Node) -> None:
     leased = node.run(node.open_session())
     node.do(cancel_command(1))
     node.start(leased.token, [1])
@@ -202,7 +202,7 @@ def test_an_answer_of_the_worker_that_comes_late_finds_the_job_running(node: Nod
 
 
 @pytest.mark.parametrize("policy", [ALLOW, job_pb2.OVERLAP_POLICY_SKIP, job_pb2.OVERLAP_POLICY_QUEUE])
-def test_what_one_command_cannot_look_at_is_cancelled_when_its_turn_comes(
+def test_executions_beyond_the_search_limit_are_cancelled_at_lease_time(
     node: Node, monkeypatch: pytest.MonkeyPatch, policy: int
 ) -> None:
     monkeypatch.setattr(unfinished, "MAX_EXECUTIONS", 2)

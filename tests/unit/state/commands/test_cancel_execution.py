@@ -43,7 +43,7 @@ def flags(node: Node, executions: Sequence[int]) -> list[bool]:
     return [node.execution(number).cancel_requested for number in executions]
 
 
-def test_what_waits_is_cancelled_at_once(node: Node) -> None:
+def test_a_pending_execution_is_cancelled_at_once(node: Node) -> None:
     node.create(3)
     node.fire()
     assert node.do(cancel(2)) == ExecutionCancelled(2)
@@ -52,7 +52,7 @@ def test_what_waits_is_cancelled_at_once(node: Node) -> None:
     node.check()
 
 
-def test_what_waits_for_its_backoff_is_cancelled_at_once(node: Node) -> None:
+def test_an_execution_in_backoff_is_cancelled_at_once(node: Node) -> None:
     leased = node.run(node.open_session())
     node.fail(leased.token, [1])
     assert node.state_of(1) == FAILED
@@ -70,14 +70,14 @@ def test_cancelling_again_changes_nothing(node: Node) -> None:
     assert node.dump() == before
 
 
-def test_what_is_not_there_or_over_cannot_be_cancelled(node: Node) -> None:
+def test_an_unknown_or_finished_execution_cannot_be_cancelled(node: Node) -> None:
     node.refused(ExecutionNotFound, cancel(1))
     leased = node.run(node.open_session())
     node.ack(leased.token, [1])
     assert node.refused(ExecutionFinished, cancel(1)).metadata == {"execution": "1", "state": "SUCCEEDED"}
 
 
-def test_what_is_leased_is_for_its_worker_to_say(node: Node) -> None:
+def test_cancelling_a_leased_execution_needs_its_workers_response(node: Node) -> None:
     session = node.open_session()
     leased = node.run(session, 2)
     before = node.dump()
@@ -91,7 +91,7 @@ def test_what_is_leased_is_for_its_worker_to_say(node: Node) -> None:
     node.check()
 
 
-def test_the_worker_of_one_that_runs_is_told_each_time(node: Node) -> None:
+def test_the_worker_of_a_running_execution_is_notified_of_each_cancel(node: Node) -> None:
     session = node.open_session()
     leased = running(node, session)
     for _ in range(2):
@@ -101,7 +101,7 @@ def test_the_worker_of_one_that_runs_is_told_each_time(node: Node) -> None:
         node.check()
 
 
-def test_one_that_succeeds_all_the_same_has_succeeded(node: Node) -> None:
+def test_an_execution_that_succeeds_despite_the_cancel_has_succeeded(node: Node) -> None:
     leased = asked_to_stop(node, node.open_session())
     assert node.ack(leased.token, [1]) == []
     assert node.state_of(1) == SUCCEEDED
@@ -109,7 +109,7 @@ def test_one_that_succeeds_all_the_same_has_succeeded(node: Node) -> None:
 
 
 @pytest.mark.parametrize("permanent", [False, True])
-def test_one_that_fails_is_cancelled_and_not_tried_again(node: Node, permanent: bool) -> None:
+def test_an_execution_that_fails_after_the_cancel_is_cancelled_without_a_retry(node: Node, permanent: bool) -> None:
     leased = asked_to_stop(node, node.open_session())
     node.advance(10)
     assert node.fail(leased.token, [1], error="stopped", permanent=permanent) == []
@@ -132,7 +132,7 @@ def test_a_failure_reported_twice_is_stale_the_second_time_or_harmless(node: Nod
     assert node.dump() == before
 
 
-def test_the_run_timeout_ends_one_that_does_not_stop(node: Node) -> None:
+def test_the_run_timeout_cancels_an_execution_that_does_not_stop(node: Node) -> None:
     session = node.open_session(ttl_ms=60_000)
     asked_to_stop(node, session, run_timeout_ms=30_000)
     node.advance(30_000)
@@ -142,7 +142,7 @@ def test_the_run_timeout_ends_one_that_does_not_stop(node: Node) -> None:
     node.check()
 
 
-def test_a_lost_lease_ends_it_too(node: Node) -> None:
+def test_a_lost_lease_completes_the_cancel(node: Node) -> None:
     session = node.open_session()
     leased = asked_to_stop(node, session)
     node.do(command_pb2.CloseSession(session=session))
@@ -152,7 +152,7 @@ def test_a_lost_lease_ends_it_too(node: Node) -> None:
     node.check()
 
 
-def test_one_that_is_given_back_unrun_is_cancelled(node: Node) -> None:
+def test_an_execution_released_after_the_cancel_is_cancelled(node: Node) -> None:
     leased = node.run(node.open_session(), 3)
     node.do(cancel(2, begun=leased.token))
     assert node.release(leased.token, [1, 2]) == []
@@ -161,7 +161,7 @@ def test_one_that_is_given_back_unrun_is_cancelled(node: Node) -> None:
 
 
 @pytest.mark.parametrize("cancel_first", [False, True])
-def test_of_a_cancel_and_an_end_in_one_entry_the_first_decides(node: Node, cancel_first: bool) -> None:
+def test_the_first_of_a_cancel_and_an_outcome_in_one_entry_wins(node: Node, cancel_first: bool) -> None:
     leased = node.run(node.open_session())
     both = [cancel(1, dropped=leased.token), ack_command(leased.token, [1])]
     cancelled, acked = node.batch(*both) if cancel_first else reversed(node.batch(*reversed(both)))
@@ -172,7 +172,7 @@ def test_of_a_cancel_and_an_end_in_one_entry_the_first_decides(node: Node, cance
     node.check()
 
 
-def test_its_job_goes_on(node: Node) -> None:
+def test_the_job_keeps_running_after_an_execution_is_cancelled(node: Node) -> None:
     (job,) = node.create(every_ms=60_000)
     node.fire()
     node.do(cancel(1))

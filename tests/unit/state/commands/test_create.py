@@ -20,7 +20,7 @@ def test_a_one_off_waits_for_its_time(node: Node) -> None:
     assert node.machine.next_due_ms(ALL_SHARDS) == START_MS + 1_234
 
 
-def test_a_nameless_job_takes_little_room(node: Node) -> None:
+def test_an_unnamed_job_takes_little_space(node: Node) -> None:
     node.create()
     ((_, value),) = node.table("jobs")
     assert len(value) <= 100
@@ -33,7 +33,7 @@ def test_name_labels_and_payload_are_kept(node: Node) -> None:
     assert node.table("payloads") == [(keys.pack_id(job), b"\x00\xff")]
 
 
-def test_like_jobs_share_one_profile(node: Node) -> None:
+def test_jobs_with_equal_settings_share_one_profile(node: Node) -> None:
     first, second, third = node.create() + node.create() + node.create(handler="other")
     assert node.job(first).profile == node.job(second).profile != node.job(third).profile
     assert node.machine.profile(node.job(third).profile).handler == "other"
@@ -50,7 +50,7 @@ def test_an_interval_job_waits_for_the_occurrence_it_was_given(node: Node) -> No
     assert node.job(job).scheduled_for_ms == START_MS + 77
 
 
-def test_jitter_delays_the_due_time_by_a_share_that_depends_on_the_job(node: Node) -> None:
+def test_jitter_delays_the_due_time_by_an_offset_that_depends_on_the_job(node: Node) -> None:
     jobs = node.create(40, due_ms=START_MS, jitter_ms=30_000)
     delays = {keys.unpack_id(key[keys.DUE_JOB]): keys.due_ms_of(key) - START_MS for key, _ in node.table("due")}
     assert delays == {job: job_jitter_ms(job, 30_000) for job in jobs}
@@ -121,7 +121,7 @@ def test_a_known_schedule_keeps_its_table(node: Node) -> None:
     assert len(node.table("ticks")) == 3
 
 
-def test_a_schedule_that_nothing_used_any_more_begins_a_new_table(node: Node) -> None:
+def test_a_schedule_that_had_become_unused_gets_a_new_tick_table(node: Node) -> None:
     (job,) = node.create(ticks_ms=minutely(3))
     node.do(command_pb2.CancelJob(job=job))
     node.advance(5 * MINUTE_MS)
@@ -137,7 +137,7 @@ def test_a_cron_job_without_a_coming_tick_waits_for_more_ticks(node: Node) -> No
     assert node.job(job).state == rows.JOB_AWAITING_TICKS
 
 
-def test_ids_go_on_after_a_refused_batch(node: Node) -> None:
+def test_ids_stay_consecutive_after_a_refused_batch(node: Node) -> None:
     node.create(names=["n"])
     node.refused(NameTaken, create_command(names=["n"]))
     assert node.create() == [2]

@@ -34,13 +34,13 @@ def test_each_key_makes_one_job_within_a_command_and_over_several(node: Node) ->
     assert [value for _, value in node.table("payloads")] == [b"1", b"2", b"3"]
 
 
-def test_a_key_that_another_request_used_stops_nobody_else(node: Node) -> None:
+def test_a_key_conflict_does_not_affect_the_other_creates(node: Node) -> None:
     found = node.want(CreatedEach, each(["a", "a", "b"], [DIGEST, b"e" * 16, DIGEST]))
     assert found.results[1] == KeyConflict(range(1, 2))
     assert found.results[2] == JobsCreated(range(2, 3), existed=False)
 
 
-def test_one_that_comes_alone_and_one_that_comes_with_others_are_the_same_request(node: Node) -> None:
+def test_a_create_is_the_same_request_alone_or_in_a_batch(node: Node) -> None:
     alone = create_command(key="a", fingerprint=DIGEST)
     alone.key_namespace = "default"
     assert node.want(JobsCreated, alone) == JobsCreated(range(1, 2), existed=False)
@@ -49,7 +49,7 @@ def test_one_that_comes_alone_and_one_that_comes_with_others_are_the_same_reques
     assert node.want(JobsCreated, alone) == JobsCreated(range(2, 3), existed=True)
 
 
-def test_they_fire_like_others(node: Node) -> None:
+def test_batched_jobs_fire_like_any_others(node: Node) -> None:
     node.do(each(["a", "b"], due_ms=START_MS))
     node.fire()
     assert len(node.lease(node.open_session()).executions) == 2
@@ -74,6 +74,6 @@ def test_they_fire_like_others(node: Node) -> None:
         ),
     ],
 )
-def test_what_is_no_plain_one_off_is_refused(node: Node, command: command_pb2.CreateEach) -> None:
+def test_anything_but_a_plain_one_off_is_refused(node: Node, command: command_pb2.CreateEach) -> None:
     node.create()
     node.refused(InvalidField, command)

@@ -15,7 +15,7 @@ def discard(*executions: int) -> command_pb2.DiscardDeadLetters:
     return command_pb2.DiscardDeadLetters(executions=id_columns.pack_ids(executions))
 
 
-def bury(node: Node, count: int = 1, **settings: object) -> int:
+def make_dead_letters(node: Node, count: int = 1, **settings: object) -> int:
     """Dead letters 1 to `count`; the session that holds nothing more."""
     session = node.open_session(ttl_ms=10_000_000)
     leased = node.run(session, count, **settings)
@@ -24,7 +24,7 @@ def bury(node: Node, count: int = 1, **settings: object) -> int:
 
 
 def test_a_replay_is_a_new_execution_of_the_same_occurrence(node: Node) -> None:
-    session = bury(node, payloads=[b"p"])
+    session = make_dead_letters(node, payloads=[b"p"])
     node.advance(5_000)
     assert node.do(replay(1)) == Replayed([2])
     old, new = node.execution(1), node.execution(2)
@@ -40,15 +40,15 @@ def test_a_replay_is_a_new_execution_of_the_same_occurrence(node: Node) -> None:
 
 
 def test_replaying_again_names_the_same_execution(node: Node) -> None:
-    bury(node)
+    make_dead_letters(node)
     node.do(replay(1))
     before = node.dump()
     assert node.do(replay(1)) == Replayed([2])
     assert node.dump() == before
 
 
-def test_answers_are_in_the_order_of_the_request(node: Node) -> None:
-    bury(node, 3)
+def test_results_are_in_the_order_of_the_request(node: Node) -> None:
+    make_dead_letters(node, 3)
     node.do(replay(2))
     assert node.do(replay(3, 2, 1, 3)) == Replayed([5, 4, 6, 5])
 
@@ -71,8 +71,8 @@ def test_several_dead_letters_of_one_job_all_join_its_history(node: Node) -> Non
     ]
 
 
-def test_a_replay_that_dies_again_is_a_dead_letter_of_its_own(node: Node) -> None:
-    session = bury(node)
+def test_a_replay_that_fails_again_is_a_new_dead_letter(node: Node) -> None:
+    session = make_dead_letters(node)
     node.do(replay(1))
     leased = node.lease(session)
     node.fail(leased.token, [2], permanent=True)
@@ -80,8 +80,8 @@ def test_a_replay_that_dies_again_is_a_dead_letter_of_its_own(node: Node) -> Non
     assert node.do(replay(2)) == Replayed([3])
 
 
-def test_one_bad_execution_refuses_all(node: Node) -> None:
-    session = bury(node, 2)
+def test_one_invalid_execution_fails_the_whole_request(node: Node) -> None:
+    session = make_dead_letters(node, 2)
     leased = node.run(session)
     error = node.refused(NotDeadLetter, replay(1, leased.executions[0]))
     assert (error.field, error.metadata) == ("execution_ids[1]", {"execution": "3"})
@@ -100,7 +100,7 @@ def test_a_cancelled_job_is_not_started_again(node: Node) -> None:
     node.refused(IllegalTransition, replay(1))
 
 
-def test_dead_letters_of_a_namespace_are_in_order_of_their_death(node: Node) -> None:
+def test_dead_letters_of_a_namespace_are_in_order_of_failure_time(node: Node) -> None:
     session = node.open_session(ttl_ms=10_000_000)
     for namespace in ("b", "a", "b"):
         node.create(namespace=namespace)
@@ -116,12 +116,12 @@ def test_dead_letters_of_a_namespace_are_in_order_of_their_death(node: Node) -> 
 
 @pytest.mark.parametrize("column", [b"", b"1234567", bytes(8 * 1_001)])
 def test_a_malformed_replay_is_refused_whole(node: Node, column: bytes) -> None:
-    bury(node)
+    make_dead_letters(node)
     node.refused(InvalidField, command_pb2.ReplayDeadLetters(executions=column))
 
 
-def test_what_is_discarded_waits_no_more_and_cannot_be_replayed(node: Node) -> None:
-    session = bury(node, 2)
+def test_a_discarded_dead_letter_is_resolved_and_cannot_be_replayed(node: Node) -> None:
+    session = make_dead_letters(node, 2)
     assert node.do(discard(1)) == Done()
     before = node.dump()
     assert node.do(discard(1, 1)) == Done()
@@ -133,8 +133,8 @@ def test_what_is_discarded_waits_no_more_and_cannot_be_replayed(node: Node) -> N
     assert node.lease(session).executions == ()
 
 
-def test_what_was_replayed_stays_so_when_it_is_discarded(node: Node) -> None:
-    bury(node)
+def test_discarding_a_replayed_dead_letter_changes_nothing(node: Node) -> None:
+    make_dead_letters(node)
     node.do(replay(1))
     assert node.do(discard(1)) == Done()
     assert node.execution(1).replayed_as == 2
@@ -143,8 +143,8 @@ def test_what_was_replayed_stays_so_when_it_is_discarded(node: Node) -> None:
     node.refused(InvalidField, discard())
 
 
-def test_retention_removes_what_was_discarded_as_what_has_ended(node: Node) -> None:
-    bury(node, 2)
+def test_retention_removes_a_discarded_dead_letter_like_any_finished_execution(node: Node) -> None:
+    make_dead_letters(node, 2)
     node.do(discard(1))
     node.advance(10 * MINUTE_MS)
     for _ in range(10):

@@ -4,7 +4,7 @@ from raftsched.v1 import worker_pb2
 from tests.unit.state.support.machines import DEAD_LETTER, FAILED, LEASED, START_MS, SUCCEEDED, Node
 
 
-def test_a_run_timeout_counts_as_a_failure_and_tells_the_worker(node: Node) -> None:
+def test_a_run_timeout_counts_as_a_failure_and_notifies_the_worker(node: Node) -> None:
     session = node.open_session(ttl_ms=1_000_000)
     leased = node.run(session, 2, run_timeout_ms=30_000)
     node.advance(5)
@@ -33,7 +33,7 @@ def test_a_run_timeout_of_the_last_attempt_ends_in_the_dead_letters(node: Node) 
     assert node.state_of(1) == DEAD_LETTER
 
 
-def test_what_was_settled_in_time_is_not_touched(node: Node) -> None:
+def test_an_execution_acknowledged_in_time_does_not_time_out(node: Node) -> None:
     session = node.open_session(ttl_ms=1_000_000)
     leased = node.run(session, 3, run_timeout_ms=30_000)
     node.ack(leased.token, [1, 2])
@@ -42,7 +42,7 @@ def test_what_was_settled_in_time_is_not_touched(node: Node) -> None:
     assert [node.state_of(number) for number in (1, 2, 3)] == [SUCCEEDED, SUCCEEDED, FAILED]
 
 
-def test_what_succeeded_while_there_was_no_leader_does_not_time_out_before_it_can_be_told(node: Node) -> None:
+def test_no_run_times_out_during_a_new_leaders_grace_period(node: Node) -> None:
     leased = node.run(node.open_session(), 2, run_timeout_ms=30_000)
     node.advance(60_000)
     node.do(command_pb2.LeaderStarted(node=2, term=3, session_grace_ms=10_000))
@@ -59,7 +59,7 @@ def test_what_succeeded_while_there_was_no_leader_does_not_time_out_before_it_ca
     assert node.state_of(2) == FAILED
 
 
-def test_a_settled_block_leaves_no_deadline(node: Node) -> None:
+def test_an_acknowledged_block_leaves_no_deadline(node: Node) -> None:
     leased = node.run(node.open_session(), 3, run_timeout_ms=30_000)
     assert len(node.table("deadlines")) == 2
     node.ack(leased.token, [2])

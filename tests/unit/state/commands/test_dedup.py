@@ -46,7 +46,7 @@ def test_the_first_to_claim_owns_the_key_and_may_claim_it_again(node: Node) -> N
     assert claim(node, leased.token, 2, namespace="elsewhere").claimed
 
 
-def test_whoever_comes_after_completion_is_given_the_result(node: Node) -> None:
+def test_a_claim_after_completion_gets_the_result(node: Node) -> None:
     session = node.open_session()
     leased = node.run(session)
     claim(node, leased.token)
@@ -67,7 +67,7 @@ def test_a_run_that_lost_its_lease_before_it_completed_is_taken_over_and_cannot_
     node.refused(KeyNotOwned, late)
 
 
-def test_a_run_whose_lease_is_over_claims_nothing_but_completes_what_nobody_took(node: Node) -> None:
+def test_a_run_without_a_lease_cannot_claim_but_can_complete_a_key_that_nobody_took_over(node: Node) -> None:
     session = node.open_session()
     leased = node.run(session)
     claim(node, leased.token)
@@ -102,7 +102,7 @@ def test_a_key_is_kept_for_its_time_after_its_last_change(node: Node) -> None:
     assert len(node.table("dedup")) == 2
 
 
-def test_a_key_stays_its_owners_while_that_is_at_work_however_short_it_is_to_be_kept(node: Node) -> None:
+def test_a_claim_does_not_expire_while_its_lease_is_valid(node: Node) -> None:
     session = node.open_session(ttl_ms=80_000_000)
     leased = node.run(session, 2)
     assert claim(node, leased.token, 1, keep_ms=60_000).claimed
@@ -119,7 +119,7 @@ def test_a_key_stays_its_owners_while_that_is_at_work_however_short_it_is_to_be_
     assert claim(node, leased.token, 2, keep_ms=60_000).claimed
 
 
-def test_keys_whose_time_is_over_are_removed_in_bounded_steps(node: Node) -> None:
+def test_expired_keys_are_removed_in_bounded_steps(node: Node) -> None:
     leased = node.run(node.open_session())
     for number in range(30):
         claim(node, leased.token, key=f"k-{number}", keep_ms=1_000 if number < 25 else DAY_MS)
@@ -142,7 +142,7 @@ def test_keys_whose_time_is_over_are_removed_in_bounded_steps(node: Node) -> Non
         ({"key": "k", "keep_ms": limits.YEAR_MS + 1}, "keep"),
     ],
 )
-def test_a_claim_that_cannot_be_is_refused(node: Node, settings: dict[str, Any], field: str) -> None:
+def test_an_invalid_claim_is_refused(node: Node, settings: dict[str, Any], field: str) -> None:
     leased = node.run(node.open_session())
     values: dict[str, Any] = {
         "namespace": "default",
@@ -207,7 +207,7 @@ def test_keys_changed_together_end_as_if_changed_one_by_one(node: Node, tmp_path
     assert len(seen) == 7, "three answers to claims, a completion and three refusals"
 
 
-def test_a_key_in_a_block_costs_five_rows_and_no_look_at_its_execution(
+def test_a_key_in_a_batch_costs_five_rows_and_no_read_of_its_own_execution(
     node: Node, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     leased = node.run(node.open_session(), 100)
@@ -224,7 +224,7 @@ def test_a_key_in_a_block_costs_five_rows_and_no_look_at_its_execution(
     assert len(node.entries[-1]) <= 8_000
 
 
-def test_the_keys_of_neighbouring_jobs_share_their_pages(node: Node) -> None:
+def test_the_keys_of_consecutive_jobs_share_their_pages(node: Node) -> None:
     run = {"namespace": "default", "execution": 1, "token": node.run(node.open_session()).token, "keep_ms": DAY_MS}
     for first in range(10_000, 20_000, 250):
         before = written_bytes()
@@ -239,7 +239,7 @@ def test_long_keys_with_the_same_beginning_are_different_keys(node: Node) -> Non
     assert claim(node, token, 2, key="k" * 50 + "2").claimed
 
 
-def test_keys_of_level_1_hold_until_they_expire(tmp_path: Path) -> None:
+def test_keys_from_level_1_stay_valid_until_they_expire(tmp_path: Path) -> None:
     node = Node(tmp_path / "old", level=1)
     with closing(node.machine):
         token = node.run(node.open_session(ttl_ms=3_600_000), 2).token

@@ -71,14 +71,14 @@ def test_deleting_again_is_harmless(node: Node) -> None:
         node.refused(JobNotFound, delete(unknown))
 
 
-def test_its_name_is_free_at_once(node: Node) -> None:
+def test_the_name_of_a_deleted_job_is_free_at_once(node: Node) -> None:
     for number in range(1, 20):
         assert node.create(names=["n"]) == [number]
         node.do(delete(number))
     assert node.table("sorted_names") == []
 
 
-def test_a_name_that_another_has_taken_stays_its_own(node: Node) -> None:
+def test_deleting_a_job_keeps_a_name_that_another_job_has_taken(node: Node) -> None:
     (job,) = node.create(names=["n"])
     node.do(command_pb2.CancelJob(job=job))
     (other,) = node.create(names=["n"])
@@ -88,7 +88,7 @@ def test_a_name_that_another_has_taken_stays_its_own(node: Node) -> None:
     assert node.machine.counters.jobs_cancelled == 0
 
 
-def test_what_is_held_by_a_worker_keeps_its_job(node: Node) -> None:
+def test_a_leased_or_running_execution_prevents_the_deletion(node: Node) -> None:
     session = node.open_session()
     (job,) = node.create(every_ms=MINUTE_MS, overlap=ALLOW)
     node.fire()
@@ -133,9 +133,7 @@ def test_a_job_is_deleted_whatever_its_state(node: Node, how: str) -> None:
     assert node.machine.counters.jobs_cancelled == 0
 
 
-def test_a_long_history_goes_in_bounded_steps_while_the_job_is_gone(
-    node: Node, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_long_history_is_removed_in_bounded_steps_after_the_job(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(deleting, "STEP", 3)
     monkeypatch.setattr(deleting, "FIRST_STEP", 3)
     session = node.open_session(ttl_ms=60 * MINUTE_MS)
@@ -158,7 +156,7 @@ def test_a_long_history_goes_in_bounded_steps_while_the_job_is_gone(
     assert steps == 3
 
 
-def test_a_hundred_jobs_that_have_run_a_little_are_gone_soon(node: Node) -> None:
+def test_a_hundred_jobs_with_short_histories_are_removed_quickly(node: Node) -> None:
     session = node.open_session(ttl_ms=60 * MINUTE_MS)
     jobs = node.create(100, every_ms=MINUTE_MS)
     for _ in range(15):
@@ -174,7 +172,7 @@ def test_a_hundred_jobs_that_have_run_a_little_are_gone_soon(node: Node) -> None
     assert 0 < ticks < 5
 
 
-def test_what_runs_behind_a_long_history_is_revoked(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_running_execution_deep_in_the_history_is_revoked(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("raftsched.state.rules.executions.unfinished.MAX_EXECUTIONS", 2)
     session = node.open_session(ttl_ms=60 * MINUTE_MS)
     (job,) = node.create(every_ms=MINUTE_MS, overlap=ALLOW)
@@ -193,7 +191,7 @@ def test_what_runs_behind_a_long_history_is_revoked(node: Node, monkeypatch: pyt
     assert node.ack(first.token, first.executions) == list(first.executions)
 
 
-def test_what_waits_behind_a_long_history_never_begins(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_pending_execution_deep_in_the_history_never_starts(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("raftsched.state.rules.executions.unfinished.MAX_EXECUTIONS", 2)
     monkeypatch.setattr(deleting, "STEP", 2)
     monkeypatch.setattr(deleting, "FIRST_STEP", 2)
@@ -212,7 +210,9 @@ def test_what_waits_behind_a_long_history_never_begins(node: Node, monkeypatch: 
     assert [key for key, _ in node.table("meta") if key.startswith(meta_keys.META_CANCELLING)] == []
 
 
-def test_several_that_wait_behind_a_long_history_leave_nothing(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_several_pending_executions_deep_in_the_history_leave_no_rows(
+    node: Node, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr("raftsched.state.rules.executions.unfinished.MAX_EXECUTIONS", 1)
     monkeypatch.setattr(deleting, "STEP", 1)
     monkeypatch.setattr(deleting, "FIRST_STEP", 1)
@@ -226,7 +226,7 @@ def test_several_that_wait_behind_a_long_history_leave_nothing(node: Node, monke
     assert [key for key, _ in node.table("meta") if key.startswith(meta_keys.META_TRACKED)] == []
 
 
-def test_a_finished_job_goes_though_a_retry_waits_behind_a_long_history(
+def test_a_finished_job_is_deleted_despite_a_retry_deep_in_its_history(
     node: Node, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("raftsched.state.rules.executions.unfinished.MAX_EXECUTIONS", 1)
@@ -241,7 +241,7 @@ def test_a_finished_job_goes_though_a_retry_waits_behind_a_long_history(
     assert left(node) == {}
 
 
-def test_what_still_runs_may_end_in_any_way(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_execution_of_a_deleted_job_may_end_with_any_outcome(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("raftsched.state.rules.executions.unfinished.MAX_EXECUTIONS", 1)
     monkeypatch.setattr(deleting, "STEP", 1)
     monkeypatch.setattr(deleting, "FIRST_STEP", 1)

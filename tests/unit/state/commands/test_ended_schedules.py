@@ -52,7 +52,7 @@ def test_a_job_whose_table_is_final_is_completed_after_its_last_tick(node: Node)
     node.create(names=["nightly"])
 
 
-def test_a_job_that_begins_anew_takes_back_its_name_unless_another_needs_it(node: Node) -> None:
+def test_a_rescheduled_completed_job_regains_its_name_unless_another_job_has_it(node: Node) -> None:
     (job,) = node.do(final(names=["nightly"])).job_ids
     fire_at(node, 1, 2)
     node.tick()
@@ -135,7 +135,7 @@ def test_an_interval_ends_before_its_end(node: Node, end_ms: int, last: int) -> 
     assert users(node) == [0]
 
 
-def test_what_an_interval_missed_is_counted_up_to_its_end(node: Node) -> None:
+def test_the_missed_ticks_of_an_interval_are_counted_up_to_its_end(node: Node) -> None:
     (job,) = node.do(interval(minute(5))).job_ids
     fire_at(node, 100)
     node.tick()
@@ -155,7 +155,7 @@ def test_a_completed_job_cannot_be_cancelled(node: Node) -> None:
     node.refused(JobFinished, command_pb2.CancelJob(job=job))
 
 
-def test_what_is_under_way_of_a_completed_job_can_be_cancelled(node: Node) -> None:
+def test_a_completed_job_with_an_unfinished_execution_can_be_cancelled(node: Node) -> None:
     (job,) = node.do(final()).job_ids
     fire_at(node, 1, 2)
     node.tick()

@@ -16,15 +16,15 @@ def put(name: str, token: str) -> PutGrant:
     return PutGrant(grant=grant, token_sha256=token_hash(token))
 
 
-def test_a_snapshot_brings_the_grants_and_the_mode_and_tells_the_watchers(tmp_path: Path) -> None:
+def test_a_snapshot_restores_the_grants_and_the_mode_and_notifies_the_watchers(tmp_path: Path) -> None:
     node, other = Node(tmp_path / "one"), Node(tmp_path / "other")
     node.batch(put("ü" * 200, "a"), put("gone", "b"), RevokeGrant(name="gone"), SetAccessMode(mode=ACCESS_MODE_ENFORCE))
     node.machine.commit()
     node.machine.snapshot_to(tmp_path / "snapshot")
-    told: list[int] = []
-    other.machine.access_watchers.append(lambda: told.append(other.machine.access.mode))
+    modes: list[int] = []
+    other.machine.access_watchers.append(lambda: modes.append(other.machine.access.mode))
     other.machine.install_snapshot(tmp_path / "snapshot")
-    assert told == [ACCESS_MODE_ENFORCE]
+    assert modes == [ACCESS_MODE_ENFORCE]
     assert {key: grant.name for key, grant in other.machine.access.by_hash.items()} == {token_hash("a"): "ü" * 200}
     node.machine.close()
     other.machine.close()

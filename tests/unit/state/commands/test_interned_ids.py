@@ -8,7 +8,7 @@ from tests.unit.state.support.backfills import earlier
 from tests.unit.state.support.machines import Node, create_command, minutely
 
 
-def test_a_profile_too_many_is_refused_and_the_others_go_on(node: Node) -> None:
+def test_a_new_profile_is_refused_when_ids_run_out_but_existing_ones_work(node: Node) -> None:
     """As an exception it would stop all nodes at the same entry, for good. A key of its own for each of ten thousand
     jobs a second comes to that in five days."""
     (job,) = node.create(concurrency_key="order-1", concurrency_limit=1)
@@ -21,7 +21,7 @@ def test_a_profile_too_many_is_refused_and_the_others_go_on(node: Node) -> None:
     node.check()
 
 
-def test_a_schedule_too_many_is_refused_and_the_others_go_on(node: Node) -> None:
+def test_a_new_schedule_is_refused_when_ids_run_out_but_existing_ones_work(node: Node) -> None:
     node.create(ticks_ms=minutely(3))
     node.machine.counters.schedules = MOST_INTERNED
     assert (
@@ -31,7 +31,7 @@ def test_a_schedule_too_many_is_refused_and_the_others_go_on(node: Node) -> None
     node.check()
 
 
-def test_a_backfill_of_a_priority_too_many_is_refused(node: Node) -> None:
+def test_a_backfill_that_needs_a_new_profile_is_refused_when_ids_run_out(node: Node) -> None:
     (job,) = node.create(ticks_ms=minutely(3))
     node.machine.counters.profiles = MOST_INTERNED
     node.refused(InvalidField, backfill_command(node, job, earlier(3), priority=7))

@@ -55,7 +55,7 @@ def test_an_attempt_that_is_over_may_add_its_output_but_no_progress(node: Node) 
 
 
 @pytest.mark.parametrize("deletes", [False, True])
-def test_notes_are_bounded_and_go_with_their_execution(node: Node, deletes: bool) -> None:
+def test_notes_are_bounded_and_removed_with_their_execution(node: Node, deletes: bool) -> None:
     session = node.open_session()
     leased = node.run(session, 1, max_attempts=20)
     for _ in range(15):

@@ -83,7 +83,7 @@ def test_tenants_of_one_priority_share_a_lease_evenly(node: Node) -> None:
     assert sorted(jobs_of(leased, node)) == ["calm"] * 3 + ["noisy"] * 6 + ["quiet"] * 3
 
 
-def test_tenants_take_turns_from_lease_to_lease(node: Node) -> None:
+def test_tenants_are_served_round_robin_across_leases(node: Node) -> None:
     for tenant in ("a", "b", "c"):
         node.create(6, tenant=tenant)
     node.fire()
@@ -92,7 +92,7 @@ def test_tenants_take_turns_from_lease_to_lease(node: Node) -> None:
     assert served == ["a", "b", "c", "a", "b", "c"]
 
 
-def test_a_turn_passes_on_when_its_tenant_has_nothing_left(node: Node) -> None:
+def test_the_round_robin_skips_a_tenant_with_nothing_left(node: Node) -> None:
     for tenant, count in (("a", 3), ("b", 1), ("c", 3)):
         node.create(count, tenant=tenant)
     node.fire()
@@ -110,7 +110,7 @@ def test_a_block_names_the_oldest_of_a_priority_first_whatever_their_tenants(nod
     assert list(node.lease(node.open_session(), 9).executions) == [9, 1, 2, 3, 4, 5, 6, 7, 8]
 
 
-def test_what_does_not_divide_evenly_goes_on_with_the_next_tenant(node: Node) -> None:
+def test_the_remainder_of_an_uneven_split_starts_at_the_next_tenant(node: Node) -> None:
     for tenant in ("a", "b", "c"):
         node.create(10, tenant=tenant)
     node.fire()
@@ -119,7 +119,7 @@ def test_what_does_not_divide_evenly_goes_on_with_the_next_tenant(node: Node) ->
     assert sorted(jobs_of(node.lease(session, 1), node)) == ["b"]
 
 
-def test_turns_survive_a_restart(node: Node) -> None:
+def test_the_round_robin_position_survives_a_restart(node: Node) -> None:
     for tenant in ("a", "b"):
         node.create(3, tenant=tenant)
     node.fire()
@@ -130,7 +130,7 @@ def test_turns_survive_a_restart(node: Node) -> None:
     assert jobs_of(node.lease(session, 1), node) == ["b"]
 
 
-def test_a_lease_spans_many_runs(node: Node) -> None:
+def test_a_lease_spans_many_id_ranges(node: Node) -> None:
     session = node.open_session()
     for _ in range(7):
         node.create(3)
@@ -170,7 +170,7 @@ def test_tenants_share_a_block_that_payloads_cut_short(node: Node) -> None:
     assert jobs_of(node.lease(session, payload_bytes_limit=100), node) == ["a", "b"]
 
 
-def test_who_has_the_newest_execution_keeps_its_turn_where_payloads_cut_blocks_short(node: Node) -> None:
+def test_the_tenant_with_the_newest_execution_is_served_when_payloads_cut_blocks_short(node: Node) -> None:
     node.create(300, tenant="small")
     node.fire()
     node.create(150, tenant="large", payloads=[bytes(100)] * 150)
@@ -182,7 +182,7 @@ def test_who_has_the_newest_execution_keeps_its_turn_where_payloads_cut_blocks_s
     assert "newest" in served
 
 
-def test_another_nodes_lease_says_nothing_here_but_changes_the_same(node: Node) -> None:
+def test_another_nodes_lease_makes_the_same_writes_but_yields_no_result_here(node: Node) -> None:
     session = node.open_session()
     node.create(2)
     node.fire()

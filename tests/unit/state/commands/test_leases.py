@@ -42,16 +42,18 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Node:
         ((3, 2, 1, 4), ()),
     ],
 )
-def test_any_part_can_leave_a_block(node: Node, gone: tuple[int, ...], expected: tuple[int, ...]) -> None:
+def test_any_subset_of_executions_can_be_removed_from_a_block(
+    node: Node, gone: tuple[int, ...], expected: tuple[int, ...]
+) -> None:
     assert left(*block(node, 1, 2, 3, 4), *gone) == expected
 
 
-def test_bytes_that_look_like_an_id_across_two_others_are_not_it(node: Node) -> None:
+def test_bytes_that_straddle_two_ids_are_not_mistaken_for_an_id(node: Node) -> None:
     assert id_columns.pack_ids([256, 1]).find(keys.pack_id(65_536)) == 1
     assert left(*block(node, 256, 1, 65_536), 65_536) == (256, 1)
 
 
-def test_what_is_not_in_the_block_cannot_leave_it(node: Node) -> None:
+def test_an_execution_that_is_not_in_the_block_cannot_be_removed(node: Node) -> None:
     context, key = block(node, 1, 2)
     with pytest.raises(ImpossibleState):
         lease_blocks.remove(context, key, id_columns.pack_ids([3]))

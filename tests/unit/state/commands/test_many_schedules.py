@@ -83,7 +83,7 @@ class Leader:
     def __init__(self, node: Node, zones: ZoneData = TZDATA) -> None:
         self._node = node
         self._zones = zones
-        self._pump = TickLoop(machine=node.machine, submit=self, clock=self, on_result=lambda: None, zones=zones)
+        self._loop = TickLoop(machine=node.machine, submit=self, clock=self, on_result=lambda: None, zones=zones)
 
     def wall_ms(self) -> int:
         return self._node.now_ms
@@ -98,7 +98,7 @@ class Leader:
     def work(self) -> None:
         machine = self._node.machine
         while machine.schedules_to_extend(self._node.now_ms) or machine.schedules_to_replace(self._zones.version, 1):
-            self._pump.step()
+            self._loop.step()
 
 
 def run(node: Node, until: datetime, zones: ZoneData = TZDATA) -> None:
@@ -159,7 +159,7 @@ def enumerated(schedule: CronSchedule, after_ms: int, until_ms: int, zones: Zone
     return list(takewhile(lambda tick_ms: tick_ms <= until_ms, ticks_ms))
 
 
-def test_a_change_of_the_rules_neither_loses_nor_doubles_a_tick(big_node: Node) -> None:
+def test_a_new_tz_database_neither_loses_nor_doubles_a_tick(big_node: Node) -> None:
     node, wanted, jobs = big_node, schedules(), 500
     start = SPRING - timedelta(hours=3)
     node.now_ms = start_ms = int(start.timestamp() * 1000)

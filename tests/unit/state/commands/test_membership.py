@@ -24,7 +24,7 @@ def test_the_newest_membership_is_kept_with_the_index_of_its_entry(node: Node) -
     assert node.machine.membership == (3, SECOND)
 
 
-def test_it_outlives_a_restart_as_far_as_it_was_committed(node: Node) -> None:
+def test_a_committed_membership_survives_a_restart(node: Node) -> None:
     change(node, FIRST)
     node.machine.commit()
     change(node, SECOND)
@@ -32,7 +32,7 @@ def test_it_outlives_a_restart_as_far_as_it_was_committed(node: Node) -> None:
     assert node.machine.membership == (1, FIRST)
 
 
-def test_it_travels_with_a_snapshot(node: Node, tmp_path: Path) -> None:
+def test_the_membership_is_part_of_a_snapshot(node: Node, tmp_path: Path) -> None:
     change(node, FIRST)
     node.machine.commit()
     node.machine.snapshot_to(tmp_path / "copy")
@@ -42,7 +42,7 @@ def test_it_travels_with_a_snapshot(node: Node, tmp_path: Path) -> None:
     other.machine.close()
 
 
-def test_nodes_that_were_told_of_different_members_have_different_digests(node: Node, tmp_path: Path) -> None:
+def test_nodes_with_different_memberships_have_different_digests(node: Node, tmp_path: Path) -> None:
     other = Node(tmp_path / "other")
     change(node, FIRST)
     change(other, SECOND)
@@ -50,7 +50,7 @@ def test_nodes_that_were_told_of_different_members_have_different_digests(node: 
     other.machine.close()
 
 
-def test_a_row_that_is_cut_short_is_damage(tmp_path: Path) -> None:
+def test_a_truncated_membership_row_is_reported_as_corruption(tmp_path: Path) -> None:
     node = Node(tmp_path)
     assert meta_rows.unpack_membership(meta_rows.pack_membership(7, FIRST)) == (7, FIRST)
     with pytest.raises(StoreCorrupt, match="membership"):

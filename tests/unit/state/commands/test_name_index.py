@@ -13,7 +13,7 @@ from raftsched.store.jobs import names as job_names
 from tests.unit.state.support.machines import Node, create_command
 
 
-def holder(node: Node, name: str) -> int | None:
+def current_job(node: Node, name: str) -> int | None:
     job_key = job_names.current_job(node.machine.view(), "default", name)
     return keys.unpack_id(job_key) if job_key else None
 
@@ -27,7 +27,7 @@ def test_names_of_level_1_are_kept_taken_over_and_freed_at_level_2(tmp_path: Pat
         assert isinstance(node.want(Rejected, create_command(2, names=["c", "a"])).error, NameTaken)
         node.batch(command_pb2.CancelJob(job=first))
         (second,) = node.create(names=["a"])
-        assert (holder(node, "a"), holder(node, "b")) == (second, other)
+        assert (current_job(node, "a"), current_job(node, "b")) == (second, other)
         assert len(node.table("names")) == len(node.table("sorted_names")) == 1
         node.batch(command_pb2.DeleteJob(job=second), command_pb2.DeleteJob(job=other))
         assert node.table("names") == node.table("sorted_names") == []
@@ -36,7 +36,7 @@ def test_names_of_level_1_are_kept_taken_over_and_freed_at_level_2(tmp_path: Pat
 def test_long_names_that_differ_at_their_end_are_distinct(node: Node) -> None:
     names = ["😀" * length + end for length in (21, 22, 199) for end in ("", "a", "b")]
     jobs = node.create(len(names), names=names)
-    assert [holder(node, name) for name in names] == list(jobs)
+    assert [current_job(node, name) for name in names] == list(jobs)
 
 
 def test_a_batch_of_numbered_names_writes_few_pages_of_a_large_index(node: Node) -> None:

@@ -25,7 +25,7 @@ def resume(job: int) -> command_pb2.ResumeJob:
     return command_pb2.ResumeJob(job=job)
 
 
-def noted(node: Node, job: int) -> tuple[int, int, str] | None:
+def pause_record(node: Node, job: int) -> tuple[int, int, str] | None:
     """When it was paused, when resumed, and the note."""
     found = dict(node.table("extras")).get(keys.extra(keys.pack_id(job), keys.EXTRA_PAUSE))
     return (*rows.PAUSE.unpack_from(found), found[rows.PAUSE.size :].decode()) if found is not None else None
@@ -35,7 +35,7 @@ def test_nothing_of_a_paused_job_fires(node: Node) -> None:
     (job,) = node.create(every_ms=MINUTE_MS, due_ms=START_MS + MINUTE_MS)
     assert node.do(pause(job, "why")) == JobChanged(job)
     assert node.job(job).state == rows.JOB_PAUSED
-    assert noted(node, job) == (START_MS, 0, "why")
+    assert pause_record(node, job) == (START_MS, 0, "why")
     assert node.machine.next_due_ms(ALL_SHARDS) is None
     node.advance(HOUR_MS)
     node.fire()
@@ -52,18 +52,18 @@ def test_pausing_again_changes_nothing_but_the_note(node: Node) -> None:
         assert node.do(pause(job, note)) == JobChanged(job)
         assert node.dump() == before
     assert node.do(pause(job, "second")) == JobChanged(job)
-    assert noted(node, job) == (START_MS, 0, "second")
+    assert pause_record(node, job) == (START_MS, 0, "second")
     node.check()
 
 
-def test_resuming_what_is_not_paused_changes_nothing(node: Node) -> None:
+def test_resuming_a_job_that_is_not_paused_changes_nothing(node: Node) -> None:
     (job,) = node.create(every_ms=MINUTE_MS)
     before = node.dump()
     assert node.do(resume(job)) == JobChanged(job)
     assert node.dump() == before
 
 
-def test_what_will_not_run_again_cannot_be_resumed(node: Node) -> None:
+def test_a_job_that_will_not_run_again_cannot_be_resumed(node: Node) -> None:
     cancelled, finished = (*node.create(every_ms=MINUTE_MS), *node.create(due_ms=START_MS))
     (completed,) = node.create(every_ms=MINUTE_MS, due_ms=START_MS, max_runs=1)
     node.do(command_pb2.CancelJob(job=cancelled))
@@ -75,12 +75,12 @@ def test_what_will_not_run_again_cannot_be_resumed(node: Node) -> None:
         node.refused(JobStateForbids, resume(job))
 
 
-def test_a_job_that_is_resumed_in_time_fires_as_if_nothing_had_been(node: Node) -> None:
+def test_a_job_resumed_before_its_tick_fires_normally(node: Node) -> None:
     (job,) = node.create(ticks_ms=minutely(5))
     node.do(pause(job))
     node.advance(MINUTE_MS // 2)
     node.do(resume(job))
-    assert noted(node, job) is None
+    assert pause_record(node, job) is None
     assert node.table("extras") == []
     node.check()
     node.advance(MINUTE_MS // 2)
@@ -89,12 +89,12 @@ def test_a_job_that_is_resumed_in_time_fires_as_if_nothing_had_been(node: Node) 
     assert node.skipped(job) == []
 
 
-def test_of_what_was_missed_the_latest_runs(node: Node) -> None:
+def test_the_latest_missed_tick_runs_after_a_resume(node: Node) -> None:
     (job,) = node.create(ticks_ms=minutely(10))
     node.do(pause(job))
     node.advance(4 * MINUTE_MS + 1)
     node.do(resume(job))
-    assert noted(node, job) == (START_MS, START_MS + 4 * MINUTE_MS + 1, "")
+    assert pause_record(node, job) == (START_MS, START_MS + 4 * MINUTE_MS + 1, "")
     node.check()
     node.fire()
     assert [row.scheduled_for_ms for row in node.executions_of(job)] == [START_MS + 4 * MINUTE_MS]
@@ -103,7 +103,7 @@ def test_of_what_was_missed_the_latest_runs(node: Node) -> None:
     ]
 
 
-def test_the_jitter_of_a_resumed_job_is_its_own(node: Node) -> None:
+def test_a_resumed_job_keeps_its_jitter(node: Node) -> None:
     (job,) = node.create(ticks_ms=minutely(5), jitter_ms=30_000)
     before = node.table("due")
     node.do(pause(job))
@@ -122,7 +122,7 @@ def test_a_one_off_waits_until_it_is_resumed(node: Node) -> None:
     assert [row.scheduled_for_ms for row in node.executions_of(job)] == [START_MS + 1_000]
 
 
-def test_what_is_under_way_goes_on(node: Node) -> None:
+def test_executions_in_flight_continue_during_a_pause(node: Node) -> None:
     session = node.open_session()
     (job,) = node.create(every_ms=MINUTE_MS, due_ms=START_MS)
     node.fire()
@@ -140,7 +140,7 @@ def test_what_is_under_way_goes_on(node: Node) -> None:
     node.check()
 
 
-def test_what_has_no_occurrence_to_come_cannot_be_paused(node: Node) -> None:
+def test_a_job_without_a_future_occurrence_cannot_be_paused(node: Node) -> None:
     node.create(2, due_ms=START_MS)
     node.fire()
     node.refused(JobStateForbids, pause(1))
@@ -163,7 +163,7 @@ def test_a_paused_job_can_be_cancelled(node: Node) -> None:
 
 
 @pytest.mark.parametrize("schedule", ["cron", "interval"])
-def test_what_a_pause_has_passed_is_recorded_when_the_job_is_cancelled(node: Node, schedule: str) -> None:
+def test_ticks_missed_in_a_pause_are_recorded_when_the_job_is_cancelled(node: Node, schedule: str) -> None:
     if schedule == "cron":
         (job,) = node.create(ticks_ms=minutely(5))
     else:
@@ -195,7 +195,7 @@ def test_a_pause_that_is_long_over_does_not_count_when_the_job_is_cancelled(node
     node.check()
 
 
-def test_a_job_that_waits_for_more_ticks_is_given_them_while_paused(node: Node) -> None:
+def test_a_job_awaiting_ticks_gets_its_next_tick_while_paused(node: Node) -> None:
     (job,) = node.create(ticks_ms=minutely(1))
     node.advance(MINUTE_MS)
     node.fire()
@@ -233,7 +233,7 @@ def test_dead_letters_in_a_row_pause_the_job(node: Node, policy: int) -> None:
         assert node.job(job).state == rows.JOB_WAITING
     run(succeeds=False)
     assert node.job(job).state == rows.JOB_PAUSED
-    assert noted(node, job) == (node.now_ms, 0, "3 executions in a row became dead letters")
+    assert pause_record(node, job) == (node.now_ms, 0, "3 executions in a row became dead letters")
     node.check()
     # It begins to count anew.
     node.do(resume(job))
@@ -255,7 +255,7 @@ def test_dead_letters_of_other_jobs_pause_nothing(node: Node) -> None:
 
 @pytest.mark.parametrize("kind", ["cron", "interval"])
 @pytest.mark.parametrize(("due_in_pause", "policy"), [(False, NONE), (True, NONE), (True, LATEST)])
-def test_what_is_delayed_beyond_a_pause_was_not_missed_in_it(
+def test_a_tick_that_jitter_delays_beyond_a_pause_is_not_missed(
     node: Node, kind: str, due_in_pause: bool, policy: int
 ) -> None:
     first_ms, jitter_ms = START_MS + HOUR_MS, HOUR_MS
@@ -280,7 +280,7 @@ TEN_YEARS = 10 * 365 * 24 * 60  # in minutes
 
 
 @pytest.mark.parametrize("kind", ["cron", "interval"])
-def test_after_ten_years_of_minutes_the_next_one_fires_and_one_range_is_recorded(node: Node, kind: str) -> None:
+def test_a_ten_year_pause_of_a_minutely_job_is_recorded_as_one_skipped_range(node: Node, kind: str) -> None:
     if kind == "cron":
         (job,) = node.create(ticks_ms=minutely(64), catch_up=NONE)
     else:

@@ -34,7 +34,7 @@ def run_until(node: Node, last: int) -> None:
         node.fire(limit=10_000)
 
 
-def test_ticks_after_the_boundary_are_others(node: Node) -> None:
+def test_ticks_after_the_boundary_are_replaced(node: Node) -> None:
     (job,) = jobs(node, [10, 20, 30, 40])
     assert node.do(replace(25, [26, 36])) == Done()
     assert ticks(node) == [10, 20, 26, 36]
@@ -43,7 +43,7 @@ def test_ticks_after_the_boundary_are_others(node: Node) -> None:
     assert node.machine.schedules_to_replace("2026b", 10) == []
 
 
-def test_a_job_waits_for_a_tick_that_is_there(node: Node) -> None:
+def test_a_job_is_moved_to_a_tick_that_still_exists(node: Node) -> None:
     (job,) = jobs(node, [10, 20])
     node.do(replace(5, [12, 22]))
     assert node.machine.next_deadline_ms() == node.now_ms
@@ -55,7 +55,7 @@ def test_a_job_waits_for_a_tick_that_is_there(node: Node) -> None:
     assert ran(node, job) == [12, 22]
 
 
-def test_looking_at_a_job_takes_no_longer_where_many_other_schedules_have_changed(
+def test_scanning_a_job_costs_the_same_however_many_schedules_have_changed(
     node: Node, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """With a new release of the tz database that is all of them, and every replica looks at every job."""
@@ -87,7 +87,7 @@ def test_an_earlier_tick_that_is_new_is_not_missed(node: Node) -> None:
     assert ran(node, job) == [7, 10, 20]
 
 
-def test_what_is_due_already_stays_due(node: Node) -> None:
+def test_a_tick_that_is_already_due_is_kept(node: Node) -> None:
     (job,) = jobs(node, [10, 20])
     node.now_ms = minute(12)
     # The boundary is past by now: the tick that nobody has fired yet is kept.
@@ -122,7 +122,7 @@ def test_jobs_are_found_a_bounded_number_at_a_time(node: Node) -> None:
     node.check()
 
 
-def test_ticks_that_change_again_before_jobs_were_found_leave_none_at_a_tick_that_is_gone(node: Node) -> None:
+def test_a_second_change_during_the_scan_leaves_no_job_at_a_removed_tick(node: Node) -> None:
     (job,) = jobs(node, [6, 10, 20])
     node.do(replace(5, [10, 20]))
     node.do(replace(7, [10, 15, 20], replaced=NEW))
@@ -130,7 +130,7 @@ def test_ticks_that_change_again_before_jobs_were_found_leave_none_at_a_tick_tha
     assert ran(node, job) == [10, 15, 20]
 
 
-def test_neighbours_move_together(node: Node) -> None:
+def test_consecutive_jobs_move_together_in_the_due_index(node: Node) -> None:
     found = jobs(node, [10, 20], count=200)
     node.do(replace(5, [12, 22]))
     before = node.machine.dirty_ops
@@ -142,7 +142,7 @@ def test_neighbours_move_together(node: Node) -> None:
     assert {keys.due_ms_of(key) for key, _ in node.table("due")} == {minute(12)}
 
 
-def test_a_search_that_is_late_loses_and_repeats_nothing(node: Node) -> None:
+def test_a_late_scan_loses_and_repeats_nothing(node: Node) -> None:
     (early,) = jobs(node, [10, 20, 30])
     node.do(replace(5, [7, 20, 25]))
     # No Tick came: the job has fired at a tick of before, then another one is created.
@@ -157,7 +157,7 @@ def test_a_search_that_is_late_loses_and_repeats_nothing(node: Node) -> None:
     assert ran(node, late) == [25]
 
 
-def test_ticks_in_the_overlap_queue_are_not_repeated_by_a_late_search(node: Node) -> None:
+def test_a_late_scan_does_not_repeat_ticks_in_the_overlap_queue(node: Node) -> None:
     (job,) = jobs(node, range(1, 10), overlap=QUEUE)
     node.now_ms = minute(1)
     node.fire()
@@ -173,7 +173,7 @@ def test_ticks_in_the_overlap_queue_are_not_repeated_by_a_late_search(node: Node
     assert ran(node, job) == [1, 2, 3, 4, 5]
 
 
-def test_a_trigger_that_was_skipped_is_no_tick_to_a_late_search(node: Node) -> None:
+def test_a_late_scan_does_not_mistake_a_skipped_trigger_for_a_tick(node: Node) -> None:
     (job,) = jobs(node, [1, 5, 6, 7, 8, 9], overlap=SKIP)
     node.now_ms = minute(1)
     node.fire()
@@ -184,7 +184,7 @@ def test_a_trigger_that_was_skipped_is_no_tick_to_a_late_search(node: Node) -> N
     assert node.job(job).scheduled_for_ms == minute(6)
 
 
-def test_a_late_search_leaves_alone_who_has_starved_in_a_pause(node: Node) -> None:
+def test_a_late_scan_ignores_a_paused_job_that_is_awaiting_ticks(node: Node) -> None:
     (job,) = jobs(node, [4])
     node.do(replace(2, [3]))
     node.now_ms = minute(4)
@@ -197,7 +197,7 @@ def test_a_late_search_leaves_alone_who_has_starved_in_a_pause(node: Node) -> No
     assert node.job(job).scheduled_for_ms == minute(5)
 
 
-def test_a_late_search_takes_nobody_back_before_the_change_of_his_schedule(node: Node) -> None:
+def test_a_late_scan_moves_no_job_back_before_its_own_schedule_change(node: Node) -> None:
     jobs(node, [2, 10, 20])
     (changed,) = node.create(every_ms=60 * MINUTE_MS, due_ms=minute(60))
     node.do(replace(3, [4, 10, 20]))
@@ -207,7 +207,7 @@ def test_a_late_search_takes_nobody_back_before_the_change_of_his_schedule(node:
     assert node.job(changed).scheduled_for_ms == minute(10)
 
 
-def test_jobs_without_a_tick_left_starve_or_are_completed(node: Node) -> None:
+def test_jobs_without_a_tick_left_await_ticks_or_are_completed(node: Node) -> None:
     (job,) = jobs(node, [10, 20])
     node.do(replace(5, [], final=True))
     node.tick()
@@ -247,7 +247,7 @@ def test_jobs_of_other_schedules_are_left_alone(node: Node) -> None:
     assert [node.job(other), node.job(once)] == before
 
 
-def test_a_replacement_of_other_rules_is_void(node: Node) -> None:
+def test_a_replacement_based_on_other_versions_is_ignored(node: Node) -> None:
     jobs(node, [10, 20])
     node.do(replace(5, [12]))
     before = node.dump()
@@ -274,7 +274,7 @@ def test_ticks_that_do_not_ascend_from_the_boundary_are_refused(node: Node, numb
     node.refused(InvalidField, replace(5, numbers))
 
 
-def test_which_tables_are_out_of_date_is_known_after_a_restart(node: Node) -> None:
+def test_outdated_tick_tables_are_known_after_a_restart(node: Node) -> None:
     jobs(node, [10])
     (need,) = node.machine.schedules_to_replace("2026b", 10)
     assert (need.schedule_id, need.rules.time_zone_database) == (1, "2026a")
@@ -294,7 +294,7 @@ def test_which_tables_are_out_of_date_is_known_after_a_restart(node: Node) -> No
     jitter=st.sampled_from([0, 5 * MINUTE_MS]),
 )
 @on_usual_path
-def test_each_tick_up_to_the_boundary_by_the_old_rules_and_after_it_by_the_new_ones(
+def test_old_ticks_apply_up_to_the_boundary_and_new_ticks_after_it(
     tmp_path_factory: pytest.TempPathFactory,
     old: set[int],
     new: set[int],

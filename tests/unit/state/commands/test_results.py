@@ -18,7 +18,7 @@ def results(node: Node) -> dict[int, bytes]:
     return {keys.unpack_id(key): value for key, value in node.table("results")}
 
 
-def test_what_is_not_empty_is_kept(node: Node) -> None:
+def test_only_non_empty_results_are_stored(node: Node) -> None:
     leased = node.run(node.open_session(), 3)
     command = with_results(leased.token, [3, 1, 2], [b"c", b"", b"b" * RESULT_MAX_BYTES])
     assert node.want(Acknowledged, command) == Acknowledged([])
@@ -36,7 +36,7 @@ def test_without_results_nothing_is_written(node: Node) -> None:
     assert node.table("results") == []
 
 
-def test_the_result_of_a_run_that_was_overtaken_is_not_kept(node: Node) -> None:
+def test_the_result_of_a_stale_ack_is_not_stored(node: Node) -> None:
     leased = node.run(node.open_session(ttl_ms=1_000))
     node.advance(2_000)
     node.tick()
@@ -48,7 +48,7 @@ def test_the_result_of_a_run_that_was_overtaken_is_not_kept(node: Node) -> None:
     assert results(node) == {1: b"new"}
 
 
-def test_executions_in_different_states_get_their_own(node: Node) -> None:
+def test_executions_in_different_states_get_the_right_results(node: Node) -> None:
     leased = node.run(node.open_session(), 3)
     node.start(leased.token, [2])
     assert node.state_of(2) == RUNNING

@@ -38,7 +38,7 @@ def test_the_same_occurrence_runs_at_once_and_not_again_after_its_backoff(node: 
     assert not node.lease(session).executions
 
 
-def test_neighbours_that_failed_together_go_on_waiting(node: Node) -> None:
+def test_other_executions_that_failed_together_keep_waiting(node: Node) -> None:
     session = node.open_session(ttl_ms=2 * HOUR_MS)
     leased = node.run(session, 5, **SLOW)
     failures = [worker_pb2.Failure(token=leased.token, execution_id=one, error="no") for one in leased.executions]
@@ -62,7 +62,7 @@ def test_a_job_has_all_its_waiting_executions_retried(node: Node) -> None:
     assert node.state_of(2) == ExecutionState.LEASED
 
 
-def test_a_repeated_request_gets_its_first_answer_and_leaves_the_next_backoff_alone(node: Node) -> None:
+def test_a_repeated_request_gets_its_first_result_and_leaves_the_next_backoff_alone(node: Node) -> None:
     session = node.open_session()
     node.fail(node.run(session, 1, **SLOW).token, [1])
     assert retry(node, job=1, key="k") == [1]

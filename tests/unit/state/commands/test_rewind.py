@@ -52,7 +52,7 @@ def run_every(node: Node, job: int, minutes: int) -> None:
 
 def work(node: Node) -> None:
     """Does all that a leader and a worker have to do at this moment."""
-    pump = TickLoop(
+    loop = TickLoop(
         machine=node.machine,
         submit=lambda command, _ops, on_result: on_result(node.do(command)),
         clock=ManualClock(wall=node.now_ms),
@@ -60,7 +60,7 @@ def work(node: Node) -> None:
     )
     sweep(node)
     while node.machine.schedules_to_extend(node.now_ms):
-        pump.step()
+        loop.step()
     node.fire()
     node.tick()
     session = node.open_session()
@@ -87,7 +87,7 @@ def steps_of(node: Node, job: int) -> list[float]:
 
 @each_series
 @each_error
-def test_a_schedule_goes_on_and_leaves_out_the_ticks_that_ran_ahead(
+def test_a_schedule_continues_without_repeating_ticks_that_ran_ahead(
     node: Node, series: dict[str, Any], ahead_ms: int
 ) -> None:
     job = create(node, **series)
@@ -111,7 +111,7 @@ def test_a_schedule_goes_on_and_leaves_out_the_ticks_that_ran_ahead(
 
 @each_series
 @each_error
-def test_jobs_made_while_the_clock_was_ahead_go_on_also_after_a_pause_or_an_update(
+def test_jobs_created_while_the_clock_was_ahead_continue_even_after_a_pause_or_an_update(
     node: Node, series: dict[str, Any], ahead_ms: int
 ) -> None:
     node.advance(ahead_ms)
@@ -154,7 +154,7 @@ def test_a_job_that_used_up_its_runs_early_stays_completed_and_takes_new_schedul
 
 
 @each_error
-def test_one_offs_keep_a_named_time_and_the_rest_of_a_delay(node: Node, ahead_ms: int) -> None:
+def test_one_offs_keep_an_absolute_time_or_the_remainder_of_a_delay(node: Node, ahead_ms: int) -> None:
     before = create(node, delay=Duration(seconds=2 * ahead_ms // 1000))
     node.advance(ahead_ms)
     named = create(node, run_at=timestamp(node.now_ms + MINUTE_MS))
@@ -203,7 +203,7 @@ def test_a_rate_neither_stalls_nor_gives_an_extra_burst(node: Node) -> None:
 
 
 @pytest.mark.parametrize("restarts", [False, True])
-def test_a_crew_that_once_waited_for_a_rate_leases_alike_with_and_without_a_restart(node: Node, restarts: bool) -> None:
+def test_a_once_throttled_worker_group_leases_the_same_with_and_without_a_restart(node: Node, restarts: bool) -> None:
     node.advance(HOUR_MS)
     node.do(command_pb2.PutLimit(scope=limit_pb2.LIMIT_SCOPE_QUEUE, name="default", rate=1_000, burst=3))
     for handler in "hi":
@@ -220,7 +220,7 @@ def test_a_crew_that_once_waited_for_a_rate_leases_alike_with_and_without_a_rest
     assert len(node.lease(waiting).executions) == 2
 
 
-def test_a_run_timeout_that_the_wrong_clock_put_off_ends_on_time(node: Node) -> None:
+def test_a_run_timeout_deferred_by_the_wrong_clock_expires_on_time(node: Node) -> None:
     session = node.open_session(ttl_ms=DAY_MS)
     leased = node.run(session, run_timeout_ms=5_000, max_attempts=1)
     node.advance(HOUR_MS)
@@ -259,7 +259,7 @@ def test_a_backoff_that_begins_just_after_a_rewind_keeps_its_length(node: Node) 
     assert node.execution(1).changed_ms == START_MS + MINUTE_MS
 
 
-def test_retention_goes_on_and_a_tick_whose_execution_is_gone_does_not_run_again(node: Node) -> None:
+def test_retention_continues_and_a_tick_whose_execution_is_removed_does_not_run_again(node: Node) -> None:
     node.advance(YEAR_MS)
     job = create(node, **SERIES[1])
     run(node, 1)
@@ -299,7 +299,7 @@ def test_the_sweep_takes_small_steps_through_restarts_and_a_second_rewind(
     other.machine.close()
 
 
-def test_a_request_is_known_across_a_rewind_and_refused_if_it_was_dated_before(node: Node) -> None:
+def test_a_request_id_survives_a_rewind_and_a_command_from_before_it_is_refused(node: Node) -> None:
     first = node.create(key="k")
     node.rewind(HOUR_MS)
     assert node.create(key="k") == first
@@ -309,7 +309,7 @@ def test_a_request_is_known_across_a_rewind_and_refused_if_it_was_dated_before(n
     assert isinstance(result.error, ClockUnsure)
 
 
-def test_level_1_never_goes_back(tmp_path: Path) -> None:
+def test_level_1_never_rewinds_the_clock(tmp_path: Path) -> None:
     node = Node(tmp_path / "state", level=1)
     node.rewind(HOUR_MS)
     assert (node.machine.now_ms, node.machine.rewind.epoch) == (START_MS, 0)

@@ -44,7 +44,7 @@ def test_extending_the_same_table_twice_does_it_once(node: Node) -> None:
     assert node.dump() == before
 
 
-def test_an_unknown_schedule_an_interval_and_no_ticks_are_void(node: Node) -> None:
+def test_extending_an_unknown_schedule_or_an_interval_or_with_no_ticks_is_ignored(node: Node) -> None:
     node.create(every_ms=1_000)
     before = node.dump()
     assert node.do(extend(0, 1)) == Done()
@@ -92,7 +92,7 @@ def test_stamped_jobs_keep_their_jitter(node: Node) -> None:
     assert len({keys.due_ms_of(key) for key, _ in node.table("due")}) > 1
 
 
-def test_ticks_that_are_not_new_enough_leave_a_job_starved(node: Node) -> None:
+def test_ticks_that_are_not_new_enough_leave_a_job_awaiting_ticks(node: Node) -> None:
     node.create(ticks_ms=minutely(1))
     node.now_ms = minute(5)
     (job,) = node.create(ticks_ms=minutely(1, first=6))
@@ -105,7 +105,7 @@ def test_ticks_that_are_not_new_enough_leave_a_job_starved(node: Node) -> None:
 
 
 @on_usual_path
-def test_many_starved_jobs_are_stamped_in_steps(node: Node) -> None:
+def test_many_jobs_awaiting_ticks_are_stamped_in_steps(node: Node) -> None:
     count = STAMP_AT_ONCE * 2 + 100
     node.create(count, ticks_ms=minutely(1), overlap=ALLOW)
     node.now_ms = minute(1)
@@ -123,7 +123,7 @@ def test_many_starved_jobs_are_stamped_in_steps(node: Node) -> None:
     assert {node.job(job).scheduled_for_ms for job in range(1, count + 1)} == {minute(2)}
 
 
-def test_a_starved_job_that_is_cancelled_is_not_stamped(node: Node) -> None:
+def test_a_job_cancelled_while_awaiting_ticks_is_not_stamped(node: Node) -> None:
     (job,) = node.create(ticks_ms=minutely(1))
     node.create(ticks_ms=minutely(1))
     session = node.open_session(ttl_ms=1_000_000)
@@ -156,7 +156,7 @@ def test_a_rare_schedule_asks_while_one_tick_is_left(node: Node) -> None:
     assert len(node.machine.schedules_to_extend(minute(2 * day))) == 1
 
 
-def test_asking_twice_gives_the_same_answer(node: Node) -> None:
+def test_listing_the_schedules_to_extend_twice_gives_the_same_result(node: Node) -> None:
     node.create(ticks_ms=minutely(2))
     node.create(ticks_ms=minutely(3), expression="*/2 * * * *")
     node.do(extend(2, 3))
@@ -174,7 +174,7 @@ def test_intervals_and_schedules_that_nothing_uses_need_no_ticks(node: Node) -> 
     assert len(node.machine.schedules_to_extend(minute(1_000))) == 1
 
 
-def test_needs_are_known_after_a_restart(node: Node) -> None:
+def test_the_schedules_to_extend_are_known_after_a_restart(node: Node) -> None:
     node.create(ticks_ms=minutely(2))
     (job,) = node.create(ticks_ms=minutely(3), expression="*/2 * * * *")
     node.do(command_pb2.CancelJob(job=job))
@@ -206,7 +206,7 @@ def test_ticks_that_a_late_job_still_needs_are_kept(node: Node) -> None:
 
 
 @on_usual_path
-def test_ticks_that_starved_jobs_still_need_are_kept(node: Node) -> None:
+def test_ticks_are_kept_while_jobs_are_awaiting_ticks(node: Node) -> None:
     node.create(STAMP_AT_ONCE + 1, ticks_ms=minutely(1), overlap=ALLOW)
     node.now_ms = minute(1)
     node.fire(limit=5_000)
@@ -231,12 +231,12 @@ def test_the_last_tick_always_stays(node: Node) -> None:
 
 
 @pytest.mark.parametrize("ticks_ms", [[5, 5], [6, 5], [-1], [1 << 60], [minute(2)]])
-def test_ticks_that_do_not_ascend_from_there_are_refused(node: Node, ticks_ms: list[int]) -> None:
+def test_ticks_that_do_not_ascend_from_the_last_one_are_refused(node: Node, ticks_ms: list[int]) -> None:
     node.create(ticks_ms=minutely(2))
     node.refused(InvalidField, command_pb2.ExtendTicks(schedule=1, after_ms=minute(2), ticks_ms=ticks_ms))
 
 
-def test_a_one_off_of_long_ago_is_no_obstacle_to_more_ticks(node: Node) -> None:
+def test_a_one_off_due_at_the_epoch_does_not_prevent_an_extension(node: Node) -> None:
     """Whoever sets a time to nothing at all means the epoch."""
     node.create(1, ticks_ms=minutely(2))
     node.create(1, due_ms=0)
@@ -244,7 +244,7 @@ def test_a_one_off_of_long_ago_is_no_obstacle_to_more_ticks(node: Node) -> None:
     assert ticks(node) == [1, 2, 3]
 
 
-def test_ticks_for_a_schedule_that_nothing_uses_any_more_are_void(node: Node, tmp_path: Path) -> None:
+def test_ticks_for_a_schedule_that_has_become_unused_are_ignored(node: Node, tmp_path: Path) -> None:
     """They were evaluated while it was in use. A node that has started since knows as much of it as the others."""
     (job,) = node.create(1, ticks_ms=minutely(2))
     node.do(command_pb2.CancelJob(job=job))

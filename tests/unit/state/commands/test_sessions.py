@@ -36,7 +36,7 @@ def test_a_session_that_is_not_renewed_ends_and_its_executions_are_ready_again(n
 
 
 @pytest.mark.parametrize("level", [1, 2])
-def test_a_session_stays_marked_as_draining_from_level_2_on(tmp_path: Path, level: int) -> None:
+def test_a_session_stays_flagged_as_draining_from_level_2_on(tmp_path: Path, level: int) -> None:
     node = Node(tmp_path, level=level)
     session = node.open_session()
     node.do(command_pb2.Renew(sessions=[command_pb2.RenewSession(session=session, draining=True)]))
@@ -55,7 +55,7 @@ def test_a_lost_lease_does_not_use_up_an_attempt(node: Node) -> None:
     assert list(again.attempts) == [1]
 
 
-def test_a_renewed_session_lasts_its_time_from_then_on(node: Node) -> None:
+def test_a_renewed_session_lasts_one_ttl_from_the_renewal(node: Node) -> None:
     session = node.open_session()
     node.advance(7_000)
     assert node.renew(session) == Renewed([])
@@ -65,7 +65,7 @@ def test_a_renewed_session_lasts_its_time_from_then_on(node: Node) -> None:
     assert session in node.machine.sessions
 
 
-def test_renewing_what_is_over_or_was_never_there_says_so(node: Node) -> None:
+def test_renewing_an_ended_or_unknown_session_reports_it_as_lost(node: Node) -> None:
     session = node.open_session()
     node.do(command_pb2.CloseSession(session=session))
     assert node.renew(session) == Renewed([session])
@@ -96,7 +96,7 @@ def test_no_session_ends_before_a_new_leaders_grace_is_over(node: Node) -> None:
     assert session not in node.machine.sessions
 
 
-def test_the_floor_survives_a_restart_and_never_sinks(node: Node) -> None:
+def test_the_grace_period_survives_a_restart_and_never_shrinks(node: Node) -> None:
     session = node.open_session()
     node.do(command_pb2.LeaderStarted(session_grace_ms=60_000))
     node.do(command_pb2.LeaderStarted(session_grace_ms=1_000))
@@ -108,7 +108,7 @@ def test_the_floor_survives_a_restart_and_never_sinks(node: Node) -> None:
     assert session in node.machine.sessions
 
 
-def test_a_lease_that_is_not_listed_long_after_it_was_granted_is_given_back(node: Node) -> None:
+def test_an_old_lease_that_a_heartbeat_does_not_list_is_revoked(node: Node) -> None:
     session = node.open_session()
     lost, held = node.run(session, 2), node.run(session, 1)
     node.advance(5_001)
@@ -118,7 +118,7 @@ def test_a_lease_that_is_not_listed_long_after_it_was_granted_is_given_back(node
     assert node.ack(lost.token, [1]) == [1]
 
 
-def test_a_lease_that_was_granted_just_now_may_still_be_on_its_way(node: Node) -> None:
+def test_a_recent_lease_that_a_heartbeat_does_not_list_is_kept(node: Node) -> None:
     session = node.open_session()
     leased = node.run(session)
     node.advance(5_000)
@@ -140,7 +140,7 @@ def test_too_many_lost_leases_end_in_the_dead_letters(node: Node) -> None:
     assert node.machine.ready_by_queue == {"default": 0}
 
 
-def test_a_tick_ends_at_most_as_many_as_it_may(node: Node) -> None:
+def test_a_tick_expires_at_most_its_limit_of_sessions(node: Node) -> None:
     for _ in range(5):
         node.open_session()
     node.advance(20_000)
@@ -184,7 +184,7 @@ def test_a_malformed_session_command_is_refused_whole(node: Node, command: objec
     node.refused(InvalidField, command)
 
 
-def test_a_renewal_of_many_sessions_answers_for_each(node: Node) -> None:
+def test_a_renewal_of_many_sessions_reports_on_each(node: Node) -> None:
     sessions = [node.open_session() for _ in range(3)]
     node.do(command_pb2.CloseSession(session=sessions[1]))
     node.advance(1_000)
@@ -194,7 +194,7 @@ def test_a_renewal_of_many_sessions_answers_for_each(node: Node) -> None:
     assert node.do(command) == Renewed([sessions[1]])
 
 
-def test_a_heartbeat_that_was_held_up_renews_but_takes_nothing_back(node: Node) -> None:
+def test_an_out_of_order_heartbeat_renews_but_revokes_nothing(node: Node) -> None:
     session = node.open_session()
     leased = node.run(session, 1)
     node.advance(6_000)

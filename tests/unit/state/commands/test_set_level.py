@@ -39,7 +39,7 @@ def test_the_rise_to_level_3_begins_no_migration_of_level_2_again(first: Node) -
         assert first.table(table) == before[table]
 
 
-def test_the_level_outlives_a_restart_and_travels_with_a_copy(first: Node, tmp_path: Path) -> None:
+def test_the_level_survives_a_restart_and_is_part_of_a_snapshot(first: Node, tmp_path: Path) -> None:
     first.do(SetLevel(level=2, release="0.2.0"))
     first.machine.commit()
     first.reopen()

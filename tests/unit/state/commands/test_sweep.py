@@ -99,7 +99,7 @@ def test_a_name_works_again_after_its_removal(node: Node) -> None:
     assert node.machine.counters.queues == 2
 
 
-def test_rows_left_at_level_1_go_once_the_level_has_risen(tmp_path: Path) -> None:
+def test_garbage_from_level_1_is_removed_at_level_2(tmp_path: Path) -> None:
     node = Node(tmp_path, level=1)
     node.create(ticks_ms=minutely(3, first=10))
     in_use = interned(node)
@@ -123,7 +123,7 @@ def test_creating_and_running_jobs_asks_for_no_sweep(node: Node) -> None:
     assert not interned(node)
 
 
-def test_a_limit_keeps_its_name(node: Node) -> None:
+def test_a_name_that_a_limit_uses_is_not_removed(node: Node) -> None:
     node.do(command_pb2.PutLimit(scope=limit_pb2.LIMIT_SCOPE_QUEUE, name=QUEUE, concurrency=1))
     delete(node, *node.create())
     sweep(node)
@@ -142,12 +142,12 @@ def test_a_step_writes_no_more_rows_than_its_limit_allows(node: Node) -> None:
     assert not interned(node)
 
 
-def test_the_search_ends_once_everything_is_found_in_use(node: Node) -> None:
+def test_marking_ends_once_every_row_is_found_in_use(node: Node) -> None:
     delete(node, node.create(2_000)[0])
     assert [step(node, 100).done for _ in range(2)] == [False, True]
 
 
-def test_a_sweep_ends_though_jobs_come_faster_than_it_looks(node: Node) -> None:
+def test_a_sweep_ends_even_if_jobs_are_created_faster_than_it_scans(node: Node) -> None:
     delete(node, *node.create(handler="gone"))
     for _ in range(30):
         node.create(30)
@@ -229,7 +229,9 @@ def replay_of_the_last_user(node: Node) -> Meanwhile:
         replay_of_the_last_user,
     ],
 )
-def test_a_new_user_keeps_its_rows_at_any_step(tmp_path: Path, prepare: Callable[[Node], Meanwhile]) -> None:
+def test_a_row_that_gains_a_reference_during_any_step_is_kept(
+    tmp_path: Path, prepare: Callable[[Node], Meanwhile]
+) -> None:
     for steps in itertools.count(1):
         node = Node(tmp_path / str(steps))
         delete(node, *node.create(handler="unused"))

@@ -28,7 +28,7 @@ def trigger(job: int, **fields: object) -> command_pb2.TriggerJob:
     return command_pb2.TriggerJob(job=job, **fields)
 
 
-def test_it_runs_now_and_the_schedule_goes_on(node: Node) -> None:
+def test_a_trigger_runs_now_and_the_schedule_continues(node: Node) -> None:
     (job,) = node.create(ticks_ms=minutely(5))
     node.advance(1_234)
     assert node.do(trigger(job)) == Triggered(1, START_MS + 1_234, skipped=False)
@@ -72,7 +72,7 @@ def test_a_paused_job_a_finished_one_off_and_one_that_waits_can_be_triggered(nod
     node.check()
 
 
-def test_a_trigger_that_outlives_the_only_run_of_a_one_off_keeps_others_from_starting(node: Node) -> None:
+def test_a_trigger_that_outlasts_the_run_of_a_one_off_still_counts_as_an_overlap(node: Node) -> None:
     jobs = node.create(3, due_ms=START_MS + MINUTE_MS)
     session = node.open_session(ttl_ms=10 * MINUTE_MS)
     node.do(trigger(jobs[1]))
@@ -95,7 +95,7 @@ def test_a_cancelled_job_cannot_be_triggered(node: Node) -> None:
     node.refused(InvalidField, trigger(job, payload=bytes(256 * 1024 + 1)))
 
 
-def test_on_a_running_skip_job_it_is_recorded_as_skipped(node: Node) -> None:
+def test_a_trigger_of_a_running_job_with_the_skip_policy_is_recorded_as_skipped(node: Node) -> None:
     session = node.open_session()
     (job,) = node.create(every_ms=MINUTE_MS)
     node.fire()
@@ -107,7 +107,7 @@ def test_on_a_running_skip_job_it_is_recorded_as_skipped(node: Node) -> None:
     node.check()
 
 
-def test_it_is_refused_instead_if_the_caller_asks_for_that(node: Node) -> None:
+def test_an_overlapping_trigger_is_refused_if_the_caller_asks_for_that(node: Node) -> None:
     (job,) = node.create(every_ms=MINUTE_MS)
     node.fire()
     node.refused(OverlapRefused, trigger(job, refuse_overlap=True))
@@ -117,7 +117,7 @@ def test_it_is_refused_instead_if_the_caller_asks_for_that(node: Node) -> None:
     node.check()
 
 
-def test_it_waits_in_the_overlap_queue_with_its_payload(node: Node) -> None:
+def test_a_trigger_waits_in_the_overlap_queue_with_its_payload(node: Node) -> None:
     session = node.open_session()
     (job,) = node.create(every_ms=MINUTE_MS, overlap=QUEUE, overlap_limit=5, payloads=[b"job's"])
     node.fire()
@@ -131,7 +131,7 @@ def test_it_waits_in_the_overlap_queue_with_its_payload(node: Node) -> None:
     node.check()
 
 
-def test_it_replaces_what_runs(node: Node) -> None:
+def test_a_trigger_replaces_the_running_execution_under_the_replace_policy(node: Node) -> None:
     session = node.open_session()
     (job,) = node.create(every_ms=MINUTE_MS, overlap=REPLACE)
     node.fire()
@@ -158,7 +158,7 @@ def test_a_payload_is_for_that_execution_only(node: Node) -> None:
     }
 
 
-def test_a_replay_has_the_payload_of_what_it_replays(node: Node) -> None:
+def test_a_replay_keeps_the_payload_of_the_trigger(node: Node) -> None:
     session = node.open_session()
     (job,) = node.create(due_ms=START_MS + MINUTE_MS, payloads=[b"job's"])
     node.do(trigger(job, payload=b"own"))
@@ -183,7 +183,7 @@ def test_the_same_key_starts_one_execution(node: Node) -> None:
 
 
 @pytest.mark.parametrize("policy", [SKIP, ALLOW, QUEUE, REPLACE])
-def test_ignoring_the_policy_runs_it_beside_what_runs(node: Node, policy: int) -> None:
+def test_a_trigger_that_ignores_the_overlap_policy_runs_concurrently(node: Node, policy: int) -> None:
     session = node.open_session()
     (job,) = node.create(every_ms=MINUTE_MS, overlap=policy, overlap_limit=1)
     node.fire()

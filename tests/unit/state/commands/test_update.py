@@ -24,7 +24,7 @@ def hourly(count: int, first: int = 1) -> list[int]:
     return [START_MS + HOUR_MS * number + HOUR_MS // 2 for number in range(first - 1, first - 1 + count)]
 
 
-def test_settings_change_and_the_tick_that_it_waits_for_does_not(node: Node) -> None:
+def test_an_update_of_settings_keeps_the_next_tick(node: Node) -> None:
     (job,) = node.create(ticks_ms=minutely(5), payloads=[b"p"], names=["n"])
     before = node.table("due")
     assert node.do(update(node, job, priority=7, labels={"a": "b"})) == JobChanged(job)
@@ -35,7 +35,7 @@ def test_settings_change_and_the_tick_that_it_waits_for_does_not(node: Node) -> 
     node.check()
 
 
-def test_what_was_read_before_another_change_is_refused(node: Node) -> None:
+def test_an_update_with_a_stale_etag_is_refused(node: Node) -> None:
     (job,) = node.create(ticks_ms=minutely(5))
     first, second = update(node, job, priority=1), update(node, job, priority=2)
     node.do(first)
@@ -44,7 +44,7 @@ def test_what_was_read_before_another_change_is_refused(node: Node) -> None:
     node.refused(JobNotFound, command_pb2.UpdateJob(job=9))
 
 
-def test_what_cannot_be_changed_is_refused(node: Node) -> None:
+def test_a_change_of_an_immutable_setting_is_refused(node: Node) -> None:
     (job, other) = node.create(2, due_ms=START_MS, names=["a", "b"])
     node.refused(InvalidField, update(node, job, namespace="other"))
     node.refused(InvalidField, update(node, job, priority=77))
@@ -62,7 +62,7 @@ def test_an_update_of_nothing_changes_nothing(node: Node) -> None:
     assert node.dump() == before
 
 
-def test_a_name_moves(node: Node) -> None:
+def test_a_job_can_be_renamed(node: Node) -> None:
     (job, other) = node.create(2, due_ms=START_MS + 1, names=["a", "b"])
     node.do(update(node, job, name="c"))
     node.do(update(node, other, name="a"))
@@ -116,7 +116,7 @@ def test_before_a_tick_has_come_the_new_schedule_takes_its_place(node: Node) -> 
 
 
 @pytest.mark.parametrize("jitter_ms", [0, HOUR_MS])
-def test_a_tick_that_has_come_fires_and_then_the_new_schedule(node: Node, jitter_ms: int) -> None:
+def test_a_due_tick_fires_before_the_new_schedule_takes_effect(node: Node, jitter_ms: int) -> None:
     (job,) = node.create(ticks_ms=hourly(5), jitter_ms=jitter_ms)
     node.now_ms = hourly(1)[0] + 1
     changed = update(
@@ -132,7 +132,7 @@ def test_a_tick_that_has_come_fires_and_then_the_new_schedule(node: Node, jitter
     node.refused(EtagMismatch, changed)
 
 
-def test_of_what_was_missed_the_catch_up_policy_decides_as_it_was(node: Node) -> None:
+def test_the_old_catch_up_policy_decides_about_missed_ticks(node: Node) -> None:
     (job,) = node.create(ticks_ms=hourly(9))
     node.now_ms = hourly(4)[-1] + 1
     node.do(update(node, job, reschedule=True, every_ms=HOUR_MS, due_ms=node.now_ms + 7, catch_up=ALL))
@@ -153,7 +153,7 @@ def test_each_of_many_missed_ticks_runs_or_is_recorded(node: Node, monkeypatch: 
     node.check()
 
 
-def test_what_a_paused_job_missed_is_recorded_and_it_stays_paused(node: Node) -> None:
+def test_a_paused_job_records_its_missed_ticks_and_stays_paused(node: Node) -> None:
     (job,) = node.create(ticks_ms=hourly(20))
     node.do(command_pb2.PauseJob(job=job))
     node.now_ms = hourly(3)[-1] + 1
@@ -166,7 +166,7 @@ def test_what_a_paused_job_missed_is_recorded_and_it_stays_paused(node: Node) ->
     node.check()
 
 
-def test_kinds_of_schedules_give_way_to_each_other(node: Node) -> None:
+def test_a_job_can_switch_between_kinds_of_schedule(node: Node) -> None:
     (job,) = node.create(ticks_ms=hourly(5))
     for settings in (
         {"due_ms": START_MS + HOUR_MS},
@@ -192,7 +192,7 @@ def test_kinds_of_schedules_give_way_to_each_other(node: Node) -> None:
         ({"ticks_ms": minutely(5)}, {"due_ms": START_MS + HOUR_MS}),
     ],
 )
-def test_a_job_that_others_depend_on_goes_on_to_run_once_or_again(
+def test_a_job_with_downstreams_cannot_switch_between_one_off_and_recurring(
     node: Node, before: dict[str, Any], after: dict[str, Any]
 ) -> None:
     """They count its runs as it was when they were created."""
@@ -207,7 +207,7 @@ def test_a_job_that_others_depend_on_goes_on_to_run_once_or_again(
     assert node.do(update(node, job, reschedule=True, **after)) == JobChanged(job)
 
 
-def test_an_interval_never_begins_with_a_tick_that_is_over(node: Node) -> None:
+def test_an_interval_never_begins_with_a_past_tick(node: Node) -> None:
     (job,) = node.create(every_ms=MINUTE_MS, due_ms=START_MS)
     node.fire()
     node.do(update(node, job, reschedule=True, every_ms=HOUR_MS, due_ms=START_MS))
@@ -229,7 +229,7 @@ def test_a_job_without_known_ticks_waits_for_those_of_its_new_schedule(node: Nod
     node.check()
 
 
-def test_what_is_under_way_keeps_its_payload(node: Node) -> None:
+def test_unfinished_executions_keep_the_old_payload(node: Node) -> None:
     session = node.open_session()
     (job,) = node.create(ticks_ms=minutely(9), payloads=[b"old"], overlap=ALLOW)
     node.now_ms = START_MS + MINUTE_MS
@@ -250,7 +250,9 @@ def test_what_is_under_way_keeps_its_payload(node: Node) -> None:
     node.check()
 
 
-def test_too_many_payloads_are_not_kept(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_payload_change_is_refused_with_too_many_unfinished_executions(
+    node: Node, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(updating, "KEEP_PAYLOADS", 1)
     (job,) = node.create(every_ms=MINUTE_MS, payloads=[b"old"], overlap=ALLOW, catch_up=ALL)
     node.advance(2 * MINUTE_MS)
@@ -260,7 +262,7 @@ def test_too_many_payloads_are_not_kept(node: Node, monkeypatch: pytest.MonkeyPa
     node.want(JobChanged, update(node, job, priority=1))
 
 
-def test_a_new_overlap_policy_counts_what_runs_already(node: Node) -> None:
+def test_a_new_overlap_policy_counts_running_executions(node: Node) -> None:
     session = node.open_session()
     (job,) = node.create(every_ms=MINUTE_MS, overlap=ALLOW)
     node.fire()
@@ -293,7 +295,7 @@ def test_a_one_off_that_has_not_fired_is_rescheduled(node: Node) -> None:
 
 
 @pytest.mark.parametrize("jitter_ms", [0, 20_000])
-def test_a_job_that_catches_up_at_a_pace_may_be_told_not_to(node: Node, jitter_ms: int) -> None:
+def test_a_paced_catch_up_can_be_turned_off(node: Node, jitter_ms: int) -> None:
     paced = {"catch_up": ALL, "catch_up_interval_ms": 4_000, "overlap": ALLOW}
     (job,) = node.create(every_ms=MINUTE_MS, due_ms=START_MS, **paced)
     node.advance(5 * MINUTE_MS + 30_000)
@@ -334,7 +336,7 @@ def test_a_tick_that_its_jitter_delays_is_not_too_late_when_the_interval_changes
         assert node.skipped(job) == []
 
 
-def test_what_an_earlier_schedule_skipped_stays_a_range_of_its_own(node: Node) -> None:
+def test_skipped_ranges_of_the_old_and_the_new_schedule_are_not_merged(node: Node) -> None:
     never_late = {"catch_up": job_pb2.CATCH_UP_POLICY_NONE, "overlap": ALLOW}
     (job,) = node.create(every_ms=5_000, due_ms=START_MS, **never_late)
     node.advance(12_000)
@@ -349,7 +351,7 @@ def test_what_an_earlier_schedule_skipped_stays_a_range_of_its_own(node: Node) -
     assert node.skipped(job) == [*before, (first_ms, first_ms, 1, execution_pb2.SKIP_REASON_CATCH_UP)]
 
 
-def test_that_holds_though_the_new_schedule_has_that_tick_too(node: Node) -> None:
+def test_skipped_ranges_are_not_merged_even_if_the_new_schedule_continues_the_old_range(node: Node) -> None:
     never_late = {"catch_up": job_pb2.CATCH_UP_POLICY_NONE, "overlap": ALLOW}
     (job,) = node.create(every_ms=5_000, due_ms=START_MS, **never_late)
     node.advance(11_000)
@@ -366,12 +368,12 @@ def test_that_holds_though_the_new_schedule_has_that_tick_too(node: Node) -> Non
 
 
 @pytest.mark.parametrize("paused_for_hours", [0, 1, 3])
-def test_a_paused_job_that_is_to_catch_up_after_all_accounts_for_every_tick(node: Node, paused_for_hours: int) -> None:
+def test_a_paused_job_that_switches_to_catch_up_accounts_for_every_tick(node: Node, paused_for_hours: int) -> None:
     ticks_ms = [START_MS + number * MINUTE_MS for number in range(1, 400)]
     (job,) = node.create(ticks_ms=ticks_ms[:8], catch_up=job_pb2.CATCH_UP_POLICY_LATEST, overlap=ALLOW)
     node.want(JobChanged, command_pb2.PauseJob(job=job))
 
-    def go_on(minutes: int) -> None:
+    def run_for(minutes: int) -> None:
         for _ in range(0, minutes, 10):
             node.advance(10 * MINUTE_MS)
             for need in node.machine.schedules_to_extend(node.now_ms):
@@ -379,9 +381,9 @@ def test_a_paused_job_that_is_to_catch_up_after_all_accounts_for_every_tick(node
                 node.do(command_pb2.ExtendTicks(schedule=1, after_ms=need.last_tick_ms, ticks_ms=coming))
             node.tick()
 
-    go_on(paused_for_hours * 60)
+    run_for(paused_for_hours * 60)
     node.want(JobChanged, update(node, job, catch_up=ALL, overlap=ALLOW))
-    go_on(100)
+    run_for(100)
     node.want(JobChanged, command_pb2.ResumeJob(job=job))
     while node.fire().more:
         pass
@@ -391,7 +393,7 @@ def test_a_paused_job_that_is_to_catch_up_after_all_accounts_for_every_tick(node
     assert bool(skipped) == (paused_for_hours > 1), "the table forgets what nobody has to catch up with"
 
 
-def test_settings_of_a_job_that_is_through_or_on_time_leave_no_note_to_keep_old_ticks(node: Node) -> None:
+def test_updating_a_completed_or_punctual_job_does_not_retain_old_ticks(node: Node) -> None:
     (over,) = node.create(ticks_ms=minutely(10), catch_up=ALL, max_runs=1)
     node.create(ticks_ms=minutely(10), catch_up=ALL)
     node.now_ms = START_MS + MINUTE_MS

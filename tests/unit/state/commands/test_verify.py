@@ -15,7 +15,7 @@ def test_a_verification_is_as_of_its_entry_and_writes_only_its_time(node: Node) 
     assert node.dump() == before
 
 
-def test_every_node_learns_of_it_and_only_of_it(node: Node) -> None:
+def test_every_node_gets_the_verify_effect_for_that_entry_only(node: Node) -> None:
     def effects(*operations: object) -> bool:
         commands = [wrapped(operation).SerializeToString() for operation in operations]
         return node.apply(command_pb2.Entry(now_ms=node.now_ms, commands=commands).SerializeToString()).verify

@@ -78,7 +78,9 @@ def test_a_name_belongs_to_its_namespace(state: Rows) -> None:
         (ExecutionState.CANCELLED, job_pb2.JOB_STATE_CANCELLED),
     ],
 )
-def test_a_fired_one_off_is_what_became_of_its_execution(state: Rows, status: ExecutionState, expected: int) -> None:
+def test_the_state_of_a_fired_one_off_follows_from_its_execution(
+    state: Rows, status: ExecutionState, expected: int
+) -> None:
     profile = state.add_profile()
     execution = state.add_execution(1, profile, status=status)
     job = state.add_job(profile, state=rows.JOB_FIRED, last_execution=execution)
@@ -93,13 +95,13 @@ def test_a_fired_one_off_is_what_became_of_its_execution(state: Rows, status: Ex
         (rows.JOB_CANCELLED, job_pb2.JOB_STATE_CANCELLED),
     ],
 )
-def test_other_jobs_are_what_their_row_says_whatever_their_execution(state: Rows, stored: int, expected: int) -> None:
+def test_the_state_of_other_jobs_follows_from_their_row_alone(state: Rows, stored: int, expected: int) -> None:
     profile = state.add_profile()
     execution = state.add_execution(1, profile, status=ExecutionState.DEAD_LETTER)
     assert job_state(state, state.add_job(profile, state=stored, last_execution=execution)) == expected
 
 
-def test_a_row_that_refers_to_nothing_is_damage_not_an_empty_answer(state: Rows) -> None:
+def test_a_dangling_reference_is_reported_as_corruption(state: Rows) -> None:
     job = state.add_job(state.add_profile(), state=rows.JOB_FIRED, last_execution=77)
     with state.store.read() as view, pytest.raises(StoreCorrupt):
         get_job(view, job)
@@ -147,13 +149,13 @@ def test_a_name_that_no_job_ever_had_is_an_error(state: Rows, wanted: JobFilter,
     assert caught.value.field == field
 
 
-def test_the_names_that_every_cluster_has_are_known_before_any_job(state: Rows) -> None:
+def test_the_default_names_are_known_before_any_job_exists(state: Rows) -> None:
     with state.store.read() as view:
         wanted = resolved_job_filter(view, JobFilter(namespace="default", queue="default"))
     assert ids(state, wanted) == []
 
 
-def test_a_page_ends_after_so_many_rows_even_without_a_match(state: Rows) -> None:
+def test_a_page_ends_after_a_bounded_number_of_rows_even_without_a_match(state: Rows) -> None:
     common, rare = state.add_profile(handler="common"), state.add_profile(handler="rare")
     for _ in range(50):
         state.add_job(common)

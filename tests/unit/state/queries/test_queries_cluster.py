@@ -51,7 +51,7 @@ def test_queues_are_those_that_jobs_used(state: Rows) -> None:
         assert queue_names(view, 1) == ["default"]
 
 
-def test_workers_are_the_open_sessions_with_what_they_hold(state: Rows) -> None:
+def test_workers_are_the_open_sessions_with_their_lease_counts(state: Rows) -> None:
     state.add_session(1, worker="gone", queues=("default",), open=False)
     state.add_session(2, worker="busy", queues=("default", "mail"))
     state.add_session(3, worker="idle", queues=("mail",))

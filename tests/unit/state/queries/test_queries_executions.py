@@ -112,7 +112,7 @@ def dead_letters(
         return page_of(search.dead_letters(view, ExecutionFilter(namespace=namespace), after or (0, 0)), limit)
 
 
-def test_dead_letters_come_in_the_order_of_their_death(state: Rows) -> None:
+def test_dead_letters_come_in_order_of_failure_time(state: Rows) -> None:
     profile = state.add_profile(handler="mail.send")
     job = state.add_job(profile, name="newsletter")
     executions = [
@@ -128,7 +128,7 @@ def test_dead_letters_come_in_the_order_of_their_death(state: Rows) -> None:
     assert record.row.error == "no such host"
 
 
-def test_pages_of_dead_letters_go_on_after_the_last_even_if_it_was_replayed(state: Rows) -> None:
+def test_pages_of_dead_letters_continue_after_the_last_even_if_it_was_replayed(state: Rows) -> None:
     profile = state.add_profile()
     job = state.add_job(profile)
     executions = [state.add_execution(job, profile, status=ExecutionState.DEAD_LETTER) for _ in range(5)]

@@ -41,7 +41,7 @@ def listed(
     return found
 
 
-def told(record: OccurrenceRecord) -> tuple[int, object]:
+def summary(record: OccurrenceRecord) -> tuple[int, object]:
     """Minute, and what happened."""
     at = (record.scheduled_for_ms - START_MS) // MINUTE_MS
     if record.execution is not None:
@@ -84,38 +84,38 @@ def test_executions_and_skips_are_merged_by_time_whatever_the_page_size(node: No
     job = busy_history(node)
     node.create(5)
     node.fire()
-    assert list(map(told, listed(node, job, limit=limit))) == HISTORY
+    assert list(map(summary, listed(node, job, limit=limit))) == HISTORY
 
 
 @pytest.mark.parametrize("limit", [1, 2, 100])
 def test_a_time_range_begins_at_its_start_and_ends_before_its_end(node: Node, limit: int) -> None:
     job = busy_history(node)
     found = listed(node, job, start_ms=minute(3), end_ms=minute(6), limit=limit)
-    assert list(map(told, found)) == [(4, (CATCH_UP, 2)), (3, 2)]
+    assert list(map(summary, found)) == [(4, (CATCH_UP, 2)), (3, 2)]
     found = listed(node, job, start_ms=minute(2), end_ms=minute(3), limit=limit)
-    assert list(map(told, found)) == [(1, (OVERLAP, 2))], "a range that reaches into it"
+    assert list(map(summary, found)) == [(1, (OVERLAP, 2))], "a range that reaches into it"
     assert listed(node, job, start_ms=minute(7), limit=limit) == []
 
 
 @pytest.mark.parametrize("limit", [1, 2, 100])
-def test_what_was_started_beside_the_schedule_stands_at_its_own_time(node: Node, limit: int) -> None:
+def test_a_run_outside_the_schedule_is_listed_at_its_own_time(node: Node, limit: int) -> None:
     job = busy_history(node)
     backfill = start(node, job, minute(-5), BACKFILL, ignore_overlap=True)
     again = start(node, job, minute(3), execution_pb2.EXECUTION_CAUSE_REPLAY, ignore_overlap=True)
     trigger = start(node, job, minute(6) + 20_000, TRIGGER, ignore_overlap=True)
     expected = [(6, trigger), *HISTORY, (-5, backfill)]
     expected[expected.index((3, 2))] = (3, again)
-    assert list(map(told, listed(node, job, limit=limit))) == expected
+    assert list(map(summary, listed(node, job, limit=limit))) == expected
 
 
 @pytest.mark.parametrize("limit", [1, 2, 100])
 def test_a_skipped_range_hides_no_backfill_of_its_first_tick(node: Node, limit: int) -> None:
     job = busy_history(node)
     backfill = start(node, job, minute(4), BACKFILL, ignore_overlap=True)
-    assert list(map(told, listed(node, job, limit=limit))) == [*HISTORY[:2], (4, backfill), *HISTORY[2:]]
+    assert list(map(summary, listed(node, job, limit=limit))) == [*HISTORY[:2], (4, backfill), *HISTORY[2:]]
 
 
-def test_a_page_goes_on_where_the_one_before_it_ended(node: Node) -> None:
+def test_a_page_continues_where_the_previous_one_ended(node: Node) -> None:
     job = busy_history(node)
     node.machine.commit()
     with node.store.read() as view:
@@ -124,28 +124,28 @@ def test_a_page_goes_on_where_the_one_before_it_ended(node: Node) -> None:
     assert page.next == OccurrencePosition(minute(3), 1), "not with the executions that were told"
 
 
-def test_what_waits_in_the_overlap_queue_is_queued(node: Node) -> None:
+def test_an_occurrence_in_the_overlap_queue_is_listed_as_queued(node: Node) -> None:
     (job,) = node.create(every_ms=MINUTE_MS, due_ms=START_MS, overlap=job_pb2.OVERLAP_POLICY_QUEUE)
     for number in range(3):
         node.now_ms = minute(number)
         node.fire()
     for limit in (1, 100):
-        assert list(map(told, listed(node, job, limit=limit))) == [(2, "queued"), (1, "queued"), (0, 1)]
+        assert list(map(summary, listed(node, job, limit=limit))) == [(2, "queued"), (1, "queued"), (0, 1)]
 
 
-def test_a_missed_start_deadline_is_told_once_and_a_backfill_of_it_instead(node: Node) -> None:
+def test_a_missed_start_deadline_is_listed_once_and_its_backfill_replaces_it(node: Node) -> None:
     (job,) = node.create(every_ms=MINUTE_MS, due_ms=START_MS, start_deadline_ms=10_000)
     node.fire()
     node.advance(10_000)
     node.tick()
     assert node.state_of(1) == CANCELLED
-    assert list(map(told, listed(node, job))) == [(0, (DEADLINE, 1))]
+    assert list(map(summary, listed(node, job))) == [(0, (DEADLINE, 1))]
     backfill = start(node, job, START_MS, BACKFILL)
-    assert list(map(told, listed(node, job))) == [(0, backfill)]
+    assert list(map(summary, listed(node, job))) == [(0, backfill)]
 
 
 @pytest.mark.parametrize("limit", [1, 2, 100])
-def test_missed_start_deadlines_of_neighbours_are_told_once(node: Node, limit: int) -> None:
+def test_missed_start_deadlines_of_consecutive_ticks_are_listed_once(node: Node, limit: int) -> None:
     (job,) = node.create(every_ms=MINUTE_MS, due_ms=START_MS, start_deadline_ms=10_000)
     for number in range(3):
         node.now_ms = minute(number)
@@ -157,24 +157,22 @@ def test_missed_start_deadlines_of_neighbours_are_told_once(node: Node, limit: i
     assert start(node, job, minute(1) + 20_000, TRIGGER) == 0, "the policy forbids it"
     assert [node.state_of(number) for number in (1, 2, 3)] == [CANCELLED] * 3
     expected = [(3, 4), (1, (OVERLAP, 1)), (0, (DEADLINE, 3))]
-    assert list(map(told, listed(node, job, limit=limit))) == expected
-    assert list(map(told, listed(node, job, start_ms=minute(1), end_ms=minute(3), limit=limit))) == expected[1:]
+    assert list(map(summary, listed(node, job, limit=limit))) == expected
+    assert list(map(summary, listed(node, job, start_ms=minute(1), end_ms=minute(3), limit=limit))) == expected[1:]
 
 
-def test_pages_are_bounded_by_rows_looked_at_and_still_come_to_an_end(
-    node: Node, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_pages_are_bounded_by_rows_scanned_and_still_end(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(occurrence_queries, "MAX_EXAMINED", 3)
     job = busy_history(node)
     for number in range(20):
         start(node, job, minute(-100 + number), BACKFILL, ignore_overlap=True)
-    assert list(map(told, listed(node, job)))[:5] == HISTORY
+    assert list(map(summary, listed(node, job)))[:5] == HISTORY
     old = listed(node, job, start_ms=minute(0), end_ms=minute(1))
-    assert list(map(told, old)) == [(0, 1)]
+    assert list(map(summary, old)) == [(0, 1)]
 
 
 @pytest.mark.parametrize("seed", range(5))
-def test_every_occurrence_is_told_exactly_once_in_any_history(
+def test_every_occurrence_is_listed_exactly_once_in_any_history(
     node: Node, seed: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     chance = random.Random(seed)

@@ -63,7 +63,7 @@ def test_searches_are_right_while_old_executions_are_indexed_and_removed(tmp_pat
     node.machine.close()
 
 
-def test_the_index_goes_with_the_last_execution(node: Node) -> None:
+def test_the_index_is_removed_with_the_last_execution(node: Node) -> None:
     leased = node.run(node.open_session(), 100)
     node.ack(leased.token, leased.executions)
     node.advance(HOUR_MS)
@@ -144,7 +144,9 @@ def large(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Node]:
         ({"states": [SUCCEEDED], "until": timestamp(START_MS + 1)}, [3], 350),
     ],
 )
-def test_successes_are_passed_unread(large: Node, wanted: dict[str, Any], found: list[int], most_reads: int) -> None:
+def test_successes_are_skipped_without_being_read(
+    large: Node, wanted: dict[str, Any], found: list[int], most_reads: int
+) -> None:
     view, reads = counted(large)
     assert page_of(executions.newest_first(view, ExecutionFilter(**wanted), keys.MAX_ID)) == (found, None)
     assert len(reads) <= most_reads
@@ -155,16 +157,16 @@ def test_successes_cost_one_row_of_the_index_in_a_thousand(large: Node) -> None:
 
 
 @pytest.mark.parametrize("wanted", [{"labels": {"no": "such"}}, {"name_contains": "x"}, {"queue": "other"}])
-def test_a_search_in_vain_reads_no_more_rows_than_its_cost(large: Node, wanted: dict[str, Any]) -> None:
+def test_a_search_without_matches_reads_no_more_rows_than_its_cost(large: Node, wanted: dict[str, Any]) -> None:
     view, reads = counted(large)
-    walks: list[Any] = [
+    scans: list[Any] = [
         executions.newest_first(view, ExecutionFilter(**wanted), keys.MAX_ID),
         jobs.by_id(view, JobFilter(**wanted), 0),
         jobs.by_next_run(view, JobFilter(**wanted), (0, 0)),
     ]
-    for walk in walks:
+    for scan in scans:
         reads.clear()
-        found, following = page_of(walk, max_cost=500)
+        found, following = page_of(scan, max_cost=500)
         assert (found, following is None) == ([], False)
         assert len(reads) < 600
 

@@ -26,7 +26,7 @@ def put_channel() -> alerting_pb2.PutAlertChannel:
     return alerting_pb2.PutAlertChannel(channel=alert_pb2.AlertChannel(name="ops", email="ops@example.com"))
 
 
-def story(node: Node) -> list[str]:
+def alert_events(node: Node) -> list[str]:
     """All events of alerts so far: "+7" raises an alert of job 7, and "-7" resolves it."""
     events = read_batch(node.machine.view(), 0, FeedFilter(frozenset(_SIGNS))).events
     assert all(event.alert.message and event.alert.next_step for event in events)
@@ -43,13 +43,13 @@ def new_report(node: Node) -> alerting_pb2.ReportAlerts:
     return alerting_pb2.ReportAlerts(seen_index=node.machine.applied_index, seen_term=1)
 
 
-def look(node: Node, watch: JobWatch | None = None, after_ms: int = 0) -> list[str]:
+def evaluate_alerts(node: Node, watch: JobWatch | None = None, after_ms: int = 0) -> list[str]:
     """Lets the leader's watch, or that of a new leader, do all its work."""
     node.advance(after_ms)
     watch = watch or JobWatch(node.machine)
     for _ in range(200):
         report = new_report(node)
         if not watch.step(node.now_ms, report):
-            return story(node)
+            return alert_events(node)
         node.do(report)
     raise AssertionError("the watch never rests")

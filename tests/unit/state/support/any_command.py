@@ -90,7 +90,7 @@ class AnyCommand(AnyOrder):
 
     @precondition(lambda self: self.node.machine.level > 1)
     @rule(jobs=st.lists(st.integers(0, 12), max_size=3))
-    def hold_jobs(self, jobs: list[int]) -> None:
+    def suppress_jobs(self, jobs: list[int]) -> None:
         self.node.want(Done, command_pb2.HoldJobs(jobs=jobs))
 
     @precondition(lambda self: self.node.machine.level > 2)
@@ -237,7 +237,7 @@ class AnyCommand(AnyOrder):
 
     @precondition(lambda self: self.blocks)
     @rule(data=st.data(), snooze=st.booleans(), after_ms=st.sampled_from([0, 900, 30_000]))
-    def fail_with_a_wish(self, data: st.DataObject, snooze: bool, after_ms: int) -> None:
+    def fail_with_retry_after(self, data: st.DataObject, snooze: bool, after_ms: int) -> None:
         block = data.draw(st.sampled_from(self.blocks))
         command = command_pb2.Fail()
         for execution in block.executions[:5]:
@@ -336,7 +336,7 @@ class AnyCommand(AnyOrder):
             assert sorted(passed) == list(range(first_ms, until_ms, every_ms)), job
 
     @invariant()
-    def nothing_runs_beside_another_where_it_must_not(self) -> None:
+    def overlap_policies_are_respected(self) -> None:
         unfinished: dict[int, int] = {}
         for _, value in self.node.table("executions"):
             row = rows.ExecutionRow.unpack(value)

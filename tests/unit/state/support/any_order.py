@@ -201,7 +201,7 @@ class AnyOrder(RuleBasedStateMachine):
     # --- what must hold ---
 
     @invariant()
-    def indexes_are_true(self) -> None:
+    def indexes_are_consistent(self) -> None:
         self.node.check()
 
     @invariant()
@@ -283,8 +283,8 @@ class AnyOrder(RuleBasedStateMachine):
                 break
         node.check()
         ended = {int(SUCCEEDED), int(DEAD_LETTER), int(CANCELLED)}
-        under_way = {int(PENDING), int(LEASED), int(RUNNING), int(FAILED)}
+        unfinished = {int(PENDING), int(LEASED), int(RUNNING), int(FAILED)}
         states = [value[rows.EXECUTION_STATUS] for key, value in node.table("executions")]
-        alive = [state for state in states if state in under_way]
+        alive = [state for state in states if state in unfinished]
         assert not alive, alive
         assert set(states) <= ended

@@ -35,7 +35,7 @@ from tests.unit.levels import raise_level
 from tests.unit.state.support.interned import check_interned
 from tests.unit.state.support.queue_stats import check_queue_stats
 from tests.unit.state.support.searches import check_index
-from tests.unit.state.support.stored_counts import check_census
+from tests.unit.state.support.stored_counts import check_stored_counts
 
 START_MS = 1_800_000_000_000
 MINUTE_MS = 60_000
@@ -228,9 +228,9 @@ class Node:
             )
         return list(self.want(Acknowledged, command).stale)
 
-    def renew(self, session: int, *held: int, grant_timeout_ms: int = 5_000) -> Result:
+    def renew(self, session: int, *leased: int, grant_timeout_ms: int = 5_000) -> Result:
         command = command_pb2.Renew(grant_timeout_ms=grant_timeout_ms)
-        command.sessions.add(session=session, held_tokens=id_columns.pack_ids(held))
+        command.sessions.add(session=session, held_tokens=id_columns.pack_ids(leased))
         return self.do(command)
 
     def reclaim(self, limit: int = 1_000, **defaults: int) -> Reclaimed:
@@ -313,7 +313,7 @@ class Node:
         jobs = {keys.unpack_id(key): rows.JobRow.unpack(value) for key, value in self.table("jobs")}
         executions = {keys.unpack_id(key): rows.ExecutionRow.unpack(value) for key, value in self.table("executions")}
         check_interned(self.table)
-        check_census(self.machine)
+        check_stored_counts(self.machine)
         check_index(self.machine.view())
         check_queue_stats(self.machine)
         self._check_due(jobs, executions)
@@ -368,10 +368,10 @@ class Node:
         assert waiting == {number for number, job in jobs.items() if job.state == rows.JOB_WAITING}
         assert retrying == {number for number, row in executions.items() if row.status in (FAILED, SNOOZED)}
         assert not [key for key in extras if key[8] == keys.EXTRA_PACED], "the others have caught up"
-        starved = {struct.unpack(">IQ", key)[::-1] for key, _ in self.table("starved")}
+        awaiting = {struct.unpack(">IQ", key)[::-1] for key, _ in self.table("starved")}
         # A paused job may stand there too, until its schedule has more ticks.
-        starved -= {(number, job.schedule) for number, job in jobs.items() if job.state == rows.JOB_PAUSED}
-        assert starved == {
+        awaiting -= {(number, job.schedule) for number, job in jobs.items() if job.state == rows.JOB_PAUSED}
+        assert awaiting == {
             (number, job.schedule) for number, job in jobs.items() if job.state == rows.JOB_AWAITING_TICKS
         }
 
@@ -395,7 +395,7 @@ class Node:
         assert {queue: count for queue, count in self.machine.ready_by_queue.items() if count} == counts
 
     def _check_leases(self, executions: dict[int, rows.ExecutionRow]) -> None:
-        held: list[int] = []
+        leased: list[int] = []
         timeouts = set()
         for key, value in self.table("leases"):
             session, token = keys.unpack_pair(key)
@@ -405,12 +405,12 @@ class Node:
             for execution in id_columns.unpack_ids(block.executions):
                 row = executions[execution]
                 assert (row.session, row.token, row.leased_ms) == (session, token, block.leased_ms)
-                held.append(execution)
+                leased.append(execution)
                 timeout_ms = self.machine.profile(row.profile).run_timeout_ms
                 if timeout_ms:
                     timeouts.add((keys.RUN_TIMEOUT, block.leased_ms + timeout_ms, session, token))
-        assert sorted(held) == [number for number, row in executions.items() if row.status in (LEASED, RUNNING)]
-        assert self.machine.counters.leased == len(held)
+        assert sorted(leased) == [number for number, row in executions.items() if row.status in (LEASED, RUNNING)]
+        assert self.machine.counters.leased == len(leased)
         deadlines = {keys.unpack_deadline(key) for key, _ in self.table("deadlines")}
         watched = {(session, token) for kind, _, session, token in deadlines if kind == keys.RUN_TIMEOUT}
         for _, time_ms, session, token in timeouts - deadlines:

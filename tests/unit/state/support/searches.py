@@ -13,18 +13,18 @@ from raftsched.v1 import execution_pb2
 
 
 def page_of(
-    walk: Iterable[Step[Position]], limit: int = 1_000, max_cost: int = 10**9
+    scan: Iterable[Step[Position]], limit: int = 1_000, max_cost: int = 10**9
 ) -> tuple[list[int], Position | None]:
-    page = take(walk, limit=limit, max_cost=max_cost)
+    page = take(scan, limit=limit, max_cost=max_cost)
     return [number for number, _ in page.items], page.next
 
 
 def all_pages(
-    walk: Callable[[Any], Iterable[Step[Any]]], start: Any, limit: int = 1_000, max_cost: int = 10**9
+    scan: Callable[[Any], Iterable[Step[Any]]], start: Any, limit: int = 1_000, max_cost: int = 10**9
 ) -> list[int]:
     found: list[int] = []
     while start is not None:
-        ids, following = page_of(walk(start), limit, max_cost)
+        ids, following = page_of(scan(start), limit, max_cost)
         assert following != start, "the search stands still"
         found, start = found + ids, following
     return found
@@ -39,25 +39,25 @@ def change_ms(row: rows.ExecutionRow) -> int:
 def check_index(view: View) -> None:
     """The index has the kind and the time of each execution that it covers, and nothing about any that is gone."""
     unindexed = execution_index.unindexed_until(view)
-    marked, spans = set(), set()
+    indexed, spans = set(), set()
     view.catch_up()
     for key, value in view.cursor(view.tables.execution_index):
         kind, block = key[0], keys.unpack_id(key[1:])
         if kind in execution_index.KINDS:
             assert any(value)
             digits = enumerate(f"{int.from_bytes(value):b}"[::-1], block << execution_index.SECTION_BITS)
-            marked |= {(execution, kind) for execution, digit in digits if digit == "1"}
+            indexed |= {(execution, kind) for execution, digit in digits if digit == "1"}
         else:
             spans.add((kind - 128, block))
-    for key, value in ExecutionReader(view).walk():
+    for key, value in ExecutionReader(view).scan():
         execution, row = keys.unpack_id(key), rows.ExecutionRow.unpack(value)
         if row.status != execution_pb2.EXECUTION_STATE_SUCCEEDED or len(value) > rows.EXECUTION_BYTES:
             entry = execution, execution_index.RESOLVED if row.replayed_as else row.status
-            assert entry in marked or execution <= unindexed, f"the index lacks {entry}"
-            marked.discard(entry)
+            assert entry in indexed or execution <= unindexed, f"the index lacks {entry}"
+            indexed.discard(entry)
         for bits in execution_index.SPAN_BITS:
             spans.discard((bits, execution >> bits))
             if execution > unindexed:
                 earliest_ms, latest_ms = execution_index.span_ms(view, bits, execution) or (1, 0)
                 assert earliest_ms <= change_ms(row) <= latest_ms, f"execution {execution} is outside its span"
-    assert not marked | spans, f"the index has too much: {marked | spans}"
+    assert not indexed | spans, f"the index has too much: {indexed | spans}"

@@ -9,7 +9,7 @@ from raftsched.store import keys, rows
 from raftsched.store.records.stored_count_rows import DEAD_COUNT, JOBS_LEFT, PAUSED_COUNT, WATCH_LABEL, WATCH_VALUE
 
 
-def check_census(machine: Machine) -> None:
+def check_stored_counts(machine: Machine) -> None:
     view = machine.view()
     tables = view.tables
     if machine.level == 1 or view.cursor(tables.census).set_range(JOBS_LEFT):
