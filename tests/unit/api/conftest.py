@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from raftsched.client import Client
-from tests.unit.api.desk import Desk
+from tests.unit.api.harness import Desk
 from tests.unit.api.support import Api, running_api
 
 

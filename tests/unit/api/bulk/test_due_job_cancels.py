@@ -11,7 +11,7 @@ from raftsched.client import BulkKind, CatchUpPolicy, ExecutionState, InvalidFie
 from raftsched.model.jitter import job_jitter_ms
 from raftsched.state.queries import backlogs
 from tests.unit.api.bulk.bulk_leader import Leader
-from tests.unit.api.desk import Desk
+from tests.unit.api.harness import Desk
 from tests.unit.api.support import Api
 
 CANCEL = BulkKind.CANCEL_EXECUTIONS

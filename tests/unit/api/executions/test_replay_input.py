@@ -6,7 +6,7 @@ import pytest
 
 from raftsched.client import RetryPolicy
 from raftsched.dispatch.lease_encoding import lease_batch
-from tests.unit.api.desk import Desk
+from tests.unit.api.harness import Desk
 
 
 async def fail_and_replay(desk: Desk) -> tuple[bytes, str]:

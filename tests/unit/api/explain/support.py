@@ -7,7 +7,7 @@ import click
 
 from raftsched.cli.main import main
 from raftsched.client import Explanation
-from tests.unit.api.desk import Desk
+from tests.unit.api.harness import Desk
 
 
 def checked(answer: Explanation, reasons: str, *words: str) -> Explanation:

@@ -7,8 +7,8 @@ import pytest
 from raftsched.client import Calendar, CatchUpPolicy, DependencyRule, InvalidField, JobSpec, Node, WorkflowSpec
 from raftsched.internal.v1 import command_pb2
 from tests.unit.api.apply.support import with_ticks
-from tests.unit.api.desk import Desk
 from tests.unit.api.explain.support import checked, why
+from tests.unit.api.harness import Desk
 from tests.unit.api.support import Api
 
 HOURLY = "0 * * * *"

@@ -7,8 +7,8 @@ import pytest
 from raftsched.client import Explanation, LimitScope
 from raftsched.internal.v1 import command_pb2
 from raftsched.internal.v1.command_pb2 import Command
-from tests.unit.api.desk import Desk
 from tests.unit.api.explain.support import checked, why
+from tests.unit.api.harness import Desk
 
 
 async def waits(desk: Desk, job: int, reasons: str, *words: str) -> Explanation:

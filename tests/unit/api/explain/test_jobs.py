@@ -7,8 +7,8 @@ import pytest
 from raftsched.api.explain import periods
 from raftsched.client import Calendar, CalendarRule, CalendarUse, CatchUpPolicy, DependencyRule, LimitScope
 from raftsched.internal.v1.command_pb2 import Command
-from tests.unit.api.desk import Desk
 from tests.unit.api.explain.support import why
+from tests.unit.api.harness import Desk
 
 DAILY, MINUTELY = "0 8 * * *", "* * * * *"
 

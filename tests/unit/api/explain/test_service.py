@@ -10,8 +10,8 @@ import pytest
 from raftsched.client import ExecutionNotFound, ExplainReason, InvalidField, JobNotFound, QueueNotFound
 from raftsched.dispatch.cluster_view import ClockView, ClusterView
 from raftsched.v1 import explain_pb2, explain_pb2_grpc
-from tests.unit.api.desk import Desk
 from tests.unit.api.explain.support import checked, why
+from tests.unit.api.harness import Desk
 from tests.unit.api.support import Api, refused
 
 

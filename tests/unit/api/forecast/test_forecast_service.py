@@ -6,7 +6,7 @@ import pytest
 
 from raftsched.api.forecast import load
 from raftsched.client import Calendar, CalendarUse, InvalidField, JobSpec
-from tests.unit.api.desk import Desk
+from tests.unit.api.harness import Desk
 
 
 async def test_the_forecast_is_what_then_fires(desk: Desk) -> None:

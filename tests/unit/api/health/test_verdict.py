@@ -17,7 +17,7 @@ from raftsched.model import levels
 from raftsched.state.queries import failing
 from raftsched.state.results import SessionOpened
 from raftsched.v1 import alert_pb2, cluster_pb2
-from tests.unit.api.desk import Desk
+from tests.unit.api.harness import Desk
 from tests.unit.api.support import running_api
 
 HOUR = timedelta(hours=1)

@@ -12,7 +12,7 @@ from raftsched.internal.v1.command_pb2 import Command
 from raftsched.model import levels
 from raftsched.node.timings_loop import EVERY_S, TimingsLoop
 from raftsched.state.queries import upcoming
-from tests.unit.api.desk import Desk
+from tests.unit.api.harness import Desk
 from tests.unit.api.support import LocalCore, running_api
 
 

@@ -8,7 +8,7 @@ from raftsched.api.metrics import job_families
 from raftsched.client import InvalidField, JobSpec, NodeTooOld, QueueNotFound
 from raftsched.state.queries import backlogs, queues
 from raftsched.state.queries.backlogs import queue_figures
-from tests.unit.api.desk import Desk
+from tests.unit.api.harness import Desk
 
 
 async def test_a_queue_ages_while_the_cluster_is_idle(desk: Desk) -> None:
