@@ -26,7 +26,7 @@ async def listed(api: Api, read: job_pb2.ReadOptions | None = None) -> job_pb2.L
     return await api.jobs.ListJobs(job_pb2.ListJobsRequest(read=read))
 
 
-async def test_a_node_reads_what_it_has_answered_even_before_it_is_committed(api: Api) -> None:
+async def test_a_node_reads_its_own_writes_even_before_the_store_commits(api: Api) -> None:
     created = await create(api)
     assert api.core.machine.committed_index < created.index
     page = await listed(api)
@@ -34,7 +34,7 @@ async def test_a_node_reads_what_it_has_answered_even_before_it_is_committed(api
     assert page.index >= created.index
 
 
-async def test_who_is_refused_a_name_finds_the_job_that_has_it_at_any_node(
+async def test_a_caller_that_is_refused_a_name_finds_the_owning_job_at_any_node(
     api: Api, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     # Clients take turns among the nodes, here from the first one on.
@@ -49,7 +49,7 @@ async def test_who_is_refused_a_name_finds_the_job_that_has_it_at_any_node(
         assert (await client.get_by_name("nightly")).id == first.job.id
 
 
-async def test_a_plain_read_does_not_wait_for_what_others_did(api: Api) -> None:
+async def test_a_plain_read_does_not_wait_for_writes_through_other_nodes(api: Api) -> None:
     await create(api)
     await listed(api)
     committed = api.core.machine.committed_index
@@ -63,7 +63,7 @@ async def test_a_linearizable_read_sees_all_that_was_applied(api: Api) -> None:
     assert (await listed(api, LINEARIZABLE)).index == api.core.machine.applied_index == 1
 
 
-async def test_a_linearizable_read_without_a_quorum_is_refused_and_a_plain_one_answered(api: Api) -> None:
+async def test_without_a_quorum_a_linearizable_read_fails_and_a_plain_read_succeeds(api: Api) -> None:
     await create(api)
     api.core.has_quorum = False
     async with refused() as told:
@@ -72,7 +72,7 @@ async def test_a_linearizable_read_without_a_quorum_is_refused_and_a_plain_one_a
     assert len((await listed(api)).jobs) == 1
 
 
-async def test_an_emptied_node_does_not_answer_that_there_is_nothing(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_wiped_node_does_not_serve_its_empty_state(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     async def of_the_leader() -> int:
         return 2
 
@@ -87,7 +87,7 @@ async def test_an_emptied_node_does_not_answer_that_there_is_nothing(api: Api, m
         assert (await listed(emptied)).index == 2
 
 
-async def test_a_node_that_has_to_hear_of_more_does_not_answer_with_what_it_has(api: Api) -> None:
+async def test_a_restarted_node_catches_up_before_it_serves_reads(api: Api) -> None:
     await create(api)
     api.core.has_quorum = api.core.is_cut_off = False
     async with another_node(api.core) as emptied:
@@ -99,12 +99,12 @@ async def test_a_node_that_has_to_hear_of_more_does_not_answer_with_what_it_has(
 
 
 @pytest.mark.parametrize(("left_s", "for_work_s"), [(-1.0, 0.0), (0.08, 0.04), (0.1, 0.05), (5.0, 4.9)])
-def test_a_caller_in_a_hurry_leaves_time_for_the_work(left_s: float, for_work_s: float) -> None:
+def test_a_short_deadline_still_leaves_time_for_the_work(left_s: float, for_work_s: float) -> None:
     context = Mock(time_remaining=lambda: left_s)
     assert core_gate.remaining_s(context) == for_work_s
 
 
-async def test_what_a_caller_in_a_hurry_began_is_there_for_the_next(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_catch_up_continues_after_its_caller_times_out(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     asked = 0
     may_answer = asyncio.Event()
 
@@ -124,7 +124,7 @@ async def test_what_a_caller_in_a_hurry_began_is_there_for_the_next(api: Api, mo
     assert asked == 1
 
 
-async def test_a_node_that_is_no_member_answers_no_reads_but_its_status(api: Api) -> None:
+async def test_a_removed_node_serves_only_its_status(api: Api) -> None:
     await create(api)
     await listed(api)
     api.core.health = cluster_pb2.NODE_HEALTH_NOT_A_MEMBER
@@ -148,7 +148,7 @@ async def test_a_read_waits_for_its_index(api: Api) -> None:
 
 
 @pytest.mark.parametrize("service", ["jobs", "job", "execution", "history", "skipped", "dead letters", "status"])
-async def test_every_read_that_waits_in_vain_says_so_within_its_deadline(
+async def test_a_read_that_times_out_reports_it_within_its_deadline(
     api: Api, service: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     # A busy machine must not let gRPC's own answer come first.
@@ -188,7 +188,7 @@ async def diverged(api: Api) -> Refused:
     return told
 
 
-async def test_a_diverged_node_answers_nothing_but_its_status(api: Api) -> None:
+async def test_a_diverged_node_serves_only_its_status(api: Api) -> None:
     await create(api)
     told = await diverged(api)
     assert (told.code, told.reason) == (grpc.StatusCode.UNAVAILABLE, "NODE_DIVERGED")

@@ -10,7 +10,7 @@ from raftsched.node.config import NodeConfig
 
 
 @pytest.mark.parametrize(("wait_s", "looks"), [(60, 3), (0, 1)])
-async def test_the_wait_ends_with_the_name_or_the_time(
+async def test_the_wait_ends_when_the_name_resolves_or_on_timeout(
     monkeypatch: pytest.MonkeyPatch, wait_s: int, looks: int
 ) -> None:
     asked: list[str] = []

@@ -57,7 +57,7 @@ async def test_each_call_that_adds_work_is_refused_unless_it_was_accepted_before
         await call("before")
 
 
-async def test_what_ends_removes_or_changes_work_goes_on(api: Api) -> None:
+async def test_calls_that_end_remove_or_change_work_still_succeed(api: Api) -> None:
     dead = await dead_letter(api)
     first, second = [(await api.jobs.CreateJob(job_pb2.CreateJobRequest(job=RECURRING))).job for _ in range(2)]
     api.core.takes_work = False
@@ -87,7 +87,7 @@ async def test_of_many_creates_in_one_message_only_the_new_ones_are_refused(api:
         assert info.reason == "DISKS_NEARLY_FULL"
 
 
-async def test_without_a_quorum_nobody_is_sent_to_make_room(api: Api) -> None:
+async def test_without_a_quorum_the_error_does_not_blame_the_disks(api: Api) -> None:
     api.core.takes_work = api.core.has_quorum = False
     async with refused() as told:
         await api.jobs.CreateJob(job_pb2.CreateJobRequest(job=ONCE))

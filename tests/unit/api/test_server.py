@@ -62,7 +62,7 @@ async def test_health_does_not_know_other_services(api: Api) -> None:
     assert caught.value.code() is grpc.StatusCode.NOT_FOUND
 
 
-async def test_a_node_is_not_serving_until_it_is_told_so(tmp_path: Path) -> None:
+async def test_a_node_is_not_serving_until_set_serving_is_called(tmp_path: Path) -> None:
     core = LocalCore(tmp_path)
     server = ApiServer(core, listen="127.0.0.1:0")
     port = await server.start()
@@ -73,7 +73,7 @@ async def test_a_node_is_not_serving_until_it_is_told_so(tmp_path: Path) -> None
     core.machine.close()
 
 
-async def test_a_health_watcher_hears_of_the_drain(tmp_path: Path) -> None:
+async def test_a_health_watcher_is_notified_of_the_drain(tmp_path: Path) -> None:
     async with running_api(tmp_path) as api:
         watch = health_pb2_grpc.HealthStub(api.channel).Watch(health_pb2.HealthCheckRequest(service=PUBLIC[0]))
         assert (await watch.read()).status == SERVING
@@ -86,7 +86,7 @@ async def test_a_health_watcher_hears_of_the_drain(tmp_path: Path) -> None:
     assert caught.value.code() is grpc.StatusCode.UNAVAILABLE
 
 
-async def test_calls_under_way_end_within_the_grace(tmp_path: Path) -> None:
+async def test_calls_in_flight_finish_within_the_grace_period(tmp_path: Path) -> None:
     async with running_api(tmp_path) as api:
         late = api.jobs.ListJobs(job_pb2.ListJobsRequest(read=job_pb2.ReadOptions(min_index=1)))
         await api.core.until_waiting(1)

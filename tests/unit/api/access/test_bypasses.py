@@ -31,7 +31,7 @@ async def test_an_update_without_a_job_does_not_reach_the_default_queue(teams: T
     assert told.reason == "PERMISSION_DENIED"
 
 
-async def test_an_editor_of_everything_prunes_no_limit(teams: Teams) -> None:
+async def test_an_editor_of_all_namespaces_cannot_prune_a_limit(teams: Teams) -> None:
     stub, token = apply_pb2_grpc.ApplyServiceStub(teams.api.channel), await teams.token(Role.EDITOR, "", queues=["*"])
     limit = {"scope": "LIMIT_SCOPE_QUEUE", "name": "default", "concurrency": 1}
     await stub.Apply(apply_pb2.ApplyRequest(application="app", limits=[limit]), metadata=bearer(teams.admin_token))
@@ -40,7 +40,7 @@ async def test_an_editor_of_everything_prunes_no_limit(teams: Teams) -> None:
     assert told.reason == "PERMISSION_DENIED"
 
 
-async def test_an_upstream_starts_no_follower_on_a_closed_queue(teams: Teams) -> None:
+async def test_an_upstream_cannot_start_a_downstream_on_a_forbidden_queue(teams: Teams) -> None:
     editor, spec = await teams.client(Role.EDITOR), JobSpec("h", name="first", cron=NIGHTLY)
     first = (await editor.create("h", name="first", cron=NIGHTLY)).id
     flow = WorkflowSpec("flow", [Node("a", JobSpec("h", cron=NIGHTLY))])
@@ -68,7 +68,7 @@ async def test_an_upstream_starts_no_follower_on_a_closed_queue(teams: Teams) ->
 
 
 @pytest.mark.parametrize("call", ["trigger", "update", "ensure"])
-async def test_a_name_that_is_taken_after_the_check_is_judged_again(
+async def test_a_name_that_changes_jobs_after_the_check_is_authorized_again(
     teams: Teams, monkeypatch: pytest.MonkeyPatch, call: str
 ) -> None:
     editor, confine = await teams.client(Role.EDITOR), guard.confine  # type: ignore[attr-defined]
@@ -87,7 +87,7 @@ async def test_a_name_that_is_taken_after_the_check_is_judged_again(
         await attempts[call]()
 
 
-async def test_a_bulk_replay_does_not_follow_a_job_to_a_closed_queue(teams: Teams) -> None:
+async def test_a_bulk_replay_is_refused_for_a_job_that_moved_to_a_forbidden_queue(teams: Teams) -> None:
     core, editor = teams.api.core, await teams.client(Role.EDITOR)
     job = await editor.create("moved", cron=NIGHTLY)
     await editor.trigger(job.id, payload="date")
@@ -102,7 +102,7 @@ async def test_a_bulk_replay_does_not_follow_a_job_to_a_closed_queue(teams: Team
     assert [(one.call, one.count) for one in await teams.admin.refusals()] == [("CreateBulkAction", 2)]
 
 
-async def test_the_wrong_kind_of_filter_does_not_become_everything(teams: Teams) -> None:
+async def test_the_wrong_kind_of_filter_is_rejected_and_does_not_match_everything(teams: Teams) -> None:
     async with refused() as told:
         await bulk(teams, await teams.token(Role.EDITOR), kind=RESUME, executions={"handler": "h"}, all=True)
     assert told.field == "action.executions"
@@ -124,7 +124,7 @@ async def test_a_missing_upstream_is_named_by_its_field_as_in_an_open_cluster(te
     assert len(fields) == 1
 
 
-async def test_the_admin_of_a_namespace_hands_out_no_more_streams_than_it_may(teams: Teams) -> None:
+async def test_a_namespace_admin_cannot_grant_more_streams_than_it_has(teams: Teams) -> None:
     admin = await teams.client(Role.ADMIN)
     made = [await admin.create_token(role.name, role, streams=1_000_000) for role in (Role.VIEWER, Role.WORKER)]
     assert [one.grant.streams for one in made] == [200, 10_000]

@@ -170,14 +170,14 @@ async def frozen(teams: Teams, monkeypatch: pytest.MonkeyPatch) -> Teams:
     return teams
 
 
-def test_the_table_has_every_call_and_no_other() -> None:
+def test_the_role_table_lists_exactly_the_public_methods() -> None:
     assert required_roles.PUBLIC_RULES.keys() == METHODS.keys()
     assert required_roles.rule_of("/raftsched.v1.JobService/Unlisted") == required_roles.rule_of(
         "/raftsched.v1.ClusterService/AddNode"
     )
 
 
-def test_the_boundary_knows_every_id_and_can_confine_every_call_that_a_namespace_may_make() -> None:
+def test_the_scope_check_knows_every_id_field_and_can_restrict_every_namespaced_call() -> None:
     unconfined = {
         method.name
         for path, method in METHODS.items()

@@ -52,7 +52,7 @@ async def end_of(stream: Any) -> str:
     return told.reason
 
 
-async def test_an_open_cluster_names_a_token_and_refuses_nobody(api: Api, sdk: Client) -> None:
+async def test_an_open_cluster_identifies_a_token_but_refuses_no_call(api: Api, sdk: Client) -> None:
     with pytest.raises(InvalidField, match="no admin"):
         await sdk.set_access_mode(AccessMode.ENFORCE)
     for token in ((await sdk.create_token("reader", Role.VIEWER)).token, "unknown"):
@@ -63,7 +63,7 @@ async def test_an_open_cluster_names_a_token_and_refuses_nobody(api: Api, sdk: C
     assert await sdk.refusals() == []
 
 
-async def test_observing_notes_what_enforcing_would_refuse_and_changes_no_request(teams: Teams) -> None:
+async def test_observe_mode_records_refusals_and_changes_no_request(teams: Teams) -> None:
     viewer, stranger = await teams.client(Role.VIEWER), await teams.using("", caller="old-script")
     await teams.admin.set_access_mode(AccessMode.OPEN)
     stream = await watching(teams.api, "")
@@ -111,7 +111,7 @@ async def test_a_token_expires_also_in_an_open_stream(teams: Teams) -> None:
         await (await teams.using(token)).who_am_i()
 
 
-async def test_a_node_that_may_not_know_the_rules_makes_no_change(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_node_with_possibly_stale_grants_refuses_writes(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     api.core.health = cluster_pb2.NODE_HEALTH_JOINING
 
     async def no_barrier() -> int:
@@ -145,7 +145,7 @@ async def test_health_needs_no_token_and_reflection_needs_one(teams: Teams) -> N
     assert await end_of(reflect()) == "UNAUTHENTICATED"
 
 
-async def test_who_am_i_tells_the_role_and_the_calls(teams: Teams) -> None:
+async def test_who_am_i_returns_the_role_and_the_allowed_calls(teams: Teams) -> None:
     found = await (await teams.client(Role.WORKER, queues=["mail"])).who_am_i()
     assert (found.caller.name, found.mode) == ("t1", AccessMode.ENFORCE)
     assert (found.grant.role, found.grant.namespace, found.grant.queues) == (Role.WORKER, "shop", ("mail",))
@@ -169,7 +169,7 @@ async def test_a_nodes_settings_protect_it_from_the_start_at_any_level(
                 await admin.set_access_mode(AccessMode.OPEN)
 
 
-async def test_the_token_files_of_the_http_port_count_only_there(teams: Teams) -> None:
+async def test_the_token_files_of_the_http_port_are_valid_only_on_that_port(teams: Teams) -> None:
     token = await teams.token(Role.VIEWER)
     async with serving_http(teams.api, write_token=FILE_TOKEN) as http:
         await http.ok("POST /api/jobs", NIGHTLY, authorization=f"Bearer {FILE_TOKEN}")
@@ -222,7 +222,7 @@ async def test_a_token_is_shown_once_and_appears_nowhere_else(teams: Teams, capl
         assert secret.encode() not in (teams.api.core.store.path / "data.mdb").read_bytes()
 
 
-async def test_no_bytes_in_a_header_get_a_role_or_break_the_port(teams: Teams) -> None:
+async def test_arbitrary_header_bytes_neither_gain_a_role_nor_break_the_port(teams: Teams) -> None:
     await teams.admin.grant_role(GrantKind.PERSON, "ann", Role.VIEWER)
     rng, token = random.Random(1), teams.admin_token.encode()
     pieces = (b"Bearer ", token[:-1], b"an", b"*", b",", b"%", b"\xff", b"\xc3\xa9", b"\x00", b"x" * 3_000)

@@ -44,7 +44,7 @@ def identity(header: str = "", stated: str = "", **proven: bytes) -> Identity:
 
 @SEEDED
 @given(HEADERS, st.binary(max_size=400).map(quote) | st.just("api"))
-def test_only_the_exact_token_has_its_role_and_no_answer_quotes_it(header: str, stated: str) -> None:
+def test_only_the_exact_token_has_its_role_and_no_error_quotes_it(header: str, stated: str) -> None:
     found = identity(header, stated)
     words = header.replace("\t", " ").split(" ")
     if found.grant is not None:
@@ -57,7 +57,7 @@ def test_only_the_exact_token_has_its_role_and_no_answer_quotes_it(header: str, 
 
 @SEEDED
 @given(NAMES, st.sampled_from([(PERSON_PROPERTY, b"an?n"), ("x509_subject", b"CN=shop")]))
-def test_a_name_has_a_role_only_to_the_letter_and_by_its_own_kind_of_proof(
+def test_a_grant_needs_the_exact_name_and_the_matching_authentication_method(
     name: bytes, proof: tuple[str, bytes]
 ) -> None:
     key, granted = proof
@@ -78,7 +78,7 @@ def test_a_certificate_does_not_make_up_for_a_wrong_token() -> None:
     assert identity(f"Bearer {TOKEN}", x509_subject=b"CN=shop").caller.name == "api"
 
 
-def test_strangers_cannot_fill_the_memory_with_notes() -> None:
+def test_unauthenticated_callers_cannot_grow_the_refusal_log_without_bound() -> None:
     log = RefusalLog()
     for number in range(MAX_ENTRIES + 5):
         log.note(audit_pb2.Caller(name=str(number)), "GetJob", "no", 0)

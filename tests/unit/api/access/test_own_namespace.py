@@ -33,7 +33,7 @@ async def test_why_gives_no_command_that_needs_all_namespaces(teams: Teams) -> N
     assert answers[0].remedy == answers[1].remedy
 
 
-async def test_the_trail_has_the_calls_that_reached_several_namespaces(teams: Teams) -> None:
+async def test_the_audit_trail_shows_calls_that_span_several_namespaces(teams: Teams) -> None:
     ours = await teams.client(Role.VIEWER)
     await teams.admin.create_many([JobSpec("h", namespace="bank"), JobSpec("h", namespace="shop")])
     for where in ({"name_contains": "-job"}, {"handler": "bank.handler"}):

@@ -34,7 +34,7 @@ async def test_another_namespaces_id_looks_like_one_that_does_not_exist(teams: T
         assert answer.refusal == (403, "PERMISSION_DENIED")
 
 
-async def test_a_request_without_a_namespace_gets_the_callers(teams: Teams) -> None:
+async def test_a_request_without_a_namespace_gets_the_callers_namespace(teams: Teams) -> None:
     headers = {"authorization": f"Bearer {await teams.token(Role.EDITOR, 'new')}"}
     async with serving_http(teams.api) as http:
         for query in ("", "?handler=bank.handler", "?handler=nobodys"):
@@ -47,7 +47,7 @@ async def test_a_request_without_a_namespace_gets_the_callers(teams: Teams) -> N
         assert (await http.send("GET /metrics")).refusal == (401, "UNAUTHENTICATED")
 
 
-async def test_a_job_cannot_wait_for_another_namespace_or_hide_in_a_batch(teams: Teams) -> None:
+async def test_another_namespace_is_refused_in_an_upstream_and_inside_a_batch(teams: Teams) -> None:
     editor = await teams.client(Role.EDITOR)
     await editor.create("h", depends_on=[teams.ids["shop"]["job"]])
     with pytest.raises(JobNotFound):
@@ -71,7 +71,7 @@ async def test_a_delete_may_be_repeated_and_its_record_stays_in_its_namespace(te
     ] == []
 
 
-async def test_an_editor_gets_no_code_run_on_a_queue_that_its_token_does_not_name(teams: Teams) -> None:
+async def test_an_editor_cannot_run_jobs_on_a_queue_outside_its_grant(teams: Teams) -> None:
     editor = await teams.client(Role.EDITOR)
     shell = (await teams.admin.create("sh", name="shell-job", queue="shell", cron=NIGHTLY)).id
     await teams.admin.ensure_workflow(
@@ -100,7 +100,7 @@ async def test_an_editor_gets_no_code_run_on_a_queue_that_its_token_does_not_nam
     await (await teams.client(Role.EDITOR, queues=["shell"])).update(shell, payload="date")
 
 
-async def test_an_operator_brings_no_payload_and_deletes_nothing_in_bulk(teams: Teams) -> None:
+async def test_an_operator_can_neither_trigger_with_a_payload_nor_delete_in_bulk(teams: Teams) -> None:
     operator, job = await teams.client(Role.OPERATOR), teams.ids["shop"]["job"]
     with pytest.raises(PermissionDenied, match="editor"):
         await operator.trigger(job, payload=b"")
@@ -113,7 +113,7 @@ async def test_an_operator_brings_no_payload_and_deletes_nothing_in_bulk(teams: 
     assert told.reason == "PERMISSION_DENIED"
 
 
-async def test_a_bulk_action_on_everything_keeps_to_the_namespace_and_to_the_queue(teams: Teams) -> None:
+async def test_a_bulk_action_on_everything_is_restricted_to_the_namespace_and_queue(teams: Teams) -> None:
     stub, metadata = bulk_pb2_grpc.BulkServiceStub(teams.api.channel), bearer(await teams.token(Role.EDITOR))
     replay, delete = bulk_pb2.BULK_KIND_REPLAY_DEAD_LETTERS, bulk_pb2.BULK_KIND_DELETE_JOBS
 
@@ -157,7 +157,7 @@ async def test_why_does_not_name_the_job_of_another_namespace(teams: Teams) -> N
     assert "bank" not in told
 
 
-async def test_the_admin_of_a_namespace_hands_out_no_more_than_it_has(teams: Teams) -> None:
+async def test_a_namespace_admin_cannot_grant_more_than_it_has(teams: Teams) -> None:
     admin = await teams.client(Role.ADMIN, expires_in=timedelta(days=1))
     grant = (await admin.create_token("helper", Role.OPERATOR)).grant
     assert (grant.namespace, grant.queues, grant.expire_time) == ("shop", ("default",), NOW + timedelta(days=1))

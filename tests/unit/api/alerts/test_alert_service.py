@@ -24,7 +24,7 @@ from tests.unit.raft.callers import make_certificate
 from tests.webhook_receiver import Receiver
 
 
-async def test_a_message_is_retried_under_one_id_and_holds_up_only_its_own_end(
+async def test_a_message_is_retried_with_one_id_and_delays_only_its_own_resolution(
     core: LocalCore, client: Client, receiver: Receiver
 ) -> None:
     bury(core, "a", "b")
@@ -44,7 +44,7 @@ async def test_a_message_is_retried_under_one_id_and_holds_up_only_its_own_end(
 
 
 @pytest.mark.parametrize(("status", "attempts"), [(307, 2), (500, 2), (410, 1)])
-async def test_a_message_is_given_up_and_follows_no_redirect(
+async def test_a_message_is_dropped_after_its_last_retry_and_redirects_are_not_followed(
     core: LocalCore, client: Client, receiver: Receiver, monkeypatch: pytest.MonkeyPatch, status: int, attempts: int
 ) -> None:
     monkeypatch.setattr(delivery_loop, "RETRY_DELAYS_S", (1,))
@@ -57,14 +57,16 @@ async def test_a_message_is_given_up_and_follows_no_redirect(
     assert delivery.attempts[-1].error.startswith(f"HTTP {status}")
 
 
-async def test_the_sending_node_goes_by_its_own_settings(core: LocalCore, client: Client, receiver: Receiver) -> None:
+async def test_the_sending_node_checks_addresses_against_its_own_settings(
+    core: LocalCore, client: Client, receiver: Receiver
+) -> None:
     bury(core, "a")
     (delivery,) = await deliver(core, client, 1)
     assert "allow_webhooks" in delivery.attempts[0].error
     assert not receiver.requests
 
 
-async def test_no_answer_shows_a_secret(core: LocalCore, client: Client, receiver: Receiver) -> None:
+async def test_no_response_shows_a_secret(core: LocalCore, client: Client, receiver: Receiver) -> None:
     secret, receiver.usual_answer = receiver.secret, 500
     bury(core, "a")
     records = [one async for one in client.audit()]

@@ -55,7 +55,7 @@ def queue_test(core: LocalCore, channel: str = "ops") -> None:
         *((status, {}, "FAILING", 1) for status in (408, 425, 429, 503)),
     ],
 )
-async def test_not_now_holds_every_message(
+async def test_a_try_later_response_backs_off_the_whole_channel(
     core: LocalCore, client: Client, receiver: Receiver, status: int, headers: dict[str, str], state: str, wait_s: int
 ) -> None:
     receiver.answers, receiver.headers = [status], headers
@@ -98,7 +98,9 @@ async def test_a_stopped_channel_loses_nothing(
     assert (await health(client)).state == "WORKING"
 
 
-async def test_a_refusal_by_a_former_address_stops_nothing(core: LocalCore, client: Client, receiver: Receiver) -> None:
+async def test_a_rejection_from_a_previous_address_does_not_stop_the_channel(
+    core: LocalCore, client: Client, receiver: Receiver
+) -> None:
     bury(core, "a")
     (delivery,) = [one async for one in client.alert_deliveries("ops")]
     record = alerting_pb2.RecordDelivery(channel="ops", number=1, message_id=delivery.message_id, attempt=1, error="no")
@@ -113,7 +115,7 @@ async def post(receiver: Receiver, url: str, *allowed: str, proxy: str = "") -> 
     return await sender.send(alert_pb2.AlertChannel(url=url, secret=receiver.secret), MESSAGE)
 
 
-async def test_long_and_many_headers_are_an_answer(receiver: Receiver) -> None:
+async def test_a_response_with_long_and_many_headers_is_accepted(receiver: Receiver) -> None:
     receiver.headers = {"Set-Cookie": "x" * 100_000, **{f"X-{number}": "1" for number in range(300)}}
     assert await post(receiver, receiver.url, receiver.origin) == Outcome()
 
@@ -182,7 +184,7 @@ async def server() -> AsyncIterator[MailServer]:
         ("DATA", "554 looks like spam", Verdict.MESSAGE_REFUSED),
     ],
 )
-async def test_a_mail_server_is_understood(server: MailServer, step: str, answer: str, verdict: Verdict) -> None:
+async def test_smtp_replies_are_classified(server: MailServer, step: str, answer: str, verdict: Verdict) -> None:
     server.answers[step] = answer
     outcome = await server.sender().send(alert_pb2.AlertChannel(email="ops@example.test"), MESSAGE)
     assert outcome == Outcome(verdict, f"SMTP {answer}")
@@ -198,7 +200,7 @@ async def test_a_wrong_password_stops_the_channel(server: MailServer, tmp_path: 
 
 
 @pytest.mark.parametrize("content", ["", "s\N{EURO SIGN}same"])
-def test_an_unfit_password_file_is_a_passing_failure(content: str) -> None:
+def test_an_invalid_password_file_is_a_temporary_failure(content: str) -> None:
     smtp = SmtpSettings(
         "mail.example.test:587", "jobs@example.test", "tls", "ann", "old", read_password=lambda: content
     )
@@ -206,14 +208,18 @@ def test_an_unfit_password_file_is_a_passing_failure(content: str) -> None:
         smtp.current_password()
 
 
-async def test_the_answer_to_a_letter_has_its_own_time(server: MailServer, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_reply_to_smtp_data_has_a_separate_timeout(
+    server: MailServer, monkeypatch: pytest.MonkeyPatch
+) -> None:
     assert (mail.REPLY_S, mail.DATA_REPLY_S) >= (300, 600), "RFC 5321, 4.5.3.2"
     monkeypatch.setattr(mail, "DATA_REPLY_S", 0.2)
     outcome = await server.sender().send(alert_pb2.AlertChannel(email="slow@example.test"), MESSAGE)
     assert (outcome.verdict, "timed out" in outcome.error) == (Verdict.FAILED, True)
 
 
-async def test_slow_mail_holds_up_neither_other_channels_nor_a_new_address(core: LocalCore, server: MailServer) -> None:
+async def test_a_slow_mail_server_blocks_neither_other_channels_nor_a_new_address(
+    core: LocalCore, server: MailServer
+) -> None:
     def put(name: str, user: str) -> None:
         channel = alert_pb2.AlertChannel(name=name, email=f"{user}@example.test")
         core.apply(wrapped(alerting_pb2.PutAlertChannel(channel=channel)))

@@ -74,13 +74,13 @@ async def test_calendars_and_limits_report_their_differences(sdk: Client) -> Non
         (LimitSpec(LimitScope.QUEUE, "q"), "limits[1]"),
     ],
 )
-async def test_one_mistake_stops_every_change(api: Api, sdk: Client, wrong: Any, field: str) -> None:
+async def test_one_invalid_resource_prevents_all_changes(api: Api, sdk: Client, wrong: Any, field: str) -> None:
     with pytest.raises(RaftschedError) as caught:
         await sdk.apply([*SHOP, wrong])
     assert (caught.value.field, api.core.submitted) == (field, 0)
 
 
-async def test_prune_spares_everything_that_others_have_made(api: Api, sdk: Client) -> None:
+async def test_a_prune_keeps_resources_that_the_application_does_not_own(api: Api, sdk: Client) -> None:
     specs = [JobSpec("h", name=name, every=MINUTE) for name in ("deleted", "cancelled", "renamed", "moved")]
     await sdk.apply([*specs, HOLIDAYS, LIMIT], application="shop")
     await sdk.delete(1)
@@ -122,13 +122,13 @@ async def test_a_calendar_in_use_is_not_pruned(sdk: Client) -> None:
 
 
 @pytest.mark.parametrize("left", [[], [replace(JOB, calendars=())]])
-async def test_a_dry_run_prunes_a_calendar_whose_users_leave_it(sdk: Client, left: list[JobSpec]) -> None:
+async def test_a_dry_run_prunes_a_calendar_that_its_jobs_stop_using(sdk: Client, left: list[JobSpec]) -> None:
     await outcomes(sdk, [HOLIDAYS, JOB])
     for dry_run in (True, False):
         assert (await outcomes(sdk, left, dry_run=dry_run))[HOLIDAYS.name] == "PRUNED"
 
 
-async def test_a_large_application_goes_in_slices(sdk: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_large_application_is_applied_in_batches(sdk: Client, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(ensure_calls, "SLICE", 60)
     await sdk.apply([LIMIT], application="shop")
     resources, seen = [*(replace(JOB, name=f"n{number}") for number in range(130)), HOLIDAYS], []

@@ -66,7 +66,7 @@ async def test_a_cancel_ends_the_backfill_of_a_replaced_job(api: Api, sdk: Clien
         ([flow("a", "b")], [flow("renamed", "b")], "_workflow", "w"),
     ],
 )
-async def test_a_pause_holds_the_backfill_of_a_replaced_job(
+async def test_a_pause_suspends_the_backfill_of_a_replaced_job(
     api: Api, sdk: Client, old: list[Any], new: list[Any], kind: str, name: str, pauses_first: bool
 ) -> None:
     await outcomes(sdk, old)
@@ -82,7 +82,7 @@ async def test_a_pause_holds_the_backfill_of_a_replaced_job(
     assert (await sdk.get(1)).state == "CANCELLED"
 
 
-async def test_why_names_the_backfill_that_owes_a_run(api: Api, sdk: Client) -> None:
+async def test_why_names_the_backfill_that_has_a_pending_run(api: Api, sdk: Client) -> None:
     await outcomes(sdk, [YEARLY])
     await begin(sdk)
     owed = await sdk.explain("a", when=date(START.year - 1, 1, 1))
@@ -102,7 +102,7 @@ async def test_a_name_lists_the_backfills_of_replaced_jobs_too(sdk: Client) -> N
     assert [one.job_id async for one in sdk.backfills(3)] == [3]
 
 
-async def test_a_workflows_pause_holds_the_backfill_of_a_completed_root(api: Api, sdk: Client) -> None:
+async def test_a_workflow_pause_suspends_the_backfill_of_a_completed_root(api: Api, sdk: Client) -> None:
     await outcomes(sdk, [etl(cron="* * * * *", max_runs=1)])
     run_all(api, 60)
     await sdk.create_backfill(1, START - 3 * MINUTE, START - 1.5 * MINUTE)
@@ -113,7 +113,7 @@ async def test_a_workflows_pause_holds_the_backfill_of_a_completed_root(api: Api
 
 
 @pytest.mark.parametrize("way", ["job", "filter", "workflow"])
-async def test_a_pause_holds_the_backfill_of_a_completed_job(api: Api, sdk: Client, way: str) -> None:
+async def test_a_pause_suspends_the_backfill_of_a_completed_job(api: Api, sdk: Client, way: str) -> None:
     async def change(verb: str) -> None:
         if way == "filter":
             await sdk.create_bulk_action(BulkKind(f"{verb.upper()}_JOBS"), state=JobState.COMPLETED)

@@ -10,7 +10,7 @@ ALL_DONE = DependencyRule.ALL_DONE
 ROOT = JobSpec("root", cron="* * * * *", overlap=OverlapPolicy.ALLOW)
 
 
-async def test_a_follower_hears_of_the_oldest_cancelled_tick_first(api: Api, sdk: Client) -> None:
+async def test_a_downstream_is_notified_of_the_oldest_cancelled_tick_first(api: Api, sdk: Client) -> None:
     step = Node("step", JobSpec("step", overlap=OverlapPolicy.QUEUE), depends_on=["root"], rule=ALL_DONE)
     await sdk.create_workflow([Node("root", ROOT), step])
     for _ in range(2):
@@ -33,7 +33,7 @@ async def test_a_join_does_not_wait_for_a_paused_step_below_a_cancelled_step(api
     assert run_all(api) == [("join", 60)]
 
 
-async def test_a_cancelled_workflow_tells_of_its_oldest_tick_first(api: Api, sdk: Client) -> None:
+async def test_a_cancelled_workflow_propagates_its_oldest_tick_first(api: Api, sdk: Client) -> None:
     workflow = await sdk.create_workflow([Node("root", ROOT)])
     await sdk.create_spec(follower("after", 1, rule=ALL_DONE, overlap=OverlapPolicy.REPLACE))
     for _ in range(2):
@@ -43,7 +43,7 @@ async def test_a_cancelled_workflow_tells_of_its_oldest_tick_first(api: Api, sdk
     assert run_all(api) == [("after", 120)]
 
 
-async def test_a_pruned_job_that_still_runs_tells_of_its_oldest_tick_first(api: Api, sdk: Client) -> None:
+async def test_a_pruned_job_that_still_runs_propagates_its_oldest_tick_first(api: Api, sdk: Client) -> None:
     await sdk.create_spec(ROOT)
     await outcomes(sdk, [follower("upper", 1, queue="slow")])
     await sdk.create_spec(follower("lower", 2, rule=ALL_DONE, overlap=OverlapPolicy.QUEUE))
@@ -54,7 +54,7 @@ async def test_a_pruned_job_that_still_runs_tells_of_its_oldest_tick_first(api: 
     assert run_all(api) == [("lower", 120), ("lower", 180)]
 
 
-async def test_only_its_own_name_stands_for_a_deleted_upstream(sdk: Client) -> None:
+async def test_a_deleted_upstream_is_matched_only_by_its_own_name(sdk: Client) -> None:
     await sdk.create("a", name="a", cron="* * * * *")
     await sdk.ensure_job(follower("b", "a"))
     await sdk.delete("a")

@@ -18,7 +18,7 @@ ON_WORKDAYS = [Calendar("holidays", dates=[date(2030, 1, 1)]), replace(A, calend
 @pytest.mark.parametrize(
     ("first", "later"), [(CHAIN, []), (CHAIN, [FLOW]), ([FLOW, follower("b", "a")], [A]), (ON_WORKDAYS, [])]
 )
-async def test_a_late_copy_needs_nothing_that_a_prune_has_taken(
+async def test_a_delayed_duplicate_succeeds_although_its_dependencies_were_pruned(
     sdk: Client, first: list[Any], later: list[Any]
 ) -> None:
     await sdk.apply(first, application="shop", request_id="first")
@@ -29,7 +29,7 @@ async def test_a_late_copy_needs_nothing_that_a_prune_has_taken(
     assert [one async for one in sdk.audit()] == records
 
 
-async def test_a_late_copy_leaves_a_job_with_its_new_owner(sdk: Client) -> None:
+async def test_a_delayed_duplicate_leaves_a_job_with_its_new_owner(sdk: Client) -> None:
     await sdk.apply([A], application="shop", request_id="first")
     await sdk.apply([A], application="other", take_over=True)
     (again,) = await sdk.apply([A], application="shop", request_id="first")

@@ -48,7 +48,7 @@ NIGHTLY = JobSpec("h", name="n", cron="0 2 * * *")
         {"run_at": START + 5 * MINUTE},
     ],
 )
-async def test_only_another_schedule_moves_the_tick(api: Api, sdk: Client, settings: dict[str, Any]) -> None:
+async def test_only_a_schedule_change_moves_the_next_tick(api: Api, sdk: Client, settings: dict[str, Any]) -> None:
     spec = JobSpec("h", name="n", **settings)
     created = await sdk.ensure_job(spec)
     run_all(api, 77)
@@ -89,7 +89,7 @@ async def test_a_new_schedule_takes_effect_once(
         assert (result.outcome, result.job.next_run_time) == (outcome, START + timedelta(seconds=next_s))
 
 
-async def test_settings_that_are_left_out_return_to_their_defaults(sdk: Client) -> None:
+async def test_omitted_settings_return_to_their_defaults(sdk: Client) -> None:
     job = await sdk.create_spec(replace(NIGHTLY, queue="q", labels={"a": "b"}, retry=RetryPolicy(max_attempts=9)))
     await sdk.pause(job.id, note="incident")
     planned, made = await sdk.ensure_job(NIGHTLY, dry_run=True), await sdk.ensure_job(NIGHTLY)
@@ -139,14 +139,14 @@ async def test_remembered_one_offs_are_bounded(api: Api, sdk: Client, monkeypatc
     assert [one.name for one in await sdk.apply(specs) if one.changed] == ["b"]
 
 
-async def test_other_upstreams_replace_the_job(api: Api, sdk: Client) -> None:
+async def test_changing_the_upstreams_replaces_the_job(api: Api, sdk: Client) -> None:
     first, second = await sdk.create("first"), await sdk.create("second", delay=MINUTE)
     for upstream, outcome in ((first, "CREATED"), (second, "REPLACED"), (second, "UNCHANGED")):
         assert (await sdk.ensure_job(JobSpec("h", name="n", depends_on=[upstream.id]))).outcome == outcome
     assert run_all(api) + run_all(api, 60) == [("first", 0), ("second", 60), ("h", 60)]
 
 
-async def test_a_late_copy_undoes_nothing(sdk: Client) -> None:
+async def test_a_delayed_duplicate_undoes_nothing(sdk: Client) -> None:
     await sdk.ensure_job(NIGHTLY, request_id="old")
     await sdk.ensure_job(replace(NIGHTLY, priority=5))
     assert (await sdk.ensure_job(NIGHTLY, request_id="old")).job.priority == 5
@@ -175,7 +175,7 @@ async def test_errors_name_the_field_for_new_and_stored_jobs(sdk: Client, wrong:
 
 
 @pytest.mark.parametrize("kind", ["cron", "every"])
-async def test_another_schedule_does_not_renew_a_relative_end(api: Api, sdk: Client, kind: str) -> None:
+async def test_a_schedule_change_does_not_restart_a_relative_end(api: Api, sdk: Client, kind: str) -> None:
     first, second = ({kind: f"*/{count} * * * *" if kind == "cron" else count * MINUTE} for count in (1, 2))
     trial = JobSpec("trial", name="trial", end=3 * MINUTE)
     await sdk.ensure_job(replace(trial, **first))  # type: ignore[arg-type]

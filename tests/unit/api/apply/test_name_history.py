@@ -54,7 +54,7 @@ async def deploy_thrice(api: Api, sdk: Client, is_workflow: bool, failing: str =
 
 @pytest.mark.parametrize("page_size", [0, 1, 2, 3])
 @pytest.mark.parametrize("is_workflow", [False, True])
-async def test_a_name_lists_the_runs_of_all_its_holders(
+async def test_a_name_lists_the_runs_of_its_current_job_and_predecessors(
     api: Api, sdk: Client, is_workflow: bool, page_size: int
 ) -> None:
     await deploy_thrice(api, sdk, is_workflow)
@@ -67,7 +67,9 @@ async def test_a_name_lists_the_runs_of_all_its_holders(
 
 
 @pytest.mark.parametrize("page_size", [0, 1])
-async def test_a_name_lists_the_skips_of_all_its_holders(api: Api, sdk: Client, page_size: int) -> None:
+async def test_a_name_lists_the_skips_of_its_current_job_and_predecessors(
+    api: Api, sdk: Client, page_size: int
+) -> None:
     await deploy_thrice(api, sdk, False, failing="a")
     skips = [one async for one in sdk.skipped("b", page_size=page_size)]
     assert (skips[0].scheduled_for, sum(one.count for one in skips)) == (START + MINUTE, 6)
@@ -83,7 +85,7 @@ async def test_a_workflows_name_finds_the_run_of_an_earlier_time(api: Api, sdk: 
 
 
 @pytest.mark.parametrize("is_workflow", [False, True])
-async def test_why_answers_for_the_holder_of_that_time(api: Api, sdk: Client, is_workflow: bool) -> None:
+async def test_why_explains_the_job_that_had_the_name_at_that_time(api: Api, sdk: Client, is_workflow: bool) -> None:
     await deploy_thrice(api, sdk, is_workflow, failing="b")
     answer = await sdk.explain("b", when=START + MINUTE)
     assert (answer.reason, answer.job_id) == ("FAILED", 2)
@@ -100,7 +102,7 @@ async def test_why_names_the_retry_of_a_replaced_job(api: Api, sdk: Client) -> N
 
 
 @pytest.mark.parametrize("method", ["executions", "occurrences"])
-async def test_a_list_goes_on_when_its_name_passes_to_another_job(api: Api, sdk: Client, method: str) -> None:
+async def test_a_list_continues_when_its_name_passes_to_a_successor(api: Api, sdk: Client, method: str) -> None:
     await sdk.create_spec(A)
     for _ in range(3):
         run_all(api, 60)
@@ -122,7 +124,7 @@ async def test_the_audit_trail_of_a_steps_name_covers_its_earlier_steps(api: Api
     assert "workflow.prune" in [one.action async for one in sdk.audit(job="b")]
 
 
-async def test_a_wait_by_name_goes_on_with_the_successor(api: Api, sdk: Client) -> None:
+async def test_a_wait_by_name_continues_with_the_successor(api: Api, sdk: Client) -> None:
     await outcomes(sdk, singles(0))
     watch = _Watch(sdk, "b")
     assert await watch.look() is None
@@ -132,7 +134,7 @@ async def test_a_wait_by_name_goes_on_with_the_successor(api: Api, sdk: Client) 
     assert await watch.look() == b""
 
 
-async def test_a_name_leaves_out_the_step_that_had_another_name(api: Api, sdk: Client) -> None:
+async def test_a_name_excludes_a_step_that_had_another_name(api: Api, sdk: Client) -> None:
     other = WorkflowSpec("w", [Node("a", A), Node("b", JobSpec("b", name="other"), depends_on=["a"])])
     for specs in ([other], flow(1)):
         await outcomes(sdk, specs)
@@ -142,7 +144,7 @@ async def test_a_name_leaves_out_the_step_that_had_another_name(api: Api, sdk: C
 
 @pytest.mark.parametrize("holder", [A, WorkflowSpec("v", [Node("a", A)]), WorkflowSpec("w", [Node("renamed", A)])])
 @pytest.mark.parametrize(("action", "ran"), [("cancel", []), ("delete", []), ("retry", [("a", 60)])])
-async def test_a_name_that_has_left_its_step_still_reaches_the_step(
+async def test_a_name_still_reaches_a_step_that_no_longer_has_it(
     api: Api, sdk: Client, holder: JobSpec | WorkflowSpec, action: str, ran: list[tuple[str, int]]
 ) -> None:
     await outcomes(sdk, [WorkflowSpec("w", [Node("a", A)])])
@@ -160,7 +162,7 @@ async def test_a_name_that_has_left_its_step_still_reaches_the_step(
 
 @pytest.mark.parametrize("holder", ["job", "other workflow", "renamed step"])
 @pytest.mark.parametrize(("overlap", "later"), [(OverlapPolicy.SKIP, []), (OverlapPolicy.QUEUE, [("a", 120)])])
-async def test_the_overlap_policy_counts_the_run_of_the_step_that_a_name_has_left(
+async def test_the_overlap_policy_counts_the_run_of_a_step_that_lost_the_name(
     api: Api, sdk: Client, holder: str, overlap: OverlapPolicy, later: list[tuple[str, int]]
 ) -> None:
     job = replace(A, overlap=overlap)

@@ -29,7 +29,7 @@ def step_backfills(api: Api) -> Leased:
 
 
 @pytest.mark.parametrize("holders", ["b", "bc"])
-async def test_replace_skips_the_queued_ticks_of_earlier_holders(api: Api, sdk: Client, holders: str) -> None:
+async def test_replace_skips_the_queued_ticks_of_predecessors(api: Api, sdk: Client, holders: str) -> None:
     for last in holders:
         await outcomes(sdk, flow(last, OverlapPolicy.QUEUE))
         for _ in range(2):
@@ -42,7 +42,7 @@ async def test_replace_skips_the_queued_ticks_of_earlier_holders(api: Api, sdk: 
 
 
 @pytest.mark.parametrize("policy", MINDFUL)
-async def test_a_backfill_waits_for_the_run_of_an_earlier_holder(api: Api, sdk: Client, policy: OverlapPolicy) -> None:
+async def test_a_backfill_waits_for_the_run_of_a_predecessor(api: Api, sdk: Client, policy: OverlapPolicy) -> None:
     await outcomes(sdk, flow("b", policy))
     running = lease(api, 60)
     await outcomes(sdk, flow("c", policy))
@@ -54,7 +54,7 @@ async def test_a_backfill_waits_for_the_run_of_an_earlier_holder(api: Api, sdk: 
 
 
 @pytest.mark.parametrize("policy", [*MINDFUL, OverlapPolicy.ALLOW])
-async def test_the_backfill_of_an_earlier_holder_obeys_the_policy_of_its_successor(
+async def test_the_backfill_of_a_predecessor_obeys_the_policy_of_its_successor(
     api: Api, sdk: Client, policy: OverlapPolicy
 ) -> None:
     await outcomes(sdk, flow("b", OverlapPolicy.SKIP))
@@ -91,7 +91,7 @@ async def test_a_new_root_gets_no_payload_that_a_trigger_gave_to_another(api: Ap
     assert [handler for handler, _ in run_all(api)] == ["a"]
 
 
-async def test_a_trigger_in_a_pause_waits_behind_the_queue_of_an_earlier_holder(api: Api, sdk: Client) -> None:
+async def test_a_trigger_during_a_pause_waits_behind_the_queue_of_a_predecessor(api: Api, sdk: Client) -> None:
     await outcomes(sdk, flow("b", OverlapPolicy.QUEUE))
     running, _ = lease(api, 60), lease(api, 60)
     await outcomes(sdk, flow("c", OverlapPolicy.QUEUE))
@@ -139,7 +139,7 @@ def two_roots(last: str, policy: OverlapPolicy) -> list[WorkflowSpec]:
 @pytest.mark.parametrize("policy", [*MINDFUL, OverlapPolicy.ALLOW])
 @pytest.mark.parametrize("successor", ["workflow", "jobs"])
 @pytest.mark.parametrize("paused", ["", "a"])
-async def test_the_backfills_of_two_holders_both_end(
+async def test_the_backfills_of_a_predecessor_and_its_successor_both_finish(
     api: Api, sdk: Client, policy: OverlapPolicy, successor: str, paused: str
 ) -> None:
     singles = [alone("w", "z"), *(replace(minutely(name), overlap=policy) for name in "ab")]
@@ -157,7 +157,7 @@ async def test_the_backfills_of_two_holders_both_end(
     assert [(await sdk.get_backfill(one.id)).state for one in backfills] == ["DONE"] * 4
 
 
-async def test_a_run_that_ends_during_a_resume_lets_the_queue_of_its_heir_go_on(
+async def test_a_run_that_ends_during_a_resume_unblocks_the_queue_of_its_successor(
     api: Api, sdk: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The old backfill would wait for room in that queue, and the queue for the old workflow's end."""
@@ -186,7 +186,7 @@ async def about_backfill(sdk: Client, job: int | str) -> Explanation:
 
 
 @pytest.mark.parametrize("policy", MINDFUL)
-async def test_why_names_the_run_of_another_holder_that_a_backfill_waits_for(
+async def test_why_names_the_same_named_job_whose_run_a_backfill_waits_for(
     api: Api, sdk: Client, policy: OverlapPolicy
 ) -> None:
     await outcomes(sdk, flow("b", policy))

@@ -31,7 +31,7 @@ def extracts(api: Api, after_s: int = 0) -> list[tuple[str, int]]:
 
 @pytest.mark.parametrize("way", ["workflow", "advice", "filter"])
 @pytest.mark.parametrize("is_replaced", [False, True])
-async def test_a_workflows_pause_holds_the_queue(api: Api, sdk: Client, is_replaced: bool, way: str) -> None:
+async def test_a_workflow_pause_suspends_the_overlap_queue(api: Api, sdk: Client, is_replaced: bool, way: str) -> None:
     await outcomes(sdk, [etl(**QUEUEING, max_runs=3 + is_replaced)])
     running = fill_queue(api)
     if is_replaced:
@@ -51,7 +51,7 @@ async def test_a_workflows_pause_holds_the_queue(api: Api, sdk: Client, is_repla
     assert extracts(api) == QUEUED
 
 
-async def test_the_held_queue_goes_before_the_successors_ticks(api: Api, sdk: Client) -> None:
+async def test_the_paused_queue_runs_before_the_ticks_of_the_successor(api: Api, sdk: Client) -> None:
     await outcomes(sdk, [etl(**QUEUEING)])
     running = fill_queue(api)
     await outcomes(sdk, [etl(MORE, **QUEUEING)])
@@ -65,7 +65,9 @@ async def test_the_held_queue_goes_before_the_successors_ticks(api: Api, sdk: Cl
 
 
 @pytest.mark.parametrize(("verb", "runs"), [("resume", QUEUED), ("cancel", [])])
-async def test_the_name_reaches_the_held_queue_of_a_job(api: Api, sdk: Client, verb: str, runs: list[Any]) -> None:
+async def test_a_name_reaches_the_paused_queue_of_a_predecessor(
+    api: Api, sdk: Client, verb: str, runs: list[Any]
+) -> None:
     upstream = JobSpec("up", name="up", cron="@yearly")
     await outcomes(sdk, [JobSpec("extract", name="extract", **QUEUEING), upstream])
     running = fill_queue(api)
@@ -78,7 +80,7 @@ async def test_the_name_reaches_the_held_queue_of_a_job(api: Api, sdk: Client, v
     assert (await sdk.get(1)).state == "CANCELLED"
 
 
-async def test_a_completed_jobs_own_pause_holds_its_queue(api: Api, sdk: Client) -> None:
+async def test_pausing_a_completed_job_suspends_its_overlap_queue(api: Api, sdk: Client) -> None:
     await sdk.create("extract", **QUEUEING, max_runs=3)
     running = fill_queue(api)
     assert (await sdk.pause(1)).state == "COMPLETED"

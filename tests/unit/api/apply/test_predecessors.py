@@ -46,7 +46,7 @@ WIDER = flow(Node("c", JobSpec("c"), depends_on=["b"]))
 
 @pytest.mark.parametrize(("kind", "key"), [("_workflow", "w"), ("_workflow", 3), ("", "b"), ("", 4)])
 @pytest.mark.parametrize("pauses_first", [False, True])
-async def test_a_pause_and_its_end_reach_the_run_of_a_replaced_workflow(
+async def test_pause_and_resume_reach_the_run_of_a_replaced_workflow(
     api: Api, sdk: Client, kind: str, key: int | str, pauses_first: bool
 ) -> None:
     await outcomes(sdk, [flow()])
@@ -127,7 +127,7 @@ async def test_a_pruned_workflow_with_two_roots_finishes_only_a_run_that_has_beg
     assert (await sdk.get_workflow(1)).last_run.state == ("SUCCEEDED" if begun and "delay" in root else "CANCELLED")
 
 
-async def test_the_last_result_of_a_replaced_job_stays_for_the_new_follower(api: Api, sdk: Client) -> None:
+async def test_the_last_result_of_a_replaced_job_is_kept_for_the_new_downstream(api: Api, sdk: Client) -> None:
     await outcomes(sdk, [A, follower("b", "a"), follower("c", "b")])
     api.core.succeed(lease(api, 60))
     leased = lease(api)
@@ -197,7 +197,7 @@ async def test_why_does_not_wait_for_a_root_that_was_not_triggered(api: Api, sdk
 
 @pytest.mark.parametrize("after", [[], [WIDER], [flow()]])
 @pytest.mark.parametrize("dry_run", [False, True])
-async def test_an_apply_counts_the_dead_letters_that_nobody_can_replay_after_it(
+async def test_an_apply_counts_the_dead_letters_that_it_makes_unreplayable(
     api: Api, sdk: Client, after: list[WorkflowSpec], dry_run: bool
 ) -> None:
     once = JobSpec("b", name="once", delay=MINUTE)
@@ -240,7 +240,7 @@ async def test_a_root_that_replaces_a_cancelled_root_begins_with_the_next_tick(a
     assert run_all(api) == [("r", 120)]
 
 
-async def test_a_success_among_many_counts_for_the_successor_of_its_job(api: Api, sdk: Client) -> None:
+async def test_a_success_in_a_batch_counts_for_the_successor_of_its_job(api: Api, sdk: Client) -> None:
     x = JobSpec("x", name="x", cron="* * * * *")
     await outcomes(sdk, [A, x, follower("y", "x")])
     await sdk.create_spec(JobSpec("outside", depends_on=["a"]))
@@ -252,7 +252,7 @@ async def test_a_success_among_many_counts_for_the_successor_of_its_job(api: Api
 
 
 @pytest.mark.parametrize("ends_first", [False, True])
-async def test_a_last_run_counts_for_the_newest_holder_after_the_one_between_is_gone(
+async def test_a_last_run_counts_for_the_current_job_after_an_intermediate_successor_is_gone(
     api: Api, sdk: Client, ends_first: bool
 ) -> None:
     await outcomes(sdk, [A, follower("b", "a"), follower("c", "b")])
@@ -305,7 +305,7 @@ async def queue_in_three_holders(api: Api, sdk: Client) -> None:
         api.core.fire()
 
 
-async def test_a_replaced_workflow_runs_the_tick_that_waits_behind_an_earlier_holder(api: Api, sdk: Client) -> None:
+async def test_a_replaced_workflow_runs_the_tick_that_waits_behind_a_predecessor(api: Api, sdk: Client) -> None:
     await queue_in_three_holders(api, sdk)
     assert (await sdk.preview_bulk_action(BulkKind.CANCEL_JOBS, handler="a")).count == 3
     assert [time_s for handler, time_s in run_all(api) if handler == "a"] == [60, 120, 180]
@@ -313,7 +313,7 @@ async def test_a_replaced_workflow_runs_the_tick_that_waits_behind_an_earlier_ho
 
 
 @pytest.mark.parametrize("way", ["cancel", "delete", "prune"])
-async def test_ending_a_name_starts_no_tick_that_waits_behind_an_earlier_holder(
+async def test_ending_a_job_by_name_starts_no_tick_that_waits_behind_a_predecessor(
     api: Api, sdk: Client, way: str
 ) -> None:
     await queue_in_three_holders(api, sdk)
@@ -336,7 +336,7 @@ async def test_a_pruned_one_off_workflow_finishes_a_run_whose_replay_waits(api: 
 
 
 @pytest.mark.parametrize("is_cancelled", [False, True])
-async def test_a_follower_repeats_a_tick_with_a_successor_only_if_its_rule_is_met_anew(
+async def test_a_downstream_repeats_a_tick_with_a_successor_only_if_its_rule_is_met_again(
     api: Api, sdk: Client, is_cancelled: bool
 ) -> None:
     slow, other = replace(A, name="slow", queue="slow"), replace(A, name="other", handler="other")
@@ -384,7 +384,7 @@ async def test_a_pause_of_an_adopted_workflow_reaches_the_run_of_a_younger_one(
     assert run_all(api) == []
 
 
-async def test_the_id_of_an_earlier_holder_does_not_reach_an_adopted_workflow(api: Api, sdk: Client) -> None:
+async def test_the_id_of_a_predecessor_does_not_reach_an_adopted_workflow(api: Api, sdk: Client) -> None:
     await sdk.create_workflow(etl().nodes)
     await outcomes(sdk, [etl(cron="0 0 1 1 *")])
     for specs in ([], [replace(etl(), adopt_id=1)]):

@@ -44,13 +44,13 @@ async def skips(sdk: Client, job: int | str) -> list[tuple[str, int]]:
 
 
 @pytest.mark.parametrize("upstream", [LATER, WorkflowSpec("flow", [Node("root", LATER)])])
-async def test_a_prune_starts_no_pruned_follower(api: Api, sdk: Client, upstream: Any) -> None:
+async def test_a_prune_starts_no_pruned_downstream(api: Api, sdk: Client, upstream: Any) -> None:
     await outcomes(sdk, [upstream, follower("m", "later", rule=ALL_DONE), follower("z", "m", rule=ALL_DONE)])
     await outcomes(sdk, [])
     assert api.core.machine.counters.executions == 0
 
 
-async def test_a_replacement_starts_no_follower_that_ends_with_it(api: Api, sdk: Client) -> None:
+async def test_a_replacement_starts_no_downstream_that_retires_with_it(api: Api, sdk: Client) -> None:
     kept, other = follower("kept", "b", rule=ALL_DONE), replace(LATER, name="other")
     await outcomes(sdk, [LATER, other, follower("b", "later"), kept, follower("pruned", "b", rule=ALL_DONE)])
     await outcomes(sdk, [LATER, other, follower("b", "other"), kept])
@@ -60,7 +60,7 @@ async def test_a_replacement_starts_no_follower_that_ends_with_it(api: Api, sdk:
 
 @pytest.mark.parametrize("upstream", [A, JobSpec("a", name="a", delay=MINUTE)])
 @pytest.mark.parametrize(("priority", "outcome"), [(0, "UNCHANGED"), (1, "UPDATED")])
-async def test_an_apply_releases_a_job_that_an_interrupted_one_has_held(
+async def test_an_apply_lifts_the_suppression_that_an_interrupted_apply_left(
     api: Api, sdk: Client, upstream: JobSpec, priority: int, outcome: str
 ) -> None:
     held = follower("b", "a", rule=ALL_DONE, priority=0)
@@ -97,7 +97,7 @@ async def test_a_prune_skips_the_occurrences_that_have_not_begun(api: Api, sdk: 
         WorkflowSpec("a", [Node("root", JobSpec("a", delay=MINUTE))]),
     ],
 )
-async def test_a_prune_cancels_an_execution_that_no_worker_has_had(api: Api, sdk: Client, spec: Any) -> None:
+async def test_a_prune_cancels_an_execution_that_was_never_leased(api: Api, sdk: Client, spec: Any) -> None:
     await outcomes(sdk, [spec])
     api.core.now_ms += 60_000
     api.core.fire()
@@ -109,7 +109,7 @@ async def test_a_prune_cancels_an_execution_that_no_worker_has_had(api: Api, sdk
 
 @pytest.mark.parametrize("way", ["job", "create", "workflow", "replacement"])
 @pytest.mark.parametrize(("overlap", "later"), [(OverlapPolicy.SKIP, []), (OverlapPolicy.QUEUE, [("a", 120)])])
-async def test_the_overlap_policy_holds_for_the_next_holder_of_a_name(
+async def test_the_overlap_policy_applies_between_a_predecessor_and_its_successor(
     api: Api, sdk: Client, way: str, overlap: OverlapPolicy, later: list[tuple[str, int]]
 ) -> None:
     job = replace(A, overlap=overlap)
@@ -145,7 +145,7 @@ async def test_a_replacement_catches_up_with_the_ticks_of_a_pause(
     assert await skips(sdk, 1) == []
 
 
-async def test_a_paused_run_and_its_queue_go_on_after_a_replacement(api: Api, sdk: Client) -> None:
+async def test_a_paused_run_and_its_queue_resume_after_a_replacement(api: Api, sdk: Client) -> None:
     root = {"cron": "* * * * *", "overlap": OverlapPolicy.QUEUE}
     await sdk.ensure_workflow(etl(**root))
     leased = lease(api, 60)
@@ -161,7 +161,7 @@ async def test_a_paused_run_and_its_queue_go_on_after_a_replacement(api: Api, sd
 
 
 @pytest.mark.parametrize(("specs", "runs"), [([etl(INDEX)], 2), ([], 0)])
-async def test_a_backfill_outlasts_a_replacement_but_no_prune(api: Api, sdk: Client, specs: Any, runs: int) -> None:
+async def test_a_backfill_survives_a_replacement_but_not_a_prune(api: Api, sdk: Client, specs: Any, runs: int) -> None:
     await outcomes(sdk, [etl()])
     await sdk.create_backfill(1, START - 3 * MINUTE, START - 1.5 * MINUTE)
     await outcomes(sdk, specs)
@@ -181,7 +181,9 @@ async def test_a_policy_that_a_successor_gets_later_counts_the_old_run(api: Api,
 
 
 @pytest.mark.parametrize("before", [[follower("c", "b")], []])
-async def test_a_new_follower_hears_of_the_last_run_of_a_replaced_job(api: Api, sdk: Client, before: Any) -> None:
+async def test_a_new_downstream_is_notified_of_the_last_run_of_a_replaced_job(
+    api: Api, sdk: Client, before: Any
+) -> None:
     await outcomes(sdk, [A, follower("b", "a"), *before])
     api.core.succeed(lease(api, 60))
     leased = lease(api)
@@ -191,7 +193,7 @@ async def test_a_new_follower_hears_of_the_last_run_of_a_replaced_job(api: Api, 
 
 
 @pytest.mark.parametrize(("upstreams", "ran"), [(["a"], [("b", 60)]), (["a", "a2"], [])])
-async def test_the_instances_of_a_paused_follower_run_or_are_recorded(
+async def test_the_instances_of_a_paused_downstream_run_or_are_recorded(
     api: Api, sdk: Client, upstreams: list[str], ran: list[tuple[str, int]]
 ) -> None:
     await outcomes(sdk, [A, A2, follower("b", "a")])
@@ -276,7 +278,7 @@ async def test_a_name_finds_pruned_history_until_retention(api: Api, sdk: Client
     assert declared_rows(api) == 0
 
 
-async def test_the_trail_of_a_name_covers_its_earlier_holders(api: Api, sdk: Client) -> None:
+async def test_the_audit_trail_of_a_name_covers_its_predecessors(api: Api, sdk: Client) -> None:
     await sdk.create_spec(A)
     await sdk.pause("a")
     await sdk.cancel("a")
@@ -299,7 +301,7 @@ async def test_a_queue_waits_only_for_the_old_step_of_its_name(api: Api, sdk: Cl
     assert run_all(api) == [("a", 180)]
 
 
-async def test_a_pruned_root_that_will_never_run_takes_no_new_time(api: Api, sdk: Client) -> None:
+async def test_a_pruned_root_that_will_never_run_cannot_be_rescheduled(api: Api, sdk: Client) -> None:
     await outcomes(sdk, [WorkflowSpec("w", [Node("now", JobSpec("now")), Node("later", LATER)])])
     lease(api)
     await outcomes(sdk, [])
@@ -307,7 +309,7 @@ async def test_a_pruned_root_that_will_never_run_takes_no_new_time(api: Api, sdk
         await sdk.reschedule(2, run_at=START + MINUTE)
 
 
-async def test_a_replacement_goes_on_with_a_paced_catch_up(api: Api, sdk: Client) -> None:
+async def test_a_successor_continues_a_paced_catch_up(api: Api, sdk: Client) -> None:
     paced = {"cron": "* * * * *", "catch_up": CatchUpPolicy.ALL, "catch_up_interval": timedelta(seconds=5)}
     await outcomes(sdk, [etl(**paced)])
     assert run_all(api, 240) == [("extract", 60), ("load", 60), ("mail", 60)]

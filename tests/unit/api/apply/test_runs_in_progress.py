@@ -71,9 +71,7 @@ async def test_a_replacement_keeps_the_order_of_a_tick(
         assert all(worker.log.index(("end", one)) < worker.log.index(("start", name)) for one in spec.depends_on)
 
 
-async def test_a_follower_hears_of_the_failure_that_its_upstreams_successor_decides_at_once(
-    api: Api, sdk: Client
-) -> None:
+async def test_a_downstream_is_notified_when_the_successor_of_its_upstream_fails_at_once(api: Api, sdk: Client) -> None:
     def listed(rule: DependencyRule) -> list[JobSpec]:
         return [root("a"), root("x"), follower("b", "a", "x", rule=rule), follower("c", "b", rule=RULES[1])]
 
@@ -84,7 +82,7 @@ async def test_a_follower_hears_of_the_failure_that_its_upstreams_successor_deci
     assert run_all(api) == [("c", 60)]
 
 
-async def test_the_follower_of_a_named_step_gets_the_last_run_of_the_replaced_workflow(api: Api, sdk: Client) -> None:
+async def test_the_downstream_of_a_named_step_gets_the_last_run_of_the_replaced_workflow(api: Api, sdk: Client) -> None:
     def listed(step: str) -> list[JobSpec | WorkflowSpec]:
         return [
             WorkflowSpec("w", [Node("a", root("a")), Node(step, JobSpec(step), depends_on=["a"])]),
@@ -99,14 +97,14 @@ async def test_the_follower_of_a_named_step_gets_the_last_run_of_the_replaced_wo
     assert run_all(api, 60) == [("a", 120), ("new", 120), ("outside", 120)]
 
 
-async def test_why_names_the_apply_that_holds_a_job(api: Api, sdk: Client) -> None:
+async def test_why_names_the_apply_that_suppresses_a_job(api: Api, sdk: Client) -> None:
     await outcomes(sdk, [root("a"), follower("b", "a", rule=DependencyRule.ALL_DONE)])
     api.core.apply(command_pb2.Command(hold_jobs=command_pb2.HoldJobs(jobs=[2])))
     assert run_all(api, 60, failing={"a"}) == [("a", 60)]
     assert "an apply that has not finished" in (await sdk.explain("b")).summary
 
 
-async def test_the_update_of_an_upstream_starts_no_follower_that_the_same_call_prunes(api: Api, sdk: Client) -> None:
+async def test_updating_an_upstream_starts_no_downstream_that_the_same_call_prunes(api: Api, sdk: Client) -> None:
     queueing = replace(root("a"), overlap=OverlapPolicy.QUEUE)
     await outcomes(sdk, [queueing, root("x"), follower("join", "a", "x", rule=DependencyRule.ALL_DONE)])
     leased = lease(api, 60)

@@ -94,7 +94,7 @@ async def test_an_updated_job_has_each_tick_once(
 
 
 @CLOCKS
-async def test_a_job_has_each_tick_of_a_table_that_a_new_job_began(
+async def test_a_job_gets_each_tick_of_a_tick_table_that_a_new_job_started(
     api: Api, sdk: Client, clocks_ms: tuple[int, int]
 ) -> None:
     job = JobSpec("extract", name="report", cron="* * * * *")
@@ -107,7 +107,7 @@ async def test_a_job_has_each_tick_of_a_table_that_a_new_job_began(
 
 @SERIES
 @pytest.mark.parametrize("before", ["one-off", "cancelled"])
-async def test_a_workflow_without_a_running_series_leaves_its_successor_no_past_tick(
+async def test_a_workflow_without_an_active_schedule_leaves_its_successor_no_past_tick(
     api: Api, sdk: Client, series: dict[str, Any], before: str
 ) -> None:
     await sdk.ensure_workflow(etl(run_at=END) if before == "one-off" else etl(**series))
@@ -148,7 +148,7 @@ async def with_leader(api: Api, call: Awaitable[object]) -> None:
 
 @pytest.mark.parametrize("how", ["update", "ensure", "replace", "prune"])
 @pytest.mark.parametrize("before", ["waiting", "starved", "paused"])
-async def test_a_change_after_an_outage_settles_the_ticks_beyond_the_table(
+async def test_a_change_after_an_outage_covers_the_ticks_beyond_the_tick_table(
     api: Api, sdk: Client, monkeypatch: pytest.MonkeyPatch, how: str, before: str
 ) -> None:
     monkeypatch.setattr(schedules, "STAMP_AT_ONCE", 0)
@@ -182,7 +182,7 @@ async def test_a_change_just_after_the_end_of_a_table_runs_its_last_tick(api: Ap
     assert run_all(api) == [("extract", 64 * 60)]
 
 
-async def test_a_schedule_whose_next_tick_cannot_be_found_holds_up_no_change(
+async def test_a_schedule_whose_next_tick_cannot_be_found_does_not_block_a_change(
     api: Api, sdk: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     job = await sdk.create("extract", cron="* * * * *")

@@ -51,7 +51,7 @@ async def test_a_new_chain_is_created_in_any_order(
     assert run_all(api, 60) == [("a", 60), ("b", 60), ("c", 60)]
 
 
-async def test_a_replacement_takes_its_followers_along(api: Api, sdk: Client) -> None:
+async def test_replacing_a_job_also_replaces_its_downstreams(api: Api, sdk: Client) -> None:
     await outcomes(sdk, [A, A2, follower("b", "a"), follower("c", "b")])
     specs = [A, A2, follower("b", "a", "a2"), follower("c", "b")]
     planned = await sdk.apply(specs, dry_run=True)
@@ -60,7 +60,7 @@ async def test_a_replacement_takes_its_followers_along(api: Api, sdk: Client) ->
     assert run_all(api, 60)[2:] == [("b", 60), ("c", 60)]
 
 
-async def test_a_revived_upstream_gets_its_follower_back(api: Api, sdk: Client) -> None:
+async def test_a_revived_upstream_gets_its_downstream_back(api: Api, sdk: Client) -> None:
     await outcomes(sdk, [A, follower("b", "a")])
     await sdk.cancel("a")
     assert await outcomes(sdk, [A, follower("b", "a")]) == {"a": "REVIVED", "b": "REPLACED"}
@@ -68,7 +68,7 @@ async def test_a_revived_upstream_gets_its_follower_back(api: Api, sdk: Client) 
 
 
 @pytest.mark.parametrize("has_run", [False, True])
-async def test_a_one_off_becomes_recurring_with_its_follower(api: Api, sdk: Client, has_run: bool) -> None:
+async def test_a_one_off_becomes_recurring_with_its_downstream(api: Api, sdk: Client, has_run: bool) -> None:
     await outcomes(sdk, [JobSpec("a", name="a"), follower("b", "a")])
     if has_run:
         run_all(api)
@@ -102,7 +102,7 @@ async def test_a_list_is_accepted_again_after_retention(api: Api, sdk: Client, u
 
 
 @pytest.mark.parametrize(("is_cancelled", "runs"), [(False, 1), (True, 0)])
-async def test_a_new_follower_knows_how_a_removed_upstream_ended(
+async def test_a_new_downstream_gets_the_outcome_of_a_removed_upstream(
     api: Api, sdk: Client, is_cancelled: bool, runs: int
 ) -> None:
     await sdk.ensure_job(MIGRATE)
@@ -117,7 +117,7 @@ async def test_a_new_follower_knows_how_a_removed_upstream_ended(
 
 
 @pytest.mark.parametrize("series", [{"cron": "* * * * *"}, {"every": MINUTE}])
-async def test_a_schedule_that_has_ended_holds_up_nothing(api: Api, sdk: Client, series: dict[str, Any]) -> None:
+async def test_an_ended_schedule_does_not_block_an_apply(api: Api, sdk: Client, series: dict[str, Any]) -> None:
     async with Client([api.address], "running") as running:
         await outcomes(running, [JobSpec("a", name="a", **series), etl(**series)])
         ended = {**series, "end": START - 5 * MINUTE}
@@ -191,7 +191,7 @@ async def test_a_named_step_moves_to_a_workflow_earlier_in_the_list(api: Api, sd
 
 
 @pytest.mark.parametrize("is_step", [False, True])
-async def test_a_payload_that_a_backlog_needs_stops_every_change(
+async def test_changing_a_payload_that_a_backlog_needs_prevents_all_changes(
     api: Api, sdk: Client, is_step: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def specs(payload: str) -> list[Any]:
@@ -212,7 +212,7 @@ async def test_a_payload_that_a_backlog_needs_stops_every_change(
 
 @pytest.mark.parametrize("dry_run", [False, True])
 @pytest.mark.parametrize("change", ["none", "prune", "replace"])
-async def test_an_apply_names_the_followers_that_it_leaves_behind(sdk: Client, change: str, dry_run: bool) -> None:
+async def test_an_apply_names_the_downstreams_that_lose_an_upstream(sdk: Client, change: str, dry_run: bool) -> None:
     root = JobSpec("a", name="a", cron="* * * * *")
     before = [root, follower("b", "a"), follower("listed", "b")]
     await outcomes(sdk, before)
@@ -226,7 +226,9 @@ async def test_an_apply_names_the_followers_that_it_leaves_behind(sdk: Client, c
 
 
 @pytest.mark.parametrize("has_begun", [False, True])
-async def test_a_pruned_one_off_keeps_its_follower_once_it_has_begun(api: Api, sdk: Client, has_begun: bool) -> None:
+async def test_a_pruned_one_off_keeps_its_downstream_once_it_has_started(
+    api: Api, sdk: Client, has_begun: bool
+) -> None:
     await outcomes(sdk, [JobSpec("a", name="a", delay=0)])
     await sdk.create("outside", depends_on=["a"])
     api.core.now_ms += 1_000
@@ -239,7 +241,7 @@ async def test_a_pruned_one_off_keeps_its_follower_once_it_has_begun(api: Api, s
     assert ("followers" in differences(result)) == is_lost != has_begun
 
 
-async def test_a_series_that_becomes_a_follower_lists_only_true_differences(sdk: Client) -> None:
+async def test_a_recurring_job_that_becomes_dependent_lists_only_real_differences(sdk: Client) -> None:
     root = JobSpec("a", name="a", cron="* * * * *")
     await outcomes(sdk, [root, JobSpec("b", name="b", every=60)])
     found = differences(await sdk.ensure_job(follower("b", "a")))

@@ -68,7 +68,7 @@ async def actions(client: Client, job: int | str | None = None, **where: Any) ->
     return [one.action async for one in client.audit(job, linearizable=True, **where)][::-1]
 
 
-def test_every_changing_call_has_a_row_in_the_table() -> None:
+def test_every_write_call_is_in_the_audit_table() -> None:
     modules = [one.name for one in pkgutil.iter_modules(v1.__path__) if one.name.endswith("_pb2")]
     files = [importlib.import_module(f"{v1.__name__}.{name}").DESCRIPTOR for name in modules]
     calls = {call.name for file in files for service in file.services_by_name.values() for call in service.methods}
@@ -181,7 +181,7 @@ async def test_a_range_of_time_is_found_on_both_sides_of_a_rewind(api: Api, ann:
         assert [one.changes[0].after async for one in found] == ["b3", "b2", "a3", "a2"]
 
 
-async def test_creates_push_out_only_creates_and_age_removes_every_row(api: Api, ann: Client) -> None:
+async def test_create_records_evict_only_create_records_and_age_removes_every_record(api: Api, ann: Client) -> None:
     await ann.pause((await ann.create("h", every=HOUR)).id)
     for _ in range(5):
         await ann.create("h")
@@ -197,7 +197,7 @@ async def test_creates_push_out_only_creates_and_age_removes_every_row(api: Api,
     assert [*map(view.entries, (view.tables.audit_creates, view.tables.audit, view.tables.audit_links))] == [0, 0, 0]
 
 
-async def test_a_certificate_comes_before_the_statement(api: Api, tmp_path: Path) -> None:
+async def test_a_certificate_takes_precedence_over_a_stated_name(api: Api, tmp_path: Path) -> None:
     directory = make_certificate(tmp_path / "billing", "IP:127.0.0.1")
     key, certificate = (directory / "key.pem").read_bytes(), (directory / "certificate.pem").read_bytes()
     served = grpc.ssl_server_credentials([(key, certificate)], certificate, require_client_auth=True)
@@ -215,7 +215,7 @@ async def test_a_certificate_comes_before_the_statement(api: Api, tmp_path: Path
         await server.drain(0)
 
 
-async def test_a_statement_may_be_missing_and_is_kept_short_and_printable(api: Api, ann: Client) -> None:
+async def test_a_stated_name_is_optional_truncated_and_sanitized(api: Api, ann: Client) -> None:
     request = job_pb2.CreateJobRequest(job=job_pb2.Job(handler="h", run_at=START))
     await api.jobs.CreateJob(request)
     await api.jobs.CreateJob(request, metadata=((CALLER_KEY, "a%0A" + "b" * 999),))
@@ -227,7 +227,7 @@ async def test_a_statement_may_be_missing_and_is_kept_short_and_printable(api: A
         await actions(ann, action="job.paused")
 
 
-async def test_a_late_copy_of_a_membership_change_undoes_nothing(api: Api, ann: Client) -> None:
+async def test_a_delayed_duplicate_of_a_membership_change_undoes_nothing(api: Api, ann: Client) -> None:
     await ann.add_node(1, api.core.members[1])
     await ann.add_node(2, "127.0.0.1:7002", request_id="add")
     await ann.remove_node(2, request_id="remove")

@@ -58,7 +58,7 @@ async def finish(api: Api, client: Client, action: BulkAction) -> BulkAction:
 
 
 @pytest.mark.parametrize("every", [1, 3, 400])
-async def test_a_replay_takes_each_match_once_and_oldest_first_though_all_die_again(
+async def test_a_replay_takes_each_match_once_and_oldest_first_even_if_all_fail_again(
     api: Api, client: Client, every: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(service, "PREVIEW_SLICES", 2)
@@ -109,7 +109,7 @@ async def test_jobs_are_paused_resumed_cancelled_and_deleted_and_each_is_audited
     assert [one.action async for one in client.audit(first + 1)] == ["job.create"]
 
 
-async def test_jobs_that_came_after_the_count_are_spared(api: Api, client: Client) -> None:
+async def test_jobs_created_after_the_preview_are_not_affected(api: Api, client: Client) -> None:
     for count in (0, 1):
         preview = await client.preview_bulk_action(BulkKind.DELETE_JOBS, all=True)
         later = await client.create("h")
@@ -118,7 +118,7 @@ async def test_jobs_that_came_after_the_count_are_spared(api: Api, client: Clien
         assert [job.id async for job in client.list()] == [later.id]
 
 
-async def test_a_held_execution_is_spared_or_asked_to_stop_and_its_job_is_refused(api: Api, client: Client) -> None:
+async def test_a_leased_execution_is_skipped_or_asked_to_stop_and_its_job_is_refused(api: Api, client: Client) -> None:
     await client.create_many([JobSpec(handler="h")] * 3)
     api.core.fire()
     action = await client.create_bulk_action(BulkKind.CANCEL_EXECUTIONS, state=ExecutionState.PENDING)
@@ -134,7 +134,7 @@ async def test_a_held_execution_is_spared_or_asked_to_stop_and_its_job_is_refuse
     assert (await client.get_execution(held)).cancel_requested
 
 
-async def test_actions_take_turns_and_a_cancel_voids_the_step_under_way(api: Api, client: Client) -> None:
+async def test_actions_run_round_robin_and_a_cancel_voids_the_step_in_flight(api: Api, client: Client) -> None:
     await make_dead(api, client, ["a", "b"] * 250)
     first, second = [await client.create_bulk_action(REPLAY, handler=handler) for handler in "ab"]
     leader = Leader(api)
@@ -150,7 +150,7 @@ async def test_actions_take_turns_and_a_cancel_voids_the_step_under_way(api: Api
     assert api.core.machine.counters.dead_letters == 250 - cancelled.changed
 
 
-async def test_a_replay_waits_for_workers_and_for_room(
+async def test_a_replay_waits_for_workers_and_for_disk_space(
     api: Api, client: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(bulk_loop, "BACKLOG", 10)
@@ -205,7 +205,7 @@ async def test_running_and_kept_actions_are_bounded(client: Client, monkeypatch:
         (BulkKind.UNSPECIFIED, {"all": True}, "action.kind"),
     ],
 )
-async def test_a_mistake_is_refused_with_its_field(
+async def test_an_invalid_action_is_refused_with_its_field(
     client: Client, kind: BulkKind, given: dict[str, Any], field: str
 ) -> None:
     with pytest.raises(RaftschedError) as caught:
@@ -215,7 +215,7 @@ async def test_a_mistake_is_refused_with_its_field(
 
 @pytest.mark.parametrize("kind", [BulkKind.CANCEL_JOBS, BulkKind.DELETE_JOBS])
 @pytest.mark.parametrize("is_stopped", [False, True])
-async def test_ending_the_steps_of_a_workflow_starts_only_those_that_stay(
+async def test_ending_some_steps_of_a_workflow_starts_only_the_remaining_steps(
     api: Api, client: Client, kind: BulkKind, is_stopped: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(bulk, "STEP_ITEMS", 1)
@@ -287,7 +287,7 @@ async def test_the_trail_of_a_name_has_a_revived_job_that_retention_has_removed(
     assert [one.action async for one in client.audit("a")].count("bulk.cancel_jobs") == 2
 
 
-async def test_a_replaced_workflow_runs_the_step_that_a_bulk_cancel_has_held(
+async def test_a_replaced_workflow_runs_the_step_that_a_bulk_cancel_suppressed(
     api: Api, client: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(bulk, "STEP_ITEMS", 1)

@@ -20,7 +20,7 @@ MINUTE = timedelta(minutes=1)
 
 @pytest.mark.parametrize("max_rows", [1, 40_000])
 @pytest.mark.parametrize(("fired", "passes_due_jobs"), [(0, True), (120, True), (120, False)])
-async def test_a_queue_is_emptied_while_fire_goes_on(
+async def test_a_queue_is_emptied_while_jobs_keep_firing(
     api: Api, desk: Desk, monkeypatch: pytest.MonkeyPatch, max_rows: int, fired: int, passes_due_jobs: bool
 ) -> None:
     monkeypatch.setattr(backlogs, "MAX_ROWS", max_rows)
@@ -55,7 +55,7 @@ async def test_a_queue_is_emptied_while_fire_goes_on(
         ({"error_contains": "boom"}, [1, 2]),
     ],
 )
-async def test_the_filter_holds_for_due_jobs(api: Api, desk: Desk, where: dict[str, Any], left: list[int]) -> None:
+async def test_the_filter_applies_to_due_jobs(api: Api, desk: Desk, where: dict[str, Any], left: list[int]) -> None:
     await desk.client.create_many([JobSpec("a", labels={"team": "x"}), JobSpec("b")])
     await desk.client.create_bulk_action(CANCEL, **where)
     while Leader(api).step():
@@ -73,7 +73,7 @@ async def test_a_recurring_job_loses_its_due_ticks_and_keeps_the_later_ones(api:
     assert api.core.machine.counters.executions == 4
 
 
-async def test_the_due_jobs_of_a_preview_go_only_with_a_cancel_of_executions(desk: Desk) -> None:
+async def test_the_due_jobs_of_a_preview_are_valid_only_for_a_cancel_of_executions(desk: Desk) -> None:
     await desk.create()
     preview = await desk.client.preview_bulk_action(CANCEL, all=True)
     with pytest.raises(InvalidField, match="only for CANCEL_EXECUTIONS"):
@@ -115,7 +115,7 @@ async def test_a_job_is_due_by_its_jitter(api: Api, desk: Desk, seconds: int, fi
 
 @pytest.mark.parametrize("fired", ["in time", "after the count", "never"])
 @pytest.mark.parametrize(("bound", "left"), [("since", [1]), ("until", [2, 3])])
-async def test_a_time_bound_holds_for_due_jobs(api: Api, desk: Desk, fired: str, bound: str, left: list[int]) -> None:
+async def test_a_time_bound_applies_to_due_jobs(api: Api, desk: Desk, fired: str, bound: str, left: list[int]) -> None:
     start = desk.now
     for run_at in (start, start + 2 * MINUTE, start - MINUTE):
         await desk.create(run_at=run_at)
@@ -132,7 +132,7 @@ async def test_a_time_bound_holds_for_due_jobs(api: Api, desk: Desk, fired: str,
     assert (preview.count, sorted(desk.lease_after().jobs)) == (3 - len(left), left)
 
 
-async def test_a_recurring_job_keeps_its_due_ticks_from_until_on(api: Api, desk: Desk) -> None:
+async def test_a_recurring_job_keeps_its_due_ticks_at_or_after_until(api: Api, desk: Desk) -> None:
     job = await desk.create(every=MINUTE, catch_up=CatchUpPolicy.ALL, overlap=OverlapPolicy.ALLOW)
     desk.advance(minutes=3)
     action = await desk.client.create_bulk_action(CANCEL, until=desk.now)

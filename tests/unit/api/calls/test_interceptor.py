@@ -105,7 +105,7 @@ async def test_every_code_arrives_as_its_own_status(code: Code) -> None:
     assert failure.code().value[0] == code
 
 
-async def test_texts_too_long_for_headers_are_cut_not_lost() -> None:
+async def test_texts_too_long_for_headers_are_truncated() -> None:
     error = RaftschedError("ж" * 50_000, field="ß" * 50_000, **{f"key{n}": "漢" * 50_000 for n in range(100)})
     async with serving(raising(error)) as channel:
         failure = await failure_of(channel)
@@ -142,7 +142,7 @@ async def test_a_failed_call_is_one_line_of_the_access_log(caplog: pytest.LogCap
     assert fields["duration_ms"] >= 0
 
 
-async def test_a_good_call_is_a_debug_line(caplog: pytest.LogCaptureFixture) -> None:
+async def test_a_successful_call_is_logged_at_debug_level(caplog: pytest.LogCaptureFixture) -> None:
     async def get_job(_request: job_pb2.GetJobRequest, _context: Any) -> job_pb2.GetJobResponse:
         return job_pb2.GetJobResponse(index=5)
 
@@ -154,7 +154,7 @@ async def test_a_good_call_is_a_debug_line(caplog: pytest.LogCaptureFixture) -> 
     assert (record.levelno, vars(record)["code"]) == (logging.DEBUG, "OK")
 
 
-async def test_a_status_that_a_service_chose_itself_passes(caplog: pytest.LogCaptureFixture) -> None:
+async def test_a_status_that_a_service_sets_itself_is_passed_through(caplog: pytest.LogCaptureFixture) -> None:
     async def get_job(_request: job_pb2.GetJobRequest, context: Any) -> job_pb2.GetJobResponse:
         await context.abort(grpc.StatusCode.OUT_OF_RANGE, "too far")
         raise AssertionError("abort does not return")
@@ -167,7 +167,7 @@ async def test_a_status_that_a_service_chose_itself_passes(caplog: pytest.LogCap
     assert vars(record)["code"] == "OUT_OF_RANGE"
 
 
-async def test_a_wait_that_the_node_cancelled_tells_the_caller_to_go_elsewhere() -> None:
+async def test_a_wait_cancelled_by_the_node_returns_a_retryable_error() -> None:
     async def get_job(_request: job_pb2.GetJobRequest, _context: Any) -> job_pb2.GetJobResponse:
         gone: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         gone.cancel()
@@ -180,7 +180,7 @@ async def test_a_wait_that_the_node_cancelled_tells_the_caller_to_go_elsewhere()
     assert details_of(failure)[0].reason == "NODE_DRAINING"
 
 
-async def test_a_call_that_its_caller_gave_up_is_cancelled_quietly(caplog: pytest.LogCaptureFixture) -> None:
+async def test_a_call_that_its_client_abandons_is_cancelled_quietly(caplog: pytest.LogCaptureFixture) -> None:
     begun, ended = asyncio.Event(), asyncio.Event()
 
     async def get_job(_request: job_pb2.GetJobRequest, _context: Any) -> job_pb2.GetJobResponse:
@@ -200,7 +200,7 @@ async def test_a_call_that_its_caller_gave_up_is_cancelled_quietly(caplog: pytes
     assert own_records(caplog) == []
 
 
-async def test_calls_beyond_the_limit_are_refused_and_those_under_way_answered() -> None:
+async def test_calls_beyond_the_limit_are_refused_and_those_in_flight_complete() -> None:
     release = asyncio.Event()
     under_way = 0
     full = asyncio.Event()
@@ -253,7 +253,7 @@ async def test_errors_in_streams_arrive_after_what_was_sent_before(connect: Conn
     assert details_of(caught.value)[0].reason == "JOB_NOT_FOUND"
 
 
-async def test_writing_to_a_stream_whose_other_end_is_gone_is_no_incident(caplog: pytest.LogCaptureFixture) -> None:
+async def test_writing_to_a_disconnected_stream_is_not_logged_as_an_error(caplog: pytest.LogCaptureFixture) -> None:
     ended = asyncio.Event()
 
     async def flood(_requests: AsyncIterator[worker_pb2.WorkerMessage], context: Any) -> None:

@@ -26,14 +26,14 @@ NOT_OUR_FAULT = {
 
 
 @pytest.mark.parametrize("method", REQUESTS)
-async def test_bytes_that_are_no_message_are_refused(api: Api, method: str, caplog: pytest.LogCaptureFixture) -> None:
+async def test_undecodable_bytes_are_refused(api: Api, method: str, caplog: pytest.LogCaptureFixture) -> None:
     async with refused() as told:
         await api.channel.unary_unary(method)(b"\xff\xff\xff\xff")
     assert (told.code, told.reason) == (grpc.StatusCode.INVALID_ARGUMENT, "PROTOCOL_VIOLATION")
     assert "Traceback" not in caplog.text
 
 
-async def test_no_request_is_the_servers_fault(api: Api, caplog: pytest.LogCaptureFixture) -> None:
+async def test_no_request_causes_an_internal_error(api: Api, caplog: pytest.LogCaptureFixture) -> None:
     rng = random.Random(11)
     for method, kind in REQUESTS.items():
         call = api.channel.unary_unary(method)
@@ -90,7 +90,7 @@ class Listener(worker_pb2_grpc.WorkerServiceServicer):
             await context.write(worker_pb2.ServerMessage())
 
 
-async def test_a_stream_with_bytes_that_are_no_message_ends_with_a_typed_error(
+async def test_a_stream_with_undecodable_bytes_ends_with_a_typed_error(
     tmp_path: Any, caplog: pytest.LogCaptureFixture
 ) -> None:
     workers = Service(

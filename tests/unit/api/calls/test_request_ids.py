@@ -45,7 +45,7 @@ async def conflict(call: Callable[[], Awaitable[Any]]) -> None:
     assert (told.code, told.reason) == (grpc.StatusCode.ALREADY_EXISTS, "IDEMPOTENCY_CONFLICT")
 
 
-async def test_a_pause_that_arrives_again_after_the_resume_answers_with_the_job_as_it_is(api: Api) -> None:
+async def test_a_duplicate_pause_after_the_resume_returns_the_job_unchanged(api: Api) -> None:
     job = await create(api)
     pause = job_pb2.PauseJobRequest(id=job.id, note="why", request_id="p")
     assert (await api.jobs.PauseJob(pause)).job.state == job_pb2.JOB_STATE_PAUSED
@@ -58,7 +58,7 @@ async def test_a_pause_that_arrives_again_after_the_resume_answers_with_the_job_
     assert await state(api, job.id) == job_pb2.JOB_STATE_SCHEDULED
 
 
-async def test_a_resume_and_a_reschedule_arrive_again(api: Api) -> None:
+async def test_duplicate_resumes_and_reschedules_have_no_effect(api: Api) -> None:
     job = await create(api)
     resume = job_pb2.ResumeJobRequest(id=job.id, request_id="r")
     await api.jobs.ResumeJob(resume)
@@ -77,7 +77,7 @@ async def test_a_resume_and_a_reschedule_arrive_again(api: Api) -> None:
 
 @pytest.mark.parametrize("etag", [False, True])
 @pytest.mark.parametrize("first", [3, 7])
-async def test_an_update_that_arrives_again_does_not_undo_a_later_one(api: Api, etag: bool, first: int) -> None:
+async def test_a_duplicate_update_does_not_undo_a_later_update(api: Api, etag: bool, first: int) -> None:
     """Also one that found the job as it wanted it."""
     job = await create(api, priority=3)
 
@@ -96,7 +96,7 @@ async def test_an_update_that_arrives_again_does_not_undo_a_later_one(api: Api, 
     await conflict(lambda: api.jobs.UpdateJob(update(8, "first")))
 
 
-async def test_deletes_and_cancels_arrive_again(api: Api) -> None:
+async def test_duplicate_deletes_and_cancels_have_no_effect(api: Api) -> None:
     job = await create(api)
     cancel = job_pb2.CancelJobRequest(id=job.id, request_id="c")
     for _ in range(2):
@@ -108,7 +108,7 @@ async def test_deletes_and_cancels_arrive_again(api: Api) -> None:
     assert told.reason == "JOB_NOT_FOUND"
 
 
-async def test_a_cancel_of_an_execution_arrives_again(api: Api) -> None:
+async def test_a_duplicate_execution_cancel_has_no_effect(api: Api) -> None:
     await create(api, run_at=Timestamp(seconds=START_MS // 1000))
     api.core.fire()
     cancel = execution_pb2.CancelExecutionRequest(id=1, request_id="c")
@@ -117,7 +117,7 @@ async def test_a_cancel_of_an_execution_arrives_again(api: Api) -> None:
         assert answer.execution.state == execution_pb2.EXECUTION_STATE_CANCELLED
 
 
-async def test_limits_arrive_again(api: Api) -> None:
+async def test_duplicate_limit_changes_have_no_effect(api: Api) -> None:
     stub: Any = limit_pb2_grpc.LimitServiceStub(api.channel)
     put = limit_pb2.PutLimitRequest(limit=limit_pb2.Limit(scope=QUEUE, name="q", concurrency=1), request_id="p")
     first = (await stub.PutLimit(put)).limit
@@ -133,7 +133,7 @@ async def test_limits_arrive_again(api: Api) -> None:
     assert [limit.name for limit in (await stub.ListLimits(limit_pb2.ListLimitsRequest())).limits] == ["q"]
 
 
-async def test_calendars_arrive_again(api: Api) -> None:
+async def test_duplicate_calendar_changes_have_no_effect(api: Api) -> None:
     stub: Any = calendar_pb2_grpc.CalendarServiceStub(api.channel)
 
     async def dates() -> list[str]:
@@ -158,7 +158,7 @@ async def test_calendars_arrive_again(api: Api) -> None:
     assert await dates() == ["2026-12-27"]
 
 
-async def test_a_backfill_that_is_asked_for_again_is_answered_whatever_has_become_of_the_schedule(api: Api) -> None:
+async def test_a_retried_backfill_succeeds_even_if_the_schedule_has_changed(api: Api) -> None:
     stub: Any = backfill_pb2_grpc.BackfillServiceStub(api.channel)
     job = await create(api, cron=job_pb2.Cron(expression="0 * * * *"))
     start, end = (Timestamp(seconds=START_MS // 1000 - hours * HOUR_S) for hours in (5, 1))
@@ -177,7 +177,7 @@ async def test_a_backfill_that_is_asked_for_again_is_answered_whatever_has_becom
         assert (await stub.CancelBackfill(cancel)).backfill.state == backfill_pb2.BACKFILL_STATE_CANCELLED
 
 
-async def test_another_node_answers_a_copy_with_an_index_at_which_the_change_is_seen(api: Api) -> None:
+async def test_a_retry_on_another_node_returns_an_index_that_covers_the_change(api: Api) -> None:
     """Else who reads at a third one next may be told that nothing has changed."""
     job = await create(api, cron=job_pb2.Cron(expression="0 * * * *"))
     start, end = (Timestamp(seconds=START_MS // 1000 - hours * HOUR_S) for hours in (5, 1))
@@ -207,7 +207,7 @@ async def test_another_node_answers_a_copy_with_an_index_at_which_the_change_is_
             assert (await method(other.channel)(request)).index >= first.index
 
 
-async def test_the_client_names_each_of_its_changes(api: Api) -> None:
+async def test_the_client_gives_each_write_a_request_id(api: Api) -> None:
     """So that it may repeat one whose outcome it does not know."""
     async with Client([api.address]) as client:
         job = await client.create("h", every=timedelta(minutes=1))

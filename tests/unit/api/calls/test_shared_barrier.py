@@ -36,14 +36,14 @@ def quorum() -> Quorum:
     return Quorum()
 
 
-async def test_reads_that_come_together_ask_once(quorum: Quorum) -> None:
+async def test_concurrent_reads_share_one_barrier(quorum: Quorum) -> None:
     reads = [quorum.read() for _ in range(100)]
     await quorum.asked(1)
     quorum.questions[0].set_result(7)
     assert [await read for read in reads] == [7] * 100
 
 
-async def test_a_read_that_comes_later_does_not_use_the_earlier_question(quorum: Quorum) -> None:
+async def test_a_later_read_does_not_use_an_earlier_barrier(quorum: Quorum) -> None:
     early = quorum.read()
     await quorum.asked(1)
     late = [quorum.read() for _ in range(10)]
@@ -56,7 +56,7 @@ async def test_a_read_that_comes_later_does_not_use_the_earlier_question(quorum:
     assert [await read for read in late] == [8] * 10
 
 
-async def test_a_read_that_gives_up_leaves_the_answer_to_the_others(quorum: Quorum) -> None:
+async def test_a_cancelled_read_does_not_cancel_the_barrier_for_others(quorum: Quorum) -> None:
     gone, patient = quorum.read(), quorum.read()
     await quorum.asked(1)
     gone.cancel()
@@ -66,7 +66,7 @@ async def test_a_read_that_gives_up_leaves_the_answer_to_the_others(quorum: Quor
     assert gone.cancelled()
 
 
-async def test_a_failure_reaches_all_who_share_it_and_the_next_read_asks_again(quorum: Quorum) -> None:
+async def test_a_failure_reaches_all_readers_and_the_next_read_starts_a_new_barrier(quorum: Quorum) -> None:
     reads = [quorum.read() for _ in range(3)]
     await quorum.asked(1)
     quorum.questions[0].set_exception(NoQuorum())
@@ -78,7 +78,7 @@ async def test_a_failure_reaches_all_who_share_it_and_the_next_read_asks_again(q
     assert await later == 9
 
 
-async def test_a_failure_that_nobody_waits_for_any_more_is_no_noise(
+async def test_a_failure_without_waiting_readers_is_not_logged(
     quorum: Quorum, caplog: pytest.LogCaptureFixture
 ) -> None:
     read = quorum.read()

@@ -46,7 +46,7 @@ def test_an_unknown_field_inside_is_named_with_its_path() -> None:
     assert field_refused(job_pb2.BatchCreateJobsRequest(jobs=jobs)) == "jobs[2].retry"
 
 
-def test_an_unknown_field_in_a_message_without_any_other_is_found() -> None:
+def test_an_unknown_field_in_an_otherwise_empty_message_is_found() -> None:
     assert field_refused(job_pb2.BatchCreateJobsRequest(jobs=[newer(job_pb2.Job())])) == "jobs[0]"
 
 

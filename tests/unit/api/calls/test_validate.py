@@ -55,7 +55,7 @@ def test_an_empty_filter_and_a_full_one_are_accepted() -> None:
     )
 
 
-def test_no_id_is_zero() -> None:
+def test_an_id_of_zero_is_refused() -> None:
     check_id(1)
     with pytest.raises(InvalidField) as caught:
         check_id(0, "job_id")
@@ -70,7 +70,7 @@ def test_no_id_is_zero() -> None:
         ("\x1b[2J", "control characters are not allowed"),
     ],
 )
-def test_a_name_to_look_up_is_one_that_a_job_may_have(name: str, message: str) -> None:
+def test_a_name_to_look_up_must_be_a_valid_job_name(name: str, message: str) -> None:
     with pytest.raises(InvalidField) as caught:
         check_job_name(name, "name.name")
     assert (caught.value.field, caught.value.message) == ("name.name", message)
@@ -99,12 +99,12 @@ def test_a_good_hello_is_accepted() -> None:
 
 
 @given(time_ms=st.integers(-62_135_596_800_000, 253_402_300_799_999))
-def test_milliseconds_survive_the_way_to_a_timestamp_and_back(time_ms: int) -> None:
+def test_milliseconds_round_trip_through_a_timestamp(time_ms: int) -> None:
     assert timestamp_ms(timestamp(time_ms), "t") == time_ms
 
 
 @given(span_ms=st.integers(0, 10**12))
-def test_milliseconds_survive_the_way_to_a_duration_and_back(span_ms: int) -> None:
+def test_milliseconds_round_trip_through_a_duration(span_ms: int) -> None:
     assert duration_ms(duration(span_ms), "d", low_ms=0, high_ms=10**12) == span_ms
 
 
@@ -118,11 +118,11 @@ def test_a_timestamp_is_never_rounded_down(seconds: int, nanos: int) -> None:
 @pytest.mark.parametrize(
     ("seconds", "nanos"), [(0, 10**9), (0, -(10**9)), (1, -1), (-1, 1), (315_576_000_001, 0), (-315_576_000_001, 0)]
 )
-def test_what_protobuf_does_not_call_a_duration_is_refused(seconds: int, nanos: int) -> None:
+def test_a_malformed_duration_is_refused(seconds: int, nanos: int) -> None:
     with pytest.raises(InvalidField, match="not a valid Duration"):
         duration_ms(Duration(seconds=seconds, nanos=nanos), "d", low_ms=0, high_ms=10**20)
 
 
-def test_spans_are_told_in_their_largest_whole_unit() -> None:
+def test_durations_are_formatted_in_their_largest_whole_unit() -> None:
     spans_ms = (0, 1, 999, 1000, 90_000, 3_600_000, 86_400_000, 365 * 86_400_000 + 21_600_000)
     assert [span_text(span) for span in spans_ms] == ["0", "1 ms", "999 ms", "1 s", "90 s", "1 h", "1 day", "1 year"]

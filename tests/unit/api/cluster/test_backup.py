@@ -36,7 +36,7 @@ def leftovers(api: Api) -> list[Path]:
     return list((api.core.store.path.parent / "snapshots").glob("*"))
 
 
-async def test_a_backup_holds_all_that_was_confirmed(api: Api, tmp_path: Path) -> None:
+async def test_a_backup_contains_every_confirmed_write(api: Api, tmp_path: Path) -> None:
     await create(api, 400)
     header = await fetch(api, tmp_path / "backup")
     machine = api.core.machine
@@ -53,7 +53,7 @@ async def test_a_backup_holds_all_that_was_confirmed(api: Api, tmp_path: Path) -
     assert leftovers(api) == []
 
 
-async def test_the_copy_goes_when_the_receiver_goes_away(api: Api) -> None:
+async def test_the_temporary_copy_is_deleted_when_the_client_disconnects(api: Api) -> None:
     await create(api, 2_000)
     call = api.cluster.Backup(cluster_pb2.BackupRequest())
     await call.read()
@@ -70,7 +70,7 @@ async def test_the_copy_goes_when_the_receiver_goes_away(api: Api) -> None:
     assert leftovers(api) == []
 
 
-async def test_the_copy_goes_though_its_caller_is_cancelled_while_it_is_deleted(tmp_path: Path) -> None:
+async def test_the_temporary_copy_is_deleted_even_if_the_call_is_cancelled_during_deletion(tmp_path: Path) -> None:
     core = LocalCore(tmp_path)
     core.machine.commit()
     backups = Backups(core)
@@ -93,7 +93,7 @@ async def test_the_copy_goes_though_its_caller_is_cancelled_while_it_is_deleted(
     assert [piece async for piece in backups.stream("another")]
 
 
-async def test_who_stops_reading_does_not_keep_others_from_a_backup(
+async def test_a_stalled_client_does_not_block_other_backups(
     api: Api, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     await create(api, 4_000)
@@ -138,7 +138,7 @@ async def test_a_backup_needs_a_quorum_and_a_state_that_can_be_trusted(api: Api)
     assert told.reason == "NODE_DIVERGED"
 
 
-async def test_a_backup_that_is_cut_off_is_noticed(api: Api, tmp_path: Path) -> None:
+async def test_a_truncated_backup_is_detected(api: Api, tmp_path: Path) -> None:
     await create(api, 400)
     with (tmp_path / "backup").open("wb") as opened:
         pieces = [piece.data async for piece in api.cluster.Backup(cluster_pb2.BackupRequest())]
@@ -152,7 +152,7 @@ async def test_a_verification_begins_at_an_entry(api: Api) -> None:
     assert started.index == api.core.machine.applied_index
 
 
-async def test_a_verification_under_way_is_joined(api: Api) -> None:
+async def test_a_verification_in_progress_is_joined(api: Api) -> None:
     running = VerificationView(
         index=77,
         state=cluster_pb2.VERIFICATION_STATE_RUNNING,
@@ -177,7 +177,7 @@ async def test_a_node_that_has_verified_nothing_says_so(api: Api) -> None:
     assert told == cluster_pb2.GetVerificationResponse(node=1)
 
 
-async def test_a_disk_without_room_for_the_copy_is_named(
+async def test_a_backup_reports_a_disk_that_is_too_full_for_the_copy(
     api: Api, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     usage = shutil.disk_usage("/")._replace(free=0)

@@ -6,7 +6,7 @@ from raftsched.v1 import cluster_pb2
 from tests.unit.api.support import Api, refused
 
 
-async def test_a_node_is_added_and_removed_and_the_answer_names_all(api: Api) -> None:
+async def test_adding_and_removing_a_node_returns_the_members(api: Api) -> None:
     added = await api.cluster.AddNode(cluster_pb2.AddNodeRequest(id=2, address="node-2.example.org:7100"))
     assert [(node.id, node.address, node.role) for node in added.nodes] == [
         (1, "127.0.0.1:7001", cluster_pb2.NODE_ROLE_VOTER),
@@ -18,7 +18,7 @@ async def test_a_node_is_added_and_removed_and_the_answer_names_all(api: Api) ->
     assert [node.id for node in left.nodes] == [1]
 
 
-async def test_leadership_goes_to_one_node_or_to_any(api: Api) -> None:
+async def test_leadership_is_transferred_to_a_given_node_or_to_any(api: Api) -> None:
     answer = await api.cluster.TransferLeadership(cluster_pb2.TransferLeadershipRequest(to=3))
     assert answer.leader == 1, "as this node knows"
     await api.cluster.TransferLeadership(cluster_pb2.TransferLeadershipRequest())
@@ -26,7 +26,7 @@ async def test_leadership_goes_to_one_node_or_to_any(api: Api) -> None:
 
 
 @pytest.mark.parametrize("node_id", [0, 65_536])
-async def test_a_node_id_must_be_one(api: Api, node_id: int) -> None:
+async def test_an_invalid_node_id_is_refused(api: Api, node_id: int) -> None:
     for call in (
         api.cluster.AddNode(cluster_pb2.AddNodeRequest(id=node_id, address="h:1")),
         api.cluster.RemoveNode(cluster_pb2.RemoveNodeRequest(id=node_id)),
@@ -46,7 +46,7 @@ async def test_an_address_must_be_one_that_others_can_connect_to(api: Api, addre
 
 
 @pytest.mark.parametrize("address", ["10.0.0.2:7100", "[2001:db8::1]:7100", "node_2.example.org:65535"])
-async def test_names_and_addresses_of_both_kinds_are_taken(api: Api, address: str) -> None:
+async def test_host_names_and_ip_addresses_are_accepted(api: Api, address: str) -> None:
     await api.cluster.AddNode(cluster_pb2.AddNodeRequest(id=2, address=address))
     assert api.core.members[2] == address
 
@@ -59,7 +59,7 @@ async def test_names_and_addresses_of_both_kinds_are_taken(api: Api, address: st
         (QuorumAtRisk(), grpc.StatusCode.FAILED_PRECONDITION),
     ],
 )
-async def test_what_the_leader_refuses_reaches_the_caller(
+async def test_a_refusal_by_the_leader_reaches_the_caller(
     api: Api, error: RaftschedError, code: grpc.StatusCode
 ) -> None:
     api.core.refusal = error

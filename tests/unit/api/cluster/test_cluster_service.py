@@ -23,7 +23,7 @@ async def create(api: Api, count: int, queue: str, delay_s: int) -> None:
     await api.jobs.BatchCreateJobs(job_pb2.BatchCreateJobsRequest(jobs=[job] * count))
 
 
-async def test_a_new_node_tells_who_it_is(api: Api) -> None:
+async def test_a_new_node_reports_its_identity(api: Api) -> None:
     told = await status(api)
     assert (told.node, told.leader, told.has_quorum, told.term) == (1, 1, True, 1)
     assert (told.cluster_id, told.version) == ("test", "0.0")
@@ -83,7 +83,7 @@ async def test_queues_workers_and_counts_follow_the_work(api: Api) -> None:
     assert told.replicated_clock.ToMilliseconds() == api.core.now_ms
 
 
-async def test_workers_are_heard_while_what_all_of_them_hold_is_counted(
+async def test_counting_leases_for_the_status_does_not_block_the_event_loop(
     api: Api, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     threads = []
@@ -98,7 +98,7 @@ async def test_workers_are_heard_while_what_all_of_them_hold_is_counted(
     assert threading.current_thread() not in threads
 
 
-def test_of_very_many_queues_those_with_the_largest_backlogs_are_told() -> None:
+def test_the_status_lists_the_largest_backlogs_among_very_many_queues() -> None:
     # A producer that puts an id into `queue`, say.
     ready = {f"{number:06}": number % 3 for number in range(100_000)} | {"mail": 9}
     told = cluster_service._queues(sorted(ready)[:1_000], ready, [])

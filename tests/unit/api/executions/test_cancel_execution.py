@@ -20,7 +20,7 @@ async def cancel(api: Api) -> execution_pb2.Execution:
     return (await api.executions.CancelExecution(execution_pb2.CancelExecutionRequest(id=1))).execution
 
 
-async def test_what_waits_is_cancelled_at_once(api: Api) -> None:
+async def test_a_waiting_execution_is_cancelled_at_once(api: Api) -> None:
     await fired(api)
     assert (await cancel(api)).state == execution_pb2.EXECUTION_STATE_CANCELLED
     assert (await cancel(api)).state == execution_pb2.EXECUTION_STATE_CANCELLED
@@ -28,7 +28,7 @@ async def test_what_waits_is_cancelled_at_once(api: Api) -> None:
     assert not api.core.lease(api.core.open_session()).executions
 
 
-async def test_what_its_worker_dropped_is_cancelled(api: Api) -> None:
+async def test_an_execution_that_its_worker_dropped_is_cancelled(api: Api) -> None:
     await fired(api)
     leased = api.core.lease(api.core.open_session())
     api.core.worker_answer = True
@@ -37,7 +37,7 @@ async def test_what_its_worker_dropped_is_cancelled(api: Api) -> None:
     assert api.core.asked == [(1, 1, leased.token)]
 
 
-async def test_what_has_begun_or_may_have_is_asked_to_stop(api: Api) -> None:
+async def test_an_execution_that_may_have_started_is_asked_to_stop(api: Api) -> None:
     for answer in (False, None):
         await fired(api)
         session = api.core.open_session()
@@ -53,7 +53,7 @@ async def test_what_has_begun_or_may_have_is_asked_to_stop(api: Api) -> None:
         assert (ended.state, ended.error) == (execution_pb2.EXECUTION_STATE_CANCELLED, "no such host")
 
 
-async def test_what_runs_is_asked_to_stop_and_may_still_succeed(api: Api) -> None:
+async def test_a_running_execution_is_asked_to_stop_and_may_still_succeed(api: Api) -> None:
     await fired(api)
     leased = api.core.lease(api.core.open_session())
     api.core.started(leased)

@@ -46,7 +46,7 @@ async def test_a_key_is_claimed_completed_and_found_done(api: Api, stub: Any) ->
     assert (told.code, told.reason) == (grpc.StatusCode.FAILED_PRECONDITION, "LEASE_OVER")
 
 
-async def test_who_does_not_own_a_key_cannot_complete_it(stub: Any) -> None:
+async def test_only_the_owner_of_a_key_can_complete_it(stub: Any) -> None:
     async with refused() as told:
         await stub.Complete(dedup_pb2.CompleteRequest(key="never claimed", token=7))
     assert (told.code, told.reason) == (grpc.StatusCode.FAILED_PRECONDITION, "KEY_NOT_OWNED")
@@ -65,14 +65,14 @@ async def test_who_does_not_own_a_key_cannot_complete_it(stub: Any) -> None:
         ({"keep": Duration(seconds=366 * 86_400)}, "keep"),
     ],
 )
-async def test_a_claim_that_cannot_be_is_refused(stub: Any, fields: dict[str, Any], field: str) -> None:
+async def test_an_invalid_claim_is_refused(stub: Any, fields: dict[str, Any], field: str) -> None:
     values = {"key": "k", "execution_id": 1, "token": 1, **fields}
     async with refused() as told:
         await stub.Claim(dedup_pb2.ClaimRequest(**values))
     assert (told.code, told.field) == (grpc.StatusCode.INVALID_ARGUMENT, field)
 
 
-async def test_a_completion_that_cannot_be_is_refused(stub: Any) -> None:
+async def test_an_invalid_completion_is_refused(stub: Any) -> None:
     for fields, field in (
         ({"key": "", "token": 1}, "key"),
         ({"key": "k"}, "token"),
@@ -91,7 +91,7 @@ async def test_a_bulk_call_has_a_bounded_number_of_requests(stub: Any, count: in
 
 
 @pytest.mark.parametrize(("level", "knows_bulk"), [(2, True), (1, True), (1, False)])
-async def test_concurrent_requests_each_get_their_own_answer(
+async def test_concurrent_requests_each_get_their_own_response(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, level: int, knows_bulk: bool
 ) -> None:
     async def unknown(_service: DedupService, _request: object, context: Any) -> None:

@@ -44,7 +44,7 @@ async def next_jobs(batches: AsyncIterator[EventBatch]) -> list[int | None]:
         return await anext([event.job_id for event in batch] async for batch in batches if batch)
 
 
-async def test_a_stream_starts_now_or_where_it_is_told(api: Api, client: Client) -> None:
+async def test_a_stream_starts_now_or_at_the_requested_index(api: Api, client: Client) -> None:
     create(api, names=["first"])
     batches = client.watch()
     start = await anext(batches)
@@ -55,7 +55,7 @@ async def test_a_stream_starts_now_or_where_it_is_told(api: Api, client: Client)
     assert await next_jobs(client.watch(after_index=0, jobs=["first", 3])) == [1, 3]
 
 
-async def test_a_name_means_its_replaced_and_its_later_jobs(api: Api, client: Client) -> None:
+async def test_a_name_matches_its_predecessors_and_successors(api: Api, client: Client) -> None:
     upstream = await client.create("h", delay=60)
     first = await client.ensure_job(JobSpec("h", name="report", every=60))
     following = client.watch(jobs=["report"], types=[EventType.JOB_CREATED, EventType.JOB_DELETED])
@@ -70,7 +70,7 @@ async def test_a_name_means_its_replaced_and_its_later_jobs(api: Api, client: Cl
     assert await next_jobs(following) == [second.id]
 
 
-async def test_a_broken_stream_goes_on_when_its_name_is_gone(api: Api, client: Client) -> None:
+async def test_a_broken_stream_resumes_even_if_its_job_name_is_gone(api: Api, client: Client) -> None:
     create(api, names=["report"])
     async with AsyncExitStack() as other_node:
         other = await other_node.enter_async_context(another_node(api.core))
@@ -85,7 +85,7 @@ async def test_a_broken_stream_goes_on_when_its_name_is_gone(api: Api, client: C
             assert [await next_jobs(stream) for stream in streams] == [[1], [1]]
 
 
-async def test_a_broken_stream_goes_on_without_loss_or_repeat(api: Api) -> None:
+async def test_a_broken_stream_resumes_without_loss_or_duplicates(api: Api) -> None:
     servers = [ApiServer(api.core, listen="127.0.0.1:0") for _ in range(2)]
     addresses = [f"127.0.0.1:{await server.start()}" for server in servers]
     async with Client([*addresses, api.address]) as client:
@@ -98,7 +98,9 @@ async def test_a_broken_stream_goes_on_without_loss_or_repeat(api: Api) -> None:
                 await servers.pop().drain(0)
 
 
-async def test_a_reader_that_falls_behind_is_told(api: Api, client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_reader_that_falls_behind_gets_an_error(
+    api: Api, client: Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(feed, "KEEP_BYTES", 1_000)
     batches = client.watch()
     await anext(batches)

@@ -55,7 +55,7 @@ async def history(api: Api, job: int, page_size: int = 0) -> list[execution_pb2.
         request.page_token = page.next_page_token
 
 
-async def test_an_execution_tells_its_whole_life(api: Api) -> None:
+async def test_an_execution_reports_its_whole_lifecycle(api: Api) -> None:
     job = await create_interval(api)
     run_occurrences(api, 1)
     (execution,) = await history(api, job)
@@ -93,7 +93,7 @@ async def test_a_job_that_never_fired_has_no_history(api: Api) -> None:
     assert await history(api, await create_interval(api)) == []
 
 
-async def test_a_failed_execution_tells_the_error_and_when_it_is_tried_again(api: Api) -> None:
+async def test_a_failed_execution_reports_its_error_and_retry_time(api: Api) -> None:
     (job,) = await create_one_offs(
         api, 1, retry=job_pb2.RetryPolicy(max_attempts=5, initial_backoff=Duration(seconds=30))
     )
@@ -106,7 +106,7 @@ async def test_a_failed_execution_tells_the_error_and_when_it_is_tried_again(api
     assert (await api.jobs.GetJob(job_pb2.GetJobRequest(id=job))).job.state == job_pb2.JOB_STATE_ACTIVE
 
 
-async def test_dead_letters_are_listed_with_what_an_operator_wants_to_know(api: Api) -> None:
+async def test_dead_letters_are_listed_with_their_details(api: Api) -> None:
     (job,) = await create_one_offs(api, 1, name="newsletter", namespace="crm")
     (execution,) = die(api)
     page = await api.executions.ListDeadLetters(execution_pb2.ListDeadLettersRequest(namespace="crm"))
@@ -137,7 +137,7 @@ async def test_dead_letters_are_paged_oldest_first_while_they_are_replayed(api: 
     assert (await api.executions.ListDeadLetters(execution_pb2.ListDeadLettersRequest())).dead_letters == []
 
 
-async def test_a_replay_is_a_new_execution_and_repeating_it_gives_the_same(api: Api) -> None:
+async def test_a_replay_creates_a_new_execution_and_is_idempotent(api: Api) -> None:
     (job,) = await create_one_offs(api, 1)
     (dead,) = die(api)
     request = execution_pb2.ReplayDeadLettersRequest(execution_ids=[dead], request_id="r")
@@ -163,7 +163,7 @@ async def test_a_discarded_dead_letter_is_listed_no_more(api: Api) -> None:
     assert (found.state, found.discarded, found.replayed_as) == (execution_pb2.EXECUTION_STATE_DEAD_LETTER, True, 0)
 
 
-async def test_what_is_no_dead_letter_cannot_be_replayed(api: Api) -> None:
+async def test_only_a_dead_letter_can_be_replayed(api: Api) -> None:
     await create_one_offs(api, 1)
     api.core.fire()
     async with refused() as told:
@@ -257,7 +257,7 @@ async def test_a_token_of_one_job_is_refused_for_another(api: Api) -> None:
     assert told.field == "page_token"
 
 
-async def test_of_many_dead_letters_the_one_that_is_not_there_is_named_by_its_place_among_all(api: Api) -> None:
+async def test_a_missing_dead_letter_is_reported_by_its_position_in_the_request(api: Api) -> None:
     await create_one_offs(api, BATCH_REPLAYS)
     dead = die(api)
     async with Client([api.address]) as client:

@@ -38,7 +38,7 @@ async def occurrences(api: Api, request: execution_pb2.ListOccurrencesRequest) -
         request.page_token = page.next_page_token
 
 
-async def test_the_record_tells_what_ran_what_was_skipped_and_what_waits(api: Api) -> None:
+async def test_the_history_lists_run_skipped_and_queued_occurrences(api: Api) -> None:
     job = await create_minutely(api, overlap=job_pb2.OVERLAP_POLICY_QUEUE, overlap_limit=1)
     for count in (1, 1, 1, 3):
         pass_minutes(api, count)
@@ -55,7 +55,7 @@ async def test_the_record_tells_what_ran_what_was_skipped_and_what_waits(api: Ap
     assert await occurrences(api, request) == [(3, "skipped x1"), (2, "queued x1")]
 
 
-async def test_a_job_tells_all_that_it_was_told_of_its_occurrences(api: Api) -> None:
+async def test_a_job_returns_its_occurrence_settings(api: Api) -> None:
     asked = {
         "overlap": job_pb2.OVERLAP_POLICY_QUEUE,
         "overlap_limit": 5,
@@ -72,7 +72,7 @@ async def test_a_job_tells_all_that_it_was_told_of_its_occurrences(api: Api) -> 
     assert {field: getattr(stored, field) for field in asked} == asked
 
 
-async def test_a_job_that_has_had_its_runs_is_completed(api: Api) -> None:
+async def test_a_job_that_reaches_max_runs_is_completed(api: Api) -> None:
     job = await create_minutely(api, max_runs=1)
     pass_minutes(api, 1)
     stored = (await api.jobs.GetJob(job_pb2.GetJobRequest(id=job.id))).job
@@ -80,7 +80,7 @@ async def test_a_job_that_has_had_its_runs_is_completed(api: Api) -> None:
     assert not stored.HasField("next_run_time")
 
 
-async def test_bad_requests_for_the_record_are_refused_by_name(api: Api) -> None:
+async def test_invalid_occurrence_requests_name_their_field(api: Api) -> None:
     job = await create_minutely(api)
     for request, code, field in (
         (execution_pb2.ListOccurrencesRequest(), grpc.StatusCode.INVALID_ARGUMENT, "job_id"),

@@ -75,13 +75,13 @@ async def test_the_default_backoff_may_be_named_or_not(api: Api) -> None:
         ({"non_retryable_errors": [f"x{number}" for number in range(33)]}, "job.retry.non_retryable_errors"),
     ],
 )
-async def test_a_policy_that_cannot_be_is_refused(api: Api, retry: dict[str, Any], field: str) -> None:
+async def test_an_invalid_policy_is_refused(api: Api, retry: dict[str, Any], field: str) -> None:
     async with refused() as told:
         await create(api, **retry)
     assert (told.code, told.field) == (grpc.StatusCode.INVALID_ARGUMENT, field)
 
 
-async def test_an_execution_tells_of_its_attempts(api: Api) -> None:
+async def test_an_execution_lists_its_attempts(api: Api) -> None:
     await create(api, initial_backoff=Duration(seconds=1))
     fail(api, error="no route", error_classes=["app.Unreachable", "OSError"])
     failed = await get(api, 1)

@@ -39,7 +39,7 @@ async def read_to_end(call: Any) -> None:
         pass
 
 
-async def test_a_worker_that_is_late_to_say_hello_may_come_again(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_late_hello_gets_a_retryable_error(monkeypatch: pytest.MonkeyPatch) -> None:
     """While commits are slow, its stream waits until it has opened its session at another node."""
     monkeypatch.setattr(worker_service, "HELLO_TIMEOUT_S", 0.05)
     async with worker_stub() as stub:
@@ -51,7 +51,7 @@ async def test_a_worker_that_is_late_to_say_hello_may_come_again(monkeypatch: py
     assert not isinstance(error, InvalidField)
 
 
-async def test_a_worker_that_is_refused_while_it_is_welcomed_hears_so() -> None:
+async def test_a_worker_that_is_refused_during_the_welcome_receives_the_error() -> None:
     async with worker_stub() as stub:
         # One in fifteen met the moment.
         for _ in range(100):

@@ -54,7 +54,7 @@ async def test_a_series_that_used_up_an_earlier_max_runs_says_so(desk: Desk) -> 
     assert (await desk.client.update(job, cron=HOURLY)).state == "SCHEDULED"
 
 
-async def test_a_follower_is_not_promised_a_replay_that_cannot_come(desk: Desk) -> None:
+async def test_a_downstream_is_not_promised_an_impossible_replay(desk: Desk) -> None:
     upstream = await desk.create()
     follower = await desk.create(depends_on=[upstream])
     desk.core.fail(leased := desk.lease_after(seconds=0))
@@ -82,7 +82,7 @@ async def test_a_name_with_a_leading_hyphen_is_not_taken_for_an_option(desk: Des
     assert (await why(desk, job, "QUEUE_PAUSED NO_WORKER")).command == "raftsched queue resume -- -q"
 
 
-async def test_a_follower_without_further_ticks_does_not_blame_its_rule(desk: Desk) -> None:
+async def test_a_downstream_without_further_ticks_does_not_blame_its_rule(desk: Desk) -> None:
     upstream = await desk.create(cron=HOURLY)
     follower = await desk.create(depends_on=[upstream], rule=DependencyRule.ALL_DONE)
     await desk.client.cancel(upstream)
@@ -90,7 +90,7 @@ async def test_a_follower_without_further_ticks_does_not_blame_its_rule(desk: De
     assert answer.command == f"raftsched why {upstream}"
 
 
-async def test_no_trigger_is_advised_that_the_run_of_a_pruned_namesake_forbids(api: Api, desk: Desk) -> None:
+async def test_no_trigger_is_advised_that_the_run_of_a_pruned_predecessor_forbids(api: Api, desk: Desk) -> None:
     listed = [JobSpec("h", name="report", cron=HOURLY)]
     await desk.client.apply(listed, application="shop")
     leased = desk.lease_after(hours=1)
@@ -101,7 +101,7 @@ async def test_no_trigger_is_advised_that_the_run_of_a_pruned_namesake_forbids(a
     assert (await why(desk, heir.id, "NOT_DUE")).command == f"raftsched job trigger {heir.id}"
 
 
-async def test_a_cancelled_replay_is_not_promised_to_bring_a_follower_back(desk: Desk) -> None:
+async def test_a_cancelled_replay_is_not_promised_to_revive_a_downstream(desk: Desk) -> None:
     follower = await desk.create(depends_on=[await desk.create()])
     desk.core.fail(leased := desk.lease_after(seconds=0))
     (replay,) = await desk.client.replay(list(leased.executions))
@@ -172,7 +172,7 @@ async def test_a_skipped_trigger_does_not_hide_the_rest_of_a_pause(desk: Desk) -
     assert listed == [(None, 1), ("PAUSED", 4)]
 
 
-async def test_a_cancelled_trigger_is_not_blamed_on_the_deadlines_that_its_neighbours_missed(desk: Desk) -> None:
+async def test_a_cancelled_trigger_is_not_blamed_on_deadlines_that_adjacent_ticks_missed(desk: Desk) -> None:
     job = await desk.create(every=timedelta(hours=1), start_deadline=timedelta(minutes=1))
     desk.fire_after(hours=1)
     desk.lease_after(minutes=10)

@@ -49,7 +49,7 @@ async def test_each_remedy_leads_to_the_next_reason(desk: Desk) -> None:
 
 
 @pytest.mark.parametrize(("scope", "name"), [("queue", "default"), ("tenant", "acme"), ("handler", "h")])
-async def test_a_full_limit_names_who_fills_it(desk: Desk, scope: str, name: str) -> None:
+async def test_a_full_limit_names_the_executions_that_fill_it(desk: Desk, scope: str, name: str) -> None:
     await desk.client.put_limit(LimitScope(scope.upper()), name, concurrency=2)
     await desk.ready("bystander", queue="other")
     *holders, job = [await desk.ready(tenant="acme", name=one) for one in "abc"]
@@ -59,7 +59,7 @@ async def test_a_full_limit_names_who_fills_it(desk: Desk, scope: str, name: str
     assert answer.blocking_job_ids == answer.blocking_execution_ids == tuple(holders)
 
 
-async def test_a_rate_holds_back_until_it_refills(desk: Desk) -> None:
+async def test_a_rate_limit_throttles_until_it_refills(desk: Desk) -> None:
     await desk.client.put_limit(LimitScope.HANDLER, "h", rate_per_s=0.5)
     _, job = await desk.ready(), await desk.ready()
     desk.lease_after()
@@ -68,7 +68,7 @@ async def test_a_rate_holds_back_until_it_refills(desk: Desk) -> None:
     await waits(desk, job, "WORKERS_BUSY")
 
 
-async def test_a_taken_key_names_its_holder(desk: Desk) -> None:
+async def test_a_taken_key_names_the_execution_that_uses_it(desk: Desk) -> None:
     _, job = [await desk.ready(concurrency_key="db", concurrency_limit=1) for _ in range(2)]
     desk.lease_after()
     answer = await waits(desk, job, "CONCURRENCY_KEY_TAKEN", "key db", "held by job 1")
@@ -96,7 +96,7 @@ async def test_an_execution_whose_workers_died_is_suspected(desk: Desk) -> None:
     await waits(desk, job, "SUSPECTED", "2 workers died")
 
 
-async def test_a_failure_gives_its_error_and_the_way_on(desk: Desk) -> None:
+async def test_a_failure_shows_its_error_and_the_next_step(desk: Desk) -> None:
     job, error = await desk.ready(), "OSError: no route\n  File x.py"
     for fields, reason in (({"snooze": True}, "SNOOZED"), ({}, "BACKOFF"), ({"permanent": True}, "FAILED")):
         token, wait_ms = desk.lease_after(seconds=3).token, 0 if reason == "FAILED" else 3_000

@@ -18,7 +18,7 @@ def _worker(desk: Desk) -> None:
     desk.core.open_session()
 
 
-async def test_a_job_waits_for_its_time_its_jitter_and_its_turn(desk: Desk) -> None:
+async def test_a_job_waits_for_its_time_its_jitter_and_the_fire_backlog(desk: Desk) -> None:
     job = await desk.create(cron=DAILY, jitter=timedelta(hours=1), max_runs=1)
     answer = await why(desk, job, "NOT_DUE", "Sat 2027-01-16 08:")
     await why(desk, job, "NOT_DUE", when="tomorrow")
@@ -60,7 +60,7 @@ async def test_a_pause_says_by_whom_and_explains_only_days_with_ticks(desk: Desk
     await why(desk, job, "CANCELLED SUCCEEDED")
 
 
-async def test_a_failure_of_last_night_stays_in_sight(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_failure_of_last_night_is_still_reported(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
     job = await desk.create(every=timedelta(hours=1))
     desk.core.fail(desk.lease_after(hours=1))
     await why(desk, job, "FAILED NOT_DUE", "no such host")
@@ -105,7 +105,7 @@ async def test_an_outage_leaves_jobs_skipping_catching_up_or_without_ticks(desk:
     ("rule", "reason", "words"),
     [("NEXT_OPEN_DAY", "CALENDAR_MOVED", "to Mon 2027-01-18 08:00"), ("EXCLUDE", "CALENDAR_EXCLUDED", "leaves out")],
 )
-async def test_a_calendar_takes_the_tick_away(desk: Desk, rule: str, reason: str, words: str) -> None:
+async def test_a_calendar_explains_an_excluded_tick(desk: Desk, rule: str, reason: str, words: str) -> None:
     await desk.client.put_calendar(Calendar(name="holidays", dates=[date(2027, 1, 17)]))
     job = await desk.create(cron="0 8 * * sun", calendars=[CalendarUse("holidays", CalendarRule(rule))])
     desk.advance(days=2, hours=1)
@@ -132,7 +132,7 @@ async def test_a_day_without_a_record_is_not_guessed_at(desk: Desk) -> None:
 
 
 @pytest.mark.parametrize("cron", [None, DAILY])
-async def test_a_dependent_names_the_upstream_that_it_lacks(desk: Desk, cron: str | None) -> None:
+async def test_a_dependent_job_names_the_upstream_that_it_waits_for(desk: Desk, cron: str | None) -> None:
     good, bad = await desk.create(cron=cron), await desk.create(cron=cron, name="load")
     job = await desk.create(depends_on=[good, bad])
     assert (await why(desk, job, "UPSTREAM_UNFINISHED")).blocking_job_ids == (good, bad)
@@ -187,7 +187,7 @@ async def test_a_skipped_tick_is_explained_by_its_pause_until_a_backfill_has_run
     await why(desk, job, "JOB_PAUSED SUCCEEDED NOT_DUE", when="today")
 
 
-async def test_the_followers_of_a_completed_root_name_it(desk: Desk) -> None:
+async def test_the_downstreams_of_a_completed_root_name_it(desk: Desk) -> None:
     root, other = await desk.create(cron=DAILY, max_runs=1), await desk.create(cron="0 0 1 1 *")
     middle = await desk.create(depends_on=[root])
     last = await desk.create(depends_on=[middle])

@@ -15,7 +15,7 @@ from tests.unit.api.harness import Desk
 from tests.unit.api.support import Api, refused
 
 
-async def test_a_node_without_a_quorum_answers_from_its_own_state(desk: Desk) -> None:
+async def test_a_node_without_a_quorum_explains_from_its_local_state(desk: Desk) -> None:
     failed = await desk.ready()
     desk.core.fail(desk.lease_after())
     job = await desk.ready()
@@ -33,7 +33,7 @@ async def test_full_disks_stop_only_new_work(desk: Desk) -> None:
     checked(await desk.client.explain_queue("default"), "DISKS_FULL IDLE")
 
 
-async def test_a_clock_that_stands_still_is_named(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_replicated_clock_that_is_ahead_is_reported(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
     job, known = await desk.ready(), await desk.core.status()
 
     async def status() -> ClusterView:
@@ -43,7 +43,7 @@ async def test_a_clock_that_stands_still_is_named(desk: Desk, monkeypatch: pytes
     assert "20s ahead" in (await why(desk, job, "NO_WORKER CLOCK_AHEAD")).also[0].summary
 
 
-async def test_bad_questions_are_refused(desk: Desk, api: Api) -> None:
+async def test_invalid_requests_are_refused(desk: Desk, api: Api) -> None:
     client, job = desk.client, await desk.create(cron="0 8 * * *", time_zone="Pacific/Kiritimati")
     for error, call in (
         (JobNotFound, client.explain(9)),

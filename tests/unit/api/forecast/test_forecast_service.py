@@ -9,7 +9,7 @@ from raftsched.client import Calendar, CalendarUse, InvalidField, JobSpec
 from tests.unit.api.harness import Desk
 
 
-async def test_the_forecast_is_what_then_fires(desk: Desk) -> None:
+async def test_the_forecast_matches_what_later_fires(desk: Desk) -> None:
     for settings in (
         {"cron": "*/15 * * * * *"},
         {"cron": "*/2 * * * *", "jitter": timedelta(seconds=100), "exclude": ["4 * * * *"]},

@@ -34,7 +34,7 @@ async def summaries(desk: Desk, kind: str = "") -> list[str]:
     return [one.summary for one in await problems(desk, kind)]
 
 
-async def test_work_that_succeeds_or_waits_its_turn_is_healthy(desk: Desk) -> None:
+async def test_work_that_succeeds_or_waits_for_a_free_worker_is_healthy(desk: Desk) -> None:
     await desk.create()
     desk.core.succeed(desk.lease_after(seconds=0))
     await desk.ready()
@@ -64,7 +64,7 @@ async def test_a_failing_step_is_named_with_its_first_failure_among_other_failur
     assert dead.summary == "33 runs failed for good, and are dead letters."
 
 
-async def test_recurring_jobs_that_are_alike_fail_since_an_early_run(desk: Desk) -> None:
+async def test_similar_recurring_jobs_are_reported_as_failing_since_an_early_run(desk: Desk) -> None:
     await desk.client.create_many([JobSpec("sync", every=HOUR)] * 4)
     failed_at = []
     for _ in range(3):
@@ -189,13 +189,13 @@ async def test_an_alarm_is_named_once(desk: Desk) -> None:
     assert await summaries(desk) == ["Recorded."]
 
 
-async def test_a_node_that_does_not_serve_does_not_judge_the_work(desk: Desk) -> None:
+async def test_a_node_that_is_not_serving_reports_only_node_problems(desk: Desk) -> None:
     await desk.ready()
     desk.core.health = cluster_pb2.NODE_HEALTH_DIVERGED
     assert await summaries(desk) == ["Node 1 has damaged data."]
 
 
-async def test_members_that_are_away_silent_or_behind_are_problems(desk: Desk) -> None:
+async def test_disconnected_silent_or_lagging_members_are_problems(desk: Desk) -> None:
     well = PeerView(2, "b:1", connected=True, match_index=0, health=cluster_pb2.NODE_HEALTH_SERVING)
     peers = (
         well,
@@ -221,7 +221,7 @@ async def test_a_search_that_stops_early_says_so(desk: Desk, monkeypatch: pytest
     assert (hourly.summary, hourly.may_be_older) == ("The job hourly has failed in at least 2 runs in a row.", True)
 
 
-async def test_a_costly_verdict_is_used_again_for_a_while(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_an_expensive_verdict_is_cached(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(verdict, "COSTLY_WORK", -1)
     assert await problems(desk) == []
     await desk.ready()

@@ -31,7 +31,7 @@ def refusal(outcome: job_pb2.CreateOutcome) -> tuple[str, str]:
     return info.reason, bad_request.field_violations[0].field
 
 
-async def test_each_is_answered_as_a_call_of_its_own_would_be(api: Api) -> None:
+async def test_each_request_gets_the_same_response_as_a_single_call(api: Api) -> None:
     requests = [asked(f"r-{number}", name=f"job-{number}", labels={"a": "b"}) for number in range(120)]
     outcomes = await create(api, *requests)
     assert [outcome.created.job.name for outcome in outcomes] == [request.job.name for request in requests]
@@ -43,7 +43,7 @@ async def test_each_is_answered_as_a_call_of_its_own_would_be(api: Api) -> None:
         assert alone.job == outcomes[number].created.job
 
 
-async def test_one_that_fails_leaves_the_others_alone(api: Api) -> None:
+async def test_one_failed_request_does_not_affect_the_others(api: Api) -> None:
     outcomes = await create(
         api,
         asked(name="nightly"),
@@ -64,7 +64,7 @@ async def test_one_that_fails_leaves_the_others_alone(api: Api) -> None:
     assert [job.name for job in jobs] == ["nightly", "last"]
 
 
-async def test_an_error_is_what_the_call_would_have_failed_with(api: Api) -> None:
+async def test_an_error_equals_that_of_a_single_call(api: Api) -> None:
     request = asked(name="x" * 201)
     (outcome,) = await create(api, request)
     async with refused() as told:
@@ -73,7 +73,7 @@ async def test_an_error_is_what_the_call_would_have_failed_with(api: Api) -> Non
     assert (outcome.error.code, outcome.error.message) == (told.code.value[0], told.message)
 
 
-async def test_what_is_refused_is_in_the_access_log(api: Api, caplog: pytest.LogCaptureFixture) -> None:
+async def test_refused_requests_are_in_the_access_log(api: Api, caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level("INFO", "raftsched.access")
     await create(api, asked(name="a"), asked(name="a"), asked(handler="no spaces please"))
     told = [(record.reason, record.field) for record in caplog.records if record.name == "raftsched.access"]  # type: ignore[attr-defined]
@@ -90,7 +90,7 @@ async def test_a_repeated_request_id_gives_the_same_job_also_within_one_message(
     assert (again.created.existed, again.created.job.id) == (True, first.created.job.id)
 
 
-async def test_without_a_request_id_each_is_another_job(api: Api) -> None:
+async def test_without_a_request_id_each_request_creates_a_job(api: Api) -> None:
     outcomes = await create(api, asked(), asked())
     assert [outcome.created.job.id for outcome in outcomes] == [1, 2]
 
@@ -125,7 +125,7 @@ async def test_calendars_are_found(api: Api) -> None:
     assert refusal(missing) == ("INVALID_FIELD", "job.cron.calendars[0].calendar")
 
 
-async def test_a_field_of_another_version_is_refused_where_it_is(api: Api) -> None:
+async def test_an_unknown_field_fails_only_its_own_request(api: Api) -> None:
     # Field 99, a varint.
     unknown = b"\x98\x06\x01"
     newer = job_pb2.CreateJobRequest(job=job_pb2.Job.FromString(asked().job.SerializeToString() + unknown))
@@ -146,12 +146,12 @@ async def test_a_message_with_none_or_too_many_is_refused(api: Api, count: int) 
     assert api.core.submitted == 0
 
 
-async def test_a_thousand_go_in_at_once(api: Api) -> None:
+async def test_a_thousand_requests_are_accepted_at_once(api: Api) -> None:
     outcomes = await create(api, *[asked()] * BULK_MAX_REQUESTS)
     assert len({outcome.created.job.id for outcome in outcomes}) == BULK_MAX_REQUESTS
 
 
-async def test_without_a_quorum_each_is_told_so(api: Api) -> None:
+async def test_without_a_quorum_each_request_fails(api: Api) -> None:
     api.core.has_quorum = False
     outcomes = await create(api, asked(), asked())
     assert {refusal(outcome)[0] for outcome in outcomes} == {"NO_QUORUM"}

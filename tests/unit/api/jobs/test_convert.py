@@ -36,7 +36,7 @@ def test_a_bare_one_off_gets_every_default() -> None:
     )
 
 
-def test_every_setting_arrives() -> None:
+def test_every_setting_is_stored_in_the_command() -> None:
     full = job(
         namespace="team-a",
         name="Täglicher Bericht",
@@ -94,12 +94,12 @@ def test_every_setting_arrives() -> None:
     assert (command.key_namespace, command.key) == ("team-a", "key")
 
 
-def test_recurring_jobs_skip_overlaps_unless_told_otherwise() -> None:
+def test_recurring_jobs_skip_overlaps_by_default() -> None:
     assert profile(job(cron=cron())).overlap == job_pb2.OVERLAP_POLICY_SKIP
     assert profile(job(interval=job_pb2.Interval(every=seconds(60)))).overlap == job_pb2.OVERLAP_POLICY_SKIP
 
 
-def test_a_cron_without_a_zone_is_in_utc_and_whitespace_is_no_difference() -> None:
+def test_a_cron_without_a_zone_is_in_utc_and_whitespace_is_ignored() -> None:
     (schedule,) = create(job(cron=cron(" 0  2 * * *", "")), job(cron=cron("0 2 * * *", "UTC"))).schedules
     assert command_pb2.Schedule.FromString(schedule.schedule).time_zone == "UTC"
     assert schedule.ticks_ms[0] == NOW_MS + 2 * HOUR_MS
@@ -187,7 +187,7 @@ def test_a_repeated_request_has_the_same_fingerprint_when_its_time_has_passed_me
         assert fingerprint(one) == fingerprint(one, now_ms=NOW_MS + YEAR_MS)
 
 
-def test_the_fingerprint_stays_what_it_was() -> None:
+def test_the_fingerprint_is_stable_across_releases() -> None:
     # Stored in clusters: a change breaks retries over an upgrade.
     stored = fingerprint(job(name="a", payload=b"p", labels={"x": "1"}), job(cron=cron()))
     assert stored.hex() == "2bb69c3fc25d49bbb1d17718a8a2edf4"

@@ -235,15 +235,13 @@ INVALID: list[tuple[dict[str, Any], str, str]] = [
 
 
 @pytest.mark.parametrize(("fields", "field", "message"), INVALID)
-def test_an_invalid_field_is_named_and_told_what_would_be_right(
-    fields: dict[str, Any], field: str, message: str
-) -> None:
+def test_an_invalid_field_is_named_with_the_allowed_values(fields: dict[str, Any], field: str, message: str) -> None:
     with pytest.raises(InvalidField) as caught:
         create(job(**fields))
     assert (caught.value.field, caught.value.message) == (f"jobs[0].{field}", message)
 
 
-def test_a_job_without_a_schedule_is_told_what_to_set() -> None:
+def test_the_error_for_a_missing_schedule_says_what_to_set() -> None:
     with pytest.raises(InvalidField) as caught:
         create(job_pb2.Job(handler="h"))
     assert caught.value.field == "jobs[0].schedule"

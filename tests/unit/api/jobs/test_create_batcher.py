@@ -77,7 +77,7 @@ async def test_a_hundred_creates_share_a_command(held: Held) -> None:
     assert [len(command.create_each.create.jobs) for command in held.commands] == [100, 50]
 
 
-async def test_repeats_and_conflicts_within_a_command_are_told(held: Held) -> None:
+async def test_retries_and_conflicts_within_a_batch_are_reported(held: Held) -> None:
     new, repeat, other = await held.finish(held.create("a"), held.create("a"), held.create("a", priority=1))
     assert (new.existed, repeat.existed, repeat.job, len(held.commands)) == (False, True, new.job, 1)
     assert isinstance(other, IdempotencyConflict)
@@ -90,20 +90,20 @@ async def test_callers_traces_and_deadlines_are_not_mixed(held: Held) -> None:
     assert signed == [("ann", ""), ("bob", ""), ("ann", TRACE), ("ann", "")]
 
 
-async def test_a_caller_who_gives_up_leaves_the_others_alone(held: Held) -> None:
+async def test_a_cancelled_caller_does_not_affect_the_others(held: Held) -> None:
     gone, *others = map(held.create, "abc")
     asyncio.get_running_loop().call_soon(gone.cancel)
     assert [answer.job.id for answer in await held.finish(*others)] == [2, 3]
 
 
-async def test_a_create_that_hangs_holds_nobody_up(held: Held, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_hung_create_does_not_block_the_others(held: Held, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(create_batcher, "MAX_BATCH_WAIT_S", 0.001)
     assert [answer.job.id for answer in await asyncio.gather(*map(held.create, "ab"))] == [1, 2]
     await held.finish()
 
 
 @pytest.mark.parametrize(("lost", "error"), [("has_quorum", NoQuorum), ("takes_work", DisksNearlyFull)])
-async def test_each_caller_hears_of_a_refusal(api: Api, held: Held, lost: str, error: type[Exception]) -> None:
+async def test_each_caller_receives_a_refusal(api: Api, held: Held, lost: str, error: type[Exception]) -> None:
     calls = [*map(held.create, "ab")]
     asyncio.get_running_loop().call_soon(setattr, api.core, lost, False)
     assert [type(answer) for answer in await held.finish(*calls)] == [error, error]

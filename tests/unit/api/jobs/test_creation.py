@@ -66,7 +66,7 @@ async def test_a_workflow_is_repeated_though_a_schedule_of_it_has_ended(
     assert (again.existed, again.workflow_id) == (True, created.workflow_id)
 
 
-async def test_a_search_for_ticks_that_may_be_long_holds_up_no_other_call(api: Api) -> None:
+async def test_a_slow_search_for_ticks_does_not_block_other_calls(api: Api) -> None:
     # Most of what it looks at is left out.
     cron = job_pb2.Cron(
         expression="* * * * * *", exclude=["0-29 * * * * *", "30-59 * 0-11 * * *", "30-59 * 12-23 1-30 * *"]

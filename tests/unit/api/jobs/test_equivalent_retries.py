@@ -27,9 +27,7 @@ async def test_a_job_runs_now_or_after_its_delay_by_the_clusters_clock(api: Api)
 
 
 @pytest.mark.parametrize("spec", FORMS)
-async def test_a_repeat_gives_the_same_jobs_in_the_same_words_and_in_those_of_the_answer(
-    api: Api, spec: JobSpec
-) -> None:
+async def test_a_retry_returns_the_same_jobs_with_the_original_or_the_resolved_times(api: Api, spec: JobSpec) -> None:
     async def create(client: Client, job: JobSpec) -> list[int]:
         nodes = [Node("a", job), Node("b", job), Node("c", JobSpec("h"), depends_on=["b", "a"])]
         return [
@@ -51,7 +49,7 @@ async def test_a_repeat_gives_the_same_jobs_in_the_same_words_and_in_those_of_th
 
 
 @pytest.mark.parametrize("other", [{}, {"delay": 6}, {"delay": 4}, {"delay": 5, "queue": "q"}, {"every": HOUR}])
-async def test_another_delay_is_another_request(api: Api, other: dict[str, Any]) -> None:
+async def test_a_different_delay_is_a_different_request(api: Api, other: dict[str, Any]) -> None:
     async with Client([api.address]) as client:
         await client.create("h", delay=5, request_id="r")
         with pytest.raises(IdempotencyConflict):
@@ -59,7 +57,7 @@ async def test_another_delay_is_another_request(api: Api, other: dict[str, Any])
 
 
 @pytest.mark.parametrize("delay", [-1, -HOUR, float("nan"), 1e30, "5m", True])
-async def test_a_delay_that_is_no_span_is_refused(api: Api, delay: Any) -> None:
+async def test_an_invalid_delay_is_refused(api: Api, delay: Any) -> None:
     async with Client([api.address]) as client:
         with pytest.raises(InvalidField, match=r"job\.delay: .* is not a timedelta or a number of seconds"):
             await client.create("h", delay=delay)

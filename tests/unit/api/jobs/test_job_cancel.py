@@ -45,7 +45,7 @@ async def test_a_job_that_waits_is_cancelled_and_a_repetition_is_harmless(api: A
     assert await cancel(api, job) == cancelled
 
 
-async def test_a_cancelled_job_gives_its_name_back(api: Api) -> None:
+async def test_a_cancelled_job_releases_its_name(api: Api) -> None:
     await cancel(api, await create(api, name="nightly"))
     job = await create(api, name="nightly")
     found = await api.jobs.GetJob(job_pb2.GetJobRequest(name=job_pb2.JobName(name="nightly")))
@@ -91,7 +91,7 @@ async def test_the_worker_is_asked_about_each_of_many_leased_executions(api: Api
     assert sorted(api.core.asked) == sorted(held)
 
 
-async def test_a_leased_execution_that_has_begun_keeps_its_job(api: Api) -> None:
+async def test_a_leased_execution_that_has_started_prevents_the_cancel(api: Api) -> None:
     job = await create(api)
     leased = fire_and_lease(api)
     api.core.worker_answer = False
@@ -102,7 +102,7 @@ async def test_a_leased_execution_that_has_begun_keeps_its_job(api: Api) -> None
     assert (await execution_of(api, job)).state == execution_pb2.EXECUTION_STATE_LEASED
 
 
-async def test_a_worker_that_does_not_answer_counts_as_running(api: Api) -> None:
+async def test_a_worker_that_does_not_respond_counts_as_running(api: Api) -> None:
     job = await create(api)
     fire_and_lease(api)
     async with refused() as told:
@@ -111,7 +111,7 @@ async def test_a_worker_that_does_not_answer_counts_as_running(api: Api) -> None
     assert "did not say" in told.message
 
 
-async def test_an_execution_that_changes_hands_again_and_again_ends_the_attempt(api: Api) -> None:
+async def test_a_cancel_gives_up_if_the_execution_keeps_moving_between_workers(api: Api) -> None:
     job = await create(api)
     fire_and_lease(api)
     api.core.worker_answer = True
@@ -130,7 +130,7 @@ async def test_an_execution_that_changes_hands_again_and_again_ends_the_attempt(
     assert 1 < len(api.core.asked) < 10
 
 
-async def test_a_running_execution_keeps_its_job(api: Api) -> None:
+async def test_a_running_execution_prevents_the_cancel(api: Api) -> None:
     job = await create(api)
     api.core.started(fire_and_lease(api))
     async with refused() as told:

@@ -37,7 +37,7 @@ async def test_a_deleted_job_is_not_found_any_more_and_deleting_it_again_is_harm
     assert (told.code, told.reason) == (grpc.StatusCode.NOT_FOUND, "JOB_NOT_FOUND")
 
 
-async def test_a_request_whose_job_is_removed_says_so_and_another_under_its_id_is_still_a_conflict(api: Api) -> None:
+async def test_a_retry_reports_its_removed_job_and_a_different_request_still_conflicts(api: Api) -> None:
     job = job_pb2.Job(handler="h", interval=job_pb2.Interval(every=Duration(seconds=60)))
     request = job_pb2.CreateJobRequest(job=job, request_id="once")
     created = (await api.jobs.CreateJob(request)).job.id
@@ -62,7 +62,7 @@ async def test_a_job_is_deleted_and_created_again_many_times(api: Api) -> None:
             await api.jobs.GetJob(by_name(LINEARIZABLE))
 
 
-async def test_what_a_worker_holds_keeps_its_job(api: Api) -> None:
+async def test_a_leased_execution_prevents_the_delete(api: Api) -> None:
     job = await create(api)
     api.core.now_ms += 60_000
     api.core.fire()

@@ -34,7 +34,7 @@ async def listed(api: Api, page_size: int = 1_000, **wanted: object) -> list[int
         request.page_token = page.next_page_token
 
 
-async def test_jobs_are_found_by_what_they_have(api: Api) -> None:
+async def test_jobs_are_found_by_each_filter(api: Api) -> None:
     first, second, third = await create(
         api,
         job("mail.send", namespace="a", labels={"team": "red", "tier": "1"}),
@@ -77,7 +77,7 @@ async def test_states_follow_the_execution_of_a_one_off(api: Api) -> None:
         ({"namespace": "never-seen"}, "filter.namespace"),
     ],
 )
-async def test_a_name_nobody_ever_used_is_told_from_an_empty_list(api: Api, wanted: dict[str, str], field: str) -> None:
+async def test_an_unknown_name_is_an_error_and_not_an_empty_list(api: Api, wanted: dict[str, str], field: str) -> None:
     await create(api, job())
     async with refused() as told:
         await listed(api, **wanted)
@@ -111,7 +111,7 @@ async def test_a_filter_that_nothing_can_match_is_refused(api: Api, wanted: dict
     assert (told.code, told.field) == (grpc.StatusCode.INVALID_ARGUMENT, field)
 
 
-async def test_a_condition_of_another_version_is_refused_not_ignored(api: Api) -> None:
+async def test_an_unknown_filter_field_is_refused_not_ignored(api: Api) -> None:
     call = api.channel.unary_unary("/raftsched.v1.JobService/ListJobs")
     # Field 9 of the filter, a string; the filter is field 1 of the request.
     async with refused() as told:
@@ -135,7 +135,7 @@ async def test_a_token_must_come_from_the_same_list(api: Api) -> None:
     assert told.field == "page_size"
 
 
-async def test_a_long_search_answers_short_pages_that_lead_on(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_long_search_returns_short_pages_with_a_next_token(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(search_page, "PAGE_MAX_COST", 40)
     monkeypatch.setattr(search_page, "SLICE_COST", 10)
     jobs = [job("common") for _ in range(100)] + [job("rare")]
@@ -156,7 +156,7 @@ async def test_large_payloads_make_pages_short_enough_for_any_client(api: Api) -
     assert len(await listed(api)) == 20
 
 
-async def test_large_jobs_far_apart_make_pages_as_short(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_large_jobs_far_apart_also_make_short_pages(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(search_page, "SLICE_COST", 3)
     large = [job("large", payload=bytes(250_000)), job("small"), job("small")]
     await create(api, *large * 20)
@@ -166,7 +166,7 @@ async def test_large_jobs_far_apart_make_pages_as_short(api: Api, monkeypatch: p
     assert len(await listed(api, handler="large")) == 20
 
 
-async def test_long_schedules_and_labels_count_too(api: Api) -> None:
+async def test_long_schedules_and_labels_count_towards_the_page_size(api: Api) -> None:
     labels = {f"label-{number}": "v" * 200 for number in range(32)}
     lists = [f"{','.join(map(str, range(60)))} {hour} * * *" for hour in range(24)]
     cron = job_pb2.Cron(expression=lists[0], more_expressions=lists[1:])
@@ -179,7 +179,7 @@ async def test_long_schedules_and_labels_count_too(api: Api) -> None:
     assert shown.ByteSize() < 3 * 1024 * 1024
 
 
-async def test_of_ten_thousand_jobs_those_that_stay_are_listed_once_while_others_come_and_go(api: Api) -> None:
+async def test_paging_lists_each_lasting_job_once_while_others_are_created_and_deleted(api: Api) -> None:
     staying = set(await create(api, *[job("stays")] * (BATCH_MAX_JOBS // 2)))
     leaving = await create(api, *[job("goes")] * (BATCH_MAX_JOBS // 2))
     request = job_pb2.ListJobsRequest(

@@ -71,7 +71,7 @@ async def test_every_method_looks_its_name_up(api: Api) -> None:
 
 
 @pytest.mark.parametrize("change", CHANGES)
-async def test_a_repeat_spares_the_next_holder_of_the_name(api: Api, sdk: Client, change: str) -> None:
+async def test_a_retry_does_not_affect_the_successor_of_its_job(api: Api, sdk: Client, change: str) -> None:
     now = datetime.fromtimestamp(api.core.now_ms // 1000, UTC)
 
     async def register() -> int:
@@ -95,7 +95,7 @@ async def test_a_repeat_spares_the_next_holder_of_the_name(api: Api, sdk: Client
     assert await seen(second) == before
 
 
-async def test_two_copies_under_way_change_one_job(api: Api, sdk: Client) -> None:
+async def test_two_duplicates_in_flight_change_one_job(api: Api, sdk: Client) -> None:
     jobs = [(await sdk.create("h", cron="@daily")).id for _ in range(2)]
     for job in jobs:
         naming = command_pb2.Naming(request=b"the same", jobs=keys.pack_id(job))

@@ -28,7 +28,7 @@ async def test_a_paused_job_says_why_and_since_when(api: Api) -> None:
     assert again.job == paused, "since when stays"
 
 
-async def test_a_resumed_job_is_as_it_was(api: Api) -> None:
+async def test_a_resume_restores_the_job(api: Api) -> None:
     job = await create(api)
     await api.jobs.PauseJob(job_pb2.PauseJobRequest(id=job.id))
     resumed = await api.jobs.ResumeJob(job_pb2.ResumeJobRequest(id=job.id))
@@ -36,7 +36,7 @@ async def test_a_resumed_job_is_as_it_was(api: Api) -> None:
     assert (await api.jobs.ResumeJob(job_pb2.ResumeJobRequest(id=job.id))).job == job
 
 
-async def test_what_came_due_meanwhile_is_caught_up(api: Api) -> None:
+async def test_ticks_that_were_due_during_a_pause_are_caught_up(api: Api) -> None:
     job = await create(api)
     await api.jobs.PauseJob(job_pb2.PauseJobRequest(id=job.id))
     api.core.now_ms += 10 * MINUTE_MS
@@ -49,7 +49,7 @@ async def test_what_came_due_meanwhile_is_caught_up(api: Api) -> None:
     assert [one.scheduled_for.ToMilliseconds() for one in listed.executions] == [START_MS + 10 * MINUTE_MS]
 
 
-async def test_what_will_not_run_again_can_be_neither_paused_nor_resumed(api: Api) -> None:
+async def test_a_finished_job_can_be_neither_paused_nor_resumed(api: Api) -> None:
     job = await create(api)
     await api.jobs.CancelJob(job_pb2.CancelJobRequest(id=job.id))
     for ask in (

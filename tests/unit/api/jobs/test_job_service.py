@@ -30,7 +30,7 @@ async def create_refused(api: Api, job: job_pb2.Job, request_id: str | None = No
     return told
 
 
-async def test_a_created_job_is_answered_with_all_that_was_decided(api: Api) -> None:
+async def test_a_create_returns_the_job_with_all_defaults(api: Api) -> None:
     response = await create(api, one_off(name="nightly", payload=b"\x00\x01", labels={"team": "billing"}))
     job = response.job
     assert (job.id, job.namespace, job.queue, job.state) == (1, "default", "default", job_pb2.JOB_STATE_SCHEDULED)
@@ -45,7 +45,7 @@ async def test_a_created_job_is_answered_with_all_that_was_decided(api: Api) -> 
     assert response.index == api.core.machine.applied_index
 
 
-async def test_what_was_created_is_read_by_id_and_by_name(api: Api) -> None:
+async def test_a_created_job_is_read_by_id_and_by_name(api: Api) -> None:
     created = (await create(api, one_off(name="nightly", namespace="billing"))).job
     by_id = await api.jobs.GetJob(job_pb2.GetJobRequest(id=created.id))
     name = job_pb2.JobName(namespace="billing", name="nightly")
@@ -54,14 +54,14 @@ async def test_what_was_created_is_read_by_id_and_by_name(api: Api) -> None:
     assert by_id.index == api.core.machine.committed_index
 
 
-async def test_a_cron_job_tells_its_next_tick(api: Api) -> None:
+async def test_a_cron_job_reports_its_next_tick(api: Api) -> None:
     job = (await create(api, cron())).job
     assert (job.cron.expression, job.cron.time_zone) == ("0 2 * * *", "Europe/Berlin")
     assert (job.overlap, job.catch_up) == (job_pb2.OVERLAP_POLICY_SKIP, job_pb2.CATCH_UP_POLICY_LATEST)
     assert job.HasField("next_run_time")
 
 
-async def test_an_interval_job_tells_its_interval(api: Api) -> None:
+async def test_an_interval_job_reports_its_interval(api: Api) -> None:
     interval = job_pb2.Interval(every=Duration(seconds=90))
     job = (await create(api, job_pb2.Job(handler="h", interval=interval))).job
     assert job.interval.every == Duration(seconds=90)
@@ -147,7 +147,7 @@ async def test_a_bad_request_id_is_refused(api: Api, request_id: str) -> None:
     assert (await create_refused(api, one_off(), request_id)).field == "request_id"
 
 
-async def test_a_field_of_another_version_is_refused_not_ignored(api: Api) -> None:
+async def test_an_unknown_field_is_refused_not_ignored(api: Api) -> None:
     data = job_pb2.CreateJobRequest(job=one_off()).SerializeToString()
     # Field 99 of Job, a string: Job is field 1 of the request.
     job = one_off().SerializeToString() + b"\x9a\x06\x01x"
@@ -160,7 +160,7 @@ async def test_a_field_of_another_version_is_refused_not_ignored(api: Api) -> No
     assert api.core.submitted == 0
 
 
-async def test_a_batch_answers_ids_in_the_order_of_the_request(api: Api) -> None:
+async def test_a_batch_returns_ids_in_request_order(api: Api) -> None:
     jobs = [one_off(name=f"job-{number}") for number in range(200)]
     response = await api.jobs.BatchCreateJobs(job_pb2.BatchCreateJobsRequest(jobs=jobs, request_id="b"))
     assert list(response.job_ids) == list(range(1, 201))
@@ -171,7 +171,7 @@ async def test_a_batch_answers_ids_in_the_order_of_the_request(api: Api) -> None
     assert api.core.submitted == 2
 
 
-async def test_a_batch_is_all_or_none(api: Api) -> None:
+async def test_a_batch_is_atomic(api: Api) -> None:
     jobs = [one_off(name=f"job-{number}") for number in range(100)]
     jobs[73].name = "job-5"
     async with refused() as told:
@@ -220,7 +220,7 @@ async def test_a_batch_too_large_for_one_log_entry_is_refused(api: Api, count: i
     assert api.core.submitted == 0
 
 
-async def test_ten_thousand_jobs_go_in_at_once(api: Api) -> None:
+async def test_ten_thousand_jobs_are_created_at_once(api: Api) -> None:
     response = await api.jobs.BatchCreateJobs(job_pb2.BatchCreateJobsRequest(jobs=[one_off()] * BATCH_MAX_JOBS))
     assert len(set(response.job_ids)) == BATCH_MAX_JOBS
 

@@ -39,7 +39,7 @@ SETTINGS: dict[str, dict[str, Any]] = {
 
 @pytest.mark.parametrize("field", SETTINGS)
 @pytest.mark.parametrize("by_client", [False, True])
-async def test_it_is_as_if_the_setting_had_never_been_given(api: Api, field: str, by_client: bool) -> None:
+async def test_an_unset_setting_returns_to_its_default(api: Api, field: str, by_client: bool) -> None:
     rest = {name: value for name, value in SETTINGS[field].items() if name != field}
     async with Client([api.address]) as client:
         expected = getattr(await client.create("h", every=2 * MINUTE, **rest), field)

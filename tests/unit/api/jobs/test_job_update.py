@@ -45,7 +45,7 @@ async def times_of(api: Api, job: int) -> list[int]:
     return [one.scheduled_for.ToMilliseconds() - START_MS for one in listed.executions]
 
 
-async def test_what_the_mask_names_changes_and_nothing_else(api: Api) -> None:
+async def test_only_the_masked_fields_change(api: Api) -> None:
     job = await create(api, name="n", payload=b"p", labels={"a": "1"}, priority=3, tenant="t")
     changed = await update(
         api,
@@ -106,7 +106,7 @@ async def test_firing_and_pausing_do_not_change_the_etag(api: Api) -> None:
     assert (await get(api, job.id)).etag == job.etag
 
 
-async def test_a_changed_schedule_takes_over_after_what_is_due_by_the_old_one(api: Api) -> None:
+async def test_a_new_schedule_starts_after_the_ticks_that_were_due_by_the_old_one(api: Api) -> None:
     job = await create(api)
     api.core.now_ms += MINUTE_MS + 500
     changed = await update(api, job.id, interval=job_pb2.Interval(every=Duration(seconds=10)))
@@ -122,7 +122,7 @@ async def test_a_changed_schedule_takes_over_after_what_is_due_by_the_old_one(ap
     assert await times_of(api, job.id) == [2 * MINUTE_MS, MINUTE_MS]
 
 
-async def test_the_same_schedule_said_again_changes_no_tick(api: Api) -> None:
+async def test_setting_the_same_schedule_changes_no_tick(api: Api) -> None:
     cron = job_pb2.Cron(expression="*/5 * * * *", time_zone="UTC")
     by_cron, by_interval = await create(api, cron=cron), await create(api)
     api.core.now_ms += 30_000
@@ -132,7 +132,7 @@ async def test_the_same_schedule_said_again_changes_no_tick(api: Api) -> None:
     assert changed.next_run_time == by_interval.next_run_time
 
 
-async def test_the_same_schedule_said_again_has_a_job_that_was_through_begin_anew(api: Api) -> None:
+async def test_setting_the_same_schedule_restarts_a_completed_job(api: Api) -> None:
     cron = job_pb2.Cron(expression="* * * * *", time_zone="UTC")
     for schedule in ({"interval": EVERY_MINUTE}, {"cron": cron}):
         job = await create(api, max_runs=1, **schedule)
@@ -170,7 +170,7 @@ async def test_bad_updates_name_their_field(api: Api, names: list[str], fields: 
     assert await get(api, job.id) == job
 
 
-async def test_a_pace_of_catching_up_stays_shorter_than_the_interval(api: Api) -> None:
+async def test_the_catch_up_interval_must_stay_shorter_than_the_interval(api: Api) -> None:
     paced: dict[str, Any] = {"catch_up": job_pb2.CATCH_UP_POLICY_ALL, "catch_up_interval": Duration(seconds=59)}
     by_interval = await create(api, **paced)
     for changes in (
@@ -189,7 +189,7 @@ async def test_a_pace_of_catching_up_stays_shorter_than_the_interval(api: Api) -
     assert (await update(api, by_cron.id, priority=1)).priority == 1
 
 
-async def test_a_bound_goes_with_the_overlap_policy_that_it_belongs_to(api: Api) -> None:
+async def test_the_overlap_limit_is_cleared_when_its_policy_changes(api: Api) -> None:
     queue, allow = job_pb2.OVERLAP_POLICY_QUEUE, job_pb2.OVERLAP_POLICY_ALLOW
     # A queue has a bound of 100 without being given any: under ALLOW occurrences would be skipped for it.
     for policy in (allow, job_pb2.OVERLAP_POLICY_SKIP, job_pb2.OVERLAP_POLICY_REPLACE):
@@ -228,7 +228,7 @@ async def test_a_jitter_around_the_ticks_stays_narrower_than_half_the_time_betwe
         assert (await update(api, job.id, "jitter")).jitter_mode == job_pb2.JITTER_MODE_UNSPECIFIED
 
 
-async def test_a_name_must_be_free_and_becomes_free(api: Api) -> None:
+async def test_a_rename_needs_a_free_name_and_frees_the_old_one(api: Api) -> None:
     job = await create(api, name="a")
     other = await create(api, name="b")
     async with refused() as told:
@@ -240,7 +240,7 @@ async def test_a_name_must_be_free_and_becomes_free(api: Api) -> None:
     assert found.job.id == other.id
 
 
-async def test_a_job_that_was_through_does_not_begin_anew_under_a_name_that_is_taken(api: Api) -> None:
+async def test_a_completed_job_cannot_restart_under_a_name_that_is_taken(api: Api) -> None:
     job = await create(api, name="a", interval=EVERY_MINUTE, max_runs=1)
     api.core.now_ms += MINUTE_MS
     api.core.fire()

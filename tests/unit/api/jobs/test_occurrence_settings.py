@@ -27,14 +27,14 @@ def profile(*, recurring: bool = True, **fields: Any) -> command_pb2.Profile:
     return command_pb2.Profile.FromString(profile_bytes(job_settings(job, recurring=recurring)))
 
 
-def test_a_job_that_says_nothing_skips_overlaps_and_catches_up_with_the_latest() -> None:
+def test_by_default_a_job_skips_overlaps_and_catches_up_with_the_latest_tick() -> None:
     plain = profile()
     assert (plain.overlap, plain.overlap_limit, plain.catch_up, plain.catch_up_limit) == (SKIP, 0, LATEST, 0)
     assert (plain.max_runs, plain.start_deadline_ms, plain.catch_up_window_ms, plain.catch_up_interval_ms) == (0,) * 4
     assert profile(overlap=SKIP, catch_up=LATEST) == plain
 
 
-def test_everything_arrives_in_milliseconds() -> None:
+def test_durations_are_stored_in_milliseconds() -> None:
     full = profile(
         overlap=QUEUE,
         overlap_limit=7,
@@ -51,7 +51,7 @@ def test_everything_arrives_in_milliseconds() -> None:
     assert (full.max_runs, full.start_deadline_ms) == (3, 300_000)
 
 
-def test_a_queue_holds_a_hundred_unless_told_otherwise() -> None:
+def test_the_overlap_queue_has_a_default_limit_of_one_hundred() -> None:
     assert profile(overlap=QUEUE).overlap_limit == 100
     assert profile(overlap=ALLOW).overlap_limit == 0
     assert profile(overlap=REPLACE).overlap == REPLACE
@@ -95,7 +95,7 @@ def test_a_one_off_may_have_a_start_deadline() -> None:
         ),
     ],
 )
-def test_what_means_nothing_or_is_out_of_range_is_refused_by_name(fields: dict[str, Any], field: str) -> None:
+def test_inapplicable_or_out_of_range_settings_name_their_field(fields: dict[str, Any], field: str) -> None:
     with pytest.raises(InvalidField) as caught:
         profile(**fields)
     assert caught.value.field == field

@@ -73,7 +73,7 @@ def test_both_forms_write_the_same_rows(tmp_path: Path) -> None:
             assert one.machine.digest == other.machine.digest
 
 
-def test_the_parts_have_the_numbers_of_the_job_and_every_kind_of_schedule() -> None:
+def test_job_parts_has_the_field_numbers_of_job_and_every_kind_of_schedule() -> None:
     whole, parts = job_pb2.Job.DESCRIPTOR, JobParts.DESCRIPTOR
     assert all(field.number == whole.fields_by_name[field.name].number for field in parts.fields)
     kinds, known = ({field.name for field in one.oneofs_by_name["schedule"].fields} for one in (whole, parts))
@@ -120,7 +120,7 @@ def test_each_job_of_a_batch_gets_the_h_of_its_own_name() -> None:
         (job_pb2.Job.FromString(job().SerializeToString() + UNKNOWN_FIELD), ""),
     ],
 )
-def test_a_mistake_after_good_jobs_is_named(bad: job_pb2.Job, field: str) -> None:
+def test_an_invalid_job_after_valid_jobs_is_named(bad: job_pb2.Job, field: str) -> None:
     with pytest.raises(InvalidField) as refused:
         command([job(), job(name="good"), bad], 2)
     assert refused.value.field == f"jobs[2]{field}"

@@ -7,7 +7,7 @@ from tests.unit.api.jobs.partial_updates import END, HOUR, START, check_partial_
 from tests.unit.api.support import Api
 
 
-async def test_each_part_changes_alone(api: Api) -> None:
+async def test_each_subfield_can_be_updated_alone(api: Api) -> None:
     async with Client([api.address]) as client:
         await check_partial_updates(client)
 

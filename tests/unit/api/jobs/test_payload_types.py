@@ -49,7 +49,7 @@ async def test_a_queued_and_a_replayed_trigger_keep_their_type_over_an_update(ap
     assert received(api) == (b"<a/>", "text/xml")
 
 
-async def test_a_request_id_stands_for_the_type_that_its_trigger_has_stated(sdk: Client) -> None:
+async def test_a_request_id_covers_the_content_type_that_its_trigger_stated(sdk: Client) -> None:
     job = await sdk.create("h", cron="@yearly", payload="a,b", content_type="text/csv", overlap=OverlapPolicy.ALLOW)
     stated = await sdk.trigger(job.id, payload="<a/>", content_type="text/xml", request_id="stated")
     derived = await sdk.trigger(job.id, payload="<a/>", request_id="derived")

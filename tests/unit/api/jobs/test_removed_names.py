@@ -30,7 +30,7 @@ async def test_a_removed_name_lists_nothing_and_a_mistyped_one_is_still_refused(
     assert caught.value.code() is grpc.StatusCode.NOT_FOUND
 
 
-async def test_a_list_of_limits_goes_on_after_a_removed_name(api: Api) -> None:
+async def test_a_list_of_limits_continues_after_a_removed_name(api: Api) -> None:
     stub = limit_pb2_grpc.LimitServiceStub(api.channel)
 
     async def names_after(token: str) -> list[str]:

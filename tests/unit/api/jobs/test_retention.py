@@ -60,13 +60,13 @@ async def test_a_retention_is_kept_shown_compared_and_changed(api: Api) -> None:
         ({"max_executions": 100_001}, "job.retention.max_executions"),
     ],
 )
-async def test_a_retention_that_cannot_be_is_refused(api: Api, retention: dict[str, Any], field: str) -> None:
+async def test_an_invalid_retention_is_refused(api: Api, retention: dict[str, Any], field: str) -> None:
     async with refused() as told:
         await create(api, one_off(**retention))
     assert (told.code, told.field) == (grpc.StatusCode.INVALID_ARGUMENT, field)
 
 
-async def test_what_was_removed_is_not_found_and_lists_end_before_it(api: Api) -> None:
+async def test_removed_history_is_not_found_and_lists_end_before_it(api: Api) -> None:
     job = job_pb2.Job(handler="h", interval=job_pb2.Interval(every=Duration(seconds=86_400)))
     series = (await create(api, job)).job.id
     single = (await create(api, one_off(max_age=Duration(seconds=60)))).job.id

@@ -90,7 +90,7 @@ def test_attempts_are_counted_once_with_their_delays_and_lengths(node: Node) -> 
     assert not values(node, "occurrences_total")
 
 
-def test_the_awaited_run_stands_still_until_the_job_succeeds(node: Node) -> None:
+def test_the_awaited_run_does_not_advance_until_the_job_succeeds(node: Node) -> None:
     job = create_watched(node, ticks_ms=minutely(9))
     node.create(ticks_ms=minutely(9), queue="unwatched")
 
@@ -158,7 +158,7 @@ def test_many_names_make_at_most_a_thousand_series_and_the_worst_queue_is_among_
     assert values(node, "queue_oldest_ready_seconds")["n199"] == 198
 
 
-def test_a_node_without_a_quorum_leaves_out_its_stale_state(node: Node) -> None:
+def test_a_node_without_a_quorum_omits_its_stale_state(node: Node) -> None:
     text = text_of(node, health=cluster_pb2.NODE_HEALTH_NO_QUORUM)
     assert "raftsched_has_leader" in text
     assert "raftsched_fire_behind_seconds" not in text

@@ -46,7 +46,7 @@ async def create(api: Api, count: int, **fields: Any) -> None:
     api.core.fire()
 
 
-async def test_a_limit_says_what_it_is_and_what_is_leased_under_it(api: Api, stub: Any) -> None:
+async def test_a_limit_reports_its_settings_and_its_leased_executions(api: Api, stub: Any) -> None:
     stored = await put(stub, scope=TENANT, name="acme", concurrency=3, rate_per_s=0.5, weight=4)
     expected = limit_pb2.Limit(scope=TENANT, name="acme", concurrency=3, rate_per_s=0.5, burst=1, weight=4)
     assert stored == expected
@@ -62,7 +62,7 @@ async def test_a_limit_says_what_it_is_and_what_is_leased_under_it(api: Api, stu
     assert [limit.leased for limit in await listed(stub)] == [0, 0]
 
 
-async def test_limits_come_by_scope_and_name_whatever_the_pages(stub: Any) -> None:
+async def test_limits_are_ordered_by_scope_and_name_for_any_page_size(stub: Any) -> None:
     names = [(QUEUE, "b"), (QUEUE, "a"), (HANDLER, "b"), (TENANT, "ü"), (TENANT, "b"), (HANDLER, "a")]
     for scope, name in names:
         await put(stub, scope=scope, name=name, concurrency=1)
@@ -71,7 +71,7 @@ async def test_limits_come_by_scope_and_name_whatever_the_pages(stub: Any) -> No
         assert [(limit.scope, limit.name) for limit in await listed(stub, page_size)] == expected
 
 
-async def test_a_page_goes_on_after_a_limit_that_is_gone(stub: Any) -> None:
+async def test_paging_continues_after_a_deleted_limit(stub: Any) -> None:
     for name in ("a", "b", "c"):
         await put(stub, scope=QUEUE, name=name, concurrency=1)
     page = await stub.ListLimits(limit_pb2.ListLimitsRequest(page_size=2))
@@ -80,7 +80,7 @@ async def test_a_page_goes_on_after_a_limit_that_is_gone(stub: Any) -> None:
     assert [limit.name for limit in rest.limits] == ["c"]
 
 
-async def test_deleting_is_harmless_when_repeated_and_lets_everything_go(api: Api, stub: Any) -> None:
+async def test_deleting_a_limit_is_idempotent_and_ends_the_throttling(api: Api, stub: Any) -> None:
     await put(stub, scope=QUEUE, name="default", concurrency=1)
     await create(api, 5)
     session = api.core.open_session()
@@ -117,20 +117,20 @@ async def test_deleting_is_harmless_when_repeated_and_lets_everything_go(api: Ap
         ({"scope": TENANT, "name": "a", "weight": 1, "leased": 1}, "limit.leased"),
     ],
 )
-async def test_a_limit_that_makes_no_sense_is_refused(stub: Any, fields: dict[str, Any], field: str) -> None:
+async def test_an_invalid_limit_is_refused(stub: Any, fields: dict[str, Any], field: str) -> None:
     async with refused() as told:
         await put(stub, **fields)
     assert (told.code, told.reason, told.field) == (grpc.StatusCode.INVALID_ARGUMENT, "INVALID_FIELD", field)
     assert await listed(stub) == []
 
 
-async def test_what_is_out_of_range_is_told_the_range(stub: Any) -> None:
+async def test_a_value_out_of_range_is_refused_with_the_range(stub: Any) -> None:
     async with refused() as told:
         await put(stub, scope=TENANT, name="a", weight=101)
     assert told.message.endswith("101 is not 1–100")
 
 
-async def test_what_is_no_name_cannot_be_deleted_and_no_key_is_empty(stub: Any) -> None:
+async def test_an_invalid_name_cannot_be_deleted_and_an_empty_request_id_is_refused(stub: Any) -> None:
     for request, field in (
         (limit_pb2.DeleteLimitRequest(name="a"), "scope"),
         (limit_pb2.DeleteLimitRequest(scope=QUEUE), "name"),
@@ -141,7 +141,7 @@ async def test_what_is_no_name_cannot_be_deleted_and_no_key_is_empty(stub: Any) 
         assert told.field == field
 
 
-async def test_a_job_with_a_concurrency_key_tells_it_and_is_held_to_it(api: Api) -> None:
+async def test_a_job_reports_its_concurrency_key_and_is_throttled_by_it(api: Api) -> None:
     await create(api, 5, concurrency_key="db", concurrency_limit=2)
     answer = await api.jobs.GetJob(job_pb2.GetJobRequest(id=1))
     assert (answer.job.concurrency_key, answer.job.concurrency_limit) == ("db", 2)
@@ -185,7 +185,7 @@ async def test_the_client_puts_lists_and_deletes_limits(api: Api) -> None:
             await client.put_limit(LimitScope.QUEUE, "mail", concurrency=-2)
 
 
-async def test_workers_are_heard_while_all_that_is_leased_is_counted(
+async def test_counting_leases_under_limits_does_not_block_the_event_loop(
     stub: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     threads = []

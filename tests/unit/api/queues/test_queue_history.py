@@ -24,7 +24,7 @@ def pump_of(core: LocalCore) -> TimingsLoop:
     return TimingsLoop(core.machine, submit, first_batch=1)
 
 
-async def test_a_history_holds_outcomes_waits_and_durations(desk: Desk) -> None:
+async def test_a_history_has_outcomes_waits_and_durations(desk: Desk) -> None:
     began, pump = desk.now, pump_of(desk.core)
     assert await desk.client.queue_history("default") == []
     for waits_s, runs_s in ((2, 1), (6, 5)):

@@ -58,7 +58,7 @@ async def test_a_small_queue_shows_behind_a_sampled_backlog(desk: Desk, monkeypa
     assert (await desk.client.get_queue("mail", linearizable=True)).ready == 4
 
 
-async def test_a_pause_keeps_its_time_and_a_late_copy_changes_nothing(desk: Desk) -> None:
+async def test_a_pause_keeps_its_time_and_a_delayed_duplicate_changes_nothing(desk: Desk) -> None:
     client, began = desk.client, desk.now
     await client.pause_queue("default", note="first", request_id="one")
     desk.advance(seconds=5)

@@ -64,7 +64,7 @@ def run(api: Api, steps: int) -> list[int]:
     return ran
 
 
-async def test_what_is_older_than_the_history_is_counted_as_passed_over(api: Api) -> None:
+async def test_ticks_older_than_the_history_are_counted_as_passed_over(api: Api) -> None:
     job = await create_job(api)
     for _ in range(3):
         api.core.now_ms += HOUR_MS
@@ -97,21 +97,21 @@ async def test_a_range_is_counted_and_then_run(api: Api) -> None:
     assert listed.executions[0].cause == execution_pb2.EXECUTION_CAUSE_BACKFILL
 
 
-async def test_of_an_interval_too(api: Api) -> None:
+async def test_an_interval_job_can_be_backfilled(api: Api) -> None:
     job = await create_job(api, cron=None, interval=job_pb2.Interval(every=Duration(seconds=900)))
     assert await preview(api, job, START_MS - HOUR_MS, START_MS) == (4, 0)
     await create(api, asked(job, START_MS - HOUR_MS, START_MS + 1))
     assert run(api, 9) == [START_MS - 900_000 * number for number in reversed(range(5))]
 
 
-async def test_what_the_schedule_has_yet_to_run_is_not_in_it(api: Api) -> None:
+async def test_ticks_that_the_schedule_has_yet_to_fire_are_excluded(api: Api) -> None:
     job = await create_job(api)
     await api.jobs.PauseJob(job_pb2.PauseJobRequest(id=job))
     api.core.now_ms += DAY_MS
     assert await preview(api, job, START_MS - DAY_MS, START_MS + DAY_MS) == (25, 0)
 
 
-async def test_what_waits_in_the_overlap_queue_is_not_counted_as_to_be_run(api: Api) -> None:
+async def test_ticks_in_the_overlap_queue_are_not_counted_as_to_be_run(api: Api) -> None:
     job = await create_job(api, overlap=job_pb2.OVERLAP_POLICY_QUEUE)
     for _ in range(4):
         api.core.now_ms += HOUR_MS
@@ -125,7 +125,7 @@ async def test_what_waits_in_the_overlap_queue_is_not_counted_as_to_be_run(api: 
     assert (done.total, done.passed_over, done.fired) == (6, 4, 2)
 
 
-async def test_a_cancelled_job_has_no_past_to_fill(api: Api) -> None:
+async def test_a_cancelled_job_cannot_be_backfilled(api: Api) -> None:
     job = await create_job(api)
     await api.jobs.CancelJob(job_pb2.CancelJobRequest(id=job))
     for call in (preview(api, job, START_MS - DAY_MS, START_MS), create(api, asked(job))):
@@ -158,7 +158,7 @@ async def test_the_same_request_id_makes_one_backfill_and_there_is_one_at_a_time
     assert not rest.next_page_token
 
 
-async def test_a_range_of_too_many_times_is_refused_with_how_far_it_reaches(api: Api) -> None:
+async def test_a_range_with_too_many_ticks_is_refused_with_the_latest_allowed_end(api: Api) -> None:
     job = await create_job(api, cron=job_pb2.Cron(expression="* * * * *"))
     start_ms = START_MS - 100 * DAY_MS
     async with refused() as told:
@@ -192,7 +192,7 @@ async def test_bad_requests_name_their_field(api: Api, fields: dict[str, Any], f
     assert (told.code, told.field) == (grpc.StatusCode.INVALID_ARGUMENT, field)
 
 
-async def test_what_is_not_there_or_runs_once_is_refused(api: Api) -> None:
+async def test_a_missing_job_or_a_one_off_is_refused(api: Api) -> None:
     once = await create_job(api, cron=None, run_at=at(START_MS))
     async with refused() as told:
         await preview(api, once, START_MS - DAY_MS, START_MS)
@@ -205,7 +205,7 @@ async def test_what_is_not_there_or_runs_once_is_refused(api: Api) -> None:
     assert (told.code, told.reason) == (grpc.StatusCode.NOT_FOUND, "BACKFILL_NOT_FOUND")
 
 
-async def test_an_interval_has_no_past_after_its_end(api: Api) -> None:
+async def test_an_interval_has_no_ticks_to_backfill_after_its_end(api: Api) -> None:
     every = Duration(seconds=60)
     interval = job_pb2.Interval(every=every, start=at(START_MS), end=at(START_MS + 5 * 60_000))
     job = (await api.jobs.CreateJob(job_pb2.CreateJobRequest(job=job_pb2.Job(handler="h", interval=interval)))).job.id
@@ -219,7 +219,7 @@ async def test_an_interval_has_no_past_after_its_end(api: Api) -> None:
     assert (told.code, told.field) == (grpc.StatusCode.INVALID_ARGUMENT, "backfill.start")
 
 
-async def test_a_repeat_gets_its_first_answer_after_the_clock_was_set_back(api: Api) -> None:
+async def test_a_retry_gets_the_original_response_after_the_clock_was_set_back(api: Api) -> None:
     backfill = asked(await create_job(api))
     first = await create(api, backfill, request_id="once")
     api.core.now_ms -= DAY_MS

@@ -36,7 +36,7 @@ async def create(api: Api, *calendars: job_pb2.CalendarUse) -> job_pb2.Job:
     return created
 
 
-async def test_a_calendar_is_put_in_order_and_read_back(api: Api) -> None:
+async def test_a_calendar_is_sorted_stored_and_read_back(api: Api) -> None:
     calendar = holidays("2026-12-26", "2026-12-25", "2026-12-26")
     for hour in (3, 1):
         window = calendar.windows.add()
@@ -110,9 +110,7 @@ async def test_a_calendar_in_use_is_not_deleted(api: Api) -> None:
     assert (told.code, told.reason) == (grpc.StatusCode.NOT_FOUND, "CALENDAR_NOT_FOUND")
 
 
-async def test_who_changes_a_calendar_at_the_same_time_as_others_looks_again(
-    api: Api, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_a_concurrent_change_of_a_calendar_is_retried(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     submit = api.core.submit
     rivals = 0
 
@@ -161,7 +159,7 @@ def window(start_s: int, end_s: int) -> calendar_pb2.CalendarWindow:
         (holidays(windows=[window(0, 1)] * 1_001), "calendar.windows", "1,001 are too many"),
     ],
 )
-async def test_what_is_no_calendar_is_refused_by_name(
+async def test_an_invalid_calendar_is_refused_with_its_field(
     api: Api, calendar: calendar_pb2.Calendar, field: str, said: str
 ) -> None:
     async with refused() as told:
@@ -181,7 +179,7 @@ async def test_an_h_of_an_update_follows_from_the_jobs_name(api: Api) -> None:
     assert updated.cron.expression == f"{minute} 5 * * *"
 
 
-async def test_a_job_whose_interval_ends_soon_can_be_changed_otherwise(api: Api) -> None:
+async def test_other_settings_can_be_updated_when_the_interval_ends_soon(api: Api) -> None:
     interval = job_pb2.Interval()
     interval.every.FromSeconds(60)
     interval.end.FromMilliseconds(api.core.now_ms + 600_000)

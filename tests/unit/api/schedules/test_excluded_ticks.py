@@ -67,7 +67,7 @@ def run_hours(api: Api, hours: int) -> None:
         api.core.fire()
 
 
-async def test_neighbours_that_a_calendar_left_out_are_one_range_between_what_ran(api: Api) -> None:
+async def test_consecutive_excluded_ticks_form_one_range_between_runs(api: Api) -> None:
     assert START_MS % HOUR_MS == 0
     await put(api, (START_MS + 3 * HOUR_MS, START_MS + 6 * HOUR_MS))
     job = await create(api, "0 * * * *")
@@ -78,7 +78,7 @@ async def test_neighbours_that_a_calendar_left_out_are_one_range_between_what_ra
     assert await record(api, job, page_size=2) == expected
 
 
-async def test_what_was_left_out_of_a_time_that_is_skipped_as_a_whole_is_not_told_beside_it(api: Api) -> None:
+async def test_excluded_ticks_inside_a_skipped_range_are_not_listed_separately(api: Api) -> None:
     await put(api, (START_MS + 6 * HOUR_MS, START_MS + 7 * HOUR_MS))
     job = await create(api, "0 * * * *", catch_up=job_pb2.CATCH_UP_POLICY_NONE)
     run_hours(api, 1)
@@ -100,7 +100,7 @@ async def test_what_was_left_out_of_a_time_that_is_skipped_as_a_whole_is_not_tol
     assert one_by_one == list(at_once)
 
 
-async def test_only_the_schedule_that_a_job_has_counts_and_only_as_long_as_it_runs(api: Api) -> None:
+async def test_only_the_current_schedule_counts_and_only_while_the_job_is_active(api: Api) -> None:
     await put(api, (START_MS + 2 * HOUR_MS, START_MS + 3 * HOUR_MS), (START_MS + 5 * HOUR_MS, START_MS + 6 * HOUR_MS))
     job = await create(api, "0 * * * *")
     run_hours(api, 4)
@@ -118,7 +118,7 @@ async def test_only_the_schedule_that_a_job_has_counts_and_only_as_long_as_it_ru
     assert max(last for _, last, _ in await record(api, job)) <= 6
 
 
-def test_what_runs_and_what_is_left_out_is_all_there_is() -> None:
+def test_every_tick_either_runs_or_is_excluded() -> None:
     day = START_MS // DAY_MS + 3
     window = (START_MS + DAY_MS, START_MS + DAY_MS + 5 * HOUR_MS)
     closed = Calendar(frozenset({day}), (window,))
@@ -133,7 +133,7 @@ def test_what_runs_and_what_is_left_out_is_all_there_is() -> None:
     assert not may_leave_out(schedule, until_ms + DAY_MS, until_ms + 2 * DAY_MS)
 
 
-async def test_a_long_closed_time_is_told_in_several_pages(api: Api) -> None:
+async def test_a_long_closure_is_listed_in_several_pages(api: Api) -> None:
     await put(api, (START_MS, START_MS + 30 * DAY_MS))
     job = await create(api, "* * * * * *")
     api.core.now_ms += round(timedelta(days=2).total_seconds() * 1000)
@@ -155,7 +155,7 @@ async def test_a_long_closed_time_is_told_in_several_pages(api: Api) -> None:
     assert pages == 48
 
 
-async def test_a_page_looks_at_so_many_times_however_few_are_left_out(
+async def test_a_page_evaluates_a_bounded_number_of_ticks_however_few_are_excluded(
     api: Api, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(api_left_out, "MAX_TICKS", 3 * 1_440)

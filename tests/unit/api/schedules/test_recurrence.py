@@ -66,12 +66,12 @@ def test_all_of_a_schedule_is_stored() -> None:
     assert (use.namespace, use.calendar, use.rule) == ("default", "decade", job_pb2.CALENDAR_RULE_EXCLUDE)
 
 
-def test_a_policy_that_is_spelled_out_is_the_same_schedule_as_none() -> None:
+def test_an_explicit_default_policy_gives_the_same_schedule_as_an_omitted_one() -> None:
     explicit = cron_job(gap=job_pb2.GAP_POLICY_SHIFT, fold=job_pb2.FOLD_POLICY_FIRST)
     assert len(create(cron_job(), explicit).schedules) == 1
 
 
-def test_ticks_come_with_what_they_follow_from() -> None:
+def test_ticks_come_with_the_rules_that_they_were_computed_from() -> None:
     new = create(cron_job(time_zone="Europe/Berlin", calendars=[job_pb2.CalendarUse(calendar="decade")])).schedules[0]
     assert new.rules == command_pb2.TickRules(time_zone_database=database_version(), calendars_version=7)
     assert new.ticks_ms[0] // 1000 >= 1_893_456_000
@@ -152,7 +152,7 @@ REFUSED: list[tuple[dict[str, Any], str, str]] = [
 
 
 @pytest.mark.parametrize(("fields", "field", "message"), REFUSED)
-def test_what_cannot_be_is_refused_by_name(fields: dict[str, Any], field: str, message: str) -> None:
+def test_an_invalid_schedule_is_refused_with_its_field(fields: dict[str, Any], field: str, message: str) -> None:
     with pytest.raises(InvalidField) as caught:
         create(cron_job(**fields))
     assert caught.value.field == f"jobs[0].cron.{field}"
@@ -165,7 +165,7 @@ def test_an_interval_that_ends_before_it_begins_is_refused() -> None:
     assert caught.value.field == "jobs[0].interval.end"
 
 
-def test_each_field_makes_another_request() -> None:
+def test_each_field_changes_the_fingerprint() -> None:
     jobs = [
         cron_job(),
         cron_job(more_expressions=["0 3 * * *"]),

@@ -55,7 +55,7 @@ async def test_a_job_that_runs_a_few_times_has_no_more_ticks_than_those(api: Api
     assert ticks == ran[::-1]
 
 
-async def test_calendars_leave_days_out(api: Api) -> None:
+async def test_calendars_exclude_days(api: Api) -> None:
     day = (NOW + timedelta(days=1)).date()
     calendars = calendar_pb2_grpc.CalendarServiceStub(api.channel)
     calendar = calendar_pb2.Calendar(name="holidays", dates=[day.isoformat()])
@@ -65,7 +65,7 @@ async def test_calendars_leave_days_out(api: Api) -> None:
     assert tick.date() == day + timedelta(days=1)
 
 
-async def test_a_preview_may_begin_at_any_time_there_is(api: Api) -> None:
+async def test_a_preview_may_start_at_any_valid_time(api: Api) -> None:
     async with Client([api.address]) as client:
         for year in (1, 1969, 9990):
             after = datetime(year, 1, 1, tzinfo=UTC)
@@ -73,7 +73,7 @@ async def test_a_preview_may_begin_at_any_time_there_is(api: Api) -> None:
             assert tick > after
 
 
-async def test_intervals_end_where_time_does(api: Api) -> None:
+async def test_interval_ticks_stop_at_the_maximum_time(api: Api) -> None:
     spec = JobSpec("h", every=timedelta(days=3650))
     async with Client([api.address]) as client:
         ticks = await client.next_ticks(spec, count=1000)
@@ -82,7 +82,7 @@ async def test_intervals_end_where_time_does(api: Api) -> None:
         assert await client.next_ticks(spec, after=datetime(9998, 12, 30, tzinfo=UTC)) == []
 
 
-async def test_what_could_not_be_registered_is_refused(api: Api) -> None:
+async def test_an_invalid_job_is_refused(api: Api) -> None:
     async with Client([api.address]) as client:
         with pytest.raises(InvalidField) as error:
             await client.next_ticks(JobSpec("h", cron="0 0 31 2 *"))

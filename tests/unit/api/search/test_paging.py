@@ -11,7 +11,7 @@ TOKEN = encode_token(Listing.JOBS, b"filter", 12_345)
 
 
 @pytest.mark.parametrize("position", [0, 1, 12_345, 2**64 - 1])
-def test_a_token_gives_its_position_back(position: int) -> None:
+def test_a_position_round_trips_through_a_token(position: int) -> None:
     token = encode_token(Listing.JOBS, b"filter", position, 7)
     assert decode_token(token, Listing.JOBS, b"filter") == (position, 7)
 
@@ -36,7 +36,7 @@ def test_no_token_means_the_first_page() -> None:
         base64.urlsafe_b64encode(b"1" * 22).decode(),
     ],
 )
-def test_what_is_no_token_is_refused(token: str) -> None:
+def test_a_malformed_token_is_refused(token: str) -> None:
     with pytest.raises(InvalidField) as caught:
         decode_token(token, Listing.JOBS, b"filter")
     assert caught.value.field == "page_token"
@@ -70,6 +70,6 @@ def test_the_audit_refuses_a_token_of_the_failure_groups() -> None:
 
 
 @pytest.mark.parametrize("token", [".", ".AA"])
-def test_a_token_by_name_needs_its_head(token: str) -> None:
+def test_a_text_token_needs_its_header(token: str) -> None:
     with pytest.raises(InvalidField, match="earlier answer"):
         decode_text_token(token, Listing.QUEUES, b"")

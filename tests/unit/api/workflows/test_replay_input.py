@@ -45,7 +45,7 @@ async def test_a_tick_that_succeeds_together_with_a_replay_is_not_counted_as_ski
     }
 
 
-async def test_a_tick_that_a_replay_brings_back_in_vain_counts_as_one_skip(api: Api, sdk: Client) -> None:
+async def test_a_tick_that_a_replay_revives_without_success_counts_as_one_skip(api: Api, sdk: Client) -> None:
     for handler in ("first", "second"):
         await sdk.create(handler, cron="* * * * *")
     await sdk.create("join", depends_on=[1, 2])

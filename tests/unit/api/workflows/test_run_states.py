@@ -151,7 +151,7 @@ async def test_a_cancelled_step_shows_in_later_runs(api: Api, sdk: Client) -> No
 
 @pytest.mark.parametrize("root", [{"every": MINUTE}, {"delay": MINUTE}])
 @pytest.mark.parametrize("whole", [True, False])
-async def test_a_pause_holds_a_step_that_a_replay_brings_back(
+async def test_a_pause_also_applies_to_a_step_that_a_replay_revives(
     api: Api, sdk: Client, root: dict[str, Any], whole: bool
 ) -> None:
     await sdk.ensure_workflow(etl(**root))
@@ -165,7 +165,7 @@ async def test_a_pause_holds_a_step_that_a_replay_brings_back(
     assert run_all(api) == [("load", 60)]
 
 
-async def test_a_resumed_job_is_upstream_failed_again_also_for_a_new_follower(api: Api, sdk: Client) -> None:
+async def test_a_resumed_job_is_upstream_failed_again_also_for_a_new_downstream(api: Api, sdk: Client) -> None:
     await sdk.ensure_workflow(etl(delay=MINUTE))
     run_all(api, 60, failing=["extract"])
     await sdk.pause(2)
@@ -174,7 +174,7 @@ async def test_a_resumed_job_is_upstream_failed_again_also_for_a_new_follower(ap
     assert [(await sdk.get(job, linearizable=True)).state for job in (2, follower.id)] == ["UPSTREAM_FAILED"] * 2
 
 
-async def test_the_feed_shows_a_job_come_back(api: Api, sdk: Client) -> None:
+async def test_the_feed_shows_that_a_job_is_revived(api: Api, sdk: Client) -> None:
     await create(sdk, step("a"), step("b", delay=60 * MINUTE), step("join", "a", "b"))
     run_all(api, failing=["a"])
     await sdk.replay([1])
@@ -183,7 +183,7 @@ async def test_the_feed_shows_a_job_come_back(api: Api, sdk: Client) -> None:
 
 
 @pytest.mark.parametrize("way", ["filter", "cancel", "prune"])
-async def test_other_ways_to_hold_or_end_a_job_reach_it_while_it_is_upstream_failed(
+async def test_other_ways_to_pause_or_end_a_job_work_while_it_is_upstream_failed(
     api: Api, sdk: Client, way: str
 ) -> None:
     first = JobSpec("a", name="a")
@@ -202,7 +202,7 @@ async def test_other_ways_to_hold_or_end_a_job_reach_it_while_it_is_upstream_fai
     assert run_all(api) == []
 
 
-async def test_a_join_hears_of_a_skip_whose_retention_is_short(api: Api, sdk: Client) -> None:
+async def test_a_join_is_notified_of_a_skip_whose_retention_is_short(api: Api, sdk: Client) -> None:
     brief = step("brief", every=MINUTE, retention=Retention(max_age=MINUTE))
     slow = step("slow", every=MINUTE, overlap=OverlapPolicy.ALLOW)
     await create(sdk, brief, slow, step("join", "brief", "slow", rule="ALL_DONE"))
@@ -215,7 +215,7 @@ async def test_a_join_hears_of_a_skip_whose_retention_is_short(api: Api, sdk: Cl
     assert ("join", 120) in run_all(api)
 
 
-async def test_a_new_follower_hears_of_a_failure_that_was_paused(api: Api, sdk: Client) -> None:
+async def test_a_new_downstream_is_notified_of_a_failure_that_was_paused(api: Api, sdk: Client) -> None:
     await create(sdk, step("a"), step("b", "a"))
     run_all(api, failing=["a"])
     await sdk.pause_workflow("etl")
@@ -257,7 +257,9 @@ async def test_a_backfill_of_the_first_skipped_tick_gives_the_state_of_that_run(
     assert history == ["SUCCEEDED", "SUCCEEDED", "FAILED"]
 
 
-async def test_a_run_goes_on_while_the_backfill_of_a_root_owes_its_tick(api: Api, sdk: Client) -> None:
+async def test_a_run_stays_unfinished_while_its_tick_is_pending_in_the_backfill_of_a_root(
+    api: Api, sdk: Client
+) -> None:
     await create(sdk, step("a", every=MINUTE), step("b", every=MINUTE), step("join", "a", "b"))
     run_all(api, 180)
     await backfill(api, sdk, 1, minute=2)

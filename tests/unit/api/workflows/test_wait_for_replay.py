@@ -56,7 +56,7 @@ async def test_neither_a_slow_upstream_nor_a_cancelled_replay_delays_the_failure
     assert not await is_waited_for(sdk, 3)
 
 
-async def test_a_wait_goes_on_until_the_job_has_heard_of_the_success(
+async def test_a_wait_continues_until_the_success_has_propagated_to_the_job(
     api: Api, sdk: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     await sdk.create_workflow([step("a"), step("b", "a"), step("c", "b"), step("d", "c")])

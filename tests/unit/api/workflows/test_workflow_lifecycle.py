@@ -70,7 +70,7 @@ async def test_workflows_are_listed_with_or_without_a_name(api: Api, sdk: Client
     assert [one.id async for one in sdk.workflows(namespace="", state=WorkflowState.COMPLETED)] == [7, 1]
 
 
-async def test_a_pause_holds_a_run_that_has_begun(api: Api, sdk: Client) -> None:
+async def test_a_pause_suspends_a_run_that_has_started(api: Api, sdk: Client) -> None:
     await sdk.ensure_workflow(etl())
     leased = lease(api, 60)
     paused = await sdk.pause_workflow("etl", note="incident", request_id="p")

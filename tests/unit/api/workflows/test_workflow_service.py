@@ -71,7 +71,7 @@ async def test_a_job_depends_on_existing_ones(api: Api) -> None:
     assert [found.cause for found in executions.executions] == [execution_pb2.EXECUTION_CAUSE_DEPENDENCY]
 
 
-async def test_a_dead_upstream_shows_and_can_be_listed(api: Api) -> None:
+async def test_a_failed_upstream_shows_in_the_state_and_can_be_listed(api: Api) -> None:
     first = (await api.jobs.CreateJob(job_pb2.CreateJobRequest(job=PAST))).job
     join = await create_dependent(api, first.id)
     run(api, fail=True)
@@ -127,13 +127,13 @@ async def test_bad_dependencies_are_refused_by_name(api: Api, ids: list[int], ru
         {"catch_up_interval": seconds(5)},
     ],
 )
-async def test_what_means_nothing_for_a_job_that_waits_is_refused(api: Api, fields: dict[str, object]) -> None:
+async def test_inapplicable_settings_of_a_dependent_job_are_refused(api: Api, fields: dict[str, object]) -> None:
     async with refused() as told:
         await create_dependent(api, 1, **fields)
     assert (told.code, told.field) == (grpc.StatusCode.INVALID_ARGUMENT, f"job.{next(iter(fields))}")
 
 
-async def test_a_job_that_waits_is_changed_but_not_in_what_it_waits_for(api: Api) -> None:
+async def test_a_dependent_job_can_be_updated_except_for_its_dependencies(api: Api) -> None:
     first = (await api.jobs.CreateJob(job_pb2.CreateJobRequest(job=PAST))).job
     join = await create_dependent(api, first.id, payload=b"old")
 
@@ -160,7 +160,7 @@ async def test_a_job_that_waits_is_changed_but_not_in_what_it_waits_for(api: Api
     assert (list(leased.jobs), list(leased.payloads)) == ([join.id], [b"new"])
 
 
-async def test_a_job_that_waits_has_a_policy_for_overlaps(api: Api) -> None:
+async def test_a_dependent_job_has_an_overlap_policy(api: Api) -> None:
     """It matters where one of the jobs that it waits for recurs."""
     ticks = (await api.jobs.CreateJob(job_pb2.CreateJobRequest(job=job_pb2.Job(handler="h", cron=cron())))).job
     usual = await create_dependent(api, ticks.id)
@@ -175,7 +175,7 @@ async def test_a_job_that_waits_has_a_policy_for_overlaps(api: Api) -> None:
     assert (await api.jobs.UpdateJob(request)).job.overlap == job_pb2.OVERLAP_POLICY_ALLOW
 
 
-async def test_a_job_that_waits_is_paused_and_goes_on(api: Api) -> None:
+async def test_a_dependent_job_is_paused_and_resumed(api: Api) -> None:
     first = (await api.jobs.CreateJob(job_pb2.CreateJobRequest(job=PAST))).job
     join = await create_dependent(api, first.id)
     paused = (await api.jobs.PauseJob(job_pb2.PauseJobRequest(id=join.id, note="why"))).job
@@ -187,7 +187,7 @@ async def test_a_job_that_waits_is_paused_and_goes_on(api: Api) -> None:
     assert run(api) == [join.id]
 
 
-async def test_a_job_that_waits_can_be_cancelled_and_deleted_but_not_triggered(api: Api) -> None:
+async def test_a_dependent_job_can_be_cancelled_and_deleted_but_not_triggered(api: Api) -> None:
     first = (await api.jobs.CreateJob(job_pb2.CreateJobRequest(job=PAST))).job
     join = await create_dependent(api, first.id)
     for call, request in (
