@@ -259,22 +259,22 @@ def put_channel(
         url = os.environ.get("RAFTSCHED_WEBHOOK_URL")
     if bool(url) == bool(email):
         raise click.UsageError("give either --url or --email")
-    made = new_webhook_secret() if url and not secret and not secret_file else ""
+    generated = new_webhook_secret() if url and not secret and not secret_file else ""
     with connection.client() as client:
         stored = client.put_alert_channel(
             name,
             url=url or "",
-            secret=(secret or made) if url else "",
+            secret=(secret or generated) if url else "",
             secret_file=secret_file or "",
             email=email or "",
             cluster_alarms=cluster_alarms,
         )
     if connection.as_json:
-        print_json({**to_json_value(stored), "secret": made or None})
+        print_json({**to_json_value(stored), "secret": generated or None})
         return
     _print_channels([stored])
-    if made:
-        click.echo(f"\nGive this secret to the receiver. It is not shown again:\n{made}")
+    if generated:
+        click.echo(f"\nGive this secret to the receiver. It is not shown again:\n{generated}")
 
 
 @channel.command("list", epilog=EXIT_CODES_HELP)
@@ -349,9 +349,9 @@ def _print_alerts(found: Sequence[Alert]) -> None:
     paragraphs = []
     for one in found:
         origin = f"rule {one.namespace}/{one.rule}" if one.rule else "cluster alarm"
-        outlook = f"Resolved at {local_time(one.resolve_time)}" if one.resolve_time else one.next_step
+        next_step = f"Resolved at {local_time(one.resolve_time)}" if one.resolve_time else one.next_step
         head = f"alert {one.id}  {local_time(one.raise_time)}  {origin}"
-        paragraphs.append("\n  ".join(filter(None, (head, one.message, one.error.partition("\n")[0], outlook))))
+        paragraphs.append("\n  ".join(filter(None, (head, one.message, one.error.partition("\n")[0], next_step))))
     click.echo(escape_controls("\n\n".join(paragraphs)) or "there are no alerts")
 
 
@@ -387,18 +387,18 @@ def _print_channels(found: Sequence[AlertChannel]) -> None:
     print_table(("name", "address", "cluster alarms", "state"), rows, empty="there are no channels")
     for one in found:
         if one.health and one.health.error:
-            click.echo(escape_controls(_trouble(one.name, one.health)))
+            click.echo(escape_controls(_describe_channel_failure(one.name, one.health)))
 
 
-def _trouble(name: str, health: ChannelHealth) -> str:
+def _describe_channel_failure(name: str, health: ChannelHealth) -> str:
     since = f" since {local_time(health.since_time)}" if health.since_time else ""
     if health.state == ChannelState.STOPPED:
-        outlook = f"Its messages wait. Fix the cause, then start it again: raftsched alert channel test {name}"
+        next_step = f"Its messages wait. Fix the cause, then start it again: raftsched alert channel test {name}"
     elif health.retry_time:
-        outlook = f"Its messages wait until {local_time(health.retry_time)}."
+        next_step = f"Its messages wait until {local_time(health.retry_time)}."
     else:
-        outlook = f"See its messages: raftsched alert channel history {name}"
-    return f"\nThe channel {name} has delivered nothing{since}: {health.error}\n  {outlook}"
+        next_step = f"See its messages: raftsched alert channel history {name}"
+    return f"\nThe channel {name} has delivered nothing{since}: {health.error}\n  {next_step}"
 
 
 def _print_deliveries(found: Sequence[AlertDelivery]) -> None:

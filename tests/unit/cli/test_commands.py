@@ -283,12 +283,12 @@ def test_an_unknown_id_exits_with_3(cli: CommandLine, arguments: tuple[str, ...]
     assert error["advice"]
 
 
-def test_an_unknown_name_ends_with_3(cli: CommandLine) -> None:
+def test_an_unknown_name_exits_with_3(cli: CommandLine) -> None:
     code, _ = cli.failure("job", "get", "--name", "never-used")
     assert code == 3
 
 
-def test_an_error_for_people_says_what_to_do(cli: CommandLine) -> None:
+def test_a_text_error_says_what_to_do(cli: CommandLine) -> None:
     result = cli.run("job", "get", "999999")
     assert result.exit_code == 3
     assert result.stdout == ""
@@ -330,7 +330,7 @@ def test_an_error_for_people_says_what_to_do(cli: CommandLine) -> None:
         (("worker", "json:app"), "it has nothing of that name"),
     ],
 )
-def test_wrong_usage_ends_with_2_before_any_cluster_is_asked(arguments: tuple[str, ...], reason: str) -> None:
+def test_wrong_usage_exits_with_2_before_any_node_is_contacted(arguments: tuple[str, ...], reason: str) -> None:
     result = CliRunner().invoke(main, arguments, env={"RAFTSCHED_NODES": "127.0.0.1:1"})
     assert result.exit_code == 2, result.output
     assert reason in result.output

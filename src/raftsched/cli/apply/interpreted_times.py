@@ -34,7 +34,7 @@ def interpret_times(resources: Iterable[Resource]) -> InterpretedTimes:
             steps = (pair for node in one.nodes for pair in _times(node.job, ("nodes", node.name)))
             found[ResourceKind.WORKFLOW, one.name] = dict(steps)
         elif isinstance(one, Calendar):
-            found[ResourceKind.CALENDAR, one.name] = dict(_closed(one))
+            found[ResourceKind.CALENDAR, one.name] = dict(_calendar_entries(one))
     return {key: values for key, values in found.items() if values}
 
 
@@ -44,17 +44,20 @@ def _times(settings: Any, key_path: KeyPath) -> Iterator[tuple[str, str]]:
         if field.name in GROUPS and value is not None:
             yield from _times(value, (*key_path, field.name))
         elif isinstance(value, datetime):
-            yield path_of((*key_path, field.name)), _moment(value)
+            yield path_of((*key_path, field.name)), _describe_time(value)
         elif isinstance(value, timedelta) and value is not field.default:
             is_time = field.name in ("start", "end")
-            yield path_of((*key_path, field.name)), _span(value) + " after the first apply" * is_time
+            yield path_of((*key_path, field.name)), _describe_duration(value) + " after the first apply" * is_time
 
 
-def _closed(calendar: Calendar) -> Iterator[tuple[str, str]]:
+def _calendar_entries(calendar: Calendar) -> Iterator[tuple[str, str]]:
     if days := sorted(set(calendar.dates)):
         yield "dates", f"{_counted(len(days), 'day')}: {_ranges(days)}"
     for position, (start, end) in enumerate(calendar.windows):
-        yield f"windows[{position}]", f"{_moment(start)} to {_moment(end)}, {_span(end - start)}"
+        yield (
+            f"windows[{position}]",
+            f"{_describe_time(start)} to {_describe_time(end)}, {_describe_duration(end - start)}",
+        )
 
 
 def _ranges(days: Sequence[date]) -> str:
@@ -65,11 +68,11 @@ def _ranges(days: Sequence[date]) -> str:
     return ", ".join(ranges)
 
 
-def _moment(value: datetime) -> str:
+def _describe_time(value: datetime) -> str:
     return value.astimezone(UTC).isoformat(" ").replace("+00:00", " UTC")
 
 
-def _span(value: timedelta) -> str:
+def _describe_duration(value: timedelta) -> str:
     parts = re.findall(r"(\d+)([a-z]+)", format_duration(duration_ms(value)))
     return " ".join(_counted(int(count), _UNITS[unit]) for count, unit in parts)
 

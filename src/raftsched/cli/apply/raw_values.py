@@ -27,7 +27,7 @@ class MissingValue:
 class SharedMapping(dict[str, Any]):
     """A YAML mapping that has or contains an anchor, or that merges other mappings with `<<`."""
 
-    __slots__ = ("has_anchor", "holds_anchors", "inherited")
+    __slots__ = ("contains_anchors", "has_anchor", "inherited")
 
     def __init__(
         self,
@@ -35,11 +35,11 @@ class SharedMapping(dict[str, Any]):
         inherited: tuple[str, ...],
         *,
         has_anchor: bool = False,
-        holds_anchors: bool = False,
+        contains_anchors: bool = False,
     ) -> None:
         super().__init__(entries)
         self.has_anchor = has_anchor
         # Whether a value nested in the mapping has an anchor.
-        self.holds_anchors = holds_anchors
+        self.contains_anchors = contains_anchors
         # The keys that come from `<<` and that the mapping does not set itself.
         self.inherited = inherited

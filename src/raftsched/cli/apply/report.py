@@ -29,7 +29,7 @@ def print_results(results: Sequence[Ensured], *, dry_run: bool, read: Interprete
             print_result(result, dry_run=dry_run)
             for path, words in read.get((result.kind, result.name), {}).items():
                 click.echo(f"    {_shown(path)} is read as {words}")
-    counts = Counter(_words(result, dry_run) for result in results)
+    counts = Counter(_outcome_text(result, dry_run) for result in results)
     totals = ", ".join(f"{count:,} {words}" for words, count in sorted(counts.items())) or "nothing to apply"
     click.echo(f"dry run: {totals}" if dry_run else totals)
 
@@ -37,7 +37,7 @@ def print_results(results: Sequence[Ensured], *, dry_run: bool, read: Interprete
 def print_result(result: Ensured, *, dry_run: bool) -> None:
     """Prints a resource's outcome, and the old and new value of each changed field."""
     sign, colour = _SIGNS.get(result.outcome, ("=", None))
-    line = f"{sign} {result.kind.lower()} {_shown(result.name)}: {_words(result, dry_run)}"
+    line = f"{sign} {result.kind.lower()} {_shown(result.name)}: {_outcome_text(result, dry_run)}"
     click.secho(
         line + (f" (id {result.id})" if result.id else "") + (", stays paused" if result.paused else ""), fg=colour
     )
@@ -45,7 +45,7 @@ def print_result(result: Ensured, *, dry_run: bool) -> None:
         click.echo(f"    {_shown(one.field)}: {_shown(one.before)} -> {_shown(one.after)}")
 
 
-def _words(result: Ensured, dry_run: bool) -> str:
+def _outcome_text(result: Ensured, dry_run: bool) -> str:
     words = _NOTES.get(result.outcome, result.outcome.lower())
     return f"to be {words}" if dry_run and result.changed else words
 

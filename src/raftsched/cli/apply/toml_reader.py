@@ -22,7 +22,7 @@ _TOKEN = re.compile(
 )
 _FIRST_LINES = re.compile(r"""^(\[[\w"'. -]+\]\s*$|[\w"'.-]+\s*=)""", re.MULTILINE)
 # Maps patterns for the start of tomllib's error messages to a hint for the user.
-_ADVICE = {
+_HINTS = {
     "Invalid value|Expected newline|Unclosed (array|inline)": 'text and durations need straight quotes, as in "5m"',
     "Cannot (overwrite|declare|redefine|mutate)|Duplicate": "a key or a table may appear only once",
     "Unescaped|Invalid hex": "put text with a backslash in single quotes",
@@ -87,5 +87,5 @@ def documents(text: str) -> Iterator[Any]:
         yield tomllib.loads(text)
     except ValueError as error:
         line = re.search(r"at line (\d+)", str(error))
-        advice = next((f"; {words}" for cause, words in _ADVICE.items() if re.match(cause, str(error))), "")
+        advice = next((f"; {words}" for cause, words in _HINTS.items() if re.match(cause, str(error))), "")
         raise ParseError(f"not TOML: {error}{advice}", int(line[1]) if line else 0) from None

@@ -50,7 +50,7 @@ class ValueType:
 
     def read(self, value: Any, key_path: KeyPath) -> Any:
         """Converts the value. Reports every error, and a missing or null value, as InvalidValue."""
-        _refuse_absent(value, key_path)
+        _refuse_missing(value, key_path)
         if isinstance(value, Unquoted) and value in _NULLS:
             raise InvalidValue(key_path, "has no value; give it one, or remove the key")
         try:
@@ -83,7 +83,7 @@ def table(fields: Mapping[str, ValueType], *, required: Sequence[str] = ()) -> V
         given = {key: item for key, item in _entries(value).items() if not key.startswith("x-")}
         for key in given:
             if key not in fields:
-                _refuse_absent(given[key], (*key_path, key))
+                _refuse_missing(given[key], (*key_path, key))
                 inner = {name: value_type.schema.get("properties", ()) for name, value_type in fields.items()}
                 raise InvalidValue(
                     (*key_path, key),
@@ -140,7 +140,7 @@ def resources(value_type: ValueType, *, can_run: bool = True) -> ValueType:
         found = {}
         for name, item in _entries(value).items():
             here, has_anchor = (*key_path, name), isinstance(item, SharedMapping) and item.has_anchor
-            holds_anchors = isinstance(item, SharedMapping) and item.holds_anchors
+            contains_anchors = isinstance(item, SharedMapping) and item.contains_anchors
             if not name.startswith("x-"):
                 found[name] = value_type.read(item, here)
                 if name.startswith(("//", "#")) or (has_anchor and name.startswith((".", "_", "X-", "x_"))):
@@ -149,10 +149,12 @@ def resources(value_type: ValueType, *, can_run: bool = True) -> ValueType:
             elif isinstance(item, dict) and item.get("name") == name:
                 found[name] = value_type.read(_without(item, "name"), here)
             elif (
-                not isinstance(item, dict) or has_anchor or (holds_anchors and item.keys().isdisjoint(identifying_keys))
+                not isinstance(item, dict)
+                or has_anchor
+                or (contains_anchors and item.keys().isdisjoint(identifying_keys))
             ):
                 continue
-            elif can_run or holds_anchors:
+            elif can_run or contains_anchors:
                 advice = f"move a template to the top of the file; to apply it, add the key name with the value {name}"
                 raise InvalidValue(here, f"begins with x-, but has no YAML anchor of its own; {advice}")
             else:
@@ -174,7 +176,7 @@ def whole_number(least: int = 0, most: int | None = None) -> ValueType:
 
 
 def number(least: float = 0) -> ValueType:
-    def convert(value: Any, _place: KeyPath) -> float:
+    def convert(value: Any, _key_path: KeyPath) -> float:
         if not re.fullmatch(r"\+?([0-9][0-9_]*+(\.[0-9]*+)?|\.[0-9]++)([eE][-+]?[0-9]+)?", _scalar(value)):
             raise ValueError("must be a number such as 2 or 0.5")
         if float(value) < least:
@@ -199,7 +201,7 @@ def list_of(value_type: ValueType) -> ValueType:
 def choice(kind: type[StrEnum]) -> ValueType:
     known = [member.lower() for member in kind if member != "UNSPECIFIED"]
 
-    def convert(value: Any, _place: KeyPath) -> StrEnum:
+    def convert(value: Any, _key_path: KeyPath) -> StrEnum:
         if not isinstance(value, str) or normalize_keyword(value) not in known:
             raise ValueError(f"must be one of {', '.join(known)}")
         return kind(normalize_keyword(value).upper())
@@ -207,7 +209,7 @@ def choice(kind: type[StrEnum]) -> ValueType:
     return ValueType({"enum": known}, convert)
 
 
-def _refuse_absent(value: Any, key_path: KeyPath) -> None:
+def _refuse_missing(value: Any, key_path: KeyPath) -> None:
     if isinstance(value, MissingValue):
         raise InvalidValue(key_path, f"has no value; {value.advice}")
 
@@ -236,7 +238,7 @@ def _scalar(value: Any) -> str:
     return value.isoformat() if isinstance(value, date | time) else str(value)
 
 
-def _text(value: Any, _place: KeyPath) -> str:
+def _text(value: Any, _key_path: KeyPath) -> str:
     text = _scalar(value)
     if not isinstance(value, str | date | time):
         raise ValueError("must be a string; put it in quotes")
@@ -247,7 +249,7 @@ def _duration(value: Any, key_path: KeyPath) -> timedelta:
     return timedelta(milliseconds=read_duration_ms(_scalar(value), warn_at(key_path)))
 
 
-def _boolean(value: Any, _place: KeyPath) -> bool:
+def _boolean(value: Any, _key_path: KeyPath) -> bool:
     if _scalar(value) not in _BOOLEANS:
         raise ValueError("must be true or false")
     return str(value).lower() == "true"
@@ -263,7 +265,7 @@ def _json(value: Any, key_path: KeyPath) -> Any:
         return {key: _json(value[key], (*key_path, key)) for key in sorted(value)}
     if isinstance(value, list):
         return [_json(item, (*key_path, position)) for position, item in enumerate(value)]
-    _refuse_absent(value, key_path)
+    _refuse_missing(value, key_path)
     if isinstance(value, Unquoted):
         if value in _BOOLEANS or _JSON_NUMBER.fullmatch(value):
             return _json(json.loads(value.lower()), key_path)

@@ -19,7 +19,7 @@ _QUOTES = "put a value in quotes if it begins with *, @, { or another sign, or h
 _BLANK = "write a blank after the colon"
 _KEY_WITHOUT_SPACE = r"[^\W\d][\w-]*+:[^\s/\\]"
 # Maps patterns for a line that the parser rejects to a hint for the user.
-_ADVICE = {
+_HINTS = {
     r"^ *\t": "indent with spaces, not with tabs",
     r"^ *(//|/\*|;)": "a comment begins with #",
     rf"^ *{_KEY_WITHOUT_SPACE}": _BLANK,
@@ -44,19 +44,19 @@ def _events(text: str) -> Iterator[Any]:
         line = error.problem_mark.line + 1 if error.problem_mark else 0
         if "nesting depth" in str(error.problem):
             raise LimitExceeded(f"values are nested more than {MAX_DEPTH} deep, the limit", line) from None
-        raise ParseError(f"not YAML: {error.problem}{_advice(text, line)}", line) from None
+        raise ParseError(f"not YAML: {error.problem}{_syntax_hint(text, line)}", line) from None
     except yaml.YAMLError as error:
         raise ParseError(f"not YAML: {' '.join(str(error).split())}") from None
 
 
-def _advice(text: str, line: int) -> str:
+def _syntax_hint(text: str, line: int) -> str:
     """Returns a hint for a syntax error at `line`, or "".
 
     The previous line is checked too, because the parser notices some mistakes one line late.
     """
     lines = [found[0][:200] for found in islice(re.finditer(r".*\n?", text), max(line - 2, 0), line)]
     for one in reversed(lines):
-        for mistake, words in _ADVICE.items():
+        for mistake, words in _HINTS.items():
             if re.search(mistake, one):
                 return f"; {words}"
     return ""
@@ -158,11 +158,11 @@ class _Builder:
                 if not isinstance(source, dict):
                     raise ParseError("<< merges mappings only", line)
                 merged = source | merged
-        holds_anchors = self._anchors_seen > anchors_before
-        if not (start.anchor or holds_anchors or merged):
+        contains_anchors = self._anchors_seen > anchors_before
+        if not (start.anchor or contains_anchors or merged):
             return own
         inherited = tuple(key for key in merged if key not in own)
-        return SharedMapping(merged | own, inherited, has_anchor=bool(start.anchor), holds_anchors=holds_anchors)
+        return SharedMapping(merged | own, inherited, has_anchor=bool(start.anchor), contains_anchors=contains_anchors)
 
     def _key(self, event: Any, key_path: KeyPath) -> str:
         key, line = self.value(event, key_path, None), event.start_mark.line + 1
@@ -177,12 +177,12 @@ class _Builder:
         if before is None:
             return Unquoted(event.value)
         if not event.value:
-            return MissingValue(self._why_absent(event, before))
+            return MissingValue(self._missing_value_hint(event, before))
         if mistake := self._mistake_hint(event, before):
             warn(f"{path_of(key_path)}: is read as the text {event.value[:60]!r}; {mistake}")
         return Unquoted(event.value)
 
-    def _why_absent(self, event: Any, before: Any) -> str:
+    def _missing_value_hint(self, event: Any, before: Any) -> str:
         end = event.end_mark.index
         if re.match(r" *#", self._text[end : end + 80]):
             return "# begins a comment, so put text with # in quotes"

@@ -91,8 +91,8 @@ def connects_in_bulk(kind: BulkKind, *naming: str, lists_all: bool = False) -> C
                 function(connection, **named, **{name: value for name, value in offered.items() if name in taken})
                 return
             with connection.client() as client:
-                where = _similar(client, like, where) if like else where
-                _act(connection, client, kind, where, mode, named.get("note", ""))
+                where = _similar_failures_filter(client, like, where) if like else where
+                _run_bulk_action(connection, client, kind, where, mode, named.get("note", ""))
 
         command = connects(choose)
         for option in reversed((_LIKE, *_OPTIONS) if noun == "dead letter" else _OPTIONS):
@@ -102,7 +102,7 @@ def connects_in_bulk(kind: BulkKind, *naming: str, lists_all: bool = False) -> C
     return decorate
 
 
-def _similar(client: SyncClient, execution_id: int, where: dict[str, Any]) -> dict[str, Any]:
+def _similar_failures_filter(client: SyncClient, execution_id: int, where: dict[str, Any]) -> dict[str, Any]:
     if "failure_group" in where:
         raise click.UsageError("give either --like or --group")
     model = client.get_execution(execution_id, linearizable=True)
@@ -111,7 +111,7 @@ def _similar(client: SyncClient, execution_id: int, where: dict[str, Any]) -> di
     return {"namespace": model.namespace, "failure_group": model.failure_group, **where}
 
 
-def _act(
+def _run_bulk_action(
     connection: Connection, client: SyncClient, kind: BulkKind, where: dict[str, Any], mode: _BulkOptions, note: str
 ) -> None:
     verb, _, noun = WORDS[kind]

@@ -118,18 +118,18 @@ def _occurrences(
     `replaced` lists the occurrences that other events override through RECURRENCE-ID. They are excluded.
     """
     length = _length(event)
-    excluded = {_wall(one, event) if isinstance(one, datetime) else one for one in (*event.exdates, *replaced)}
+    excluded = {_wall_time(one, event) if isinstance(one, datetime) else one for one in (*event.exdates, *replaced)}
 
     def listed() -> Iterator[tuple[datetime, _Length]]:
-        yield _wall(event.start, event), length
+        yield _wall_time(event.start, event), length
         extra = event.get("RDATE", [])
         for value in (one.dt for line in (extra if isinstance(extra, list) else [extra]) for one in line.dts):
             if not isinstance(value, tuple):
-                yield _wall(value, event), length
+                yield _wall_time(value, event), length
             elif isinstance(value[1], timedelta):
-                yield _wall(value[0], event), _Length(timedelta(value[1].days), value[1] % _DAY)
+                yield _wall_time(value[0], event), _Length(timedelta(value[1].days), value[1] % _DAY)
             else:
-                yield _wall(value[0], event), _between(value[0], value[1], event)
+                yield _wall_time(value[0], event), _between(value[0], value[1], event)
         for rule in event.rrules:
             yield from ((start, length) for start in _repetitions(event, rule, this_year, expander, content))
 
@@ -154,13 +154,13 @@ def _between(start: date, end: date, event: icalendar.Event) -> _Length:
         and not _is_all_day(event)
     ):
         return _Length(exact=end.astimezone(UTC) - start.astimezone(UTC))
-    return _Length(by_wall_clock=_wall(end, event) - _wall(start, event))
+    return _Length(by_wall_clock=_wall_time(end, event) - _wall_time(start, event))
 
 
 def _repetitions(
     event: icalendar.Event, rule: icalendar.vRecur, this_year: int, expander: Expander, content: CalendarContent
 ) -> Iterator[datetime]:
-    first = _wall(event.start, event)
+    first = _wall_time(event.start, event)
     earliest, latest = first, _end_of(min(max(first.year, this_year) + CYCLE_YEARS, MAXYEAR))
     if "UNTIL" in rule:
         until = rule["UNTIL"][0]
@@ -168,7 +168,7 @@ def _repetitions(
             raise ValueError("UNTIL must be a date or time")
         # A far UNTIL is ignored: converting the last hours of the year 9999 to a zone east of UTC would overflow.
         if until.year < latest.year:
-            latest = _wall(until, event) if isinstance(until, datetime) else datetime.combine(until, time.max)
+            latest = _wall_time(until, event) if isinstance(until, datetime) else datetime.combine(until, time.max)
     # Some programs write "forever" as a year far in the future.
     if "COUNT" not in rule and latest.year > this_year + 100:
         earliest, latest = datetime(this_year - YEARS_BACK, 1, 1), _end_of(this_year + YEARS_AHEAD)
@@ -191,7 +191,7 @@ def _zone_of(event: icalendar.Event) -> tzinfo | None:
     return start.tzinfo if isinstance(start, datetime) else None
 
 
-def _wall(value: date, event: icalendar.Event) -> datetime:
+def _wall_time(value: date, event: icalendar.Event) -> datetime:
     """Converts a date or time to a naive time in the zone of the event's start."""
     if not isinstance(value, datetime):
         return datetime.combine(value, time())

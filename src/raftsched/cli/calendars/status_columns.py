@@ -133,19 +133,23 @@ def find_ambiguities(table: Table, spans: dict[int, tuple[date, date]], *, has_e
     daily_days = len(days) if len(days) > 2 and len(days) > _DAILY_FRACTION * (max(days) - min(days)).days else 0
     for column in columns:
         where = "--where " + shlex.quote(f"{column.label}=VALUE")
-        holds = f"the column {column.label!r} holds {listed(list(column.days))}"
+        description = f"the column {column.label!r} holds {listed(list(column.days))}"
         has_name_column = any(other.has_names for other in columns if other is not column)
         if column is region or (not daily_days and _has_region_title(column, has_name_column)):
             found.append(
-                Ambiguity(f"{holds}, and the days of all of them are closed; choose with {where}", is_fatal=False)
+                Ambiguity(f"{description}, and the days of all of them are closed; choose with {where}", is_fatal=False)
             )
         elif _is_status_column(column, has_name_column, daily_days, table):
             advice = f"give {where} with the value of the closed days, or --every-row to close all days"
             if "" in column.days:
                 advice = f"{advice}; --where {shlex.quote(f'{column.label}!=')} takes the rows with any value"
-            found.append(Ambiguity(f"{holds}, so perhaps only some rows are closed days: {advice}", is_fatal=True))
+            found.append(
+                Ambiguity(f"{description}, so perhaps only some rows are closed days: {advice}", is_fatal=True)
+            )
         elif table.delimited and _may_be_category(column, has_name_column):
-            found.append(Ambiguity(f"{holds}, and every row counts as closed; choose with {where}", is_fatal=False))
+            found.append(
+                Ambiguity(f"{description}, and every row counts as closed; choose with {where}", is_fatal=False)
+            )
     return found
 
 
@@ -254,7 +258,7 @@ def _is_status_column(column: _Column, has_name_column: bool, daily_days: int, t
         return bool(daily_days) and "" in column.days and not has_name_column
     if column.has_codes or (_has_weekend_value(column) and not has_name_column):
         return True
-    if _names_occasions(column) or all(len(value) > _PROSE_LENGTH for value in column.days if value):
+    if _has_holiday_names(column) or all(len(value) > _PROSE_LENGTH for value in column.days if value):
         return False
     if _CATEGORY_TITLE.search(column.title):
         return bool(daily_days) and not has_name_column
@@ -271,7 +275,7 @@ def _may_be_category(column: _Column, has_name_column: bool) -> bool:
         return False
     if has_name_column:
         return len(column.days) <= min(_SOME_VALUES, column.rows / 2)
-    return column.has_few_values and not column.is_text and not _comes_yearly(column)
+    return column.has_few_values and not column.is_text and not _recurs_yearly(column)
 
 
 def _count_runs(days: Iterable[date]) -> int:
@@ -284,18 +288,18 @@ def _has_weekend_value(column: _Column) -> bool:
     return any(len(days) > 1 and all(day.weekday() >= 5 for day in days) for days in column.days.values())
 
 
-def _names_occasions(column: _Column) -> bool:
+def _has_holiday_names(column: _Column) -> bool:
     """Whether each value belongs to one time of the year, as the name of a holiday does."""
     if "" in column.days or not all(map(_is_one_season, column.days.values())):
         return False
-    if _comes_yearly(column):
+    if _recurs_yearly(column):
         return True
     # If the value changes between two consecutive days, it may instead denote the first open day after a holiday.
     values = {day.toordinal(): value for value, days in column.days.items() for day in days}
     return all(values.get(day + 1, value) == value for day, value in values.items())
 
 
-def _comes_yearly(column: _Column) -> bool:
+def _recurs_yearly(column: _Column) -> bool:
     return all(max(days).year > min(days).year and _count_runs(days) > 1 for days in column.days.values())
 
 

@@ -176,8 +176,8 @@ def secret() -> None:
     Examples:
       raftsched certs secret
     """
-    made = secrets.token_hex(32)
+    generated = secrets.token_hex(32)
     if chosen_connection().as_json:
-        print_json({"secret": made})
+        print_json({"secret": generated})
     else:
-        click.echo(made)
+        click.echo(generated)

@@ -73,7 +73,7 @@ def status(connection: Connection) -> None:
         reports = ask_nodes(first, connection)
     # Cluster-wide facts come from the best-informed node that responded.
     best = max((one.status for one in reports if one.status), key=_freshness, default=first)
-    best = _with_level_facts(best, reports)
+    best = _with_newest_level(best, reports)
     unhealthy = [one.id for one in reports if one.is_unhealthy]
     health = _health(reports, unhealthy, connection.credentials())
     if connection.as_json:
@@ -128,7 +128,7 @@ def _freshness(status: ClusterStatus) -> tuple[bool, bool, int]:
     return status.has_quorum, status.leader == status.node, status.applied_index
 
 
-def _with_level_facts(best: ClusterStatus, reports: list[NodeReport]) -> ClusterStatus:
+def _with_newest_level(best: ClusterStatus, reports: list[NodeReport]) -> ClusterStatus:
     """Returns `best` with the cluster level, and what blocks its upgrade, as the nodes of the newest release report
     them.
 
@@ -183,7 +183,7 @@ def _print_status(best: ClusterStatus, reports: list[NodeReport], health: Cluste
             ("clock set back at", best.clock_set_back_time),
             ("clock set back by", best.clock_set_back_by),
             ("tz database", best.time_zone_database),
-            ("other records", _kept_text(best.kept)),
+            ("other records", _record_counts(best.kept)),
             *(("WARNING", warning) for warning in _warnings(reports)),
             *(("ALARM", alarm.message) for alarm in _alarms(best, reports)),
         ]
@@ -241,7 +241,7 @@ def _quorum_text(best: ClusterStatus) -> str:
     return "yes" if best.has_quorum else "NO: nothing can be registered or run; see the nodes' logs"
 
 
-def _kept_text(kept: Kept) -> str:
+def _record_counts(kept: Kept) -> str:
     return (
         f"{kept.skipped_ranges} skipped ranges, {kept.attempts} attempts, {kept.request_ids} request ids,"
         f" {kept.dedup_keys} dedup keys, {kept.sessions} sessions"

@@ -172,7 +172,7 @@ def import_crontab(
             raise Failure(f"{file}: {error}", exit_code=USAGE) from error
         notes += parsed.notes
         if system is None and not user_column:
-            _refuse_to_guess(parsed.entries, has_user=bool(user))
+            _refuse_if_user_column(parsed.entries, has_user=bool(user))
             notes += [] if user else user_notes(parsed.entries)
     options = ImportOptions(
         source=name,
@@ -208,7 +208,7 @@ def import_crontab(
         raise SystemExit(ERROR)
 
 
-def _refuse_to_guess(entries: Sequence[Entry], *, has_user: bool) -> None:
+def _refuse_if_user_column(entries: Sequence[Entry], *, has_user: bool) -> None:
     # Giving --user implies that there is no user column, so only a word that really is a user name is still suspicious.
     if users := [word for word in suspected_users(entries) if not has_user or is_user(word)]:
         raise Failure(

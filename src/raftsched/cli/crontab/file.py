@@ -134,7 +134,7 @@ class _Reader:
 
     def read(self, number: int, text: str, *, has_line_end: bool) -> None:
         try:
-            notes = self._take(number, text)
+            notes = self._parse_line(number, text)
         except _InvalidLine as error:
             self.crontab.refused.append(Remark(number, without_undecoded(text).replace("\0", "\\0"), str(error)))
             if (setting := _LIKE_A_SETTING.match(text)) and not _SETTING_BEFORE_SCHEDULE.match(text):
@@ -147,7 +147,7 @@ class _Reader:
             )
         self.crontab.notes += [Remark(number, text, note) for note in notes]
 
-    def _take(self, number: int, text: str) -> list[str]:
+    def _parse_line(self, number: int, text: str) -> list[str]:
         """Records a setting or a schedule line, and returns the notes about it. Raises _InvalidLine."""
         if has_undecoded(text):
             raise _InvalidLine("the line is not valid UTF-8; convert the file, such as with iconv -f latin1 -t utf-8")
@@ -164,9 +164,9 @@ class _Reader:
             return list(_setting_notes(name, value, self._dialect))
         if _LIKE_A_SETTING.match(text):
             raise _InvalidLine("write a setting as NAME=value, without export, and with letters, digits and _ in NAME")
-        return self._take_entry(number, text)
+        return self._parse_entry(number, text)
 
-    def _take_entry(self, number: int, text: str) -> list[str]:
+    def _parse_entry(self, number: int, text: str) -> list[str]:
         notes = ["the leading - (do not log) is ignored; the worker logs every run"] if text[0] == "-" else []
         expression, rest = _split_schedule(text.removeprefix("-").lstrip() or text, system=self._system)
         user = None

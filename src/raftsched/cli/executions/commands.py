@@ -169,8 +169,10 @@ def progress_text(reported: Progress) -> str:
     value, total = reported.value, reported.total
     text = value if isinstance(value, str) else "" if value is None else json.dumps(value, ensure_ascii=False)
     if total:
-        share = f" ({100 * value // total:.0f} %)" if isinstance(value, int | float) and 0 <= value <= total else ""
-        text += f" of {total}{share}"
+        percentage = (
+            f" ({100 * value // total:.0f} %)" if isinstance(value, int | float) and 0 <= value <= total else ""
+        )
+        text += f" of {total}{percentage}"
     origin = f"attempt {reported.attempt}" + (f", {local_time(reported.report_time)}" if reported.report_time else "")
     return f"{', '.join(filter(None, (text, reported.message)))} ({origin})"
 

@@ -125,7 +125,7 @@ def next_ticks(
                 fold=Fold[(fold or "first").upper()],
                 start_ms=start_ms,
                 end_ms=end_ms,
-                calendars=tuple(_use(text, TextOptions(time_zone, **reading)) for text in calendars),
+                calendars=tuple(_calendar_from_file(text, TextOptions(time_zone, **reading)) for text in calendars),
             )
             plan = local_plan(wanted, after_ms)
             ticks_ms = plan.ticks(after_ms, count)
@@ -134,7 +134,7 @@ def next_ticks(
             raise Failure(error.message, exit_code=USAGE, reason=error.reason, field=error.field) from None
         except ValueError as error:
             raise Failure(str(error), exit_code=USAGE, field=flag) from None
-        ticks = [_described(tick_ms, wanted, time_zone) for tick_ms in ticks_ms]
+        ticks = [_describe_tick(tick_ms, wanted, time_zone) for tick_ms in ticks_ms]
     if as_json:
         document = {
             "expression": wanted.expressions[0],
@@ -152,7 +152,7 @@ def next_ticks(
         click.echo(preview_notes(preview, "The schedule"), err=True)
 
 
-def _use(text: str, options: TextOptions) -> CalendarUse:
+def _calendar_from_file(text: str, options: TextOptions) -> CalendarUse:
     use = calendar_option(text)
     content = read_calendar(Path(use.calendar), options)
     calendar = calendar_of(
@@ -162,7 +162,7 @@ def _use(text: str, options: TextOptions) -> CalendarUse:
     return CalendarUse(calendar, use.rule == CalendarRule.NEXT_OPEN_DAY, use.calendar)
 
 
-def _described(tick_ms: int, wanted: CronSchedule, time_zone: ZoneInfo) -> Tick:
+def _describe_tick(tick_ms: int, wanted: CronSchedule, time_zone: ZoneInfo) -> Tick:
     instant = datetime.fromtimestamp(tick_ms / 1000, UTC)
     local = instant.astimezone(zone_of(time_zone.key))
     other = local.replace(fold=1 - local.fold)

@@ -73,7 +73,7 @@ def compare(
     else:
         tz = tz or zone("UTC")
         with exit_on_failure(as_json=connection.as_json):
-            response = _compare_here(expressions, (old_tz or tz, tz), parse_time_option(after, tz, "--after"), count)
+            response = _compare_locally(expressions, (old_tz or tz, tz), parse_time_option(after, tz, "--after"), count)
     if connection.as_json:
         print_json(response)
         return
@@ -90,7 +90,7 @@ def _with_expression(job: Job, expression: str, tz: ZoneInfo) -> JobSpec:
     return JobSpec(job.handler, cron=expression, time_zone=tz.key, max_runs=job.max_runs, **kept)
 
 
-def _compare_here(
+def _compare_locally(
     expressions: tuple[str, ...], zones: tuple[ZoneInfo, ...], after: datetime, count: int
 ) -> ScheduleComparison:
     after_ms = round(after.timestamp() * 1000)

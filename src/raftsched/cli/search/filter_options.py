@@ -33,7 +33,7 @@ Command = Callable[..., None]
 Options = dict[str, tuple[str, dict[str, Any]]]
 
 # Users who filter for running or failed executions usually mean these states too.
-_ALSO_MEANT = {"running": ("leased",), "failed": ("dead_letter",)}
+_IMPLIED_STATES = {"running": ("leased",), "failed": ("dead_letter",)}
 _STATES_HELP = "repeat for several. Running includes leased, and failed includes dead_letter."
 
 
@@ -159,7 +159,7 @@ def _value(name: str, value: Any, zone: ZoneInfo | None) -> Any:
         case "state" if isinstance(value, str):
             return JobState(value.upper())
         case "state" | "last_outcome":
-            return [ExecutionState(state.upper()) for word in value for state in (word, *_ALSO_MEANT.get(word, ()))]
+            return [ExecutionState(state.upper()) for word in value for state in (word, *_IMPLIED_STATES.get(word, ()))]
     return value
 
 

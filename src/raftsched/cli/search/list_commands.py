@@ -187,8 +187,8 @@ def _execution_row(one: Execution) -> dict[str, Any]:
 def _note(one: Execution) -> str:
     if one.state is ExecutionState.SUCCEEDED:
         return ""
-    fate = f"(replayed as {one.replayed_as}) " if one.replayed_as else "(discarded) " if one.discarded else ""
-    return shortened(one.wait_reason or fate + main_line(one.error))
+    disposition = f"(replayed as {one.replayed_as}) " if one.replayed_as else "(discarded) " if one.discarded else ""
+    return shortened(one.wait_reason or disposition + main_line(one.error))
 
 
 def _dead_letter_row(one: DeadLetter) -> dict[str, Any]:

@@ -37,12 +37,12 @@ def run_reloading(command: Sequence[str]) -> int:
     stop = threading.Event()
     child = _Child(command)
 
-    def pass_on(_number: int, _frame: FrameType | None) -> None:
+    def forward_signal(_number: int, _frame: FrameType | None) -> None:
         stop.set()
         child.terminate()
 
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
-        signal.signal(number, pass_on)
+        signal.signal(number, forward_signal)
     changes = watch(
         os.getcwd(), watch_filter=PythonFilter(), debounce=_DEBOUNCE_MS, stop_event=stop, ignore_permission_denied=True
     )
@@ -52,7 +52,7 @@ def run_reloading(command: Sequence[str]) -> int:
             more = f" and {len(paths) - 1} more" if paths[1:] else ""
             click.echo(f"{os.path.relpath(paths[0])}{more} changed: restarting", err=True)
             child.end()
-            _forget_bytecode(paths)
+            _remove_bytecode(paths)
             if not stop.is_set():
                 child = _Child(command)
     finally:
@@ -98,7 +98,7 @@ class _Child:
             click.echo(f"the worker has ended with exit code {code}; it starts again when a file changes", err=True)
 
 
-def _forget_bytecode(paths: Iterable[str]) -> None:
+def _remove_bytecode(paths: Iterable[str]) -> None:
     """Deletes the cached bytecode of changed files.
 
     Python would reuse the cache for a file that was rewritten within the same second and has the same size.

@@ -191,7 +191,7 @@ class _Output:
 
     def __enter__(self) -> Self:
         os.set_blocking(self._read_end, False)
-        asyncio.get_running_loop().add_reader(self._read_end, self._take)
+        asyncio.get_running_loop().add_reader(self._read_end, self._on_readable)
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -207,7 +207,7 @@ class _Output:
             os.close(self.write_end)
             self.write_end = -1
 
-    def _take(self) -> None:
+    def _on_readable(self) -> None:
         try:
             chunk = os.read(self._read_end, _CHUNK_BYTES)
         except BlockingIOError:

@@ -58,7 +58,7 @@ def test_a_template_never_becomes_a_resource() -> None:
     assert (job.priority, job.labels, job.payload) == (1, {"x-team": "a"}, {"x-id": {"n": 1}})
 
 
-def test_a_job_that_is_named_like_a_template_needs_to_say_so() -> None:
+def test_a_job_named_like_a_template_must_repeat_its_name() -> None:
     toml = '[jobs.x-ray]\nhandler = "h"\nevery = "1d"\n'
     assert "move a template to the top of the file; to apply it, add the key name" in refusal(toml, ".toml")
     assert [job.name for job in quietly(toml + 'name = "x-ray"', ".toml")] == ["x-ray"]

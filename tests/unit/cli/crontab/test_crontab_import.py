@@ -244,7 +244,7 @@ def test_a_possible_user_column_requires_an_option(tmp_path: Path) -> None:
         (("--tz", "Mars/Olympus", "FILE"), "is not a time zone"),
     ],
 )
-def test_wrong_usage_ends_with_2(tmp_path: Path, arguments: tuple[str, ...], reason: str) -> None:
+def test_wrong_usage_exits_with_2(tmp_path: Path, arguments: tuple[str, ...], reason: str) -> None:
     file = written(tmp_path, "0 1 * * * a\n")
     given = [file if argument == "FILE" else argument for argument in arguments]
     result = CliRunner().invoke(main, ["crontab", "import", "--dry-run", *given])
@@ -252,7 +252,7 @@ def test_wrong_usage_ends_with_2(tmp_path: Path, arguments: tuple[str, ...], rea
     assert reason in result.output
 
 
-def test_people_see_a_table_notes_and_refused_lines(tmp_path: Path) -> None:
+def test_text_output_has_a_table_notes_and_refused_lines(tmp_path: Path) -> None:
     file = written(tmp_path, "MAILTO=root\n0 1 * * * a\n@reboot b\n")
     result = CliRunner().invoke(main, ["crontab", "import", "--dry-run", "--tz", "UTC", file])
     assert result.exit_code == 1

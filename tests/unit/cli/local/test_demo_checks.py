@@ -78,13 +78,13 @@ def test_one_off_checks_pass_if_all_succeeded_even_if_some_ran_twice() -> None:
     assert checks[2].found == "2, 1 of them once more after the kill"
 
 
-def test_a_missing_a_doubled_and_an_unfinished_once_job_are_noticed() -> None:
+def test_missing_duplicate_and_unfinished_one_offs_are_detected() -> None:
     assert verdict(once_checks([1, 2], [job(1)], ONCE_RUNS)) == [False, False, True]
     assert verdict(once_checks([1, 2], [job(1), job(2), job(2)], ONCE_RUNS)) == [False, True, True]
     assert verdict(once_checks([1, 2], [job(1), job(2, JobState.ACTIVE)], ONCE_RUNS)) == [True, False, True]
 
 
-def test_a_once_job_that_no_worker_ran_is_noticed_and_named() -> None:
+def test_a_one_off_that_no_worker_ran_is_reported() -> None:
     checks = once_checks([1, 2], [job(1), job(2)], ONCE_RUNS[:1])
     assert verdict(checks) == [True, True, False]
     assert checks[2].found == "1, missing job 2"

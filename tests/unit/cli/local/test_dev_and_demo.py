@@ -40,7 +40,7 @@ def test_the_demo_kills_the_leader_and_loses_nothing(tmp_path: Path) -> None:
     assert "FAILED" not in done.stdout
 
 
-def test_the_demo_wants_an_empty_directory(tmp_path: Path) -> None:
+def test_the_demo_requires_an_empty_directory(tmp_path: Path) -> None:
     (tmp_path / "something").touch()
     result = CliRunner().invoke(main, ["demo", "--data", str(tmp_path)])
     assert result.exit_code == 2
@@ -125,7 +125,7 @@ def test_dev_runs_jobs_and_ends_everything_on_ctrl_c(dev: Dev) -> None:
 
 
 @pytest.mark.cluster
-def test_dev_ends_with_1_when_a_node_dies_and_names_it(dev: Dev) -> None:
+def test_dev_exits_with_1_when_a_node_dies_and_names_it(dev: Dev) -> None:
     os.kill(dev.pids[1], signal.SIGKILL)
     assert dev.end() == 1
     assert "node 2 ended by itself (killed by SIGKILL)" in dev.text

@@ -214,7 +214,7 @@ def test_a_file_makes_a_node_and_options_change_it(started: list[NodeConfig], tm
         (("--log-format", "xml"), "'xml' is not one of"),
     ],
 )
-def test_wrong_options_end_with_2_and_the_reason(
+def test_wrong_options_exit_with_2_and_the_reason(
     started: list[NodeConfig], arguments: tuple[str, ...], reason: str
 ) -> None:
     result = run(*arguments)

@@ -78,7 +78,7 @@ def test_h_is_hashed_from_the_name_and_intervals_count_from_after() -> None:
     assert ticks("@every 90s", *after) == [("2026-01-01T00:01:30+00:00", "")]
 
 
-def test_people_get_a_table() -> None:
+def test_text_output_is_a_table() -> None:
     code, out, _ = run("0 0 29 2 *", "--after", "2096-03-01T00:00", "-n", "2")
     assert code == 0
     assert "2104-02-29T00:00:00+00:00" in out
