@@ -1,5 +1,6 @@
-"""A node's gRPC services and HTTP port: they check requests, submit commands and read answers.
+"""A node's gRPC services and HTTP port, which validate requests, submit commands to Raft and read the state.
 
-`run.py` starts and stops a node, and `credential_reload.py` renews its TLS. `core_gate.py` is every service's way to the core
-thread: it decides how long a read waits, and refuses new work on full disks.
+`run.py` starts and stops a node, `server.py` builds its gRPC server, and `credential_reload.py` reloads its TLS
+certificates. Each subpackage holds one group of services. All services reach the core thread, which runs Raft and the
+state machine, through `core_gate.py`.
 """

@@ -1,4 +1,9 @@
-"""The services' way to the core: submits commands, waits before reads, and bounds every wait."""
+"""The gate through which every service reaches the core thread, which runs Raft and the state machine.
+
+For writes, the gate adds the caller and trace context to each command, and refuses commands while the node is unhealthy
+or the disks are nearly full. For reads, it waits until the local state is as fresh as the request demands. Every wait
+has a timeout.
+"""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
@@ -28,19 +33,20 @@ from raftsched.v1 import cluster_pb2, job_pb2
 
 T = TypeVar("T")
 
-# The longest wait, whatever the caller's deadline: longer than an election, shorter than anybody's patience.
+# The upper bound of any wait, whatever the caller's deadline. It is long enough to outlast a leader election.
 MAX_WAIT_S = 10.0
-# Kept from the caller's deadline, though never more than half of the time, so that our answer, which says more, comes
-# before gRPC's own.
+# Waits end this long before the caller's deadline, so that our specific error arrives before gRPC's generic
+# DEADLINE_EXCEEDED. The margin never takes more than half of the remaining time.
 RESPONSE_MARGIN_S = 0.1
-# How long plain reads wait for a node that is being filled. That may take minutes: callers should go to another.
+# How long a non-linearizable read waits for a restarted node to catch up. Catching up may take minutes, so the read
+# fails early and the client tries another node.
 MAX_CATCH_UP_WAIT_S = 1.0
-# A node with such a health refuses every call, so that callers go to another.
+# The health states in which a node refuses every call, each with its error. Clients then try another node.
 SERVES_NOTHING: dict[int, type[RaftschedError]] = {
     cluster_pb2.NODE_HEALTH_DIVERGED: NodeDiverged,
     cluster_pb2.NODE_HEALTH_STALLED: NodeNotReady,
 }
-# A node with such a health keeps no stream open.
+# The health states in which a node closes its open streams, each with its error.
 ENDS_STREAMS = SERVES_NOTHING | {
     cluster_pb2.NODE_HEALTH_DRAINING: NodeDraining,
     cluster_pb2.NODE_HEALTH_NOT_A_MEMBER: NotAMember,
@@ -48,16 +54,22 @@ ENDS_STREAMS = SERVES_NOTHING | {
 
 
 class CoreGate:
-    """One per server, shared by its services: each service reads the others' writes."""
+    """Submits commands and gates reads for all services of one server. Used only on the event loop.
+
+    Sharing one gate gives read-your-writes consistency across services: a read on this node sees every write that this
+    node has responded to.
+    """
 
     def __init__(self, core: Core) -> None:
         self._core = core
         self._barrier = SharedBarrier(core.read_barrier)
-        # Goes on when a caller has no more time, so that the next one need not begin anew.
+        # The wait for the initial catch-up is shared. It continues after a caller times out, so the next caller need
+        # not start it again.
         self._catch_up_barrier = SharedBarrier(self._catch_up)
-        # The state at this index holds everything this node has answered a mutation with.
+        # Invariant: the state at this log index includes every mutation that this node has responded to. The index
+        # never decreases.
         self._response_index = 0
-        # Whether the state has once, since the start, held all that was confirmed.
+        # Whether this node has caught up with the leader at least once since it started.
         self._was_current = False
 
     @property
@@ -67,8 +79,11 @@ class CoreGate:
     async def submit(
         self, command: command_pb2.Command, context: RpcContext, *, ops: int = 1, at_least_s: float = 0.0
     ) -> Result:
-        """The result of `command`, never Rejected: raises its error instead. `at_least_s`: also for a caller who waits
-        less long."""
+        """Submits `command` and returns its result. If the state machine rejects the command, raises the error instead.
+
+        `ops` is the number of operations in the command, which counts towards the node's limit on pending work.
+        `at_least_s` is a minimum timeout, which applies even if the caller's deadline is earlier.
+        """
         return await self._submit(command, context, ops, at_least_s, None)
 
     async def submit_and_read(
@@ -80,7 +95,7 @@ class CoreGate:
         ops: int = 1,
         at_least_s: float = 0.0,
     ) -> tuple[Result, T]:
-        """Like `submit`, and calls `read` on the state that the command left.
+        """Like `submit`, but also returns the value of `read`, called on the state right after the command.
 
         `read` runs on the core thread, so it should read only a few rows.
         """
@@ -93,7 +108,11 @@ class CoreGate:
     async def submit_many(
         self, commands: Sequence[command_pb2.Command], read: Callable[[View, Result], T], context: RpcContext
     ) -> Sequence[tuple[Result, T | None]]:
-        """Like `submit_and_read` for each command, without the check for room. A refusal gives Rejected and no read."""
+        """Like `submit_and_read` for each command, but returns (Rejected, None) for a rejected command instead of
+        raising.
+
+        Does not check the cluster level or the free disk space; call `refusals` for that first.
+        """
         self._refuse_if_unhealthy()
         self._attach_caller(commands, context)
         results = await self._core.submit_many(commands, remaining_s(context), read)
@@ -124,14 +143,20 @@ class CoreGate:
     async def refusals(
         self, commands: Sequence[command_pb2.Command], context: RpcContext
     ) -> Sequence[RaftschedError | None]:
-        """For each command, the reason why it cannot be carried out now; None if there is no such reason."""
+        """Returns for each command the error that refuses it now (cluster level too low, or disks nearly full), or
+        None.
+        """
         level, disk_refusals = self._core.machine.level, await self._disk_refusals(commands, context)
         return [level_refusal(command, level) or other for command, other in zip(commands, disk_refusals, strict=True)]
 
     async def _disk_refusals(
         self, commands: Sequence[command_pb2.Command], context: RpcContext
     ) -> Sequence[RaftschedError | None]:
-        """A request that was accepted before is answered as ever, and asks nothing more of the disks."""
+        """Returns for each command the error that refuses it because the disks are nearly full, or None.
+
+        Only commands that add work are refused. A retry of an already accepted request passes, since it needs no more
+        space.
+        """
         refusal = self._core.refusal_of_work()
         adding = [refusal is not None and adds_work(command) for command in commands]
         if not any(adding):
@@ -139,7 +164,7 @@ class CoreGate:
         try:
             await self.wait_for_index(job_pb2.ReadOptions(linearizable=True), context)
         except RaftschedError as error:
-            # Whether it is a repetition cannot be told.
+            # Without a linearizable read, a retry cannot be distinguished from a new request.
             return [error if adds else None for adds in adding]
         with self._core.store.read() as view:
             return [
@@ -148,18 +173,25 @@ class CoreGate:
             ]
 
     def _advance_response_index(self, results: Sequence[Result]) -> None:
-        """A caller that is refused for another's change, such as a taken name, must see it at its next read."""
+        """Advances `response_index` past these results, and adds that index to the errors among them.
+
+        A caller that is rejected because of someone else's write, such as a name that is taken, can then see that write
+        in its next read.
+        """
         self._response_index = max(self._response_index, self._core.machine.applied_index)
         for result in results:
             if isinstance(result, Rejected):
                 result.error.metadata["index"] = str(self._response_index)
 
     async def change(self, request_change: Callable[[float], Awaitable[None]], context: RpcContext) -> None:
-        """Has the cluster itself changed by `request_change(timeout_s)`, whose errors pass through. Raises OutcomeUnknown."""
+        """Runs `request_change(timeout_s)`, which changes the membership or the leader.
+
+        Errors of the change propagate. Raises OutcomeUnknown on a timeout.
+        """
         self._refuse_if_unhealthy()
         timeout_s = remaining_s(context)
         try:
-            # The core ends the wait in time, unless it stops meanwhile.
+            # The core enforces `timeout_s` itself. This outer timeout matters only if the core stops during the wait.
             async with asyncio.timeout(timeout_s + RESPONSE_MARGIN_S / 2):
                 await request_change(timeout_s)
         except TimeoutError:
@@ -168,11 +200,16 @@ class CoreGate:
 
     @property
     def response_index(self) -> int:
-        """The index for a mutation's answer. A read at or after it sees all that this node has answered."""
+        """The log index to return from a mutation.
+
+        A read at this index sees every write that this node has responded to.
+        """
         return self._response_index
 
     async def read(self, reader: Callable[[View], T], options: job_pb2.ReadOptions, context: RpcContext) -> T:
-        """Waits like `wait_readable`, and calls `reader` on a thread: a large read would hold up the event loop."""
+        """Waits like `wait_readable`, then calls `reader` on a thread, so that a large read does not block the event
+        loop.
+        """
 
         def in_view() -> T:
             with self._core.store.read() as view:
@@ -182,13 +219,14 @@ class CoreGate:
         return await asyncio.to_thread(in_view)
 
     async def wait_readable(self, options: job_pb2.ReadOptions, context: RpcContext) -> None:
-        """Returns once `store.read()` is as recent as `options` ask for, and holds all this node has confirmed.
+        """Waits until `store.read()` is as fresh as `options` demand, and includes every write that this node has
+        confirmed.
 
-        Raises ReadTimeout, NoQuorum (for plain reads only where nothing is known), NotAMember, and the errors of
-        SERVES_NOTHING.
+        Raises ReadTimeout, NoQuorum, NotAMember, and the errors in SERVES_NOTHING. A non-linearizable read can get
+        NoQuorum only before the node has caught up for the first time.
         """
         self._refuse_if_unhealthy()
-        # A removed node's state grows ever more stale.
+        # A removed node receives no more entries, so its state becomes ever more stale.
         if self._core.health == cluster_pb2.NODE_HEALTH_NOT_A_MEMBER:
             raise NotAMember()
         if not self._was_current and not options.linearizable:
@@ -196,8 +234,11 @@ class CoreGate:
         await self.wait_for_index(options, context)
 
     async def _wait_for_catch_up(self, context: RpcContext) -> None:
-        """A node whose disk was replaced would answer that there are no jobs, and one that was away that there are none
-        of the time since, until it has everything from the leader."""
+        """Waits briefly for the node's first catch-up with the leader. Raises ReadTimeout.
+
+        Until then, a node with a replaced disk would report that there are no jobs, and a restarted node would miss the
+        jobs that were created while it was down.
+        """
         try:
             async with asyncio.timeout(min(MAX_CATCH_UP_WAIT_S, remaining_s(context))):
                 await self._catch_up_barrier.index()
@@ -207,7 +248,7 @@ class CoreGate:
     async def _catch_up(self) -> int:
         async with asyncio.timeout(MAX_CATCH_UP_WAIT_S):
             known = await self._core.status()
-            # If no leader comes, an old state is as good as a plain read asks for.
+            # If the node cannot reach a leader, its stale state is good enough for a non-linearizable read.
             index = known.commit_index if known.is_cut_off else await self._barrier.index()
             if self._core.machine.committed_index < index:
                 await self._core.committed(index)
@@ -216,7 +257,9 @@ class CoreGate:
         return index
 
     async def wait_for_index(self, options: job_pb2.ReadOptions, context: RpcContext) -> None:
-        """Like `wait_readable`, but a plain read gets this node's state even if it is empty."""
+        """Like `wait_readable`, but without the wait for the first catch-up: a non-linearizable read may see an empty
+        state.
+        """
         self._refuse_if_unhealthy()
         index = max(options.min_index, self._response_index)
         try:
@@ -229,7 +272,8 @@ class CoreGate:
             raise ReadTimeout(
                 min_index=str(options.min_index), committed_index=str(self._core.machine.committed_index)
             ) from None
-        # A mutation that another node has carried out before is answered by a read of the current state.
+        # A retry of a mutation that was already applied through another node gets its response from a read. The index
+        # in that response must cover the state that was read.
         self._response_index = max(self._response_index, self._core.machine.committed_index)
 
     def _refuse_if_unhealthy(self) -> None:
@@ -238,7 +282,7 @@ class CoreGate:
 
 
 def remaining_s(context: RpcContext) -> float:
-    """How long this call may still take, never more than MAX_WAIT_S."""
+    """Returns how long this call may still wait: the time to its deadline less a margin, and at most MAX_WAIT_S."""
     deadline_s: float | None = context.time_remaining()
     if deadline_s is None:
         return MAX_WAIT_S

@@ -1,4 +1,8 @@
-"""Brings renewed certificates and secrets to the ports of a running node. Open connections of clients go on."""
+"""Reloads certificates and cluster secrets from their files, so that they can be rotated without a restart.
+
+New TLS handshakes on the gRPC and HTTP ports use the reloaded certificates. Open client connections are not
+interrupted.
+"""
 
 import asyncio
 import logging
@@ -19,7 +23,10 @@ POLL_INTERVAL_S = 2.0
 
 
 async def reload_credentials(credentials: Credentials, set_auth_methods: Callable[[Sequence[PeerAuth]], None]) -> None:
-    """Reads the files again at intervals and on SIGHUP, until cancelled."""
+    """Reloads the credential files periodically and on SIGHUP, until the task is cancelled.
+
+    After each reload, the callback passes the current credentials for peer authentication to the Raft transport.
+    """
     asked = asyncio.Event()
     asyncio.get_running_loop().add_signal_handler(signal.SIGHUP, asked.set)
     while True:
@@ -32,16 +39,19 @@ async def reload_credentials(credentials: Credentials, set_auth_methods: Callabl
 
 
 def grpc_credentials(credentials: Credentials) -> grpc.ServerCredentials | None:
-    """None without TLS. gRPC for Python either requires a client's certificate or asks for none."""
+    """Returns gRPC server credentials that pick up reloaded certificates, or None if TLS is off.
+
+    gRPC for Python has no optional client certificates: it either requires one or does not ask for one.
+    """
     if (tls := credentials.tls) is None:
         return None
     in_use = tls.value
 
     def configuration() -> grpc.ServerCertificateConfiguration:
-        return grpc.ssl_server_certificate_configuration([(in_use.key, in_use.certificate)], in_use.authority)
+        return grpc.ssl_server_certificate_configuration([(in_use.key, in_use.certificate)], in_use.ca_bundle)
 
     def renewed() -> grpc.ServerCertificateConfiguration | None:
-        """Called by gRPC before each handshake."""
+        """Returns the new configuration, or None if it is unchanged. gRPC calls this before each handshake."""
         nonlocal in_use
         if tls.value is in_use:
             return None
@@ -53,7 +63,10 @@ def grpc_credentials(credentials: Credentials) -> grpc.ServerCredentials | None:
 
 
 def https_context(https: Watched[HttpTls] | None) -> ssl.SSLContext | None:
-    """A context that hands each handshake to the newest one. OpenSSL calls back even if the client names no host."""
+    """Returns an SSL context that switches each handshake to the newest certificate, or None if HTTPS is off.
+
+    The switch happens in the SNI callback, which OpenSSL calls even if the client sends no server name.
+    """
     if https is None:
         return None
 

@@ -1,4 +1,7 @@
-"""Waits for the host names on which a node listens: a container's name may resolve only after its start."""
+"""Waits at startup until the host names that the node listens on resolve in DNS.
+
+A container's name may be registered only after the container has started. `run.py` calls this before it opens any port.
+"""
 
 import asyncio
 import logging
@@ -9,13 +12,15 @@ from raftsched.raft.peer_connection import split_address
 
 logger = logging.getLogger(__name__)
 
-# Longer than name servers usually remember that a name is missing.
+# Longer than name servers usually cache a negative lookup.
 WAIT_S = 60.0
 POLL_INTERVAL_S = 0.5
 
 
 async def wait_for_dns(config: NodeConfig) -> None:
-    """Returns after WAIT_S at the latest. Opening the port then reports the name."""
+    """Waits until the listen addresses resolve, for at most WAIT_S. If a name is still missing, opening the
+    port fails.
+    """
     loop = asyncio.get_running_loop()
     end_s = loop.time() + WAIT_S
     for host in {split_address(address)[0] for address in (config.listen, config.http.listen)} - {"", "*"}:
@@ -33,6 +38,6 @@ def _is_missing(host: str) -> bool:
     except socket.gaierror:
         return True
     except UnicodeError:
-        # No waiting makes a name of this text.
+        # The text is not a valid host name, so waiting would not help.
         return False
     return False

@@ -1,4 +1,7 @@
-"""The services' interface to their node: the only door from a gRPC call to the core thread."""
+"""The interface through which the API services use their node's core thread, which runs Raft and the state machine.
+
+`node/core.py` implements it. Services reach it through `CoreGate`, and unit tests substitute a fake.
+"""
 
 from collections.abc import Callable, Sequence
 from typing import Protocol, TypeVar
@@ -13,76 +16,87 @@ from raftsched.store.environment import Store, View
 
 T = TypeVar("T")
 
-# Called on the core thread with the result of a command and the state that its entry left: the command's rows may be
-# gone again. It raises only errors that must stop the node.
+# A callback that runs on the core thread with a command's result and the state after the command's log entry. A later
+# command of the same entry may already have deleted the rows. Any exception from the callback stops the node.
 Look = Callable[[View, Result], None]
 
 
 class Core(Protocol):
-    """Called on the event loop only."""
+    """A node's core, as the API services see it. Call its methods only on the event loop."""
 
     @property
     def store(self) -> Store:
-        """For reads; every write goes through `submit`."""
+        """The state store, for read transactions only. Every write goes through `submit`."""
 
     @property
     def machine(self) -> Machine:
-        """For its plain-readable views and indexes only."""
+        """The state machine. Read only its log indexes and those in-memory views that are safe to read from
+        any thread.
+        """
 
     async def submit(
         self, command: command_pb2.Command, ops: int = 1, timeout_s: float = 10.0, look: Look | None = None
     ) -> Result:
-        """Has the quorum carry `command` out and returns its result; on return this node has applied it. `look` is
-        called unless it was refused, and need not wait for a commit as readers do.
+        """Replicates `command`, and returns its result once this node has applied it.
 
-        Raises NoQuorum when it was certainly not carried out, OutcomeUnknown when it may have been or may yet be,
-        TooManyRequests when the node holds as much as it will.
+        The callback runs unless the command was rejected. It sees the new state at once, whereas read transactions see
+        it only after the store's next commit.
+
+        Raises NoQuorum if the command was certainly not applied, OutcomeUnknown if it may have been or may still be,
+        and TooManyRequests if the node has too many pending commands.
         """
 
     async def submit_many(
         self, commands: Sequence[command_pb2.Command], timeout_s: float, look: Callable[[View, Result], T]
     ) -> Sequence[tuple[Result, T | None]]:
-        """Like `submit` for each command. A refusal comes back as Rejected, a success with the result of `look`."""
+        """Like `submit` for each command.
+
+        Returns each result with the callback's value, which is None for a Rejected result.
+        """
 
     async def read_barrier(self) -> int:
-        """An index at which everything that was confirmed anywhere before this call is applied. Raises NoQuorum."""
+        """Returns a log index that covers every write that any node confirmed before this call. Raises NoQuorum."""
 
     async def committed(self, index: int) -> None:
-        """Returns once read transactions of `store` see everything up to `index`; waits as long as that takes."""
+        """Waits, without a timeout, until read transactions of `store` see everything up to `index`."""
 
     @property
     def health(self) -> int:
         """A value of raftsched.v1.NodeHealth."""
 
     def refusal_of_work(self) -> RaftschedError | None:
-        """The error that refuses new work now; None if work may be added. Every call asks for it."""
+        """Returns the error with which new work is refused now, or None if work is accepted.
+
+        Must be cheap: every write calls it.
+        """
 
     async def status(self) -> ClusterView:
-        """This node's current view of the cluster."""
+        """Returns this node's current view of the cluster."""
 
     async def vitals(self) -> Vitals:
-        """The measurements for this node's metrics."""
+        """Returns the measurements behind this node's metrics."""
 
     async def add_node(self, node_id: int, address: str, timeout_s: float) -> None:
-        """Returns once the node is a member, also if it was one before.
+        """Adds a node to the cluster, and returns once it is a member. Succeeds if the node was a member already.
 
         Raises MemberExists, MembershipChangeInProgress, LeaderNotReady, NoQuorum, OutcomeUnknown, TooManyRequests.
         """
 
     async def remove_node(self, node_id: int, timeout_s: float) -> None:
-        """Returns once the node is no member, also if it was none before.
+        """Removes a node from the cluster, and returns once it is no longer a member. Succeeds if it never was one.
 
-        Raises QuorumAtRisk, CannotLead, and what add_node raises.
+        Raises QuorumAtRisk, CannotLead, and the errors of `add_node`.
         """
 
     async def transfer_leadership(self, target: int | None, timeout_s: float) -> None:
-        """Returns once `target`, or any other node, leads.
+        """Transfers leadership to `target`, or to any other node if `target` is None. Returns once that node leads.
 
         Raises NodeNotFound, CannotLead, NoQuorum, OutcomeUnknown, TooManyRequests.
         """
 
     async def ask_worker(self, session: int, execution: int, token: int, timeout_s: float) -> bool | None:
-        """Asks the worker that holds this lease to drop the execution.
+        """Asks the worker that has leased the execution to drop it without running it.
 
-        True: dropped unbegun, and it never will begin under this token. False: begun. None: no answer in time.
+        Returns True if the worker dropped the execution and will never start it under this fencing token, False if the
+        handler has already started, and None if the worker did not respond in time.
         """

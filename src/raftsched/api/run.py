@@ -1,4 +1,7 @@
-"""Runs one node until it is told to stop: opens the core, serves, follows health, drains on SIGTERM or SIGINT."""
+"""Runs one node process: starts the core thread and the servers, publishes health, and drains on SIGTERM or SIGINT.
+
+The command line calls `run_node`. This module fixes the order in which the parts of a node start and stop.
+"""
 
 import asyncio
 import gc
@@ -35,18 +38,18 @@ from raftsched.v1 import cluster_pb2, worker_pb2, worker_pb2_grpc
 
 logger = logging.getLogger(__name__)
 
-# The core thread and the loop share one interpreter lock: how long one may keep the other waiting.
+# The core thread and the event loop share the GIL. This interval bounds how long either can keep the other waiting.
 SWITCH_INTERVAL_S = 0.0005
 DRAIN_POLL_INTERVAL_S = 0.05
 HEALTH_POLL_INTERVAL_S = 1.0
-# Leadership goes to another node before this one stops; an election that takes longer is not waited for.
+# How long a draining leader waits for the leadership transfer before it continues to shut down.
 LEADERSHIP_TRANSFER_S = 3.0
-# For answers that are on their way when all calls have ended.
+# After the last call has ended, the time allowed for responses that are still being sent.
 LAST_RESPONSES_S = 0.5
 
 
 class Node:
-    """The parts of one node and their order of starting and stopping."""
+    """Owns the parts of one node, and starts and stops them in order. Also receives the core thread's notifications."""
 
     def __init__(self, config: NodeConfig) -> None:
         self._config = config
@@ -57,7 +60,7 @@ class Node:
         self._hub = WorkerHub(lambda relayed: self._core.relay_cancel(relayed))
 
     async def run(self) -> None:
-        """Returns after a clean stop. Otherwise raises the error that stopped the node."""
+        """Runs the node, and returns after a clean stop. Otherwise raises the error that stopped the node."""
         credentials = Credentials(self._config)
         await wait_for_dns(self._config)
         listener = open_listener(self._config, https_context(credentials.https))
@@ -119,7 +122,10 @@ class Node:
             raise self._failure
 
     def _on_signal(self) -> None:
-        """The first signal asks for a drain. The second ends it: confirmed changes are on a majority's disks anyway."""
+        """Starts a graceful drain on the first signal, and exits at once on the second.
+
+        An immediate exit loses nothing, since every confirmed write is on a majority's disks.
+        """
         if self._stop_asked.is_set():
             logger.warning("stopping at once, on a second signal")
             logging.shutdown()
@@ -145,13 +151,15 @@ class Node:
         while True:
             self._health_changed.clear()
             await server.set_serving(self._core.health == cluster_pb2.NODE_HEALTH_SERVING)
-            # A core thread that hangs tells nothing.
+            # Also poll, because a hung core thread cannot report that its health has changed.
             with suppress(TimeoutError):
                 async with asyncio.timeout(HEALTH_POLL_INTERVAL_S):
                     await self._health_changed.wait()
 
     async def _drain(self, server: ApiServer, http: HttpServer | None, peers: TcpPeers) -> None:
-        """Leadership and workers go to other nodes, calls under way are answered, then the peers are let go."""
+        """Stops gracefully: moves leadership and workers to other nodes, finishes calls in flight, then disconnects
+        peers.
+        """
         if self._core_gone.is_set():
             return
         logger.info("draining", extra={"grace_s": self._config.drain_grace_s})
@@ -166,19 +174,22 @@ class Node:
         refusing = asyncio.create_task(server.drain(self._config.drain_grace_s))
         await self._until(lambda: server.calls_in_flight == 0, self._config.drain_grace_s)
         peers.stop()
-        # Watchers of this node's health have been told, and never hang up.
+        # Clients that watch this node's health have received NOT_SERVING, but never close their streams. Cut them off.
         await server.drain(LAST_RESPONSES_S)
         await refusing
         logger.info("drained")
 
     async def _until(self, condition: Callable[[], bool], at_most_s: float) -> None:
-        """Waits for `condition`, but no longer than `at_most_s`: a node that must stop stops."""
+        """Polls until `condition` is true or `at_most_s` has passed.
+
+        A timeout is not an error: the shutdown continues.
+        """
         loop = asyncio.get_running_loop()
         end_s = loop.time() + at_most_s
-        while not condition() and loop.time() < end_s:  # noqa: ASYNC110 The condition changes in other threads and processes, which set no event.
+        while not condition() and loop.time() < end_s:  # noqa: ASYNC110 Other threads and processes change the condition, and set no event.
             await asyncio.sleep(DRAIN_POLL_INTERVAL_S)
 
-    # --- calls from the core thread, on the loop
+    # --- notifications from the core thread, delivered on the event loop
 
     def lease_ended(self, ended: LeaseEnded) -> None:
         self._hub.lease_ended(ended)
@@ -201,12 +212,17 @@ class Node:
 
 
 def run_node(config: NodeConfig) -> None:
-    """Runs a node in this process until SIGTERM or SIGINT. Raises what made it stop otherwise: StoreCorrupt for damage
-    alone, OtherFormat, OSError where the system did not let it read or write."""
+    """Runs a node in this process until SIGTERM or SIGINT.
+
+    If anything else stops the node, raises that error: StoreCorrupt only for corrupt data, OtherFormat for data in a
+    format that this release cannot use, and OSError if the operating system refused a read or write.
+    """
     sys.setswitchinterval(SWITCH_INTERVAL_S)
-    # A full collection would stop all threads for some 40 ms, just to walk through the imported modules.
+    # Exempt the imported modules from garbage collection. Traversing them would stop all threads for about 40 ms in
+    # each full collection.
     gc.freeze()
-    # A batch makes thousands of short-lived tuples. At the default of 700 they are walked through several times.
+    # A batch allocates thousands of short-lived tuples. At the default threshold of 700, the garbage collector would
+    # traverse them several times.
     gc.set_threshold(20_000)
     try:
         asyncio.run(Node(config).run())

@@ -1,4 +1,8 @@
-"""The gRPC server of one node: its services, health and reflection on one port, and how it starts and drains."""
+"""The gRPC server of one node, which serves the public services, health checks and reflection on one port.
+
+`Api` builds the services and their interceptor without a port, for in-process calls. `ApiServer` adds the port, and
+`run.py` starts and drains it.
+"""
 
 import logging
 import time
@@ -58,23 +62,25 @@ from raftsched.v1 import (
 log = logging.getLogger(__name__)
 S = TypeVar("S")
 
-# Peers send snapshots and log entries in pieces below this; public requests have smaller limits of their own.
+# The transport's limit for any gRPC message. The interceptor sets lower limits for most requests.
 MAX_MESSAGE_BYTES = 64 * 1024 * 1024
-# All calls together, open streams included. Unary calls have a lower limit of their own (interceptor.py), so that a
-# flood of them cannot keep peers and workers from opening their streams.
+# The limit on concurrent RPCs, including open streams. Unary calls have a lower limit (interceptor.py), so that a flood
+# of them cannot prevent workers from opening their streams.
 MAX_RPCS = 20_000
 KEEPALIVE_INTERVAL_MS = 10_000
 KEEPALIVE_TIMEOUT_MS = 5_000
-# Pings of a client that come faster than this end its connection with `too_many_pings`; half our own interval, so
-# that a client that uses the same interval, jitter included, is never near it.
+# gRPC closes a connection with `too_many_pings` if the client pings more often than this. Half our own keepalive
+# interval leaves a wide margin for a client that uses the same interval with jitter.
 MIN_PING_INTERVAL_MS = KEEPALIVE_INTERVAL_MS // 2
-# The string lacks the RECV of the constant's name in gRPC's headers. gRPC ignores unknown names.
+# Mind the spelling: the C constant in gRPC's headers contains RECV, but its string value does not. gRPC silently
+# ignores unknown options.
 MIN_PING_INTERVAL_OPTION = "grpc.http2.min_ping_interval_without_data_ms"
 
 SERVER_OPTIONS: tuple[tuple[str, int], ...] = (
     ("grpc.max_receive_message_length", MAX_MESSAGE_BYTES),
     ("grpc.max_send_message_length", MAX_MESSAGE_BYTES),
-    # A second process on the same port is a mistake; without this the kernel would share connections among both.
+    # A second process on the same port must fail to start. With SO_REUSEPORT, the kernel would split the connections
+    # between both processes.
     ("grpc.so_reuseport", 0),
     ("grpc.keepalive_time_ms", KEEPALIVE_INTERVAL_MS),
     ("grpc.keepalive_timeout_ms", KEEPALIVE_TIMEOUT_MS),
@@ -86,17 +92,19 @@ SERVER_OPTIONS: tuple[tuple[str, int], ...] = (
 
 @dataclass(frozen=True, slots=True)
 class Service:
-    """A service's full name, as in health and reflection, and the function that adds its handlers to a server."""
+    """A gRPC service: its full name, as used by health checks and reflection, and the function that adds
+    its handlers.
+    """
 
     full_name: str
     add_to: Callable[[grpc.aio.Server], None]
 
 
 class _GenericHandlersOnly:
-    """Stands in for the server while services are added, so that gRPC finds their methods by name.
+    """A proxy for the gRPC server that accepts only generic handlers, which gRPC looks up by method name.
 
-    Generated code also registers each method. The server then keeps a task for every method and walks through all of
-    them for each call, which costs as much as our own work for a create.
+    Generated code also adds each method as a "registered method". The server would then keep a task for every method,
+    and iterate over all of those tasks on each call. That costs as much as all our own work for creating a job.
     """
 
     def __init__(self, server: grpc.aio.Server) -> None:
@@ -107,12 +115,12 @@ class _GenericHandlersOnly:
 
 
 def system_wall_ms() -> int:
-    """The clock of this machine."""
+    """Returns this machine's wall-clock time in milliseconds since the epoch."""
     return time.time_ns() // 1_000_000
 
 
 class Api:
-    """The services of a node and the interceptor around them, without a port. Lives on the event loop that makes it."""
+    """A node's services and their interceptor, without a port. Use it only on the event loop that created it."""
 
     def __init__(
         self,
@@ -130,7 +138,7 @@ class Api:
 
 
 class ApiServer(Api):
-    """Lives on the event loop that makes it. Health starts as NOT_SERVING: `set_serving` says when that changes."""
+    """An `Api` that listens on a gRPC port. Health checks report NOT_SERVING until `set_serving(True)` is called."""
 
     def __init__(
         self,
@@ -143,8 +151,11 @@ class ApiServer(Api):
         alerts: AlertSettings | None = None,
         auth: AuthSettings | None = None,
     ) -> None:
-        """`listen` is "host:port", port 0 for any free one. `services` are served beside the public ones of this
-        package. Without `credentials` connections are not encrypted. `wall_ms` is what "now" means in a request.
+        """Builds the server without opening its port.
+
+        `listen` is "host:port", where port 0 picks a free port. `services` are served in addition to the public
+        services of this package. Without `credentials`, connections are not encrypted. `wall_ms` is the clock that
+        defines "now" in requests.
         """
         super().__init__(core, services, wall_ms, alerts or AlertSettings(), auth or AuthSettings())
         self._listen = listen
@@ -161,12 +172,13 @@ class ApiServer(Api):
         health_pb2_grpc.add_HealthServicer_to_server(self._health, by_name)
         reflection.enable_server_reflection(
             [*(service.full_name for service in self.services), health.SERVICE_NAME, reflection.SERVICE_NAME],
-            # Reflection picks its servicer by the server's class.
+            # Reflection needs the real server, not the proxy: it chooses its sync or async servicer by the server's
+            # class.
             self._server,
         )
 
     async def start(self) -> int:
-        """Listens and serves; returns the port. Raises OSError when the address cannot be had."""
+        """Starts to serve, and returns the port. Raises OSError if the address cannot be bound."""
         await self.set_serving(False)
         try:
             if self._credentials is None:
@@ -183,7 +195,7 @@ class ApiServer(Api):
         return port
 
     async def set_serving(self, serving: bool) -> None:
-        """Sets the health answer of every service. Nothing changes any more once the server drains."""
+        """Sets the health status of every service. Has no effect once the server is draining."""
         if serving == self._serving:
             return
         self._serving = serving
@@ -193,13 +205,13 @@ class ApiServer(Api):
 
     @property
     def calls_in_flight(self) -> int:
-        """Unary calls of the public services."""
+        """The number of unary calls to the public services that are in flight."""
         return self.interceptor.calls
 
     async def drain(self, grace_s: float) -> None:
-        """Says NOT_SERVING, takes no new calls, lets those under way end within `grace_s`, cancels the rest.
+        """Reports NOT_SERVING, refuses new calls, waits up to `grace_s` for calls in flight, and cancels the rest.
 
-        Streams do not end by themselves: their owners tell the other end first.
+        Streams never finish by themselves, so the services that own them should ask their clients to disconnect first.
         """
         await self._health.enter_graceful_shutdown()
         await self._server.stop(grace_s)
@@ -228,5 +240,5 @@ def _public_services(gate: CoreGate, wall_ms: Callable[[], int], alerts: AlertSe
 
 
 def _service(register: Callable[[S, grpc.aio.Server], None], servicer: S) -> Service:
-    """Each servicer class has the name of its service."""
+    """Wraps a servicer as a Service. The servicer's class name must equal the service's name in the proto file."""
     return Service(f"raftsched.v1.{type(servicer).__name__}", partial(register, servicer))

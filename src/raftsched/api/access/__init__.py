@@ -1,5 +1,7 @@
-"""Tokens and roles: the decision whether a caller may make a call.
+"""Authentication and authorization of API calls.
 
-`identities.py` finds out who calls, and `required_roles.py` names the role that each call needs. `request_scope.py` keeps a request
-to the caller's namespace and queues, and `response_filter.py` does so for the answer. `guard.py` applies them to every call.
+A caller's *grant* is its role, optionally restricted to one namespace and to certain queues. `identities.py` finds the
+caller and its grant, and `required_roles.py` lists the role that each call needs. `request_scope.py` restricts a
+request to the grant's namespace and queues, and `response_filter.py` removes other namespaces from the response.
+`guard.py` applies all of these to every call.
 """

@@ -1,4 +1,9 @@
-"""The one place where calls are checked. The interceptor passes every call through it, from gRPC and from HTTP."""
+"""Authorizes every API call. The interceptor passes calls through the guard, whether they come by gRPC or HTTP.
+
+The guard identifies the caller, checks its role, restricts the request and the response to its namespace and queues,
+and applies its rate limits. The cluster's access mode decides what a failed check does: OPEN skips the checks, OBSERVE
+only records the refusal, and ENFORCE raises it. Open streams are authorized again when grants change or expire.
+"""
 
 import asyncio
 import copy
@@ -30,7 +35,7 @@ _REFUSALS = (Code.UNAUTHENTICATED, Code.PERMISSION_DENIED)
 
 
 class Call:
-    """Stands in for a call's context, and adds the caller. Services find it by `call_of`."""
+    """A proxy for a call's gRPC context that adds the caller's identity. Services retrieve it with `call_of`."""
 
     def __init__(self, guard: "Guard", method: str, context: RpcContext) -> None:
         self.method = method
@@ -39,7 +44,7 @@ class Call:
         self.identity = guard.identify(context)
         self.caller = self.identity.caller
         self.mode = guard.mode_for(context)
-        # The request as it was judged, or the first message of a stream.
+        # The request that was authorized. For a client stream, this is the first message.
         self.request: Message | None = None
 
     def __getattr__(self, name: str) -> Any:
@@ -47,24 +52,33 @@ class Call:
 
     @property
     def binding(self) -> Grant | None:
-        """The grant that limits this call; None where roles are not enforced."""
+        """The grant that restricts this call, or None if roles are not enforced."""
         return self.identity.grant if self.mode == ACCESS_MODE_ENFORCE else None
 
 
 def call_of(context: RpcContext) -> Call | None:
-    """None for a call that the guard has had no reason to look at."""
+    """Returns the Call behind a context, or None if the guard skipped the call, as in an open cluster
+    without grants.
+    """
     found: object = context
     return found if isinstance(found, Call) else None
 
 
 async def require_queues(context: RpcContext, find: FindJobs) -> None:
-    """Judges the jobs that a service has found behind a name, a plan or a filter. Raises PermissionDenied."""
+    """Raises PermissionDenied unless the caller may run the jobs that `find` returns, and their downstream jobs.
+
+    A service calls this when it learns only from a name, a plan or a filter which jobs a request affects.
+    """
     if (call := call_of(context)) is not None:
         await call.guard.authorize_jobs(call, find)
 
 
 class Guard:
-    """One per server, on its event loop. `node_grants` has the tokens from the node's files."""
+    """Authorizes the calls of one server. Used on that server's event loop.
+
+    `node_grants` has the grants of the tokens in the node's own files, by token hash. `enforces` is the node setting
+    `auth.enforce`, which enforces roles whatever the cluster's access mode is.
+    """
 
     def __init__(
         self, gate: CoreGate, wall_ms: Callable[[], int], node_grants: Mapping[bytes, Grant], *, enforces: bool
@@ -76,7 +90,8 @@ class Guard:
         self._core = gate.core
         self._wall_ms = wall_ms
         self._quotas = Quotas()
-        # Whether this node's state has once been the cluster's. Before that, an open cluster may be an illusion.
+        # Whether this node has been healthy, and so up to date, at least once. Before that, its state may show an open
+        # cluster that in fact enforces roles.
         self._was_current = False
         # Each open stream, with the function that ends it.
         self._streams: dict[Call, Callable[[RaftschedError], None]] = {}
@@ -101,19 +116,25 @@ class Guard:
             return self._core.machine.now_ms
 
     def identify(self, context: RpcContext) -> Identity:
-        """The token files of the HTTP port count only there, so its contexts bring them along."""
+        """Identifies the caller.
+
+        The HTTP port's token files are valid only on that port, so they come with its contexts.
+        """
         node_grants = {**getattr(context, "port_tokens", {}), **self.node_grants}
         return identify(context, self._core.machine.access, node_grants, self.now_ms)
 
     def mode_for(self, context: RpcContext) -> int:
-        """An HTTP port with token files demands a role in every mode, and says so in its contexts."""
+        """Returns the access mode for a call.
+
+        An HTTP port with token files always enforces roles, by setting `demands_role`.
+        """
         is_strict = self.enforces or getattr(context, "demands_role", False)
         return ACCESS_MODE_ENFORCE if is_strict else self._core.machine.access.mode
 
-    # --- single calls ---
+    # --- unary calls ---
 
     async def unary(self, method: str, behaviour: Behaviour, request: Any, context: RpcContext) -> Any:
-        """Makes the call if its caller may, and returns the part of the answer that the caller may see."""
+        """Authorizes and runs a unary call, and returns the part of the response that the caller may see."""
         if self._was_current and not self.knows_tokens and self.mode_for(context) == ACCESS_MODE_OPEN:
             return await behaviour(request, context)
         call = await self.admit(method, context, request)
@@ -125,12 +146,17 @@ class Guard:
         else:
             response = await behaviour(request, cast("RpcContext", call))
         if book is not self._core.machine.access and required_roles.rule_of(method).reads and self._has_changed(call):
-            # The node has caught up during the read, so the answer is newer than the decision.
+            # The caller's grant changed while the read waited for the node to catch up. The response is newer than the
+            # authorization, so authorize and read again.
             return await self.unary(method, behaviour, request, context)
         return response
 
     async def admit(self, method: str, context: RpcContext, request: Message | None = None) -> Call:
-        """Confines the request in place. Raises the refusal, TooManyRequests, and the errors of a read."""
+        """Identifies, authorizes and rate-limits a call, and narrows its request in place to the caller's grant.
+
+        Raises Unauthenticated, PermissionDenied, "not found" errors, TooManyRequests, and the errors of
+        `wait_readable`.
+        """
         call = await self._identify_call(method, context)
         await self.authorize(call, request)
         if (grant := call.binding) is not None:
@@ -138,7 +164,7 @@ class Guard:
         return call
 
     async def preview(self, method: str, context: RpcContext) -> Call:
-        """Refuses by the role alone, so that the HTTP port need not read a stranger's request."""
+        """Checks only the caller's role, so that the HTTP port can refuse a call before it reads the request body."""
         call = await self._identify_call(method, context, waits=False)
         if call.mode == ACCESS_MODE_ENFORCE:
             await self.authorize(call, None)
@@ -149,18 +175,23 @@ class Guard:
         self._was_current |= is_serving
         may_be_stale = not is_serving and (not self._was_current or self.mode_for(context) == ACCESS_MODE_ENFORCE)
         if waits and may_be_stale and not required_roles.rule_of(method).reads:
-            # A change would wait here for the quorum, and then go through by the rules of an outdated state.
+            # Catch up first. Otherwise a write would be authorized against stale grants, wait for a quorum, and then
+            # succeed.
             await self._gate.wait_readable(_CURRENT, context)
         call = Call(self, method, context)
-        # A worker's session keeps to its token's namespace in every mode.
+        # Connect needs the grant in every access mode, because a worker's session is always restricted to its token's
+        # namespace.
         if call.identity.is_unknown and (call.mode == ACCESS_MODE_ENFORCE or method == required_roles.CONNECT):
-            # Another node may have confirmed the grant just now.
+            # The grant may just have been created through another node.
             await self._gate.wait_readable(_CURRENT, context)
             call = Call(self, method, context)
         return call
 
     async def authorize(self, call: Call, request: Message | None) -> None:
-        """Applies the table and the boundary. Raises the refusal where roles are enforced."""
+        """Checks the caller's role and the request's namespace and queues. Raises the refusal only in ENFORCE mode.
+
+        In OBSERVE mode, checks a copy, so that the request is not narrowed.
+        """
         call.request = request
         if call.mode == ACCESS_MODE_OPEN:
             return
@@ -168,7 +199,10 @@ class Guard:
             await self._check(call, request if call.mode == ACCESS_MODE_ENFORCE else copy.deepcopy(request))
 
     async def authorize_jobs(self, call: Call, find: FindJobs) -> None:
-        """See require_queues. `find` runs on a thread, and only for a caller to whom some queue is closed."""
+        """Implements `require_queues`.
+
+        `find` runs on a thread, and only if the caller's grant is restricted to some queues.
+        """
         grant = call.identity.grant
         if call.mode == ACCESS_MODE_OPEN or grant is None or grants.ANY in grant.queues:
             return
@@ -183,11 +217,11 @@ class Guard:
 
     @contextmanager
     def _recording_refusals(self, call: Call) -> Iterator[None]:
-        """Notes a refusal, and lets it out only where roles are enforced."""
+        """Records a refusal that is raised in the block. Errors propagate only in ENFORCE mode."""
         try:
             yield
         except RaftschedError as error:
-            # The boundary keeps the true reason in the cause, where the caller gets "not found".
+            # When `request_scope.py` disguises a refusal as "not found", the real reason is the error's cause.
             reason = error.__cause__ if isinstance(error.__cause__, RaftschedError) else error
             if reason.code in _REFUSALS:
                 self.refusals.note(call.caller, required_roles.call_name(call.method), str(reason), self.now_ms())
@@ -204,14 +238,19 @@ class Guard:
             await confine(self._gate, grant, rule, request, call.context)
 
     def _has_changed(self, call: Call) -> bool:
-        """Whether the call would now be bound by another grant, or by none."""
+        """Whether roles are now enforced, and the caller has no grant or a different one from when the call was
+        admitted.
+        """
         now = Call(self, call.method, call.context)
         return now.mode == ACCESS_MODE_ENFORCE and (now.binding is None or now.binding != call.binding)
 
     # --- streams ---
 
     async def stream(self, method: str, behaviour: Behaviour, request: Any, context: RpcContext) -> Any:
-        """Runs a stream for as long as its caller may have it."""
+        """Authorizes and runs a streaming call.
+
+        Aborts the stream if the caller's grant is revoked, changes or expires.
+        """
         call = await self.admit(method, context, request if isinstance(request, Message) else None)
         reasons: list[RaftschedError] = []
 
@@ -237,7 +276,7 @@ class Guard:
 
     async def _review_at_expiry(self, call: Call) -> None:
         if self._has_changed(call):
-            # The book has changed while the stream was being admitted.
+            # The grants changed while the stream was being admitted.
             await self._review(call)
         grant = call.identity.grant
         if grant is not None and grant.HasField("expire_time"):
@@ -246,7 +285,7 @@ class Guard:
             await self._review(call)
 
     def _on_change(self) -> None:
-        """Called on the core thread."""
+        """Schedules a review of the open streams. The core thread calls this when grants or the access mode change."""
         self._loop.call_soon_threadsafe(self._start_review)
 
     def _start_review(self) -> None:
@@ -255,7 +294,11 @@ class Guard:
         task.add_done_callback(self._reviews.discard)
 
     async def _review(self, *calls: Call) -> None:
-        """Judges open streams again. A stream whose limits have changed ends too, and its caller opens it anew."""
+        """Authorizes open streams again, and aborts those that are no longer allowed.
+
+        A stream that is still allowed, but under different restrictions, is aborted with a retryable error, so that the
+        client reopens it.
+        """
         for call in calls:
             if call not in self._streams:
                 continue
@@ -268,7 +311,7 @@ class Guard:
             except RaftschedError as error:
                 reason = error
             if reason is None and (asked != call.request or now.identity.grant not in (None, call.identity.grant)):
-                reason = NodeNotReady("The rules of access have changed; open the stream again.")
+                reason = NodeNotReady("The access rules have changed; open the stream again.")
             if reason is not None and call in self._streams:
                 self._streams[call](reason)
             call.mode, call.identity = now.mode, now.identity

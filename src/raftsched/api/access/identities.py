@@ -1,4 +1,8 @@
-"""Finds out who makes a call, and with which grant. This code reads the bytes of strangers."""
+"""Authenticates a caller, and finds its grant: its role, with the namespace and queues that the role covers.
+
+A caller is identified by a bearer token, by a trusted proxy that names a person, or by a client certificate. The guard
+calls `identify` before any other check, so this code handles untrusted input.
+"""
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
@@ -12,7 +16,7 @@ from raftsched.v1 import access_pb2, audit_pb2
 from raftsched.v1.access_pb2 import Grant
 
 AUTHORIZATION_KEY = "authorization"
-# The names under which the audit trail shows the tokens from a node's files.
+# The caller names that the audit trail shows for the tokens in a node's own files.
 NODE_ADMIN, HTTP_WRITE, HTTP_READ = "node-admin", "write", "read"
 NODE_TOKEN_ROLES = {
     NODE_ADMIN: access_pb2.ROLE_ADMIN,
@@ -28,17 +32,17 @@ _GRANT_KIND_BY_AUTH_METHOD: dict[int, int] = {
 
 @dataclass(frozen=True, slots=True)
 class Identity:
-    """A caller with either its grant, or the reason why it has none."""
+    """A caller, with either its grant or the error that says why it has none."""
 
     caller: audit_pb2.Caller
     grant: Grant | None = None
     refusal: RaftschedError | None = None
-    # The caller has shown something that a newer state might know.
+    # The caller presented a credential that this node does not know. A more recent state might have a grant for it.
     is_unknown: bool = False
 
 
 def node_tokens(by_name: Mapping[str, str]) -> dict[bytes, Grant]:
-    """The grants of the tokens from a node's files, by their hashes. They have no limits of their own."""
+    """Returns the grants of the tokens in a node's own files, by token hash. These grants have no rate limits."""
     return {
         grants.token_hash(token): Grant(
             name=name, kind=access_pb2.GRANT_KIND_TOKEN, role=NODE_TOKEN_ROLES[name], queues=[grants.ANY]
@@ -49,7 +53,7 @@ def node_tokens(by_name: Mapping[str, str]) -> dict[bytes, Grant]:
 
 
 def bearer_token(header: str) -> str:
-    """The token in an Authorization header; empty if it has none."""
+    """Returns the bearer token in an Authorization header, or "" if there is none."""
     scheme, _, token = header.strip(" \t").partition(" ")
     return token.strip(" \t") if scheme.lower() == "bearer" and token.isascii() else ""
 
@@ -57,15 +61,18 @@ def bearer_token(header: str) -> str:
 def identify(
     context: RpcContext, book: AccessState, node_grants: Mapping[bytes, Grant], now_ms: Callable[[], int]
 ) -> Identity:
-    """A token comes before a person, and a person before a certificate. Messages never quote a token."""
+    """Returns the caller's identity. A token takes precedence over a person, and a person over a certificate.
+
+    `book` has the replicated grants, and `node_grants` those from the node's files. Error messages never quote a token.
+    """
     caller = presented_caller(context)
     header = next((str(value) for key, value in context.invocation_metadata() or () if key == AUTHORIZATION_KEY), "")
-    # The time of a lookup by hash tells nothing about any token.
+    # Tokens are looked up by hash, so the lookup's timing reveals nothing about any token.
     hashed = grants.token_hash(token) if (token := bearer_token(header)) else b""
     if (grant := node_grants.get(hashed) or book.by_hash.get(hashed)) is not None:
         stated = caller.name if caller.proof == audit_pb2.CALLER_PROOF_STATED else caller.stated_name
         caller.name, caller.proof, caller.stated_name = grant.name, audit_pb2.CALLER_PROOF_TOKEN, stated
-    # A proxy may pass on a token of its own single sign-on.
+    # An unknown token from a proxy is ignored: the proxy may be forwarding a token of its own single sign-on.
     elif token and caller.proof != audit_pb2.CALLER_PROOF_PROXY:
         return Identity(caller, None, Unauthenticated("The token is unknown, or has been revoked."), is_unknown=True)
     elif (kind := _GRANT_KIND_BY_AUTH_METHOD.get(caller.proof)) is None:
@@ -84,7 +91,11 @@ def identify(
 
 
 def _grant_of_name(context: RpcContext, book: AccessState, kind: int, shown_name: str) -> Grant | None:
-    """The name must be the caller's to the letter: the shown name may have been cut short or cleaned."""
+    """Returns the grant of a person or certificate, or None. A person without a grant gets the wildcard grant, if any.
+
+    `shown_name` may have been truncated or sanitized, so it selects a grant only if it equals the authenticated name
+    exactly.
+    """
     proven = context.auth_context()
     keys = (PERSON_PROPERTY, "x509_subject", "x509_subject_alternative_name")
     is_exact = any(shown_name.encode() in proven.get(key, ()) for key in keys)

@@ -1,4 +1,8 @@
-"""Each caller's limits at one node: calls a second, and open streams."""
+"""Per-caller limits at one node: calls per second (a token bucket) and open streams.
+
+The guard applies these limits, whose values come from the caller's grant. They are counted in memory and not
+replicated.
+"""
 
 from collections import Counter
 from collections.abc import Iterator
@@ -8,22 +12,26 @@ from raftsched.model.errors import TooManyRequests
 from raftsched.v1.access_pb2 import Grant
 from raftsched.v1.audit_pb2 import Caller
 
-# The number of callers from which the idle ones are forgotten.
+# Once this many callers have a bucket, the buckets of idle callers are dropped.
 _MAX_BUCKETS = 20_000
-# A token may have the name of a person, so the proof counts too.
+# A caller's authentication method and name. The name alone is not unique: a token may be named like a person.
 _Key = tuple[int, str]
 
 
 class Quotas:
-    """Callers are told apart by a name, since many people may share one grant. A limit of 0 is off."""
+    """Counts calls and streams per caller, not per grant, since many people may share a grant.
+
+    A limit of 0 means none.
+    """
 
     def __init__(self) -> None:
-        # The calls that each caller has left, and the time of that count. A bucket holds the calls of one second.
+        # For each caller, the calls left in its bucket and the time of the last refill. A full bucket allows one
+        # second's calls.
         self._buckets: dict[_Key, tuple[float, float]] = {}
         self._streams = Counter[_Key]()
 
     def count_call(self, caller: Caller, grant: Grant, now_s: float) -> None:
-        """Raises TooManyRequests."""
+        """Takes one call from the caller's bucket. Raises TooManyRequests if the bucket is empty."""
         if not (rate := grant.calls_per_s):
             return
         if len(self._buckets) >= _MAX_BUCKETS:
@@ -37,7 +45,7 @@ class Quotas:
 
     @contextmanager
     def stream(self, caller: Caller, limit: int) -> Iterator[None]:
-        """Counts an open stream. Raises TooManyRequests."""
+        """Counts a stream while it is open. Raises TooManyRequests if the caller has reached its limit."""
         key = caller.proof, caller.name
         if 0 < limit <= self._streams[key]:
             raise TooManyRequests(f"{caller.name} may have {limit:,} streams open at each node.", limit=str(limit))

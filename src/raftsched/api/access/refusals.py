@@ -1,4 +1,8 @@
-"""The callers that one node has refused, or would have refused. The list is in memory, and bounded."""
+"""A bounded in-memory log of the calls that this node has refused, or would have refused if roles were enforced.
+
+The guard writes the log, and ListRefusals reads it. Operators use it in OBSERVE mode to find callers that still lack a
+grant.
+"""
 
 from raftsched.api.calls.errors import MESSAGE_MAX_BYTES, clipped
 from raftsched.v1.access_pb2 import Refusal
@@ -9,7 +13,7 @@ MAX_ENTRIES = 1_000
 
 class RefusalLog:
     def __init__(self) -> None:
-        # Oldest first.
+        # One entry for each caller and method, least recently refused first.
         self._entries: dict[tuple[bytes, str], Refusal] = {}
 
     def note(self, caller: Caller, call: str, message: str, now_ms: int) -> None:

@@ -1,14 +1,16 @@
-"""Keeps a request to the namespace and the queues of its caller's grant.
+"""Restricts a request to the namespace and the queues of the caller's grant.
 
-The boundary knows no service. It walks through any request, and goes by the names of its fields:
+The guard calls `confine` before the service sees the request. The check is generic: it traverses any request message,
+and acts on the names of its fields.
 
-| Field | Treatment |
+| Field | Check |
 |---|---|
-| `namespace` | must be the caller's, and is filled in when empty |
-| an id | must belong to the caller's namespace; otherwise it is "not found" |
-| a job, an id or a name, in a call that can get code run | its and its followers' queues must be the caller's |
+| `namespace` | Must be the caller's namespace. An empty value is set to it. |
+| an id | Must belong to the caller's namespace. Otherwise the caller gets "not found". |
+| a job, id or name, in a call that can run code | The queues of the job and its downstreams must be in the grant. |
 
-A field that looks like an id and is missing in `kind_of_id_field` stops every request that could hold it.
+The check fails closed: if a request type has a field that looks like an id and `kind_of_id_field` does not know that
+field, every such request fails.
 """
 
 import asyncio
@@ -32,7 +34,7 @@ from raftsched.v1 import apply_pb2, job_pb2
 from raftsched.v1.access_pb2 import Grant
 
 _CURRENT = job_pb2.ReadOptions(linearizable=True)
-# Walking through this much takes a millisecond or two. Anything larger leaves the event loop.
+# Traversing a request of this size takes a millisecond or two. Larger requests are traversed on a thread.
 _THREAD_FROM_BYTES = 16_384
 _LOOKS_LIKE_ID = re.compile(r"(.*_)?ids?")
 _KIND_OF_FIELD = {
@@ -42,7 +44,7 @@ _KIND_OF_FIELD = {
     "execution_ids": resource_kinds.EXECUTION,
     "adopt_id": resource_kinds.WORKFLOW,
 }
-# The kind of a field `id`, by a word in its message's name.
+# What a field named just `id` refers to, by a word in the name of its message.
 _KIND_OF_WORD = {
     "BulkAction": resource_kinds.BULK_ACTION,
     "Backfill": resource_kinds.BACKFILL,
@@ -50,20 +52,25 @@ _KIND_OF_WORD = {
     "Execution": resource_kinds.EXECUTION,
     "Job": resource_kinds.JOB,
 }
-# Ids that select nothing: keys of requests, bounds of a filter, output that services refuse or ignore, members, and
-# the proof of a lease, which comes with its fencing token.
+# Id fields that need no check because they select no resource: request ids, the bounds of a filter, output-only fields
+# (which services refuse or ignore), node ids, and the execution id of a dedup claim, which is valid only with its
+# fencing token.
 _UNCHECKED_IDS = re.compile(
     r".*\.(request_id|cluster_id)|BulkAction\.(id|newest_id)|DueJobs\..*|BulkRefusal\.id|Backfill\.id|Run\..*"
     r"|Job\.(last_execution_id|workflow_id|earlier_ids)|(Add|Remove)NodeRequest\.id|ClaimRequest\.execution_id"
 )
-# These count even if unset: a missing filter matches all namespaces, and an update without a job resets its queue.
+# These message fields are checked even when unset. A missing filter matches all namespaces, and an update without a job
+# can reset the job's queue to the default.
 _CHECKED_IF_UNSET = ("filter", "job")
-# These requests may ask about a job that has been deleted.
+# These reads may refer to a job that has been deleted.
 _HISTORY_REQUESTS = ("ListAuditRecordsRequest", "WatchEventsRequest", "ListAlertsRequest")
 
 
 def kind_of_id_field(field: Any) -> Kind | None:
-    """The kind of thing whose id the field holds; None for other fields. Raises LookupError for an unknown id."""
+    """Returns the kind of resource that an id field refers to, or None if the field needs no check.
+
+    Raises LookupError for an id field that this module does not know.
+    """
     owner = field.containing_type.name
     if not _LOOKS_LIKE_ID.fullmatch(field.name) or _UNCHECKED_IDS.fullmatch(f"{owner}.{field.name}"):
         return None
@@ -74,7 +81,9 @@ def kind_of_id_field(field: Any) -> Kind | None:
 
 @cache
 def layout_of(descriptor: Any) -> tuple[bool, dict[str, Kind], tuple[str, ...]]:
-    """Whether a message has a namespace, its fields with ids, and its fields with messages that matter."""
+    """Returns whether a message type has a namespace, its id fields with their kinds, and its nested fields
+    to check.
+    """
     ids = {field.name: kind for field in descriptor.fields if (kind := kind_of_id_field(field))}
     nested = [field.name for field in descriptor.fields if field.message_type and _needs_check(field.message_type)]
     return "namespace" in descriptor.fields_by_name, ids, tuple(nested)
@@ -85,7 +94,10 @@ def _needs_check(descriptor: Any) -> bool:
 
 
 async def confine(gate: CoreGate, grant: Grant, rule: Rule, request: Any, context: RpcContext) -> None:
-    """Changes the request in place. Raises PermissionDenied, "not found", and the errors of a read."""
+    """Checks a request against the caller's grant, and narrows it in place to the grant's namespace and queue.
+
+    Raises PermissionDenied, a "not found" error for an id outside the namespace, and the errors of `wait_readable`.
+    """
     checker = _RequestCheck(grant, rule, request)
     if not (grant.namespace or checker.checks_queues or checker.prunes or hasattr(request, "action")):
         return
@@ -105,16 +117,17 @@ async def confine(gate: CoreGate, grant: Grant, rule: Rule, request: Any, contex
         is_quick = len(checker.subjects) <= 1 and not (is_large or checker.checks_queues)
         return read() if is_quick else await asyncio.to_thread(read)
 
-    # A job keeps its namespace for good, so any state that knows it will do. Queues and names change.
+    # A job never changes its namespace, so even a stale state can check that, provided it contains the job. Queues and
+    # names do change, so checking them needs a linearizable read.
     if checker.checks_queues or checker.prunes or not await check(is_current=False):
         await gate.wait_readable(_CURRENT, context)
         await check(is_current=True)
 
 
 def check_jobs(grant: Grant, view: View, jobs: Iterable[int]) -> None:
-    """Raises PermissionDenied unless the caller may get these jobs run, and with them their followers.
+    """Raises PermissionDenied unless the grant includes the queues of these jobs and of all their downstream jobs.
 
-    A follower in another namespace does not count: somebody with a role in both has asked for it.
+    A downstream job in another namespace is exempt: whoever created that dependency had a role in both namespaces.
     """
     for profile in resource_kinds.with_downstreams(view, jobs):
         if grant.namespace in ("", profile.namespace):
@@ -129,7 +142,11 @@ def _check_queue(grant: Grant, queue: str) -> None:
 
 
 class _RequestCheck:
-    """One request: the namespaces are settled on the way, and the things that it names are gathered."""
+    """Checks one request in two steps.
+
+    `visit` traverses the message: it fills in or rejects namespaces, checks the queues that the request names, and
+    collects the resources that it refers to. `check` then looks those resources up in the state.
+    """
 
     def __init__(self, grant: Grant, rule: Rule, request: Any) -> None:
         self._grant = grant
@@ -139,13 +156,17 @@ class _RequestCheck:
         self._allows_deleted = not rule.reads or self._name in _HISTORY_REQUESTS
         self.checks_queues = rule.runs and grants.ANY not in grant.queues
         self.prunes = self._name == "ApplyRequest" and request.prune and not grants.is_cluster_admin(grant)
-        # Each with whether the call can get its jobs' code run.
+        # Maps each referenced resource, as (kind, id or name), to whether the call can cause its jobs to run.
         self.subjects: dict[tuple[Kind, Any], bool] = {}
-        # The field of each upstream. A create's JOB_NOT_FOUND without a field would mean "created, and removed since".
+        # The field path of each upstream id, for error messages. From a create, JOB_NOT_FOUND without a field would
+        # mean that the job was created and has since been removed.
         self._upstream_fields: dict[int, str] = {}
 
     def visit(self, message: Any, inherited: str = DEFAULT_NAME, path: str = "") -> None:
-        """`inherited` is the enclosing message's namespace, and `path` leads to the fields. Raises PermissionDenied."""
+        """Checks a message and its nested messages, and collects their references. Raises PermissionDenied.
+
+        `inherited` is the namespace of the enclosing message, and `path` is the prefix of this message's field paths.
+        """
         has_namespace, ids, nested = layout_of(message.DESCRIPTOR)
         kind = message.DESCRIPTOR.name
         if has_namespace:
@@ -155,7 +176,7 @@ class _RequestCheck:
             self._restrict_bulk_filter(message)
         if self.checks_queues:
             self._visit_queues(message, kind, inherited)
-        # A new job waits for its upstreams, and does not run them.
+        # Naming a job as an upstream does not cause it to run, so the upstream's queue needs no check.
         runs = self.checks_queues and kind != "Dependencies"
         for name, of_id in ids.items():
             value = getattr(message, name)
@@ -182,10 +203,14 @@ class _RequestCheck:
         message.namespace = self._namespace
 
     def _restrict_bulk_filter(self, action: Any) -> None:
-        """Gives a bulk action its filter. An action that gets code run is kept to the caller's queue."""
+        """Makes sure that a bulk action has a filter, so that `visit` can set the filter's namespace.
+
+        If the action can cause jobs to run, also restricts the filter to a queue of the caller's grant.
+        """
         side = "executions" if action.kind in ON_EXECUTIONS else "jobs"
         if action.WhichOneof("filter") not in (None, side):
-            # The service refuses the wrong kind of filter. Setting the right kind would erase it.
+            # The filter is of the wrong kind, which the service will reject. Setting the other member of the oneof
+            # would silently erase it.
             return
         wanted = getattr(action, side)
         wanted.SetInParent()
@@ -194,7 +219,7 @@ class _RequestCheck:
             return
         if not wanted.queue and len(queues) > 1:
             raise PermissionDenied(f"{self._grant.name} may run code only on some queues; give one in the filter.")
-        # The service must still refuse a filter that is empty by mistake.
+        # Add no queue to a filter that is empty by mistake, so that the service still rejects that filter.
         given = {field.name for field, _ in wanted.ListFields()} - {"namespace", "unresolved", "search_steps"}
         if action.all or given:
             wanted.queue = wanted.queue or queues[0]
@@ -221,7 +246,11 @@ class _RequestCheck:
                 _check_queue(self._grant, queue)
 
     def check(self, view: View, *, is_current: bool) -> bool:
-        """Raises the refusal. Returns False if only a current state can tell."""
+        """Looks up the collected resources, and raises an error if the caller may not use one of them.
+
+        `is_current` says whether `view` follows a linearizable read. Returns False if a resource is missing from a view
+        that may be stale; the caller must then check again with a current view.
+        """
         for (kind, key), runs in self.subjects.items():
             profiles = kind.profiles(view, key)
             if not profiles and not is_current:
@@ -238,7 +267,8 @@ class _RequestCheck:
 
     def _check_namespaces(self, view: View, kind: Kind, key: Any, namespaces: Sequence[str]) -> None:
         if not namespaces and kind.not_found is not None:
-            # Ids are never used again, so a repeated delete may pass. A thing that is still to come might be anybody's.
+            # Ids are never reused, so an id that was issued and is now missing is safe to pass, as in a retried delete.
+            # An id that has not been issued yet could come to belong to any namespace.
             if not (self._allows_deleted and key <= kind.newest(view)):
                 raise self._with_field(kind.not_found(key), key)
         elif self._namespace and set(namespaces) - {self._namespace}:

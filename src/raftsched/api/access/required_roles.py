@@ -1,4 +1,7 @@
-"""The table of calls: the role that each one needs. A call that is missing here needs an admin of all namespaces."""
+"""The role that each API method requires. A method that is not listed here requires an admin of all namespaces.
+
+The guard looks up a call's `Rule` with `rule_of`, and checks it with `check_role`.
+"""
 
 from dataclasses import dataclass
 from typing import Any
@@ -11,15 +14,15 @@ from raftsched.v1.access_pb2 import ROLE_ADMIN, ROLE_EDITOR, ROLE_OPERATOR, ROLE
 
 @dataclass(frozen=True, slots=True)
 class Rule:
-    """The demands of one call."""
+    """What a call requires of the caller's grant."""
 
-    # Any one of these will do.
+    # The caller needs any one of these roles.
     roles: tuple[int, ...]
-    # The call changes nothing.
+    # The call is read-only.
     reads: bool = False
-    # The call can get code run, so the caller's grant must name the queues of its jobs.
+    # The call can cause jobs to run, so the caller's grant must include the queues of those jobs.
     runs: bool = False
-    # The call is about all namespaces, so it is closed to the grant of a single one.
+    # The call concerns the whole cluster, so a grant for a single namespace is not enough.
     cluster: bool = False
 
 
@@ -32,11 +35,12 @@ _EDIT = Rule((ROLE_EDITOR,))
 _DEFINE = Rule((ROLE_EDITOR,), runs=True)
 _ADMINISTER = Rule((ROLE_ADMIN,), cluster=True)
 
-# The HTTP path of the metrics counts as a call.
+# The HTTP metrics endpoint is authorized like a method.
 METRICS = "/metrics"
 CONNECT = "/raftsched.v1.WorkerService/Connect"
 WHO_AM_I = "/raftsched.v1.AccessService/WhoAmI"
-# Load balancers and orchestrators have no token, and learn only whether the node serves.
+# Health checks are not authorized. Load balancers and orchestrators have no token, and learn only whether the node is
+# serving.
 UNCHECKED_PREFIX = "/grpc.health.v1.Health/"
 
 _SERVICES: dict[str, dict[Rule, str]] = {
@@ -48,7 +52,7 @@ _SERVICES: dict[str, dict[Rule, str]] = {
         _DEFINE: "CreateJob BatchCreateJobs BulkCreateJobs UpdateJob RescheduleJob",
     },
     "Execution": {
-        # Handlers read the results of their upstreams.
+        # Workers may call this too, because handlers read the results of their upstream jobs.
         _ANYONE: "GetResult",
         _VIEW: "GetExecution ListExecutions ListOccurrences ListSkippedOccurrences ListDeadLetters ListFailureGroups",
         _STOP: "CancelExecution DiscardDeadLetters",
@@ -96,7 +100,7 @@ _SERVICES: dict[str, dict[Rule, str]] = {
         _ADMINISTER: "SetAccessMode",
     },
 }
-# By the method's path.
+# The rule of each public method, by its gRPC path.
 PUBLIC_RULES = {
     f"/raftsched.v1.{service}Service/{name}": rule
     for service, rules in _SERVICES.items()
@@ -119,12 +123,15 @@ _BULK_RULES: dict[int, Rule] = {
 
 
 def rule_of(method: str, request: Any = None) -> Rule:
-    """The rule of a call. Some arguments make a call do the work of another, whose rule then applies."""
+    """Returns the rule for a call. With `request`, the rule also depends on the arguments.
+
+    For example, TriggerJob with a new payload requires the same role as CreateJob.
+    """
     name = call_name(method)
     if request is None:
         return _RULES.get(method, _ADMINISTER)
     if name == "TriggerJob" and _brings_payload(request):
-        # For a shell worker, the payload is the command.
+        # A shell worker runs the payload as a command, so supplying one is as powerful as defining a job.
         return _DEFINE
     if name == "CreateBulkAction":
         return bulk_rule(request.action.kind)
@@ -152,7 +159,10 @@ def allows(grant: Grant, rule: Rule) -> bool:
 
 
 def check_role(grant: Grant, rule: Rule, method: str) -> None:
-    """Raises PermissionDenied."""
+    """Raises PermissionDenied unless the grant satisfies the rule.
+
+    The message names the required and the actual role.
+    """
     if allows(grant, rule):
         return
     needed = " or ".join(map(grants.role_word, rule.roles)) + (" for all namespaces" if rule.cluster else "")

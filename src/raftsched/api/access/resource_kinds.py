@@ -1,4 +1,8 @@
-"""Finds the jobs behind an id or a name, and so the namespaces and queues that a request touches."""
+"""Resolves an id or name in a request to the jobs behind it, and so to the namespaces and queues that it affects.
+
+`request_scope.py` uses these lookups to check a request against a grant. Most of them return profiles. A profile is the
+stored set of settings that similar jobs share, and includes their namespace and queue.
+"""
 
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
@@ -20,15 +24,16 @@ from raftsched.v1 import apply_pb2, bulk_pb2
 
 @dataclass(frozen=True, slots=True)
 class Kind:
-    """A kind of thing that requests name."""
+    """A kind of resource that requests refer to, with the lookups that authorize it. Each takes an id or a name."""
 
-    # The profiles of the thing's jobs; empty if there is no such thing.
+    # Returns the profiles of the resource's jobs, or nothing if the resource does not exist.
     profiles: Callable[[View, Any], Sequence[Profile]]
-    # The answer for an id that the caller may not know of. A name has none: its namespace is in the request.
+    # Builds the error for an id that is missing or hidden from the caller. None for resources that are referred to by
+    # name, since the request states their namespace.
     not_found: Callable[[int], errors.RaftschedError] | None = None
-    # The newest id that was given out, for a kind that callers delete.
+    # Returns the highest id issued so far. Set only for the kinds that callers can delete.
     newest: Callable[[View], int] = lambda _view: 0
-    # The jobs whose followers can start when the thing runs.
+    # Returns the resource's jobs, so that the queues of their downstream jobs can be checked too.
     jobs: Callable[[View, Any], Iterable[int]] = lambda _view, _key: ()
 
 
@@ -38,14 +43,14 @@ def _job_profiles(view: View, jobs: Iterable[int]) -> list[Profile]:
 
 
 def with_downstreams(view: View, jobs: Iterable[int]) -> list[Profile]:
-    """The profiles of these jobs, and of all that wait for them directly or through others."""
+    """Returns the profiles of these jobs and of all their direct and indirect downstream jobs."""
     found: set[int] = set()
     newest, table = set(jobs), view.tables.edges
     while newest:
         found |= newest
         flags = view.get_many(table, [keys.edges_of(keys.pack_id(job)) for job in newest])
         edges = (edge for flag, _ in flags for edge, _ in with_prefix(view, table, flag[: keys.ID_BYTES]))
-        # The mark itself reads like an edge to the job 0.
+        # An upstream's flag row, which says that the job has edges, looks like an edge to job 0.
         newest = {keys.unpack_id(edge[keys.ID_BYTES :]) for edge in edges} - found - {0}
     return _job_profiles(view, found)
 
@@ -56,7 +61,7 @@ def _job_of_execution(view: View, execution: int) -> list[int]:
 
 
 def _execution_profiles(view: View, execution: int) -> list[Profile]:
-    """A replay runs with the job's present settings, and a retry with the execution's own."""
+    """Returns the profiles of an execution and of its job. A retry uses the former, and a replay the latter."""
     row = ExecutionReader(view).get(keys.pack_id(execution))
     if row is None:
         return []
@@ -122,5 +127,6 @@ BACKFILL = Kind(_backfill_profiles, lambda backfill: errors.BackfillNotFound(id=
 BULK_ACTION = Kind(_bulk_action_profiles, lambda action: errors.BulkActionNotFound(id=str(action)))
 JOB_NAME = Kind(_job_name_profiles)
 WORKFLOW_NAME = Kind(lambda view, name: _job_profiles(view, _steps_by_name(view, name)), jobs=_steps_by_name)
-# An apply may leave the workflow as it is, so its followers count only once there is a plan.
+# A workflow that an apply defines. The apply may leave it unchanged, so its downstream jobs are checked only after
+# planning.
 DEFINED_WORKFLOW = Kind(WORKFLOW_NAME.profiles)

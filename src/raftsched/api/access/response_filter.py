@@ -1,4 +1,7 @@
-"""Keeps an answer to the namespace of its caller. The boundary has confined the request already."""
+"""Removes other namespaces' data from the response to a caller whose grant covers only one namespace.
+
+The guard calls this after `request_scope.py` has checked the request.
+"""
 
 from collections.abc import Awaitable, Callable
 from typing import Any
@@ -14,13 +17,13 @@ from raftsched.store.environment import View
 from raftsched.v1 import audit_pb2, bulk_pb2, cluster_pb2, explain_pb2
 from raftsched.v1.access_pb2 import Grant
 
-# The part of a node's status that holds nothing of any namespace.
+# The fields of GetStatusResponse that describe only the nodes, and so reveal nothing about any namespace.
 _NODE_STATUS_FIELDS = {
     *("node", "leader", "has_quorum", "term", "commit_index", "applied_index", "first_log_index", "state_digest"),
     *("replicated_clock", "version", "nodes", "shard_owners", "health", "cluster_id", "time_zone_database"),
     *("level", "highest_level", "level_held_back_by", "waits_for"),
 }
-# `why` advises these commands, which need a role in all namespaces.
+# An explanation may suggest these CLI commands. They need a role in all namespaces, so the suggestion is removed.
 _CLUSTER_WIDE_COMMANDS = ("queue", "limit", "schedule load")
 
 
@@ -31,11 +34,12 @@ async def call_and_filter(
     request: Any,
     context: RpcContext,
 ) -> Any:
-    """Makes the call, and removes from its answer all that belongs to other namespaces."""
+    """Runs the handler, and removes everything that belongs to other namespaces from its response."""
     try:
         response = await behaviour(request, context)
     except UnknownName:
-        # The error would tell the names that other namespaces use from those that nobody uses.
+        # For a list call, return an empty page. The error would let the caller distinguish the names that other
+        # namespaces use from the names that nobody uses.
         if not hasattr(request, "page_token"):
             raise
         return _empty_response(request)
@@ -63,7 +67,7 @@ def _empty_response(request: Any) -> Any:
 
 
 def _drop_other_namespaces(response: Any, namespace: str) -> None:
-    """Goes through every list whose items have a namespace."""
+    """Deletes the items of other namespaces from every repeated field whose items have a namespace."""
     for field, items in response.ListFields():
         if field.message_type is None or hasattr(items, "DESCRIPTOR"):
             continue
@@ -77,7 +81,7 @@ def _drop_other_namespaces(response: Any, namespace: str) -> None:
 
 
 def _redact_shared_records(view: View, response: audit_pb2.ListAuditRecordsResponse, namespace: str) -> None:
-    """A call over several namespaces is shown without its subject and arguments, which may be another team's."""
+    """Strips the subject and arguments from audit records that span several namespaces: they may be another team's."""
     for record in response.records:
         if record.namespace != namespace and is_shared_with(view, record.id, namespace):
             kept = {field: getattr(record, field) for field in ("id", "time", "caller", "action")}
@@ -85,7 +89,10 @@ def _redact_shared_records(view: View, response: audit_pb2.ListAuditRecordsRespo
 
 
 def _hide_other_namespaces(view: View, explanation: explain_pb2.Explanation, namespace: str) -> None:
-    """Namespaces share queues and limits, so the cause of a wait may be another team's job."""
+    """Replaces an explanation by a generic one if it mentions a job or execution of another namespace.
+
+    Namespaces share queues and limits, so another team's job can be the cause of a wait.
+    """
     jobs = (explanation.job_id, *explanation.blocking_job_ids)
     executions = (explanation.execution_id, *explanation.blocking_execution_ids)
     found = [

@@ -1,4 +1,8 @@
-"""AccessService: grants, the access mode, and the caller's own role."""
+"""AccessService: creates, lists and revokes grants, sets the access mode, and reports the caller's own role.
+
+A grant gives a role to a token, a certificate or a person. The access mode says whether roles are ignored, observed or
+enforced. `guard.py` does the enforcing.
+"""
 
 import re
 import secrets
@@ -24,7 +28,7 @@ _LONGEST_LIFE_MS = 36_500 * limits.DAY_MS
 
 
 class AccessService(access_pb2_grpc.AccessServiceServicer):
-    """One per server."""
+    """The gRPC servicer for grants and the access mode."""
 
     def __init__(self, gate: CoreGate, guard: Guard) -> None:
         self._gate = gate
@@ -45,7 +49,8 @@ class AccessService(access_pb2_grpc.AccessServiceServicer):
         await self._submit(command_pb2.Command(put_grant=put), request, put.grant.name, context)
         stored = self._gate.core.machine.access.by_name.get(put.grant.name)
         if stored is None or stored.token_sha256 != put.token_sha256:
-            # The request is a repeat.
+            # This is a retry of a request that was already applied, so the token generated above was not stored. Return
+            # no token.
             stored, token = put, ""
         return access_pb2.CreateGrantResponse(grant=stored.grant, token=token, index=self._gate.response_index)
 
@@ -129,7 +134,10 @@ class AccessService(access_pb2_grpc.AccessServiceServicer):
         name: str,
         context: RpcContext,
     ) -> None:
-        """Every change acts once: a late copy must not bring back a revoked grant, or an earlier mode."""
+        """Submits an access change under a request id, which is generated if the request has none.
+
+        The id prevents a delayed duplicate of the command from restoring a revoked grant or an earlier mode.
+        """
         request.request_id = key_of(request)
         identity = once(request, "access", name)
         assert identity is not None
@@ -139,7 +147,7 @@ class AccessService(access_pb2_grpc.AccessServiceServicer):
 
 
 def _validated_grant(request: access_pb2.CreateGrantRequest, now_ms: int) -> Grant:
-    """The grant with its defaults. Raises InvalidField."""
+    """Validates the requested grant, and returns a copy with defaults filled in. Raises InvalidField."""
     grant = Grant()
     grant.CopyFrom(request.grant)
     grant.kind = grant.kind or access_pb2.GRANT_KIND_TOKEN
@@ -157,7 +165,7 @@ def _validated_grant(request: access_pb2.CreateGrantRequest, now_ms: int) -> Gra
     for queue in set(grant.queues) - {grants.ANY}:
         validate.check_queue(queue, "grant.queues")
     if grants.is_cluster_admin(grant) and grant.queues and grants.ANY not in grant.queues:
-        raise InvalidField("cannot bind an admin of all namespaces, who may create any token", field="grant.queues")
+        raise InvalidField("cannot restrict an admin of all namespaces, who may create any token", field="grant.queues")
     validate.check_text(grant.note, grants.NOTE_MAX_LENGTH, "grant.note")
     if grant.HasField("create_time"):
         raise InvalidField("set by the server only; leave it unset", field="grant.create_time")
@@ -181,7 +189,11 @@ def _check_name(name: str, field: str) -> None:
 
 
 def _keep_within(grant: Grant, own: Grant) -> None:
-    """The admin of a namespace hands out no more than it has. Raises PermissionDenied."""
+    """Keeps a grant that a namespace admin creates within `own`, the admin's own grant.
+
+    Caps the new grant's limits and expiry in place. Raises PermissionDenied for a queue or a kind of grant that the
+    admin may not give.
+    """
     if grant.kind != access_pb2.GRANT_KIND_TOKEN:
         raise PermissionDenied("Only an admin of all namespaces may give a role to a person or a certificate.")
     if grants.ANY in grant.queues and grant.role in (access_pb2.ROLE_VIEWER, access_pb2.ROLE_OPERATOR):

@@ -1,1 +1,5 @@
-"""The alert service, and the delivery of alerts: `delivery_loop.py` decides the order and the retries."""
+"""The alert API, and the delivery of alerts by webhook and e-mail.
+
+The state machine raises alerts and queues their messages. `delivery_loop.py` decides when each message is sent or
+retried, and `sender.py` makes one attempt.
+"""

@@ -1,4 +1,4 @@
-"""Checks the rules and channels that callers send."""
+"""Validates the alert rules and channels that AlertService receives, and redacts channels for display."""
 
 from yarl import URL
 
@@ -13,7 +13,7 @@ from raftsched.v1.alert_pb2 import AlertChannel, AlertRule
 
 
 def checked_rule(given: AlertRule) -> AlertRule:
-    """The rule with its defaults filled in. Raises InvalidField."""
+    """Validates an alert rule, and returns a copy with defaults filled in. Raises InvalidField."""
     if len(given.labels) > limits.LABELS_MAX_COUNT:
         raise InvalidField(f"at most {limits.LABELS_MAX_COUNT} labels are allowed", field="rule.labels")
     for key, value in given.labels.items():
@@ -41,7 +41,7 @@ def checked_rule(given: AlertRule) -> AlertRule:
 
 
 def check_channel(channel: AlertChannel, settings: AlertSettings) -> None:
-    """Raises InvalidField, also for an address that this node's settings do not allow."""
+    """Raises InvalidField for an invalid channel, including one whose address this node's settings do not allow."""
     alerts.check_name(channel.name, "channel.name")
     if bool(channel.url) == bool(channel.email):
         raise InvalidField("needs either a url or an email", field="channel")
@@ -56,7 +56,7 @@ def check_channel(channel: AlertChannel, settings: AlertSettings) -> None:
 
 
 def without_secrets(channel: AlertChannel) -> AlertChannel:
-    """The channel as answers and the audit show it: without its secret, and without the path of its URL."""
+    """Returns a channel as responses and audit records show it: without its secret and without the path of its URL."""
     origin = str(URL(channel.url).origin()) if channel.url else ""
     return AlertChannel(
         name=channel.name,

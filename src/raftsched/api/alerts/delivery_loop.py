@@ -1,7 +1,8 @@
-"""Delivers the replicated outbox while this node leads.
+"""Sends the alert messages in the replicated delivery queue to their channels, while this node is the leader.
 
-Messages are no executions: they need no worker, wait in no queue, and go out while full disks refuse new work. Each
-attempt is recorded afterwards, so a leader that dies in between causes a second copy, with the same message id.
+A channel is a webhook URL or an e-mail address. Messages are not executions: they need no worker or job queue, and are
+sent even while full disks make the cluster refuse new work. Delivery is at least once. Each attempt is recorded through
+Raft after it is made, so if the leader dies in between, the next leader sends a duplicate with the same message id.
 """
 
 import asyncio
@@ -26,14 +27,15 @@ from raftsched.v1.alert_pb2 import AlertChannel, AlertDelivery, ChannelHealth
 
 logger = logging.getLogger(__name__)
 
-# The wait after each failed attempt: a little over a day in all.
+# The backoff after each failed attempt to send a message. The delays add up to a little over a day.
 RETRY_DELAYS_S = (1, 5, 15, 30, 60, 120, 300, 600, 1_800, *[3_600] * 24)
-# The wait of the whole channel after each "not now" that names no time.
+# The backoff of a whole channel after each consecutive "try later" response that has no Retry-After time.
 BUSY_DELAYS_S = (1, 5, 15, 30, 60)
 MESSAGES_PER_BATCH = 50
-# Webhooks and e-mail addresses each have this many, because a mail server may take minutes.
+# The limit on concurrent channels. It applies to webhooks and to e-mail separately, because a mail server may take
+# minutes to respond.
 MAX_CONCURRENT_CHANNELS = 100
-# Each look asks for a commit, so looks keep this distance.
+# The minimum interval between scans of the delivery queue. Each scan forces a commit of the store.
 SCAN_INTERVAL_S = 0.2
 ERROR_BACKOFF_S = 1.0
 _LONGEST_WAIT_S = 60.0
@@ -43,7 +45,11 @@ Busy = tuple[AlertChannel, asyncio.Task[None]]
 
 
 class DeliveryLoop:
-    """Lives on the event loop. Each channel gets one message at a time, and no channel waits for another."""
+    """Delivers alert messages, on the event loop.
+
+    Each channel with due messages gets one task, which sends a batch of them one at a time. A slow channel therefore
+    does not delay other channels.
+    """
 
     def __init__(
         self, core: Core, sender: Sender, *, node_id: int, leads: Callable[[], bool], wall_ms: Callable[[], int]
@@ -57,11 +63,11 @@ class DeliveryLoop:
         self._busy: dict[str, Busy] = {}
 
     def wake(self) -> None:
-        """Call this when the outbox has changed, or this node has begun to lead."""
+        """Triggers a scan. Call this when the delivery queue has changed, or when this node has become the leader."""
         self._woken.set()
 
     async def run(self) -> None:
-        """Runs until it is cancelled."""
+        """Delivers messages until the task is cancelled."""
         async with asyncio.TaskGroup() as tasks:
             while True:
                 self._woken.clear()
@@ -72,18 +78,19 @@ class DeliveryLoop:
                         await self._woken.wait()
 
     async def _start_batches(self, tasks: asyncio.TaskGroup) -> float | None:
-        """Returns the seconds until the next retry."""
+        """Starts a task for each idle channel with due messages. Returns the seconds until the next retry, or None."""
         busy = dict(self._busy)
         try:
-            # The barrier shows every recorded attempt, and stops a leader that has been replaced.
+            # The read barrier makes every recorded attempt visible, and keeps a deposed leader from sending on stale
+            # state.
             await self._core.committed(await self._core.read_barrier())
             batches, outdated, wait_s = await asyncio.to_thread(self._scan_queue, busy, self._wall_ms())
         except RaftschedError as error:
-            logger.debug("the outbox of alerts cannot be read now: %s", error)
+            logger.debug("cannot read the alert delivery queue: %s", error)
             return ERROR_BACKOFF_S
         for task in outdated:
             task.cancel()
-        # Fresh messages go before those of channels that keep failing.
+        # Channels with new messages take precedence over channels that keep failing.
         batches.sort(key=lambda batch: batch[1].deliveries[0].attempt_count)
         in_flight = Counter(bool(channel.email) for channel, _ in self._busy.values())
         for channel, due in batches:
@@ -97,7 +104,11 @@ class DeliveryLoop:
     def _scan_queue(
         self, busy: Mapping[str, Busy], now_ms: int
     ) -> tuple[list[Batch], list[asyncio.Task[None]], float | None]:
-        """The turns to start, those whose channel has been changed or deleted, and the wait for the next retry."""
+        """Reads the delivery queue, on a thread. `busy` has the channels that already have a task.
+
+        Returns the batches to start, the tasks to cancel because their channel was changed or deleted, and the seconds
+        until the next retry.
+        """
         batches, waits_s = [], []
         with self._core.store.read() as view:
             outdated = [task for name, (channel, task) in busy.items() if get_channel(view, name) != channel]
@@ -122,7 +133,7 @@ class DeliveryLoop:
                     break
                 failures = 0
         except Exception:
-            # A fault with one channel must not end the deliveries to the others.
+            # A bug that one channel triggers must not stop the deliveries to the others.
             logger.exception("unexpected error in a delivery to the alert channel %s", channel.name)
             await asyncio.sleep(_LONGEST_WAIT_S)
 
@@ -131,7 +142,10 @@ class DeliveryLoop:
         self.wake()
 
     async def _record(self, channel: AlertChannel, delivery: AlertDelivery, outcome: Outcome, failures: int) -> bool:
-        """Returns whether the attempt is on record. `failures` counts the channel's failures in a row before it."""
+        """Records an attempt through Raft, together with its backoff. Returns False if the command was rejected.
+
+        `failures` is the number of the channel's consecutive failures before this attempt.
+        """
         record = alerting_pb2.RecordDelivery(
             channel=channel.name,
             number=delivery.number,

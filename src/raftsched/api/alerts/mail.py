@@ -1,4 +1,7 @@
-"""Hands one letter to the mail server, with the patience that RFC 5321 asks for, and judges the server's answer."""
+"""Sends one alert e-mail over SMTP, with the timeouts of RFC 5321, and classifies the server's reply.
+
+`sender.py` builds the e-mail and calls `SmtpSession.send`.
+"""
 
 import asyncio
 import smtplib
@@ -15,18 +18,19 @@ from raftsched.node.alerts.settings import SmtpSettings
 from raftsched.raft.peer_connection import split_address
 
 CONNECT_S = 15.0
-# RFC 5321, 4.5.3.2. A client that gives up on the answer to a whole letter causes a second copy.
+# The timeouts of RFC 5321, 4.5.3.2. The wait after the message body is the longest, because giving up there would
+# deliver a duplicate.
 REPLY_S = 300.0
 DATA_REPLY_S = 600.0
-# Bounds a server that never ends a reply.
+# The limit for a whole SMTP session, in case a server never finishes a reply.
 _SESSION_S = 3_600.0
 _QUIT_S = 1.0
-# Servers use this code for a full mailbox or too many recipients, which may pass: RFC 5321, 4.5.3.1.10.
+# Servers use this code for a full mailbox or too many recipients, so it is treated as temporary (RFC 5321, 4.5.3.1.10).
 _STORAGE_EXCEEDED = 552
 
 
 class _Connection(smtplib.SMTP):
-    """Waits much longer for a reply than for the connection itself."""
+    """An SMTP client whose timeout for replies is much longer than its timeout for connecting."""
 
     reply_s: float | None = None
 
@@ -43,7 +47,7 @@ class _Connection(smtplib.SMTP):
             self.reply_s = _QUIT_S
 
     def rset(self) -> tuple[int, bytes]:
-        """The connection is closed after a refusal, so a reset would only delay the outcome."""
+        """Skips RSET. The connection is closed after a refusal anyway, so a reset would only delay the outcome."""
         return 250, b""
 
 
@@ -52,7 +56,9 @@ class _TlsConnection(_Connection, smtplib.SMTP_SSL):
 
 
 class SmtpSession:
-    """One connection, on a thread of its own: a slow server holds up neither other channels nor the node's exit."""
+    """One SMTP connection. It runs on a daemon thread, so a slow server blocks neither other channels nor the node's
+    exit.
+    """
 
     def __init__(self, smtp: SmtpSettings, tls: ssl.SSLContext | None) -> None:
         self._smtp = smtp
@@ -67,14 +73,14 @@ class SmtpSession:
         try:
             return await asyncio.wait_for(asyncio.wrap_future(ended), _SESSION_S)
         except TimeoutError:
-            return Outcome(Verdict.FAILED, "the mail server does not end its answer")
+            return Outcome(Verdict.FAILED, "timed out waiting for the mail server")
         finally:
             self._hang_up()
 
     def _hang_up(self) -> None:
         self._is_abandoned = True
         if self._connection is not None and (sock := self._connection.sock) is not None:
-            # The thread may have closed the socket meanwhile.
+            # The SMTP thread may have closed the socket already.
             with suppress(OSError):
                 socket.socket.shutdown(sock, socket.SHUT_RDWR)
 
@@ -89,10 +95,10 @@ class SmtpSession:
             ended.set_result(Outcome())
 
     def _send_blocking(self, email: EmailMessage) -> None:
-        """Raises OSError, which includes SMTPException."""
+        """Connects, logs in and sends the e-mail, blocking. Raises OSError, of which SMTPException is a subclass."""
         smtp = self._smtp
         host, port = split_address(smtp.server)
-        # Without a name for its greeting, smtplib would look this machine up in the DNS.
+        # Without an explicit host name for EHLO, smtplib would look up this machine's name in DNS.
         greeting = smtp.sender.partition("@")[2]
         if smtp.security == "tls":
             self._connection = _TlsConnection(host, port, greeting, timeout=CONNECT_S, context=self._tls)
@@ -106,13 +112,17 @@ class SmtpSession:
             if smtp.user:
                 connection.login(smtp.user, smtp.current_password())
             connection.send_message(email)
-            # The server has accepted the message, so a failed goodbye must not send it again.
+            # The server has accepted the message, so a failed QUIT must not cause a retry.
             with suppress(OSError):
                 connection.quit()
 
 
 def _outcome_of(error: Exception) -> Outcome:
-    """A permanent answer to the letter's content concerns that letter. Any other would meet every letter."""
+    """Classifies an SMTP failure.
+
+    A permanent (5xx) reply to the message body rejects only that message. Any other error reply would hit every
+    message, so it applies to the whole channel.
+    """
     reply: bytes | str
     if isinstance(error, smtplib.SMTPRecipientsRefused):
         code, reply = next(iter(error.recipients.values()))
@@ -120,9 +130,9 @@ def _outcome_of(error: Exception) -> Outcome:
         code, reply = error.smtp_code, error.smtp_error
     else:
         return Outcome(Verdict.FAILED, str(error) or type(error).__name__)
-    # A server's reply comes as bytes, and smtplib's own complaint as text.
+    # A real reply from the server is bytes. A str is an error that smtplib generated itself.
     if isinstance(reply, str) or not 400 <= code < 600:
-        return Outcome(Verdict.FAILED, "no valid answer from the mail server")
+        return Outcome(Verdict.FAILED, "invalid response from the mail server")
     text = " ".join(["SMTP", str(code), *reply.decode(errors="replace").split()])
     if code >= 500 and isinstance(error, smtplib.SMTPDataError):
         return Outcome(Verdict.MESSAGE_REFUSED, text)

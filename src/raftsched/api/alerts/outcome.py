@@ -1,4 +1,8 @@
-"""The outcome of one attempt to send a message, for the message and for its channel."""
+"""The outcome of one attempt to deliver an alert message.
+
+`sender.py` and `mail.py` produce an Outcome. The delivery loop derives from it whether to retry the message and whether
+to back off or stop the channel.
+"""
 
 from enum import Enum, auto
 from typing import NamedTuple
@@ -8,13 +12,16 @@ from raftsched.v1 import alert_pb2
 
 class Verdict(Enum):
     DELIVERED = auto()
-    # The message is tried again, and the channel's other messages go on.
+    # The message will be retried. The channel's other messages are still sent.
     FAILED = auto()
-    # The message is tried again, and the whole channel waits.
+    # The receiver is overloaded or temporarily unavailable. The message will be retried, and the whole channel backs
+    # off.
     NOT_NOW = auto()
+    # The receiver permanently rejected this message.
     MESSAGE_REFUSED = auto()
+    # The receiver permanently rejected the channel's address, for example with HTTP 410.
     CHANNEL_REFUSED = auto()
-    # The receiver was not asked, so nothing new is known about the channel.
+    # No attempt was made, so nothing new is known about the channel.
     UNSENT = auto()
 
 
@@ -26,11 +33,14 @@ _STATES = {
 
 
 class Outcome(NamedTuple):
-    """The error is listed, so it never holds a password, a URL's path or the body of an answer."""
+    """The result of an attempt.
+
+    `error` is shown to users, so it never contains a password, URL path or response body.
+    """
 
     verdict: Verdict = Verdict.DELIVERED
     error: str = ""
-    # The wait that the receiver asked for.
+    # The wait that the receiver asked for in Retry-After, or 0.
     asked_ms: int = 0
 
     @property

@@ -1,4 +1,7 @@
-"""Makes one attempt to send a message: as a signed webhook (standardwebhooks.com) or as an e-mail."""
+"""Makes one attempt to send an alert message, as a signed webhook (standardwebhooks.com) or as an e-mail.
+
+The delivery loop calls `Sender.send`, and decides from the returned Outcome whether to retry.
+"""
 
 import asyncio
 import base64
@@ -29,12 +32,16 @@ from raftsched.version import VERSION
 TIMEOUT_S = 15.0
 _PROSE_FIELDS = ("message", "next_step")
 _LONGEST_RETRY_AFTER_MS = DAY_MS
-# Standard Webhooks also asks senders to slow down for a gateway's errors.
+# The statuses that make the whole channel back off. Standard Webhooks includes the gateway errors among them.
 _NOT_NOW = (*http_answers.NOT_NOW, HTTPStatus.BAD_GATEWAY, HTTPStatus.SERVICE_UNAVAILABLE, HTTPStatus.GATEWAY_TIMEOUT)
 
 
 class Sender:
-    """Checks each address against this node's settings, which may be stricter than those that admitted the channel."""
+    """Sends alert messages.
+
+    Each address is checked again against this node's settings, which may be stricter than those of the node that
+    accepted the channel.
+    """
 
     def __init__(self, settings: AlertSettings, cluster_id: str) -> None:
         self._settings = settings
@@ -48,24 +55,25 @@ class Sender:
             tls = None if smtp.security == "none" else await asyncio.to_thread(lambda: self._tls)
             return await SmtpSession(smtp, tls).send(self._build_email(smtp, channel.email, delivery))
         except TimeoutError:
-            problem = f"no answer within {TIMEOUT_S:g} seconds"
+            problem = f"no response within {TIMEOUT_S:g} seconds"
         except aiohttp.ClientHttpProxyError as error:
-            problem = f"the proxy answers HTTP {error.status}"
+            problem = f"the proxy returned HTTP {error.status}"
         except aiohttp.ClientConnectorError as error:
             target = " to the proxy" if isinstance(error, aiohttp.ClientProxyConnectionError) else ""
             problem = f"cannot connect{target}: {error.__cause__ or type(error).__name__}"
         except aiohttp.ClientError as error:
-            problem = f"no valid answer: {type(error).__name__}"
+            problem = f"invalid response: {type(error).__name__}"
         except (InvalidField, OSError, UnicodeError) as error:
             problem = str(error) or type(error).__name__
         return Outcome(Verdict.FAILED, problem)
 
     @cached_property
     def _tls(self) -> ssl.SSLContext:
-        """Takes tens of milliseconds the first time, so ask for it on a thread."""
+        """The TLS client context. Building it takes tens of milliseconds, so read this property on a thread."""
         context = ssl.create_default_context()
         if self._settings.authority is not None:
-            # From Python 3.13 on, the default refuses an authority without the extension keyUsage.
+            # From Python 3.13 on, strict verification is the default. It rejects a CA certificate without the keyUsage
+            # extension.
             context.verify_flags &= ~ssl.VERIFY_X509_STRICT
             context.load_verify_locations(self._settings.authority)
         return context
@@ -113,7 +121,7 @@ class Sender:
     def _build_email(self, smtp: SmtpSettings, address: str, delivery: AlertDelivery) -> EmailMessage:
         email = EmailMessage()
         email["From"], email["To"] = smtp.sender, address
-        # "=?" would begin an encoded word, through which a job's name could add lines to the header.
+        # Prevent header injection: "=?" starts a MIME encoded word, through which a job's name could add header lines.
         email["Subject"] = " ".join(self._headline(delivery).split()).replace("=?", "= ?")
         email["Date"] = format_datetime(delivery.create_time.ToDatetime(UTC))
         email["Message-ID"] = f"<{delivery.message_id}@{smtp.sender.partition('@')[2]}>"

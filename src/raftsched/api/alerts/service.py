@@ -1,4 +1,8 @@
-"""AlertService: alerts, their rules, and the channels that deliver them."""
+"""AlertService: lists alerts and their deliveries, and manages alert rules and channels.
+
+A rule says when the state machine raises an alert. A channel is a webhook URL or e-mail address that the alert is sent
+to. `delivery_loop.py` does the sending.
+"""
 
 import secrets
 from collections.abc import Callable, Iterator
@@ -31,7 +35,7 @@ Rows = Iterator[tuple[bytes, bytes]]
 
 
 class AlertService(alert_pb2_grpc.AlertServiceServicer):
-    """One per server."""
+    """The gRPC servicer for alerts. `settings` limits the addresses that channels may use."""
 
     def __init__(self, gate: CoreGate, settings: AlertSettings) -> None:
         self._gate = gate
@@ -121,7 +125,7 @@ class AlertService(alert_pb2_grpc.AlertServiceServicer):
         self, request: alert_pb2.TestAlertChannelRequest, context: RpcContext
     ) -> alert_pb2.TestAlertChannelResponse:
         alerts.check_name(request.name, "name")
-        # A repeated request is answered with the same id.
+        # The message id is derived from the request id, so that a retry returns the same id.
         message_id = alert_rows.message_id(request.name, request.request_id.encode() or secrets.token_bytes())
         test = alerting_pb2.TestAlertChannel(name=request.name, message_id=message_id)
         command = Command(test_alert_channel=test, once=once(request, "alert channel", request.name))
@@ -144,7 +148,7 @@ class AlertService(alert_pb2_grpc.AlertServiceServicer):
         return alert_pb2.ListAlertDeliveriesResponse(deliveries=found, next_page_token=token, index=index)
 
     async def _change(self, command: Command, context: RpcContext) -> int:
-        """Submits a command, and returns the index for its answer."""
+        """Submits a command, and returns the log index for the response."""
         await require_level(levels.LEVEL_2, self._gate, context)
         await self._gate.submit(command, context)
         return self._gate.response_index
@@ -152,7 +156,10 @@ class AlertService(alert_pb2_grpc.AlertServiceServicer):
     async def _page(
         self, request: Any, context: RpcContext, scan: Callable[[View], Rows], decode: Callable[[View, bytes], T | None]
     ) -> tuple[list[T], bytes, int]:
-        """A page's items, the key of the last one if more follow, and the index."""
+        """Reads one page of rows. `decode` returns None for a row to skip.
+
+        Returns the items, the key of the last item (empty on the last page), and the log index of the state.
+        """
         limit = page_size(request.page_size)
 
         def read(view: View) -> tuple[list[T], bytes, int]:
@@ -163,7 +170,10 @@ class AlertService(alert_pb2_grpc.AlertServiceServicer):
     async def _page_by_name(
         self, request: Any, context: RpcContext, prefix: bytes, decode: Callable[[View, bytes], T]
     ) -> tuple[list[T], str, int]:
-        """A page's items, its next token, and the index."""
+        """Reads one page of the rows under `prefix`, in name order.
+
+        Returns the items, next page token and log index.
+        """
         after = decode_text_token(request.page_token, Listing.ALERTS, prefix).encode()
         found, last, index = await self._page(
             request, context, lambda view: alert_rows.scan(view, prefix, after), decode

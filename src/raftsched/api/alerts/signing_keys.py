@@ -1,4 +1,7 @@
-"""Finds the key that signs a channel's webhooks: in the channel, or in a file of this node. Errors never quote it."""
+"""Loads the key that signs a channel's webhooks, from the channel itself or from a file on this node.
+
+The key is loaded when a channel is validated, and again for every delivery. Error messages never quote the key.
+"""
 
 import base64
 import re
@@ -11,13 +14,16 @@ _PREFIX = "whsec_"
 _FORM = f'"{_PREFIX}" and the base64 of 24 to 64 random bytes, such as whsec_$(openssl rand -base64 32)'
 # The key sizes that Standard Webhooks allows.
 _KEY_BYTES = range(24, 65)
-# A caller chooses the name, so it must not lead out of the directory.
+# The API caller chooses the file name, so the pattern must exclude path traversal.
 _FILE_NAME = re.compile(r"\w[\w.-]{0,127}", re.ASCII)
 _FILE_MAX_BYTES = 1_024
 
 
 def signing_key(channel: AlertChannel, settings: AlertSettings) -> bytes:
-    """Reads a secret's file each time, so that the secret can be exchanged. Raises InvalidField."""
+    """Returns the channel's signing key.
+
+    Reads a secret file on every call, so that it can be rotated. Raises InvalidField.
+    """
     if not channel.secret_file:
         if key := _key_in(channel.secret):
             return key
@@ -25,7 +31,7 @@ def signing_key(channel: AlertChannel, settings: AlertSettings) -> bytes:
     if channel.secret:
         raise _wrong_file("and channel.secret exclude each other; give one")
     text = _read(channel.secret_file, settings)
-    # The prefix marks a file as meant for webhooks. Other secrets in the directory must sign nothing.
+    # A file must have the webhook prefix, so that a caller cannot sign with other secrets in the same directory.
     if text.startswith(_PREFIX) and (key := _key_in(text)):
         return key
     raise _wrong_file(f"names a file that must hold {_FORM}")

@@ -1,6 +1,8 @@
-"""Compares a requested job with a stored job, and builds the update that makes them equal.
+"""Compares a requested job with the stored job of the same name, and builds the update that makes them equal.
 
-A stored job shows neither its delays nor its interval's start. Its declaration keeps them as they were requested.
+Times need special care. A stored job has only absolute times, so it does not show that the request said "in 10
+minutes", or when its interval was asked to start. The name's declaration, the record that apply keeps for each name,
+stores the times as they were requested (`AskedTimes`). Applying the same request again therefore does not move the job.
 """
 
 from collections.abc import Iterable
@@ -37,7 +39,10 @@ def recurs(job: job_pb2.Job) -> bool:
 
 
 def asked_times(job: job_pb2.Job) -> command_pb2.AskedTimes:
-    """Raises InvalidField."""
+    """Returns the job's run, start and end times as requested: "+MS" for a delay, and "MS" for an absolute time.
+
+    Raises InvalidField.
+    """
     asked = command_pb2.AskedTimes()
     for part, field in (("run", "delay"), ("start", "start_delay"), ("end", "end_delay")):
         if job.HasField(field):
@@ -54,14 +59,21 @@ def asked_times(job: job_pb2.Job) -> command_pb2.AskedTimes:
 def asks_for_another_run(
     job: job_pb2.Job, stored: JobRecord | None, before: command_pb2.AskedTimes | None, now_ms: int
 ) -> bool:
-    """Whether a one-off that has fired is to run again. `stored` is None once retention has removed it."""
+    """Whether the request asks for a one-off job that has already fired to run again.
+
+    It does if the job is now recurring, or names a future time that differs from the last request's. `before` has the
+    last request's times. `stored` is None if retention has removed the fired job.
+    """
     run_ms = job.run_at.ToMilliseconds()
     is_known = before == asked_times(job) or (stored is not None and stored.row.scheduled_for_ms == run_ms)
     return recurs(job) or (run_ms > now_ms and not is_known)
 
 
 def missed_ticks(stored: Iterable[JobRecord], now_ms: int) -> list[apply_pb2.FieldDifference]:
-    """The notice of the ticks that paused jobs would catch up with, and that another schedule drops."""
+    """Returns a warning for the plan if a schedule change would drop ticks that paused jobs have missed.
+
+    Without the change, those jobs would catch up on the ticks when they are resumed. Returns [] if no such tick exists.
+    """
     missed_ms = [
         job.row.scheduled_for_ms
         for job in stored
@@ -73,9 +85,11 @@ def missed_ticks(stored: Iterable[JobRecord], now_ms: int) -> list[apply_pb2.Fie
 
 
 class Comparison:
-    """`before` holds the times of the last request, None if there was none. Raises InvalidField.
+    """The comparison of one requested job with its stored job. The constructor raises InvalidField for a bad request.
 
-    `job` is the requested job with fixed times: those that were requested before keep their stored values.
+    `before` has the times of the previous request for this name, or is None if there was no such request. The attribute
+    `job` is the requested job with its delays resolved to absolute times. A delay that is the same as in the previous
+    request resolves to the stored time, so that it does not move.
     """
 
     def __init__(self, stored: JobRecord, job: job_pb2.Job, before: command_pb2.AskedTimes | None, now_ms: int) -> None:
@@ -97,7 +111,7 @@ class Comparison:
                 ):
                     series.start.FromMilliseconds(stored.row.scheduled_for_ms)
         self._schedule = self._wanted_schedule()
-        # Whether the one-off's time or the interval's phase changes.
+        # Whether the one-off's run time or the interval's phase (the offset of its ticks) changes.
         self._moves = False
         if self.job.HasField("run_at"):
             self._moves = self._moves_run(is_delay=job.HasField("delay"), is_as_before=asked.run == before.run)
@@ -107,7 +121,7 @@ class Comparison:
 
     @cached_property
     def differences(self) -> list[apply_pb2.FieldDifference]:
-        """The differences in everything but the name and the dependencies."""
+        """The fields that differ, apart from the name and the dependencies."""
         stored, job = self._stored, self.job
         depends = job.WhichOneof("schedule") in (None, "dependencies")
         rule = stored.profile.dependency_rule or job_pb2.DEPENDENCY_RULE_ALL_SUCCESS if depends else 0
@@ -125,20 +139,25 @@ class Comparison:
         if job.HasField("run_at"):
             new.run_at.CopyFrom(job.run_at)
         elif depends and stored.schedule is not None:
-            # Without its upstreams, the dependent job reads like a one-off at the next tick.
+            # The message was built without upstreams, so it shows a recurring dependent job as a one-off at its next
+            # tick. Undo that.
             new.ClearField("run_at")
             new.overlap = cast("job_pb2.OverlapPolicy", profile.overlap)
         elif self._moves:
             old.interval.start.FromMilliseconds(stored.row.scheduled_for_ms)
             new.interval.start.CopyFrom(job.interval.start)
         found = differences.of_messages(old, new)
-        # A byte that is not UTF-8 reads like its own escape.
+        # The payloads can differ although their texts are equal: an invalid UTF-8 byte is displayed as its escape
+        # sequence.
         if not found and job.payload != stored.payload:
             return [differences.difference("payload", stored.payload.hex(), job.payload.hex())]
         return found
 
     def ends_schedule(self, ctx: PlanContext) -> bool:
-        """Whether the job is to have another schedule, which has ended already. No update can give it that."""
+        """Whether the job gets a new schedule that has already ended.
+
+        An update cannot do that, so the job is replaced.
+        """
         if not (self.changes_schedule and self._schedule and self._schedule.end_ms and ctx.allows_ended_schedules):
             return False
         builder = CommandBuilder(self._now_ms, ctx.find_calendar, may_have_ended=True)
@@ -146,7 +165,10 @@ class Comparison:
         return builder.finish("", "").create_jobs.schedules[0].has_ended
 
     def update(self, ctx: PlanContext) -> command_pb2.UpdateJob:
-        """Raises InvalidField, with fields relative to the job, and JobStateForbids."""
+        """Returns the command that updates the stored job to match the request.
+
+        Raises JobStateForbids, and InvalidField with field paths relative to the job.
+        """
         request = job_pb2.UpdateJobRequest(job=self.job)
         request.update_mask.paths.extend(_MASK)
         if self.changes_schedule:
@@ -158,11 +180,12 @@ class Comparison:
             error.field = error.field.removeprefix("job.")
             raise
         if update and update.changes_payload and self._stored.profile.overlap == job_pb2.OVERLAP_POLICY_ALLOW:
-            # The state machine's refusal would come when other resources have changed already.
+            # The state machine checks this too, but by then other resources of the request would already have changed.
             check_payloads_kept(stored.id, self._count_payload_users(ctx))
         return update or command_pb2.UpdateJob(job=stored.id, etag=stored.etag)
 
     def _count_payload_users(self, ctx: PlanContext) -> int:
+        """Counts the job's unfinished executions that use the job's payload rather than a payload of their own."""
         links = islice(chain(ctx.view, self._stored.id, self._stored.row.last_execution), limits.HISTORY_SEARCH_MAX)
         return sum(
             row[rows.EXECUTION_STATUS] not in TERMINAL and not row[rows.EXECUTION_CAUSE] & rows.OWN_PAYLOAD
@@ -186,11 +209,15 @@ class Comparison:
         )
 
     def _moves_run(self, *, is_delay: bool, is_as_before: bool) -> bool:
+        """Whether the one-off's run time changes. If not, sets the requested time to the stored time.
+
+        `is_as_before` says that the previous request asked for the same time or delay.
+        """
         stored, now_ms = self._stored, self._now_ms
         if stored.schedule is not None or stored.wait is not None:
             return True
         run_ms, stored_ms = self.job.run_at.ToMilliseconds(), stored.row.scheduled_for_ms
-        # A time in the past means "now", which is as relative as a delay.
+        # A time in the past means "now", so it is relative to the request, like a delay.
         is_relative = is_delay or run_ms <= now_ms
         if run_ms == stored_ms or (is_relative and is_as_before) or max(run_ms, stored_ms) <= now_ms:
             self.job.run_at.FromMilliseconds(stored_ms)
@@ -198,10 +225,15 @@ class Comparison:
         return True
 
     def _moves_interval(self, *, is_as_before: bool) -> bool:
-        """For an interval that keeps its length. Sets a missing start, so that other changes keep the phase."""
+        """Whether the ticks of an interval move, given that its length is unchanged.
+
+        If the request has no start, sets one, so that an update of other fields keeps the phase. `is_as_before` says
+        that the previous request asked for the same start.
+        """
         interval, row = self.job.interval, self._stored.row
         every_ms, tick_ms = interval.every.ToMilliseconds(), row.scheduled_for_ms
-        # Early jitter may have fired a tick that is still to come.
+        # The first tick is more than one interval away, so the previous request asked for a later start. Allow for
+        # jitter: a negative offset may already have fired a tick that is still in the future.
         begins_later = not is_as_before and tick_ms > self._now_ms + every_ms + self._stored.profile.jitter_ms
         if not interval.HasField("start"):
             interval.start.FromMilliseconds(self._now_ms + every_ms if begins_later else tick_ms)

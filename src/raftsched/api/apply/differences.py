@@ -1,4 +1,8 @@
-"""The differences between two versions of a resource, in words for people."""
+"""Describes the differences between two versions of a resource, as (field, before, after) texts.
+
+The planners put these into the results of an apply, where users read them. Long values are truncated around the first
+character that differs.
+"""
 
 import json
 import operator
@@ -16,24 +20,24 @@ from raftsched.model.durations import format_duration
 from raftsched.v1.apply_pb2 import FieldDifference
 
 _VALUE_MAX_LENGTH = 120
-# A cut value keeps so many characters before the first one that differs.
+# A truncated value keeps this many characters before the first character that differs.
 _CONTEXT_LENGTH = 20
 
 
 def between(before: Mapping[str, str], after: Mapping[str, str], prefix: str = "") -> list[FieldDifference]:
-    """Compares two sets of texts by path."""
+    """Compares two mappings from field path to text. `prefix` is put before each reported path."""
     paths = [path for path in {**before, **after} if before.get(path) != after.get(path)]
     return [difference(prefix + path, before.get(path, ""), after.get(path, "")) for path in paths]
 
 
 def of_messages(before: Message, after: Message) -> list[FieldDifference]:
-    """Compares two messages. Only the fields that differ are put into words."""
+    """Compares two protobuf messages. Only the fields that differ are formatted."""
     same = {field.name for field, value in before.ListFields() if getattr(after, field.name) == value}
     return between(dict(texts(before, without=same)), dict(texts(after, without=same)))
 
 
 def of_sets(field: str, before: Iterable[str], after: Iterable[str]) -> list[FieldDifference]:
-    """Names the members that leave and that join, and counts the others."""
+    """Compares two sets. `before` lists the removed members and `after` the added ones; the rest are only counted."""
     old, new = set(before), set(after)
     kept = [f"({len(old & new):,} unchanged)"] if old & new else []
     removed, added = (", ".join(sorted(members) + kept) for members in (old - new, new - old))
@@ -50,7 +54,7 @@ def difference(field: str, before: str, after: str) -> FieldDifference:
 
 
 def texts(message: Message, prefix: str = "", without: Container[str] = ()) -> Iterator[tuple[str, str]]:
-    """The path and text of each field that is set."""
+    """Yields the path and text of each field that is set, except for the top-level fields in `without`."""
     for field, value in message.ListFields():
         if field.name in without:
             continue

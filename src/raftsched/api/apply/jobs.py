@@ -1,4 +1,9 @@
-"""Plans a job: leave it alone, update it, or give its name to a new job."""
+"""Plans one job of an apply: create it, leave it unchanged, update it in place, or replace it by a successor.
+
+A job is replaced when an update cannot express the change: its dependencies change, its new schedule has already ended,
+or it has downstream jobs and switches between one-off and recurring. A one-off that has fired is replaced only if the
+request asks for another run.
+"""
 
 from collections.abc import Mapping, Sequence
 
@@ -19,7 +24,7 @@ from raftsched.v1 import apply_pb2, job_pb2
 
 
 def plan_job(job: job_pb2.Job, ctx: PlanContext) -> Plan:
-    """Raises errors whose fields are relative to the job, which has a namespace and a name."""
+    """Returns the plan for a job, whose namespace and name must be set. Errors have field paths relative to the job."""
     plan, asked = Plan(ctx, apply_pb2.RESOURCE_KIND_JOB, job.namespace, job.name), asked_times(job)
     stored = find_job_by_name(ctx.view, job.namespace, job.name)
     if stored is not None and stored.workflow:
@@ -40,7 +45,8 @@ def plan_job(job: job_pb2.Job, ctx: PlanContext) -> Plan:
         command = _create_command(job, ctx)
         if not upstreams.recurs and not asks_for_another_run(job, stored, plan.times_before(0), ctx.now_ms):
             plan.result.outcome, plan.result.id = apply_pb2.ENSURE_OUTCOME_ALREADY_RAN, plan.declared.id
-            # Without a declaration the run would be forgotten with the job.
+            # Store a declaration if there is none. It remembers that the job has run, even after retention removes the
+            # job.
             plan.writes = not plan.declared.version
             return plan.finish(ctx)
         plan.create(command, apply_pb2.ENSURE_OUTCOME_REPLACED)
@@ -68,7 +74,9 @@ def _is_retired(stored: JobRecord, ctx: PlanContext) -> bool:
 
 
 def reserves_name(stored: JobRecord, ctx: PlanContext) -> bool:
-    """Whether the job keeps others from taking its name, even after the earlier stages of the request."""
+    """Whether the job will still reserve its name after the earlier stages of this request, so no other job can take
+    it.
+    """
     if stored.id in ctx.pruned or stored.id in ctx.replaced or _is_retired(stored, ctx):
         return False
     is_over = stored.row.state in (rows.JOB_CANCELLED, rows.JOB_COMPLETED, rows.JOB_FIRED)
@@ -94,7 +102,8 @@ def _compare(plan: Plan, stored: JobRecord, upstreams: Upstreams, ctx: PlanConte
     plan.result.differences.extend(one for one in compared.differences if one.field not in old)
     plan.result.differences.extend(differences.between(old, new))
     plan.result.differences.extend(missed_ticks([stored], ctx.now_ms) if compared.changes_schedule else ())
-    # An interrupted apply may have left the job held. Any Ensure that keeps the job releases it.
+    # An interrupted apply may have left the job suppressed, so that its upstreams cannot start it. Any Ensure command
+    # that keeps the job lifts the suppression.
     plan.writes |= retirement_flags.flag_of(ctx.view, keys.pack_id(stored.id)) == retirement_flags.SUPPRESSED
     if old != new or _changes_kind(stored, job, ctx) or compared.ends_schedule(ctx):
         plan.create(_create_command(compared.job, ctx), apply_pb2.ENSURE_OUTCOME_REPLACED)
@@ -107,13 +116,18 @@ def _compare(plan: Plan, stored: JobRecord, upstreams: Upstreams, ctx: PlanConte
 
 
 def _lost_backfill(stored: JobRecord, ctx: PlanContext) -> list[apply_pb2.FieldDifference]:
-    """The notice of the backfill that ends when its job becomes a one-off."""
+    """Returns a warning for the plan if the job has a running backfill, which is cancelled when it becomes
+    a one-off.
+    """
     backfill = running_backfill(ctx.view, stored.id)
     return [differences.difference("backfill", str(backfill.id), "cancelled")] if backfill else []
 
 
 def _changes_kind(stored: JobRecord, job: job_pb2.Job, ctx: PlanContext) -> bool:
-    """Whether a job with followers changes between one-off and recurring. Raises JobStateForbids for foreign ones."""
+    """Whether a job that has downstream jobs switches between one-off and recurring.
+
+    Raises JobStateForbids if one of those downstream jobs is still live and is not listed in this request.
+    """
     if recurs(job) == (stored.schedule is not None):
         return False
     job_key = keys.pack_id(stored.id)

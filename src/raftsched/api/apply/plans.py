@@ -1,4 +1,8 @@
-"""The plan for one resource, and the state that all plans of a request are made from."""
+"""The plan for one resource of an apply (`Plan`), and the inputs that all plans of a request share (`PlanContext`).
+
+A plan has the result that the caller sees, and the Ensure command that brings that result about. The command also
+stores the resource's *declaration*: the record that maps its name to its jobs, and names the application that owns it.
+"""
 
 from collections import Counter
 from collections.abc import Iterator
@@ -20,41 +24,47 @@ from raftsched.store.jobs.declarations import get_declaration, guard
 from raftsched.v1 import apply_pb2
 
 _DIFFERENCES_MAX = 100
-# Plans count among so many of the newest dead letters of a namespace.
+# A plan's count of lost dead letters considers only this many of the namespace's newest dead letters.
 _DEAD_LETTERS_MAX = 10_000
 
 
 @dataclass(frozen=True, slots=True)
 class Upstream:
-    """The job that a name will mean. `id` is 0 if the request has yet to create it."""
+    """The job that a name will refer to after this request. `id` is 0 if the request has yet to create the job."""
 
     id: int
     recurs: bool = False
-    # For a one-off that retention has removed: its Declaration.ended.
+    # Set only for a one-off that retention has removed: the job's final state, from `Declaration.ended`.
     ended: int | None = None
 
 
 @dataclass(slots=True)
 class PlanContext:
-    """One view, the clock, and the terms of the request. `owner` is "namespace/application", or empty."""
+    """The inputs for planning one request: a read transaction, the time, the request's options, and the plans so far.
+
+    `owner` is "namespace/application", or empty if the request names no application. `take_over` allows the request to
+    claim another application's resources. `request_id` is empty in a dry run.
+    """
 
     view: View
     now_ms: int
     owner: str = ""
     take_over: bool = False
     request_id: str = ""
-    # The rows that calendars will have after the request, by name. None stands for a pruned calendar.
+    # The stored row that each changed calendar will have after the request, by name. None means that the calendar is
+    # pruned.
     calendars: dict[str, bytes | None] = field(default_factory=dict)
-    # First ticks by serialized schedule, so that the jobs of a request compute them once.
+    # A cache of the first ticks of each schedule, by serialized schedule, so that jobs with the same schedule share the
+    # work.
     schedules: dict[bytes, command_pb2.NewSchedule] = field(default_factory=dict)
-    # The names of the request's single jobs.
+    # The names of the request's standalone jobs, as opposed to workflow steps.
     listed: set[str] = field(default_factory=set)
-    # The names that the plans so far give to new jobs, or to removed one-offs.
+    # The names that the plans so far resolve to a new job, or to a one-off that retention has removed.
     planned: dict[str, Upstream] = field(default_factory=dict)
-    # The jobs that the request prunes, and those that the plans so far replace.
+    # The ids of the jobs that the request prunes, and (below) of those that the plans so far replace.
     pruned: set[int] = field(default_factory=set)
     replaced: set[int] = field(default_factory=set)
-    # By namespace and job, once a plan has asked.
+    # A cache of dead letter counts, by namespace and then by job id.
     _dead_letters: dict[str, Counter[int]] = field(default_factory=dict)
 
     @property
@@ -63,7 +73,10 @@ class PlanContext:
 
     @property
     def allows_ended_schedules(self) -> bool:
-        """Whether a schedule without a tick before its end makes a complete job, instead of an error."""
+        """Whether a schedule with no tick left before its end creates a COMPLETED job.
+
+        Below level 3, it is an error.
+        """
         return self.level >= levels.LEVEL_3
 
     @classmethod
@@ -77,7 +90,10 @@ class PlanContext:
         return self.view.get(self.view.tables.calendars, keys.calendar(namespace, name))
 
     def dead_letters_lost(self, namespace: str, jobs: range) -> int:
-        """The dead letters that nobody can replay after the end of these jobs. A fired one-off is not cancelled."""
+        """Counts the dead letters that can no longer be replayed once these jobs are retired.
+
+        Retirement does not cancel a one-off that has fired, so that job's dead letter is not counted.
+        """
         if jobs and namespace not in self._dead_letters:
             self._dead_letters[namespace] = dead_letters_by_job(self.view, namespace, _DEAD_LETTERS_MAX)
         counts = {keys.pack_id(job): count for job in jobs if (count := self._dead_letters[namespace][job])}
@@ -85,7 +101,10 @@ class PlanContext:
         return sum(counts[key] for key, row in found if row[rows.JOB_STATE] not in (rows.JOB_FIRED, rows.JOB_CANCELLED))
 
     def affected_downstreams(self, namespace: str, jobs: range, *, prunes: bool) -> list[int]:
-        """The jobs outside the request that wait for one of these jobs, and will count it as skipped."""
+        """Returns the downstream jobs outside this request that lose an upstream when `jobs` are retired.
+
+        Each of those downstream jobs will treat the lost upstream as skipped.
+        """
         cursor, downstreams = self.view.cursor(self.view.tables.edges), set()
         for key in cursor.iternext(values=False) if jobs and cursor.set_range(keys.pack_id(jobs.start)) else ():
             upstream, downstream = id_columns.unpack_ids(key)
@@ -104,7 +123,10 @@ class PlanContext:
         return not is_listed and not retirement_flags.is_retired(self.view, keys.pack_id(downstream))
 
     def _loses_run(self, upstream: int, *, prunes: bool) -> bool:
-        """A fired one-off keeps its run, unless a prune finds that no worker has begun it."""
+        """Whether retiring the upstream deprives its downstream jobs of a run.
+
+        A one-off that has fired still runs, unless it is pruned before any worker has started it.
+        """
         job = get_job(self.view, upstream)
         if job is None or job.row.state != rows.JOB_FIRED:
             return job is not None and job.row.state != rows.JOB_CANCELLED
@@ -112,7 +134,11 @@ class PlanContext:
 
 
 class Plan:
-    """The answer about one resource and, if `writes` is set, the change that makes the answer true."""
+    """The plan for one resource.
+
+    `result` is what the caller is shown. `command` brings that result about, and is submitted only if `writes` is set.
+    `change` is the Ensure operation inside the command, and `declared` is the declaration inside `change`.
+    """
 
     def __init__(self, ctx: PlanContext, kind: apply_pb2.ResourceKind, namespace: str, name: str) -> None:
         self.result = apply_pb2.Ensured(kind=kind, name=name, outcome=apply_pb2.ENSURE_OUTCOME_UNCHANGED)
@@ -122,11 +148,15 @@ class Plan:
         self.change = self.command.ensure
         self.declared = self.change.declaration
         self.writes = False
-        # The change needs the ids of jobs that earlier stages create, so it must be planned again.
+        # Whether the change needs the ids of jobs that earlier stages create. If so, it is planned again after those
+        # stages.
         self.is_draft = False
 
     def adopt(self, first: int, count: int) -> None:
-        """Turns to the jobs that have the name now. A declaration about other jobs says nothing about them."""
+        """Points the declaration at the `count` jobs from id `first`, which have the name now.
+
+        If the declaration referred to other jobs, the rest of its content is cleared.
+        """
         if first != self.declared.id:
             old = self.declared
             old.CopyFrom(
@@ -135,24 +165,33 @@ class Plan:
         self.result.id = first
 
     def times_before(self, position: int) -> command_pb2.AskedTimes | None:
-        """The times that the last request named for a job."""
+        """Returns the times that the previous request gave for the job at `position` (0 for a standalone
+        job), or None.
+        """
         return self.declared.times[position] if position < len(self.declared.times) else None
 
     def keep_times(self, times: list[command_pb2.AskedTimes]) -> None:
-        """Stores the requested times, unless the jobs themselves show them."""
+        """Stores the requested times in the declaration.
+
+        This forces a write only if they changed and some time is set.
+        """
         if times != list(self.declared.times):
             self.writes |= any(one.ByteSize() for one in (*times, *self.declared.times))
             del self.declared.times[:]
             self.declared.times.extend(times)
 
     def create(self, command: command_pb2.Command, outcome: apply_pb2.EnsureOutcome) -> None:
-        """Gives the name to new jobs."""
+        """Makes the plan create the jobs of `command` under this resource's name."""
         self.change.create.CopyFrom(command.create_jobs)
         self.change.create.key = ""
         self.result.outcome, self.result.id = outcome, 0
 
     def finish(self, ctx: PlanContext) -> "Plan":
-        """Settles the owner, and ties the change to the present state. Raises OwnedByOther."""
+        """Completes the plan: sets the owner, adds warnings, and adds a guard and an audit record to the command.
+
+        The guard makes the state machine reject the command if the resource has changed since it was planned. Raises
+        OwnedByOther.
+        """
         declared, result = self.declared, self.result
         if ctx.owner and ctx.owner != declared.owner:
             namespace, _, application = declared.owner.partition("/")
@@ -177,24 +216,24 @@ class Plan:
 
     @property
     def unscheduled_jobs(self) -> list[int]:
-        """The jobs that leave their schedules with this change."""
+        """The ids of the jobs that stop using their current schedule: those that are retired or get a new schedule."""
         return [*self.retiring_jobs, *(one.job for one in self.change.updates if one.changes_schedule)]
 
     @property
     def retiring_jobs(self) -> range:
-        """The jobs that this change replaces or prunes."""
+        """The ids of the jobs that this change replaces or prunes."""
         ends = self.change.prunes or self.change.HasField("create")
         return range(self.declared.id, self.declared.id + (self.declared.count if ends else 0))
 
     def drop(self) -> None:
-        """Leaves the resource alone after all."""
+        """Discards the planned change, and reports the resource as unchanged."""
         self.result.outcome, self.result.id, self.writes = apply_pb2.ENSURE_OUTCOME_UNCHANGED, self.declared.id, False
         self.result.ClearField("differences")
 
 
 @contextmanager
 def within(path: str, *, instead_of: str = "") -> Iterator[None]:
-    """Puts a path before the field of an error."""
+    """Prefixes `path` to the field of an error that is raised in the block, after removing the prefix `instead_of`."""
     try:
         yield
     except RaftschedError as error:

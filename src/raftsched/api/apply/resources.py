@@ -1,4 +1,8 @@
-"""Splits a request into its resources, and plans calendars, limits and prunes."""
+"""Splits an apply request into its resources, and plans each of them.
+
+`rollout.py` calls `plan_all`. Calendars, limits and prunes are planned here, jobs in `jobs.py`, and workflows in
+`workflows.py`. A prune removes a resource that the request's application owns but no longer lists.
+"""
 
 from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass
@@ -30,7 +34,7 @@ from raftsched.store.queues.limit_rows import LimitRow, burst_of
 from raftsched.v1 import apply_pb2, calendar_pb2, job_pb2, limit_pb2
 
 RESOURCES_MAX = 100_000
-# The rest of a command is for the request's id and the caller.
+# The size limit of a planned change. The margin leaves space in the command for the request id and the caller.
 _CHANGE_MAX_BYTES = COMMAND_MAX_BYTES - 4_096
 
 # A kind of resource, a namespace, and a name in it.
@@ -39,14 +43,14 @@ Name = tuple[apply_pb2.ResourceKind, str, str]
 
 @dataclass(frozen=True, slots=True)
 class Resource:
-    """One resource of a request. It is planned again whenever another caller has changed it first."""
+    """One resource of a request, with the function that plans it. It is planned again after each write conflict."""
 
-    # The resource's field in the request, such as "jobs[3]". A pruned resource has none.
+    # The resource's field path in the request, such as "jobs[3]". Empty for a resource that is to be pruned.
     path: str
     name: Name
     planner: Callable[[Any, PlanContext], Plan]
     wanted: Message
-    # See stages.py.
+    # Resources are changed in ascending order of stage; see stages.py.
     stage: int
     uses_calendars: bool = False
 
@@ -61,7 +65,8 @@ class Resource:
                 if plan.command.ByteSize() > _CHANGE_MAX_BYTES:
                     raise InvalidField(f"makes a log entry of more than {_CHANGE_MAX_BYTES:,} bytes")
         except RaftschedError:
-            # The upstreams, calendars and names that the first call had may be gone.
+            # A retry of an applied request must not fail, although the upstreams, calendars or names that it needed may
+            # be gone by now.
             if not (ctx.request_id and was_applied(ctx.view, self._once(ctx))):
                 raise
             return self._skip_as_retry(Plan(ctx, *self.name), ctx)
@@ -79,7 +84,10 @@ class Resource:
         return command_pb2.Once(about=f"ensure/{self.key.hex()}", key=ctx.request_id, fingerprint=fingerprint)
 
     def _skip_as_retry(self, plan: Plan, ctx: PlanContext) -> Plan:
-        """The answer to a copy of an earlier call. The names of jobs and steps stay with their present holders."""
+        """Turns the plan into a no-op, because an earlier call with the same request id has already applied it.
+
+        The names of the resource's jobs then continue to refer to their current jobs in later plans.
+        """
         plan.drop()
         nodes = self.wanted.nodes if isinstance(self.wanted, apply_pb2.WorkflowDefinition) else ()
         for job in [self.wanted] if isinstance(self.wanted, job_pb2.Job) else [node.job for node in nodes]:
@@ -88,7 +96,7 @@ class Resource:
 
 
 def plan_all(request: apply_pb2.ApplyRequest, ctx: PlanContext) -> list[tuple[Resource, Plan]]:
-    """Checks and plans a whole request, in the order of its results."""
+    """Validates and plans a whole request. Returns the resources with their plans, in the order of the response."""
     if len(request.jobs) + len(request.workflows) + len(request.calendars) + len(request.limits) > RESOURCES_MAX:
         raise InvalidField(
             f"a request holds at most {RESOURCES_MAX:,} resources", field="jobs", limit=str(RESOURCES_MAX)
@@ -113,7 +121,10 @@ def plan_all(request: apply_pb2.ApplyRequest, ctx: PlanContext) -> list[tuple[Re
 
 
 def _predict_calendars_in_use(plans: Collection[Plan], namespace: str, ctx: PlanContext) -> None:
-    """A real run learns from the state machine's refusal that a calendar must stay."""
+    """Reports as IN_USE each calendar that a dry run would prune although jobs still use it.
+
+    A real run needs no such prediction: the state machine rejects the deletion.
+    """
     if deleting := [plan for plan in plans if plan.change.HasField("delete_calendar")]:
         users = count_users(ctx.view, namespace, without=(job for plan in plans for job in plan.unscheduled_jobs))
         for plan in deleting:
@@ -133,7 +144,7 @@ def _prunes(
 
 
 def _resources(request: apply_pb2.ApplyRequest, ctx: PlanContext) -> Iterator[Resource]:
-    """Also fills in the namespaces."""
+    """Validates and yields the resources that the request lists. Also fills in their namespaces, in place."""
     namespace = request.namespace
     for number, given in enumerate(request.calendars):
         with within(path := f"calendars[{number}]", instead_of="calendar"):
@@ -199,12 +210,12 @@ def _resolve_namespace(
 
 def _check_name(name: str) -> None:
     if not name:
-        raise InvalidField("empty; the name tells which resource to create or update", field="name")
+        raise InvalidField("empty; the name identifies the resource to create or update", field="name")
     validate.check_text(name, limits.NAME_MAX_LENGTH, "name")
 
 
 def _check_jobs_together(request: apply_pb2.ApplyRequest, ctx: PlanContext) -> None:
-    """Raises InvalidField for a job or step that repeats a job's name, or uses a calendar that is to be pruned."""
+    """Raises InvalidField if two jobs or steps have the same name, or if one uses a calendar that is to be pruned."""
     jobs = {f"jobs[{number}]": job for number, job in enumerate(request.jobs)}
     for number, workflow in enumerate(request.workflows):
         jobs.update({f"workflows[{number}].nodes[{at}].job": node.job for at, node in enumerate(workflow.nodes)})
@@ -261,7 +272,7 @@ def _limit_texts(limit: LimitRow | command_pb2.PutLimit) -> dict[str, str]:
 def _plan_prune(listed: command_pb2.Declaration, ctx: PlanContext) -> Plan:
     plan = Plan(ctx, cast("apply_pb2.ResourceKind", listed.kind), listed.namespace, listed.name)
     if plan.declared.owner != ctx.owner:
-        # Another caller has pruned the resource or taken it over meanwhile.
+        # Another caller has pruned the resource or taken it over since this request was first planned.
         return plan
     plan.result.outcome, plan.result.id, plan.change.prunes = apply_pb2.ENSURE_OUTCOME_PRUNED, plan.declared.id, True
     if listed.kind == apply_pb2.RESOURCE_KIND_LIMIT:

@@ -1,4 +1,7 @@
-"""ApplyService: creates or updates resources by name. Each Ensure call is an Apply of one resource."""
+"""ApplyService: creates or updates jobs, workflows, calendars and limits by name.
+
+Each Ensure call is converted to an Apply of a single resource. `rollout.py` plans and executes the request.
+"""
 
 import asyncio
 from collections.abc import Callable
@@ -17,12 +20,12 @@ from raftsched.model.errors import InvalidField, RaftschedError
 from raftsched.state.queries.jobs import get_job
 from raftsched.v1 import apply_pb2, apply_pb2_grpc, job_pb2
 
-# Requests that are planned at the same time. With two, one large request holds up no small ones.
+# The number of requests that may be planned concurrently. With two, one large request does not block small ones.
 _PLANNERS = 2
 
 
 class ApplyService(apply_pb2_grpc.ApplyServiceServicer):
-    """One per server. `wall_ms` is the clock for a request's "now"."""
+    """The gRPC servicer for Apply and the Ensure calls. `wall_ms` is the clock that defines "now" in requests."""
 
     def __init__(self, gate: CoreGate, wall_ms: Callable[[], int]) -> None:
         self._gate = gate

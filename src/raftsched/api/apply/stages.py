@@ -1,4 +1,9 @@
-"""The order in which the resources of a request change. A stage begins when the one before is complete."""
+"""Orders the changes of an apply request, by giving each resource a stage number.
+
+The rollout completes one stage before it starts the next. The order is: calendars, limits, prunes that free a name,
+independent jobs, workflows, dependent jobs, and the remaining prunes. The constants are far apart because several of
+these groups need more than one stage.
+"""
 
 from collections.abc import Iterator, Sequence, Set
 
@@ -12,18 +17,24 @@ from raftsched.store.jobs import declared_keys, predecessors
 from raftsched.store.jobs.declarations import get_declaration, retiring_ids, workflow_size
 from raftsched.v1 import apply_pb2, job_pb2
 
-# Jobs need their calendars.
+# Calendars come first, because jobs refer to them.
 CALENDARS, LIMITS = range(2)
-# FREEING holds the prunes that free a name for the stages after it. The prunes of their heirs take the stages before.
+# FREEING is the stage of prunes that free a name for a later stage. If the successors of those resources are pruned
+# too, they take the stages just below FREEING. Workflows take as many stages from WORKFLOWS up as they need.
 FREEING, JOBS, WORKFLOWS = range(1 << 20, (1 << 20) + 3)
-# Workflows and followers each take as many stages as they need.
+# The first stage of dependent jobs. Each comes at least one stage after its upstreams.
 DEPENDENT_JOBS = 1 << 24
-# Jobs and workflows leave before the calendars that they use. The resource's kind is added.
+# The remaining prunes have the stage PRUNES + ResourceKind, so jobs and workflows are removed before the calendars that
+# they use.
 PRUNES = 1 << 32
 
 
 def job_stages(request: apply_pb2.ApplyRequest, view: View) -> Sequence[int]:
-    """The stage of each job: after its upstreams, and after a workflow that has its name. Raises DependencyCycle."""
+    """Returns the stage of each job in the request. Raises DependencyCycle.
+
+    A job comes after its upstreams. If a workflow's step currently has the job's name, the job also comes after the
+    workflows.
+    """
     numbers = {job.name: number for number, job in enumerate(request.jobs)}
     upstreams = [[numbers[name] for name in job.dependencies.job_names if name in numbers] for job in request.jobs]
     try:
@@ -41,7 +52,7 @@ def job_stages(request: apply_pb2.ApplyRequest, view: View) -> Sequence[int]:
 
 
 def workflow_stages(request: apply_pb2.ApplyRequest, view: View) -> Sequence[int]:
-    """The stage of each workflow: after the workflows whose steps give up a job's name to it."""
+    """Returns the stage of each workflow. If workflow B takes a job name from a step of workflow A, B comes after A."""
     kind, namespace = apply_pb2.RESOURCE_KIND_WORKFLOW, request.namespace
     found = (get_declaration(view, declared_keys.declaration(kind, namespace, one.name)) for one in request.workflows)
     numbers = {declared.id: number for number, declared in enumerate(found) if declared is not None}
@@ -55,7 +66,7 @@ def workflow_stages(request: apply_pb2.ApplyRequest, view: View) -> Sequence[int
     try:
         order = ordered(name_sources, [one.name for one in request.workflows], "workflows")
     except DependencyCycle:
-        # No order serves workflows that exchange names. Their plans refuse a name that is still held.
+        # No order works for workflows that swap job names. Their plans will reject a name that is still in use.
         return stages
     for number in order:
         stages[number] = max([WORKFLOWS, *(stages[source] + 1 for source in name_sources[number])])
@@ -63,9 +74,10 @@ def workflow_stages(request: apply_pb2.ApplyRequest, view: View) -> Sequence[int
 
 
 def prune_stages(found: Sequence[command_pb2.Declaration], wanted: Set[int], view: View) -> Sequence[int]:
-    """The stage of each prune. `wanted` are the jobs whose names the request gives to others.
+    """Returns the stage of each prune in `found`. `wanted` has the ids of the jobs whose names the request reuses.
 
-    A workflow goes after its heirs, since the cancel of its runs would start the ticks in their overlap queues.
+    A workflow is pruned after the successors of its replaced steps. A successor with the overlap policy QUEUE waits for
+    its predecessor's run, so cancelling that run first would start the successor's queued ticks.
     """
     stages = [PRUNES + one.kind if wanted.isdisjoint(range(one.id, one.id + one.count)) else FREEING for one in found]
     numbers = {declared_keys.key_of(one): number for number, one in enumerate(found)}
@@ -76,7 +88,7 @@ def prune_stages(found: Sequence[command_pb2.Declaration], wanted: Set[int], vie
     try:
         order = ordered(name_sources, [one.name for one in found], "prune")
     except DependencyCycle:
-        # No order serves workflows that have each taken a name from the other.
+        # No order works for workflows that have each taken a job name from the other.
         return stages
     for number in order:
         stages[number] = min([stages[number], *(stages[source] - 1 for source in name_sources[number])])
@@ -84,7 +96,7 @@ def prune_stages(found: Sequence[command_pb2.Declaration], wanted: Set[int], vie
 
 
 def _queued_successors(declared: command_pb2.Declaration, view: View) -> Iterator[bytes]:
-    """The keys of the declarations whose jobs queue behind the replaced steps of a workflow."""
+    """Yields the declaration keys of the successors that queue behind a workflow's replaced, still retiring steps."""
     is_workflow = declared.kind == apply_pb2.RESOURCE_KIND_WORKFLOW
     for first in retiring_ids(view, declared_keys.key_of(declared)) if is_workflow else ():
         steps = id_columns.pack_id_range(first, workflow_size(view, first) or 0)

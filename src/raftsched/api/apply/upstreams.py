@@ -1,4 +1,8 @@
-"""Finds the upstreams of a requested job, as they will be once the whole request is carried out."""
+"""Resolves the upstreams of a requested job to job ids, as they will be after the whole apply request.
+
+An upstream's name may refer to an existing job, to a job that the request has yet to create, or to a one-off that has
+run and that retention has removed. `jobs.py` calls this while it plans a job.
+"""
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field
@@ -16,22 +20,31 @@ from raftsched.v1 import apply_pb2, job_pb2
 
 @dataclass(slots=True)
 class Upstreams:
-    """`job` is the requested job, with an id for each name. An upstream that does not exist has a stand-in id."""
+    """The resolved upstreams of one requested job.
+
+    `job` is the requested job with every upstream name replaced by an id. An upstream that does not exist yet has a
+    placeholder id. `recurs` says whether any upstream that was given by name is recurring.
+    """
 
     job: job_pb2.Job
     recurs: bool = False
-    # The names of the upstreams that the request has yet to create, by stand-in id.
+    # The names of the upstreams that the request has yet to create, by placeholder id.
     coming: dict[int, str] = field(default_factory=dict)
-    # The last states of the one-offs that retention has removed, by id.
+    # The final state of each one-off upstream that retention has removed, by id.
     removed: dict[int, int] = field(default_factory=dict)
-    # The objection to a job that has yet to run with these upstreams.
+    # Set if an upstream is missing or would be pruned. The planner raises this error unless the job is a one-off that
+    # has already run.
     error: InvalidField | JobNotFound | None = None
 
 
 def find_upstreams(
     job: job_pb2.Job, stored: JobRecord | None, names_before: Sequence[str], ctx: PlanContext
 ) -> Upstreams:
-    """`names_before` are those of the last request, empty if they are unknown. Raises InvalidField for bad names."""
+    """Resolves the job's upstream names. Raises InvalidField for a malformed name.
+
+    `stored` is the name's current job, if any. `names_before` are the upstream names in the previous request for this
+    job, or empty if they are unknown.
+    """
     found = Upstreams(job)
     for place, number in enumerate(job.dependencies.job_ids):
         if number in ctx.pruned:
@@ -43,7 +56,8 @@ def find_upstreams(
     found.job.dependencies.ClearField("job_names")
     named = {(name, path): _upstream(job.namespace, name, ctx) for (_, name), path in upstream_names(job).items()}
     known = {*job.dependencies.job_ids, *(one.id for one in named.values() if one is not None)}
-    # A stored job keeps the ids of upstreams that are gone, and whose names mean nothing any more.
+    # The stored job still lists the ids of removed upstreams, whose names no longer resolve. Reuse those ids for such
+    # names, so that an unchanged request still compares as unchanged.
     had = id_columns.unpack_ids(stored.wait.upstreams) if stored is not None and stored.wait else ()
     gone = [one for one in had if one not in known and not _exists(ctx, one)]
     for place, ((name, path), upstream) in enumerate(named.items()):
@@ -65,7 +79,9 @@ def find_upstreams(
 
 
 def require_existing(upstreams: Upstreams, ctx: PlanContext) -> None:
-    """Raises JobNotFound unless a new job can follow all its upstreams."""
+    """Raises JobNotFound unless each upstream exists, will be created by this request, or is a removed one-off that
+    ran.
+    """
     for place, upstream in enumerate(upstreams.job.dependencies.job_ids):
         if upstream not in upstreams.coming and upstream not in upstreams.removed and not _exists(ctx, upstream):
             raise JobNotFound(field=f"dependencies.job_ids[{place}]", job_id=str(upstream))

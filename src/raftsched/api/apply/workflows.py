@@ -1,4 +1,8 @@
-"""Plans a workflow: leave it alone, update its steps, or give its name to a new workflow."""
+"""Plans one workflow of an apply: create it, leave it unchanged, update its steps, or replace it by a successor.
+
+Steps are updated in place if only their settings change. A change to the set of steps, their dependencies or their job
+names replaces the whole workflow. The API calls steps "nodes". A root is a step without upstreams.
+"""
 
 import copy
 from collections.abc import Mapping, Sequence
@@ -18,14 +22,18 @@ from raftsched.store.jobs import declared_keys
 from raftsched.store.jobs.declarations import get_declaration, workflow_size
 from raftsched.v1 import apply_pb2, workflow_pb2
 
-# The steps of a workflow change in one command. Beyond so many updates, a new workflow is far less work.
+# All steps of a workflow are updated in one command. If more steps than this change, replacing the workflow is much
+# cheaper.
 UPDATES_MAX = 150
 
 Nodes = Sequence[workflow_pb2.WorkflowNode]
 
 
 def plan_workflow(wanted: apply_pb2.WorkflowDefinition, ctx: PlanContext) -> Plan:
-    """Raises errors whose fields are relative to the definition, which has a namespace and a name."""
+    """Returns the plan for a workflow, whose namespace and name must be set.
+
+    Field paths in errors are relative to it.
+    """
     check_graph(wanted.nodes)
     plan = Plan(ctx, apply_pb2.RESOURCE_KIND_WORKFLOW, wanted.namespace, wanted.name)
     if wanted.adopt_id and not plan.declared.id:
@@ -72,7 +80,7 @@ def _adopt(plan: Plan, wanted: apply_pb2.WorkflowDefinition, ctx: PlanContext) -
         raise WorkflowNotFound(message, field="adopt_id", workflow_id=str(wanted.adopt_id))
     if named := get_declaration(ctx.view, declared_keys.workflow_name(wanted.adopt_id)):
         if named.name == wanted.name:
-            # An earlier call has adopted the workflow, and a prune has freed the name since.
+            # An earlier call adopted the workflow under this name, and it has been pruned since. Do not adopt it again.
             return
         raise InvalidField(f"workflow {wanted.adopt_id} already has the name {named.name!r}", field="adopt_id")
     plan.adopt(wanted.adopt_id, size)
@@ -80,7 +88,9 @@ def _adopt(plan: Plan, wanted: apply_pb2.WorkflowDefinition, ctx: PlanContext) -
 
 
 def _note_removed_nodes(plan: Plan, wanted: apply_pb2.WorkflowDefinition, ctx: PlanContext) -> None:
-    """Lets jobs of the request follow named steps that have run, and that retention has removed."""
+    """Records the job names of steps that ran and that retention has removed, so that other jobs can name them as
+    upstreams.
+    """
     for job, node in zip(range(plan.declared.id, plan.declared.id + plan.declared.count), wanted.nodes, strict=False):
         name = node.job.name
         if name and not get_job(ctx.view, job) and not find_job_by_name(ctx.view, wanted.namespace, name):
@@ -88,7 +98,7 @@ def _note_removed_nodes(plan: Plan, wanted: apply_pb2.WorkflowDefinition, ctx: P
 
 
 def _asks_for_another_run(plan: Plan, nodes: Nodes, stored: Mapping[str, NodeRecord], ctx: PlanContext) -> bool:
-    """Every root must ask for it: a new time for one root is no reason to repeat the others."""
+    """Whether a one-off workflow that has fired should run again. Every root must ask for another run, not just one."""
     known = {times.run: times for times in plan.declared.times}
     return all(
         asks_for_another_run(node.job, _live_job(stored, node.name), known.get(asked_times(node.job).run), ctx.now_ms)
@@ -124,7 +134,7 @@ def _compare(plan: Plan, nodes: Nodes, stored: Mapping[str, NodeRecord], ctx: Pl
         plan.result.paused |= job.row.state in rows.PAUSED_STATES or bool(job.completed_paused_ms)
     plan.result.differences.extend(_lost_ticks(plan, nodes, stored, ctx) + reshaped + settings)
     changed = {number: one for number, one in compared.items() if one.differences}
-    # Roots share their ticks only if their schedules change together.
+    # Recurring roots must tick together, so changing the schedule of only some of them replaces the workflow.
     rescheduled = {one.changes_schedule for one in compared.values() if recurs(one.job)}
     if reshaped or has_ended or len(live) < len(stored) or len(changed) > UPDATES_MAX or len(rescheduled) > 1:
         kept = _with_kept_times(plan, nodes, stored, compared, ctx)
@@ -140,7 +150,10 @@ def _compare(plan: Plan, nodes: Nodes, stored: Mapping[str, NodeRecord], ctx: Pl
 def _lost_ticks(
     plan: Plan, nodes: Nodes, stored: Mapping[str, NodeRecord], ctx: PlanContext
 ) -> list[apply_pb2.FieldDifference]:
-    """Compares the roots whatever their names, since all of them share one schedule."""
+    """Returns a warning for the plan if a schedule change would drop ticks that the paused workflow has missed.
+
+    All roots have the same schedule, so any stored root can be compared with any requested root.
+    """
     notice = missed_ticks(filter(None, (_live_job(stored, name) for name in stored)), ctx.now_ms)
     root, number = _recurring_root(stored), next((at for at, node in enumerate(nodes) if not node.depends_on), None)
     if not notice or root is None or number is None:
@@ -151,14 +164,14 @@ def _lost_ticks(
 
 
 def _immutable_fields(rule: int, namespace: str, name: str, has_schedule: bool) -> dict[str, str]:
-    """The properties of a step that no update can change."""
+    """Returns, as texts, the properties of a step that an update cannot change."""
     return {"rule": rule_text(rule), "namespace": namespace, "name": name, "recurring": "yes" if has_schedule else "no"}
 
 
 def _with_kept_times(
     plan: Plan, nodes: Nodes, stored: Mapping[str, NodeRecord], compared: Mapping[int, Comparison], ctx: PlanContext
 ) -> Nodes:
-    """The steps of a replacement, whose delays and intervals go on instead of starting anew."""
+    """Returns the successor's steps with the stored times, so that unchanged delays and intervals do not restart."""
     kept = [copy.deepcopy(node) for node in nodes]
     root = _recurring_root(stored)
     for number, node in enumerate(kept):
@@ -173,7 +186,10 @@ def _with_kept_times(
 
 
 def _keep_pauses(plan: Plan, nodes: Nodes, stored: Mapping[str, NodeRecord], ctx: PlanContext) -> None:
-    """Pauses the successor of each paused step. The new steps and all roots of a paused workflow are paused too."""
+    """Carries pauses over to the successor workflow: the successor of each paused step starts paused.
+
+    If the whole workflow was paused, all roots and all newly added steps start paused too.
+    """
     jobs = {name: old.job for name, old in stored.items() if old.job}
     notes = {name: job.pause_note for name, job in jobs.items() if job.paused_ms or job.completed_paused_ms}
     is_paused = bool(notes) and Graph(ctx.view, plan.declared.id).is_paused

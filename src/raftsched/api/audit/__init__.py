@@ -1,1 +1,1 @@
-"""The audit trail: the descriptions that calls get on their way in, and the service that lists them."""
+"""The API side of the audit trail: describes each command before it is submitted, and lists the stored records."""

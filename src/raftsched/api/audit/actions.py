@@ -1,7 +1,7 @@
-"""The table of audited commands: the action's name for each, and the function that describes it.
+"""Lists the commands that are audited, each with its action name and the function that builds its audit record.
 
-The proposer writes the description, so its wording may change without a new level. The state machine adds the time, the
-jobs and their names (state/rules/audit.py).
+The node that submits a command builds the record, outside the state machine. The wording can therefore change without a
+new cluster level. The state machine adds the time, the affected jobs and their names when it stores the record.
 """
 
 from collections.abc import Callable
@@ -30,7 +30,7 @@ Describe = Callable[[Any, Store], AuditRecord]
 
 
 def attach_audit(command: command_pb2.Command, caller: Caller, store: Store) -> None:
-    """Adds the caller to a command, and a description if it is audited."""
+    """Attaches the caller to a command and, if the command is audited, its audit record."""
     name = command.WhichOneof("op")
     if name is not None and name in ACTIONS:
         action, describe = ACTIONS[name]
@@ -41,7 +41,7 @@ def attach_audit(command: command_pb2.Command, caller: Caller, store: Store) -> 
 
 
 def _record_fields(*fields: str, name: str = "") -> Describe:
-    """Describes a command by some of its fields. `name` is the field that names the changed thing."""
+    """Returns a function that records `fields` of a command. `name` is the field that names the changed resource."""
     return lambda operation, _store: AuditRecord(
         namespace=getattr(operation, "namespace", ""),
         name=str(getattr(operation, name)) if name else "",
@@ -117,7 +117,7 @@ def _workflow(change: command_pb2.ChangeWorkflow | command_pb2.TriggerWorkflow, 
 
 
 def ensured_record(result: apply_pb2.Ensured, change: command_pb2.Ensure, view: View) -> AuditRecord:
-    """Describes an Ensure command from its plan. A command that only keeps the books has no action."""
+    """Builds the audit record of an Ensure command from its plan. The record is empty if nothing visible changes."""
     kind = apply_pb2.ResourceKind.Name(result.kind).removeprefix("RESOURCE_KIND_").lower()
     if result.outcome == apply_pb2.ENSURE_OUTCOME_PRUNED:
         verb = "prune"
@@ -141,7 +141,7 @@ def ensured_record(result: apply_pb2.Ensured, change: command_pb2.Ensure, view: 
 
 
 def _payload_sizes(change: command_pb2.Ensure, view: View) -> dict[str, tuple[int, int]]:
-    """The sizes before and after a change, by the name of the workflow's step. A job has the empty name."""
+    """Returns the payload sizes before and after a change, by workflow step name. A standalone job has the name ""."""
     first = change.declaration.id
     updated = {one.job: one.settings.jobs[0] for one in change.updates if one.changes_payload}
     created = dict(zip(change.create.nodes or [""], change.create.jobs, strict=False))
@@ -172,7 +172,8 @@ def _access_mode(change: grants_pb2.SetAccessMode, _store: Store) -> AuditRecord
     return AuditRecord(changes=arguments(mode=access_pb2.AccessMode.Name(change.mode).removeprefix("ACCESS_MODE_")))
 
 
-# By the name of the command's field in Command.op. api/cluster/membership.py describes changes of the cluster.
+# The keys are the field names in `Command.op`. Membership and leadership changes are recorded by
+# api/cluster/membership.py.
 ACTIONS: dict[str, tuple[str, Describe]] = {
     "create_jobs": ("job.create", _create),
     "create_each": ("job.create", lambda each, store: _create(each.create, store)),

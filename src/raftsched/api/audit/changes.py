@@ -1,4 +1,8 @@
-"""Puts the arguments of a call, and the settings that it changes, into words."""
+"""Formats the arguments of a call, or the settings that it changes, as the `changes` of an audit record.
+
+Each AuditChange has a field path and its values before and after, as text. Long values are truncated, and payloads
+appear only as their size.
+"""
 
 import re
 from collections.abc import Iterator, Mapping
@@ -19,23 +23,23 @@ from raftsched.v1.audit_pb2 import AuditChange, AuditRecord
 
 TEXT_MAX_LENGTH = 500
 _LISTED_ITEMS = 100
-# The path of a job's payload, or of the payload of a workflow's step.
+# Matches the field path of a job's payload or of a workflow step's payload.
 PAYLOAD_FIELD = re.compile(r"(?:nodes\.(?P<step>.+)\.)?payload")
 _SIZE = re.compile(r"([0-9,]+ bytes)?")
 
 
 def arguments(**given: object) -> list[AuditChange]:
-    """One line for each argument that is not empty."""
+    """Returns one AuditChange for each argument that is not empty."""
     return [AuditChange(field=field, after=_text(value)) for field, value in given.items() if value]
 
 
 def fields_of(message: Message, *without: str) -> list[AuditChange]:
-    """One line for each field that is set."""
+    """Returns one AuditChange for each field that is set, except for the paths in `without`."""
     return [AuditChange(field=path, after=_text(value)) for path, value in _leaves(message) if path not in without]
 
 
 def differences(before: Message, after: Message, *without: str) -> list[AuditChange]:
-    """One line for each field that differs, by its path such as "retry.max_attempts"."""
+    """Returns one AuditChange for each field that differs, by a path such as "retry.max_attempts"."""
     old, new = dict(_leaves(before)), dict(_leaves(after))
     return [
         AuditChange(field=path, before=_text(old.get(path, "")), after=_text(new.get(path, "")))
@@ -45,7 +49,7 @@ def differences(before: Message, after: Message, *without: str) -> list[AuditCha
 
 
 def job_differences(stored: JobRecord, update: command_pb2.UpdateJob) -> list[AuditChange]:
-    """The settings that an update changes. Its etag makes sure that it meets the job as it is stored now."""
+    """Returns the settings that an update changes. The update's etag ensures that it applies only to `stored`."""
     if not update.HasField("settings"):
         return []
     (new,) = update.settings.jobs
@@ -61,12 +65,14 @@ def job_differences(stored: JobRecord, update: command_pb2.UpdateJob) -> list[Au
 
 
 def size_text(size_bytes: int) -> str:
-    """A payload as records show it; empty for no payload."""
+    """Formats a payload size for an audit record. Returns "" for an empty payload."""
     return f"{size_bytes:,} bytes" if size_bytes else ""
 
 
 def without_payloads(record: AuditRecord) -> AuditRecord:
-    """Hides the payloads that release 0.2.0 has put into the records of deployments."""
+    """Replaces payload contents in a record by "(hidden)". Release 0.2.0 stored such contents in the records of
+    applies.
+    """
     for change in record.changes:
         if PAYLOAD_FIELD.fullmatch(change.field) and not all(map(_SIZE.fullmatch, (change.before, change.after))):
             change.before, change.after = change.before and "(hidden)", change.after and "(hidden)"
@@ -87,7 +93,7 @@ def _leaves(message: Message, prefix: str = "") -> Iterator[tuple[str, Any]]:
 
 
 def _named(field: FieldDescriptor, value: Any) -> Any:
-    """The short name of an enum's value; other values stay."""
+    """Returns an enum value's name without its type prefix. Returns any other value unchanged."""
     if field.enum_type is None or value not in field.enum_type.values_by_number:
         return value
     prefix = field.enum_type.values[0].name.removesuffix("UNSPECIFIED")

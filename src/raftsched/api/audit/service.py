@@ -1,4 +1,7 @@
-"""AuditService: lists who changed what."""
+"""AuditService: lists the audit records, which say who changed what and when.
+
+A filter by job name matches the records of the name's current job and of the earlier jobs with that name.
+"""
 
 from dataclasses import replace
 
@@ -18,7 +21,7 @@ from raftsched.v1 import audit_pb2, audit_pb2_grpc
 
 
 class AuditService(audit_pb2_grpc.AuditServiceServicer):
-    """One per server."""
+    """The gRPC servicer for the audit trail."""
 
     def __init__(self, gate: CoreGate) -> None:
         self._gate = gate
@@ -37,10 +40,12 @@ class AuditService(audit_pb2_grpc.AuditServiceServicer):
                 job = named.id
             job_ids = jobs_with_name(view, wanted.namespace, wanted.name) if wanted.name else set()
             job = job or max(job_ids, default=0)
-            # A workflow's records do not carry the names of its steps.
+            # A workflow's audit records do not contain the names of its steps, so also collect job ids from the name's
+            # own history.
             job_ids |= jobs_of_name(view, wanted.namespace, wanted.name) if wanted.name else set()
             if wanted.name and not job:
-                # The job is gone. The newest record with its name leads to its id, and so to all its records.
+                # No job has this name any more. The newest record with the name gives the job's id, which finds all of
+                # its records.
                 page = list_records(
                     view, RecordFilter(namespace=wanted.namespace, name=wanted.name), below=below, limit=1
                 )

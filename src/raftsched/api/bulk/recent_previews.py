@@ -1,7 +1,9 @@
-"""The due jobs of this node's last previews, for callers that pass a preview's `newest_id` without its `due_jobs`.
+"""Remembers this node's recent bulk previews, for clients that were written for release 0.2.0.
 
-Programs written for 0.2.0 do so. An action whose preview is unknown here spares the due jobs: nothing else tells them
-from the jobs that came after the count.
+A bulk cancel of executions also covers *due jobs*: matching jobs that are due but have not fired yet. A preview returns
+`newest_id` and `due_jobs`, and passing both to the action limits it to what the preview counted. Older clients pass
+only `newest_id`, so the service looks up `due_jobs` here. If the preview is unknown to this node, the action leaves all
+due jobs alone, because it cannot distinguish the counted ones from later ones.
 """
 
 from collections import deque
@@ -21,7 +23,7 @@ class _Preview:
 
 
 class RecentPreviews:
-    """A fingerprint stands for an action's kind and filter."""
+    """A bounded list of previews. A fingerprint is a hash of an action's kind and filter."""
 
     def __init__(self) -> None:
         self._newest_first: deque[_Preview] = deque(maxlen=MAX_PREVIEWS)
@@ -34,7 +36,11 @@ class RecentPreviews:
             found[0].count += page.count
 
     def due_jobs(self, fingerprint: bytes, action: bulk_pb2.BulkAction) -> bulk_pb2.DueJobs | None:
-        """Previews share their `newest_id` while nothing fires. The count then decides, or else the last wins."""
+        """Returns the due jobs of the preview that `action` is based on, or None if it is unknown or had none.
+
+        Several previews can have the same `newest_id` if nothing fired between them. This prefers one whose count
+        equals `action.expected`, and otherwise takes the newest.
+        """
         alike = self._alike(fingerprint, action.newest_id)
         found = [one for one in alike if one.count == action.expected] or alike
         return found[0].due_jobs if found else None

@@ -1,4 +1,10 @@
-"""BulkService: counts, starts, shows and cancels actions on everything that matches a filter."""
+"""BulkService: previews, starts, lists and cancels bulk actions.
+
+A bulk action applies one operation, such as pause or replay, to every job or execution that matches a filter. This
+service only stores the action; the cluster then works through it in the background. A preview counts the matches, and
+returns a `newest_id` with which the action excludes items that appear later. A cancel of executions also covers *due
+jobs*: matching jobs that are due but have not fired yet.
+"""
 
 import asyncio
 import copy
@@ -30,18 +36,20 @@ from raftsched.store import keys, rows
 from raftsched.store.environment import View, level_of
 from raftsched.v1 import bulk_pb2, bulk_pb2_grpc, execution_pb2, job_pb2
 
-# A page of a preview searches in so many turns of the event loop, each for about so many microseconds.
+# One page of a preview searches in up to PREVIEW_SLICES slices, each of about SLICE_COST microseconds. It yields to the
+# event loop between them.
 PREVIEW_SLICES = 60
 SLICE_COST = 4_000
 EXAMPLES = 10
-# Filters and refusals make an action large, so a page holds no more.
+# The maximum page size. It is low because an action's filter and refusals can be large.
 MAX_LISTED = 100
 
 _OUTPUT_ONLY = ("id", "state", "changed", "refused", "refusals", "progress", "caller", "create_time", "end_time")
-# A node of an earlier release would match other items without them.
+# These filter fields need cluster level 3. A node of an earlier release would ignore them, and match different items.
 _FILTERS_OF_LEVEL_3 = ("recurring", "search_steps")
-_LEASED = "a worker held an execution of the job"
-# The state keeps only a refusal's reason, so these words may change without a new level.
+_LEASED = "an execution of the job was leased to a worker"
+# The message for an item that an action could not change, by kind of action. Only the reason code is stored, so these
+# texts can change without a new cluster level.
 _REFUSED_BECAUSE = {
     bulk_pb2.BULK_KIND_REPLAY_DEAD_LETTERS: "its job is cancelled, or it was discarded meanwhile",
     bulk_pb2.BULK_KIND_PAUSE_JOBS: "no run of the job was left to pause",
@@ -52,7 +60,7 @@ _REFUSED_BECAUSE = {
 
 
 class BulkService(bulk_pb2_grpc.BulkServiceServicer):
-    """One per server."""
+    """The gRPC servicer for bulk actions."""
 
     def __init__(self, gate: CoreGate, wall_ms: Callable[[], int]) -> None:
         self._wall_ms = wall_ms
@@ -106,7 +114,7 @@ class BulkService(bulk_pb2_grpc.BulkServiceServicer):
         await self._gate.wait_readable(job_pb2.ReadOptions(linearizable=True), context)
         await require_level(levels.LEVEL_2, self._gate, context)
         with self._core.store.read() as view:
-            # The names in a repeated request may be gone by now.
+            # Check for a retry before resolving the filter, since the names in it may no longer exist.
             if known := bulk_actions.action_of_request(view, create.key, create.fingerprint):
                 return bulk_pb2.CreateBulkActionResponse(action=_message(view, known), index=self._gate.response_index)
             _resolve(view, action)
@@ -146,14 +154,18 @@ class BulkService(bulk_pb2_grpc.BulkServiceServicer):
         cancel = command_pb2.Command(
             cancel_bulk_action=command_pb2.CancelBulkAction(action=request.id), once=once(request, "bulk", request.id)
         )
-        # An action that exists proves level 2, also on a node that lags behind.
+        # Look the action up first. If it exists, the cluster is at level 2 or higher, and so supports the cancel
+        # command.
         await self._read(request.id, job_pb2.ReadOptions(linearizable=True), context)
         await self._gate.submit(cancel, context)
         action, index = await self._read(request.id, job_pb2.ReadOptions(), context)
         return bulk_pb2.CancelBulkActionResponse(action=action, index=index)
 
     def _add_due_jobs(self, view: View, action: bulk_pb2.BulkAction, fingerprint: bytes) -> None:
-        """Adds the jobs that were due at the caller's count, or else those that are due now."""
+        """Sets `action.due_jobs`, unless the caller has set it.
+
+        With `newest_id`, uses the jobs that were due at the caller's preview. Otherwise uses the jobs that are due now.
+        """
         state = view.state()
         check_due_jobs(action, state.jobs, level_of(view))
         if action.HasField("due_jobs"):
@@ -174,7 +186,11 @@ class BulkService(bulk_pb2_grpc.BulkServiceServicer):
 
 
 def _scoped_key(request_id: str, context: RpcContext) -> str:
-    """The request ids of bulk actions are shared by the whole cluster, so a namespace's callers get their own."""
+    """Returns the idempotency key for a bulk action.
+
+    These keys are cluster-wide. For a caller that is restricted to a namespace, the key is hashed with the namespace,
+    so that teams cannot collide.
+    """
     grant = call.identity.grant if (call := call_of(context)) else None
     if grant is None or not grant.namespace:
         return request_id
@@ -182,7 +198,11 @@ def _scoped_key(request_id: str, context: RpcContext) -> str:
 
 
 def _jobs_of(view: View, action: bulk_pb2.BulkAction) -> Iterator[int]:
-    """The jobs of the action's items. A filter finds a dead letter by its old queue, while a replay takes its job's."""
+    """Yields the job of each item that the action matches, so that the caller's access to its queue can be checked.
+
+    Checking the filter's queue is not enough: the filter matches a dead letter by the queue that it failed in, but a
+    replay uses the job's current queue.
+    """
     state, is_on_executions = view.state(), action.kind in ON_EXECUTIONS
     for step in bulk_search.newest_first(view, action, state.executions if is_on_executions else state.jobs):
         if step.found is not None:
@@ -191,7 +211,10 @@ def _jobs_of(view: View, action: bulk_pb2.BulkAction) -> Iterator[int]:
 
 
 def _counted(view: View, action: bulk_pb2.BulkAction, position: int) -> Iterator[Step[int]]:
-    """The action's items, and then its due jobs as items with the id 0. Their positions lie beyond `newest_id`."""
+    """Yields the search steps of a preview: first the matching items, and then the due jobs, reported as id 0.
+
+    One number encodes the position in both parts. A due job's position is `newest_id` plus its job id.
+    """
     newest_job = position - action.newest_id
     if newest_job <= 0:
         yield from (step for step in bulk_search.newest_first(view, action, position) if step.position)
@@ -208,7 +231,7 @@ def _message(view: View, number: int) -> bulk_pb2.BulkAction:
 
 
 def _checked(given: bulk_pb2.BulkAction) -> bulk_pb2.BulkAction:
-    """A copy without the output fields. Raises InvalidField."""
+    """Validates a requested action, and returns a copy without its output-only fields. Raises InvalidField."""
     action = _without(given, *_OUTPUT_ONLY)
     if action.kind not in bulk_search.STATES:
         names = ", ".join(name.removeprefix("BULK_KIND_") for name in bulk_pb2.BulkKind.keys()[1:])
@@ -254,7 +277,11 @@ def _resolve(view: View, action: bulk_pb2.BulkAction) -> None:
 
 
 def _fingerprint(action: bulk_pb2.BulkAction) -> bytes:
-    """A caller who repeats the preview too gets other numbers from it, so these do not count."""
+    """Returns the hash by which a retry of the action is recognized.
+
+    The fields that come from a preview are excluded, because a client that also repeats the preview gets different
+    values.
+    """
     return keys.digest_key((canonical_bytes(_without(action, "newest_id", "expected", "due_jobs")),))[
         :FINGERPRINT_BYTES
     ]
@@ -273,7 +300,7 @@ def _side(action: bulk_pb2.BulkAction) -> str:
 
 @contextmanager
 def _naming_fields_of(action: bulk_pb2.BulkAction) -> Iterator[None]:
-    """Lists call their filter "filter"; an action has another name for it."""
+    """Rewrites "filter" in an error's field path to "action.jobs" or "action.executions"."""
     try:
         yield
     except RaftschedError as error:

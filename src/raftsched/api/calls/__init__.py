@@ -1,1 +1,1 @@
-"""Rules for every call: admission, the caller, unknown fields, valid values, repeated requests and errors."""
+"""Code that all API calls share: admission control, caller identity, validation, request ids and error mapping."""

@@ -1,12 +1,13 @@
-"""Encodes a message to the same bytes in every release, for fingerprints of requests and for interned rows.
+"""A canonical protobuf encoding, which gives the same bytes for a message in every release.
 
-Protobuf promises no such thing: even its deterministic output differs between its implementations and versions. The
-encoding here is valid wire format with every choice fixed. The choices are those under which release 0.1.0 stored its
-fingerprints, so they must never change:
+Request fingerprints and deduplicated (interned) rows are compared by their bytes, but even protobuf's deterministic
+output differs between implementations and versions. This encoding is valid wire format with every choice fixed. The
+choices match the fingerprints that release 0.1.0 stored, so they must never change:
 
-* Fields ascend by number. Unset and unknown fields are left out.
+* Fields are in ascending order of number. Unset and unknown fields are omitted.
 * Repeated numbers are packed, and varints are as short as possible.
-* A map entry always has its key and its value. Entries ascend by the key's UTF-8, a prefix after the longer keys.
+* A map entry always has both its key and its value. Entries are sorted by the key's UTF-8 bytes, except that a key
+  comes after any longer key of which it is a prefix: "ab" precedes "a".
 """
 
 import struct
@@ -29,22 +30,22 @@ _VARINT_TYPES = {
     Field.TYPE_UINT64,
 }
 _EIGHT_BYTE_TYPES = {Field.TYPE_DOUBLE: struct.Struct("<d"), Field.TYPE_FIXED64: struct.Struct("<Q")}
-# Sorts after every byte of UTF-8.
+# Appended to map keys for sorting. It is greater than any byte that occurs in UTF-8.
 _END_OF_KEY = b"\xff"
 
 
 def canonical_bytes(message: Message) -> bytes:
-    """Raises TypeError for a type of field that the API does not use."""
+    """Returns the canonical encoding of a message. Raises TypeError for a field type that the API does not use."""
     return _encoded(message.ListFields())
 
 
 def canonical_between(message: Message, after: int, before: int) -> bytes:
-    """The part of `canonical_bytes` with the fields between two numbers."""
+    """Returns the canonical encoding of only the fields whose numbers are strictly between `after` and `before`."""
     return _encoded(item for item in message.ListFields() if after < item[0].number < before)
 
 
 def canonical_text(number: int, text: str) -> bytes:
-    """The part of `canonical_bytes` with one string field that has no presence."""
+    """Returns the canonical encoding of one string field without explicit presence, so "" encodes to nothing."""
     return _with_length(number, text.encode()) if text else b""
 
 
@@ -76,7 +77,7 @@ def _field(number: int, kind: int, value: Any) -> bytes:
 
 def _number(kind: int, value: Any) -> bytes:
     if kind in _VARINT_TYPES:
-        # A negative number goes as its two's complement in 64 bits.
+        # A negative number is encoded as its 64-bit two's complement.
         return _varint(value % (1 << 64))
     if kind in _EIGHT_BYTE_TYPES:
         return _EIGHT_BYTE_TYPES[kind].pack(value)

@@ -1,4 +1,8 @@
-"""Turns an error into the caller's view of it: google.rpc.Status with ErrorInfo and, for a field, BadRequest."""
+"""Converts a RaftschedError to the google.rpc.Status that callers receive.
+
+The status always has an ErrorInfo detail with the error's reason. It also has a BadRequest detail if the error concerns
+a request field.
+"""
 
 from google.protobuf import any_pb2
 from google.rpc import error_details_pb2, status_pb2
@@ -8,7 +12,8 @@ from raftsched.v1 import job_pb2
 from raftsched.version import VERSION
 
 DOMAIN = "raftsched"
-# Status and details travel in HTTP/2 headers, percent- and base64-encoded; gRPC refuses more than 8 KiB of them.
+# The status and its details are sent in HTTP/2 trailers, percent- and base64-encoded. gRPC rejects more than 8 KiB of
+# those.
 MESSAGE_MAX_BYTES = 512
 FIELD_MAX_BYTES = 256
 METADATA_MAX_ITEMS = 8
@@ -16,13 +21,14 @@ METADATA_VALUE_MAX_BYTES = 128
 
 
 def status_of(error: RaftschedError) -> status_pb2.Status:
-    """The status that callers get for `error`. Texts are cut to fit in gRPC's trailing metadata."""
+    """Returns the status for `error`, with its texts truncated to fit into gRPC's trailing metadata."""
     message = clipped(str(error), MESSAGE_MAX_BYTES)
     info = error_details_pb2.ErrorInfo(reason=error.reason, domain=DOMAIN)
     for key, value in list(error.metadata.items())[:METADATA_MAX_ITEMS]:
         info.metadata[key] = clipped(value, METADATA_VALUE_MAX_BYTES)
     if "cron." in error.field:
-        # Releases read different forms of expressions. A refusal without this key comes from 0.1.0.
+        # Releases accept different cron syntax, so the client needs to know which release rejected the expression. Only
+        # 0.1.0 omits this key.
         info.metadata["node_release"] = VERSION
     status = status_pb2.Status(code=int(error.code), message=message, details=[_packed(info)])
     if error.field:
@@ -36,7 +42,7 @@ def status_of(error: RaftschedError) -> status_pb2.Status:
 
 
 def clipped(text: str, max_bytes: int) -> str:
-    """`text` with at most `max_bytes` of UTF-8, marked when something was cut off."""
+    """Truncates `text` to at most `max_bytes` of UTF-8. A truncated text ends in an ellipsis."""
     data = text.encode("utf-8", "replace")
     if len(data) <= max_bytes:
         return data.decode()
@@ -51,6 +57,6 @@ def _packed(message: error_details_pb2.ErrorInfo | error_details_pb2.BadRequest)
 
 
 def outcome_error(error: RaftschedError) -> job_pb2.CreateError:
-    """The error of one request among the many of a bulk call."""
+    """Converts an error to the per-item form that a bulk call returns for one failed request."""
     status = status_of(error)
     return job_pb2.CreateError(code=status.code, message=status.message, details=status.details)

@@ -1,4 +1,4 @@
-"""Names for grpc's types: generic for the type checker, which has stubs for them, and plain when they run."""
+"""Aliases for grpc's types, which are generic in the type stubs but cannot be subscripted at run time."""
 
 from typing import TYPE_CHECKING, Any
 

@@ -1,4 +1,8 @@
-"""The steps around every call of every service: roles, admission, unknown fields, statuses, the access log."""
+"""The gRPC interceptor that wraps every call of every service.
+
+It limits the size of requests and the number of concurrent calls, has the guard authorize the caller, and rejects
+unknown fields. It also converts exceptions to gRPC statuses, measures latency, and writes the access log.
+"""
 
 import asyncio
 import inspect
@@ -31,21 +35,23 @@ from raftsched.model.errors import (
     TooManyRequests,
 )
 
-# One line for each call, under its own name so that operators can turn it up, down or elsewhere.
+# The access log has one line per call. It has its own logger, so that operators can change its level or destination.
 access_log = logging.getLogger("raftsched.access")
 log = logging.getLogger("raftsched.api.interceptor")
 
-# Unary calls of the public services that may be under way; each may hold a request of MAX_MESSAGE_BYTES at worst.
+# The limit on public unary calls in flight. It bounds memory use: in the worst case, each call has a request of
+# MAX_MESSAGE_BYTES.
 MAX_CALLS = 2_000
-# A batch of jobs may be as large as any message (server.py); limits.BATCH_MAX_BYTES bounds it later.
+# These requests may be as large as the transport allows (server.py). `limits.BATCH_MAX_BYTES` is checked later.
 MAX_REQUEST_BYTES = {
     "/raftsched.v1.JobService/BatchCreateJobs": 64 << 20,
     "/raftsched.v1.WorkflowService/CreateWorkflow": 64 << 20,
 }
-# The bound of any other request: a job with its payload and labels.
+# The size limit of all other requests. It is enough for one job with its payload and labels.
 MAX_OTHER_REQUEST_BYTES = 1 << 20
 PUBLIC_PREFIX = "/raftsched.v1."
-# Operators want to see these codes without asking. The others are the caller's business.
+# Calls that fail with these codes are logged as warnings. Other failures are the caller's fault, and are logged as
+# INFO.
 SERVER_FAULTS = frozenset({Code.INTERNAL, Code.UNAVAILABLE, Code.RESOURCE_EXHAUSTED, Code.DEADLINE_EXCEEDED})
 
 
@@ -57,7 +63,8 @@ class CallInterceptor(Interceptor):
         self._max_calls = max_calls
         self._calls = 0
         self.meters = CallMeters()
-        # Method -> (its handler, that handler wrapped); filled only for methods that exist, so it cannot grow.
+        # Maps each method to its original handler and the wrapped handler. Only existing methods are cached, so the
+        # size is bounded.
         self._wrapped: dict[str, tuple[Handler, Handler]] = {}
 
     async def intercept_service(
@@ -105,7 +112,7 @@ class CallInterceptor(Interceptor):
 
     @property
     def calls(self) -> int:
-        """Counted calls under way."""
+        """The number of public unary calls in flight."""
         return self._calls
 
     def enter_call(self) -> None:
@@ -122,16 +129,17 @@ class CallInterceptor(Interceptor):
         try:
             yield
         except grpc.aio.AbortError:
-            # A service that chose its status itself, such as health for an unknown name.
+            # The service has set its status itself, as the health service does for an unknown service name.
             _log_failure(context, method, began_s, level=logging.INFO, code=_name(context.code()), reason="ABORTED")
             raise
         except asyncio.CancelledError:
             task = asyncio.current_task()
             if task is not None and task.cancelling():
-                # The caller went away or the server is out of grace: nobody is there to be answered.
+                # The client has disconnected, or the server's grace period has ended. No response can be sent.
                 _log_failure(context, method, began_s, level=logging.DEBUG, code="CANCELLED", reason="CALL_CANCELLED")
                 raise
-            # Something this call waited for was cancelled: that only happens when the node takes its parts down.
+            # The call itself was not cancelled, but something that it awaited was. That happens only during the node's
+            # shutdown.
             await _refuse(context, method, began_s, NodeDraining())
         except RaftschedError as error:
             await _refuse(context, method, began_s, error)
@@ -139,7 +147,7 @@ class CallInterceptor(Interceptor):
             await _refuse(context, method, began_s, ProtocolViolation("The bytes are not a message of this method."))
         except Exception as error:
             if isinstance(error, grpc.aio.BaseError) and context.done():
-                # Reading from or writing to a stream whose other end is gone.
+                # The handler read from or wrote to a stream whose client has disconnected.
                 _log_failure(context, method, began_s, level=logging.DEBUG, code="CANCELLED", reason="STREAM_BROKEN")
                 return
             error_id = uuid.uuid4().hex
@@ -151,7 +159,7 @@ class CallInterceptor(Interceptor):
 
 
 class _Admission:
-    """Counts one call while it runs. Raises TooManyRequests on entry when there are too many."""
+    """A context manager that counts one call in flight. Raises TooManyRequests on entry if the limit is reached."""
 
     __slots__ = ("_interceptor",)
 
@@ -171,7 +179,9 @@ def _check_and_call(behaviour: Behaviour, request: Any, context: RpcContext) -> 
 
 
 async def _write_all(behaviour: Callable[..., Any], request: Any, context: RpcContext) -> None:
-    """Writes a generator's answers here, so that the guard can end the stream while its reader is slow."""
+    """Writes the responses of a generator handler explicitly, so that the guard can abort a stream with a
+    slow reader.
+    """
     async with aclosing(behaviour(request, context)) as responses:
         async for response in responses:
             await context.write(response)
@@ -189,9 +199,10 @@ def _parts(handler: Handler) -> tuple[Callable[..., Handler], Callable[..., Any]
 
 
 def _returning_errors(deserializer: Callable[[bytes], Any] | None, max_bytes: int) -> Callable[[bytes], Any] | None:
-    """Hands an error to the handler in place of the request: raised here, gRPC would answer for us, and badly.
+    """Wraps a deserializer so that it returns errors in place of the request, for the handler to raise.
 
-    An oversized request is not even parsed: a large map costs more than its bytes, and holds up everybody.
+    If the deserializer raised the error itself, gRPC would respond with an unhelpful status. An oversized request is
+    not even parsed: parsing a large map takes more than linear time, and would block all other calls.
     """
     if deserializer is None:
         return None
@@ -208,10 +219,11 @@ def _returning_errors(deserializer: Callable[[bytes], Any] | None, max_bytes: in
 
 
 def log_refusal(context: RpcContext, method: str, began_s: float, error: RaftschedError) -> None:
-    """Writes a refusal to the access log. `began_s` is the call's start, by the monotonic clock."""
+    """Writes a failed call to the access log. `began_s` is the monotonic time at which the call started."""
     level = logging.WARNING if error.code in SERVER_FAULTS else logging.INFO
     if isinstance(error, DisksNearlyFull):
-        # The node has said so once; a line for each call would take the remaining room.
+        # The node has already logged once that the disks are nearly full. A line per call would use up the remaining
+        # space.
         level = logging.DEBUG
     _log_failure(context, method, began_s, level=level, code=error.code.name, reason=error.reason, field=error.field)
 
@@ -242,7 +254,10 @@ def _fields(context: RpcContext, method: str, began_s: float, *, code: str, reas
 
 
 def _name(code: object) -> str:
-    """aio contexts hold the number of a status, or the enum, by how it was set."""
+    """Returns the name of a status code.
+
+    An aio context has either the enum or its number, depending on how it was set.
+    """
     if isinstance(code, grpc.StatusCode):
         return code.name
     return next((status.name for status in grpc.StatusCode if status.value[0] == code), str(code))

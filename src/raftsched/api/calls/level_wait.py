@@ -1,4 +1,8 @@
-"""Admits calls that need a level. A new cluster reaches its level a moment after it has begun to serve."""
+"""Checks that the cluster's level is high enough for a call, and waits briefly if it is not.
+
+The level is the replicated feature version of the cluster. A new cluster starts at level 1, and raises its level a
+moment after it begins to serve. The wait lets an application start at the same time as its cluster.
+"""
 
 import asyncio
 
@@ -12,7 +16,10 @@ _POLL_INTERVAL_S = 0.02
 
 
 async def require_level(needed: int, gate: CoreGate, context: RpcContext, field: str = "") -> None:
-    """Waits a little for the level, so that an application can start with its cluster. Raises NodeTooOld."""
+    """Waits briefly for the cluster to reach level `needed`.
+
+    Otherwise raises NodeTooOld, naming the request's `field`.
+    """
     if gate.core.machine.level >= needed:
         return
     await gate.wait_readable(job_pb2.ReadOptions(linearizable=True), context)

@@ -1,4 +1,7 @@
-"""Finds a method's handler, inside the interceptor, for calls that do not come through a gRPC server."""
+"""Looks up gRPC method handlers for in-process calls, such as those from the HTTP port.
+
+The handlers are wrapped by the same interceptor as on the gRPC port, so the same checks apply.
+"""
 
 from collections.abc import Callable, Mapping, Sequence
 from typing import NamedTuple, cast
@@ -16,21 +19,21 @@ class _CallDetails(NamedTuple):
 
 
 class LocalHandlers:
-    """Services register here as they do with a gRPC server."""
+    """A substitute for a gRPC server that only collects the handlers which services register with it."""
 
     def __init__(self, interceptor: Interceptor) -> None:
         self._interceptor = interceptor
         self._handlers: dict[str, Handler] = {}
 
     def add(self, add_to: Callable[[grpc.aio.Server], None]) -> None:
-        """Takes the handlers that `add_to` gives to a server."""
+        """Collects the handlers that `add_to` registers."""
         add_to(cast("grpc.aio.Server", self))
 
     def add_registered_method_handlers(self, service: str, handlers: Mapping[str, Handler]) -> None:
         self._handlers |= {f"/{service}/{name}": handler for name, handler in handlers.items()}
 
     def add_generic_rpc_handlers(self, _handlers: object) -> None:
-        """Generated code registers every handler in both ways."""
+        """Does nothing. Generated code also passes every handler to `add_registered_method_handlers`."""
 
     async def find(self, path: str, metadata: Metadata) -> Handler:
         details = cast("grpc.HandlerCallDetails", _CallDetails(path, metadata))

@@ -1,7 +1,8 @@
-"""Repeats a plain read that finds nothing as a linearizable read: another node may have confirmed the thing just now.
+"""Retries a possibly stale read as a linearizable read if it fails with NOT_FOUND.
 
-A node that cannot catch up fails like any linearizable read, so that the caller asks another. Changes and streams need
-no second try, since they look things up in the log's order or after a linearizable read.
+The resource may just have been created through another node. The interceptor wraps every public unary call in this
+retry. If the node cannot catch up, the retry fails like any linearizable read, and the client tries another node.
+Writes and streams need no retry: they look resources up in log order, or after a linearizable read.
 """
 
 from collections.abc import Awaitable, Callable

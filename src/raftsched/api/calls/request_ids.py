@@ -1,4 +1,8 @@
-"""The identity of a call that is carried out once: its request_id, its subject and a digest of the request."""
+"""Makes write requests idempotent, by their `request_id`.
+
+A command carries a `Once` message: the request id, the resource that the request is about, and a fingerprint of the
+request. The state machine uses it to recognize a retry, and applies the command only once.
+"""
 
 import uuid
 from typing import Any
@@ -11,12 +15,20 @@ from raftsched.store import keys
 
 
 def key_of(request: Any) -> str:
-    """The request_id, or else a new key: a command is proposed twice if its first answer is late, and must act once."""
+    """Returns the request's `request_id`, or a random key if it has none.
+
+    Even then a key is needed: the node proposes a command again if its result is late, and the command must take effect
+    only once.
+    """
     return str(request.request_id if request.HasField("request_id") else uuid.uuid4())
 
 
 def once(request: Any, *about: str | int) -> command_pb2.Once | None:
-    """The identity of a call without unknown fields; None without a request_id. Raises InvalidField."""
+    """Returns the `Once` message for a request, or None if it has no `request_id`. Raises InvalidField for a bad id.
+
+    `about` names the resource, such as ("node", 3). Unknown fields are not fingerprinted, so they must have been
+    rejected before.
+    """
     if not request.HasField("request_id"):
         return None
     check_request_id(request.request_id)

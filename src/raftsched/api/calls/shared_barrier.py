@@ -1,13 +1,18 @@
-"""One question to the quorum for all linearizable reads that wait at the same time."""
+"""Batches concurrent linearizable reads, so that they share one read barrier (one round trip to a quorum).
+
+`CoreGate` uses this for every linearizable read, and for the wait until a restarted node has caught up.
+"""
 
 import asyncio
 from collections.abc import Awaitable, Callable
 
 
 class SharedBarrier:
-    """Asks through `run_barrier`, which must end by itself. At most one question is under way and one waits for it to end.
+    """Shares calls of `run_barrier` among concurrent readers. `run_barrier` must enforce its own timeout.
 
-    A read may not use the answer to a question that was asked before it came: it joins the one that waits.
+    Invariant: at most one barrier is in flight, and at most one more waits for it to finish. A reader always joins the
+    waiting barrier. The barrier in flight started before the reader arrived, and so could miss a write that the reader
+    must see.
     """
 
     def __init__(self, run_barrier: Callable[[], Awaitable[int]]) -> None:
@@ -16,11 +21,14 @@ class SharedBarrier:
         self._waiting: asyncio.Task[int] | None = None
 
     async def index(self) -> int:
-        """An index at which everything that was confirmed before this call is applied. Raises what `run_barrier` raises."""
+        """Returns a log index that covers every write confirmed before this call.
+
+        Raises the errors of `run_barrier`.
+        """
         if self._waiting is None:
             self._waiting = asyncio.create_task(self._run_after(self._in_flight))
             self._waiting.add_done_callback(_retrieve_exception)
-        # A caller that gives up leaves the answer to the others.
+        # The shield keeps one cancelled reader from cancelling the barrier for the other readers.
         return await asyncio.shield(self._waiting)
 
     async def _run_after(self, before: asyncio.Task[int] | None) -> int:
@@ -31,6 +39,6 @@ class SharedBarrier:
 
 
 def _retrieve_exception(barrier: asyncio.Task[int]) -> None:
-    """Callers get the error; when all of them have given up, nobody has to."""
+    """Retrieves the task's exception, so that asyncio does not log it as unhandled when all readers have given up."""
     if not barrier.cancelled():
         barrier.exception()

@@ -1,10 +1,10 @@
-"""Reads the W3C trace context of a call. Nodes only pass it on, so they need no tracing library."""
+"""Reads the W3C trace context from a call's metadata. Nodes only propagate it, so they need no tracing library."""
 
 import re
 
 from raftsched.api.calls.grpc_types import RpcContext
 
-# An id of only zeros is invalid.
+# The trace id, parent id and flags. An id that is all zeros is invalid.
 _FIELDS = r"(?!0{32})[0-9a-f]{32}-(?!0{16})[0-9a-f]{16}-[0-9a-f]{2}"
 # Only versions after 00 may add fields.
 _TRACEPARENT = re.compile(rf"(?!ff|00-{_FIELDS}-)[0-9a-f]{{2}}-({_FIELDS})(-.*)?")
@@ -12,7 +12,9 @@ _TRACESTATE = re.compile(r"[ -~]{0,512}")
 
 
 def trace_of(context: RpcContext) -> str:
-    """The value for Command.trace. An invalid header is ignored, as the standard asks."""
+    """Returns "TRACEPARENT TRACESTATE" for `Command.trace`, or "". An invalid header is ignored, as the standard
+    requires.
+    """
     metadata = context.invocation_metadata() or ()
     parents = [str(value) for key, value in metadata if key == "traceparent"]
     if len(parents) != 1 or not (match := _TRACEPARENT.fullmatch(parents[0].strip())):

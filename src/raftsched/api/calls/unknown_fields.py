@@ -1,4 +1,8 @@
-"""Refuses requests with fields that this version does not know: nothing may be accepted and then ignored."""
+"""Rejects requests with protobuf fields that this release does not know.
+
+Protobuf would silently ignore such fields, so a newer client's setting would be accepted and have no effect. The
+interceptor calls `check_on_arrival` for every public request.
+"""
 
 from typing import Any
 
@@ -11,7 +15,7 @@ from raftsched.model import limits
 from raftsched.model.errors import InvalidField
 from raftsched.v1 import apply_pb2, bulk_pb2, job_pb2, workflow_pb2
 
-# Creates and deployments are checked by their services: on a thread when they are large, or part by part.
+# These requests can be large, so their services check them: on a thread, or one item at a time.
 _CHECKED_BY_SERVICES = frozenset(
     {
         job_pb2.CreateJobRequest,
@@ -28,15 +32,18 @@ _CHECKED_BY_SERVICES = frozenset(
 
 
 def check_on_arrival(request: Message) -> None:
-    """Every request of the public API passes this check before it reaches its service. Raises InvalidField."""
+    """Raises InvalidField for unknown fields, unless the request's service makes that check itself."""
     if type(request) not in _CHECKED_BY_SERVICES:
         refuse_unknown_fields(request)
 
 
 def refuse_unknown_fields(request: Message) -> None:
-    """Raises InvalidField, naming the message that holds the unknown field; the request itself is "request"."""
+    """Raises InvalidField if the request has an unknown field at any depth, or too many labels.
+
+    The error's field is the path of the message that contains the unknown field, or "request" for the top level.
+    """
     _refuse_many_labels(request)
-    # protobuf drops all unknown fields in one call, so a smaller size shows that there were some.
+    # Fast check: discard the unknown fields from a copy, and see whether the copy has shrunk.
     known = type(request)()
     known.CopyFrom(request)
     known.DiscardUnknownFields()
@@ -48,7 +55,7 @@ def refuse_unknown_fields(request: Message) -> None:
 
 
 def refuse_own_unknown_fields(message: Message, path: str = "") -> None:
-    """Refuses unknown fields of the message itself, for a message whose parts are judged one by one."""
+    """Raises InvalidField for unknown fields of the message itself. Does not check nested messages."""
     unknown = UnknownFieldSet(message)
     if len(unknown):
         number = str(unknown[0].field_number)
@@ -58,7 +65,10 @@ def refuse_own_unknown_fields(message: Message, path: str = "") -> None:
 
 
 def _refuse_many_labels(request: Message) -> None:
-    """Refuses too many labels before anything copies them: copying takes more than linear time."""
+    """Raises InvalidField for too many labels.
+
+    This must precede any copy, since copying a map takes more than linear time.
+    """
     labelled: list[tuple[str, Any]] = [
         (field.name, value) for field, value in request.ListFields() if field.name in ("job", "filter")
     ]
@@ -76,7 +86,7 @@ def _refuse_many_labels(request: Message) -> None:
 
 
 def _name_unknown_field(message: Message, path: str) -> None:
-    """Raises InvalidField for the first one it finds."""
+    """Searches a message recursively, and raises InvalidField for the first unknown field."""
     refuse_own_unknown_fields(message, path)
     for field, value in message.ListFields():
         if field.type != FieldDescriptor.TYPE_MESSAGE or _is_map(field):
@@ -90,5 +100,5 @@ def _name_unknown_field(message: Message, path: str) -> None:
 
 
 def _is_map(field: FieldDescriptor) -> bool:
-    """Maps of this API have plain values."""
+    """Whether the field is a map. The maps of this API have only scalar values, so they need not be searched."""
     return field.message_type is not None and field.message_type.GetOptions().map_entry

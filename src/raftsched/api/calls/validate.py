@@ -1,6 +1,8 @@
-"""Checks of single values that callers and workers send, each with an error that says what would be right.
+"""Validators for single values in requests and worker messages.
 
-Sizes of texts are counted in characters; the bounds and their reasons are in raftsched.model.limits.
+Unless noted otherwise, each `check_` function raises InvalidField with a message that says what is allowed. `field` is
+the path to report in that error. Text lengths are counted in characters. The limits and their reasons are in
+`raftsched.model.limits`.
 """
 
 import re
@@ -18,11 +20,11 @@ _HANDLER = re.compile(rf"[A-Za-z0-9_.:/-]{{1,{limits.HANDLER_MAX_LENGTH}}}")
 _NODE_NAME = re.compile(rf"[A-Za-z0-9_.-]{{1,{limits.NODE_NAME_MAX_LENGTH}}}")
 _LABEL_KEY = re.compile(rf"[a-z0-9._/-]{{1,{limits.LABEL_KEY_MAX_LENGTH}}}")
 _CONTENT_TYPE = re.compile(r"[A-Za-z0-9!#$&^_.+-]+/[A-Za-z0-9!#$&^_.+-]+(?: *;[ -~]*)?")
-# A name, an IPv4 address, or an IPv6 address in brackets.
+# A host name, an IPv4 address, or an IPv6 address in brackets.
 _HOST = re.compile(r"[A-Za-z0-9._-]{1,253}|\[[0-9A-Fa-f:.%]{2,64}\]")
 _WILDCARDS = frozenset({"0.0.0.0", "[::]"})
 _PORT_MAX = 65_535
-# C0, DEL and C1, and the line separators: they break logs, terminals and tables.
+# The control characters (C0, DEL and C1) and the Unicode line separators. They would break logs, terminals and tables.
 _CONTROL = re.compile("[\x00-\x1f\x7f-\x9f\u2028\u2029]")
 
 # protobuf's own bounds: years 1–9999, and ±10,000 years.
@@ -34,19 +36,16 @@ _NANOS_MAX = 999_999_999
 
 
 def check_namespace(namespace: str, field: str = "namespace") -> None:
-    """Raises InvalidField."""
     if not _NAMESPACE.fullmatch(namespace):
         raise InvalidField(f"1–{limits.NAMESPACE_MAX_LENGTH} characters of a–z, 0–9 and - are allowed", field=field)
 
 
 def check_queue(queue: str, field: str = "queue") -> None:
-    """Raises InvalidField."""
     if not _QUEUE.fullmatch(queue):
         raise InvalidField(f"1–{limits.QUEUE_MAX_LENGTH} characters of a–z, 0–9, . _ and - are allowed", field=field)
 
 
 def check_handler(handler: str, field: str = "handler") -> None:
-    """Raises InvalidField."""
     if not _HANDLER.fullmatch(handler):
         raise InvalidField(
             f"1–{limits.HANDLER_MAX_LENGTH} characters of A–Z, a–z, 0–9, _ . : / and - are allowed", field=field
@@ -54,7 +53,7 @@ def check_handler(handler: str, field: str = "handler") -> None:
 
 
 def check_source(message: event_pb2.EventFilter | alert_pb2.AlertRule, field: str) -> None:
-    """Raises InvalidField for a namespace, queue or handler that no job can have."""
+    """Checks the namespace, queue and handler of an event filter or alert rule, where they are set."""
     if message.namespace:
         check_namespace(message.namespace, f"{field}.namespace")
     if message.queue:
@@ -64,7 +63,7 @@ def check_source(message: event_pb2.EventFilter | alert_pb2.AlertRule, field: st
 
 
 def check_node_name(name: str, field: str) -> None:
-    """Checks the name of a workflow's step. Raises InvalidField."""
+    """Checks the name of a workflow's step, which the API calls a node."""
     if not _NODE_NAME.fullmatch(name):
         raise InvalidField(
             f"1–{limits.NODE_NAME_MAX_LENGTH} characters of A–Z, a–z, 0–9, _ . and - are allowed", field=field
@@ -72,13 +71,13 @@ def check_node_name(name: str, field: str) -> None:
 
 
 def check_node_id(node_id: int, field: str = "id") -> None:
-    """Raises InvalidField."""
+    """Checks the id of a cluster node."""
     if not 1 <= node_id <= limits.NODE_ID_MAX:
         raise InvalidField(f"a node's id is 1–{limits.NODE_ID_MAX}", field=field)
 
 
 def check_node_address(address: str, field: str = "address") -> None:
-    """Checks a node's public address. Raises InvalidField."""
+    """Checks the "host:port" address at which other nodes reach a cluster node."""
     host, _, port = address.rpartition(":")
     if not _HOST.fullmatch(host) or not (port.isascii() and port.isdigit()) or not 1 <= int(port) <= _PORT_MAX:
         raise InvalidField("must be host:port", field=field)
@@ -87,7 +86,7 @@ def check_node_address(address: str, field: str = "address") -> None:
 
 
 def check_text(text: str, max_length: int, field: str) -> None:
-    """Checks a freely chosen name, which may be empty. Raises InvalidField."""
+    """Checks free-form text for its length and for control characters. Empty text is allowed."""
     if len(text) > max_length:
         raise InvalidField(
             f"{len(text)} characters are too many; at most {max_length} are allowed", field=field, limit=str(max_length)
@@ -97,7 +96,6 @@ def check_text(text: str, max_length: int, field: str) -> None:
 
 
 def check_payload(payload: bytes, field: str = "payload") -> None:
-    """Raises InvalidField."""
     if len(payload) > limits.PAYLOAD_MAX_BYTES:
         raise InvalidField(
             f"{len(payload):,} bytes are too many; at most {limits.PAYLOAD_MAX_BYTES:,} are allowed",
@@ -107,7 +105,6 @@ def check_payload(payload: bytes, field: str = "payload") -> None:
 
 
 def check_content_type(content_type: str, field: str = "content_type") -> None:
-    """Raises InvalidField."""
     if len(content_type) > limits.CONTENT_TYPE_MAX_LENGTH or not _CONTENT_TYPE.fullmatch(content_type):
         raise InvalidField(
             f"must be a media type such as application/json, up to {limits.CONTENT_TYPE_MAX_LENGTH} characters "
@@ -117,7 +114,7 @@ def check_content_type(content_type: str, field: str = "content_type") -> None:
 
 
 def check_label(key: str, value: str, field: str = "labels") -> None:
-    """Raises InvalidField, naming the label in brackets after `field`."""
+    """Checks one label. An error about the value has the field path `field[key]`."""
     if not _LABEL_KEY.fullmatch(key):
         raise InvalidField(
             f"the key `{key[: limits.LABEL_KEY_MAX_LENGTH]}` is not 1–{limits.LABEL_KEY_MAX_LENGTH} characters"
@@ -128,7 +125,7 @@ def check_label(key: str, value: str, field: str = "labels") -> None:
 
 
 def check_request_id(request_id: str, field: str = "request_id") -> None:
-    """An idempotency key that is present. Raises InvalidField."""
+    """Checks a request id that the caller has set. It must not be empty."""
     if not request_id:
         raise InvalidField(
             f"empty; 1–{limits.REQUEST_ID_MAX_LENGTH} characters are allowed, or leave it unset", field=field
@@ -137,20 +134,20 @@ def check_request_id(request_id: str, field: str = "request_id") -> None:
 
 
 def check_id(number: int, field: str = "id") -> None:
-    """Raises InvalidField for 0, which no job, execution or session has."""
+    """Rejects 0, which is never the id of a job, execution or session."""
     if not number:
         raise InvalidField("0 or unset; ids start at 1", field=field)
 
 
 def check_job_name(name: str, field: str = "name") -> None:
-    """For a lookup, which needs a name. Raises InvalidField."""
+    """Checks a job name that is used for a lookup, and so must not be empty."""
     if not name:
         raise InvalidField(f"empty; 1–{limits.NAME_MAX_LENGTH} characters are allowed", field=field)
     check_text(name, limits.NAME_MAX_LENGTH, field)
 
 
 def check_hello(hello: worker_pb2.Hello) -> None:
-    """A worker's first message. Raises ProtocolViolation."""
+    """Checks the first message of a worker's stream. Raises ProtocolViolation."""
     try:
         if not hello.worker:
             raise InvalidField(f"empty; 1–{limits.WORKER_NAME_MAX_LENGTH} characters are allowed", field="hello.worker")
@@ -175,9 +172,9 @@ def check_hello(hello: worker_pb2.Hello) -> None:
 
 
 def timestamp_ms(timestamp: Timestamp, field: str) -> int:
-    """Milliseconds since the epoch, rounded up, so that nothing happens early, but to no time that is no Timestamp.
+    """Converts a Timestamp to milliseconds since the epoch. Raises InvalidField if it is out of range.
 
-    Raises InvalidField.
+    Rounds up, so that nothing happens early, but never past the end of the year 9999.
     """
     seconds, nanos = timestamp.seconds, timestamp.nanos
     if not (_TIMESTAMP_MIN_S <= seconds <= _TIMESTAMP_MAX_S and 0 <= nanos <= _NANOS_MAX):
@@ -189,8 +186,10 @@ def timestamp_ms(timestamp: Timestamp, field: str) -> int:
 
 
 def duration_ms(duration: Duration, field: str, *, low_ms: int, high_ms: int) -> int:
-    """Milliseconds. Raises InvalidField outside of low_ms–high_ms, for what is no valid Duration, and for fractions of
-    a millisecond, which would make a series of ticks drift."""
+    """Converts a Duration to milliseconds. Raises InvalidField if it is malformed or outside `low_ms` to `high_ms`.
+
+    Also rejects fractions of a millisecond, since rounding them would make a schedule's ticks drift.
+    """
     seconds, nanos = duration.seconds, duration.nanos
     if abs(seconds) > _DURATION_MAX_S or abs(nanos) > _NANOS_MAX or seconds * nanos < 0:
         raise InvalidField(
@@ -208,12 +207,12 @@ def duration_ms(duration: Duration, field: str, *, low_ms: int, high_ms: int) ->
 
 
 def milliseconds(duration: Duration) -> int:
-    """Converts a Duration that has passed duration_ms."""
+    """Converts a Duration that `duration_ms` has already validated."""
     return duration.seconds * 1000 + duration.nanos // _NANOS_PER_MS
 
 
 def span_text(span_ms: int) -> str:
-    """A duration in words, in the largest unit that divides it."""
+    """Formats a duration for an error message, in the largest unit that divides it evenly."""
     for unit_ms, unit in (
         (limits.YEAR_MS, "year"),
         (limits.DAY_MS, "day"),

@@ -1,1 +1,1 @@
-"""ClusterService: status, verification, backups and changes of membership."""
+"""ClusterService: status, data verification, backups, membership changes and leadership transfer."""

@@ -1,4 +1,8 @@
-"""A backup of the state as a stream; from a copy on disk, so that a slow receiver does not hold up the store."""
+"""Streams a backup of the node's state, for the Backup call of ClusterService.
+
+The store is first copied to a temporary file, and the stream reads that copy. A slow client therefore does not keep a
+read transaction open on the live store.
+"""
 
 import asyncio
 import errno
@@ -16,11 +20,11 @@ T = TypeVar("T")
 
 
 class Backups:
-    """One per server; one backup at a time, since each needs as much disk as the state."""
+    """Makes a server's backups, one at a time, since each needs as much free disk space as the state occupies."""
 
     def __init__(self, core: Core) -> None:
         self._core = core
-        # The caller for whom a backup is being made.
+        # The address of the client whose backup is in progress, or "" if there is none.
         self._receiver = ""
 
     async def stream(self, receiver: str) -> AsyncGenerator[bytes, None]:
@@ -36,7 +40,9 @@ class Backups:
                 state = await _run_to_completion(lambda: store.copy_to(copy))
             except OSError as error:
                 if error.errno == errno.ENOSPC:
-                    raise DiskFull(f"node {known.node_id} has no room for a backup: {error.strerror}") from error
+                    raise DiskFull(
+                        f"node {known.node_id} has too little free space for a backup: {error.strerror}"
+                    ) from error
                 raise
             header = describe(
                 state,
@@ -46,21 +52,24 @@ class Backups:
                 version=known.version,
                 level=level_of_copy(copy),
             )
-            # The file has just been written, so a piece costs the loop well under a millisecond.
+            # The file was just written and is in the page cache, so reading a chunk blocks the event loop for well
+            # under a millisecond.
             for piece in backup_chunks(header, copy):
                 yield piece
         finally:
             try:
-                # Deleting a large copy takes seconds. It runs on a thread, so that this node still hears its workers.
+                # Deleting a large file takes seconds. Do it on a thread, so that the event loop still receives worker
+                # heartbeats.
                 await _run_to_completion(lambda: copy.unlink(missing_ok=True))
             finally:
                 self._receiver = ""
 
 
 async def _run_to_completion(call: Callable[[], T]) -> T:
-    """Runs the call on a thread, to its end even if the caller leaves.
+    """Runs `call` on a thread and waits for it to finish, even if the task is cancelled. Cancellation is raised
+    afterwards.
 
-    A copy that is being made cannot be stopped, and a finished copy must be removed.
+    A copy in progress cannot be interrupted, and its file can be deleted only once the copy has finished.
     """
     running = asyncio.ensure_future(asyncio.to_thread(call))
     cancelled: asyncio.CancelledError | None = None
@@ -75,7 +84,7 @@ async def _run_to_completion(call: Callable[[], T]) -> T:
 
 
 def _copy_path(store: Store) -> Path:
-    """The copy lies among the outgoing snapshots, whose directory is cleared at the next start."""
+    """Returns a new path in the snapshot directory. That directory is cleared at startup, so a crash leaks no file."""
     directory = store.path.parent / "snapshots"
     directory.mkdir(exist_ok=True)
     return directory / f"backup-{uuid.uuid4().hex}.snapshot"

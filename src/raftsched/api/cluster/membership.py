@@ -1,6 +1,8 @@
-"""Changes the cluster's members and its leader, once for each request_id and with an audit record.
+"""Adds and removes nodes and transfers leadership, for ClusterService.
 
-Both need level 2. At level 1 the change is made without them, since operators must be able to mend a mixed cluster.
+Each change is made once per `request_id`, and gets an audit record. Both features need cluster level 2 (the level is
+the cluster's feature version). At level 1 the change is made without them, because operators must be able to repair a
+cluster that runs mixed releases.
 """
 
 import uuid
@@ -21,7 +23,7 @@ from raftsched.v1 import audit_pb2, cluster_pb2, job_pb2
 async def change_member(
     gate: CoreGate, request: cluster_pb2.AddNodeRequest | cluster_pb2.RemoveNodeRequest, context: RpcContext
 ) -> bool:
-    """Adds or removes a node. Returns False for a repeated request, which changes nothing."""
+    """Adds or removes a node. Returns False for a retry of an earlier request, which changes nothing."""
     core = gate.core
     address = request.address if isinstance(request, cluster_pb2.AddNodeRequest) else ""
     announce = command_pb2.AnnounceMember(node=request.id, address=address, once=once(request, "node", request.id))
@@ -37,7 +39,10 @@ async def change_member(
 
 
 async def transfer(gate: CoreGate, request: cluster_pb2.TransferLeadershipRequest, context: RpcContext) -> int:
-    """Moves the leadership, and returns the leader. An election writes no entry, so the record follows it."""
+    """Transfers leadership, and returns the id of the leader afterwards, or 0 if none is known.
+
+    The transfer is not a log command, so a separate command stores the audit record and the request id after it.
+    """
     core = gate.core
     if not request.HasField("request_id"):
         request.request_id = str(uuid.uuid4())

@@ -1,4 +1,7 @@
-"""ClusterService: this node's view of the cluster, verification, backups and changes of membership."""
+"""ClusterService: this node's view of the cluster, health, data verification, backups and membership changes.
+
+The health report is built in `api/health/`, backups in `backup.py`, and membership changes in `membership.py`.
+"""
 
 import asyncio
 from collections import Counter
@@ -25,16 +28,20 @@ from raftsched.state.queries.cluster import WorkerRecord, counts, kept, list_wor
 from raftsched.state.results import VerificationStarted
 from raftsched.v1 import cluster_pb2, cluster_pb2_grpc, job_pb2
 
-# Queues in an answer: by mistake each job may have one of its own, and an answer has to be received.
+# The maximum number of queues in a status response. A client may by mistake give each job its own queue, and the
+# response must still fit into a message.
 MAX_QUEUES = 1_000
-# Likewise the names of handlers, which each of ten thousand workers may have hundreds of.
+# The size budget for handler names in a response. Ten thousand workers may each have hundreds of handlers.
 MAX_HANDLER_BYTES = 2 << 20
-# How long the receiver of a backup may read nothing: a slow disk or line takes a piece of it in less.
+# A backup is aborted if its client reads nothing for this long. Even a slow disk or network accepts a chunk sooner.
 BACKUP_UNREAD_S = 60.0
 
 
 class ClusterService(cluster_pb2_grpc.ClusterServiceServicer):
-    """One per server. Answers also while the node serves nothing else, so that operators can see why."""
+    """The gRPC servicer for the cluster.
+
+    It reports status even while the node refuses other calls, so operators see why.
+    """
 
     def __init__(self, gate: CoreGate, wall_ms: Callable[[], int]) -> None:
         self._gate = gate
@@ -46,7 +53,8 @@ class ClusterService(cluster_pb2_grpc.ClusterServiceServicer):
         self, request: cluster_pb2.GetStatusRequest, context: RpcContext
     ) -> cluster_pb2.GetStatusResponse:
         known = await self._cluster_view(request, context)
-        # Counting ten thousand workers' leases takes seconds. It runs on a thread, so that the node still hears them.
+        # Counting the leases of ten thousand workers takes seconds. Do it on a thread, so that the event loop still
+        # receives their heartbeats.
         return await asyncio.to_thread(self._status, known)
 
     async def GetHealth(
@@ -60,7 +68,7 @@ class ClusterService(cluster_pb2_grpc.ClusterServiceServicer):
     async def _cluster_view(
         self, request: cluster_pb2.GetStatusRequest | cluster_pb2.GetHealthRequest, context: RpcContext
     ) -> ClusterView:
-        # A node that serves nothing has nothing newer to wait for, and operators look for just such nodes.
+        # Do not wait on a diverged or stalled node. It will not catch up, and its status is what operators need most.
         if request.HasField("read") and self._core.health not in SERVES_NOTHING:
             wait = self._gate.wait_readable if request.read.linearizable else self._gate.wait_for_index
             await wait(request.read, context)
@@ -157,12 +165,14 @@ class ClusterService(cluster_pb2_grpc.ClusterServiceServicer):
 
     async def Backup(self, request: cluster_pb2.BackupRequest, context: RpcContext) -> None:  # type: ignore[override]
         if request.without_quorum:
-            # Even a node that was never filled to the end may answer: no other may know more.
+            # Allow even a node that has never fully caught up: after a loss of quorum, its state may be the best that
+            # is left.
             await self._gate.wait_for_index(job_pb2.ReadOptions(min_index=self._core.machine.applied_index), context)
         else:
-            # The backup holds every change that any node confirmed before this call.
+            # The backup must include every write that any node confirmed before this call.
             await self._gate.wait_readable(job_pb2.ReadOptions(linearizable=True), context)
-        # Headers go first: gRPC sends no refusal while a first message is taking them along.
+        # Send the headers separately. gRPC cannot send an error status while a blocked first message is carrying the
+        # headers.
         await context.send_initial_metadata(())
         async with aclosing(self._backups.stream(context.peer())) as pieces:
             async for piece in pieces:
@@ -183,7 +193,7 @@ class ClusterService(cluster_pb2_grpc.ClusterServiceServicer):
     ) -> cluster_pb2.RemoveNodeResponse:
         check_node_id(request.id)
         is_removed = await change_member(self._gate, request, context)
-        # If this node is the one, it may never hear of it in full.
+        # If this node is the one that was removed, it may never learn that the removal committed. Omit it explicitly.
         left = [node for node in _nodes(await self._core.status()) if node.id != request.id or not is_removed]
         return cluster_pb2.RemoveNodeResponse(nodes=left)
 
@@ -206,8 +216,8 @@ def _disk_alarm(node_id: int, disk: DiskView | None) -> list[cluster_pb2.Alarm]:
     if disk is None:
         return []
     message = (
-        f"the disk of node {node_id} has room for {disk.room >> 20:,} MiB more; below {disk.reserve >> 20:,} MiB on"
-        " most nodes no new work is taken: make room on all"
+        f"the disk of node {node_id} has {disk.room >> 20:,} MiB available; new work is refused when most nodes"
+        f" have less than {disk.reserve >> 20:,} MiB: free up space on all nodes"
     )
     return [cluster_pb2.Alarm(kind=cluster_pb2.ALARM_KIND_DISK, message=message)]
 
@@ -234,8 +244,11 @@ def _nodes(known: ClusterView) -> list[cluster_pb2.Node]:
 
 
 def _queues(used: list[str], ready: dict[str, int], workers: list[WorkerRecord]) -> list[cluster_pb2.Queue]:
-    """Up to MAX_QUEUES that have something ready, that workers serve, or that a job ever used: the largest backlogs
-    first of all. In order of name."""
+    """Returns up to MAX_QUEUES queues for the status, sorted by name.
+
+    If there are more, the largest backlogs are chosen first, then the queues that workers serve, then any that a job
+    has ever used.
+    """
     served = Counter(queue for worker in workers for queue in set(worker.row.queues))
     backlogs = nlargest(MAX_QUEUES, filter(ready.get, ready), key=ready.__getitem__)
     shown = islice(dict.fromkeys(chain(backlogs, served, used)), MAX_QUEUES)
@@ -243,7 +256,7 @@ def _queues(used: list[str], ready: dict[str, int], workers: list[WorkerRecord])
 
 
 def worker_messages(workers: Sequence[WorkerRecord], machine: Machine) -> Iterator[cluster_pb2.Worker]:
-    """The workers, with their handlers until these fill the answer."""
+    """Yields a message for each worker. Handler names are included until MAX_HANDLER_BYTES is used up."""
     room = MAX_HANDLER_BYTES
     for worker in workers:
         message, handlers = _worker(worker), machine.handlers_of(worker.session)

@@ -1,4 +1,8 @@
-"""DedupService: keys that handlers claim, so that a handler that runs twice takes effect once."""
+"""DedupService: lets a handler claim and complete a dedup key, so that its side effect happens once.
+
+Execution is at least once, so a handler may run twice. It claims a key before the side effect, and completes the key
+afterwards. A later claim of the same key then returns the stored result.
+"""
 
 from collections.abc import Callable, Sequence
 from functools import lru_cache
@@ -18,7 +22,7 @@ from raftsched.v1 import dedup_pb2, dedup_pb2_grpc
 
 
 class DedupService(dedup_pb2_grpc.DedupServiceServicer):
-    """One per server."""
+    """The gRPC servicer for dedup keys."""
 
     def __init__(self, gate: CoreGate) -> None:
         self._gate = gate
@@ -55,7 +59,7 @@ class DedupService(dedup_pb2_grpc.DedupServiceServicer):
         results = list(await self._change(command, context)) if len(invalid) < count else []
         for position, rejected in invalid.items():
             results.insert(position, rejected)
-        # The claims of one lease usually have equal results.
+        # Claims from one lease usually have equal results, so each run of equal results is serialized only once.
         response = dedup_pb2.BulkChangeKeysResponse()
         for result, alike in groupby(results):
             one = dedup_pb2.BulkChangeKeysResponse(outcomes=[self._outcome(result)])
@@ -63,7 +67,10 @@ class DedupService(dedup_pb2_grpc.DedupServiceServicer):
         return response
 
     async def _change(self, command: command_pb2.Command, context: RpcContext) -> Sequence[Result]:
-        """Submits a ChangeKeys. At level 1, each of its parts becomes a command."""
+        """Submits a ChangeKeys command, and returns the results of its completions and then of its claims.
+
+        Cluster level 1 lacks ChangeKeys, so there each completion and claim is submitted as a separate command.
+        """
         completions, claims = command.change_keys.completions, command.change_keys.claims
         if self._gate.core.machine.level >= levels.LEVEL_2:
             changed = await self._gate.submit(command, context, ops=len(completions) + len(claims))

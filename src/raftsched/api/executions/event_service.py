@@ -1,7 +1,8 @@
-"""EventService: streams the change feed.
+"""EventService: streams the change feed, the ordered record of what has happened to jobs and executions.
 
-Each stream pulls its next batch from the store once its reader has taken the last one. A slow reader therefore holds
-one batch and no transaction, and falls behind alone.
+A position in the feed is a Raft log index. Each stream reads its next batch from the store only after the client has
+accepted the previous batch. A slow client therefore ties up one batch and no read transaction, and does not delay other
+clients.
 """
 
 import asyncio
@@ -29,12 +30,14 @@ from raftsched.v1 import cluster_pb2, event_pb2, event_pb2_grpc, job_pb2
 
 MAX_STREAMS = 1_000
 MAX_FILTER_JOBS = 1_000
-# Streams look for a new commit this often. They never ask for one, because a commit holds up the core thread.
+# How often streams poll for a new commit of the store. They never force a commit, because that would block the core
+# thread.
 POLL_INTERVAL_S = 0.1
-# A stream without events reports its position this often; sooner while the position moves.
+# A stream without events sends its position every HEARTBEAT_S, or every PROGRESS_S while the position advances.
 HEARTBEAT_S = 3.5
 PROGRESS_S = 1.0
-# A stream sits out an election, and then sends its reader to another node.
+# A stream survives this long without a leader, which is enough for an election. Then it fails, and the client tries
+# another node.
 LEADERLESS_S = 4.0
 _SHARED_BATCHES = 32
 
@@ -42,7 +45,7 @@ Batch = event_pb2.WatchEventsResponse
 
 
 class EventService(event_pb2_grpc.EventServiceServicer):
-    """One per server."""
+    """The gRPC servicer for the change feed."""
 
     def __init__(self, gate: CoreGate) -> None:
         self._gate = gate
@@ -79,18 +82,22 @@ class EventService(event_pb2_grpc.EventServiceServicer):
             self._streams -= 1
 
     def _has_leader(self) -> bool:
-        """Raises the node's refusal if it will get no more entries."""
+        """Whether the node has a quorum.
+
+        Raises the error from ENDS_STREAMS if the node will receive no more entries.
+        """
         health = self._core.health
         if health in ENDS_STREAMS:
             raise ENDS_STREAMS[health]()
         return health != cluster_pb2.NODE_HEALTH_NO_QUORUM
 
     async def _open(self, request: event_pb2.WatchEventsRequest, context: RpcContext) -> tuple[int, FeedFilter]:
-        """The stream's first position and its filter."""
+        """Returns the stream's starting position and its resolved filter."""
         if not self._has_leader():
             raise NoQuorum()
         await require_level(levels.LEVEL_2, self._gate, context)
-        # Only the quorum can tell a node that is behind from a position that the cluster never reached.
+        # The read must be linearizable. Otherwise a lagging node could not distinguish a valid position from one that
+        # the cluster has never reached.
         current = job_pb2.ReadOptions(linearizable=True)
         return await self._gate.read(
             lambda view: (_first_position(view, request), _resolve_filter(view, request)), current, context
@@ -98,17 +105,17 @@ class EventService(event_pb2_grpc.EventServiceServicer):
 
 
 class _SharedReader:
-    """Lets the streams of a node share one timer, and the batches of those at one position with equal filters."""
+    """Reads the feed for all streams of a node. They share one poll timer, and identical reads share one batch."""
 
     def __init__(self, core: Core) -> None:
         self._core = core
         self._batches: dict[tuple[int, FeedFilter], asyncio.Task[tuple[Batch, FeedFilter]]] = {}
         self._timer: asyncio.Task[None] | None = None
-        # The streams take one thread at most, so other calls always find one.
+        # Streams use at most one thread of the pool at a time, so that threads remain free for other calls.
         self._read_lock = asyncio.Lock()
 
     async def wait_for_commit(self) -> None:
-        """Returns after the next commit or change of health, or else within a second."""
+        """Waits for the next commit of the store or the next change of health, but for at most a second."""
         if self._timer is None or self._timer.done():
             self._timer = asyncio.create_task(self._poll(self._core.machine.committed_index, self._core.health))
         await asyncio.shield(self._timer)
@@ -120,7 +127,10 @@ class _SharedReader:
                 return
 
     async def read(self, position: int, wanted: FeedFilter) -> tuple[Batch, FeedFilter]:
-        """The next batch, which callers must not change, and the filter from there on. Raises FeedPositionLost."""
+        """Returns the batch after `position`, and the filter for the next read. Raises FeedPositionLost.
+
+        The batch is shared, so callers must not modify it. The filter grows when a watched name passes to a new job.
+        """
         task = self._batches.get((position, wanted))
         if task is None:
             task = self._batches[position, wanted] = asyncio.create_task(self._read(position, wanted))
@@ -166,7 +176,10 @@ def _check_filter(wanted: event_pb2.EventFilter) -> None:
 
 
 def _resolve_filter(view: View, request: event_pb2.WatchEventsRequest) -> FeedFilter:
-    """The request's filter, with the present and the replaced jobs of its names. Raises JobNotFound."""
+    """Returns the request's filter, with each job name resolved to its current job and predecessors.
+
+    Raises JobNotFound.
+    """
     wanted, names = request.filter, frozenset(request.filter.job_names)
     jobs = frozenset(wanted.job_ids)
     for name in wanted.job_names:

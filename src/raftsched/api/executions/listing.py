@@ -1,6 +1,8 @@
-"""Answers the searches among executions: ListExecutions, ListDeadLetters and ListFailureGroups.
+"""Implements the searches over executions: ListExecutions, ListDeadLetters and ListFailureGroups.
 
-Each class checks one request, raising InvalidField. Its `fetch_page` raises UnknownName and JobNotFound.
+ExecutionService creates one listing object per request. The constructor validates the request, and raises InvalidField.
+`fetch_page` then runs the search, and raises UnknownName or JobNotFound if the filter names something that does not
+exist.
 """
 
 import copy
@@ -51,7 +53,8 @@ class ExecutionListing:
             wanted.job_id = wanted.job_id or self._request.job_id
             is_named = bool(self._request.filter.job_name)
             if is_named and self._paging.pair and self._paging.pair[1]:
-                # Later pages stay with the name's only job, even if the name has moved on.
+                # The first page resolved the name to a single job. Later pages keep that job, even if the name has
+                # since passed to a successor.
                 wanted.job_id, wanted.job_name = self._paging.pair[1], ""
                 wanted.namespace = wanted.namespace or DEFAULT_NAME
             newest = _last_execution(view, wanted.job_id) if wanted.job_id else state.executions
@@ -109,7 +112,7 @@ class FailureListing:
         check_execution_filter(request.filter)
         self._filter = request.filter
         self._paging = Paging(request, Listing.FAILURE_GROUPS, canonical_bytes(request.filter))
-        # By id: the group, and the times of its failures.
+        # Each failure group with the times of its failures, by group id.
         self._groups: dict[str, tuple[execution_pb2.FailureGroup, list[int]]] = {}
 
     async def fetch_page(self, store: Store) -> execution_pb2.ListFailureGroupsResponse:
@@ -138,7 +141,7 @@ class FailureListing:
         )
 
     def _count(self, view: View, execution: int, execution_row: bytes) -> execution_pb2.FailureGroup | None:
-        """Adds an execution to its group, and returns the group if it is new."""
+        """Adds a failed execution to its failure group. Returns the group if it is new, and None otherwise."""
         failure = failure_of(view, execution, execution_row)
         if failure is None:
             return None

@@ -1,4 +1,8 @@
-"""ExecutionService: histories of jobs, occurrences that did not run, dead letters and their replay."""
+"""ExecutionService: reads, cancels and retries executions, and replays or discards dead letters.
+
+It also lists a job's occurrences, which are its scheduled times, each with an execution or with the reason why it was
+skipped. The searches are in `listing.py`.
+"""
 
 from collections.abc import Iterable, Sequence
 
@@ -45,7 +49,7 @@ from raftsched.v1 import execution_pb2, execution_pb2_grpc
 
 
 class ExecutionService(execution_pb2_grpc.ExecutionServiceServicer):
-    """One per server."""
+    """The gRPC servicer for executions."""
 
     def __init__(self, gate: CoreGate) -> None:
         self._gate = gate
@@ -78,7 +82,7 @@ class ExecutionService(execution_pb2_grpc.ExecutionServiceServicer):
     ) -> execution_pb2.ListExecutionsResponse:
         listing = ExecutionListing(request)
         await self._gate.wait_readable(request.read, context)
-        return await listing.answer(self._core.store, self._with_wait_reason)
+        return await listing.fetch_page(self._core.store, self._with_wait_reason)
 
     def _with_wait_reason(self, view: View, record: ExecutionRecord) -> execution_pb2.Execution:
         execution = execution_message(record)
@@ -123,7 +127,7 @@ class ExecutionService(execution_pb2_grpc.ExecutionServiceServicer):
         start_ms, end_ms = _range_ms(request)
 
         def read_view(view: View) -> execution_pb2.ListOccurrencesResponse:
-            answer = execution_pb2.ListOccurrencesResponse(index=_index(view))
+            response = execution_pb2.ListOccurrencesResponse(index=_index(view))
 
             def read(job_id: int) -> tuple[Iterable[execution_pb2.Occurrence], str]:
                 paging = Paging(request, Listing.OCCURRENCES, id_columns.pack_ids((job_id, start_ms, end_ms)))
@@ -133,15 +137,15 @@ class ExecutionService(execution_pb2_grpc.ExecutionServiceServicer):
                 if uses_excluding_calendars(job):
                     page = with_excluded_ticks(view, job, page, place, start_ms, paging.limit)
                 if page.next:
-                    answer.progress.CopyFrom(progress(job.row.last_execution, page.next.execution, 0))
+                    response.progress.CopyFrom(progress(job.row.last_execution, page.next.execution, 0))
                 return map(occurrence_message, page.items), paging.token(page.next)
 
             job_ids = jobs_to_page(view, request, *name) if name else ()
-            items, answer.next_page_token = page_across(request, request.job_id, job_ids, read)
-            answer.occurrences.extend(items)
-            return answer
+            items, response.next_page_token = page_across(request, request.job_id, job_ids, read)
+            response.occurrences.extend(items)
+            return response
 
-        # Ticks that calendars left out are evaluated anew, which takes some tens of milliseconds.
+        # Ticks that calendars excluded are not stored. Computing them takes tens of milliseconds, so read on a thread.
         return await self._gate.read(read_view, request.read, context)
 
     async def ListDeadLetters(
@@ -149,14 +153,14 @@ class ExecutionService(execution_pb2_grpc.ExecutionServiceServicer):
     ) -> execution_pb2.ListDeadLettersResponse:
         listing = DeadLetterListing(request)
         await self._gate.wait_readable(request.read, context)
-        return await listing.answer(self._core.store)
+        return await listing.fetch_page(self._core.store)
 
     async def ListFailureGroups(
         self, request: execution_pb2.ListFailureGroupsRequest, context: RpcContext
     ) -> execution_pb2.ListFailureGroupsResponse:
         listing = FailureListing(request)
         await self._gate.wait_readable(request.read, context)
-        return await listing.answer(self._core.store)
+        return await listing.fetch_page(self._core.store)
 
     async def CancelExecution(
         self, request: execution_pb2.CancelExecutionRequest, context: RpcContext
@@ -174,7 +178,11 @@ class ExecutionService(execution_pb2_grpc.ExecutionServiceServicer):
         )
 
     async def _cancel(self, command: command_pb2.Command, context: RpcContext) -> ExecutionRecord | None:
-        """Cancels the execution, and returns its new state."""
+        """Cancels an execution, and returns it afterwards, or None if it no longer exists.
+
+        If the execution is leased, the state machine first needs to know whether the handler has started. This asks the
+        worker, and submits the command again with the worker's response.
+        """
         execution = command.cancel_execution.execution
         while True:
             result, record = await self._gate.submit_and_read(
@@ -182,7 +190,8 @@ class ExecutionService(execution_pb2_grpc.ExecutionServiceServicer):
             )
             if not isinstance(result, CancelNeedsWorker):
                 return record
-            # Each round is about another lease; a worker that does not answer is taken to have begun.
+            # The loop repeats only if the execution was leased again in the meantime. If the worker does not respond,
+            # assume that the handler has started.
             dropped = await self._core.ask_worker(result.session, result.execution, result.token, DROP_TIMEOUT_S)
             command.cancel_execution.dropped_token = result.token if dropped else 0
             command.cancel_execution.begun_token = 0 if dropped else result.token
@@ -263,7 +272,7 @@ def _name(
 
 
 def _range_ms(request: execution_pb2.ListOccurrencesRequest) -> tuple[int, int]:
-    """The first time that is listed, and the first after it that is not. Raises InvalidField."""
+    """Returns the requested time range as (inclusive start, exclusive end). Raises InvalidField."""
     start_ms, end_ms = 0, keys.MAX_MS
     if request.HasField("start"):
         start_ms = min(max(timestamp_ms(request.start, "start"), 0), keys.MAX_MS)

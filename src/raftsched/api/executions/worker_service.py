@@ -1,4 +1,8 @@
-"""WorkerService over gRPC: carries messages between a worker and its stream in dispatch/."""
+"""WorkerService: the gRPC transport of a worker's bidirectional stream.
+
+This module only admits the stream, authorizes its first message, and moves messages in both directions. The protocol
+itself (sessions, leases and acknowledgements) is in `dispatch/worker_stream.py`.
+"""
 
 import asyncio
 from typing import Any
@@ -15,18 +19,20 @@ from raftsched.node.config import NodeConfig
 from raftsched.node.open_files import WANTED_OPEN_FILES
 from raftsched.v1 import worker_pb2_grpc
 
-# Missing in the type stubs, hence by name.
+# Looked up by name because grpc's type stubs lack it.
 END_OF_STREAM = vars(grpc.aio)["EOF"]
-# How long a new stream may take to say hello, and a leaving one to hear its last confirmations.
+# How long a new stream may take to send its hello, and how long a closing stream may take to receive its last
+# confirmations.
 HELLO_TIMEOUT_S = 10.0
 LAST_RESPONSES_TIMEOUT_S = 10.0
-# Workers leave some of the server's MAX_RPCS, and of the process's open files, to clients, peers and the store.
+# Workers may use only part of the server's MAX_RPCS and of the process's file descriptors. Clients, peers and the store
+# need the rest.
 MAX_WORKERS = 16_000
 WORKERS_FRACTION_OF_FILES = 0.75
 
 
 def worker_settings(config: NodeConfig) -> WorkerSettings:
-    """The part of a node's settings that its workers' streams need."""
+    """Extracts the settings that worker streams need from the node's configuration."""
     return WorkerSettings(
         node_id=config.node_id,
         cluster_id=config.cluster_id,
@@ -38,7 +44,7 @@ def worker_settings(config: NodeConfig) -> WorkerSettings:
 
 
 class WorkerService(worker_pb2_grpc.WorkerServiceServicer):
-    """One per node; its streams find each other through the hub."""
+    """The gRPC servicer for workers. Each stream registers with `hub`, which routes the node's notifications to it."""
 
     def __init__(
         self, core: StreamCore, hub: WorkerHub, settings: WorkerSettings, open_files: int = WANTED_OPEN_FILES
@@ -51,13 +57,13 @@ class WorkerService(worker_pb2_grpc.WorkerServiceServicer):
         self._draining = False
 
     def drain(self) -> None:
-        """Tells all workers, those to come too, that this node goes away."""
+        """Notifies all connected workers, and any that connect later, that this node is shutting down."""
         self._draining = True
         self._hub.drain()
 
     async def Connect(self, request_iterator: Any, context: RpcContext) -> None:  # type: ignore[override]  # noqa: ARG002
-        # Otherwise the first message takes the headers along, and gRPC cannot refuse a stream while that is being sent:
-        # the worker would never hear that it is over.
+        # Send the headers separately. gRPC cannot end a stream with an error while a blocked first message is carrying
+        # the headers, so the worker would never learn that the stream has ended.
         await context.send_initial_metadata(())
         self._admit()
         stream = WorkerStream(self._core, self._hub, self._settings, draining=self._draining)
@@ -68,7 +74,7 @@ class WorkerService(worker_pb2_grpc.WorkerServiceServicer):
             for task in done:
                 task.result()
             if reader in done:
-                # The worker has closed its side, but still gets the answers to its messages.
+                # The worker has half-closed the stream. Still send the responses to the messages that it has sent.
                 async with asyncio.timeout(LAST_RESPONSES_TIMEOUT_S):
                     await stream.wait_until_idle()
                     stream.end()
@@ -96,7 +102,7 @@ class WorkerService(worker_pb2_grpc.WorkerServiceServicer):
             async with asyncio.timeout(HELLO_TIMEOUT_S):
                 first = await context.read()
         except TimeoutError:
-            # A late hello is no violation of the protocol, which would make the worker end.
+            # Do not report a late hello as ProtocolViolation, which would make the worker exit instead of retrying.
             raise HelloTimeout from None
         if first is END_OF_STREAM:
             return
@@ -105,7 +111,8 @@ class WorkerService(worker_pb2_grpc.WorkerServiceServicer):
         if (call := call_of(context)) is not None:
             await call.guard.authorize(call, first)
         if not await stream.hello(first, call.identity.grant if call else None):
-            # The session is over: the writer ends the stream once the worker has been told.
+            # The session has ended. Block until cancelled: the writer closes the stream after it has notified the
+            # worker.
             await asyncio.Event().wait()
         while (message := await context.read()) is not END_OF_STREAM:
             await stream.handle(message)

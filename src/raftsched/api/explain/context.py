@@ -1,4 +1,8 @@
-"""The state that one explanation is drawn from, and the wording that all explanations share."""
+"""The context and the wording helpers that all modules of `raftsched why` share.
+
+`ExplainContext` bundles the state, the time and the time zone of one request. `make_explanation` builds the resulting
+message.
+"""
 
 import shlex
 from collections.abc import Iterable, Sequence
@@ -18,14 +22,18 @@ from raftsched.store.jobs import retirement_flags
 from raftsched.store.jobs.step_names import step_name
 from raftsched.v1.explain_pb2 import ExplainReason, Explanation
 
-# The most jobs or executions that an explanation lists, and that its sentence names.
+# An explanation lists at most MAX_BLOCKING blocking ids, and its summary names at most _MAX_NAMED jobs.
 MAX_BLOCKING = 10
 _MAX_NAMED = 3
 
 
 @dataclass(frozen=True, slots=True)
 class ExplainContext:
-    """The machine's views in memory may be a moment newer than `view`."""
+    """The state that one request is explained from, with lookups and formatting helpers.
+
+    The in-memory views of `machine` may be slightly newer than the read transaction `view`. Times are shown in
+    `time_zone`.
+    """
 
     view: View
     machine: Machine
@@ -39,7 +47,7 @@ class ExplainContext:
         return moment(time_ms, self.time_zone)
 
     def ahead(self, time_ms: int) -> str:
-        """Returns "Sun 2027-03-28 03:00 CEST, in 2h"."""
+        """Formats a future time, as in "Sun 2027-03-28 03:00 CEST, in 2h"."""
         return f"{self.at(time_ms)}, in {rough_span(time_ms - self.now_ms)}"
 
     def profile(self, number: int) -> Profile:
@@ -48,11 +56,13 @@ class ExplainContext:
         return decode_profile(number, value, by_namespace=self.machine.catalog.by_namespace)
 
     def extra(self, job: int, kind: int) -> int:
-        """The number in one of a job's extras; 0 without it."""
+        """Returns the number in one of a job's extras (optional values stored outside its row), or 0 if it
+        is not set.
+        """
         return int.from_bytes(self.view.get(self.view.tables.extras, keys.extra(keys.pack_id(job), kind)) or b"")
 
     def job(self, job: int) -> str:
-        """Returns "job 12 (nightly)"."""
+        """Formats a job, as in "job 12 (nightly)"."""
         job_row = self.view.get(self.view.tables.jobs, keys.pack_id(job))
         name = rows.JobRow.unpack(job_row).name if job_row is not None else "removed"
         if not name and (step := step_name(self.view, job)):
@@ -60,23 +70,29 @@ class ExplainContext:
         return f"job {job} ({name})" if name else f"job {job}"
 
     def job_state(self, job: int) -> int | None:
-        """The stored state; None for a job that is gone."""
+        """Returns the job's stored state, or None if the job has been removed."""
         job_row = self.view.get(self.view.tables.jobs, keys.pack_id(job))
         return job_row[rows.JOB_STATE] if job_row is not None else None
 
     def remedy_if_live(self, job: int, remedy: str) -> str:
-        """Keeps a remedy that changes, triggers or backfills a job, unless the job is cancelled, replaced or pruned."""
+        """Returns `remedy`, or "" if the job is cancelled or retired, and so cannot be changed, triggered or
+        backfilled.
+        """
         is_over = self.job_state(job) == rows.JOB_CANCELLED or retirement_flags.is_retired(self.view, keys.pack_id(job))
         return "" if is_over else remedy
 
     def details_command(self, job: int, execution: int = 0, options: str = "") -> str:
-        """The command that explains the execution, or else its job. The audit trail answers for a job that is gone."""
+        """Returns the command to suggest for details: `why` about the execution if it exists, and otherwise about the
+        job.
+
+        For a job that has been removed, returns the `audit` command.
+        """
         if execution and get_execution(self.view, execution) is not None:
             return f"why --execution {execution}"
         return f"audit --job {job}" if self.job_state(job) is None else f"why {job} {options}".rstrip()
 
     def jobs(self, jobs: Sequence[int], *, are_all: bool = True) -> str:
-        """Names the first few of one or more jobs."""
+        """Formats a non-empty list of jobs, naming the first few. `are_all=False` says that the list is incomplete."""
         names, more = [self.job(job) for job in jobs[:_MAX_NAMED]], len(jobs) - _MAX_NAMED
         if more > 0:
             names.append(counted(more, "other") if are_all else "others")
@@ -86,7 +102,7 @@ class ExplainContext:
 def make_explanation(
     reason: str, summary: str, remedy: str = "", command: str = "", *, until_ms: int | None = None, **fields: Any
 ) -> Explanation:
-    """Builds an explanation. `reason` names an ExplainReason without its prefix, and `command` follows "raftsched"."""
+    """Builds an Explanation. `reason` is an ExplainReason name without its prefix, and `command` omits "raftsched"."""
     return Explanation(
         reason=f"EXPLAIN_REASON_{reason}",
         summary=sentence(summary),
@@ -98,23 +114,23 @@ def make_explanation(
 
 
 def command_with_name(command: str, name: str) -> str:
-    """A command that ends with a name, which must not be taken for an option."""
+    """Appends a name to a command, quoted for the shell, and after "--" if it could be mistaken for an option."""
     return f"{command} {'-- ' if name.startswith('-') else ''}{shlex.quote(name)}"
 
 
 def remove_advice(found: Iterable[Explanation], *commands: str) -> None:
-    """Takes back the advice to run these commands, since they would not work now."""
+    """Removes the remedy and command from each explanation that suggests one of `commands`, which would fail now."""
     for explanation in found:
         if explanation.command.removeprefix("raftsched ").startswith(commands):
             explanation.remedy = explanation.command = ""
 
 
 def reason_of(explanation: Explanation) -> str:
-    """The reason as `make_explanation` takes it."""
+    """Returns the explanation's reason without its prefix, in the form that `make_explanation` takes."""
     name: str = ExplainReason.Name(explanation.reason)
     return name.removeprefix("EXPLAIN_REASON_")
 
 
 def pause_words(ctx: ExplainContext, paused_ms: int, caller: str, note: str) -> str:
-    """Returns 'was paused by ann on Sun 2027-03-28 03:00 CEST: "migration"'."""
+    """Describes a pause, as in 'was paused by ann on Sun 2027-03-28 03:00 CEST: "migration"'."""
     return f"was paused{f' by {caller}' if caller else ''} on {ctx.at(paused_ms)}" + (f': "{note}"' if note else "")

@@ -1,4 +1,7 @@
-"""Explains one execution by its state."""
+"""Explains one execution for `raftsched why`, according to its state.
+
+A waiting execution gets the causes of its wait, from `obstacles.py`. A finished execution gets its outcome.
+"""
 
 from raftsched.api.explain.context import ExplainContext, make_explanation
 from raftsched.api.explain.obstacles import lasting_obstacles, obstacles, why_ready_waits
@@ -15,13 +18,13 @@ from raftsched.v1 import job_pb2
 from raftsched.v1.explain_pb2 import Explanation
 
 _ERROR_LENGTH = 200
-# No record tells which of these has used up a start deadline.
+# The state does not record why a start deadline was missed, so the explanation lists all possible causes.
 LATE_CAUSES = "during a pause, behind an earlier run, or before a worker was free"
-LATE_REMEDY = "lengthen the job's start deadline, or add workers if they were short"
+LATE_REMEDY = "lengthen the job's start deadline, or add workers if there were too few"
 
 
 def explain_execution(ctx: ExplainContext, record: ExecutionRecord) -> list[Explanation]:
-    """Never empty."""
+    """Returns one or more explanations for an execution, the most important first."""
     row, settings = record.row, ctx.profile(record.row.profile).message
     subject = f"execution {record.id} of {ctx.job(row.job)}"
     match row.status:
@@ -64,19 +67,19 @@ def _awaiting_retry(
     ctx: ExplainContext, record: ExecutionRecord, settings: command_pb2.Profile, subject: str
 ) -> Explanation:
     row = record.row
-    overdue = f"now, and has waited {rough_span(max(0, ctx.now_ms - row.changed_ms))} for its turn to fire"
+    overdue = f"now, and has waited {rough_span(max(0, ctx.now_ms - row.changed_ms))} to be fired"
     when = f"on {ctx.ahead(row.changed_ms)}" if row.changed_ms > ctx.now_ms else overdue
     can_retry = row.changed_ms > ctx.now_ms and level_of(ctx.view) >= levels.LEVEL_3
     retry = f"execution retry {record.id}" if can_retry else ""
     if row.status == ExecutionState.SNOOZED:
-        summary = f"{subject} was put off by its handler, and is due again {when}"
+        summary = f"{subject} was snoozed by its handler, and is due again {when}"
         return make_explanation(
             "SNOOZED", summary, retry and "retry it now to end the wait", retry, until_ms=row.changed_ms
         )
     return make_explanation(
         "BACKOFF",
         f"{subject} failed attempt {row.failures} of {settings.max_attempts}: {_error_line(row.error)}",
-        f"the next attempt is due {when}" + (retry and "; if the cause is mended, retry it now"),
+        f"the next attempt is due {when}" + (retry and "; if the cause is fixed, retry it now"),
         retry or f"execution get {record.id}",
         until_ms=row.changed_ms,
         error=row.error,
@@ -103,7 +106,7 @@ def _cancelled(
         )
     replaced = ", or replaced by a newer run" if settings.overlap == job_pb2.OVERLAP_POLICY_REPLACE else ""
     return make_explanation(
-        "CANCELLED", f"{subject} was cancelled{replaced}", "the audit trail names callers", f"audit --job {row.job}"
+        "CANCELLED", f"{subject} was cancelled{replaced}", "the audit trail shows who did it", f"audit --job {row.job}"
     )
 
 
@@ -113,7 +116,10 @@ def _error_class(ctx: ExplainContext, record: ExecutionRecord) -> str:
 
 
 def _error_line(error: str) -> str:
-    """The first line. If that only announces a command's output, the output's last line follows."""
+    """Returns the error's first line, truncated.
+
+    If it ends in a colon, introducing output, the last line is appended.
+    """
     line, *rest = error.strip().splitlines() or ["no error message"]
     if rest and line.endswith(":"):
         line += f" {rest[-1].strip()}"

@@ -1,4 +1,8 @@
-"""Explains a job as it is now. An unfinished run comes first, then whatever stops the job, then a bad last run."""
+"""Explains the current situation of a job, for `raftsched why`.
+
+The explanations are ordered by importance: an unfinished run, then whatever keeps the job from running, then a last run
+that failed or was skipped. `periods.py` handles questions about a particular day or time.
+"""
 
 from itertools import islice
 
@@ -22,16 +26,16 @@ from raftsched.store.jobs import declared_keys, predecessors, retirement_flags
 from raftsched.v1 import job_pb2
 from raftsched.v1.explain_pb2 import Explanation
 
-# The executions among which an unfinished or failed one is looked for.
+# How many of a job's newest executions are searched for an unfinished or failed one.
 _RECENT = 200
-# A healthy job is in these states between its runs.
+# The reasons that are normal for a healthy job between its runs.
 _NORMAL_REASONS = ("NOT_DUE", "JITTER", "COMPLETED", "UPSTREAM_UNFINISHED", "AWAITING_TICKS")
-# A replaced or pruned job passes through these states.
+# The states that a retiring (replaced or pruned) job can be in.
 _STOPPED = (*rows.PAUSED_STATES, rows.JOB_COMPLETED, rows.JOB_CANCELLED)
 
 
 def explain_job(ctx: ExplainContext, job: JobRecord) -> list[Explanation]:
-    """Never empty; may repeat itself."""
+    """Returns one or more explanations for a job, the most important first. The caller removes duplicates."""
     links = islice(chain(ctx.view, job.id, job.row.last_execution), _RECENT)
     recent = [execution_record(ctx.view, number, row, {}) for number, row, _ in links if row is not None]
     position = OccurrencePosition(keys.MAX_MS, job.row.last_execution)
@@ -56,7 +60,7 @@ def explain_job(ctx: ExplainContext, job: JobRecord) -> list[Explanation]:
         in_progress = explain_execution(ctx, unfinished[0])
         if last and reason_of(last[0]) == "OVERLAP":
             last[0].blocking_execution_ids.append(unfinished[0].id)
-        # A run that goes well is no answer while something else holds the job up.
+        # If something else is blocking the job, list that cause before the run that is in progress.
         is_blocked = reason_of(in_progress[0]) == "RUNNING" and (not is_normal or reason_of(found[0]) == "OVERLAP")
         found = found[:1] + in_progress + found[1:] if is_blocked else in_progress + found
     elif is_normal and job.row.state in (rows.JOB_WAITING, rows.JOB_BLOCKED):
@@ -68,7 +72,7 @@ def explain_job(ctx: ExplainContext, job: JobRecord) -> list[Explanation]:
 
 
 def explain_unfinished(ctx: ExplainContext, job: JobRecord) -> list[Explanation]:
-    """Explains the newest unfinished execution of a replaced or pruned job; empty if it has none."""
+    """Explains the newest unfinished execution of a replaced or pruned job. Returns [] if it has none."""
     if job.row.state == rows.JOB_CANCELLED:
         return []
     for number, row, _ in islice(chain(ctx.view, job.id, job.row.last_execution), _RECENT):
@@ -78,13 +82,13 @@ def explain_unfinished(ctx: ExplainContext, job: JobRecord) -> list[Explanation]
 
 
 def _has_predecessor_run(ctx: ExplainContext, job: JobRecord) -> bool:
-    """Whether a replaced or pruned job of the same name has a run that the overlap policy counts."""
+    """Whether a predecessor of the job has an unfinished run, which counts against the job's overlap policy."""
     earlier = predecessors.of_job(ctx.view, job.profile.namespace, job.row.name, job.id)
     return any(explain_unfinished(ctx, old) for other in earlier if (old := get_job(ctx.view, other)))
 
 
 def explain_state(ctx: ExplainContext, job: JobRecord) -> list[Explanation]:
-    """Says what the job's next occurrence waits for; empty for a one-off that has fired."""
+    """Explains what the job's next occurrence is waiting for. Returns [] for a one-off that has already fired."""
     name = ctx.job(job.id)
     if job.row.state in _STOPPED and (retired := _retired(ctx, job, name)):
         return [retired]
@@ -104,7 +108,7 @@ def explain_state(ctx: ExplainContext, job: JobRecord) -> list[Explanation]:
         case rows.JOB_AWAITING_TICKS:
             summary = f"{name} waits for the leader to compute its next tick"
             found = make_explanation(
-                "AWAITING_TICKS", summary, "if this lasts, check that its calendars leave any day open"
+                "AWAITING_TICKS", summary, "if this persists, check that its calendars leave any day open"
             )
         case rows.JOB_BLOCKED if (
             retirement_flags.flag_of(ctx.view, keys.pack_id(job.id)) == retirement_flags.SUPPRESSED
@@ -122,18 +126,25 @@ def explain_state(ctx: ExplainContext, job: JobRecord) -> list[Explanation]:
 
 
 def _is_paused_whole(ctx: ExplainContext, workflow: int) -> bool:
-    """Whether several steps are paused and no other waits. Resuming only one of them would not let a run finish."""
+    """Whether the workflow as a whole is paused: several steps are paused, and no other step is waiting to run.
+
+    In that case, resuming a single step would not let a run finish.
+    """
     states = [row.state for row in Graph(ctx.view, workflow).jobs.values()] if workflow else []
     has_waiting = any(state in (rows.JOB_WAITING, rows.JOB_AWAITING_TICKS, rows.JOB_BLOCKED) for state in states)
     return not has_waiting and sum(state in rows.PAUSED_STATES for state in states) > 1
 
 
 def _retired(ctx: ExplainContext, job: JobRecord, name: str) -> Explanation | None:
-    """Explains a job that a deployment has stopped. Its mark outlives the record, but exists only from level 3 on."""
+    """Explains a job that an apply has replaced or pruned. Returns None for any other job.
+
+    Two sources show a retirement. The audit record says who and when, but expires. The job's retirement flag does not
+    expire, but exists only from cluster level 3 on.
+    """
     job_key, record = keys.pack_id(job.id), retirement(ctx.view, job.id)
     if record is None and (job.row.state == rows.JOB_CANCELLED or not retirement_flags.is_retired(ctx.view, job_key)):
         return None
-    # A paused step of a replaced workflow still finishes the runs that have reached it, once it is resumed.
+    # A paused step of a replaced workflow still has runs to finish once it is resumed, so explain the pause instead.
     if job.row.state == rows.JOB_BLOCKED_PAUSED and ctx.view.get(
         ctx.view.tables.declared, declared_keys.awaited_job(job_key)
     ):
@@ -148,12 +159,12 @@ def _retired(ctx: ExplainContext, job: JobRecord, name: str) -> Explanation | No
     if record is not None:
         caller = caller_name(record.caller)
         summary += f"{f' by a deployment of {caller}' if caller else ''} on {ctx.at(record.time.ToMilliseconds())}"
-    remedy = "apply a list that holds it" if is_pruned else "its successor has the name; see the change"
+    remedy = "apply a file that lists it" if is_pruned else "its successor has the name; see the change"
     return make_explanation("CANCELLED", summary, remedy, f"audit --job {job.id}")
 
 
 def _completed(ctx: ExplainContext, job: JobRecord, name: str) -> Explanation:
-    remedy, command = "update the job with a schedule, which then begins anew", f"job get {job.id}"
+    remedy, command = "update the job with a schedule to restart it", f"job get {job.id}"
     if not runs_left(ctx.view, job.id, job.profile.max_runs):
         cause = f"it is limited to {counted(job.profile.max_runs, 'run')}"
     elif not registered_plan(ctx.view, job).ticks(ctx.now_ms, 1):
@@ -169,8 +180,8 @@ def _waiting(ctx: ExplainContext, job: JobRecord, name: str) -> list[Explanation
     tick_ms, paced_ms = job.row.scheduled_for_ms, ctx.extra(job.id, keys.EXTRA_PACED)
     due_ms = paced_ms or ctx.profile(job.row.profile).due_ms(job.id, tick_ms)
     if due_ms <= ctx.now_ms:
-        summary = f"{name} has been due for {rough_span(ctx.now_ms - due_ms)}, and waits for its turn to fire"
-        remedy = "add workers if this lasts: jobs fire oldest first, as fast as workers take them"
+        summary = f"{name} has been due for {rough_span(ctx.now_ms - due_ms)}, and waits to be fired"
+        remedy = "add workers if this persists: jobs fire oldest first, as fast as workers take them"
         blocked = obstacles(ctx, ctx.profile(job.row.profile), f"{name} is due, and waits")
         return [*blocked, make_explanation("FIRE_BACKLOG", summary, "" if blocked else remedy, "schedule load")]
     delayed = f"its run of {ctx.at(tick_ms)} until {ctx.ahead(due_ms)}"
@@ -183,7 +194,7 @@ def _waiting(ctx: ExplainContext, job: JobRecord, name: str) -> list[Explanation
         return [make_explanation("JITTER", f"{name} has a jitter, which delays {delayed}", until_ms=due_ms)]
     summary = f"{name} is not due until {ctx.ahead(due_ms)}"
     if job.schedule is None:
-        # A triggered one-off would run again at its time.
+        # Suggest a reschedule, not a trigger: a triggered one-off would run a second time at its scheduled time.
         command = f"job reschedule {job.id} --run-at now"
         return [make_explanation("NOT_DUE", summary, "reschedule the job to run it now", command, until_ms=due_ms)]
     if job.workflow and len(Graph(ctx.view, job.workflow).roots) > 1:

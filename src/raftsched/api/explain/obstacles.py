@@ -1,4 +1,10 @@
-"""Finds what keeps ready executions from a worker: a pause, missing workers, limits, keys and priorities."""
+"""Finds out why a ready execution has not been leased, for `raftsched why`.
+
+The possible obstacles are a paused queue, missing workers, a concurrency or rate limit, a concurrency key in use, and
+work of higher priority. A *lane* is the FIFO subqueue of ready executions with the same queue, priority, tenant,
+handler and concurrency key. A *profile* is the stored set of settings that similar jobs share. A *mixed range* stores
+together the executions of many lanes that fired at once.
+"""
 
 from collections.abc import Iterator
 from functools import cache
@@ -20,20 +26,23 @@ from raftsched.store.queues import lane_keys
 from raftsched.store.queues.ready_rows import mixed_ranges
 from raftsched.v1.explain_pb2 import Explanation
 
-# Bounds on one search.
+# Limits on how much one search reads.
 _MAX_LANES = 200
 _MAX_MIXED_RANGES = 10
 _MAX_MIXED_LANES = 50_000
 _MAX_BLOCKS = 10_000
 _REMEDIES = {
     Lack.WORKER: ("NO_WORKER", "start a worker for this queue, or correct the job's queue"),
-    Lack.NAMESPACE: ("NO_WORKER", "start a worker with such a token"),
+    Lack.NAMESPACE: ("NO_WORKER", "start a worker with a token for this namespace"),
     Lack.HANDLER: ("NO_HANDLER", "start a worker with this handler, or correct the job's handler"),
 }
 
 
 def why_ready_waits(ctx: ExplainContext, row: rows.ExecutionRow, subject: str) -> list[Explanation]:
-    """All obstacles of a PENDING execution, the most lasting first; never empty. `subject` begins each sentence."""
+    """Returns one or more reasons why a PENDING execution is waiting, the longest-lasting first.
+
+    `subject` starts each summary, as in "execution 7 of job 3 waits".
+    """
     profile = ctx.profile(row.profile)
     found = obstacles(ctx, profile, subject)
     if suspicion.is_suspect(row.suspicion):
@@ -44,7 +53,7 @@ def why_ready_waits(ctx: ExplainContext, row: rows.ExecutionRow, subject: str) -
 
 
 def obstacles(ctx: ExplainContext, profile: Profile, subject: str) -> list[Explanation]:
-    """The obstacles of all due work with these settings, whether it has fired or not."""
+    """Returns the obstacles that apply to all due work with this profile, whether or not it has fired yet."""
     settings = profile.message
     return [
         *lasting_obstacles(ctx, settings.queue, settings.handler, subject, settings.namespace),
@@ -55,7 +64,10 @@ def obstacles(ctx: ExplainContext, profile: Profile, subject: str) -> list[Expla
 def lasting_obstacles(
     ctx: ExplainContext, queue: str, handler: str, subject: str, namespace: str = ""
 ) -> Iterator[Explanation]:
-    """The obstacles that last until somebody acts. An empty `handler` or `namespace` stands for any."""
+    """Yields the obstacles that need an operator: a paused queue, no suitable worker, or only draining workers.
+
+    An empty `handler` or `namespace` matches any.
+    """
     queues, because = ctx.machine.queues, f"{subject} because"
     if (pause := queues.pauses.get(queue)) is not None:
         paused = pause_words(ctx, pause.paused_ms, pause.paused_by, pause.note)
@@ -80,24 +92,32 @@ def lasting_obstacles(
 
 
 def obstacle_kinds(ctx: ExplainContext, profile: Profile) -> tuple[bool, ...]:
-    """A cheap summary of what holds a lane back; all false if nothing does."""
+    """Returns one flag for each kind of obstacle to a lane, without building explanations.
+
+    All false means no obstacle.
+    """
     limits, settings = ctx.machine.queues.limits, profile.message
     return (
         lack_of(ctx.machine.worker_groups_of(settings.queue), settings.handler, settings.namespace) is not None,
         _is_key_taken(ctx, profile),
-        *(limits.room(slot, ctx.now_ms) == 0 for _, _, slot in _scopes(profile)),
+        *(limits.capacity(slot, ctx.now_ms) == 0 for _, _, slot in _scopes(profile)),
     )
 
 
 def lane_heads(ctx: ExplainContext, queue: int, suspected: int = 0) -> Iterator[ExecutionRecord]:
-    """The first execution of each of a queue's first lanes, highest priority first. `suspected` is their suspicion."""
+    """Yields the oldest execution of each lane of a queue, highest priority first, for up to _MAX_LANES lanes.
+
+    `suspected` selects the suspicion level: 0 for ordinary executions, more for those that are suspected of crashing
+    workers.
+    """
     prefix = keys.pack_small_id(queue)
     found = [
         *_first_in_ranges(ctx.view, prefix, suspected),
         *(() if suspected else _in_mixed_ranges(ctx.view, prefix)),
     ]
     heads = {lane: execution for execution, lane in sorted(found, reverse=True)}
-    # Memory knows the lanes of later mixed ranges too, but may be ahead of the view.
+    # Only the oldest mixed ranges were read from the store. The in-memory index has the lanes of later ones too. It may
+    # be newer than `view`, so each execution is checked below.
     for execution, lane in () if suspected else ctx.machine.mixed_heads(prefix, _MAX_MIXED_LANES):
         heads[lane] = min(execution, heads.get(lane, execution))
     for lane in sorted(heads)[:_MAX_LANES]:
@@ -118,7 +138,7 @@ def _first_in_ranges(view: View, queue: bytes, suspected: int) -> Iterator[tuple
 
 
 def _in_mixed_ranges(view: View, queue: bytes) -> Iterator[tuple[int, bytes]]:
-    """The executions and lanes of the oldest mixed range of each of the highest priorities."""
+    """Yields (execution id, lane) from the oldest mixed range of each of the queue's highest priorities."""
     cursor, start = view.cursor(view.tables.mixed_runs), queue
     for _ in range(_MAX_MIXED_RANGES):
         mixed = next(mixed_ranges(cursor, start), None)
@@ -150,9 +170,9 @@ def _full_limits(ctx: ExplainContext, profile: Profile, subject: str) -> Iterato
             summary = f"{subject} because the limit of the {scope} {name} is full: {leased:,} of {row.concurrency:,}"
             remedy = "wait for one of these runs to end, or raise the limit"
             yield make_explanation("LIMIT_FULL", summary + blockers, remedy, "limit list", **blocking)
-        elif row is not None and limits.room(slot, ctx.now_ms) == 0:
+        elif row is not None and limits.capacity(slot, ctx.now_ms) == 0:
             summary = f"{subject} because the {scope} {name} is limited to a rate of {row.rate / 1000:,.10g} a second"
-            yield make_explanation("RATE_LIMITED", summary, "wait for its turn, or raise the rate", "limit list")
+            yield make_explanation("RATE_LIMITED", summary, "wait, or raise the rate", "limit list")
     if _is_key_taken(ctx, profile):
         slot = key_slot(profile.concurrency_key)
         blockers, blocking = _describe_blockers(ctx, slot)
@@ -160,14 +180,17 @@ def _full_limits(ctx: ExplainContext, profile: Profile, subject: str) -> Iterato
             "CONCURRENCY_KEY_TAKEN",
             f"{subject} because the concurrency key {settings.concurrency_key} is taken:"
             f" {limits.leased(slot):,} of {settings.concurrency_limit:,}{blockers}",
-            "wait for a holder to end, or cancel it",
+            "wait for a run with this key to end, or cancel that run",
             f"why --execution {blocking['blocking_execution_ids'][0]}" if blocking else "",
             **blocking,
         )
 
 
 def _describe_blockers(ctx: ExplainContext, slot: int) -> tuple[str, dict[str, Any]]:
-    """Some of the executions that are leased under a limit: as the end of a sentence, and as fields."""
+    """Lists some of the leased executions that use up a limit or concurrency key, which `slot` identifies.
+
+    Returns a phrase to append to the summary, and the `blocking_*` fields of the explanation.
+    """
     leased = dict(islice(_leased_under(ctx, slot), MAX_BLOCKING))
     if not leased:
         return "", {}
@@ -177,7 +200,7 @@ def _describe_blockers(ctx: ExplainContext, slot: int) -> tuple[str, dict[str, A
 
 
 def _leased_under(ctx: ExplainContext, slot: int) -> Iterator[tuple[int, int]]:
-    """Yields the ids of an execution and its job."""
+    """Yields (execution id, job id) for the leased executions that count against the limit or key in `slot`."""
     counts = cache(lambda profile: slot in slots_of(ctx.profile(profile)))
     for _, value in islice(ctx.view.cursor(ctx.view.tables.leases), _MAX_BLOCKS):
         block = rows.LeaseRow.unpack(value)
@@ -190,7 +213,10 @@ def _leased_under(ctx: ExplainContext, slot: int) -> Iterator[tuple[int, int]]:
 
 
 def _explain_ordinary_wait(ctx: ExplainContext, profile: Profile, subject: str) -> Explanation:
-    """Higher priorities count only where they can be leased, and by the same workers."""
+    """Explains an execution that has no obstacle: it waits behind work of higher priority, or all workers are busy.
+
+    Work of higher priority counts only if it has no obstacle itself, and competes for the same workers.
+    """
     settings, ahead, heads = profile.message, 0, []
     worker_groups = [
         one for one in ctx.machine.worker_groups_of(settings.queue) if one.takes(settings.handler, settings.namespace)

@@ -1,4 +1,8 @@
-"""Explains one scheduled time of a job: a recorded occurrence, or a tick that the schedule moved or left out."""
+"""Explains one scheduled time of a job, for `raftsched why`.
+
+The time is either a recorded occurrence (run, queued or skipped), or a tick that a calendar, an exclusion or a DST
+change has moved or excluded. Ticks of the second kind are not stored, but computed from the schedule.
+"""
 
 from raftsched.api.explain.context import ExplainContext, command_with_name, make_explanation
 from raftsched.api.explain.executions import LATE_CAUSES, LATE_REMEDY, explain_execution
@@ -12,8 +16,8 @@ from raftsched.store import keys, rows
 from raftsched.v1 import execution_pb2
 from raftsched.v1.explain_pb2 import Explanation
 
-BACKFILL = "a backfill runs past ticks"
-# The reason, the cause and the remedy for each stored kind of skip.
+BACKFILL = "start a backfill to run the missed ticks"
+# For each SkipReason: the ExplainReason, the cause in words, and the remedy.
 _SKIPS: dict[int, tuple[str, str, str]] = {
     execution_pb2.SKIP_REASON_OVERLAP: (
         "OVERLAP",
@@ -23,7 +27,7 @@ _SKIPS: dict[int, tuple[str, str, str]] = {
     execution_pb2.SKIP_REASON_CATCH_UP: (
         "MISSED",
         "the cluster was down or behind",
-        f"{BACKFILL}, and the catch-up policy `all` does so by itself",
+        f"{BACKFILL}; the catch-up policy `all` runs them automatically",
     ),
     execution_pb2.SKIP_REASON_CANCELLED: ("CANCELLED", "the job was cancelled", ""),
     execution_pb2.SKIP_REASON_PAUSED: ("JOB_PAUSED", "the job was paused", BACKFILL),
@@ -34,9 +38,9 @@ _SKIPS: dict[int, tuple[str, str, str]] = {
     ),
     execution_pb2.SKIP_REASON_UPDATED: ("SCHEDULE_CHANGED", "the job was changed", BACKFILL),
 }
-# These skips are somebody's doing.
+# A user's action causes these skips, so the explanation points to the audit trail.
 _IN_AUDIT = ("CANCELLED", "JOB_PAUSED", "SCHEDULE_CHANGED")
-# The reason and the remedy for each mark that takes a tick away from its time.
+# The ExplainReason and the remedy for each kind of schedule annotation that moves or removes a tick.
 _ANNOTATIONS = {
     MarkKind.CALENDAR_MOVED: ("CALENDAR_MOVED", "change the calendar, or trigger the job"),
     MarkKind.CALENDAR_EXCLUDED: ("CALENDAR_EXCLUDED", "change the calendar, or trigger the job"),
@@ -47,18 +51,22 @@ _ANNOTATIONS = {
 
 
 def explain_occurrence(ctx: ExplainContext, job: JobRecord, item: OccurrenceRecord) -> list[Explanation]:
-    """Never empty."""
+    """Returns one or more explanations for a recorded occurrence, or for a range of skipped occurrences."""
     if item.execution is not None:
         return explain_execution(ctx, item.execution)
     name, first, show = ctx.job(job.id), ctx.at(item.scheduled_for_ms), f"job occurrences {job.id}"
     if item.queued and job.row.state in rows.PAUSED_STATES:
-        summary = f"{name} holds back its run of {first} until the job is resumed"
-        return [make_explanation("JOB_PAUSED", summary, "ask about the job for the pause", ctx.details_command(job.id))]
+        summary = f"{name} defers its run of {first} until the job is resumed"
+        return [
+            make_explanation(
+                "JOB_PAUSED", summary, "ask about the job to see who paused it", ctx.details_command(job.id)
+            )
+        ]
     if item.queued and (paused_ms := ctx.extra(job.id, keys.EXTRA_COMPLETED_PAUSE)):
-        summary = f"{name} holds back its run of {first} since the pause of {ctx.at(paused_ms)}"
+        summary = f"{name} has deferred its run of {first} since it was paused on {ctx.at(paused_ms)}"
         return [make_explanation("JOB_PAUSED", summary, "resume the job", f"job resume {job.id}")]
     if item.queued:
-        summary = f"{name} holds back its run of {first} until the earlier runs have finished"
+        summary = f"{name} defers its run of {first} until the earlier runs have finished"
         return [make_explanation("OVERLAP", summary, "wait, or cancel the unfinished run", show)]
     runs = f"its run of {first}" if item.count == 1 else f"{item.count:,} runs from {first} to {ctx.at(item.last_ms)}"
     if item.skipped == execution_pb2.SKIP_REASON_UPSTREAM:
@@ -70,7 +78,11 @@ def explain_occurrence(ctx: ExplainContext, job: JobRecord, item: OccurrenceReco
 
 
 def backfill_remedy(ctx: ExplainContext, job: JobRecord, remedy: str = BACKFILL) -> str:
-    """Keeps a remedy that backfills a job only if the job can have a backfill. Its calendars decide the ticks."""
+    """Returns `remedy`, which suggests a backfill, if the job can be backfilled.
+
+    Returns "" for a job that has no recurring schedule or is cancelled or retired. If one of the job's calendars has
+    been deleted, returns a note that says so.
+    """
     if job.schedule is None:
         return ""
     find = calendar_finder(ctx.view)
@@ -82,7 +94,10 @@ def backfill_remedy(ctx: ExplainContext, job: JobRecord, remedy: str = BACKFILL)
 def explain_annotations(
     ctx: ExplainContext, job: JobRecord, plan: Plan, after_ms: int, until_ms: int
 ) -> list[Explanation]:
-    """The first tick of each kind that was moved or left out in this time, by the calendars as they are now."""
+    """Explains the ticks in a time range that were moved or excluded: the first tick for each kind of cause.
+
+    Uses the calendars as they are now, which may differ from what they were at the time.
+    """
     after_ms = max(after_ms, scheduled_since_ms(ctx, job))
     namespace = "" if job.profile.namespace == "default" else f" --namespace {job.profile.namespace}"
     found: dict[MarkKind, Explanation] = {}
@@ -99,5 +114,5 @@ def explain_annotations(
 
 
 def scheduled_since_ms(ctx: ExplainContext, job: JobRecord) -> int:
-    """The time from which the job has had its present schedule."""
+    """Returns the time since which the job has had its current schedule."""
     return ctx.extra(job.id, keys.EXTRA_SCHEDULED_SINCE) or job.row.created_ms

@@ -1,4 +1,8 @@
-"""Explains what a job did, or will do, on a day or in a minute. The worst news comes first."""
+"""Explains what a job did, or will do, on a given day or in a given minute, for `raftsched why --on`.
+
+Failures come first in the result, then skipped and unfinished runs, then successes. If the job has no occurrence in the
+period, the explanation says why not. A `Plan` here is the job's schedule in a form that can enumerate ticks.
+"""
 
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
@@ -25,17 +29,17 @@ from raftsched.state.queries.occurrences import OccurrencePosition, OccurrenceRe
 from raftsched.store import id_columns, rows
 from raftsched.v1.explain_pb2 import Explanation
 
-# Bounds on the search: the occurrences in the period, and the pages that lead back to it.
+# Limits on the search: the number of occurrences in the period, and the pages of history that are read to reach it.
 MAX_OCCURRENCES = 3_000
 _MAX_PAGES = 3
-# max_runs is checked against so many coming ticks at most.
+# The check whether max_runs ends the job before a future tick enumerates at most this many ticks.
 _MAX_TICKS = 10_000
 _NEAR_DAYS = {"yesterday": -1, "today": 0, "tomorrow": 1}
 
 
 @dataclass(frozen=True, slots=True)
 class Period:
-    """The times from `start_ms` to before `end_ms`. `words` follow "on" in a sentence."""
+    """The time range from `start_ms` (inclusive) to `end_ms` (exclusive). `words` names it, as in "Sun 2026-12-20"."""
 
     start_ms: int
     end_ms: int
@@ -43,14 +47,14 @@ class Period:
 
 
 def minute_period(ctx: ExplainContext, start_ms: int) -> Period:
-    """Raises InvalidField."""
+    """Returns the minute that starts at `start_ms`. Raises InvalidField if it is out of range."""
     if not 0 <= start_ms < TICKS_END_MS:
         raise InvalidField(f"must lie in the years 1970 to {LAST_YEAR}", field="time")
     return Period(start_ms, start_ms + 60_000, ctx.at(start_ms))
 
 
 def day_period(ctx: ExplainContext, text: str) -> Period:
-    """Reads ExplainRequest.day. Raises InvalidField."""
+    """Parses ExplainRequest.day, in the explanation's time zone. Raises InvalidField."""
     time_zone = zone(ctx.time_zone)
     day = _day(text.strip().lower(), datetime.fromtimestamp(ctx.now_ms // 1000, time_zone).date())
     if not 1970 < day.year <= LAST_YEAR:
@@ -74,11 +78,11 @@ def _day(text: str, today: date) -> date:
 
 
 def explain_period(ctx: ExplainContext, job: JobRecord, period: Period) -> list[Explanation]:
-    """Never empty."""
+    """Returns one or more explanations for the job in this period, the most serious first."""
     items, is_complete = _recorded(ctx, job, period)
     plan = _plan(ctx, job, has_begun=bool(job.row.last_execution or items)) if job.wait is None else None
     if plan and scheduled_since_ms(ctx, job) < period.start_ms and not _first_tick(plan, period, 0):
-        # A skipped range may span a day without a tick.
+        # The schedule has no tick in the period. Ignore ranges of skipped occurrences that merely span it.
         items = [item for item in items if item.count == 1]
     if plan:
         ran_ms = {item.scheduled_for_ms for item in items if item.execution}
@@ -109,12 +113,12 @@ def explain_period(ctx: ExplainContext, job: JobRecord, period: Period) -> list[
 
 
 def has_records(ctx: ExplainContext, job: JobRecord, period: Period) -> bool:
-    """Whether the job has run, queued or skipped a time of the period."""
+    """Whether the job has an occurrence in the period that was run, queued or skipped."""
     return bool(_recorded(ctx, job, period)[0])
 
 
 def _recorded(ctx: ExplainContext, job: JobRecord, period: Period) -> tuple[list[OccurrenceRecord], bool]:
-    """The occurrences, newest first, and whether these are all."""
+    """Returns the job's occurrences in the period, newest first, and whether the search found all of them."""
     items: list[OccurrenceRecord] = []
     position = OccurrencePosition(period.end_ms, job.row.last_execution)
     for _ in range(_MAX_PAGES):
@@ -127,7 +131,7 @@ def _recorded(ctx: ExplainContext, job: JobRecord, period: Period) -> tuple[list
 
 
 def _explain_group(ctx: ExplainContext, job: JobRecord, items: Sequence[OccurrenceRecord]) -> list[Explanation]:
-    """Explains the newest of occurrences with one outcome, and counts the others."""
+    """Explains the newest of several occurrences with the same outcome, and adds the number of the others."""
     found = explain_occurrence(ctx, job, items[0]) if items else []
     if others := sum(item.count for item in items[1:]):
         found[0].summary = f"{found[0].summary.removesuffix('.')} (and {counted(others, 'earlier run')} likewise)."
@@ -135,7 +139,7 @@ def _explain_group(ctx: ExplainContext, job: JobRecord, items: Sequence[Occurren
 
 
 def _is_backfilled(plan: Plan, period: Period, item: OccurrenceRecord, ran_ms: set[int]) -> bool:
-    """Whether backfills have run all ticks that a skipped range has in the period."""
+    """Whether `item` is a range of skipped ticks, and backfills have since run all of its ticks in the period."""
     if item.count == 1:
         return False
     after_ms, until_ms = max(item.scheduled_for_ms, period.start_ms) - 1, min(item.last_ms, period.end_ms - 1)
@@ -145,7 +149,10 @@ def _is_backfilled(plan: Plan, period: Period, item: OccurrenceRecord, ran_ms: s
 
 
 def _plan(ctx: ExplainContext, job: JobRecord, *, has_begun: bool) -> Plan:
-    """An interval that has begun reaches back into the past."""
+    """Returns the job's schedule.
+
+    For an interval job that has begun, the ticks are extended backwards into the past.
+    """
     plan = registered_plan(ctx.view, job)
     return replace(plan, first_ms=plan.first_ms % plan.every_ms) if plan.every_ms and has_begun else plan
 

@@ -1,4 +1,8 @@
-"""Explains a queue by the first execution of each of its lanes."""
+"""Explains why a queue has a backlog or is idle, for `raftsched why`.
+
+Unless the whole queue is blocked, the explanation samples the oldest execution of each lane. A lane is the FIFO
+subqueue of ready executions with the same priority, tenant, handler and concurrency key.
+"""
 
 from raftsched.api.explain.context import ExplainContext, make_explanation
 from raftsched.api.explain.executions import explain_execution
@@ -14,7 +18,7 @@ _MAX_EXAMPLES = 5
 
 
 def explain_queue(ctx: ExplainContext, name: str) -> list[Explanation]:
-    """The obstacles of the whole queue, or else one example for each kind of wait. Raises QueueNotFound."""
+    """Returns the obstacles of the whole queue, or else one example of each kind of wait. Raises QueueNotFound."""
     if not ctx.machine.queues.exists(ctx.view, name):
         raise QueueNotFound(field="queue", queue=name)
     stats = ctx.queue(name)
@@ -32,7 +36,7 @@ def explain_queue(ctx: ExplainContext, name: str) -> list[Explanation]:
         summary = f"the queue {name} has {counted(stats.ready, 'due job')} waiting to fire"
         return [
             make_explanation(
-                "FIRE_BACKLOG", summary, "add workers if this lasts: jobs fire oldest first", "schedule load"
+                "FIRE_BACKLOG", summary, "add workers if this persists: jobs fire oldest first", "schedule load"
             )
         ]
     if stats.running:
@@ -45,7 +49,7 @@ def explain_queue(ctx: ExplainContext, name: str) -> list[Explanation]:
 
 
 def _examples(ctx: ExplainContext, name: str) -> list[ExecutionRecord]:
-    """The oldest execution for each combination of obstacles, oldest first."""
+    """Returns the oldest execution for each distinct combination of obstacles, oldest first."""
     queue = int.from_bytes(ctx.view.get(ctx.view.tables.interned, keys.interned(keys.QUEUE, name)) or b"")
     heads = [head for suspected in range(ALONE + 1) for head in lane_heads(ctx, queue, suspected)]
     examples: dict[tuple[bool, ...], ExecutionRecord] = {}

@@ -1,4 +1,7 @@
-"""Finds out whether a dead letter can be replayed, and the command that does so."""
+"""Determines whether a dead letter can be replayed, so that `raftsched why` suggests only commands that will work.
+
+A dead letter cannot be replayed once it has been discarded or replayed, or once its job is cancelled or deleted.
+"""
 
 from raftsched.api.explain.context import ExplainContext
 from raftsched.model import levels
@@ -10,12 +13,12 @@ from raftsched.store import rows
 from raftsched.store.environment import level_of
 from raftsched.v1.execution_pb2 import ExecutionFilter
 
-# The work of the search for similar dead letters, in about microseconds.
+# The budget of the search for similar dead letters, in cost units of roughly one microsecond.
 _MAX_COST = 50_000
 
 
 def dead_letter_advice(ctx: ExplainContext, record: ExecutionRecord) -> tuple[str, str]:
-    """The remedy and the command."""
+    """Returns the remedy for a dead letter, and the command to suggest."""
     row = record.row
     if row.replayed_as == rows.DISCARDED:
         return "the dead letter was discarded, so only a new run can make up for it", ""
@@ -35,7 +38,7 @@ def dead_letter_advice(ctx: ExplainContext, record: ExecutionRecord) -> tuple[st
 
 
 def may_succeed(ctx: ExplainContext, execution: int) -> bool:
-    """Whether a failed execution can still be made up for by a replay, or has a replay that was not given up."""
+    """Whether a failed execution can still succeed through a replay. Follows the chain of replays to the latest one."""
     record = get_execution(ctx.view, execution)
     while record is not None and record.row.replayed_as not in (0, rows.DISCARDED):
         record = get_execution(ctx.view, record.row.replayed_as)
@@ -49,7 +52,9 @@ def _is_over(ctx: ExplainContext, job: int) -> bool:
 
 
 def _has_unreplayable_members(ctx: ExplainContext, namespace: str, group: str) -> bool:
-    """Whether a replay of the group would be refused for some of its oldest dead letters."""
+    """Whether replaying the whole failure group would be refused in part, because some of its jobs are cancelled or
+    gone.
+    """
     if not ctx.view.state().jobs_cancelled:
         return False
     similar = dead_letters(ctx.view, ExecutionFilter(namespace=namespace, failure_group=group), (0, 0))

@@ -1,4 +1,9 @@
-"""ExplainService: finds the subject of a question, and adds the troubles of the whole cluster to its answer."""
+"""ExplainService: the server side of `raftsched why`.
+
+It looks up the job, execution or queue in the request, and calls the module of this package that explains it. It then
+adds any cluster-wide cause: no quorum, full disks, or a replicated clock that is ahead. Unlike other reads, it also
+works on a node without a quorum.
+"""
 
 import asyncio
 from collections.abc import Callable
@@ -26,12 +31,12 @@ from raftsched.v1 import explain_pb2_grpc, job_pb2
 from raftsched.v1.explain_pb2 import ExplainRequest, ExplainResponse, Explanation
 
 _CATCH_UP_S = 1.0
-# The steps from a job towards the root of its workflow, in search of a time zone.
+# The most upstream links to follow when searching for a dependent job's time zone.
 _MAX_UPSTREAM_STEPS = 100
 
 
 class ExplainService(explain_pb2_grpc.ExplainServiceServicer):
-    """One per server."""
+    """The gRPC servicer for `raftsched why`."""
 
     def __init__(self, gate: CoreGate, wall_ms: Callable[[], int]) -> None:
         self._gate = gate
@@ -45,13 +50,14 @@ class ExplainService(explain_pb2_grpc.ExplainServiceServicer):
         try:
             found = await asyncio.to_thread(self._explain, request, max(self._wall_ms(), known.now_ms))
         except (JobNotFound, ExecutionNotFound, QueueNotFound):
-            # The majority may know the subject.
+            # Without a quorum, "not found" is unreliable: the other nodes may know the subject.
             if known.has_quorum:
                 raise
             found = []
         reason = reason_of(found[0]) if found else ""
         if self._core.refusal_of_work() is not None:
-            # Registered work goes on, so full disks are the main answer only where nothing comes in.
+            # Existing jobs still run when the disks are full. Full disks are therefore the main explanation only for an
+            # idle queue, whose new work is being refused.
             remove_advice(found, "job trigger", "dead-letter replay")
             found.insert(0 if reason == "IDLE" else 1, _disks_full())
         if known.clock.ahead_ms:
@@ -64,7 +70,10 @@ class ExplainService(explain_pb2_grpc.ExplainServiceServicer):
         return ExplainResponse(explanation=main, also=also, index=index)
 
     async def _catch_up(self, read: job_pb2.ReadOptions, context: RpcContext) -> ClusterView:
-        """Waits briefly for the newest state. Without a quorum, this node's own state must do."""
+        """Tries briefly to catch up with the leader, and returns the cluster view.
+
+        Without a quorum, uses the local state.
+        """
         if not read.linearizable and (await self._core.status()).has_quorum:
             with suppress(TimeoutError, NoQuorum, ReadTimeout):
                 async with asyncio.timeout(min(_CATCH_UP_S, remaining_s(context) / 2)):
@@ -100,7 +109,8 @@ class ExplainService(explain_pb2_grpc.ExplainServiceServicer):
                 found += [one for old in earlier for one in explain_backfill(ctx, old)]
                 return _with_subject(found, job.id, job.profile.queue)
             recorded = [old for old in earlier if has_records(ctx, old, period)]
-            # A job that came later is no answer about the runs that its name had before.
+            # If the current job was created after the period began and has no run in it, explain its predecessors
+            # first.
             is_late = recorded and job.row.created_ms >= period.start_ms and not has_records(ctx, job, period)
             found = [
                 one
@@ -111,7 +121,7 @@ class ExplainService(explain_pb2_grpc.ExplainServiceServicer):
 
 
 def _predecessors(view: View, request: ExplainRequest, job: JobRecord) -> list[JobRecord]:
-    """The replaced and pruned jobs of the request's name, newest first."""
+    """Returns the replaced and pruned jobs that had the requested name, newest first. Empty for a request by id."""
     if not request.HasField("job_name"):
         return []
     others = jobs_of_name(view, request.job_name.namespace, request.job_name.name) - {job.id}
@@ -133,7 +143,7 @@ def _check(request: ExplainRequest) -> None:
 
 
 def _zone_of(view: View, job: JobRecord | None) -> str:
-    """A job with upstreams takes the zone of its first one."""
+    """Returns the time zone of the job's schedule, or "UTC". A dependent job uses the zone of its first upstream."""
     for _ in range(_MAX_UPSTREAM_STEPS):
         if job is None or job.wait is None:
             break
@@ -151,19 +161,19 @@ def _no_quorum(known: ClusterView) -> Explanation:
     missing = [f"node {peer.node_id}" for peer in known.peers if not peer.connected and peer.node_id != known.node_id]
     return make_explanation(
         "NO_QUORUM",
-        f"node {known.node_id} has no quorum, so nothing starts through it and its answers may be out of date",
+        f"node {known.node_id} has no quorum, so it cannot start any run, and its state may be stale",
         f"start or reconnect {listed(missing)}" if missing else "check the nodes' clocks, disks and logs",
         "cluster status",
     )
 
 
 def _disks_full() -> Explanation:
-    summary = "the disks are nearly full, so new jobs, triggers and replays are refused, while registered jobs go on"
-    return make_explanation("DISKS_FULL", summary, "make room on the nodes' disks", "cluster status")
+    summary = "the disks are nearly full, so new jobs, triggers and replays are refused, but existing jobs still run"
+    return make_explanation("DISKS_FULL", summary, "free up space on the nodes' disks", "cluster status")
 
 
 def _clock_ahead(known: ClusterView) -> Explanation:
     summary = f"the cluster's clock is {rough_span(known.clock.ahead_ms)} ahead of the nodes' clocks, and stands still"
     return make_explanation(
-        "CLOCK_AHEAD", summary, "set the nodes' clocks right, or wait until they catch up", "cluster status"
+        "CLOCK_AHEAD", summary, "correct the nodes' clocks, or wait until they catch up", "cluster status"
     )

@@ -1,4 +1,9 @@
-"""Explains a job that depends on others, by the upstreams that its rule still lacks."""
+"""Explains a dependent job for `raftsched why`, by the upstreams that keep its dependency rule from being met.
+
+A job with recurring upstreams has one *instance* for each of their ticks. The instance collects the upstreams' outcomes
+for that tick, and is *open* until the rule is decided. A *root* is a direct or indirect upstream that has its own
+schedule.
+"""
 
 from enum import IntEnum
 from itertools import islice
@@ -16,14 +21,14 @@ from raftsched.store import id_columns, keys, rows
 from raftsched.store.jobs.dependency_rows import Ended, Instance, InstanceState, Outcome
 from raftsched.v1.explain_pb2 import Explanation
 
-# The upstreams among which one is looked for that may still end.
+# The most jobs to visit when searching the dependency graph for an upstream that may still finish.
 _MAX_SEARCHED = 200
-# The executions of an upstream among which an unfinished one is looked for.
+# How many of an upstream's newest executions are searched for an unfinished one.
 _RECENT = 20
 
 
 class _Prospect(IntEnum):
-    """The hope that an upstream still succeeds, from the worst to the best."""
+    """Whether an upstream that has not succeeded still can: no, unknown, or by a replay. Ordered from worst to best."""
 
     NONE = 0
     UNKNOWN = 1
@@ -31,14 +36,16 @@ class _Prospect(IntEnum):
 
 
 _REMEDIES = {
-    _Prospect.NONE: "a replay cannot bring it back, so only a new run can make up for it",
+    _Prospect.NONE: "the failure cannot be replayed, so only a new run can make up for it",
     _Prospect.UNKNOWN: "find out why the upstream did not run",
     _Prospect.REPLAY: "a successful replay of the failure lets it run",
 }
 
 
 def open_instance_ms(ctx: ExplainContext, job: JobRecord, before_ms: int = keys.MAX_MS) -> int:
-    """The time of the job's newest instance before that time, if it still waits for upstreams; otherwise 0."""
+    """Returns the tick of the job's newest instance before `before_ms` if that instance is still open, and
+    otherwise 0.
+    """
     view, job_key = ctx.view, keys.pack_id(job.id)
     cursor = view.cursor(view.tables.waits)
     if not (cursor.prev() if cursor.set_range(job_key + keys.pack_id(before_ms)) else cursor.last()):
@@ -49,14 +56,22 @@ def open_instance_ms(ctx: ExplainContext, job: JobRecord, before_ms: int = keys.
 
 
 def current_instance_ms(ctx: ExplainContext, job: JobRecord) -> int:
-    """Works like open_instance_ms, but leaves out an instance that is stranded behind a later run."""
+    """Like `open_instance_ms`, but returns 0 for a stranded instance.
+
+    An instance is stranded if the job has already run for a later tick, and some root has no run for the instance's
+    tick.
+    """
     instance_ms, last_row = open_instance_ms(ctx, job), job.last_execution_row
     is_passed = last_row is not None and 0 < instance_ms < rows.number_at(last_row, rows.EXECUTION_SCHEDULED_FOR)
     return 0 if is_passed and _absent_roots(ctx, job, instance_ms) else instance_ms
 
 
 def unfinished_upstreams(ctx: ExplainContext, job: JobRecord, instance_ms: int) -> Explanation:
-    """`instance_ms` is 0 for a job that runs once, and for the next run of a recurring job."""
+    """Explains a job that is waiting for upstreams.
+
+    `instance_ms` is the tick of the waiting instance. It is 0 for a job that runs once, and for a recurring job that
+    has no open instance.
+    """
     if instance_ms and (absent := _absent_roots(ctx, job, instance_ms)):
         cause = f"{ctx.jobs(absent)} {'has' if len(absent) == 1 else 'have'} no run at that time"
         return make_explanation(
@@ -92,7 +107,7 @@ def unfinished_upstreams(ctx: ExplainContext, job: JobRecord, instance_ms: int) 
 
 
 def lost_upstreams(ctx: ExplainContext, job: JobRecord) -> Explanation | None:
-    """Explains a recurring job that has no recurring upstream left, whatever its rule. None for any other job."""
+    """Explains a recurring dependent job whose recurring upstreams are all gone. Returns None for any other job."""
     assert job.wait is not None
     gone = list(id_columns.unpack_ids(job.wait.gone))
     if not gone or len(gone) < job.wait.total - job.wait.once:
@@ -100,14 +115,17 @@ def lost_upstreams(ctx: ExplainContext, job: JobRecord) -> Explanation | None:
     return make_explanation(
         "UPSTREAM_FAILED",
         f"{ctx.job(job.id)} gets no further tick because {ctx.jobs(gone)} will not run again",
-        "register the job again, below an upstream that runs",
+        "register the job again, with an upstream that still runs",
         ctx.details_command(gone[0]),
         blocking_job_ids=gone[:MAX_BLOCKING],
     )
 
 
 def failed_upstreams(ctx: ExplainContext, job: JobRecord, instance_ms: int, subject: str) -> Explanation:
-    """Explains an instance whose rule cannot be met. Its outcomes may have been dropped since."""
+    """Explains an instance whose dependency rule can no longer be met. `subject` starts the summary.
+
+    Retention may have removed the upstreams' outcomes, in which case the cause is described generically.
+    """
     outcomes = _outcomes(ctx, job, instance_ms)
     failed = [upstream for upstream, outcome in outcomes.items() if outcome.ended == Ended.FAILED]
     skipped = [upstream for upstream, outcome in outcomes.items() if outcome.ended in (Ended.SKIPPED, Ended.EXCLUDED)]
@@ -116,7 +134,8 @@ def failed_upstreams(ctx: ExplainContext, job: JobRecord, instance_ms: int, subj
     causes = [f"{ctx.jobs(jobs)} {verb}" for jobs, verb in ((failed, "failed"), (skipped, "did not run")) if jobs]
     blocking = (failed + skipped or list(outcomes))[:MAX_BLOCKING]
     executions = [outcomes[upstream].execution for upstream in failed if outcomes[upstream].execution]
-    # One upstream is enough for any_success, so its best prospect counts. For other rules the worst one does.
+    # With any_success one upstream is enough, so report the upstream with the best prospect. With the other rules,
+    # report the worst.
     choose = max if job.profile.dependency_rule == Rule.ANY_SUCCESS else min
     cause = choose(failed + skipped or blocking, key=lambda upstream: _prospect(ctx, job, outcomes[upstream]))
     remedy = _REMEDIES[_prospect(ctx, job, outcomes[cause])]
@@ -138,7 +157,10 @@ def _prospect(ctx: ExplainContext, job: JobRecord, outcome: Outcome) -> _Prospec
 
 
 def _absent_roots(ctx: ExplainContext, job: JobRecord, instance_ms: int) -> list[int]:
-    """The jobs with a schedule that an instance waits for in vain. Empty while any upstream may still end."""
+    """Returns the roots that the instance waits for although they have no run for its tick and never will.
+
+    Returns [] if any upstream that the instance waits for may still finish.
+    """
     absent: list[int] = []
     waiting, seen = [job], {job.id}
     while waiting:
@@ -160,7 +182,10 @@ def _absent_roots(ctx: ExplainContext, job: JobRecord, instance_ms: int) -> list
 
 
 def _completed_roots(ctx: ExplainContext, upstream: int) -> list[int]:
-    """The COMPLETED jobs that an upstream had its ticks from. Empty while it may still bring a tick."""
+    """Returns the COMPLETED roots that supplied the upstream's ticks.
+
+    Returns [] if the upstream may still get a tick.
+    """
     roots: list[int] = []
     waiting, seen = [upstream], {upstream}
     while waiting:
@@ -184,7 +209,7 @@ def _completed_roots(ctx: ExplainContext, upstream: int) -> list[int]:
 
 
 def _has_work(ctx: ExplainContext, job: JobRecord) -> bool:
-    """Whether the job has a backfill, an open instance, or a recent run that is unfinished."""
+    """Whether the job has a running backfill, an open instance, or a recent execution that is unfinished."""
     if running_backfill(ctx.view, job.id) or open_instance_ms(ctx, job):
         return True
     links = islice(chain(ctx.view, job.id, job.row.last_execution), _RECENT)
@@ -192,7 +217,10 @@ def _has_work(ctx: ExplainContext, job: JobRecord) -> bool:
 
 
 def _has_run(ctx: ExplainContext, job: JobRecord, time_ms: int) -> bool:
-    """Whether the job has an execution for that time, or one that is queued. Also true if that is hard to tell."""
+    """Whether the job has an execution or a queued run for that time.
+
+    Also true if the bounded search is inconclusive.
+    """
     position = OccurrencePosition(time_ms + 1, job.row.last_execution if job.wait is None else 0)
     page = list_occurrences(ctx.view, job.id, start_ms=time_ms, position=position, limit=1)
     return any(not one.skipped for one in page.items) if page.items else page.next is not None
@@ -206,7 +234,7 @@ def _outcomes(ctx: ExplainContext, job: JobRecord, instance_ms: int) -> dict[int
     assert job.wait is not None
     view, gone, outcomes = ctx.view, id_columns.unpack_ids(job.wait.gone), {}
     for upstream in id_columns.unpack_ids(job.wait.upstreams):
-        # An upstream that runs once counts in every instance.
+        # A one-off upstream's outcome is stored under tick 0, and counts for every instance.
         found = view.get_many(
             view.tables.waits, [id_columns.pack_ids((job.id, at, upstream)) for at in (instance_ms, 0)]
         )

@@ -1,1 +1,1 @@
-"""Looks ahead: the coming load, clock changes, and the effect of changing a schedule."""
+"""ForecastService: predicts the upcoming load, the effects of DST changes, and the effect of changing a schedule."""

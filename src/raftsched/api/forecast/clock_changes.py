@@ -1,4 +1,8 @@
-"""Lists the coming clock changes in the zones of stored schedules, with their effects."""
+"""Lists the upcoming UTC offset changes (usually DST) in the time zones of stored schedules.
+
+Each change comes with the number of jobs in that zone, and the ticks that it moves, skips or repeats. This implements
+ListClockChanges.
+"""
 
 from raftsched.api.jobs.messages import duration, timestamp
 from raftsched.api.schedules.preview import annotation_message
@@ -13,14 +17,17 @@ from raftsched.store import keys, rows
 from raftsched.store.environment import View
 from raftsched.v1 import forecast_pb2
 
-# The work of one page: a unit for each schedule, each affected tick, and each ten bytes of the answer.
+# The work budget of one page. Each schedule, each affected tick and each ten bytes of the response cost one unit.
 MAX_WORK = 20_000
 
 
 def list_clock_changes(
     view: View, after_ms: int, until_ms: int, *, first: int, limit: int
 ) -> tuple[list[forecast_pb2.ClockChange], int | None]:
-    """The changes for up to `limit` schedules from the id `first` on, and the id at which to go on."""
+    """Returns one page of clock changes, and the schedule id at which the next page starts (None after the last page).
+
+    The page starts at the schedule with id `first`, and covers up to `limit` schedules whose zone has a change.
+    """
     found: dict[tuple[int, str], forecast_pb2.ClockChange] = {}
     cursor, work, following = view.cursor(view.tables.schedules), 0, None
     for key, value in cursor.iternext() if cursor.set_range(keys.pack_small_id(min(first, MOST_INTERNED))) else ():

@@ -1,7 +1,8 @@
-"""Counts the runs that come due in each coming minute.
+"""Forecasts how many runs will become due in each of the coming minutes, for GetLoad.
 
-The due index holds each job's next run. A large index is read for some shards only, since jobs spread evenly over
-them. The later ticks of recurring jobs are computed from their schedules, for a sample if there are many.
+Each job's next run is counted from the due index, the table of waiting jobs ordered by shard and due time. If the index
+is large, only some shards are read and the counts are scaled up, since jobs are spread evenly over the shards. The
+later ticks of recurring jobs are computed from their schedules, using a random sample if there are many such jobs.
 """
 
 from bisect import bisect_left, bisect_right
@@ -22,17 +23,22 @@ from raftsched.store import keys, rows
 from raftsched.store.environment import View
 
 MINUTE_MS = 60_000
-# No further shard is begun after so many rows. Two million neighbours that are due together take fewer.
+# No further shard is read after this many rows. One row can hold many jobs with consecutive ids, so even two million
+# jobs that are due together take fewer rows.
 MAX_ROWS = 40_000
 MAX_SAMPLED_JOBS = 5_000
-# The work for later ticks, in about microseconds.
+# The budget for computing later ticks, and (below) the cost of one job and one schedule. The unit is roughly a
+# microsecond.
 MAX_TICK_WORK = 300_000
 _JOB_WORK, _SCHEDULE_WORK = 6, 50
 
 
 @dataclass(frozen=True, slots=True)
 class Load:
-    """`by_minute` begins with the minute of `now_ms`. `work` is the cost of the count, in about microseconds."""
+    """A load forecast. `by_minute[0]` is the number of runs due in the rest of the minute that contains `now_ms`.
+
+    `work` is what the forecast cost to compute, roughly in microseconds.
+    """
 
     now_ms: int
     by_minute: list[int]
@@ -43,7 +49,7 @@ class Load:
 
 
 class _Series(NamedTuple):
-    """Jobs with equal series are due at the same times."""
+    """The values that determine a recurring job's future due times. Jobs with equal values are computed together."""
 
     schedule: bytes
     next_ms: int
@@ -52,7 +58,10 @@ class _Series(NamedTuple):
 
 
 def count_load(view: View, now_ms: int, minutes: int) -> Load:
-    """Reads at most MAX_ROWS rows and the rest of one shard."""
+    """Returns the forecast for the next `minutes` minutes.
+
+    Stops at the end of the shard in which MAX_ROWS is reached.
+    """
     count = _Count(view, now_ms, minutes)
     shards = 0
     while shards < keys.SHARDS and count.work < MAX_ROWS:
@@ -80,7 +89,8 @@ class _Count:
         self.by_minute = [0.0] * minutes
         self.overdue = 0
         self.work = 0
-        # The due keys of recurring jobs, and the number of such jobs before each key and after the last.
+        # The due-index keys of the recurring jobs. `_places[i]` is the number of jobs in the rows before key i, and its
+        # last element is the total.
         self._recurring: list[bytes] = []
         self._places = [0]
         self._cron_ticks: dict[tuple[bytes, int], Sequence[int]] = {}
@@ -101,12 +111,16 @@ class _Count:
             self.work += 1
 
     def add_later_ticks(self) -> bool:
-        """Adds the ticks that follow each recurring job's next one. Returns whether every job was read."""
+        """Adds the ticks after each recurring job's next tick.
+
+        Returns True if it read every job, and False for a sample.
+        """
         total, work_limit = self._places[-1], self.work + MAX_TICK_WORK
         size = min(total, MAX_SAMPLED_JOBS)
         jobs: Counter[_Series] = Counter()
         spreads: dict[_Series, dict[int, int]] = {}
-        # One job from each of `size` equal parts. The shuffled order keeps a sample fair that ends early.
+        # Stratified sample: one job from each of `size` equal parts. The parts are visited in shuffled order, so that
+        # the sample is unbiased even if the budget runs out.
         for part in sorted(range(size), key=mix64):
             if self.work >= work_limit:
                 break
@@ -136,7 +150,7 @@ class _Count:
         )
 
     def _spread(self, series: _Series) -> dict[int, int]:
-        """The number of later ticks in each minute that has any."""
+        """Returns the number of the series' later ticks in each minute, omitting minutes without any."""
         ticks_ms, start_ms = self._ticks(series), self._start_ms - series.jitter_ms
         at = bisect_right(ticks_ms, max(series.next_ms, self._now_ms - series.jitter_ms))
         end = min(bisect_left(ticks_ms, self._end_ms - series.jitter_ms), at + series.runs_left - 1)
@@ -149,7 +163,7 @@ class _Count:
         return spread
 
     def _ticks(self, series: _Series) -> Sequence[int]:
-        # Jitter moves a tick by an hour at most.
+        # Widen the range by the maximum jitter, which is one hour.
         margin_ms = HOUR_MS if series.jitter_ms else 0
         if (known := self._cron_ticks.get((series.schedule, margin_ms))) is not None:
             return known

@@ -1,4 +1,8 @@
-"""ForecastService: checks each request, and computes its answer on a thread."""
+"""ForecastService: forecasts the load, lists upcoming DST changes, and compares two schedules.
+
+The service validates each request, and computes the response on a thread. The load forecast is in `load.py`, and the
+DST changes in `clock_changes.py`.
+"""
 
 import asyncio
 from collections.abc import Callable, Iterator
@@ -22,22 +26,23 @@ from raftsched.state.rules.occurrences.calendars import calendar_finder
 from raftsched.store.environment import View
 from raftsched.v1 import forecast_pb2, forecast_pb2_grpc, job_pb2
 
-# The total rates are to follow a draining backlog closely.
+# The window of the cluster-wide rates. It is short, so that the rates track a draining backlog closely.
 _RATE_WINDOW_MS = 5_000
-# A costly count is reused for 50 times as long as it took, so that open dashboards cost a node 2 % of its time.
+# A forecast that cost at least this many microseconds is cached for 50 times as long as it took. Open dashboards then
+# use at most 2 % of a node's time.
 _COSTLY_WORK = 5_000
 _WORK_PER_REUSED_MS = 20
 
 
 class ForecastService(forecast_pb2_grpc.ForecastServiceServicer):
-    """One per server."""
+    """The gRPC servicer for forecasts."""
 
     def __init__(self, gate: CoreGate, wall_ms: Callable[[], int]) -> None:
         self._gate = gate
         self._core = gate.core
         self._wall_ms = wall_ms
         self._counting = asyncio.Lock()
-        # Recent costly counts with their indexes, by their number of minutes.
+        # The cached forecasts, each with the log index that it was computed at, by their length in minutes.
         self._loads: dict[int, tuple[Load, int]] = {}
 
     async def GetLoad(self, request: forecast_pb2.GetLoadRequest, context: RpcContext) -> forecast_pb2.GetLoadResponse:
@@ -130,7 +135,7 @@ class ForecastService(forecast_pb2_grpc.ForecastServiceServicer):
 
 @contextmanager
 def _renaming_field(field: str) -> Iterator[None]:
-    """Makes the errors of a preview name this field instead of `job`."""
+    """Rewrites the field path of an InvalidField from the block, so that it starts with `field` instead of "job"."""
     try:
         yield
     except InvalidField as error:

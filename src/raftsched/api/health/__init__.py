@@ -1,1 +1,4 @@
-"""The verdict on the cluster's health: the conditions that count as problems, and their words."""
+"""The cluster's health report (GetHealth): which conditions count as problems, and how each is worded.
+
+`verdict.py` assembles the report. The other modules each find one group of problems.
+"""

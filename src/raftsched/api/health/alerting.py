@@ -1,4 +1,8 @@
-"""The problems that alerting knows of: alarms, open alerts, and channels that fail."""
+"""Finds the health problems that come from alerting: cluster alarms, open alerts, and failing alert channels.
+
+An *alarm* is a built-in alert about the cluster, such as a full disk. All other alerts are raised by a user's rule.
+`verdict.py` puts these problems into the health report.
+"""
 
 from collections.abc import Sequence
 from itertools import islice, takewhile
@@ -16,16 +20,16 @@ from raftsched.v1.alert_pb2 import Alert
 from raftsched.v1.cluster_pb2 import HealthProblem
 
 MAX_ALERTS = 2_000
-_FIX_CHANNEL = "Mend the receiver or the channel's address, then send a test."
+_FIX_CHANNEL = "Fix the receiver or the channel's address, then send a test."
 _CHANNEL_TEXTS: dict[int, tuple[str, str]] = {
     alert_pb2.CHANNEL_STATE_FAILING: ("is failing, so its receiver may miss alerts", _FIX_CHANNEL),
     alert_pb2.CHANNEL_STATE_THROTTLED: (
-        "waits as its receiver has asked, so alerts arrive late",
+        "is throttled by its receiver, so alerts arrive late",
         "Check the receiver's limits.",
     ),
     alert_pb2.CHANNEL_STATE_STOPPED: ("is stopped, so its receiver gets no alerts", _FIX_CHANNEL),
 }
-# The alert that takes over from each alarm of the status.
+# For each kind of alarm in the node's status, the kind of stored alert that reports the same condition.
 _ALERT_OF_ALARM: dict[int, int] = {
     cluster_pb2.ALARM_KIND_DEAD_LETTERS: alert_pb2.ALERT_KIND_TOO_MANY_DEAD_LETTERS,
     cluster_pb2.ALARM_KIND_DISK: alert_pb2.ALERT_KIND_DISK_FULL,
@@ -43,7 +47,11 @@ def open_alarms(view: View) -> list[Alert]:
 def alarm_problems(
     node: int, status_alarms: Sequence[cluster_pb2.Alarm], recorded: Sequence[Alert], reported: Sequence[HealthProblem]
 ) -> list[HealthProblem]:
-    """Names each alarm once. Alarms about a node or a queue give way to the problems in `reported`, which say more."""
+    """Returns a problem for each alarm, without duplicates.
+
+    `status_alarms` come from this node's status, and `recorded` are the stored alarms. An alarm about a node or queue
+    is omitted if `reported` already has a more detailed problem about it.
+    """
     subjects = {(alert.kind, alert.node) for alert in recorded}
     nodes = {one.node for one in reported if one.kind == cluster_pb2.HEALTH_PROBLEM_KIND_NODE}
     unserved = (cluster_pb2.HEALTH_PROBLEM_KIND_NO_WORKER, cluster_pb2.HEALTH_PROBLEM_KIND_NO_HANDLER)
@@ -62,7 +70,7 @@ def alarm_problems(
 
 
 def rule_problems(view: View) -> list[HealthProblem]:
-    """Shows the newest open alert of each rule, newest first."""
+    """Returns a problem for the newest open alert of each rule, newest first."""
     newest = (Alert.FromString(value) for _, value in islice(alert_rows.scan_back(view, alert_rows.OPEN), MAX_ALERTS))
     by_rule: dict[tuple[str, str], list[Alert]] = {}
     for alert in takewhile(lambda alert: alert.rule, newest):

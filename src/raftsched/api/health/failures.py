@@ -1,4 +1,8 @@
-"""The problems of work that fails: failing jobs, alone or with their like, and dead letters."""
+"""Finds the health problems about failing work: jobs whose latest runs failed, and dead letters.
+
+Failing jobs with the same namespace, handler and step name are merged into one problem if there are many. `verdict.py`
+puts these problems into the health report.
+"""
 
 from collections.abc import Sequence
 
@@ -13,12 +17,15 @@ from raftsched.store.executions.index import change_ms
 from raftsched.store.jobs.step_names import StepName, step_name
 from raftsched.v1.cluster_pb2 import HealthProblem
 
-# More jobs that are alike make one problem.
+# A group of more similar jobs than this is reported as a single problem.
 _MAX_NAMED = 3
 
 
 def failing_problems(view: View, failing: Failing) -> list[HealthProblem]:
-    """Recurring steps come first, then recurring jobs, so that a flood of one-offs does not hide them."""
+    """Returns the problems for failing jobs.
+
+    Steps of recurring workflows come first, then other recurring jobs, so that a flood of one-offs cannot hide them.
+    """
     alike: dict[tuple[str, str, str, bool], list[FailingJob]] = {}
     for job in sorted(failing.jobs, key=_rank, reverse=True):
         profile = get_profile(view, job.latest[1][rows.EXECUTION_PROFILE])
@@ -35,7 +42,7 @@ def dead_letter_problems(view: View) -> list[HealthProblem]:
     if not (count := view.entries(view.tables.dead_letters)):
         return []
     summary = (
-        f"{counted(count, 'run')} failed for good, and {'is a dead letter' if count == 1 else 'are dead letters'}."
+        f"{counted(count, 'run')} failed permanently, and {'is a dead letter' if count == 1 else 'are dead letters'}."
     )
     return [problem("DEAD_LETTERS", summary, "Fix the cause, then replay or discard.", "failures --namespace '*'")]
 
@@ -57,7 +64,7 @@ def _describe(view: View, jobs: Sequence[FailingJob], is_partial: bool) -> Healt
         subject = f"steps named {step}" if step else f"jobs of the handler {profile.handler}"
         summary = f"{amount} {subject}{place} have failed."
         if first.is_recurring:
-            # Only one history is read, so another job may have begun to fail earlier.
+            # Only the first job's history is read, so another job's failures may have started earlier.
             since_ms, is_partial = min(since_ms, streak_of(view, first).since_ms), True
     else:
         failed, since_ms, is_partial = streak_of(view, first)
@@ -70,7 +77,7 @@ def _describe(view: View, jobs: Sequence[FailingJob], is_partial: bool) -> Healt
     return problem(
         "FAILING",
         summary,
-        "Read the latest error, fix the cause, then replay." if is_dead else "Read the latest error; retries go on.",
+        "Read the latest error, fix the cause, then replay." if is_dead else "Read the latest error; retries continue.",
         f"execution get {execution}",
         since_ms=since_ms,
         may_be_older=is_partial,

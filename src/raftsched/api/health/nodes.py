@@ -1,4 +1,4 @@
-"""The problems of the cluster's members, as the answering node sees them."""
+"""Finds the health problems of the cluster's nodes, as seen by the node that serves the GetHealth call."""
 
 from collections.abc import Iterator
 
@@ -8,15 +8,15 @@ from raftsched.v1 import cluster_pb2
 from raftsched.v1.cluster_pb2 import HealthProblem
 
 _WAIT = "Wait for it, and stop no other node meanwhile."
-# The end of the summary, and the next step.
+# For each NodeHealth: the phrase that follows "Node N" in the summary, and the suggested next step.
 _WORDS: dict[int, tuple[str, str]] = {
     cluster_pb2.NODE_HEALTH_NO_QUORUM: (
-        "knows no leader with a majority",
+        "has no leader with a quorum",
         "Start the nodes that are down, and check the network between them.",
     ),
     cluster_pb2.NODE_HEALTH_DRAINING: ("is stopping", "Start it again before you stop another node."),
-    cluster_pb2.NODE_HEALTH_DIVERGED: ("has damaged data", "Stop it, and rebuild it with `raftsched repair`."),
-    cluster_pb2.NODE_HEALTH_NOT_A_MEMBER: ("is no member of the cluster", "Add it, or ask another node."),
+    cluster_pb2.NODE_HEALTH_DIVERGED: ("has corrupt data", "Stop it, and rebuild it with `raftsched repair`."),
+    cluster_pb2.NODE_HEALTH_NOT_A_MEMBER: ("is not a member of the cluster", "Add it, or ask another node."),
     cluster_pb2.NODE_HEALTH_JOINING: ("has a new disk, and still lacks data", _WAIT),
     cluster_pb2.NODE_HEALTH_BEHIND: ("is behind the leader", _WAIT),
     cluster_pb2.NODE_HEALTH_STALLED: ("has stalled", "Check its disk and its log."),
@@ -26,7 +26,10 @@ _CHECK = "Check its process, its log and the network before another node fails."
 
 
 def node_problems(known: ClusterView) -> Iterator[HealthProblem]:
-    """The answering node comes first. A node that serves nothing, or is no member, knows nothing of the others."""
+    """Yields the problems of this node, and then those of its peers.
+
+    Peers are omitted if this node is diverged, stalled or not a member, since its view of them is then unreliable.
+    """
     if known.health != cluster_pb2.NODE_HEALTH_SERVING:
         yield _unhealthy_node(known.node_id, known.health)
     if known.health in (*_TRANSIENT, cluster_pb2.NODE_HEALTH_SERVING, cluster_pb2.NODE_HEALTH_NO_QUORUM):
@@ -37,7 +40,7 @@ def node_problems(known: ClusterView) -> Iterator[HealthProblem]:
 
 def _peer_problem(peer: PeerView, this_node: int) -> HealthProblem | None:
     if not peer.connected or peer.is_silent:
-        summary = f"Node {peer.node_id} at {peer.address} does not answer node {this_node}."
+        summary = f"Node {peer.node_id} at {peer.address} does not respond to node {this_node}."
         return problem("NODE", summary, _CHECK, node=peer.node_id)
     return _unhealthy_node(peer.node_id, peer.health) if peer.health in _WORDS else None
 

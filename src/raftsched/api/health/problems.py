@@ -1,4 +1,4 @@
-"""Builds the problems of a verdict, and bounds their number."""
+"""Helpers that build the HealthProblem messages of the health report, and limit how many of each kind it shows."""
 
 from collections.abc import Callable, Sequence
 from typing import Any, TypeVar
@@ -15,7 +15,10 @@ MAX_PER_KIND = 5
 def problem(
     kind: str, summary: str, next_step: str, command: str = "", *, since_ms: int = 0, error: str = "", **fields: Any
 ) -> HealthProblem:
-    """`kind` names a HealthProblemKind without its prefix, and `command` follows "raftsched". Severe by default."""
+    """Builds a HealthProblem, which is severe unless `severe=False` is passed.
+
+    `kind` is a HealthProblemKind name without its prefix, and `command` omits the leading "raftsched".
+    """
     return HealthProblem(
         kind=f"HEALTH_PROBLEM_KIND_{kind}",
         summary=summary,
@@ -30,7 +33,10 @@ def problem(
 def first_few(
     causes: Sequence[T], describe: Callable[[T], HealthProblem], noun: str, command: str
 ) -> list[HealthProblem]:
-    """Describes the first causes, and adds one problem for the rest. `noun` is the plural for causes of this kind."""
+    """Returns at most MAX_PER_KIND problems for `causes`. If there are more causes, the last problem counts the rest.
+
+    `noun` is the plural that names the causes, and `command` is the command that lists them all.
+    """
     if len(causes) <= MAX_PER_KIND:
         return list(map(describe, causes))
     shown = list(map(describe, causes[: MAX_PER_KIND - 1]))

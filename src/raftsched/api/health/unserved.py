@@ -1,4 +1,9 @@
-"""The problems of work that no worker can take: its queue has no worker, or none with its namespace or handler."""
+"""Finds the health problems about ready work that no worker can lease.
+
+Either the queue has no worker at all, or none of its workers has the job's handler or may use its namespace. The search
+goes by lane (the subqueue of ready executions with the same handler and other settings) and by worker group (the
+workers of a queue that have the same handlers).
+"""
 
 import shlex
 from collections.abc import Collection, Sequence
@@ -15,12 +20,13 @@ from raftsched.store.environment import View
 from raftsched.store.queues import lane_keys
 from raftsched.v1.cluster_pb2 import HealthProblem
 
-# The queues, handlers and lanes that are looked at. A handler counts once for each crew that it is compared with.
+# The budget of one search. Each queue and lane costs one unit, and so does each comparison of a handler with a worker
+# group.
 MAX_WORK = 200_000
 
 
 class _Missing(NamedTuple):
-    """A handler or a namespace that the workers of a queue lack. A name that does not matter is empty."""
+    """What the workers of a queue lack. `handler` or `namespace` is empty if it is not part of the cause."""
 
     lack: Lack
     queue: str
@@ -29,7 +35,7 @@ class _Missing(NamedTuple):
 
 
 class _Search:
-    """Collects the ready lanes that no worker can take."""
+    """Collects the lanes that no worker can lease from, grouped by what is missing."""
 
     def __init__(self, view: View) -> None:
         self.work = 0
@@ -62,7 +68,10 @@ class _Search:
 def unserved_problems(
     view: View, machine: Machine, figures: QueueFigures, now_ms: int
 ) -> tuple[list[HealthProblem], bool]:
-    """The problems, those of the longest wait first, and whether queues were left out. A paused queue has none."""
+    """Returns the problems, longest-waiting queue first, and whether the search ran out of budget.
+
+    Paused queues are not reported.
+    """
     queues: list[str] = []
     search = _Search(view)
     for queue in figures.longest_waiting():
@@ -90,11 +99,14 @@ def unserved_problems(
 
     def unserved(one: _Missing) -> HealthProblem:
         runs = counted(sum(map(machine.ready_in, search.lanes[one])), "run")
-        # Due jobs that have not fired are not counted by handler or namespace.
+        # A backlog of due jobs that have not fired is not counted by handler or namespace, so the count is a lower
+        # bound.
         summary = _summary(one, f"at least {runs}" if one.queue in figures.backlogs else runs)
         show = command_with_name("queue workers", one.queue)
         if one.lack is Lack.NAMESPACE:
-            return problem("NO_WORKER", summary, "Start a worker with such a token.", show, queue=one.queue)
+            return problem(
+                "NO_WORKER", summary, "Start a worker with a token for this namespace.", show, queue=one.queue
+            )
         remedy = "Start a worker with this handler, or correct the jobs' handler."
         return problem("NO_HANDLER", summary, remedy, show, queue=one.queue, handler=one.handler)
 

@@ -1,4 +1,8 @@
-"""Makes the one verdict on the cluster's health, which the dashboard and `cluster status` both show."""
+"""Builds the cluster's health report, which both the dashboard and `raftsched cluster status` show.
+
+The report has a verdict (HEALTHY, UNHEALTHY or UNKNOWN) and a list of problems. The verdict is UNKNOWN if no problem
+was found but a bounded search stopped early.
+"""
 
 import asyncio
 from collections.abc import Callable, Sequence
@@ -17,13 +21,16 @@ from raftsched.v1 import cluster_pb2, job_pb2
 from raftsched.v1.alert_pb2 import Alert
 from raftsched.v1.cluster_pb2 import GetHealthResponse, HealthProblem
 
-# A look of more work, in about microseconds, is used again for a while.
+# A scan that costs more than COSTLY_WORK (roughly in microseconds), or stops early, is cached for REUSED_MS.
 COSTLY_WORK = 10_000
 REUSED_MS = 5_000
 
 
 class _Scan(NamedTuple):
-    """The findings in the replicated state. With `is_partial`, a search stopped early."""
+    """The result of one scan of the replicated state.
+
+    `is_partial` says that a search stopped early. `reused_ms` is the time range in which the result may be reused.
+    """
 
     problems: list[HealthProblem]
     alarms: list[Alert]
@@ -33,7 +40,7 @@ class _Scan(NamedTuple):
 
 
 class HealthChecker:
-    """One per server."""
+    """Builds health reports for one server. Runs one scan at a time, and caches the result of an expensive scan."""
 
     def __init__(self, core: Core, wall_ms: Callable[[], int]) -> None:
         self._core = core
@@ -44,10 +51,13 @@ class HealthChecker:
     async def verdict(
         self, known: ClusterView, alarms: Sequence[cluster_pb2.Alarm], read: job_pb2.ReadOptions
     ) -> GetHealthResponse:
-        """A node that does not serve says nothing of the work, since its state may be old."""
+        """Returns the health report.
+
+        A node that is not serving reports only node problems, since its state may be stale.
+        """
         problems = list(node_problems(known))
         if known.health != cluster_pb2.NODE_HEALTH_SERVING:
-            summary = f"Node {known.node_id} is not serving, so it cannot judge the work."
+            summary = f"Node {known.node_id} is not serving, so it cannot check jobs and queues."
             return GetHealthResponse(
                 verdict="VERDICT_UNHEALTHY", summary=summary, problems=problems, index=known.applied_index
             )

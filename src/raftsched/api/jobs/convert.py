@@ -1,6 +1,9 @@
-"""Checks callers' jobs, builds the command that registers them, and compares a repeat with the stored jobs.
+"""Validates requested jobs, and converts them to the CreateJobs command that registers them.
 
-Settings and schedules that many jobs share are checked once, and stand in the command once.
+The command stores each distinct schedule and each distinct *profile* (the settings that similar jobs share) once, and
+jobs refer to them by index. It also has a *fingerprint*, a hash of the request, by which the state machine recognizes a
+retry with the same request id. If the fingerprints differ, `job_difference` names the fields that differ, for the error
+message.
 """
 
 import struct
@@ -40,20 +43,22 @@ from raftsched.state.rules.occurrences.calendars import FindCalendar
 from raftsched.store import id_columns
 from raftsched.v1 import job_pb2
 
-# A repeated request must have the same fingerprint in every release. Change this byte with the fingerprint's input.
+# A retried request must have the same fingerprint in every release. Change this byte if the fingerprint's input ever
+# changes.
 _FINGERPRINT_VERSION = b"\x02"
-# Profile, schedule, the time asked for, length of the name, of the payload, number of labels.
+# One job's header in the fingerprint: profile index, schedule index, requested time, name length, payload length,
+# number of labels.
 FINGERPRINT_JOB = struct.Struct(">IIqIII")
 _LENGTH = struct.Struct(">I")
-# For an interval without a start: no Timestamp is that early.
+# The requested time of an interval without a start. No valid Timestamp is this early.
 _UNSET_MS = -(1 << 63)
 
-# A one-off has none of these settings.
+# The settings that apply only to jobs that run more than once.
 _RECURRING_SETTINGS = ("overlap", "overlap_limit", "catch_up")
 
-# A job's indexes of profile and schedule, the time that it asks for, and its due time.
+# A job's profile index, schedule index (0 for none), requested time and due time.
 Placement = tuple[int, int, int, int]
-# The same without the profile.
+# A Placement without the profile index.
 Times = tuple[int, int, int]
 
 
@@ -66,11 +71,13 @@ def create_jobs_command(
     find_calendar: FindCalendar = no_calendar,
     takes_over: bool = False,
 ) -> command_pb2.Command:
-    """The command that registers `jobs` (at least one), all or none, under the idempotency key `request_id`.
+    """Returns the command that atomically registers `jobs` (at least one), under the idempotency key `request_id`.
 
-    The key lives in the namespace of the first job. `now_ms`, the proposer's clock, replaces a run_at in the past and
-    begins the tick tables. `find_calendar` finds the calendars that schedules name. Raises InvalidField, whose field
-    begins with "jobs[i]." in a batch, else with "job.". For `takes_over`, see CommandBuilder.
+    The key is scoped to the first job's namespace. `now_ms` is this node's clock: it replaces a `run_at` in the past,
+    and cron ticks are computed from it. `find_calendar` looks up the calendars that schedules name. For `takes_over`,
+    see CommandBuilder.
+
+    Raises InvalidField, whose field path starts with "jobs[i]." if `batch` is set, and with "job." otherwise.
     """
     validate.check_request_id(request_id)
     builder = CommandBuilder(now_ms, find_calendar, takes_over=takes_over)
@@ -86,16 +93,17 @@ def create_jobs_command(
 
 
 def job_difference(stored: job_pb2.Job, requested: job_pb2.Job) -> list[str]:
-    """The names of the fields that differ, for people; `requested` has passed create_jobs_command.
+    """Returns the names of the fields in which a requested job differs from a stored job. `requested` must be valid.
 
-    Two spellings of one value, such as no queue and the queue "default", are equal. Empty when no difference can be
-    seen any more: a stored job does not tell when its interval was asked to start, nor in the past of which time.
+    A default equals its explicit value: no queue is the same as the queue "default". The result can be empty although
+    the original request differed, because two values are not stored. An interval's start is not kept, and a `run_at` in
+    the past is stored as the creation time.
     """
     schedule = _schedule_difference(stored, _as_first_asked(requested, stored))
     before, after = _profile(stored), _profile(requested)
     names = [one.name for one in SETTINGS if getattr(before, one.stored) != getattr(after, one.stored)]
     if schedule == ["schedule"]:
-        # A one-off and a recurring job differ in these policies anyway.
+        # The kinds of schedule differ. That implies different defaults for these policies, so do not list them too.
         names = [name for name in names if name not in _RECURRING_SETTINGS]
     names += [name for name in ("name", "payload") if getattr(stored, name) != getattr(requested, name)]
     if dict(stored.labels) != dict(requested.labels):
@@ -104,7 +112,10 @@ def job_difference(stored: job_pb2.Job, requested: job_pb2.Job) -> list[str]:
 
 
 class CommandBuilder:
-    """Gathers jobs. `add` runs once a job in batches of 10,000, so rare cases have methods of their own."""
+    """Builds a CreateJobs command and its fingerprint, one job at a time.
+
+    `add` is a hot path: it runs for each job in batches of 10,000. Rare cases are therefore in separate methods.
+    """
 
     def __init__(
         self,
@@ -115,12 +126,15 @@ class CommandBuilder:
         takes_over: bool = False,
         may_have_ended: bool = False,
     ) -> None:
-        """`known` lets builders with the same clock and calendars share the ticks that they compute.
+        """Starts an empty command.
 
-        `takes_over` says that the schedules follow earlier ones. The state machine then moves each job past the ticks
-        that are settled, so an interval keeps a start that has passed by `now_ms`.
+        `known` is a cache of computed ticks by schedule, which builders with the same clock and calendars can share.
 
-        `may_have_ended` accepts a schedule without a tick left before its fixed end, and marks it as ended.
+        `takes_over` says that the new schedules replace earlier ones, as in an update. An interval then keeps a start
+        that is before `now_ms`, and the state machine advances each job past the ticks that the earlier schedule has
+        already covered.
+
+        `may_have_ended` accepts a schedule that has no tick left before its absolute end time, and flags it as ended.
         """
         self._may_have_ended = may_have_ended
         self._takes_over = takes_over
@@ -130,17 +144,17 @@ class CommandBuilder:
         self._command = command_pb2.Command()
         self._create = self._command.create_jobs
         self._profile_indexes: dict[bytes, int] = {}
-        # For each requested schedule (an interval by its milliseconds): its index, from 1, and its interval, 0 for
-        # cron.
+        # Maps each requested schedule to its 1-based index and its interval in milliseconds (0 for cron). An interval
+        # is keyed by its length and end.
         self._schedules: dict[tuple[CronKey | tuple[int, int], delays.Bounds], tuple[int, int]] = {}
         self._schedule_indexes: dict[bytes, int] = {}
         self._fingerprint = blake2b(_FINGERPRINT_VERSION, digest_size=16)
         self._payload_bytes = 0
 
     def add(self, job: job_pb2.Job, waits_for: WaitsFor | None = None) -> None:
-        """`waits_for`: other jobs that this job, which has no schedule, depends on.
+        """Validates a job, and adds it to the command. Raises InvalidField, with field paths relative to the job.
 
-        Raises InvalidField, fields relative to the job.
+        `waits_for` is set for a workflow step that has no schedule, and names its upstreams within the same command.
         """
         kind = job.WhichOneof("schedule")
         profile, schedule, asked_ms, due_ms = self._place(job, waits_for)
@@ -170,16 +184,17 @@ class CommandBuilder:
             self._fingerprint.update(with_length(id_columns.pack_ids(waits_for.positions)))
 
     def add_nodes(self, names: Sequence[str]) -> None:
-        """The jobs are the steps of one workflow."""
+        """Makes the added jobs the steps of one workflow, with these step names."""
         self._create.nodes.extend(names)
         for name in names:
             self._fingerprint.update(with_length(name.encode()))
 
     def finish(self, key_namespace: str, key: str) -> command_pb2.Command:
-        """The command, once all jobs are in."""
+        """Returns the finished command, with `key` in `key_namespace` as its idempotency key."""
         create = self._create
         create.profiles.extend(self._profile_indexes)
-        # Jobs are fingerprinted by index; the profiles and schedules behind the indexes come last.
+        # Each job has contributed only indexes to the fingerprint. Now add the profiles and schedules that those refer
+        # to.
         for shared in (*self._profile_indexes, *self._schedule_indexes):
             self._fingerprint.update(with_length(shared))
         create.key_namespace = key_namespace
@@ -188,12 +203,15 @@ class CommandBuilder:
         return self._command
 
     def _place(self, job: job_pb2.Job, waits_for: WaitsFor | None = None) -> Placement:
-        """Checks everything but the job's name, payload, labels and upstreams, and adds its profile and schedule."""
+        """Validates the job's settings and schedule, adds both to the command, and returns the job's Placement."""
         template, times = self._template_and_times(job, waits_for)
         return self._add_profile(template.filled(job.tenant, job.concurrency_key)), *times
 
     def _template_and_times(self, job: job_pb2.Job, waits_for: WaitsFor | None = None) -> tuple[ProfileTemplate, Times]:
-        """Checks the job's schedule and its common settings, and adds the schedule."""
+        """Validates the job's schedule and common settings, and adds the schedule.
+
+        Returns the profile template and Times.
+        """
         refuse_output_fields(job)
         bounds, is_tied = delays.NO_BOUNDS, ties_settings_to_schedule(job)
         if is_tied and (job.HasField("start_delay") or job.HasField("end_delay")):
@@ -209,7 +227,7 @@ class CommandBuilder:
         return template, times
 
     def _times(self, job: job_pb2.Job, bounds: delays.Bounds, waits_for: WaitsFor | None = None) -> Times:
-        """Checks and adds the job's schedule."""
+        """Validates the job's schedule, adds it to the command, and returns the job's Times."""
         kind = job.WhichOneof("schedule")
         if kind in ("run_at", "delay"):
             return 0, *self._one_off(job, kind)
@@ -225,7 +243,7 @@ class CommandBuilder:
         )
 
     def _one_off(self, job: job_pb2.Job, kind: str) -> tuple[int, int]:
-        """The time that was asked for, and the due time."""
+        """Returns the requested time, for the fingerprint, and the due time, which is never in the past."""
         if kind == "delay":
             delay_ms = delays.delay_ms(job, "delay")
             return delays.ORIGIN_MS + delay_ms, self._now_ms + delay_ms
@@ -260,7 +278,7 @@ class CommandBuilder:
         return self._profile_indexes.setdefault(serialized, len(self._profile_indexes))
 
     def _cron(self, job: job_pb2.Job, bounds: delays.Bounds) -> tuple[int, int, int]:
-        """Like _interval, for a cron schedule. `@every` gives an interval."""
+        """Like `_interval`, for a cron schedule. An `@every` expression is stored as an interval."""
         namespace = job.namespace or DEFAULT_NAMESPACE
         asked = cron_key(job, namespace), bounds
         known = self._schedules.get(asked)
@@ -273,7 +291,7 @@ class CommandBuilder:
         return index, 0, 0
 
     def _interval(self, interval: job_pb2.Interval, bounds: delays.Bounds) -> tuple[int, int, int]:
-        """Index of the schedule, the start that was asked for, and the first occurrence."""
+        """Validates and adds an interval schedule. Returns its index, the requested start, and the first tick."""
         every_ms = validate.duration_ms(
             interval.every, "interval.every", low_ms=limits.INTERVAL_MIN_MS, high_ms=limits.INTERVAL_MAX_MS
         )
@@ -288,7 +306,7 @@ class CommandBuilder:
         end_ms = interval_end_ms(interval, 0 if may_have_ended else first_ms, self._now_ms)
         has_ended = 0 < end_ms <= first_ms
         if self._takes_over and start_ms is not None:
-            # Due times are never before the epoch.
+            # A due time must not be negative, so move a start before the epoch to its first tick after the epoch.
             first_ms = max(start_ms, start_ms % every_ms)
         asked = (every_ms, end_ms), bounds
         known = self._schedules.get(asked)
@@ -297,7 +315,7 @@ class CommandBuilder:
             known = self._schedules[asked] = self._add_schedule(schedule, bounds), every_ms
         if has_ended:
             self._create.schedules[known[0] - 1].has_ended = True
-            # The last tick before the end, which keeps the phase.
+            # Store the last tick before the end, so that the job keeps the interval's phase.
             first_ms = max(0, end_ms - 1 - (end_ms - 1 - first_ms) % every_ms)
         return known[0], asked_ms, first_ms
 
@@ -318,14 +336,14 @@ class CommandBuilder:
 
 
 def future_or_now_ms(time: Timestamp, field: str, now_ms: int) -> int:
-    """A time in the past means now. Raises InvalidField."""
+    """Converts a requested time to milliseconds, replacing a past time by `now_ms`. Raises InvalidField."""
     asked_ms = validate.timestamp_ms(time, field)
     _refuse_far_future(asked_ms, now_ms, field)
     return max(asked_ms, now_ms)
 
 
 def ties_settings_to_schedule(job: job_pb2.Job) -> bool:
-    """Whether the job has a setting that must be checked together with its schedule."""
+    """Whether the job has a setting that can be validated only together with its schedule."""
     has = job.HasField
     return has("start_delay") or has("end_delay") or has("catch_up_interval") or job.jitter_mode == AROUND
 
@@ -354,7 +372,7 @@ def _profile(job: job_pb2.Job) -> command_pb2.Profile:
 
 
 def _as_first_asked(requested: job_pb2.Job, stored: job_pb2.Job) -> job_pb2.Job:
-    """The requested job with its delays counted from the stored job's registration."""
+    """Returns the requested job with its delays resolved as they were when the stored job was created."""
     asked_ms, created_ms = delays.counted_from_ms(requested, stored), stored.create_time.ToMilliseconds()
     return delays.with_times(requested, asked_ms if abs(asked_ms - created_ms) < limits.SECOND_MS else created_ms)
 
@@ -377,7 +395,7 @@ def _same_run_at(stored: job_pb2.Job, requested: job_pb2.Job) -> bool:
     before_ms = validate.timestamp_ms(stored.run_at, "run_at")
     after_ms = validate.timestamp_ms(requested.run_at, "run_at")
     created_ms = validate.timestamp_ms(stored.create_time, "create_time")
-    # A run_at in the past was replaced by the clock of the node that took it.
+    # A `run_at` in the past was stored as the current time of the node that received the request.
     was_past = abs(before_ms - created_ms) <= limits.CLOCK_SKEW_MS and after_ms <= before_ms
     return before_ms == after_ms or was_past
 

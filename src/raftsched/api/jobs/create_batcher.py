@@ -1,7 +1,7 @@
-"""Joins concurrent CreateJob calls into one command. Every node pays more for a command than for one more job in it.
+"""Batches concurrent CreateJob calls into one command, since a command costs every node more than an extra job does.
 
-A create is proposed at once if no other is under way. Otherwise it waits for that one, as it would in the leader's
-queue, and then goes with the others that have come meanwhile.
+A create is submitted at once if no other create is in flight. Otherwise it waits for the create in flight, as it would
+have in the leader's queue anyway. It is then submitted together with all creates that have arrived in the meantime.
 """
 
 import asyncio
@@ -20,12 +20,12 @@ from raftsched.state.queries.jobs import JobRecord, get_job, get_job_as_created
 from raftsched.state.results import CreatedEach, JobsCreated, Rejected, Result
 from raftsched.store.environment import View
 
-# No create waits longer for another, whose proposal may have been lost.
+# The longest that a create waits for the create in flight, whose proposal may have been lost.
 MAX_BATCH_WAIT_S = 0.05
-# Larger jobs go alone, and so do calls with less time left.
+# A create is not batched if its command is larger than this, or if its call has less than _MIN_REMAINING_S left.
 _JOB_MAX_BYTES = 8_192
 _MIN_REMAINING_S = 1
-# The answers to so many jobs take the core thread a few milliseconds.
+# The maximum batch size. Reading this many jobs for the responses takes the core thread a few milliseconds.
 _MAX_WAITING = 100
 
 CreateResult = tuple[Result, JobRecord | None]
@@ -34,23 +34,27 @@ CreateResult = tuple[Result, JobRecord | None]
 class _Waiting(NamedTuple):
     command: command_pb2.Command
     context: RpcContext
-    # None: the command has to go alone.
+    # Resolves to None if the command could not be batched, so that the caller must submit it alone.
     outcome: asyncio.Future[CreateResult | None]
 
 
 class CreateBatcher:
-    """One per server."""
+    """Batches the CreateJob calls of one server. Used only on the event loop."""
 
     def __init__(self, gate: CoreGate) -> None:
         self._gate = gate
-        # Creates under way by themselves; `_tasks` has the joined ones.
+        # The number of unbatched creates in flight. `_tasks` has the batches in flight, and `_waiting` the creates for
+        # the next batch.
         self._alone = 0
         self._waiting: list[_Waiting] = []
         self._timer: asyncio.TimerHandle | None = None
         self._tasks: set[asyncio.Task[Sequence[CreateResult]]] = set()
 
     async def submit(self, command: command_pb2.Command, context: RpcContext) -> CreateResult:
-        """Works like CoreGate.submit_and_read, for a command that creates one job."""
+        """Submits a command that creates one job, batched if possible.
+
+        Returns the result and the job, or raises the error.
+        """
         if (self._alone or self._tasks) and (outcome := await self._join(command, context)):
             if isinstance(outcome[0], Rejected):
                 raise outcome[0].error
@@ -83,7 +87,8 @@ class CreateBatcher:
             if not one.outcome.done():
                 groups.setdefault(_group_of(one), []).append(one)
         for group in groups.values():
-            # With full disks, the gate has to tell each repeat from new work.
+            # Do not batch while the disks are full: the gate must then check each command, to accept retries and refuse
+            # new work.
             if len(group) == 1 or self._gate.core.refusal_of_work() is not None:
                 _resolve(group, ())
             else:
@@ -106,7 +111,10 @@ class CreateBatcher:
 async def create_each(
     gate: CoreGate, commands: Sequence[command_pb2.Command], context: RpcContext
 ) -> Sequence[CreateResult]:
-    """Submits plain creates as one command. Returns no answers if they cannot go together after all."""
+    """Submits creates that pass `is_plain` as one CreateEach command, and returns the result and job of each.
+
+    Returns nothing if the merged command is rejected as invalid. The caller must then submit the creates one by one.
+    """
     if not commands:
         return ()
     try:
@@ -118,7 +126,7 @@ async def create_each(
 
 
 def read_created(view: View, result: Result) -> JobRecord | None:
-    """The one job that a command created, or had created before."""
+    """Returns the job that a one-job command created, or that an earlier request with the same id created."""
     if not isinstance(result, JobsCreated):
         return None
     return (get_job if result.existed else get_job_as_created)(view, result.job_ids[0])
@@ -130,7 +138,10 @@ def _read_each(view: View, result: Result) -> Sequence[CreateResult]:
 
 
 def _group_of(one: _Waiting) -> Hashable:
-    """A command has one trace context, one deadline, and one caller and namespace in the audit trail."""
+    """Returns a key that is equal for creates that may share a command.
+
+    A command has only one trace context, one deadline, and one caller and namespace in its audit record.
+    """
     caller = caller_of(one.context).SerializeToString()
     return trace_of(one.context), int(remaining_s(one.context)), caller, one.command.create_jobs.key_namespace
 

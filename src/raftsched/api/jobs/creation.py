@@ -1,4 +1,9 @@
-"""The command of a request that creates jobs, also of one that is repeated when it could not be made anew."""
+"""Builds the command for a request that creates jobs, for JobService and WorkflowService.
+
+`convert.py` and `packed_batch.py` do the conversion. This module chooses between them, moves expensive conversions to a
+thread, and handles retries of requests that are no longer valid. It also merges simple creates into one CreateEach
+command.
+"""
 
 import asyncio
 from collections.abc import Callable, Sequence
@@ -19,15 +24,15 @@ from raftsched.state.rules.requests.idempotency_keys import first_used_ms
 from raftsched.store import keys
 from raftsched.v1 import job_pb2
 
-# Requests from this size on are converted on another thread, so that the event loop can send heartbeats meanwhile.
+# Requests with at least this many jobs are converted on a thread, so that the event loop can still handle heartbeats.
 THREAD_FROM_JOBS = 50
-# A request was converted a while before the replicated clock said when it was carried out.
+# An upper bound on the time between converting a request and applying its command.
 _MAX_APPLY_DELAY_MS = limits.MINUTE_MS
 
-# Names and labels count too, not only payloads; the rest of BATCH_MAX_BYTES is for the fields that the core adds.
+# The size limit of a whole command, including names and labels. The margin is for the fields that the core thread adds.
 COMMAND_MAX_BYTES = limits.BATCH_MAX_BYTES - 1_024
 
-# Builds a command from the proposer's clock and the existing calendars.
+# Builds a command, given the current time and a calendar lookup.
 Convert = Callable[[int, FindCalendar], command_pb2.Command]
 
 
@@ -38,7 +43,11 @@ def convert_request(
     naming: command_pb2.Naming | None = None,
     level: int = levels.LEVEL_1,
 ) -> command_pb2.Command:
-    """The command of a request, if it can be made now. Raises InvalidField."""
+    """Validates a create request as of `now_ms`, and returns its command. Raises InvalidField.
+
+    `naming` is the result of `resolve_upstreams`. `level` is the cluster's level; the faster conversion of batches
+    needs level 2.
+    """
     request_id = key_of(request)
     batch = isinstance(request, job_pb2.BatchCreateJobsRequest)
     jobs = (request.job,) if isinstance(request, job_pb2.CreateJobRequest) else request.jobs
@@ -63,9 +72,11 @@ def convert_request(
 async def creation_command(
     gate: CoreGate, context: RpcContext, convert: Convert, jobs: Sequence[job_pb2.Job], request_id: str, now_ms: int
 ) -> command_pb2.Command:
-    """Whether jobs can be created depends on the time and on calendars. A request that did create them may be repeated
-    when it cannot any more: it is converted as of then, to be answered as it was. `request_id`: empty when the caller
-    gave none. Raises what `convert` does.
+    """Calls `convert` with the current time and calendars, and returns its command. Raises the errors of `convert`.
+
+    A request that was valid can become invalid, for example when its schedule ends or its calendar is deleted. A retry
+    must still get the original response. So if conversion fails and `request_id` has been used before, the request is
+    converted again as of that earlier time. `request_id` is empty if the caller gave none.
     """
     store, has_calendars = gate.core.store, uses_calendars(jobs)
 
@@ -100,14 +111,16 @@ async def _run(make: Callable[[], command_pb2.Command], jobs: Sequence[job_pb2.J
 
 
 def is_plain(command: command_pb2.Command) -> bool:
-    """Whether a command that creates one job can go together with others in a CreateEach."""
+    """Whether a one-job command can be merged into a CreateEach: the job is a one-off without a name or upstreams."""
     create = command.create_jobs
     (job,) = create.jobs
     return not (create.schedules or job.name or job.upstreams)
 
 
 def merge_creates(commands: Sequence[command_pb2.Command]) -> command_pb2.Command:
-    """One command for all these plain creates, each of which succeeds or fails alone."""
+    """Merges commands that pass `is_plain` into one CreateEach command, in which each create succeeds or
+    fails alone.
+    """
     numbers: dict[bytes, int] = {}
     together = command_pb2.Command()
     add = together.create_each.create.jobs.add

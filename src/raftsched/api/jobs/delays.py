@@ -1,6 +1,7 @@
-"""Times that a request counts from now: `delay`, `start_delay` and `end_delay`.
+"""Resolves a job's relative times (`delay`, `start_delay` and `end_delay`) to absolute times.
 
-The job stores absolute times. The request's fingerprint holds the delays, so a repeat matches whenever it comes.
+The stored job has only the absolute times. The request's fingerprint, by which retries are recognized, contains the
+delays instead. A retry therefore matches the original request however much later it arrives.
 """
 
 from typing import NamedTuple
@@ -11,18 +12,18 @@ from raftsched.model import limits
 from raftsched.model.errors import InvalidField
 from raftsched.v1 import job_pb2
 
-# Fingerprints count delays from here. No Timestamp is nearly that early.
+# A fingerprint represents a delay as ORIGIN_MS plus the delay. That cannot collide with any valid Timestamp.
 ORIGIN_MS = -(1 << 62)
 
 
 class Bounds(NamedTuple):
-    """The delays of a series' start and end; None: that bound is absolute or missing."""
+    """A recurring job's `start_delay` and `end_delay`. None means that the start or end is absolute or not set."""
 
     start_ms: int | None = None
     end_ms: int | None = None
 
     def as_asked(self, schedule: command_pb2.Schedule) -> command_pb2.Schedule:
-        """The schedule for the fingerprint, with these delays in place of their times."""
+        """Returns a copy of the schedule for the fingerprint, with these delays in place of the resolved times."""
         asked = command_pb2.Schedule()
         asked.CopyFrom(schedule)
         if self.start_ms is not None and not schedule.every_ms:
@@ -36,22 +37,22 @@ NO_BOUNDS = Bounds()
 
 
 def has_any(job: job_pb2.Job) -> bool:
-    """Whether some time of the job counts from now."""
+    """Whether the job has any relative time."""
     return job.HasField("delay") or job.HasField("start_delay") or job.HasField("end_delay")
 
 
 def delay_ms(job: job_pb2.Job, field: str) -> int:
-    """Raises InvalidField."""
+    """Returns one of the job's delay fields in milliseconds. Raises InvalidField if it is out of range."""
     return validate.duration_ms(getattr(job, field), field, low_ms=0, high_ms=limits.HORIZON_MS)
 
 
 def bounds_of(job: job_pb2.Job) -> Bounds:
-    """Raises InvalidField."""
+    """Returns the job's start and end delays. Raises InvalidField if one is out of range."""
     return Bounds(*(delay_ms(job, field) if job.HasField(field) else None for field in ("start_delay", "end_delay")))
 
 
 def with_times(job: job_pb2.Job, now_ms: int) -> job_pb2.Job:
-    """A copy of the job with each delay turned into its time. Raises InvalidField."""
+    """Returns a copy of the job with each delay resolved to an absolute time. Raises InvalidField."""
     timed = job_pb2.Job()
     timed.CopyFrom(job)
     kind = job.WhichOneof("schedule")
@@ -62,18 +63,22 @@ def with_times(job: job_pb2.Job, now_ms: int) -> job_pb2.Job:
             continue
         field = f"{bound}_delay"
         if kind not in ("cron", "interval"):
-            raise InvalidField("needs a cron or interval schedule; `delay` puts off a single run", field=field)
+            raise InvalidField("needs a cron or interval schedule; use `delay` for a one-off job", field=field)
         if getattr(job, kind).HasField(bound):
             raise InvalidField(f"excludes {kind}.{bound}; set only one of them", field=field)
         timed.ClearField(field)
-        # An interval starts now by default, and ticks one interval later.
+        # An interval's `start_delay` of 0 means the default, so leave the start unset: the first tick then comes one
+        # interval from now.
         if span_ms or (kind, bound) != ("interval", "start"):
             getattr(getattr(timed, kind), bound).FromMilliseconds(now_ms + span_ms)
     return timed
 
 
 def counted_from_ms(job: job_pb2.Job, stored: job_pb2.Job) -> int:
-    """The time from which the job's delays lead to the stored job's times; its creation where they do not tell."""
+    """Returns the "now" from which the requested job's delays would lead to the stored job's times.
+
+    Falls back to the stored job's creation time if no delay has a stored counterpart.
+    """
     for field, time in (
         ("delay", stored.run_at),
         ("end_delay", stored.cron.end),

@@ -1,4 +1,4 @@
-"""Checks the dependencies that callers give a job."""
+"""Validates a job's dependencies: the list of its upstream jobs, and the rule that their outcomes must meet."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -10,14 +10,14 @@ from raftsched.v1 import job_pb2
 
 @dataclass(frozen=True, slots=True)
 class WaitsFor:
-    """Other jobs of the same request, by their positions; `rule` is a value of DependencyRule."""
+    """The upstreams of a workflow step, as positions among the jobs of the same request, and its DependencyRule."""
 
     positions: Sequence[int]
     rule: int
 
 
 def checked_rule(rule: int, field: str) -> int:
-    """The rule, ALL_SUCCESS where it was left out. Raises InvalidField."""
+    """Validates a DependencyRule, and returns it, or ALL_SUCCESS if it is unset. Raises InvalidField."""
     if rule not in job_pb2.DependencyRule.values():
         raise InvalidField(
             f"{rule} is not a rule; ALL_SUCCESS, ALL_DONE, ANY_SUCCESS and NONE_FAILED are allowed", field=field
@@ -26,7 +26,10 @@ def checked_rule(rule: int, field: str) -> int:
 
 
 def checked_upstreams(dependencies: job_pb2.Dependencies) -> Sequence[int]:
-    """The ids of existing jobs. Raises InvalidField, the field relative to the job."""
+    """Validates dependencies that are given by job id, and returns the ids. Does not check that the jobs exist.
+
+    Raises InvalidField, with a field path relative to the job.
+    """
     checked_rule(dependencies.rule, "dependencies.rule")
     if dependencies.job_names:
         raise InvalidField("this call takes no names", field="dependencies.job_names")
@@ -46,7 +49,7 @@ def checked_upstreams(dependencies: job_pb2.Dependencies) -> Sequence[int]:
 
 
 def check_count(count: int, field: str) -> None:
-    """Raises InvalidField when a job waits for too many others."""
+    """Raises InvalidField if `count` exceeds the limit on a job's upstreams."""
     if count > limits.UPSTREAMS_MAX_COUNT:
         raise InvalidField(
             f"{count:,} are too many; at most {limits.UPSTREAMS_MAX_COUNT} are allowed",

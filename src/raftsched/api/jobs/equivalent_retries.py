@@ -1,7 +1,8 @@
-"""Recognizes a repeated create that is worded differently from the first request.
+"""Recognizes a retried create request that is equivalent to the original request, but not identical.
 
-A caller may send back the values of the first answer, such as the run_at that "now" or a delay came to. The fingerprint
-then differs, so the request is compared with the jobs that its request_id created.
+For example, the first request said "in 10 minutes", and the retry sends the `run_at` from the first response. The
+request fingerprints then differ, and the state machine reports a conflict for the request id. The services use these
+functions to compare the retry with the jobs that were created, and treat a match as success.
 """
 
 from collections.abc import Sequence
@@ -20,10 +21,14 @@ from raftsched.v1 import job_pb2, workflow_pb2
 
 
 def describes_jobs(view: View, jobs: Sequence[job_pb2.Job], job_ids: Sequence[int], *, workflow: int = 0) -> bool:
-    """Whether the stored jobs are exactly the requested ones, which have passed the checks of a create."""
+    """Whether the stored jobs `job_ids` match the requested jobs, which must be valid.
+
+    `workflow` is their workflow, or 0.
+    """
     if len(jobs) != len(job_ids):
         return False
-    # For a node of 0.1.0 the client has turned delays into times, by its own clock and possibly a few retries earlier.
+    # A 0.1.0 node does not support delays, so the client converted them to absolute times. It used its own clock,
+    # possibly several retries earlier, so allow some slack.
     slack_ms = limits.MINUTE_MS if any(map(delays.has_any, jobs)) and _is_of_level_1(view, job_ids[0]) else 0
     for job, job_id in zip(jobs, job_ids, strict=True):
         record = get_job(view, job_id)
@@ -33,7 +38,7 @@ def describes_jobs(view: View, jobs: Sequence[job_pb2.Job], job_ids: Sequence[in
 
 
 def describes_workflow(view: View, nodes: Sequence[workflow_pb2.WorkflowNode], job_ids: Sequence[int]) -> bool:
-    """Like `describes_jobs`, including the steps' names and dependencies."""
+    """Like `describes_jobs`, but also compares the names and dependencies of the workflow's steps."""
     workflow = job_ids[0]
     if workflow_size(view, workflow) != len(nodes):
         return False
@@ -61,7 +66,8 @@ def _describes(job: job_pb2.Job, record: JobRecord, slack_ms: int) -> bool:
     asked_ms = delays.counted_from_ms(job, stored)
     is_past_start = record.row.last_execution or not job.start_delay.ToMilliseconds()
     if slack_ms and stored.HasField("interval") and is_past_start and not job.HasField("end_delay"):
-        # The next tick, which stands for the start, has moved on.
+        # The start was inferred from the next tick, which may have advanced since. Go back by whole intervals to the
+        # creation time.
         every_ms = stored.interval.every.ToMilliseconds()
         asked_ms -= round((asked_ms - record.row.created_ms) / every_ms) * every_ms
     if abs(asked_ms - record.row.created_ms) > slack_ms:
@@ -71,7 +77,8 @@ def _describes(job: job_pb2.Job, record: JobRecord, slack_ms: int) -> bool:
         return False
     if timed.HasField("run_at"):
         run_at_ms = timestamp_ms(timed.run_at, "run_at")
-        # A time in the past means now. The delays of other jobs have kept the fingerprint from recognizing it.
+        # A time in the past was stored as "now". The fingerprint would normally match such a retry, but differs here
+        # because other jobs in the request have delays.
         return run_at_ms == record.row.scheduled_for_ms or (slack_ms > 0 and run_at_ms <= record.row.created_ms)
     if timed.interval.HasField("start"):
         return _may_be_first_tick(timestamp_ms(timed.interval.start, "start"), record)
@@ -79,7 +86,10 @@ def _describes(job: job_pb2.Job, record: JobRecord, slack_ms: int) -> bool:
 
 
 def _may_be_first_tick(start_ms: int, record: JobRecord) -> bool:
-    """An interval's start is not stored. The first answer gave its first tick as next_run_time."""
+    """Whether `start_ms` can be the interval job's first tick, which the first response returned as `next_run_time`.
+
+    The start itself is not stored.
+    """
     assert record.schedule is not None
     job_row = record.row
     if not job_row.last_execution:

@@ -1,4 +1,7 @@
-"""The calls of JobService that change a job which is registered already."""
+"""The JobService methods that change an existing job: pause, resume, update, reschedule, trigger and delete.
+
+They form a mixin of `JobService` in `service.py`. Each method accepts the job by id or by name.
+"""
 
 import asyncio
 from collections.abc import Callable
@@ -23,12 +26,13 @@ from raftsched.state.results import Triggered
 from raftsched.state.rules.requests.request_ids import was_applied
 from raftsched.v1 import job_pb2
 
-# Updates without an etag are made of the job as it is; so often it may change meanwhile.
+# An update is a read-modify-write. If the caller gave no etag, it is attempted up to this many times when the job
+# changes concurrently.
 UPDATE_ROUNDS = 20
 
 
 class JobLifecycle:
-    """A part of JobService, which sets the attributes."""
+    """A mixin of JobService, whose constructor sets the attributes below."""
 
     _gate: CoreGate
     _core: Core
@@ -53,7 +57,8 @@ class JobLifecycle:
         naming = await resolve_job(self._gate, request, "job.id", context)
         request_once = once(request, "job", request.job.id)
         for _ in range(UPDATE_ROUNDS):
-            # The state must be at least as new as the one from which the caller read its etag.
+            # The state must be at least as new as the state from which the caller read its etag, possibly on another
+            # node.
             await self._gate.wait_readable(job_pb2.ReadOptions(linearizable=True), context)
             with self._core.store.read() as view:
                 record = require_job(get_job(view, request.job.id), job_id=str(request.job.id))
@@ -63,10 +68,11 @@ class JobLifecycle:
                 return job_pb2.UpdateJobResponse(job=stored, index=self._gate.response_index)
             update = await self._update(stored, request, record.row.scheduled_for_ms)
             if update is None and request_once is None:
-                # A repeated request ends here too, if the job is already as it asks.
+                # The job already matches the request. This also covers a retry without a request id.
                 return job_pb2.UpdateJobResponse(job=stored, index=self._gate.response_index)
             if update is None:
-                # The request is recorded, or a late copy of it would undo others' changes.
+                # Nothing changes, but submit an empty update to record the request id. Otherwise a delayed duplicate of
+                # this request could undo later changes.
                 update = command_pb2.UpdateJob(job=stored.id, etag=stored.etag)
             elif request.etag and request.etag != stored.etag:
                 raise EtagMismatch(field="etag", job_id=str(request.job.id))
@@ -85,7 +91,7 @@ class JobLifecycle:
     async def _update(
         self, stored: job_pb2.Job, request: job_pb2.UpdateJobRequest, tick_ms: int
     ) -> command_pb2.UpdateJob | None:
-        """See update_command."""
+        """Calls `update_command` with the job's calendars, on a thread if computing ticks may be slow."""
         jobs = (stored, request.job)
 
         def make() -> command_pb2.UpdateJob | None:
@@ -141,7 +147,7 @@ class JobLifecycle:
         return job_pb2.DeleteJobResponse(index=self._gate.response_index)
 
     async def _change(self, command: command_pb2.Command, job_id: int, context: RpcContext) -> job_pb2.Job:
-        """Has a command carried out, and returns the job as it left it."""
+        """Submits a command, and returns the job as it is right after that command."""
         try:
             _, record = await self._gate.submit_and_read(command, lambda view, _: get_job(view, job_id), context)
         except RaftschedError as error:
@@ -151,12 +157,12 @@ class JobLifecycle:
 
 
 def require_job(record: JobRecord | None, **key: str) -> JobRecord:
-    """Raises JobNotFound with that key."""
+    """Returns `record`. If it is None, raises JobNotFound with `key` as the error's metadata."""
     if record is None:
         raise JobNotFound(**key)
     return record
 
 
 def single_job_field(field: str) -> str:
-    """One job that is created or updated reaches the state machine as a batch; its caller knows it as "job"."""
+    """Rewrites "jobs[0]" to "job" in an error's field path. The state machine sees a single job as a batch of one."""
     return "job" + field.removeprefix("jobs[0]") if field.startswith("jobs[0]") else field

@@ -1,4 +1,7 @@
-"""Answers ListJobs."""
+"""Implements ListJobs: a filtered, paged search of jobs, ordered by id or by next run time.
+
+A page may hold few or no jobs although more follow, because the search of one page has a bounded cost.
+"""
 
 from raftsched.api.calls.canonical import canonical_bytes
 from raftsched.api.jobs.messages import job_message, run_message
@@ -23,7 +26,7 @@ _LISTINGS = {
 
 
 class JobListing:
-    """One request. Raises InvalidField."""
+    """The search for one ListJobs request. The constructor validates the request, and raises InvalidField."""
 
     def __init__(self, request: job_pb2.ListJobsRequest) -> None:
         check_job_filter(request.filter)
@@ -37,14 +40,14 @@ class JobListing:
         self._paging = Paging(request, _LISTINGS[request.order], canonical_bytes(request.filter))
         self._listed: set[int] = set()
 
-    async def answer(self, store: Store) -> job_pb2.ListJobsResponse:
-        """Raises UnknownName."""
+    async def fetch_page(self, store: Store) -> job_pb2.ListJobsResponse:
+        """Runs the search for one page. Raises UnknownName if the filter has an unknown namespace, queue or handler."""
         with store.read() as view:
             wanted, state = resolved_job_filter(view, self._request.filter), view.state()
         gather = self._by_next_run if self._request.order == job_pb2.JOB_ORDER_NEXT_RUN else self._by_id
-        answer = await gather(store, wanted, state.jobs)
-        answer.index = state.applied_index
-        return answer
+        response = await gather(store, wanted, state.jobs)
+        response.index = state.applied_index
+        return response
 
     async def _by_id(self, store: Store, wanted: job_pb2.JobFilter, last_id: int) -> job_pb2.ListJobsResponse:
         newest_first = self._request.order == job_pb2.JOB_ORDER_NEWEST
@@ -70,21 +73,23 @@ class JobListing:
             match_cost=_RUN_COST * self._request.recent_runs,
         )
         following = await page.fill(store, self._paging.pair or (0, 0))
-        answer = job_pb2.ListJobsResponse(jobs=page.items, next_page_token=self._paging.token(following))
+        response = job_pb2.ListJobsResponse(jobs=page.items, next_page_token=self._paging.token(following))
         if following is None:
-            return answer
-        # The jobs with a next run count as the first half of the search.
+            return response
+        # For the progress estimate, jobs with a next run make up the first half of the search, and jobs without one the
+        # second half.
         due_ms, job = following
         if due_ms == jobs.NEVER_MS:
-            answer.progress.fraction = (1 + progress(0, job, last_id + 1).fraction) / 2
+            response.progress.fraction = (1 + progress(0, job, last_id + 1).fraction) / 2
         else:
             with store.read() as view:
                 first_ms, last_ms = jobs.due_span_ms(view)
-            answer.progress.fraction = progress(first_ms, due_ms + min(job / last_id, 1), last_ms + 1).fraction / 2
-        return answer
+            response.progress.fraction = progress(first_ms, due_ms + min(job / last_id, 1), last_ms + 1).fraction / 2
+        return response
 
     def _job(self, view: View, job_id: int, job_row: bytes) -> job_pb2.Job | None:
-        # A job that fires between two slices comes again at its next run.
+        # A job that fires while this page is being searched moves to its next run time, where the search would find it
+        # again.
         if job_id in self._listed:
             return None
         self._listed.add(job_id)

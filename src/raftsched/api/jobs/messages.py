@@ -1,4 +1,8 @@
-"""Turns stored records into the messages that callers read."""
+"""Converts stored jobs, executions and occurrences to the protobuf messages of the public API.
+
+All services use these functions to build their responses. Stored times are milliseconds since the epoch. A *profile* is
+the stored set of settings that similar jobs share.
+"""
 
 from functools import lru_cache
 from typing import cast
@@ -27,13 +31,13 @@ _NO_STEP = StepName(0, "", "")
 
 
 def timestamp(time_ms: int) -> Timestamp:
-    """Converts milliseconds since the epoch."""
+    """Converts milliseconds since the epoch to a Timestamp."""
     seconds, ms = divmod(time_ms, 1000)
     return Timestamp(seconds=seconds, nanos=ms * 1_000_000)
 
 
 def optional_timestamp(time_ms: int | None) -> Timestamp | None:
-    """None for None and 0, the rows' word for "not yet"."""
+    """Like `timestamp`, but returns None for None and for 0, which stored rows use for "not set"."""
     return timestamp(time_ms) if time_ms else None
 
 
@@ -54,7 +58,10 @@ def _jitter_mode(profile: command_pb2.Profile) -> job_pb2.JitterMode:
 
 @lru_cache(maxsize=1_024)
 def _settings(serialized_profile: bytes) -> bytes:
-    """The serialized part of a Job that its profile decides."""
+    """Returns a serialized Job with only the fields that come from the profile.
+
+    Cached, since many jobs share a profile.
+    """
     profile = command_pb2.Profile.FromString(serialized_profile)
     job = job_pb2.Job(
         namespace=profile.namespace,
@@ -72,7 +79,7 @@ def _settings(serialized_profile: bytes) -> bytes:
 
 
 def job_message(record: JobRecord) -> job_pb2.Job:
-    """All fields, output-only ones too; settings that were left out at creation show their defaults."""
+    """Returns the full Job, including output-only fields. Settings that the caller omitted show their defaults."""
     row, profile, schedule = record.row, record.profile, record.schedule
     job = job_pb2.Job(
         id=record.id,
@@ -107,7 +114,7 @@ def job_message(record: JobRecord) -> job_pb2.Job:
 
 
 def comparable_message(record: JobRecord) -> job_pb2.Job:
-    """The job without the fields that only restate its schedule."""
+    """Returns the Job without the fields that are derived from its schedule, for comparing two versions of it."""
     job = job_message(record)
     job.ClearField("next_run_time")
     job.ClearField("cron_words")

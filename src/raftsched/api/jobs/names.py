@@ -1,4 +1,9 @@
-"""Turns the job names of a request into ids. A name means the newest job that took it, whatever its state."""
+"""Resolves the job names in a request to job ids.
+
+A name refers to its current job: the newest job that took the name, whatever that job's state. A name can pass to a
+successor between a request and its retry. A write with a request id therefore carries a `Naming` message, which makes
+the state machine store the resolved ids. A retry reuses those ids, and so acts on the same jobs.
+"""
 
 import asyncio
 from collections.abc import Mapping, Sequence
@@ -25,7 +30,7 @@ Name = tuple[str, str]
 
 
 def id_of(view: View, namespace: str, name: str, field: str = "") -> int:
-    """Raises JobNotFound."""
+    """Returns the id of the name's current job. Raises JobNotFound, with `field` as its field path."""
     namespace = namespace or DEFAULT_NAME
     job_key = job_names.current_job(view, namespace, name)
     if job_key is None:
@@ -35,14 +40,14 @@ def id_of(view: View, namespace: str, name: str, field: str = "") -> int:
 
 
 def checked_name(given: job_pb2.JobName, field: str) -> Name:
-    """Raises InvalidField."""
+    """Validates a JobName, and returns (namespace, name) with the default namespace filled in. Raises InvalidField."""
     check_job_name(given.name, f"{field}.name")
     check_namespace(given.namespace or DEFAULT_NAME, f"{field}.namespace")
     return given.namespace or DEFAULT_NAME, given.name
 
 
 def requested_job(view: View, request: explain_pb2.ExplainRequest | forecast_pb2.CompareSchedulesRequest) -> JobRecord:
-    """Raises InvalidField and JobNotFound."""
+    """Returns the job that the request gives by `job_id` or `job_name`. Raises InvalidField and JobNotFound."""
     is_named = request.HasField("job_name")
     job_id = id_of(view, *checked_name(request.job_name, "job_name")) if is_named else request.job_id
     check_id(job_id, "job_id")
@@ -52,9 +57,10 @@ def requested_job(view: View, request: explain_pb2.ExplainRequest | forecast_pb2
 
 
 async def resolve_job(gate: CoreGate, request: Any, id_path: str, context: RpcContext) -> command_pb2.Naming | None:
-    """Replaces the request's name, if it has one, by the id at `id_path`. The result belongs in the request's command.
+    """Replaces the job name in the request, if it has one, by the job's id in the field `id_path`.
 
-    Raises InvalidField, JobNotFound and NodeTooOld.
+    Returns the Naming to put into the request's command, or None if the request has no name or no request id. Raises
+    InvalidField, JobNotFound and NodeTooOld.
     """
     parent, _, id_field = id_path.rpartition(".")
     id_message = getattr(request, parent) if parent else request
@@ -66,7 +72,7 @@ async def resolve_job(gate: CoreGate, request: Any, id_path: str, context: RpcCo
         raise InvalidField("give either the job's id or its name", field=field)
     name = checked_name(getattr(request, field), field)
     ids, naming = await _look_up(gate, request, {name: ""}, context)
-    # The name may have passed to another job since the guard looked.
+    # Authorize again: the name may have passed to another job since the guard checked it.
     await require_queues(context, lambda _view: ids.values())
     request.ClearField(field)
     setattr(id_message, id_field, ids[name])
@@ -76,7 +82,7 @@ async def resolve_job(gate: CoreGate, request: Any, id_path: str, context: RpcCo
 async def resolve_upstreams(
     gate: CoreGate, request: Any, jobs: Sequence[job_pb2.Job], context: RpcContext
 ) -> command_pb2.Naming | None:
-    """Works like resolve_job, for the dependencies of the jobs that the request creates."""
+    """Like `resolve_job`, but resolves the upstream names in the dependencies of `jobs`, in place."""
     if not any(job.HasField("dependencies") and job.dependencies.job_names for job in jobs):
         return None
 
@@ -93,7 +99,10 @@ async def resolve_upstreams(
 async def _look_up(
     gate: CoreGate, request: Any, fields: Mapping[Name, str], context: RpcContext
 ) -> tuple[dict[Name, int], command_pb2.Naming | None]:
-    """`fields` has the field to blame for each name."""
+    """Returns the id of each name in `fields`, and the Naming.
+
+    `fields` maps each name to its field path, for errors.
+    """
     if request_id := getattr(request, "request_id", ""):
         await require_level(levels.LEVEL_2, gate, context)
     await gate.wait_readable(getattr(request, "read", job_pb2.ReadOptions(linearizable=True)), context)
@@ -113,7 +122,7 @@ async def _look_up(
 
 
 def upstream_names(job: job_pb2.Job, prefix: str = "") -> dict[Name, str]:
-    """The names in the job's dependencies, each with its field. Raises InvalidField."""
+    """Validates the upstream names in a job's dependencies, and maps each to its field path. Raises InvalidField."""
     namespace = job.namespace or DEFAULT_NAME
     check_namespace(namespace, f"{prefix}namespace")
     check_count(len(job.dependencies.job_names), f"{prefix}dependencies.job_names")

@@ -1,4 +1,7 @@
-"""The part of a job's settings that decides which of its occurrences run: overlap, catching up, deadlines, an end."""
+"""Validates the job settings that decide which occurrences run: overlap policy, catch-up policy and start deadline.
+
+`settings.py` calls this while it builds the job's profile, the stored set of settings that similar jobs share.
+"""
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits
@@ -14,16 +17,19 @@ _ALL = job_pb2.CATCH_UP_POLICY_ALL
 
 
 def overlap_policy(job: job_pb2.Job) -> int:
-    """The policy of a job that runs more than once, or its default; see set_occurrences."""
+    """Returns the overlap policy of a recurring or dependent job, with the default that `set_occurrences` applies."""
     return job.overlap or (_ALLOW if job.HasField("dependencies") else _SKIP)
 
 
 def set_occurrences(profile: command_pb2.Profile, job: job_pb2.Job, kind: JobKind) -> None:
-    """Checks the policies, and adds them to a profile that `set_from_table` has filled. Raises InvalidField."""
+    """Validates the policies, and sets them in a profile that `set_from_table` has already filled.
+
+    Raises InvalidField.
+    """
     if kind is JobKind.ONE_OFF:
         profile.overlap, profile.catch_up = _ALLOW, _LATEST
     else:
-        # A dependent job runs for each tick of its upstreams, if one of them recurs.
+        # Dependent jobs have these policies too: if an upstream recurs, the job runs once for each of its ticks.
         _set_overlap(profile, job.overlap or (_SKIP if kind is JobKind.RECURRING else _ALLOW))
         _set_catch_up(profile, job.catch_up or _LATEST)
     if 0 < profile.start_deadline_ms <= profile.jitter_ms:

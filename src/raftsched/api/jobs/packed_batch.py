@@ -1,7 +1,9 @@
-"""Converts a batch of jobs column by column, which is several times cheaper than job by job. Needs level 2.
+"""The fast path for converting a BatchCreateJobs request: column by column instead of job by job.
 
-Jobs have their own names, payloads, labels, tenants and concurrency keys, and share the rest. Each distinct rest is
-decoded and checked once. The command has the same fingerprint and effect as the command from api/jobs/convert.py.
+It is several times faster than `convert.py`, and must produce a command with the same fingerprint and effect. It needs
+cluster level 2. The fields that typically differ between jobs (name, payload, labels, tenant and concurrency key) are
+extracted into columns. The remaining bytes of a job, its *rest*, are usually the same for many jobs, so each distinct
+rest is decoded and validated only once.
 """
 
 from collections import defaultdict, deque
@@ -29,18 +31,22 @@ from raftsched.model.errors import RaftschedError
 from raftsched.state.rules.occurrences.calendars import FindCalendar
 from raftsched.v1 import job_pb2
 
-# A schedule as asked for: its field and bytes, and the namespace of its calendars.
+# A schedule as requested: the name of its field, its serialized value, and the namespace of its calendars.
 _Asked = tuple[str, bytes, str]
 
 
 class _NeedsPlainPathError(Exception):
-    """The batch has to be converted job by job."""
+    """The fast path cannot handle this batch, which must be converted job by job instead."""
 
 
 def packed_command(
     request: job_pb2.BatchCreateJobsRequest, request_id: str, now_ms: int, find: FindCalendar
 ) -> command_pb2.Command | None:
-    """None for a batch with dependencies, an H or any mistake: the conversion job by job names the first mistake."""
+    """Returns the command for a batch, or None if the caller must fall back to `create_jobs_command`.
+
+    That is the case if a job has dependencies or a hashed cron field (`H`), or if the batch is invalid. The job-by-job
+    conversion then reports the first error.
+    """
     builder = _PackedBuilder(now_ms, find)
     try:
         validate.check_request_id(request_id)
@@ -59,7 +65,8 @@ class _PackedBuilder(CommandBuilder):
         refuse_own_unknown_fields(request)
         serialized = request.SerializeToString()
         if len(serialized) > limits.BATCH_MAX_BYTES:
-            # Columns hold each label's key once, so the command's size would not bound the rows.
+            # Check the request's size. The command stores each label key only once, so a small command could expand to
+            # very large rows.
             raise _NeedsPlainPathError
         jobs, packed = BatchParts.FromString(serialized).jobs[:], self._create.packed
         label_counts, label_prints = self._add_label_columns(jobs)
@@ -86,7 +93,10 @@ class _PackedBuilder(CommandBuilder):
         self._fingerprint.update(b"".join(prints))
 
     def _add_label_columns(self, jobs: Sequence[JobParts]) -> tuple[list[int], list[bytes]]:
-        """Returns each job's number of labels, and their part of its fingerprint."""
+        """Adds one column for each label key.
+
+        Returns each job's number of labels, and its labels' fingerprint bytes.
+        """
         counts, prints = [0] * len(jobs), [b""] * len(jobs)
         by_key: defaultdict[str, dict[int, str]] = defaultdict(dict)
         for number, job in enumerate(jobs):
@@ -108,13 +118,15 @@ class _PackedBuilder(CommandBuilder):
         return counts, prints
 
     def _place_rest(self, rest: bytes, has_concurrency_key: bool) -> tuple[ProfileTemplate, int, int, int, bool]:
-        """The form and the Times of a job without its own parts, and whether it has a delay.
+        """Validates a job's rest. Returns its profile template, the three values of its Times, and whether it has a
+        delay.
 
-        Settings and schedule are checked apart, since a batch has far fewer of each than of their pairs.
+        The settings and the schedule are cached separately, since a batch has far fewer of each than combinations of
+        both.
         """
         parts = JobParts.FromString(rest)
         kind = parts.WhichOneof("schedule")
-        # A name that is still there is empty.
+        # Non-empty names were moved into their column, so a name that is still set is empty, which is invalid.
         if kind is None or kind == "dependencies" or parts.HasField("name"):
             raise _NeedsPlainPathError
         schedule = getattr(parts, kind)
@@ -123,7 +135,7 @@ class _PackedBuilder(CommandBuilder):
         if template is None or (times := self._by_schedule.get(asked := (kind, schedule, namespace))) is None:
             job = _parse_strictly(rest, has_concurrency_key)
             if is_hashed_cron(job.cron):
-                # An H goes by the job's name.
+                # The value of a hashed cron field depends on the job's name, which is not part of the rest.
                 raise _NeedsPlainPathError
             if template is None:
                 template, times = self._template_and_times(job)
@@ -134,7 +146,10 @@ class _PackedBuilder(CommandBuilder):
 
 @lru_cache(maxsize=16_384)
 def _template_without_schedule(serialized: bytes, has_concurrency_key: bool) -> tuple[ProfileTemplate | None, str]:
-    """The form and namespace of a job with an empty schedule; no form if a setting is checked with the schedule."""
+    """Returns the profile template and the namespace of a serialized job whose schedule has been emptied.
+
+    The template is None if some setting can be validated only together with the schedule.
+    """
     job = _parse_strictly(serialized, has_concurrency_key)
     if ties_settings_to_schedule(job):
         return None, job.namespace
@@ -144,7 +159,10 @@ def _template_without_schedule(serialized: bytes, has_concurrency_key: bool) -> 
 
 
 def _parse_strictly(serialized: bytes, has_concurrency_key: bool) -> job_pb2.Job:
-    """A job that has no unknown fields. Any key stands for its concurrency key."""
+    """Parses a job, and raises _NeedsPlainPathError if it has unknown fields.
+
+    Sets a placeholder concurrency key if needed.
+    """
     job = job_pb2.Job.FromString(serialized)
     job.DiscardUnknownFields()
     if job.ByteSize() != len(serialized):
@@ -155,7 +173,7 @@ def _parse_strictly(serialized: bytes, has_concurrency_key: bool) -> job_pb2.Job
 
 
 def _clear(jobs: Sequence[JobParts], **columns: Sequence[object]) -> None:
-    """Clears each of these fields in the jobs for which its column has a value."""
+    """Clears each named field in those jobs whose value in the field's column is not empty."""
     for field, column in columns.items():
         deque(map(JobParts.ClearField, compress(jobs, column), repeat(field)), maxlen=0)
 

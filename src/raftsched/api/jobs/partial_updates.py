@@ -1,4 +1,8 @@
-"""Updates that name parts of a field, such as "cron.expression". The other parts come from the stored job."""
+"""Expands an UpdateJob mask with nested paths, such as "cron.expression", to a mask of top-level fields.
+
+The subfields that the mask does not name are copied from the stored job. `update.py` then needs to handle only whole
+fields.
+"""
 
 from typing import Literal
 
@@ -21,7 +25,10 @@ PARTS = {
 def with_whole_fields(
     stored: job_pb2.Job, request: job_pb2.UpdateJobRequest, tick_ms: int, now_ms: int
 ) -> job_pb2.UpdateJobRequest:
-    """The same update with a mask of whole fields. `tick_ms` is the stored job's next tick. Raises InvalidField."""
+    """Returns an equivalent update whose mask has only top-level fields. Raises InvalidField.
+
+    `tick_ms` is the stored job's next tick.
+    """
     whole = job_pb2.UpdateJobRequest(job=request.job)
     named: dict[str, set[str]] = {}
     for path in request.update_mask.paths:
@@ -47,7 +54,7 @@ def with_whole_fields(
         merged = getattr(whole.job, field)
         merged.CopyFrom(getattr(stored, field))
         if "backoff" in parts and given.backoff in (job_pb2.BACKOFF_FIXED, job_pb2.BACKOFF_LINEAR):
-            # The multiplier belonged to the exponential backoff.
+            # The stored multiplier applies only to exponential backoff, so it must not be carried over.
             merged.ClearField("multiplier")
         FieldMask(paths=parts).MergeMessage(given, merged, True, True)
     return whole
@@ -61,7 +68,10 @@ def _merge_series(
     tick_ms: int,
     now_ms: int,
 ) -> str:
-    """Sets the job's schedule, and returns the name of its field."""
+    """Sets the job's schedule to the stored schedule with the subfields `parts` taken from `given`.
+
+    Returns "cron" or "interval", since the update may change the kind of schedule.
+    """
     before = stored.WhichOneof("schedule")
     every_ms = _every_ms(given, parts)
     kind = "interval" if every_ms is not None or "every" in parts else "cron" if "expression" in parts else before
@@ -93,7 +103,9 @@ def _merge_series(
 
 
 def _every_ms(given: job_pb2.Cron | job_pb2.Interval, parts: set[str]) -> int | None:
-    """The interval of a new expression such as "@every 90s"."""
+    """Returns the interval in milliseconds if the update sets an expression such as "@every 90s", and
+    otherwise None.
+    """
     if not isinstance(given, job_pb2.Cron) or "expression" not in parts:
         return None
     try:
@@ -106,7 +118,11 @@ def _every_ms(given: job_pb2.Cron | job_pb2.Interval, parts: set[str]) -> int | 
 def _keep_start(
     merged: job_pb2.Cron | job_pb2.Interval, before: job_pb2.Interval, tick_ms: int, now_ms: int, *, is_unset: bool
 ) -> None:
-    """An interval's start is not stored. Its next tick stands for a start that is still to come, and for its phase."""
+    """Sets `merged.start` so that the update keeps the stored interval's phase, or its start if that is still ahead.
+
+    An interval's start is not stored, so its next tick `tick_ms` is used instead. `is_unset` says that the update
+    clears the start; a job that was waiting for a later start then begins now.
+    """
     every_ms = before.every.ToMilliseconds()
     is_to_come = tick_ms > now_ms + every_ms
     keeps_length = isinstance(merged, job_pb2.Interval) and merged.every == before.every

@@ -1,4 +1,9 @@
-"""JobService: registers, reads, lists and cancels jobs."""
+"""JobService: creates, reads, lists and cancels jobs, and previews schedules.
+
+There are three ways to create jobs. CreateJob creates one. BatchCreateJobs creates many atomically, under one request
+id. BulkCreateJobs carries many independent CreateJob requests, each with its own outcome. The methods that change an
+existing job are in `lifecycle.py`.
+"""
 
 import asyncio
 from collections import Counter
@@ -44,14 +49,15 @@ from raftsched.store.jobs import predecessors
 from raftsched.v1 import job_pb2, job_pb2_grpc
 
 _BULK_METHOD = "/raftsched.v1.JobService/BulkCreateJobs"
-# Requests of a bulk that are handled before the event loop has its turn: a millisecond or two.
+# BulkCreateJobs yields to the event loop after this many requests, which take a millisecond or two.
 _BULK_YIELD_EVERY = 50
-# An execution can change hands between the question to its worker and the answer; so often we ask about the same one.
+# How often a cancel asks workers about the same execution. The execution may be leased to another worker between the
+# query and the response.
 CANCEL_ROUNDS = 4
 
 
 class JobService(JobLifecycle, job_pb2_grpc.JobServiceServicer):
-    """One per server. `wall_ms` is the clock for a request's "now"."""
+    """The gRPC servicer for jobs. `wall_ms` is the clock that defines "now" in requests."""
 
     def __init__(self, gate: CoreGate, wall_ms: Callable[[], int]) -> None:
         self._gate = gate
@@ -85,9 +91,9 @@ class JobService(JobLifecycle, job_pb2_grpc.JobServiceServicer):
         others = [number for number in range(len(request.requests)) if number not in outcomes]
         calls = [self._create_alone(request.requests[number], context) for number in others]
         outcomes.update(zip(others, await asyncio.gather(*calls), strict=True))
-        for answer in outcomes.values():
-            if isinstance(answer, RaftschedError):
-                log_refusal(context, _BULK_METHOD, began_s, answer)
+        for response in outcomes.values():
+            if isinstance(response, RaftschedError):
+                log_refusal(context, _BULK_METHOD, began_s, response)
         return job_pb2.BulkCreateJobsResponse(outcomes=[_outcome(outcomes[number]) for number in range(len(outcomes))])
 
     async def BatchCreateJobs(
@@ -123,7 +129,7 @@ class JobService(JobLifecycle, job_pb2_grpc.JobServiceServicer):
     async def ListJobs(self, request: job_pb2.ListJobsRequest, context: RpcContext) -> job_pb2.ListJobsResponse:
         listing = JobListing(request)
         await self._gate.wait_readable(request.read, context)
-        return await listing.answer(self._core.store)
+        return await listing.fetch_page(self._core.store)
 
     async def PreviewSchedule(
         self, request: job_pb2.PreviewScheduleRequest, context: RpcContext
@@ -160,7 +166,10 @@ class JobService(JobLifecycle, job_pb2_grpc.JobServiceServicer):
         jobs: Sequence[job_pb2.Job],
         context: RpcContext,
     ) -> tuple[JobsCreated, JobRecord | None]:
-        """Raises IdempotencyConflict, NameTaken, InvalidField and what the core raises."""
+        """Creates the request's jobs. Returns the result and, for a single job, its record, unless it has been removed.
+
+        Raises IdempotencyConflict, NameTaken, InvalidField, and the errors of `CoreGate.submit`.
+        """
         naming = await resolve_upstreams(self._gate, request, jobs, context)
         convert = partial(convert_request, request, naming=naming, level=self._core.machine.level)
         command = await creation_command(self._gate, context, convert, jobs, request.request_id, self._wall_ms())
@@ -179,7 +188,7 @@ class JobService(JobLifecycle, job_pb2_grpc.JobServiceServicer):
     def _repeated(
         self, jobs: Sequence[job_pb2.Job], conflict: KeyConflict
     ) -> tuple[JobsCreated, JobRecord | None] | None:
-        """The answer to a request that repeats the first one in other words; None if it asks for other jobs."""
+        """Returns the original result if the request is an equivalent retry, or None if it describes different jobs."""
         created = JobsCreated(conflict.job_ids, existed=True)
         with self._core.store.read() as view:
             return (created, read_created(view, created)) if describes_jobs(view, jobs, conflict.job_ids) else None
@@ -194,9 +203,15 @@ class JobService(JobLifecycle, job_pb2_grpc.JobServiceServicer):
     async def _create_together(
         self, requests: Sequence[job_pb2.CreateJobRequest], context: RpcContext
     ) -> dict[int, job_pb2.CreateJobResponse | RaftschedError]:
-        """Answers by position. Requests that need a call of their own are left out: their schedule leaves out times,
-        they give upstreams by name, they cannot be made now but may have been before, they differ from the first
-        request with their key, or their job has been removed since."""
+        """Submits as many of a bulk's requests as possible together, and returns their outcomes by position.
+
+        A request is missing from the result if it needs the full CreateJob path:
+
+        * Its schedule has exclusions or calendars, or it gives upstreams by name.
+        * It is invalid now, but may be a retry of a request that was valid.
+        * It differs from the first request with its request id.
+        * It is a retry, and its job has been removed since.
+        """
         now_ms = self._wall_ms()
         commands: dict[int, command_pb2.Command] = {}
         for number, request in enumerate(requests):
@@ -236,7 +251,9 @@ class JobService(JobLifecycle, job_pb2_grpc.JobServiceServicer):
     async def _conflict(
         self, jobs: Sequence[job_pb2.Job], conflict: KeyConflict, *, batch: bool
     ) -> IdempotencyConflict:
-        """Says how the request differs from the one that used its key first."""
+        """Builds the error for a reused request id, naming the fields in which the request differs from the
+        first one.
+        """
         first_id = str(conflict.job_ids[0])
         if len(jobs) != len(conflict.job_ids):
             return IdempotencyConflict(
@@ -251,7 +268,7 @@ class JobService(JobLifecycle, job_pb2_grpc.JobServiceServicer):
             else self._first_difference(jobs, conflict.job_ids)
         )
         if difference is None:
-            # The difference lies in a value that is not stored, such as the start of an interval.
+            # The requests differ in a value that is not stored, such as the start of an interval.
             return IdempotencyConflict(field="request_id", first_job_id=first_id)
         number, names = difference
         where = ", ".join(names)
@@ -266,11 +283,13 @@ class JobService(JobLifecycle, job_pb2_grpc.JobServiceServicer):
     def _first_difference(
         self, jobs: Sequence[job_pb2.Job], first_ids: Sequence[int]
     ) -> tuple[int, Sequence[str]] | None:
-        """Position of the first job that is not as the stored one, and the fields in which it differs."""
+        """Returns the position of the first job that differs from its stored job, with the differing
+        fields, or None.
+        """
         with self._core.store.read() as view:
             for number, (job, job_id) in enumerate(zip(jobs, first_ids, strict=True)):
                 stored = get_job(view, job_id)
-                # A job that has been removed since tells nothing.
+                # A job that has been removed cannot be compared.
                 names = job_difference(job_message(stored), job) if stored is not None else ()
                 if names:
                     return number, names
@@ -293,22 +312,25 @@ class JobService(JobLifecycle, job_pb2_grpc.JobServiceServicer):
                 raise JobRunning(
                     "An execution of the job is running; it cannot be cancelled now."
                     if dropped is False
-                    else "A worker holds an execution of the job and did not say in time whether it has begun.",
+                    else "A worker has leased an execution of the job, and did not report in time if it started.",
                     execution_id=str(result.execution),
                 )
             command.cancel_job.dropped.add(token=result.token, executions=keys.pack_id(result.execution))
 
 
 async def _yield_periodically(number: int) -> None:
-    """Called for each of many items, and lets the event loop do something else now and then."""
+    """Yields to the event loop once every _BULK_YIELD_EVERY items.
+
+    Call it with the position of each item in a long loop.
+    """
     if number % _BULK_YIELD_EVERY == _BULK_YIELD_EVERY - 1:
         await asyncio.sleep(0)
 
 
-def _outcome(answer: job_pb2.CreateJobResponse | RaftschedError) -> job_pb2.CreateOutcome:
-    if not isinstance(answer, RaftschedError):
-        return job_pb2.CreateOutcome(created=answer)
-    return job_pb2.CreateOutcome(error=outcome_error(answer))
+def _outcome(response: job_pb2.CreateJobResponse | RaftschedError) -> job_pb2.CreateOutcome:
+    if not isinstance(response, RaftschedError):
+        return job_pb2.CreateOutcome(created=response)
+    return job_pb2.CreateOutcome(error=outcome_error(response))
 
 
 def _look_up(view: View, request: job_pb2.GetJobRequest) -> JobRecord:

@@ -1,6 +1,8 @@
-"""Checks, stores and answers job settings by their rows in model/job_settings.py.
+"""Validates, stores and reads back the job settings that the table in `model/job_settings.py` describes.
 
-Rules between settings are in settings.py and occurrence_settings.py.
+That table gives each setting's bounds, the kinds of job that it applies to, and the cluster level that it needs. The
+settings are stored in a *profile*, which similar jobs share. Rules that involve several settings are in `settings.py`
+and `occurrence_settings.py`.
 """
 
 from collections.abc import Iterator, Mapping
@@ -23,12 +25,12 @@ _NEWEST_LEVEL = max(setting.level for setting in SETTINGS)
 
 
 def set_from_table(profile: command_pb2.Profile, given: Mapping[str, Any], kind: JobKind) -> None:
-    """Checks a job's given fields against the table, and stores the settings that have bounds. Raises InvalidField."""
+    """Validates the fields in `given` against the table, and stores those that have bounds. Raises InvalidField."""
     for setting in _CHECKED:
         if setting.name not in given:
             continue
         value = given[setting.name]
-        # A duration of zero, where the bounds allow it, is the same as none.
+        # Where the bounds allow zero, a zero duration is the same as an unset one.
         if setting.bounds and setting.bounds[0] == 0 and value == Duration():
             continue
         if kind in setting.not_for:
@@ -38,7 +40,7 @@ def set_from_table(profile: command_pb2.Profile, given: Mapping[str, Any], kind:
 
 
 def read_from_table(job: job_pb2.Job, profile: command_pb2.Profile) -> None:
-    """Copies the stored settings that have bounds to the job that a caller reads."""
+    """Copies the settings that have bounds from a stored profile into a Job message."""
     for name, stored in _BOUNDED:
         if value := getattr(profile, stored):
             if stored.endswith("_ms"):
@@ -48,7 +50,10 @@ def read_from_table(job: job_pb2.Job, profile: command_pb2.Profile) -> None:
 
 
 def level_refusal(command: command_pb2.Command, level: int) -> NodeTooOld | None:
-    """The error for a command with a setting that nodes of this level would store and then ignore."""
+    """Returns NodeTooOld if the command has a job setting that needs a higher cluster level, and otherwise None.
+
+    Older nodes would store such a setting and silently ignore it.
+    """
     try:
         for profile in _profiles(command) if level < _NEWEST_LEVEL else ():
             for setting in SETTINGS:
@@ -76,5 +81,5 @@ def _within(value: float | str | Duration, low: int, high: int, name: str) -> fl
     if isinstance(value, Duration):
         return validate.duration_ms(value, name, low_ms=low, high_ms=high)
     if not low <= value <= high:
-        raise InvalidField(f"{value} is not {low}–{high:,}", field=name)
+        raise InvalidField(f"{value} is not between {low} and {high:,}", field=name)
     return value

@@ -1,4 +1,9 @@
-"""The part of a job that many jobs share, checked and turned into the profile that is stored once for all of them."""
+"""Validates a job's settings, and serializes them to its *profile*.
+
+A profile holds everything that similar jobs have in common, such as handler, queue and retry policy, and is stored once
+for all of them. Tenant and concurrency key belong to the profile too, but vary far more than the other settings. So the
+other settings are validated once and cached as a template, into which those two values are spliced.
+"""
 
 from collections.abc import Sequence
 from functools import lru_cache
@@ -22,24 +27,26 @@ DEFAULT_NAMESPACE = "default"
 DEFAULT_QUEUE = "default"
 DEFAULT_TIME_ZONE = "UTC"
 
-# The fields of Job that go into the profile whole. Jobs with different dependencies may share one.
+# The fields of Job that the template covers. Of a job's dependencies, only the rule is in the profile, so jobs with
+# different upstreams can share one.
 _SHARED = {setting.name.partition(".")[0] for setting in SETTINGS} - {"dependencies", "tenant", "concurrency_key"}
 _NAME_OF = {field: field.name for field in job_pb2.Job.DESCRIPTOR.fields if field.name in _SHARED}
 _TENANT, _KEY = command_pb2.Profile.TENANT_FIELD_NUMBER, command_pb2.Profile.CONCURRENCY_KEY_FIELD_NUMBER
-# Above the number of any field.
+# Greater than any protobuf field number.
 _END = 1 << 29
 
 
 class CommonSettings(NamedTuple):
-    """A job's settings without its tenant and concurrency key, unchecked, in a form that is quick to compare.
+    """A job's unvalidated settings, without its tenant and concurrency key, as a hashable cache key.
 
-    An application has few of these, however many tenants and keys it has.
+    An application has few distinct values of this, however many tenants and keys it uses.
     """
 
-    # Name and value of each field that is set. Messages are serialized: as bytes, NaN equals itself.
+    # The name and value of each field that is set. Messages are serialized, which makes them hashable and makes NaN
+    # equal to itself.
     given: tuple[tuple[str, Any], ...]
     recurring: bool
-    # A value of DependencyRule, 0 for a job that depends on nothing.
+    # A DependencyRule, or 0 for a job without upstreams.
     dependency_rule: int
     has_concurrency_key: bool
 
@@ -51,7 +58,7 @@ class CommonSettings(NamedTuple):
 
 
 class JobSettings(NamedTuple):
-    """The part of a job that becomes its profile."""
+    """All the unvalidated settings that go into a job's profile."""
 
     common: CommonSettings
     tenant: str
@@ -59,19 +66,19 @@ class JobSettings(NamedTuple):
 
 
 class ProfileTemplate(NamedTuple):
-    """A serialized internal.v1.Profile, cut where the tenant and the concurrency key belong."""
+    """A serialized internal.v1.Profile, split at the two places where the tenant and the concurrency key go."""
 
     head: bytes
     middle: bytes
     tail: bytes
 
     def filled(self, tenant: str, concurrency_key: str) -> bytes:
-        """Raises InvalidField, fields relative to the job."""
+        """Validates both values, and returns the complete serialized profile. Raises InvalidField."""
         return b"".join((self.head, _tenant_bytes(tenant), self.middle, _key_bytes(concurrency_key), self.tail))
 
 
 def job_settings(job: job_pb2.Job, *, recurring: bool, dependency_rule: int = 0) -> JobSettings:
-    """Reads nothing but fields; checks nothing. A `dependency_rule` replaces that of the job."""
+    """Extracts a job's settings without validating them. A non-zero `dependency_rule` overrides the job's own rule."""
     given = [
         (_NAME_OF[field], value.SerializeToString() if isinstance(value, Message) else value)
         for field, value in job.ListFields()
@@ -84,13 +91,13 @@ def job_settings(job: job_pb2.Job, *, recurring: bool, dependency_rule: int = 0)
 
 
 def profile_bytes(settings: JobSettings) -> bytes:
-    """The serialized internal.v1.Profile. Raises InvalidField, fields relative to the job."""
+    """Validates settings, and returns the serialized internal.v1.Profile. Raises InvalidField, relative to the job."""
     return profile_template(settings.common).filled(settings.tenant, settings.concurrency_key)
 
 
 @lru_cache(maxsize=16_384)
 def profile_template(settings: CommonSettings) -> ProfileTemplate:
-    """Raises InvalidField, fields relative to the job."""
+    """Validates the common settings, and returns their profile template. Raises InvalidField, relative to the job."""
     job, kind = job_pb2.Job(), settings.kind
     for name, value in settings.given:
         if isinstance(value, bytes):
@@ -146,7 +153,7 @@ def _set_jitter_mode(profile: command_pb2.Profile, mode: int) -> None:
 
 def _set_concurrency_limit(profile: command_pb2.Profile, limit: int) -> None:
     if limit > limits.CONCURRENCY_MAX:
-        raise InvalidField(f"{limit} is not 1–{limits.CONCURRENCY_MAX:,}", field="concurrency_limit")
+        raise InvalidField(f"{limit} is not between 1 and {limits.CONCURRENCY_MAX:,}", field="concurrency_limit")
     profile.concurrency_limit = limit or 1
 
 
@@ -160,17 +167,21 @@ def _set_retention(profile: command_pb2.Profile, retention: job_pb2.Retention) -
         )
     limit = limits.RETENTION_EXECUTIONS_MAX
     if retention.max_executions > limit:
-        raise InvalidField(f"{retention.max_executions} is not 1–{limit:,}", field="retention.max_executions")
+        raise InvalidField(
+            f"{retention.max_executions} is not between 1 and {limit:,}", field="retention.max_executions"
+        )
     profile.retention_executions = retention.max_executions
 
 
 def _set_retry(profile: command_pb2.Profile, retry: job_pb2.RetryPolicy) -> None:
     if retry.max_attempts > limits.MAX_ATTEMPTS_MAX:
-        raise InvalidField(f"{retry.max_attempts} is not 1–{limits.MAX_ATTEMPTS_MAX:,}", field="retry.max_attempts")
+        raise InvalidField(
+            f"{retry.max_attempts} is not between 1 and {limits.MAX_ATTEMPTS_MAX:,}", field="retry.max_attempts"
+        )
     initial_ms, max_ms = limits.INITIAL_BACKOFF_DEFAULT_MS, limits.MAX_BACKOFF_DEFAULT_MS
     if retry.HasField("initial_backoff"):
         initial_ms = _backoff_ms(retry.initial_backoff, "retry.initial_backoff")
-        # A long first delay without a word on the longest is meant.
+        # Raise the default maximum if necessary, so that it does not cap an explicit initial backoff.
         max_ms = max(initial_ms, max_ms)
     if retry.HasField("max_backoff"):
         max_ms = _backoff_ms(retry.max_backoff, "retry.max_backoff")
@@ -180,25 +191,25 @@ def _set_retry(profile: command_pb2.Profile, retry: job_pb2.RetryPolicy) -> None
                 field="retry.max_backoff",
             )
     multiplier = retry.multiplier or limits.MULTIPLIER_DEFAULT
-    # Written so that NaN, which is neither less nor greater, is refused.
+    # The negated comparison also rejects NaN.
     if not 1.0 <= multiplier <= limits.MULTIPLIER_MAX:
-        raise InvalidField(f"{multiplier} is not 1–{limits.MULTIPLIER_MAX:.0f}", field="retry.multiplier")
+        raise InvalidField(f"{multiplier} is not between 1 and {limits.MULTIPLIER_MAX:.0f}", field="retry.multiplier")
     if not 0.0 <= retry.jitter <= 1.0:
-        raise InvalidField(f"{retry.jitter} is not 0–1", field="retry.jitter")
+        raise InvalidField(f"{retry.jitter} is not between 0 and 1", field="retry.jitter")
     profile.max_attempts = retry.max_attempts or limits.MAX_ATTEMPTS_DEFAULT
     profile.initial_backoff_ms = initial_ms
     profile.max_backoff_ms = max_ms
     profile.multiplier = multiplier
-    # Minus zero is another number on the wire.
+    # Normalize -0.0, which would serialize differently from 0.0 and so make a different profile.
     profile.backoff_jitter = abs(retry.jitter)
     if retry.backoff not in job_pb2.Backoff.values():
         raise InvalidField(
             f"{retry.backoff} is not a backoff; EXPONENTIAL, FIXED and LINEAR are allowed", field="retry.backoff"
         )
     if retry.backoff in (job_pb2.BACKOFF_FIXED, job_pb2.BACKOFF_LINEAR) and multiplier != limits.MULTIPLIER_DEFAULT:
-        # The default passes: answers hold it in any case, and may be sent back.
+        # The default multiplier is accepted: responses always contain it, and callers may send a response back.
         raise InvalidField("applies only to EXPONENTIAL; leave it unset", field="retry.multiplier")
-    # EXPONENTIAL is the default, hence 0: one way to say it is enough.
+    # Store the default, EXPONENTIAL, as 0, so that stating it and omitting it give the same profile.
     profile.backoff = 0 if retry.backoff == job_pb2.BACKOFF_EXPONENTIAL else retry.backoff
     if retry.HasField("max_elapsed"):
         profile.max_elapsed_ms = validate.duration_ms(
@@ -224,7 +235,7 @@ def _set_non_retryable(profile: command_pb2.Profile, names: Sequence[str]) -> No
                 "a class name has no blanks; write it like ValueError or shop.CardDeclined",
                 field=f"{field}[{number}]",
             )
-    # A set: neither order nor repeats make another profile.
+    # Sort and deduplicate, so that equal sets of errors give the same profile.
     profile.non_retryable_errors.extend(sorted(set(names)))
 
 

@@ -1,6 +1,7 @@
-"""Carries a cancel to its end even if the caller goes away.
+"""Runs a job or execution cancel to completion, even if the client disconnects.
 
-A worker that has dropped an execution on request must see that execution cancelled.
+Cancelling a leased execution takes two steps: the worker is asked to drop it, and then the cancel is committed. If the
+second step were abandoned, the execution would stay leased to a worker that will never run it.
 """
 
 import asyncio
@@ -9,18 +10,18 @@ from typing import Any, TypeVar
 
 T = TypeVar("T")
 
-# How long a worker may take to say whether it has begun an execution.
+# How long a worker may take to report whether it has started an execution.
 DROP_TIMEOUT_S = 2.0
 
 
 class ShieldedTasks:
-    """One per service."""
+    """Runs coroutines as tasks that survive the cancellation of their caller, and keeps a reference to each task."""
 
     def __init__(self) -> None:
         self._tasks: set[asyncio.Task[Any]] = set()
 
     async def run(self, work: Coroutine[Any, Any, T]) -> T:
-        """Returns the work's result, or raises its error. Cancelling the caller does not cancel the work."""
+        """Returns the coroutine's result, or raises its error. Cancelling the caller does not cancel the coroutine."""
         task = asyncio.create_task(work)
         self._tasks.add(task)
         task.add_done_callback(self._ended)
@@ -29,5 +30,5 @@ class ShieldedTasks:
     def _ended(self, task: asyncio.Task[Any]) -> None:
         self._tasks.discard(task)
         if not task.cancelled():
-            # The error is fetched, so that it is not reported as lost when the caller has gone away.
+            # Retrieve the exception, so that asyncio does not log it as unhandled if the caller is gone.
             task.exception()

@@ -1,4 +1,8 @@
-"""Chooses the content type of the payload that a trigger brings."""
+"""Chooses the content type for the payload of a TriggerJob request.
+
+The caller may state a `content_type`, which always wins. An SDK may instead send the `derived_content_type` of the
+value that it encoded, which is used only if the job's own type does not suit the payload.
+"""
 
 from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.calls.level_wait import require_level
@@ -12,7 +16,10 @@ from raftsched.v1 import job_pb2
 
 
 async def content_type_of(gate: CoreGate, request: job_pb2.TriggerJobRequest, context: RpcContext) -> str:
-    """Returns "" to leave the type to the job. The request names its job by id. Raises InvalidField and NodeTooOld."""
+    """Returns the content type for the triggered execution, or "" to use the job's content type.
+
+    The request's job name must already be resolved to an id. Raises InvalidField and NodeTooOld.
+    """
     if request.content_type:
         if not request.HasField("payload"):
             raise InvalidField("describes the trigger's payload; give a payload too", field="content_type")

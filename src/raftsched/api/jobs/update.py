@@ -1,4 +1,8 @@
-"""Updates a job: puts the masked fields into the stored job, and checks the result like a new job."""
+"""Builds the command for UpdateJob.
+
+The fields in the update mask are copied into the stored job, and the result is validated like a new job. The command
+carries the stored job's etag, so it is rejected if the job changes in the meantime.
+"""
 
 from google.protobuf.duration_pb2 import Duration
 from google.protobuf.message import Message
@@ -39,7 +43,7 @@ OUTPUT_ONLY = (
     "step",
     "cron_words",
 )
-# Settings of a series of occurrences: they mean nothing for a job that runs once, and go when it becomes one.
+# The settings that do not apply to a one-off. They are cleared when an update turns a recurring job into a one-off.
 _RECURRING_SETTINGS = [setting.name for setting in SETTINGS if JobKind.ONE_OFF in setting.not_for]
 _UNUSED_KEY = "update"
 
@@ -52,10 +56,10 @@ def update_command(
     *,
     tick_ms: int = 0,
 ) -> command_pb2.UpdateJob | None:
-    """The command that changes `stored` as the request asks; None when nothing would change.
+    """Returns the command that applies the update to `stored`, or None if nothing would change.
 
-    `tick_ms` is the stored job's next tick, which the message of a paused job lacks.
-    Raises InvalidField, fields beginning with "job." or "update_mask".
+    `tick_ms` is the stored job's next tick. It is passed separately because a paused job's message has no
+    `next_run_time`. Raises InvalidField, with a field path that starts with "job." or "update_mask".
     """
     request = with_whole_fields(stored, _with_times(request, now_ms), tick_ms, now_ms)
     names = _checked_names(request)
@@ -63,7 +67,8 @@ def update_command(
     for name in names:
         _copy(request.job, wanted, name)
     if "overlap_limit" not in names and overlap_policy(wanted) != overlap_policy(stored):
-        # The limit counts something else under each policy, and QUEUE has a default limit.
+        # Do not carry the limit over to another policy: it counts different things under each, and QUEUE has its own
+        # default.
         wanted.ClearField("overlap_limit")
     if "concurrency_limit" not in names and not wanted.concurrency_key:
         wanted.ClearField("concurrency_limit")
@@ -73,7 +78,7 @@ def update_command(
         error.field = f"job.{error.field}"
         raise
     names_schedule = any(name in _SCHEDULES for name in names)
-    # The schedule of a job that is through begins anew, also if it is the same.
+    # Giving a COMPLETED job a schedule restarts it, even if the schedule is the same as before.
     restarts = names_schedule and stored.state == job_pb2.JOB_STATE_COMPLETED
     changes_schedule = restarts or (names_schedule and not _is_same_interval(stored, wanted))
     if changes_schedule and wanted.WhichOneof("schedule") == "run_at":
@@ -127,7 +132,7 @@ def _check_new_window(wanted: job_pb2.Job, now_ms: int, find_calendar: FindCalen
 
 
 def _checked_names(request: job_pb2.UpdateJobRequest) -> list[str]:
-    """The fields that the mask names, each once."""
+    """Validates the update mask, and returns its field names without duplicates."""
     names = list(dict.fromkeys(request.update_mask.paths))
     if not names:
         raise InvalidField("empty; name the fields of the job that should change", field="update_mask")
@@ -151,7 +156,10 @@ def _checked_names(request: job_pb2.UpdateJobRequest) -> list[str]:
 
 
 def _is_same_interval(stored: job_pb2.Job, wanted: job_pb2.Job) -> bool:
-    """An interval without a start keeps its phase. The state machine itself notices an unchanged cron schedule."""
+    """Whether both jobs have the same interval and the update gives no start, so that the job keeps its phase.
+
+    Cron schedules need no such check, because the state machine detects an unchanged one.
+    """
     if stored.WhichOneof("schedule") != "interval" or wanted.WhichOneof("schedule") != "interval":
         return False
     if wanted.interval.HasField("start"):
@@ -172,7 +180,7 @@ def _settings_of(stored: job_pb2.Job) -> job_pb2.Job:
 
 
 def _copy(source: job_pb2.Job, target: job_pb2.Job, name: str) -> None:
-    """Copies one whole field, even if it is unset."""
+    """Copies one top-level field. If it is unset in `source`, clears it in `target`."""
     field = job_pb2.Job.DESCRIPTOR.fields_by_name[name]
     target.ClearField(name)
     value = getattr(source, name)
@@ -186,11 +194,14 @@ def _copy(source: job_pb2.Job, target: job_pb2.Job, name: str) -> None:
 
 
 def _set_placeholder_schedule(job: job_pb2.Job, now_ms: int) -> None:
-    """Replaces an unchanged schedule with a stand-in, since the real one may no longer pass its checks."""
+    """Replaces the job's schedule by a valid placeholder, for an update that does not change the schedule.
+
+    The real schedule might fail validation by now, for example because its end has passed.
+    """
     kind = job.WhichOneof("schedule")
     if kind == "run_at":
         job.run_at.FromMilliseconds(now_ms)
     elif kind in ("cron", "interval"):
-        # Only an interval's length stays: the pace of catching up must keep to it.
+        # Keep an interval's length, because `catch_up_interval` is validated against it.
         every = job.interval.every if kind == "interval" else Duration(seconds=limits.INTERVAL_MAX_MS // 1000)
         job.interval.CopyFrom(job_pb2.Interval(every=every))

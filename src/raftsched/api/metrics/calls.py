@@ -1,4 +1,7 @@
-"""Counts and times the unary calls of the public services, over gRPC and HTTP alike."""
+"""Counts and times the unary calls of the public services, whether they arrive by gRPC or HTTP.
+
+The interceptor records each call here, and a scrape exports the results as `rpcs_total` and `rpc_seconds`.
+"""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -10,12 +13,12 @@ from raftsched.api.metrics.families import counters, histograms
 from raftsched.model.errors import Code, RaftschedError
 from raftsched.model.meters import Labels, Meter, Reader, Series
 
-# These series exist from the start, so that rate() sees the first failures too.
+# Every status code has a series from the start, so that Prometheus's rate() also sees the first failure.
 _CODES = ("OK", "CANCELLED", *(code.name for code in Code))
 
 
 class CallMeters:
-    """The event loop records, and any thread collects."""
+    """The call counters and latency histograms of one server. Only the event loop records; any thread may collect."""
 
     def __init__(self) -> None:
         self._by_code: dict[Labels, Series] = {(code,): Series() for code in _CODES}
@@ -23,7 +26,7 @@ class CallMeters:
 
     @contextmanager
     def timed(self, method: str) -> Iterator[None]:
-        """A call that its caller gives up on counts as CANCELLED."""
+        """Measures the call in the block. A call that the client abandons is counted as CANCELLED."""
         began_s, code = monotonic(), "CANCELLED"
         try:
             yield
@@ -37,6 +40,6 @@ class CallMeters:
             self._durations.of((method.rpartition("/")[2], code), int(now_s * 1000)).observe(now_s - began_s)
 
     def collect(self, read: Reader = Meter.read) -> Iterator[Metric]:
-        yield counters("rpcs_total", "Answered calls.", ["code"], self._by_code)
+        yield counters("rpcs_total", "Completed calls.", ["code"], self._by_code)
         durations = read(self._durations, int(monotonic() * 1000))
-        yield histograms("rpc_seconds", "The time until a call was answered.", ["method", "code"], durations)
+        yield histograms("rpc_seconds", "The latency of calls.", ["method", "code"], durations)

@@ -1,4 +1,4 @@
-"""Builds prometheus_client's metric families from numbers and meters."""
+"""Helpers that build prometheus_client metric families, with the `raftsched_` prefix, from plain values and Series."""
 
 import heapq
 from collections.abc import Mapping, Sequence
@@ -12,7 +12,7 @@ PREFIX = "raftsched_"
 
 
 def gauge(name: str, text: str, value: float | None) -> Metric:
-    """None leaves the series out."""
+    """Builds a gauge without labels. If `value` is None, the gauge has no sample."""
     return gauges(name, text, (), {} if value is None else {(): value})
 
 
@@ -43,7 +43,7 @@ def histograms(name: str, text: str, labels: Sequence[str], values: Mapping[Labe
 
 
 def largest(counts: Mapping[str, int], limit: int, total: int) -> dict[Labels, float]:
-    """The largest counts by name, and the rest of `total` under OTHER."""
+    """Bounds label cardinality: keeps the `limit` largest counts by name, and puts the rest of `total` under OTHER."""
     named = {name: counts[name] for name in heapq.nlargest(limit, counts, counts.__getitem__) if name != OTHER}
     if rest := total - sum(named.values()):
         named[OTHER] = rest

@@ -1,4 +1,8 @@
-"""The metrics of jobs, queues and limits. Beyond its bound, a family names the subjects that need attention most."""
+"""Builds the Prometheus metrics of jobs, queues and limits, for `scrape.py`.
+
+Each metric family has a bounded number of series. If there are more queues, limits or jobs than that, the family shows
+those that most need attention, such as the longest-waiting queues and the fullest limits.
+"""
 
 import heapq
 from collections.abc import Iterator
@@ -22,7 +26,8 @@ MAX_QUEUES = 30
 MAX_NAMESPACES = 12
 MAX_LIMITS = 15
 MAX_JOBS = 35
-# A job that is merely running does not yet displace another's series.
+# A job is prioritized as overdue only after this grace period, so that a job that is simply running does not displace
+# another job's series.
 _OVERDUE_AFTER_MS = 60_000
 
 
@@ -83,7 +88,7 @@ def stored(view: View, now_ms: int) -> Iterator[Metric]:
     behind_ms = 0 if due_ms is None else max(0, now_ms - due_ms)
     yield gauge("fire_behind_seconds", "The age of the oldest due job that has not fired.", behind_ms / 1000)
     yield gauge("jobs", "Registered jobs.", counts.jobs)
-    yield gauge("executions_running", "Executions that workers hold.", view.state().leased)
+    yield gauge("executions_running", "Executions that are leased to workers.", view.state().leased)
     yield gauge("state_bytes", "The size of the stored state.", view.used_bytes)
     dead = largest({"default": 0} | stored_counts.by_namespace(view, DEAD_COUNT), MAX_NAMESPACES, counts.dead_letters)
     yield gauges("dead_letters", "Dead letters that are neither replayed nor discarded.", ["namespace"], dead)

@@ -1,4 +1,4 @@
-"""The metrics of the node itself: consensus, disk, clock and certificates."""
+"""Builds the Prometheus metrics of the node itself, for `scrape.py`: Raft, disk, clock, certificates and version."""
 
 from collections.abc import Iterator
 
@@ -23,11 +23,11 @@ def consensus(vitals: Vitals) -> Iterator[Metric]:
     yield gauge("proposals_pending", "Commands of the node that wait for a result.", vitals.proposals_pending)
     yield gauges(
         "peer_round_trip_seconds",
-        "The time that a peer last took to answer the leader.",
+        "The time that a peer last took to respond to the leader.",
         ["peer"],
         {(str(peer),): took_s for peer, took_s in vitals.round_trips_s.items()},
     )
-    yield gauge("diverged", "1 if the node's state is damaged.", view.health == cluster_pb2.NODE_HEALTH_DIVERGED)
+    yield gauge("diverged", "1 if the node's state is corrupt.", view.health == cluster_pb2.NODE_HEALTH_DIVERGED)
 
 
 def disk(vitals: Vitals, store: Store) -> Iterator[Metric]:
@@ -36,13 +36,15 @@ def disk(vitals: Vitals, store: Store) -> Iterator[Metric]:
     free, room, reserve = vitals.disk or (None, None, None)
     yield gauge("disk_free_bytes", "Free space on the data directory's disk.", free)
     yield gauge("disk_room_bytes", "Free space, plus the reusable space in the node's files.", room)
-    yield gauge("disk_reserve_bytes", "The room that is kept for registered jobs.", reserve)
+    yield gauge("disk_reserve_bytes", "The space that is reserved for existing jobs.", reserve)
     yield gauge("refuses_work", "1 if new work is refused because of full disks.", vitals.refuses_work)
 
 
 def setup(vitals: Vitals) -> Iterator[Metric]:
     view, offset_ms = vitals.view, vitals.clock_offset_ms
-    yield gauge("clock_offset_seconds", "The lead of this clock on the others.", offset_ms and offset_ms / 1000)
+    yield gauge(
+        "clock_offset_seconds", "How far this node's clock is ahead of the others.", offset_ms and offset_ms / 1000
+    )
     yield gauges(
         "certificate_expiry_timestamp_seconds",
         "The time at which a certificate in use expires.",

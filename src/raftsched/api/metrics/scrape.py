@@ -1,4 +1,8 @@
-"""Answers a scrape. The core thread gives its vitals, and another thread does the rest, beside the event loop."""
+"""Produces the response to a Prometheus scrape of the HTTP port's /metrics.
+
+The core thread supplies only a small snapshot of its own measurements (`Vitals`). Reading the state and formatting the
+text happen on a pool thread, so that a scrape blocks neither the core thread nor the event loop.
+"""
 
 import asyncio
 import logging
@@ -27,7 +31,7 @@ CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 
 
 class Metrics:
-    """Lives on the event loop. Scrapes take turns, so that they never use more than one thread."""
+    """Serves scrapes, on the event loop. It serves one at a time, so that scrapes never occupy more than one thread."""
 
     def __init__(self, core: Core, calls: CallMeters) -> None:
         self._core = core
@@ -36,7 +40,11 @@ class Metrics:
         self._scrapers = Scrapers()
 
     async def scrape(self, scraper: Hashable | None = None) -> bytes:
-        """`scraper` tells apart the servers that scrape again and again. Any other caller gets the present values."""
+        """Returns the metrics in Prometheus's text format.
+
+        `scraper` identifies a Prometheus server, for which each new series first appears as 0 (see scrapers.py). With
+        None, all series have their current values.
+        """
         async with self._lock:
             core, read = self._core, Meter.read if scraper is None else self._scrapers.of(scraper).read
             scrape = Scrape(await core.vitals(), core.machine, core.store, self._calls, read)
@@ -45,7 +53,7 @@ class Metrics:
 
 @dataclass(frozen=True)
 class Scrape:
-    """A prometheus_client collector for one moment. Any thread may run it."""
+    """A prometheus_client collector for a single scrape. It may run on any thread."""
 
     vitals: Vitals
     machine: Machine
@@ -59,8 +67,9 @@ class Scrape:
         yield from node_families.setup(self.vitals)
         yield from self.calls.collect(self.read)
         yield from PROCESS_COLLECTOR.collect()
-        yield from job_families.events(self.machine.tally, self.vitals.now_ms, self.read)
-        # The stale state of a node that is cut off would raise alerts about a healthy cluster.
+        yield from job_families.events(self.machine.job_metrics, self.vitals.now_ms, self.read)
+        # Export the replicated state only while serving. A partitioned node's stale state would raise false alerts
+        # about a healthy cluster.
         if self.vitals.view.health == cluster_pb2.NODE_HEALTH_SERVING:
             yield from self._state_metrics(self.vitals.now_ms)
 
@@ -74,5 +83,5 @@ class Scrape:
                     *job_families.watched(view, now_ms),
                 ]
         except RaftschedError as error:
-            log.warning("a scrape leaves out the state, which cannot be read now: %s", error)
+            log.warning("cannot read the state, omitting its metrics from this scrape: %s", error)
             return []

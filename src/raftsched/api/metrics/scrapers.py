@@ -1,22 +1,27 @@
-"""Starts each new series at 0 for each Prometheus server. increase() and rate() do not count a first sample."""
+"""Makes each new series appear as 0 in the first scrape in which a Prometheus server sees it.
+
+Prometheus's increase() and rate() ignore a series' first sample, so a counter that first appears as 1 would lose that
+event. The real value follows in the next scrape. Each server is tracked separately.
+"""
 
 from collections.abc import Hashable
 
 from raftsched.model.meters import Labels, Meter, Series
 
 MAX_SCRAPERS = 32
-# A server that scrapes for the first time is not told of older events as if they were new.
+# In a server's very first scrape, only series younger than this count as new. Zeroing older series would make old
+# events look like a sudden increase.
 NEW_MS = 5 * 60_000
 
 
 class Scraper:
-    """The series that one server has seen. One thread at a time may use it."""
+    """The series that one Prometheus server has already seen. Only one thread at a time may use it."""
 
     def __init__(self) -> None:
         self._seen: dict[Meter, dict[Labels, Series]] = {}
 
     def read(self, meter: Meter, now_ms: int) -> dict[Labels, Series]:
-        """Like `meter.read`, but a series that is new to this server is still empty."""
+        """Like `meter.read`, but returns zeros for each series that this server has not seen before."""
         present, seen = meter.read(now_ms), self._seen.get(meter)
         if seen is None:
             seen = {labels: one for labels, one in present.items() if now_ms - one.first_ms > NEW_MS}
@@ -25,7 +30,7 @@ class Scraper:
 
 
 class Scrapers:
-    """Remembers the servers that scraped last."""
+    """An LRU cache of the Prometheus servers that have scraped this node."""
 
     def __init__(self) -> None:
         self._known: dict[Hashable, Scraper] = {}

@@ -1,1 +1,1 @@
-"""QueueService and LimitService: valid limits, and the answers about queues."""
+"""QueueService, which shows and pauses queues, and LimitService, which manages concurrency and rate limits."""

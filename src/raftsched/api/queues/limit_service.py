@@ -1,4 +1,8 @@
-"""LimitService: how fast, and how many at once, executions of a queue, tenant or handler are leased."""
+"""LimitService: creates, lists and deletes limits.
+
+A limit caps the concurrency or the rate at which the executions of one queue, tenant or handler are leased. A tenant's
+limit can also set its weight in the round-robin between tenants. The state machine enforces the limits.
+"""
 
 import math
 from typing import cast
@@ -27,7 +31,7 @@ _TENANT = limit_pb2.LIMIT_SCOPE_TENANT
 
 
 class LimitService(limit_pb2_grpc.LimitServiceServicer):
-    """One per server."""
+    """The gRPC servicer for limits."""
 
     def __init__(self, gate: CoreGate) -> None:
         self._gate = gate
@@ -44,7 +48,8 @@ class LimitService(limit_pb2_grpc.LimitServiceServicer):
             return get_limit(view, self._gate.core.machine.leased_under, command.scope, command.name)
 
         now = await self._gate.read(read_view, job_pb2.ReadOptions(), context)
-        # A limit that has been deleted since is answered with its scope and name alone.
+        # This is a retry, so return the limit as it is now. If it has been deleted since, return only its scope and
+        # name.
         limit = _message(now) if now is not None else limit_pb2.Limit(scope=request.limit.scope, name=command.name)
         return limit_pb2.PutLimitResponse(limit=limit, index=self._gate.response_index)
 
@@ -76,7 +81,7 @@ class LimitService(limit_pb2_grpc.LimitServiceServicer):
 
 
 def put_command(limit: limit_pb2.Limit) -> command_pb2.PutLimit:
-    """Raises InvalidField."""
+    """Validates a limit, and returns the command that stores it. Raises InvalidField."""
     _check_name(limit.scope, limit.name, "limit.")
     if limit.leased:
         raise InvalidField("set by the server only; leave it unset", field="limit.leased")
@@ -86,7 +91,7 @@ def put_command(limit: limit_pb2.Limit) -> command_pb2.PutLimit:
         ("weight", limits.WEIGHT_MAX),
     ):
         if getattr(limit, field) > high:
-            raise InvalidField(f"{getattr(limit, field):,} is not 1–{high:,}", field=f"limit.{field}")
+            raise InvalidField(f"{getattr(limit, field):,} is not between 1 and {high:,}", field=f"limit.{field}")
     if limit.burst and not limit.rate_per_s:
         raise InvalidField("needs a rate_per_s", field="limit.burst")
     if limit.weight and limit.scope != _TENANT:
@@ -104,13 +109,13 @@ def put_command(limit: limit_pb2.Limit) -> command_pb2.PutLimit:
 
 
 def _rate(per_s: float) -> int:
-    """Executions in 1,000 seconds. Raises InvalidField."""
+    """Converts a rate per second to its stored form, executions per 1,000 seconds. Raises InvalidField."""
     if per_s == 0:
         return 0
-    # Written so that NaN, which is neither less nor greater, is refused.
+    # The negated comparison also rejects NaN.
     if not (math.isfinite(per_s) and limits.RATE_PER_S_MIN <= per_s <= limits.RATE_PER_S_MAX):
         raise InvalidField(
-            f"{per_s} is not {limits.RATE_PER_S_MIN}–{limits.RATE_PER_S_MAX:,}", field="limit.rate_per_s"
+            f"{per_s} is not between {limits.RATE_PER_S_MIN} and {limits.RATE_PER_S_MAX:,}", field="limit.rate_per_s"
         )
     rate = round(per_s * 1000)
     if not math.isclose(rate, per_s * 1000, rel_tol=1e-9):
@@ -145,14 +150,18 @@ def _message(record: LimitRecord) -> limit_pb2.Limit:
 
 
 def _token(view: View, last: LimitRecord) -> str:
-    """From level 2 on a token holds the name itself, since the name's id may go with the limit between two pages."""
+    """Returns the page token that continues after `last`.
+
+    At cluster level 1, the token has the numeric id of the limit's name. From level 2 on it has the name itself,
+    because deleting the limit between two pages may remove that id.
+    """
     if level_of(view) < levels.LEVEL_2:
         return encode_token(Listing.LIMITS, b"", last.scope, last.row.id)
     return encode_text_token(Listing.LIMITS, b"", chr(last.scope) + last.name)
 
 
 def _position(view: View, token: str) -> tuple[int, str] | None:
-    """The scope and name in a token of either form; None for the first page. Raises InvalidField."""
+    """Returns the scope and name in a page token of either form, or None for the first page. Raises InvalidField."""
     numbers = decode_token(token.partition(".")[0] or token, Listing.LIMITS, b"")
     if numbers is None:
         return None

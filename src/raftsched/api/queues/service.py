@@ -1,4 +1,7 @@
-"""QueueService: shows queues and their workers, and pauses and resumes queues."""
+"""QueueService: reports the status, history and workers of queues, and pauses and resumes queues.
+
+A queue is not created explicitly. It is a name that routes jobs to the workers that serve it.
+"""
 
 import asyncio
 from collections.abc import Callable, Sequence
@@ -30,7 +33,7 @@ from raftsched.v1 import queue_pb2, queue_pb2_grpc
 
 
 class QueueService(queue_pb2_grpc.QueueServiceServicer):
-    """One per server."""
+    """The gRPC servicer for queues."""
 
     def __init__(self, gate: CoreGate, wall_ms: Callable[[], int]) -> None:
         self._gate = gate
@@ -76,7 +79,7 @@ class QueueService(queue_pb2_grpc.QueueServiceServicer):
 
         def read_view(view: View) -> queue_pb2.GetQueueHistoryResponse:
             steps = queue_history(view, request.name, self._now_ms())
-            # A history outlives the last job of its queue.
+            # A queue's history outlives its last job, so report "not found" only if the history is empty too.
             if not any(map(any, steps.values())):
                 self._check_exists(view, request.name)
             return queue_pb2.GetQueueHistoryResponse(
@@ -200,5 +203,5 @@ def _step_message(start_ms: int, one: Figures) -> queue_pb2.QueueHistoryStep:
 
 
 def rates_message(per_s: Sequence[float]) -> queue_pb2.QueueRates:
-    """The message for rates that are indexed by Flow."""
+    """Converts a sequence of rates per second, indexed by Flow, to a QueueRates message."""
     return queue_pb2.QueueRates(**{f"{flow.name.lower()}_per_s": round(per_s[flow], 3) for flow in Flow})

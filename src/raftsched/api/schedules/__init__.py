@@ -1,1 +1,1 @@
-"""Valid schedules and their first ticks, previews, calendars and backfills."""
+"""Validation and previews of cron and interval schedules, and the services for calendars and backfills."""

@@ -1,4 +1,8 @@
-"""BackfillService: runs of a recurring job for scheduled times that are past."""
+"""BackfillService: previews, creates, lists and cancels backfills.
+
+A backfill runs a recurring job for the ticks in a past time range. This service computes those ticks from the job's
+schedule and puts them into the command. The state machine then fires them in order, at the backfill's pace.
+"""
 
 import asyncio
 from collections.abc import Callable, Sequence
@@ -27,14 +31,15 @@ from raftsched.store import id_columns, keys, rows
 from raftsched.store.environment import View
 from raftsched.v1 import backfill_pb2, backfill_pb2_grpc, job_pb2
 
-# A job may be changed between the evaluation of its schedule and the backfill; so often it is evaluated anew.
+# How often a create is attempted. It is retried if the job changes between computing the ticks and applying the
+# command.
 ROUNDS = 3
-# Executions that a preview looks at to say how many times have run.
+# The most executions that a preview reads to find out which ticks have already run.
 PREVIEW_EXECUTIONS = 200_000
 
 
 class BackfillService(backfill_pb2_grpc.BackfillServiceServicer):
-    """One per server. `wall_ms` is the clock for a request's "now"."""
+    """The gRPC servicer for backfills. `wall_ms` is the clock that defines "now" in requests."""
 
     def __init__(self, gate: CoreGate, wall_ms: Callable[[], int]) -> None:
         self._gate = gate
@@ -69,7 +74,9 @@ class BackfillService(backfill_pb2_grpc.BackfillServiceServicer):
         if request.HasField("request_id"):
             check_request_id(request.request_id)
         if asked.priority > limits.PRIORITY_MAX:
-            raise InvalidField(f"{asked.priority} is not 0–{limits.PRIORITY_MAX}", field="backfill.priority")
+            raise InvalidField(
+                f"{asked.priority} is not between 0 and {limits.PRIORITY_MAX}", field="backfill.priority"
+            )
         start_ms, end_ms = self._range(asked, "backfill.")
         interval_ms = limits.SECOND_MS
         if asked.HasField("interval"):
@@ -87,7 +94,8 @@ class BackfillService(backfill_pb2_grpc.BackfillServiceServicer):
             await self._gate.wait_readable(job_pb2.ReadOptions(linearizable=True), context)
             with self._core.store.read() as view:
                 if before := find_repeated(view, command, asked.priority):
-                    # A repeated request gets its first answer, even if the schedule or the clock has changed since.
+                    # A retry returns the backfill of the original request, even if the schedule or the time has changed
+                    # since.
                     backfill = _found(get_backfill(view, before), before)
                     break
             self._check_past(end_ms, "backfill.end")
@@ -101,7 +109,7 @@ class BackfillService(backfill_pb2_grpc.BackfillServiceServicer):
                     raise
                 continue
             assert isinstance(created, BackfillChanged)
-            # None: its job was deleted in the same moment.
+            # The record is None if the job was deleted in the same log entry.
             backfill = _found(record, created.backfill)
             break
         return backfill_pb2.CreateBackfillResponse(backfill=_message(backfill), index=self._gate.response_index)
@@ -150,7 +158,7 @@ class BackfillService(backfill_pb2_grpc.BackfillServiceServicer):
     def _range(
         self, asked: backfill_pb2.Backfill | backfill_pb2.PreviewBackfillRequest, prefix: str
     ) -> tuple[int, int]:
-        """Raises InvalidField."""
+        """Validates the requested time range, and returns its start and end. Raises InvalidField."""
         for field in ("start", "end"):
             if not asked.HasField(field):
                 raise InvalidField("unset; give a time", field=f"{prefix}{field}")
@@ -165,7 +173,10 @@ class BackfillService(backfill_pb2_grpc.BackfillServiceServicer):
             raise InvalidField("later than now; a backfill covers only the past", field=field)
 
     def _fill(self, command: command_pb2.CreateBackfill, asked: backfill_pb2.Backfill) -> None:
-        """Adds the fields that depend on the job. Raises JobNotFound, JobStateForbids and InvalidField."""
+        """Adds the ticks and the job's settings to the command.
+
+        Raises JobNotFound, JobStateForbids and InvalidField.
+        """
         with self._core.store.read() as view:
             job = require_job(get_job(view, asked.job_id), field="backfill.job_id", job_id=str(asked.job_id))
             try:
@@ -187,7 +198,10 @@ class BackfillService(backfill_pb2_grpc.BackfillServiceServicer):
 
 
 def _ticks(view: View, job: JobRecord, start_ms: int, end_ms: int, now_ms: int) -> Sequence[int]:
-    """The scheduled times of the range that the job's schedule is past. Raises JobStateForbids and InvalidField."""
+    """Returns the job's ticks in the range, excluding those that its regular schedule has yet to fire.
+
+    Raises JobStateForbids if the job cannot be backfilled, and InvalidField if the range has too many ticks.
+    """
     if job.schedule is None or job.row.state == rows.JOB_CANCELLED:
         raise JobStateForbids("only a recurring job that is not cancelled can be backfilled", job_id=str(job.id))
     scheduled_for_ms = job.row.scheduled_for_ms

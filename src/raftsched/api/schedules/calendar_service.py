@@ -1,4 +1,8 @@
-"""CalendarService: named sets of days and windows of time that schedules leave out, or move away from."""
+"""CalendarService: stores, reads and deletes calendars.
+
+A calendar is a named set of days and time windows. A cron schedule that uses it either skips the ticks inside the
+calendar, or moves them to the next open day.
+"""
 
 from collections.abc import Callable
 
@@ -17,13 +21,13 @@ from raftsched.state.rules.requests.request_ids import was_applied
 from raftsched.store.jobs.calendar_rows import CalendarRecord
 from raftsched.v1 import calendar_pb2, calendar_pb2_grpc, job_pb2
 
-# Others may change the calendar between the look at it and the change; so often we look again.
+# How often a change is attempted. It is retried if another caller changes the calendar between the read and the write.
 ROUNDS = 4
 _LINEARIZABLE = job_pb2.ReadOptions(linearizable=True)
 
 
 class CalendarService(calendar_pb2_grpc.CalendarServiceServicer):
-    """One per server."""
+    """The gRPC servicer for calendars."""
 
     def __init__(self, gate: CoreGate) -> None:
         self._gate = gate
@@ -94,7 +98,11 @@ class CalendarService(calendar_pb2_grpc.CalendarServiceServicer):
         named: command_pb2.Once | None,
         context: RpcContext,
     ) -> None:
-        """Carries out a command that is built from stored rows, unless they have changed meanwhile."""
+        """Reads the calendar, builds a command from it, and submits that. Retries if the calendar has changed in
+        between.
+
+        Does nothing if the request has already been applied.
+        """
         for left in reversed(range(ROUNDS)):
             await self._gate.wait_readable(_LINEARIZABLE, context)
             with self._core.store.read() as view:
@@ -111,7 +119,7 @@ class CalendarService(calendar_pb2_grpc.CalendarServiceServicer):
 
 
 def checked_calendar(given: calendar_pb2.Calendar) -> calendar_pb2.Calendar:
-    """The calendar in its stored form: dates and windows in order, each once. Raises InvalidField."""
+    """Validates a calendar, and returns it with sorted, deduplicated dates and windows. Raises InvalidField."""
     calendar = calendar_pb2.Calendar(
         namespace=_checked_namespace(given.namespace, "calendar.namespace"), name=given.name
     )
@@ -139,7 +147,7 @@ def checked_calendar(given: calendar_pb2.Calendar) -> calendar_pb2.Calendar:
             raise InvalidField("the end must be later than the start", field=f"{field}.end")
         if end_ms - start_ms > limits.CALENDAR_WINDOW_MAX_MS:
             raise InvalidField(
-                "a window lasts at most 50 years; pause jobs to stop them for good", field=f"{field}.end"
+                "a window lasts at most 50 years; pause jobs to stop them indefinitely", field=f"{field}.end"
             )
         windows.add((start_ms, end_ms))
     for start_ms, end_ms in sorted(windows):

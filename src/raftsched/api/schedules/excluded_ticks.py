@@ -1,7 +1,7 @@
-"""Ticks that a calendar left out, as part of the occurrence record.
+"""Adds the ticks that calendars have excluded to a page of ListOccurrences, as skipped occurrences.
 
-The state knows nothing of them: they never were in a tick table. They follow from the schedule that a job has, since it
-has it, and from the calendars as they are now.
+Such ticks are not stored, because the state machine never sees them. They are computed on each read from the job's
+current schedule and the calendars as they are now, back to the time when the job got that schedule.
 """
 
 from collections.abc import Sequence
@@ -18,7 +18,7 @@ from raftsched.store import keys, rows
 from raftsched.store.environment import View
 from raftsched.v1 import execution_pb2
 
-# A page ends with the day or hour in which it has looked at so many ticks. Each takes about 10 µs.
+# A page ends after the day or hour in which this many ticks have been evaluated. Each tick takes about 10 µs.
 MAX_TICKS = 2_500
 _HOUR_MS = DAY_MS // 24
 
@@ -30,19 +30,21 @@ def uses_excluding_calendars(job: JobRecord) -> bool:
 def with_excluded_ticks(
     view: View, job: JobRecord, page: OccurrencePage, position: OccurrencePosition, start_ms: int, limit: int
 ) -> OccurrencePage:
-    """Adds the ticks that calendars left out to a page. Neighbours with nothing between them make one range.
+    """Returns `page` with the excluded ticks merged in. Consecutive excluded ticks form one range.
 
-    `position` is where the page began. The page may end earlier, to hold no more than `limit` items.
+    `position` is where the page began. The result may end earlier than `page`, to stay within `limit` items and
+    MAX_TICKS.
     """
     assert job.schedule is not None
-    # A job that has ended does not keep its calendars from being deleted.
+    # The calendars of a job that has ended may have been deleted. Treat those as empty.
     schedule, _ = cron_schedule(job.schedule, or_empty(calendar_finder(view)))
     since = view.get(view.tables.extras, keys.extra(keys.pack_id(job.id), keys.EXTRA_SCHEDULED_SINCE))
     since_ms = keys.unpack_id(since) if since is not None else job.row.created_ms
     until_ms = min(position.before_ms, view.state().now_ms + 1, _ticks_end_ms(job))
     from_ms = max(start_ms, since_ms + 1)
     if page.next is not None:
-        # A skipped range that begins earlier belongs to a later page.
+        # A stored range of skipped ticks that crosses the end of this page belongs to a later page, so stop after that
+        # range.
         spanning = range_over(view, keys.pack_id(job.id), page.next.before_ms)
         from_ms = max(from_ms, spanning.last_ms + 1 if spanning else page.next.before_ms)
     ticks_ms: list[int] = []
@@ -62,14 +64,19 @@ def with_excluded_ticks(
         items = [item for item in items if item.scheduled_for_ms >= reached_ms]
         following = OccurrencePosition(reached_ms, position.execution)
     if len(items) > limit:
-        # The backfill of a skipped range's first tick has the range's time.
+        # Two items can have the same time: a skipped range and the backfilled run of its first tick. The next page must
+        # still include the item that is cut off.
         before_ms = max(items[limit - 1].scheduled_for_ms, items[limit].scheduled_for_ms + 1)
         items, following = items[:limit], OccurrencePosition(before_ms, position.execution)
     return OccurrencePage(items, following)
 
 
 def _ticks_end_ms(job: JobRecord) -> int:
-    """The time from which nothing is scheduled. A pause's ticks are recorded at the resume."""
+    """Returns the time from which the job has no ticks to report, or MAX_MS for an active job.
+
+    For a paused job this is the start of the pause, because the ticks during a pause are recorded only when it is
+    resumed.
+    """
     if job.row.state == rows.JOB_CANCELLED:
         return job.row.cancelled_ms
     if job.row.state == rows.JOB_COMPLETED:
@@ -78,7 +85,7 @@ def _ticks_end_ms(job: JobRecord) -> int:
 
 
 def _merged(items: Sequence[OccurrenceRecord], ticks_ms: Sequence[int]) -> list[OccurrenceRecord]:
-    """Newest first. A tick that a range or another item covers is not listed again."""
+    """Merges excluded ticks into `items`, newest first. Omits any tick that an item already covers."""
     covered = [(item.scheduled_for_ms, item.last_ms) for item in reversed(items)]
     found: list[tuple[int, int]] = []
     at = 0

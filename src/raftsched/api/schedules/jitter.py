@@ -1,7 +1,8 @@
-"""The jitter of a job as callers describe it. One that lies around the scheduled times must be narrow.
+"""Validates jitter in mode AROUND, which can move a run to before its tick as well as after it.
 
-If it were wider than half the time between two ticks, several could be due at the moment at which a job is registered
-or its jitter changes, and no run would tell by its time which tick it is for.
+Such a jitter may be at most half the shortest gap between two ticks. Otherwise the windows of adjacent ticks would
+overlap. Several ticks could then be due at once when a job is created or its jitter changes, and a run's time would not
+identify its tick.
 """
 
 from collections.abc import Sequence
@@ -19,13 +20,15 @@ AROUND = job_pb2.JITTER_MODE_AROUND
 
 
 def check_window(job: job_pb2.Job, schedule: command_pb2.NewSchedule, now_ms: int) -> None:
-    """Checks a jitter AROUND against the schedule's coming ticks. Raises InvalidField."""
+    """Raises InvalidField if the job's jitter is more than half the shortest gap between the schedule's
+    coming ticks.
+    """
     every_ms = command_pb2.Schedule.FromString(schedule.schedule).every_ms
     _check_gap(job, every_ms or _shortest_gap_ms([tick_ms for tick_ms in schedule.ticks_ms if tick_ms > now_ms]))
 
 
 def check_new_window(job: job_pb2.Job, namespace: str, now_ms: int, find: FindCalendar) -> None:
-    """Like check_window, for a job whose cron schedule stays as it is."""
+    """Like `check_window`, for an update that changes the jitter but keeps the cron schedule."""
     value, _ = cron_schedule(schedule_of_cron(job, namespace, now_ms), find)
     _check_gap(job, _shortest_gap_ms(initial_ticks(value, now_ms).ticks_ms))
 
@@ -41,5 +44,5 @@ def _check_gap(job: job_pb2.Job, gap_ms: int | None) -> None:
 
 
 def _shortest_gap_ms(ticks_ms: Sequence[int]) -> int | None:
-    """None for fewer than two ticks."""
+    """Returns the shortest gap between consecutive ticks, or None if there are fewer than two ticks."""
     return min((after_ms - before_ms for before_ms, after_ms in pairwise(ticks_ms)), default=None)

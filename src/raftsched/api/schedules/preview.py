@@ -1,4 +1,8 @@
-"""Previews the schedule of a registered job, or of a job that passes the checks for registering."""
+"""Computes a schedule's coming ticks, for PreviewSchedule and CompareSchedules.
+
+The job may be registered already, or only described in the request. A `Plan` is a schedule in a form that can enumerate
+its ticks. A preview also has annotations (`ScheduleMark`) for the ticks that DST, exclusions or calendars affect.
+"""
 
 from collections.abc import Sequence
 from dataclasses import replace
@@ -18,20 +22,27 @@ from raftsched.v1 import job_pb2
 
 MAX_TICKS = 1_000
 DEFAULT_TICKS = 10
-# No request is ever made with it.
+# A placeholder request id. The preview builds a create command to validate the job, but never submits it.
 _UNUSED_KEY = "preview"
 _NO_TICKS = "a job that depends on other jobs has no ticks to preview"
 
 
 def preview_new(job: job_pb2.Job, after_ms: int, count: int, find: FindCalendar) -> job_pb2.PreviewScheduleResponse:
-    """The first ticks of a job that is registered at `after_ms`. Raises what registering it would, and InvalidField."""
+    """Returns the first ticks that the job would have if it were created at `after_ms`.
+
+    Raises the errors of a create.
+    """
     return _from_registration(_new_plan(job, after_ms, find), after_ms, min(count, job.max_runs or count))
 
 
 def preview_changed(
     view: View, job: JobRecord, changed: job_pb2.Job, after_ms: int, count: int
 ) -> job_pb2.PreviewScheduleResponse:
-    """The ticks of a job after an update. Its runs so far count, and an interval of the same length keeps its phase."""
+    """Returns the ticks that a registered job would have after an update to `changed`.
+
+    The job's past runs count towards `max_runs`. An interval of unchanged length keeps its phase, unless the update
+    gives a start.
+    """
     whole = job_pb2.Job(namespace=job.profile.namespace, name=job.row.name or None, handler=job.profile.handler)
     whole.MergeFrom(changed)
     plan = _new_plan(whole, after_ms, calendar_finder(view))
@@ -43,7 +54,7 @@ def preview_changed(
 
 
 def preview_registered(view: View, job: JobRecord, after_ms: int, count: int) -> job_pb2.PreviewScheduleResponse:
-    """The coming ticks of a job's schedule, whatever the job's state. Raises InvalidField."""
+    """Returns the coming ticks of a registered job, whatever its state. Raises InvalidField for a dependent job."""
     if job.wait is not None:
         raise InvalidField(_NO_TICKS, field="job_id")
     plan = registered_plan(view, job)
@@ -51,12 +62,12 @@ def preview_registered(view: View, job: JobRecord, after_ms: int, count: int) ->
 
 
 def registered_plan(view: View, job: JobRecord) -> Plan:
-    """The plan of a job without upstreams. An interval begins with the tick that the job waits for."""
+    """Returns the Plan of a registered job without upstreams. An interval's Plan starts at the job's next tick."""
     return plan_of(job.schedule, job.row.scheduled_for_ms, or_empty(calendar_finder(view)))
 
 
 def plan_of(schedule: command_pb2.Schedule | None, first_ms: int, find: FindCalendar) -> Plan:
-    """`schedule` is None for a one-off."""
+    """Returns the Plan of a stored schedule. `schedule` is None for a one-off, and cron schedules ignore `first_ms`."""
     if schedule is None:
         return Plan(first_ms=first_ms)
     if schedule.every_ms:
@@ -65,7 +76,7 @@ def plan_of(schedule: command_pb2.Schedule | None, first_ms: int, find: FindCale
 
 
 def runs_left(view: View, job: int, max_runs: int) -> int:
-    """The number of ticks that max_runs still allows; huge without it."""
+    """Returns how many more runs `max_runs` allows, or a huge number if `max_runs` is 0."""
     if not max_runs:
         return keys.MAX_MS
     runs = view.get(view.tables.extras, keys.extra(keys.pack_id(job), keys.EXTRA_RUNS))
@@ -92,7 +103,10 @@ def _new_plan(job: job_pb2.Job, now_ms: int, find: FindCalendar) -> Plan:
 
 
 def _from_registration(plan: Plan, now_ms: int, count: int) -> job_pb2.PreviewScheduleResponse:
-    """A one-off or an interval may begin at the very time of its registration."""
+    """Previews a newly created job.
+
+    Unlike a cron schedule, a one-off or interval may have a tick at `now_ms` itself.
+    """
     if plan.cron is None and not plan.every_ms:
         return _response(plan, now_ms, [plan.first_ms])
     return _response(plan, now_ms, plan.ticks(now_ms if plan.cron else plan.first_ms - 1, count))

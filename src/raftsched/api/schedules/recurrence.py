@@ -1,4 +1,9 @@
-"""Checks callers' recurring schedules, and turns them into their stored form with their first ticks."""
+"""Validates cron and interval schedules, and converts them to their stored form.
+
+The state machine does not evaluate cron expressions or time zones. So for a cron schedule, the command that creates a
+job also carries the schedule's first ticks, which are computed here. A cron field may be *hashed* (`H`): it is replaced
+by a value derived from the job's name, to spread jobs over time.
+"""
 
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
@@ -19,9 +24,9 @@ from raftsched.state.rules.occurrences.calendars import FindCalendar, calendar_f
 from raftsched.store.environment import Store
 from raftsched.v1 import job_pb2
 
-# Fields of raftsched.v1.Cron beside the first expression.
+# The fields of raftsched.v1.Cron other than `expression`.
 _OTHERS = ("time_zone", "more_expressions", "exclude", "gap", "fold", "start", "end", "calendars")
-# Fields of internal.v1.Schedule, and the names that callers know them under.
+# Maps the fields of internal.v1.Schedule to their paths in the public API.
 _CRON_FIELDS = {
     "expression": "cron.expression",
     "time_zone": "cron.time_zone",
@@ -38,24 +43,27 @@ CronKey = tuple[bytes, str, str]
 
 
 def no_calendar(_namespace: str, _name: str) -> bytes | None:
-    """The FindCalendar of a caller that has no calendars at hand."""
+    """A FindCalendar that finds nothing, for callers that do not need calendars."""
     return None
 
 
 def cron_key(job: job_pb2.Job, namespace: str) -> CronKey:
-    """Equal for jobs that have one schedule in common; cheap."""
+    """Returns a cheap cache key that is equal only for jobs whose cron schedules have the same stored form."""
     cron = job.cron
     seed = _seed(job) if is_hashed_cron(cron) else ""
     return cron.SerializeToString(deterministic=True), seed, namespace if cron.calendars else ""
 
 
 def is_hashed_cron(cron: job_pb2.Cron) -> bool:
-    """Whether the schedule has an H, whose number depends on the job."""
+    """Whether any expression of the schedule has a hashed field (`H`), whose value depends on the job."""
     return any(map(is_hashed, (cron.expression, *cron.more_expressions, *cron.exclude)))
 
 
 def resolve_hashed(job: job_pb2.Job) -> None:
-    """Replaces each H of the job's cron schedule by its number, while the job has its name. Raises InvalidField."""
+    """Replaces each hashed field (`H`) of the job's cron schedule by its value, in place. Raises InvalidField.
+
+    The value depends on the job's name, so call this before the name is cleared.
+    """
     if job.WhichOneof("schedule") != "cron":
         return
     try:
@@ -68,7 +76,10 @@ def resolve_hashed(job: job_pb2.Job) -> None:
 
 
 def schedule_of_cron(job: job_pb2.Job, namespace: str, now_ms: int) -> command_pb2.Schedule:
-    """The stored form of a job's cron schedule; an interval for `@every`. Raises InvalidField, field "cron.…"."""
+    """Validates the job's cron schedule, and returns its stored form. `@every` gives an interval schedule.
+
+    Raises InvalidField, with a field path that starts with "cron.".
+    """
     try:
         return _every(job.cron) or _cron(job.cron, _seed(job), namespace, now_ms)
     except RaftschedError as error:
@@ -77,7 +88,7 @@ def schedule_of_cron(job: job_pb2.Job, namespace: str, now_ms: int) -> command_p
 
 
 def interval_end_ms(interval: job_pb2.Interval, first_ms: int, now_ms: int) -> int:
-    """0: none. Raises InvalidField."""
+    """Returns the interval's end, or 0 if it has none. Raises InvalidField unless the end is after `first_ms`."""
     if not interval.HasField("end"):
         return 0
     end_ms = _bounded_ms(interval.end, "interval.end", now_ms)
@@ -89,10 +100,10 @@ def interval_end_ms(interval: job_pb2.Interval, first_ms: int, now_ms: int) -> i
 def new_schedule(
     schedule: command_pb2.Schedule, now_ms: int, find: FindCalendar, *, may_have_ended: bool = False
 ) -> command_pb2.NewSchedule:
-    """The schedule with its recent and coming ticks. The state machine picks a job's first tick from them.
+    """Returns the schedule with its recent and coming ticks, from which the state machine picks a job's first tick.
 
-    Raises InvalidField, field "cron.…", for a schedule without a tick after `now_ms`. With `may_have_ended`, the
-    schedule's end may be the cause.
+    Raises InvalidField if a cron schedule has no tick after `now_ms`. With `may_have_ended`, a schedule whose end time
+    is the only cause is accepted, and flagged as ended.
     """
     new = command_pb2.NewSchedule(schedule=schedule.SerializeToString(deterministic=True))
     if schedule.every_ms:
@@ -115,16 +126,16 @@ def new_schedule(
 
 
 def cron_difference(stored: job_pb2.Job, requested: job_pb2.Job, namespace: str) -> list[str]:
-    """The names of the fields in which two cron schedules differ; both have been accepted once."""
-    # Times may have passed since.
+    """Returns the names of the fields in which two cron schedules differ. Both must have passed validation before."""
+    # Use a fixed "now", so that the comparison does not depend on when it is made.
     before, after = (schedule_of_cron(job, namespace, limits.HORIZON_MS) for job in (stored, requested))
     return [name for field, name in _CRON_FIELDS.items() if getattr(before, field) != getattr(after, field)]
 
 
 def check_pace(job: job_pb2.Job) -> None:
-    """Raises InvalidField for an interval that is not longer than the time between occurrences that are caught up with.
+    """Raises InvalidField unless `catch_up_interval` is shorter than the job's interval, so that the job can catch up.
 
-    Both have passed their own checks.
+    Both values must already be valid on their own. Cron schedules other than `@every` are not checked.
     """
     between = validate.milliseconds(job.interval.every) if job.HasField("interval") else every_ms(job.cron.expression)
     pace_ms = validate.milliseconds(job.catch_up_interval)
@@ -137,18 +148,18 @@ def check_pace(job: job_pb2.Job) -> None:
 
 
 def uses_calendars(jobs: Iterable[job_pb2.Job]) -> bool:
-    """Whether the jobs name calendars, in which case this node must catch up before `calendars_for`."""
+    """Whether any job uses a calendar. If so, make a linearizable read before `calendars_for`, to see new calendars."""
     return any(job.cron.calendars for job in jobs if job.HasField("cron"))
 
 
 def has_exclusions(jobs: Iterable[job_pb2.Job]) -> bool:
-    """Whether ticks are left out. A search for ticks may then take a second, too long for the event loop."""
+    """Whether any job has exclusions or calendars. Computing its ticks may then take a second, so use a thread."""
     return any(job.cron.exclude or job.cron.calendars for job in jobs)
 
 
 @contextmanager
 def calendars_for(jobs: Iterable[job_pb2.Job], store: Store) -> Iterator[FindCalendar]:
-    """The calendars that these jobs' schedules may name, all as of one moment. On any thread."""
+    """Yields a calendar lookup for these jobs, backed by a single read transaction. May be used on any thread."""
     if not uses_calendars(jobs):
         yield no_calendar
         return
@@ -157,7 +168,7 @@ def calendars_for(jobs: Iterable[job_pb2.Job], store: Store) -> Iterator[FindCal
 
 
 def ticks_per_day(schedule: command_pb2.Schedule) -> int:
-    """The number of a cron schedule's ticks on a day that all of its expressions match."""
+    """Returns the number of ticks that a cron schedule has on a day that all of its expressions match."""
     crons = map(parse_cron, (schedule.expression, *schedule.more_expressions))
     return sum(len(cron.hours) * len(cron.seconds_of_hour) for cron in crons)
 
@@ -192,7 +203,7 @@ def _cron(cron: job_pb2.Cron, seed: str, namespace: str, now_ms: int) -> command
         time_zone=cron.time_zone or DEFAULT_TIME_ZONE,
         more_expressions=_all_resolved(cron.more_expressions, seed, "more_expressions"),
         exclude=_all_resolved(cron.exclude, seed, "exclude"),
-        # A default that is spelt out gives the same schedule as an omitted one.
+        # Store defaults as 0, so that stating a default and omitting it give the same schedule.
         gap=0 if cron.gap == job_pb2.GAP_POLICY_SHIFT else cron.gap,
         fold=0 if cron.fold == job_pb2.FOLD_POLICY_FIRST else cron.fold,
     )
@@ -225,7 +236,7 @@ def _add_calendars(schedule: command_pb2.Schedule, calendars: Sequence[job_pb2.C
         if rule == job_pb2.CALENDAR_RULE_NEXT_OPEN_DAY and ticks_per_day(schedule) > limits.MOVED_TICKS_PER_DAY_MAX:
             raise InvalidField(
                 f"NEXT_OPEN_DAY is for schedules of at most {limits.MOVED_TICKS_PER_DAY_MAX} ticks a day; this "
-                f"one has {ticks_per_day(schedule):,}. Use EXCLUDE to leave out the ticks within the calendar",
+                f"one has {ticks_per_day(schedule):,}. Use EXCLUDE to skip the ticks within the calendar",
                 field=f"{field}.rule",
             )
         schedule.calendars.add(namespace=namespace, calendar=use.calendar, rule=rule)
@@ -256,12 +267,12 @@ def _bounded_ms(moment: Timestamp, field: str, now_ms: int) -> int:
 
 
 def _never_fires(schedule: CronSchedule, now_ms: int, batch: TickBatch) -> InvalidField:
-    """The error for a schedule without ticks, which names the cause."""
+    """Returns the error for a schedule without ticks. The error names the field that is the cause."""
     if not batch.is_final:
         return InvalidField("the exclusions cover so many ticks that no tick was found", field="exclude")
     if schedule.end_ms is not None and initial_ticks(replace(schedule, end_ms=None), now_ms).ticks_ms:
         return InvalidField("the schedule has no tick before this end", field="end")
     if schedule.exclude and initial_ticks(replace(schedule, exclude=()), now_ms).ticks_ms:
-        return InvalidField("never fires: everything is left out", field="exclude")
+        return InvalidField("never fires: every tick is excluded", field="exclude")
     field = "calendars" if schedule.calendars else "expression"
-    return InvalidField("never fires: everything is left out", field=field)
+    return InvalidField("never fires: every tick is excluded", field=field)

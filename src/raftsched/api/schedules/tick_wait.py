@@ -1,4 +1,9 @@
-"""Holds up the end of a cron schedule until its passed ticks are known, since the end settles only known ticks."""
+"""Delays the change or retirement of a job's cron schedule until all of its past ticks are replicated.
+
+The leader computes cron ticks ahead of time, and replicates them in a tick table. When a job leaves its schedule, the
+state machine runs or skips only the due ticks that are in that table. If the table were behind, as after an outage, the
+missing ticks would be lost without a record. UpdateJob and Apply therefore wait here first.
+"""
 
 import asyncio
 from collections.abc import Callable, Sequence
@@ -15,7 +20,7 @@ from raftsched.v1 import job_pb2
 
 
 async def wait_for_ticks(gate: CoreGate, jobs: Sequence[int], wall_ms: Callable[[], int], context: RpcContext) -> None:
-    """Returns once the leader has supplied the jobs' ticks up to now. Raises the errors of `wait_readable`."""
+    """Waits until the jobs' tick tables reach the current time. Raises the errors of `wait_readable`."""
     while jobs:
         now_ms = wall_ms()
         with gate.core.store.read() as view:
@@ -29,12 +34,16 @@ async def wait_for_ticks(gate: CoreGate, jobs: Sequence[int], wall_ms: Callable[
 
 
 def _can_extend(store: Store, short: dict[int, int], now_ms: int) -> bool:
-    """Whether the leader will find a next tick, or the end, for one of the short schedules. The search may be long."""
+    """Whether the leader will be able to add a tick to one of these schedules, or find its end. May be slow.
+
+    `short` maps the id of each schedule whose tick table is behind to the time up to which its ticks are known.
+    """
     with store.read() as view:
         for number, known_ms in short.items():
             if (stored := find_schedule(view, number)) is None:
                 continue
-            # A schedule that cannot be evaluated gets no more ticks, and must stay open to change.
+            # A schedule that cannot be evaluated will never get more ticks. Do not wait for it, or it could never be
+            # changed.
             with suppress(InvalidField):
                 batch = more_ticks(cron_schedule(stored, calendar_finder(view))[0], known_ms, now_ms, limit=1)
                 if batch.ticks_ms or batch.is_final:

@@ -1,1 +1,1 @@
-"""Valid filters, the pages of a search, and bulk actions."""
+"""Code that all list calls share: filter validation, page tokens, and searches with a bounded cost per page."""

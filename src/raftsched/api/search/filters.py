@@ -1,4 +1,8 @@
-"""Checks the filters of lists and bulk actions. A filter that nothing can match is refused, since it is a typo."""
+"""Validates the job and execution filters of list calls and bulk actions.
+
+A filter with an unknown namespace, queue or handler is rejected, instead of matching nothing, because it is probably a
+typo.
+"""
 
 import copy
 import re
@@ -22,7 +26,7 @@ _GROUP_ID = re.compile(rf"[0-9a-f]{{{GROUP_ID_LENGTH}}}")
 
 
 def check_job_filter(wanted: JobFilter) -> None:
-    """Raises InvalidField."""
+    """Raises InvalidField if a job filter is malformed."""
     _check_shared(wanted)
     if wanted.state not in JobState.values():
         names = ", ".join(JobState.keys()[1:])
@@ -31,7 +35,7 @@ def check_job_filter(wanted: JobFilter) -> None:
 
 
 def check_execution_filter(wanted: ExecutionFilter) -> None:
-    """Raises InvalidField."""
+    """Raises InvalidField if an execution filter is malformed."""
     _check_shared(wanted)
     _check_states(wanted.states, "filter.states")
     since_ms = validate.timestamp_ms(wanted.since, "filter.since")
@@ -52,15 +56,16 @@ def check_execution_filter(wanted: ExecutionFilter) -> None:
 
 
 def resolved_job_filter(view: View, wanted: JobFilter) -> JobFilter:
-    """Returns a checked filter. Raises UnknownName for a name that no job ever had."""
+    """Returns a validated filter unchanged. Raises UnknownName if its namespace, queue or handler is unknown."""
     _check_known(view, wanted)
     return wanted
 
 
 def resolved_execution_filter(view: View, wanted: ExecutionFilter) -> ExecutionFilter:
-    """Returns a copy of a checked filter that names its job by id, unless the name means several jobs.
+    """Returns a copy of a validated filter, with its job name replaced by the job's id.
 
-    Raises UnknownName and JobNotFound.
+    The name is kept if its current job has predecessors, so that their executions match too. Raises UnknownName and
+    JobNotFound.
     """
     _check_known(view, wanted)
     resolved = copy.deepcopy(wanted)

@@ -1,4 +1,9 @@
-"""Joins the lists of a name's holders into one list. A page token then begins with the id of its holder."""
+"""Pages through the combined history of all jobs or workflows that have had one name.
+
+When an apply replaces a job, its name passes to a successor. A list by name, such as ListOccurrences, then concatenates
+the lists of the current job and its predecessors. The page token is "ID.TOKEN": the id of the job that the list has
+reached, and the token within that job's own list. Workflows are handled in the same way.
+"""
 
 import re
 from collections.abc import Callable, Collection, Iterable
@@ -17,7 +22,10 @@ _TOKEN = re.compile(r"([1-9][0-9]{0,17})\.(.*)")
 
 
 def jobs_to_page(view: View, request: PagedRequest, namespace: str, name: str) -> set[int]:
-    """The jobs of a name. The job of the last page stays among them, even if it has lost the name since."""
+    """Returns the ids of the name's current job and predecessors. Returns no ids below cluster level 3.
+
+    The job at which the previous page stopped is included even if it has lost the name since.
+    """
     if level_of(view) < levels.LEVEL_3:
         return set()
     begun = get_job(view, int(token[1])) if (token := _TOKEN.fullmatch(request.page_token)) else None
@@ -33,9 +41,10 @@ def page_across(
     *,
     oldest_first: bool = False,
 ) -> tuple[Iterable[Item], str]:
-    """Returns a page's items and the next token. Without `ids`, the list is that of `newest`. Raises InvalidField.
+    """Returns one page of the concatenated lists of the jobs or workflows `ids`, and the next page token.
 
-    `read` gives both for one holder, by the request's page size and token, which are set anew for each holder.
+    `read` returns the items and the next token for one id. It takes the page size and token from `request`, which this
+    function modifies before each call. If `ids` is empty, only the list of `newest` is read. Raises InvalidField.
     """
     token = _TOKEN.fullmatch(request.page_token)
     if not ids or (request.page_token and not token):

@@ -1,5 +1,7 @@
-"""Page sizes and page tokens. A token names the last row its page looked at, never an offset: rows that come and go
-between two pages neither repeat nor hide others.
+"""Page sizes and page tokens for all list calls.
+
+Pagination is by key, not by offset: a token has the position that the previous page reached. Rows that are added or
+deleted between two pages therefore cause no other row to be repeated or skipped.
 """
 
 import binascii
@@ -13,8 +15,8 @@ from typing import Protocol
 from raftsched.model.errors import InvalidField
 from raftsched.model.limits import PAGE_SIZE_DEFAULT, PAGE_SIZE_MAX, PAGE_TOKEN_MAX_LENGTH
 
-# Version, list, digest of the filter, position (two numbers), CRC-32 of all before. The CRC tells typos from tokens; a
-# token grants nothing, so nothing has to keep callers from making their own.
+# A token's layout: version, Listing, digest of the filter, position (two numbers), and then a CRC-32 of those. The CRC
+# only detects typos. A token needs no signature, because a forged token gives no extra access.
 _TOKEN = struct.Struct(">BB8sQQ")
 _CHECKSUM = struct.Struct(">I")
 _VERSION = 1
@@ -22,7 +24,7 @@ _VERSION = 1
 
 @unique
 class Listing(IntEnum):
-    """The list that a token belongs to."""
+    """Identifies the list that a token belongs to, so that a token from another list is rejected."""
 
     JOBS = 1
     EXECUTIONS = 2
@@ -51,27 +53,31 @@ class Listing(IntEnum):
 
 
 class PagedRequest(Protocol):
-    """The fields that the requests of all lists share."""
+    """The paging fields that every list request has."""
 
     page_size: int
     page_token: str
 
 
 class Paging:
-    """The size and start of the page that a request asks for. Raises InvalidField.
+    """The size and starting position of the page that a request asks for. The constructor raises InvalidField.
 
-    `scope` identifies the listed things (a filter, a job), in bytes that are equal for equal requests.
+    `scope` identifies what is listed, such as a serialized filter or a job id. A token is valid only with the same
+    scope.
     """
 
     def __init__(self, request: PagedRequest, listing: Listing, scope: bytes = b"") -> None:
         self._listing, self._scope = listing, scope
         self.limit = page_size(request.page_size)
-        # A list has positions of two numbers or of one. Both forms are None on the first page.
+        # Some lists have positions of two numbers (`pair`), and others use only the first (`position`). Both are None
+        # on the first page.
         self.pair = decode_token(request.page_token, listing, scope)
         self.position = self.pair[0] if self.pair else None
 
     def token(self, following: int | tuple[int, int] | None) -> str:
-        """The token for the page at that position; empty after the last page."""
+        """Returns the token for the page that starts at `following`, or "" if that is None because the list
+        has ended.
+        """
         if following is None:
             return ""
         pair = (following, 0) if isinstance(following, int) else following
@@ -79,20 +85,20 @@ class Paging:
 
 
 def page_size(requested: int) -> int:
-    """Raises InvalidField above the limit."""
+    """Returns the requested page size, or the default for 0. Raises InvalidField above the maximum."""
     if requested > PAGE_SIZE_MAX:
         raise InvalidField(f"At most {PAGE_SIZE_MAX} items a page.", field="page_size", limit=str(PAGE_SIZE_MAX))
     return requested or PAGE_SIZE_DEFAULT
 
 
 def encode_token(listing: Listing, scope: bytes, position: int, second: int = 0) -> str:
-    """A token for a position in a list; see Paging for `scope`."""
+    """Returns the token for a numeric position in a list. See Paging for `scope`."""
     data = _TOKEN.pack(_VERSION, listing, _digest(scope), position, second)
     return urlsafe_b64encode(data + _CHECKSUM.pack(zlib.crc32(data))).rstrip(b"=").decode()
 
 
 def decode_token(token: str, listing: Listing, scope: bytes) -> tuple[int, int] | None:
-    """Both numbers of the position in a token of this list; None for the first page. Raises InvalidField."""
+    """Returns the position in a token, or None for an empty token. Raises InvalidField for a token of another list."""
     if not token:
         return None
     data = _checked(token)
@@ -105,12 +111,12 @@ def decode_token(token: str, listing: Listing, scope: bytes) -> tuple[int, int] 
 
 
 def encode_text_token(listing: Listing, scope: bytes, position: str) -> str:
-    """A token for a list in order of name."""
+    """Returns the token for a list that is ordered by name, where the position is the last name."""
     return encode_token(listing, scope, 0) + "." + urlsafe_b64encode(position.encode()).rstrip(b"=").decode()
 
 
 def decode_text_token(token: str, listing: Listing, scope: bytes) -> str:
-    """The position in a token of this list; "" for the first page. Raises InvalidField."""
+    """Returns the name in a token from `encode_text_token`, or "" for an empty token. Raises InvalidField."""
     if not token:
         return ""
     head, _, tail = token.partition(".")
@@ -118,11 +124,11 @@ def decode_text_token(token: str, listing: Listing, scope: bytes) -> str:
     try:
         return b64decode(tail + "=" * (-len(tail) % 4), altchars=b"-_", validate=True).decode()
     except ValueError:
-        raise InvalidField("The page token does not come from an earlier answer.", field="page_token") from None
+        raise InvalidField("The page token does not come from an earlier response.", field="page_token") from None
 
 
 def _checked(token: str) -> bytes:
-    broken = InvalidField("The page token does not come from an earlier answer.", field="page_token")
+    broken = InvalidField("The page token does not come from an earlier response.", field="page_token")
     if len(token) > PAGE_TOKEN_MAX_LENGTH or not token.isascii():
         raise broken
     try:

@@ -1,4 +1,9 @@
-"""Gathers one page of a search. The event loop gets its turn between slices, so a search never delays heartbeats."""
+"""Runs one page of a filtered search on the event loop, with a bounded cost.
+
+The search proceeds in short slices, each in its own read transaction, and yields to the event loop between them. It
+therefore never delays worker heartbeats. A page that exhausts its budget ends early, possibly without items, and the
+client continues with the next page token.
+"""
 
 import asyncio
 from collections.abc import Callable, Iterable
@@ -13,17 +18,22 @@ from raftsched.v1 import job_pb2
 
 Item = TypeVar("Item", bound=Message)
 
-# Slices and pages end by their cost, or by the clock when the machine is busy or the disk is cold.
+# The budgets of a slice and of a page. Cost is in units of roughly a microsecond. The time limits apply when the
+# machine is busy or the disk cache is cold.
 SLICE_COST = 2_000
 SLICE_S = 0.002
 PAGE_MAX_COST = 30_000
 PAGE_S = 0.03
-# The clock ends no page before this cost, so short searches give whole answers on any machine.
+# The time limit does not end a page below this cost, so that a short search is complete in one page on any machine.
 PAGE_LEAST_COST = 8_000
 
 
 class SearchPage(Generic[Item, Position]):
-    """`make` turns a match into an item, or returns None to add none. `match_cost` is the extra work of that."""
+    """One page of a search.
+
+    `scan` yields the rows from a position on, each with its cost and, if it matches, its content. `make` turns a match
+    into an item, or returns None to skip it. `match_cost` is the additional cost of each call of `make`.
+    """
 
     def __init__(
         self,
@@ -40,7 +50,10 @@ class SearchPage(Generic[Item, Position]):
         self.items: list[Item] = []
 
     async def fill(self, store: Store, position: Position) -> Position | None:
-        """Gathers `items`, and returns the position of the next page; None after the last."""
+        """Collects `items` from `position` on.
+
+        Returns the position of the next page, or None if the search is complete.
+        """
         while True:
             with store.read() as view:
                 following = self._slice(view, position)
@@ -69,5 +82,5 @@ class SearchPage(Generic[Item, Position]):
 
 
 def progress(start: int, reached: float, end: int) -> job_pb2.SearchProgress:
-    """The progress of a walk between two ids or times, in either direction."""
+    """Returns how far a scan has come from `start` towards `end`. These are ids or times, in either direction."""
     return job_pb2.SearchProgress(fraction=min(max((reached - start) / (end - start), 0), 1) if end != start else 0)

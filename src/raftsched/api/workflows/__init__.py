@@ -1,1 +1,1 @@
-"""WorkflowService: valid workflows, actions on a whole workflow, and the answers about its runs."""
+"""WorkflowService: validates and creates workflows, acts on a whole workflow, and reports its runs."""

@@ -1,4 +1,8 @@
-"""Workflows as callers describe them: turned into the command that registers their jobs, every field checked."""
+"""Validates a requested workflow, and converts it to the CreateJobs command that registers one job per step.
+
+A workflow is an acyclic graph of steps, which the API calls nodes. The *roots* are the steps without upstreams, and
+only they have schedules. `api/jobs/convert.py` converts each step's job.
+"""
 
 from collections.abc import Sequence
 
@@ -26,11 +30,11 @@ def create_workflow_command(
     takes_over: bool = False,
     may_have_ended: bool = False,
 ) -> command_pb2.Command:
-    """The command that registers a job for each step, all or none, under the idempotency key `request_id`.
+    """Returns the command that atomically registers a job for each step, under the idempotency key `request_id`.
 
-    The key lives in the namespace of the first step's job. `now_ms` is the proposer's clock. Raises InvalidField,
-    DependencyCycle and UnknownNode; their fields begin with "nodes[i].". CommandBuilder explains
-    the last two arguments.
+    The key is scoped to the namespace of the first step's job. `now_ms` is this node's clock. For `takes_over` and
+    `may_have_ended`, see CommandBuilder. Raises InvalidField, DependencyCycle and UnknownNode, with field paths that
+    start with "nodes".
     """
     validate.check_request_id(request_id)
     names, upstreams = check_graph(nodes)
@@ -51,9 +55,10 @@ def create_workflow_command(
 
 
 def check_graph(nodes: Sequence[workflow_pb2.WorkflowNode]) -> tuple[list[str], list[list[int]]]:
-    """Checks names, edges and roots. Returns the names, and each step's upstreams by position.
+    """Validates the step names, dependencies and roots. Returns the names, and each step's upstreams by position.
 
-    Roots must share their ticks, so the root that is first by name resolves each H for all.
+    Also resolves hashed cron fields (`H`) in place. All roots must tick together, so they all get the values of the
+    root whose name sorts first.
     """
     if not nodes:
         raise InvalidField("at least one step is required", field="nodes")
@@ -82,7 +87,10 @@ def _names(nodes: Sequence[workflow_pb2.WorkflowNode]) -> list[str]:
 
 
 def _upstreams(nodes: Sequence[workflow_pb2.WorkflowNode], names: Sequence[str]) -> list[list[int]]:
-    """The positions of each step's upstreams, checked to have no cycle."""
+    """Returns the positions of each step's upstreams.
+
+    Raises an error for an unknown step, a cycle or too many edges.
+    """
     total = 0
     for number, node in enumerate(nodes):
         field = f"nodes[{number}].depends_on"
@@ -102,7 +110,7 @@ def _upstreams(nodes: Sequence[workflow_pb2.WorkflowNode], names: Sequence[str])
 
 
 def _check_roots(nodes: Sequence[workflow_pb2.WorkflowNode]) -> None:
-    """Raises InvalidField unless the roots alone have schedules, which go together."""
+    """Raises InvalidField unless exactly the roots have schedules: all one-off, or all the same cron or interval."""
     first: tuple[str, job_pb2.Job] | None = None
     for number, node in enumerate(nodes):
         kind, field = node.job.WhichOneof("schedule"), f"nodes[{number}].job"

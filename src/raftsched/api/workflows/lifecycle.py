@@ -1,4 +1,7 @@
-"""The calls of WorkflowService that list workflows, show their runs, and act on a workflow as a whole."""
+"""The WorkflowService methods that list workflows and runs, or pause, resume, cancel, delete or trigger a workflow.
+
+They form a mixin of `WorkflowService` in `service.py`. The responses of the reads are built in `reads.py`.
+"""
 
 from typing import Any
 
@@ -21,7 +24,7 @@ from raftsched.v1 import job_pb2, workflow_pb2
 
 
 class WorkflowLifecycle:
-    """A part of WorkflowService, which sets the gate."""
+    """A mixin of WorkflowService, whose constructor sets `_gate`."""
 
     _gate: CoreGate
 
@@ -89,7 +92,10 @@ class WorkflowLifecycle:
         )
 
     async def _change(self, request: Any, action: command_pb2.WalkAction, context: RpcContext, note: str = "") -> None:
-        """Returns once the action has reached every step. The cluster goes on even if the caller leaves."""
+        """Starts an operation on every step of the workflow, and waits for it to finish.
+
+        A large workflow takes several commands. The cluster completes the operation even if the client disconnects.
+        """
         key = workflow_key(request)
         command = command_pb2.Command(
             change_workflow=command_pb2.ChangeWorkflow(workflow=key, action=action, note=note),
@@ -106,7 +112,7 @@ class WorkflowLifecycle:
 
 
 def workflow_key(request: Any) -> command_pb2.WorkflowKey:
-    """The workflow that a request names by `id` or `name`. Raises InvalidField."""
+    """Returns the key of the workflow that a request gives by `id` or `name`. Raises InvalidField."""
     if not request.HasField("name"):
         validate.check_id(request.id)
         return command_pb2.WorkflowKey(id=request.id)
@@ -119,7 +125,7 @@ def workflow_key(request: Any) -> command_pb2.WorkflowKey:
 
 
 async def wait_for_operations(gate: CoreGate, workflow: int, context: RpcContext) -> None:
-    """Returns once no action on the workflow is half done."""
+    """Waits until no operation on the workflow's steps, such as a pause or a delete, is in progress."""
     options = job_pb2.ReadOptions()
     while True:
         await gate.wait_readable(options, context)

@@ -1,4 +1,8 @@
-"""The answers about workflows and their runs. Each reads whole graphs, so call them on a thread."""
+"""Builds the responses that describe workflows and their runs.
+
+A *run* is one pass through all steps for one scheduled time, and a *cell* is the state of one step in one run. These
+functions read whole workflow graphs, which can be slow, so call them on a thread.
+"""
 
 from collections import Counter
 from itertools import islice
@@ -21,15 +25,15 @@ from raftsched.store.jobs.declarations import get_declaration
 from raftsched.store.jobs.predecessors import kept_workflows
 from raftsched.v1 import execution_pb2, job_pb2, workflow_pb2
 
-# A page ends once it has read the states of so many steps.
+# A page of workflows ends once the states of this many steps have been read.
 PAGE_MAX_CELLS = 1_000
-# A page of runs reads its graph only once, and each step's runs together.
+# A page of runs may have more cells, because it reads the graph only once, and reads each step's runs together.
 _RUN_PAGE_MAX_CELLS = 2_500
 _FAILED_NAMED = 10
 
 
 def list_workflows(view: View, request: workflow_pb2.ListWorkflowsRequest) -> workflow_pb2.ListWorkflowsResponse:
-    """Raises InvalidField."""
+    """Returns one page of the matching workflows, newest first. Raises InvalidField."""
     if request.namespace:
         validate.check_namespace(request.namespace)
     validate.check_text(request.search, limits.NAME_MAX_LENGTH, "search")
@@ -54,7 +58,10 @@ def list_workflows(view: View, request: workflow_pb2.ListWorkflowsRequest) -> wo
 
 
 def list_runs(graph: Graph, request: workflow_pb2.ListWorkflowRunsRequest) -> workflow_pb2.ListWorkflowRunsResponse:
-    """A name also finds the runs of its earlier workflows. Raises InvalidField."""
+    """Returns one page of a workflow's runs, newest first. Raises InvalidField.
+
+    A request by name also returns the runs of the workflow's predecessors.
+    """
 
     def read(workflow: int) -> tuple[list[workflow_pb2.WorkflowRun], str]:
         current = graph if workflow == graph.id else Graph(graph.view, workflow)
@@ -73,7 +80,7 @@ def list_runs(graph: Graph, request: workflow_pb2.ListWorkflowRunsRequest) -> wo
 
 
 def _workflow_at(graph: Graph, until_ms: int) -> Graph:
-    """The workflow of the graph's name that has the newest run up to that time."""
+    """Returns the workflow that was current at `until_ms`: `graph`, or the newest predecessor with a run up to then."""
     if graph.runs(until_ms + 1, 1) or until_ms >= graph.coming_run().scheduled_for_ms:
         return graph
     earlier = (Graph(graph.view, workflow) for workflow in kept_workflows(graph.view, graph.id))
@@ -81,14 +88,18 @@ def _workflow_at(graph: Graph, until_ms: int) -> Graph:
 
 
 def get_run(graph: Graph, request: workflow_pb2.GetWorkflowRunRequest) -> workflow_pb2.GetWorkflowRunResponse:
-    """Raises InvalidField, and WorkflowNotFound if no run is as old as the requested time."""
+    """Returns one page of the steps of a run: the newest run, or the newest at or before `scheduled_for`.
+
+    If the workflow has not run yet, returns its coming run. Raises InvalidField, and WorkflowNotFound if no run is as
+    old as the requested time.
+    """
     if request.HasField("name") and request.HasField("scheduled_for"):
         graph = _workflow_at(graph, max(0, validate.timestamp_ms(request.scheduled_for, "scheduled_for")))
     paging = Paging(request, Listing.WORKFLOW_RUN, keys.pack_id(graph.id))
     newest = runs = graph.runs(keys.MAX_MS, 1)
     position = 0
     if paging.pair:
-        # Later pages stay with the run of the first page.
+        # Later pages show the same run as the first page, even if a newer run has started.
         position, before_ms = paging.pair
         runs = graph.runs(before_ms, 1)
     elif request.HasField("scheduled_for"):
@@ -111,7 +122,10 @@ def get_run(graph: Graph, request: workflow_pb2.GetWorkflowRunRequest) -> workfl
 
 
 def workflow_message(graph: Graph, newest: list[Run] | None = None) -> workflow_pb2.Workflow:
-    """`newest` holds the newest run, if the caller has read it."""
+    """Returns the summary of a workflow.
+
+    `newest` is the result of `graph.runs(MAX_MS, 1)`, if the caller already has it.
+    """
     view = graph.view
     last = next(iter(graph.runs(keys.MAX_MS, 1) if newest is None else newest), None)
     root = _job(view, min(graph.roots or graph.jobs))

@@ -1,4 +1,8 @@
-"""WorkflowService: registers workflows and shows how far their steps are."""
+"""WorkflowService: creates workflows and returns their definitions.
+
+A workflow is a graph of jobs, its steps, that are registered together. Its id is the job id of its first step. The
+service's other methods are in `lifecycle.py`.
+"""
 
 import asyncio
 import copy
@@ -28,7 +32,7 @@ from raftsched.v1 import job_pb2, workflow_pb2, workflow_pb2_grpc
 
 
 class WorkflowService(WorkflowLifecycle, workflow_pb2_grpc.WorkflowServiceServicer):
-    """One per server. `wall_ms` is the clock for a request's "now"."""
+    """The gRPC servicer for workflows. `wall_ms` is the clock that defines "now" in requests."""
 
     def __init__(self, gate: CoreGate, wall_ms: Callable[[], int]) -> None:
         self._gate = gate
@@ -44,7 +48,8 @@ class WorkflowService(WorkflowLifecycle, workflow_pb2_grpc.WorkflowServiceServic
             refuse_unknown_fields(request)
             command = create_workflow_command(request.nodes, request_id, now_ms, find)
             if self._core.machine.level < levels.LEVEL_2 and any(delays.has_any(node.job) for node in request.nodes):
-                # A node of 0.1.0 may get the repeat, with times for the delays. It compares only the fingerprint.
+                # At level 1, a retry may reach a 0.1.0 node, for which the client converts delays to absolute times.
+                # That node compares only fingerprints, so fingerprint the absolute times here too.
                 timed = copy.deepcopy(request)
                 for node in timed.nodes:
                     node.job.CopyFrom(delays.with_times(node.job, now_ms))
@@ -60,7 +65,7 @@ class WorkflowService(WorkflowLifecycle, workflow_pb2_grpc.WorkflowServiceServic
                 field="nodes",
                 limit=str(COMMAND_MAX_BYTES),
             )
-        # A dependency costs about as much as a job.
+        # Count each dependency as an operation, since it costs about as much as a job.
         ops = sum(1 + len(node.depends_on) for node in request.nodes)
         try:
             result = await self._gate.submit(command, context, ops=ops)
@@ -79,7 +84,7 @@ class WorkflowService(WorkflowLifecycle, workflow_pb2_grpc.WorkflowServiceServic
         )
 
     def _repeated(self, request: workflow_pb2.CreateWorkflowRequest, conflict: KeyConflict) -> JobsCreated:
-        """Raises IdempotencyConflict unless the request repeats the first one in other words."""
+        """Returns the original result if the request is an equivalent retry. Otherwise raises IdempotencyConflict."""
         with self._core.store.read() as view:
             if describes_workflow(view, request.nodes, conflict.job_ids):
                 return JobsCreated(conflict.job_ids, existed=True)
@@ -112,7 +117,7 @@ class WorkflowService(WorkflowLifecycle, workflow_pb2_grpc.WorkflowServiceServic
 
 
 def _step_field(field: str) -> str:
-    """The state machine knows the steps as jobs: jobs[3].name is nodes[3].job.name."""
+    """Rewrites the state machine's field path to the request's: "jobs[3].name" becomes "nodes[3].job.name"."""
     if not field.startswith("jobs["):
         return field
     number, _, rest = field.removeprefix("jobs[").partition("]")
