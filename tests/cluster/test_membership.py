@@ -63,7 +63,7 @@ def test_all_nodes_but_one_are_exchanged_under_load_and_stay_so_after_a_restart(
     # A node that was removed cannot tell how the cluster is.
     removed = cluster.node(next(iter(cluster.former_nodes)))
     asked = command("cluster", "status", nodes=[removed.address], exit_code=None)
-    assert "is no member (removed, or not added yet)" in asked.output
+    assert "is not a member (removed, or not added yet)" in asked.output
     for process in cluster.nodes.values():
         process.start()
     cluster.wait_serving()

@@ -139,7 +139,7 @@ def use_an_http_worker(scene: Scene) -> None:
     worker = Process("worker", [python, "-m", "raftsched.cli.main", *arguments], log, variables)
     scene.cluster.workers["worker"] = worker
     worker.start()
-    assert "no answer" in scene.type("job create post --max-attempts 1 --wait", succeeds=False)
+    assert "no response" in scene.type("job create post --max-attempts 1 --wait", succeeds=False)
     assert "can read --http-header in the process list" in log.read_text()
 
 

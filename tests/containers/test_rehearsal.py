@@ -183,7 +183,7 @@ def test_the_chart_through_start_upgrade_lost_volume_and_new_addresses(stage: St
     def run(line: str) -> str:
         return output_of(*stage.inside(release.node(1), "bash", "-o", "pipefail", "-c", line))
 
-    assert "all nodes hold the same" in run("raftsched cluster verify")
+    assert "all nodes have the same state" in run("raftsched cluster verify")
     restore = "raftsched restore - --data /var/lib/raftsched/copy --id 1 --cluster-id copy --json"
     jobs = json.loads(run(f"raftsched cluster backup - | {restore}"))["jobs"]
     assert jobs > 30

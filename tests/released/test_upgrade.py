@@ -186,7 +186,7 @@ def test_status_shows_releases_and_a_node_that_stays_behind(cluster: MixedCluste
     told = f"node 3 runs raftsched {PREVIOUS} and keeps the cluster at level {BEFORE}"
     until(lambda: [alarm[: len(told)] for alarm in alarms(cluster)] == [told], "an alarm names the node")
     shown = cluster.operate("status")
-    for text in (VERSION, str(PREVIOUS), f"{BEFORE} of {HIGHEST}", "held back"):
+    for text in (VERSION, str(PREVIOUS), f"{BEFORE} of {HIGHEST}", "upgrade blocked"):
         assert text in shown
     # The old command line reads the new alarm, and restores a backup that a new node made at the old level.
     old_command = ("-m", "raftsched.cli.main")

@@ -43,7 +43,7 @@ _PATH = HomePath(path_type=Path)
     "--by",
     type=Keyword(BY),
     envvar="RAFTSCHED_BY",
-    help="Whether a job or workflow given as digits is an id or a name. Needed only when both exist.",
+    help="Treat a job or workflow that is given as digits as an id, or as a name.",
 )
 @click.pass_context
 def main(

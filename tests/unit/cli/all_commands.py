@@ -1,4 +1,4 @@
-"""Every command, by its words."""
+"""Maps the path of every command, such as "job create", to its click command."""
 
 from collections.abc import Iterator
 

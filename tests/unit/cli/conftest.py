@@ -1,4 +1,4 @@
-"""A real node with a real shell worker, and the command line against it."""
+"""Fixtures that run the command line against a real node with a real shell worker."""
 
 import json
 import logging
@@ -33,11 +33,11 @@ class CommandLine:
         return result.stdout
 
     def document(self, *arguments: str, given: bytes | None = None) -> Any:
-        """The JSON answer of a command that must succeed."""
+        """Runs a command that must succeed, and returns its JSON output."""
         return json.loads(self.text("--json", *arguments, given=given))
 
     def failure(self, *arguments: str, given: bytes | None = None) -> tuple[int, dict[str, str]]:
-        """Exit code and JSON error of a command that must fail; standard output must be empty."""
+        """Runs a command that must fail with empty standard output, and returns its exit code and JSON error."""
         result = self.run("--json", *arguments, given=given)
         assert result.exit_code != 0, result.output
         assert result.stdout == ""
@@ -46,7 +46,7 @@ class CommandLine:
         return result.exit_code, document["error"]
 
     def wait_for_state(self, job_id: int, state: str) -> Any:
-        """The job, once it is in that state."""
+        """Waits until the job is in the given state, and returns the job."""
         return until(
             lambda: (job := self.document("job", "get", str(job_id)))["state"] == state and job, f"job {job_id} {state}"
         )

@@ -1,4 +1,4 @@
-"""A node that answers over a real connection with what a test has it say."""
+"""A fake node: a real gRPC server whose responses each test defines in a subclass."""
 
 from concurrent.futures import ThreadPoolExecutor
 
@@ -8,7 +8,7 @@ from raftsched.v1 import cluster_pb2_grpc
 
 
 class FakeNode(cluster_pb2_grpc.ClusterServiceServicer):
-    """Serves from here on, until `stop`: what its methods need has to be there before."""
+    """The constructor starts serving at once, so a subclass must set its attributes before calling it."""
 
     def __init__(self) -> None:
         self._server = grpc.server(ThreadPoolExecutor(2))

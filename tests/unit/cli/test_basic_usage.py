@@ -1,4 +1,4 @@
-"""The first lines that people write, against a real node: run now, run later, wait for the result."""
+"""Tests the most basic usage against a real node: run a job now, run it later, and wait for the result."""
 
 import asyncio
 from datetime import timedelta

@@ -343,7 +343,8 @@ def test_a_create_without_a_response_says_how_to_repeat_it() -> None:
 
 
 def test_without_a_cluster_the_exit_code_is_5(monkeypatch: pytest.MonkeyPatch) -> None:
-    # It is refused at once; there is no time to ask again, and an answer that was cut short would say less.
+    # The connection is refused at once. The timeout leaves no time for a retry, which could end in a less specific
+    # error.
     monkeypatch.setattr(channels, "_FIRST_BACKOFF_S", 1e9)
     code, error = CommandLine("127.0.0.1:1").failure("job", "list")
     assert (code, error["reason"]) == (5, "UNAVAILABLE")

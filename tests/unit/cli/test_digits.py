@@ -1,4 +1,4 @@
-"""Digits on the command line reach the job that was meant, or none."""
+"""An argument of digits, which may be an id or a name, selects either the intended job or none."""
 
 from tests.unit.cli.conftest import CommandLine
 

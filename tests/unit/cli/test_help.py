@@ -1,4 +1,4 @@
-"""Every help page names the thing first, explains each option, and has a summary that fits 80 columns."""
+"""Every help page explains each option, starts its sentences with a subject, and has a summary that fits 80 columns."""
 
 import inspect
 import re

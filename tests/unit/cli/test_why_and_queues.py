@@ -13,7 +13,7 @@ SHELL_JOB = ("job", "create", "shell.run", "--queue", SHELL_QUEUE, "--max-attemp
 
 
 def follow(cli: CommandLine, response: str, *more: str) -> None:
-    """Runs the command of an answer."""
+    """Runs the command that the output of `why` suggests."""
     cli.text(*shlex.split(response.splitlines()[2])[1:], *more)
 
 

@@ -171,11 +171,14 @@ def _without(entries: dict[str, Any], key: str) -> dict[str, Any]:
 
 
 def whole_number(least: int = 0, most: int | None = None) -> ValueType:
+    """Returns the type of an integer from `least` to `most`."""
     bounds = {"minimum": least} if most is None else {"minimum": least, "maximum": most}
     return ValueType({"type": "integer", **bounds}, lambda value, _: read_count(_scalar(value), least, most))
 
 
 def number(least: float = 0) -> ValueType:
+    """Returns the type of a decimal number that is at least `least`."""
+
     def convert(value: Any, _key_path: KeyPath) -> float:
         if not re.fullmatch(r"\+?([0-9][0-9_]*+(\.[0-9]*+)?|\.[0-9]++)([eE][-+]?[0-9]+)?", _scalar(value)):
             raise ValueError("must be a number such as 2 or 0.5")
@@ -199,6 +202,7 @@ def list_of(value_type: ValueType) -> ValueType:
 
 
 def choice(kind: type[StrEnum]) -> ValueType:
+    """Returns the type of a member of the enum `kind`, written as a keyword such as "all_done"."""
     known = [member.lower() for member in kind if member != "UNSPECIFIED"]
 
     def convert(value: Any, _key_path: KeyPath) -> StrEnum:

@@ -63,6 +63,7 @@ def _syntax_hint(text: str, line: int) -> str:
 
 
 def outline(text: str) -> Outline:
+    """Yields the key path and line of each value, without building the values."""
     key_path: list[str | int] = []
     follows_key = False
     for event in _events(text):

@@ -1,6 +1,6 @@
 """Expands iCalendar recurrence rules (RRULE) with dateutil, under one work budget for the whole file.
 
-The budget keeps a rule that rarely or never matches from running for minutes.
+The budget keeps a rule that rarely or never matches from stalling the command.
 """
 
 import math

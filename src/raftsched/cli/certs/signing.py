@@ -36,6 +36,8 @@ class CertificateRequest:
 
 @dataclass(frozen=True, slots=True)
 class SigningCa:
+    """A CA's certificate together with its private key."""
+
     certificate: x509.Certificate
     key: CertificateIssuerPrivateKeyTypes
 
@@ -67,6 +69,7 @@ def new_key() -> ec.EllipticCurvePrivateKey:
 
 
 def new_ca(days: int) -> SigningCa:
+    """Creates a self-signed CA that is valid for `days`."""
     key, now = new_key(), datetime.now(UTC)
     # gRPC looks up an issuer by name, so two CAs in one bundle need different names.
     name = subject(f"raftsched authority {secrets.token_hex(4)}")  # released name
@@ -91,6 +94,7 @@ def host_name(text: str) -> x509.GeneralName:
 
 
 def request_of(certificate: x509.Certificate) -> CertificateRequest:
+    """Returns the request that reproduces an existing certificate's subject, key and hosts, for a renewal."""
     extensions = _extensions(certificate)
     hosts, uses = extensions.get(x509.SubjectAlternativeName), extensions.get(x509.ExtendedKeyUsage)
     names = list(hosts) if isinstance(hosts, x509.SubjectAlternativeName) else []

@@ -28,8 +28,8 @@ class NodeReport:
     dial_address: str
     status: ClusterStatus | None
     error: str = ""
-    # True if no member is reachable at its cluster address from here, but a node that did respond is connected to this
-    # one.
+    # True if this member did not respond, but a responding node is connected to it. It is set only if no member is
+    # reachable at its cluster address, as through a forwarded port.
     is_seen_by_peer: bool = False
 
     @property

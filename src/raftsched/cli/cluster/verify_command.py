@@ -73,7 +73,8 @@ def verify(connection: Connection, wait_ms: int) -> None:
     """Check every node's state and log for corruption.
 
     The cluster keeps serving meanwhile. Every node hashes its state at the same log index and checks the checksums of
-    its log. A node stops serving if it differs from the majority or cannot read its data: see docs/operating/corruption.md.
+    its log. A node stops serving if it differs from the majority or cannot read its data: see
+    docs/operating/corruption.md.
 
     The exit code is 1 if a node is corrupt, did not respond or did not finish. If the cluster is reachable only through
     a forwarded port, the responding node reports the other nodes' results.

@@ -102,7 +102,7 @@ def _downstreams(client: SyncClient, jobs_by_ref: Mapping[JobRef, Sequence[Job]]
 
 
 def _waiting_successors(jobs_by_ref: Mapping[JobRef, Sequence[Job]]) -> defaultdict[JobRef, list[JobRef]]:
-    """Maps each ref to the other refs that include a successor of one of its jobs with the overlap policy QUEUE.
+    """Maps each ref to the other refs whose jobs are successors of its jobs and have the overlap policy QUEUE.
 
     A successor is a newer job with the same name, or the same step of the same named workflow. Its queued ticks wait
     for the older job's executions.

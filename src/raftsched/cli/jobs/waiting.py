@@ -37,6 +37,8 @@ wait_option = click.option("--wait", is_flag=True, help="Wait until the work has
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
+    """The result of a wait. With --json it is printed under `waited`, so the field names are public."""
+
     succeeded: bool
     summary: str
     # A command that the user can run to see the details of a failure.

@@ -43,9 +43,7 @@ class Check:
 
 
 def check_jobs(client: SyncClient, registered: Registered, runs: Sequence[Run]) -> list[Check]:
-    """Reads the demo's jobs, executions, skipped ticks and dead letters from the cluster, and checks them against
-    `runs`.
-    """
+    """Reads all records of the demo's jobs from the cluster, and checks them against the workers' log, `runs`."""
     once = list(client.list(labels={KIND: "once"}, linearizable=True))
     flaky = list(client.list(labels={KIND: "flaky"}, linearizable=True))
     last = [

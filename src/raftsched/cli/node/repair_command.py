@@ -44,7 +44,7 @@ def repair(data_dir: Path, everything: bool, check: bool, as_json: bool) -> None
     nodes.
 
     \b
-    Exit codes: 0 done, or --check found nothing; 1 --check found corruption, or the directory is in use or not a node's.
+    Exit codes: 0 done, or --check found nothing; 1 --check found corruption, or the directory is in use or invalid.
 
     \b
     Examples:

@@ -182,8 +182,8 @@ def _tls_files(settings: Mapping[str, Any]) -> TlsFiles | None:
     for name in names:
         if not settings[name].is_file():
             raise SettingsError(f"{name}: there is no file {settings[name]}")
-    certificate, key, authority = (settings[name] for name in names)
-    return TlsFiles(certificate, key, authority, settings.get("tls_require_client_certificate", True))
+    certificate, key, ca = (settings[name] for name in names)
+    return TlsFiles(certificate, key, ca, settings.get("tls_require_client_certificate", True))
 
 
 def _secret_file(path: Path | None) -> Path | None:

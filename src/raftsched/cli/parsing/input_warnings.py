@@ -26,6 +26,7 @@ def warn(message: str) -> None:
 
 
 def exposed_secret(option: str, variable: str) -> str:
+    """Returns the warning for a secret that was passed in `option`, and should be passed in `variable`."""
     return f"other users of this machine can read {option} in the process list; put a secret into {variable} instead"
 
 

@@ -104,8 +104,9 @@ def home_path(text: str, directory: Path = Path()) -> Path:
 
 
 class HomePath(click.Path):
-    """A click path type that expands ~ and $VARIABLE. Shells do not expand --data=~/x, nor does systemd a
-    variable's ~.
+    """A click path type that expands ~ and $VARIABLE.
+
+    The shell does not expand the ~ in --data=~/x, and systemd does not expand it in an environment variable.
     """
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:

@@ -22,6 +22,7 @@ def local_plan(wanted: CronSchedule, after_ms: int) -> Plan:
 
 
 def local_preview(plan: Plan, after_ms: int, ticks_ms: Sequence[int]) -> SchedulePreview:
+    """Builds the preview for `ticks_ms`, with annotations for the ticks that were moved or excluded."""
     marks, is_complete = plan.marks(after_ms, max(ticks_ms, default=after_ms))
     return SchedulePreview(
         description=plan.words,
@@ -49,4 +50,5 @@ def preview_notes(preview: SchedulePreview, subject: str) -> str:
 
 
 def instant(time_ms: int) -> datetime:
+    """Converts milliseconds since the epoch to a datetime in UTC."""
     return datetime.fromtimestamp(time_ms / 1000, UTC)

@@ -164,6 +164,7 @@ def _value(name: str, value: Any, zone: ZoneInfo | None) -> Any:
 
 
 def past_time(text: str, zone: ZoneInfo | None, option: str) -> datetime:
+    """Parses a time option for which "12h" means 12 hours ago. Raises BadParameter."""
     try:
         return EPOCH + timedelta(milliseconds=parse_past_ms(text, zone or _local_zone(), wall_clock_ms()))
     except ValueError as error:

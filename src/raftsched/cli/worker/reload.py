@@ -62,8 +62,9 @@ def run_reloading(command: Sequence[str]) -> int:
 
 
 class _Child:
-    """The worker process. It runs in its own session, so that Ctrl-C reaches it only through the parent,
-    and only once.
+    """The worker process.
+
+    It runs in its own session, so that Ctrl-C reaches it only once, forwarded by the parent.
     """
 
     def __init__(self, command: Sequence[str]) -> None:

@@ -1,5 +1,6 @@
-"""The `raftsched workflow` commands that create or change a workflow: a graph of jobs, called steps,
-managed as a unit.
+"""The `raftsched workflow` commands that create or change a workflow.
+
+A workflow is a set of jobs, called steps, that depend on each other and are managed as a unit.
 """
 
 from pathlib import Path

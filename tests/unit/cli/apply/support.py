@@ -15,7 +15,7 @@ JOB = "jobs:\n  a:\n    handler: h\n    every: 5m\n"
 
 
 def read(text: str, suffix: str = ".yaml") -> tuple[list[Any], list[str]]:
-    """The resources and the warnings."""
+    """Returns the resources and the warnings."""
     with tempfile.TemporaryDirectory() as directory, click.Context(click.Command("apply")) as context:
         file = Path(directory, f"f{suffix}")
         file.write_text(text, encoding="utf-8")
@@ -23,14 +23,14 @@ def read(text: str, suffix: str = ".yaml") -> tuple[list[Any], list[str]]:
 
 
 def quietly(text: str, suffix: str = ".yaml") -> list[Any]:
-    """The resources of a text that deserves no warning."""
+    """Returns the resources, and asserts that there is no warning."""
     resources, warnings = read(text, suffix)
     assert warnings == []
     return resources
 
 
 def refusal(text: str, suffix: str = ".yaml") -> str:
-    """The message, from the line's number on."""
+    """Returns the error message, starting at the line number."""
     with pytest.raises(Failure) as caught:
         read(text, suffix)
     return caught.value.message.partition(f"f{suffix}:")[2].strip()

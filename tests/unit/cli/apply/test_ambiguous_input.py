@@ -1,4 +1,4 @@
-"""Files mean what their writers meant: templates, shared defaults, zeros, dates, advice and the dry run."""
+"""Tests input to `apply` that could be misunderstood: templates, inherited defaults, zeros, dates and misspelt keys."""
 
 import json
 import tracemalloc
@@ -79,13 +79,13 @@ def test_one_block_of_defaults_serves_every_kind_of_job() -> None:
 def test_a_setting_without_effect_is_not_dropped_silently() -> None:
     (job,), (warning,) = read(JOB + "    <<: {calendars: [closed]}\n")
     assert not job.calendars
-    assert warning.startswith("jobs.a: runs without the shared calendars")
+    assert warning.startswith("jobs.a: ignores the inherited calendars")
     assert read(JOB + "    time_zone: UTC\n")[1][0].startswith("jobs.a.time_zone: has no effect")
-    # The cluster refuses a setting of the job's own.
+    # A setting that is written in the job itself is kept, so that the cluster can reject it.
     assert quietly("jobs: {a: {<<: {handler: h}, delay: 1h, max_runs: 2}}")[0].max_runs == 2
 
 
-# A zero of these settings does what it says.
+# For these settings, 0 really means zero rather than the default.
 REAL_ZEROS = ("priority", "retry.jitter", "pause_after_failures")
 
 
@@ -227,5 +227,5 @@ def test_an_emoji_does_not_multiply_the_memory_for_an_oversized_file(tmp_path: P
             peak_bytes = tracemalloc.get_traced_memory()[1]
         finally:
             tracemalloc.stop()
-        # Reading reserves the 64 MiB of the limit, without touching them.
+        # Reading the file allocates a buffer as large as the 64 MiB limit, but does not touch its pages.
         assert peak_bytes < 65 << 20

@@ -1,4 +1,4 @@
-"""The reading of an application's files, and their schema."""
+"""Tests the parsing of `apply` files, and their JSON Schema."""
 
 import json
 import tomllib
@@ -64,7 +64,7 @@ MISTAKES = {
     "f:5: the tag !env": JOB + "    queue: !env QUEUE\n",
     "another time at each apply": JOB + "    start: tomorrow 9am\n    time_zone: UTC\n",
     "f:3: application: differs from 'a'": "application: a\n---\napplication: b\n",
-    "the aliases stand for more": BOMB,
+    "the aliases expand to more": BOMB,
     "nested more than 64": "a: " + "[" * 100,
     'f:2: jobs."a.b": needs cron': '\n[jobs."a.b"]\nhandler = "h"\n',
     "a name with a dot needs quotes": '[jobs.a.b]\nhandler = "h"\n',

@@ -1,4 +1,4 @@
-"""Each format has its own parser, names its usual slips, and keeps its bounds."""
+"""Tests the JSON, TOML and YAML readers: their hints for common mistakes, and their size limits."""
 
 import json
 import tracemalloc
@@ -44,7 +44,7 @@ def test_json_is_read_as_json(suffix: str) -> None:
         ('{"jobs": {\n"a": {"x-": 1},\n"a": {}}}', "3: the key 'a' has two values"),
         ('{"jobs": {"a": {"handler": "h",\n/*\n*/ "every": null}}}', "3: jobs.a.every: has no value"),
         (" \n", "the file is empty"),
-        ("```json\n{}\n```", "the file begins with a fence of Markdown"),
+        ("```json\n{}\n```", "the file begins with a Markdown code fence"),
     ],
 )
 def test_a_mistake_in_json_is_not_taken_for_yaml(text: str, message: str) -> None:
@@ -67,7 +67,7 @@ def test_yaml_in_braces_stays_yaml() -> None:
         ("retry:\n      max_attempts:5", "not one value; write a blank after each colon"),
         ("exclude:\n      -x", "must be a list; write a blank after each dash"),
         ("queue:mail\n    tenant: t", "write a blank after the colon"),
-        ("// queue: mail", "5: '// queue' is no comment in YAML"),
+        ("// queue: mail", "5: '// queue' is not a YAML comment"),
         ("retry:\n\tjitter: 1", "indent with spaces"),
         ("payload: Note: done", "put a value in quotes"),
     ],

@@ -1,4 +1,4 @@
-"""Commands with a filter, `bulk` and `audit`, against a real node."""
+"""Tests commands with a filter, `raftsched bulk` and `raftsched audit`, against a real node."""
 
 import json
 

@@ -13,7 +13,7 @@ def read(text: str, encoding: str = "utf-8", **options: Any) -> CalendarContent:
 
 
 def ics(*events: str) -> str:
-    """Each event is given as its properties, with blanks between them."""
+    """Builds an iCalendar file. Each event is given as its properties, separated by spaces."""
     return "\n".join(
         (
             "BEGIN:VCALENDAR",

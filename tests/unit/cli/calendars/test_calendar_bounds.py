@@ -1,4 +1,4 @@
-"""Any calendar file is read or refused: none ends in a traceback, and none causes unbounded work."""
+"""Every calendar file is either parsed or rejected, without a traceback and without unbounded work."""
 
 from contextlib import suppress
 from datetime import UTC, date, datetime, timedelta

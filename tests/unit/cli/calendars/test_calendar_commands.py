@@ -46,7 +46,7 @@ def test_a_calendar_is_put_shown_listed_and_deleted(cli: CommandLine, tmp_path: 
         (b"2040-02-30\n", "line 1"),
         (b"\n01/02/2040\n", "line 2"),
         (b"2040-12-24T18:00/2040-12-24T22:00\n", "has no UTC offset"),
-        (b"2040-12-24T18:00Z/in 5m\n", "another time whenever the file is read"),
+        (b"2040-12-24T18:00Z/in 5m\n", "depends on when the file is read"),
     ],
 )
 def test_a_file_that_is_no_calendar_is_refused(cli: CommandLine, content: bytes, said: str) -> None:

@@ -93,7 +93,7 @@ def test_many_forms_give_the_same_window(text: str) -> None:
         ('date,name\n2030-12-24,"a\n2030-12-25,b', "line 2.*quotes"),
         ("start,end\n2030-12-24,26.12.", "line 2"),
         ("date,observed\n2030-12-24,2030-12-27", "--date-column"),
-        ("date,is_holiday\n2030-12-24,false\n2030-12-25,TRUE", "marks only some rows"),
+        ("date,is_holiday\n2030-12-24,false\n2030-12-25,TRUE", "only some rows are closed days"),
         ("Date;Days\n2030-12-24;3", "gives lengths"),
         ("Monday, December 24, 2030", "is a Tuesday"),
         ("date,name\n", "has no date"),

@@ -1,4 +1,4 @@
-"""Tables of days are judged by their structure: marks of open days are noticed, and plain holiday lists pass."""
+"""Tests the CSV heuristics: status columns and region columns are detected, and plain holiday lists are accepted."""
 
 from datetime import date, timedelta
 from pathlib import Path
@@ -34,7 +34,7 @@ def read(text: str, *where: str, encoding: str = "utf-8", **options: Any) -> Cal
 
 
 def table(header: str, days: tuple[str, ...], rests: str, delimiter: str = ",") -> str:
-    """`rests` holds the cells after the date, with a slash between rows."""
+    """Builds a CSV table. `rests` has the cells after each date, with a slash between rows."""
     rows = (f"{day},{rest}" for day, rest in zip(days, rests.split("/"), strict=True))
     return "\n".join((header, *rows)).replace(",", delimiter)
 
@@ -62,7 +62,7 @@ def test_a_status_column_requires_where_or_every_row(
     header: str, rests: str, where: str, days: tuple[str, ...], delimiter: str
 ) -> None:
     text = table(header, days, rests, delimiter)
-    with pytest.raises(ValueError, match=r"marks only some rows.*--where.*--every-row"):
+    with pytest.raises(ValueError, match=r"only some rows are closed days.*--where.*--every-row"):
         read(text)
     assert read(text, where).days == {date.fromisoformat(days[0])}
     assert len(read(text, every_row=True).days) == 3
@@ -89,7 +89,7 @@ def test_an_office_calendar_is_read_as_it_is(encoding: str) -> None:
     ids=["names or blanks", "many values", "plain list", "weekends that make up", "short list"],
 )
 def test_other_lists_of_open_days_are_noticed(text: str) -> None:
-    with pytest.raises(ValueError, match="marks only some rows"):
+    with pytest.raises(ValueError, match="only some rows are closed days"):
         read(text)
 
 
@@ -194,7 +194,7 @@ def test_implausibly_many_closed_days_get_a_warning(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("text", [table("date,off", RUN[:2], "2/0"), table("date,is_week_off", RUN, "ano/ne/ne")])
 def test_a_status_column_in_a_very_short_table_is_detected(text: str) -> None:
-    with pytest.raises(ValueError, match="marks only some rows"):
+    with pytest.raises(ValueError, match="only some rows are closed days"):
         read(text)
 
 

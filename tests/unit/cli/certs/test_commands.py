@@ -1,4 +1,4 @@
-"""`raftsched certs`, judged by OpenSSL's strict checks."""
+"""Tests `raftsched certs`, and verifies its certificates with OpenSSL's strict checks."""
 
 import json
 import ssl
@@ -18,7 +18,7 @@ from tests.unit.raft.callers import make_certificate
 
 
 def shake_hands(server: TlsFiles, client: TlsFiles, host: str = "127.0.0.1") -> None:
-    """In memory, with the checks that Python 3.13 has by default. Raises SSLError."""
+    """Performs an in-memory TLS handshake with the checks that Python 3.13 enables by default. Raises SSLError."""
     there, back, ends = ssl.MemoryBIO(), ssl.MemoryBIO(), []
     for files, purpose in ((client, ssl.Purpose.SERVER_AUTH), (server, ssl.Purpose.CLIENT_AUTH)):
         context = ssl.create_default_context(purpose, cafile=files.authority)
@@ -84,12 +84,12 @@ def test_a_ca_rotation_finishes_only_when_the_new_ca_signed_all_certificates(cer
     with pytest.raises(ssl.SSLError, match="issuer"):
         shake_hands(node, old)
     old.certificate.replace(client.certificate)
-    assert "no authority" in certs.run("renew", "client").stderr
+    assert "no CA" in certs.run("renew", "client").stderr
 
 
 def test_openssl_certificates_are_renewed_and_move_to_a_strict_ca(certs: Certs, tmp_path: Path) -> None:
-    authority = make_certificate(tmp_path / "authority", "DNS:authority")
-    for made in (authority, make_certificate(tmp_path / "node", "IP:127.0.0.1", authority)):
+    ca = make_certificate(tmp_path / "authority", "DNS:ca")  # released name
+    for made in (ca, make_certificate(tmp_path / "node", "IP:127.0.0.1", ca)):
         (made / "certificate.pem").replace(certs.directory / f"{made.name}.pem")
         (made / "key.pem").replace(certs.directory / f"{made.name}.key")
     assert "node.pem" in certs.do("renew")
@@ -102,7 +102,7 @@ def test_openssl_certificates_are_renewed_and_move_to_a_strict_ca(certs: Certs, 
 @pytest.mark.parametrize(
     ("arguments", "exit_code", "problem"),
     [
-        (("init",), 1, "has an authority already"),
+        (("init",), 1, "has a CA already"),
         (("issue", "node"), 1, "exists already"),
         (("issue", "Authority"), 2, "NAME"),
         (("issue", "../up"), 2, "NAME"),

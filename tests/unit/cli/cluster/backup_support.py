@@ -9,7 +9,7 @@ from raftsched.store.meta.meta_rows import StateRow
 
 
 def backup_of(state: StateRow, directory: Path, name: str) -> Path:
-    """A backup file whose header tells of `state`; it holds an empty one."""
+    """Writes a backup file of an empty state, with `state` as the state that its header describes."""
     store = Store(directory / "old")
     store.write.put(meta_keys.META_STATE, StateRow().pack(), db=store.tables.meta)
     store.commit()

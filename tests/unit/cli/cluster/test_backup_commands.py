@@ -1,4 +1,4 @@
-"""What `raftsched cluster backup`, `restore` and `repair` refuse before they ask a cluster or change a directory."""
+"""Tests the checks that `cluster backup`, `restore` and `repair` make before they call a cluster or change files."""
 
 import errno
 import json
@@ -37,7 +37,7 @@ def test_an_inaccessible_directory_is_reported_in_one_line(
     def refused(path: Path) -> bool:
         raise PermissionError(errno.EACCES, "Permission denied", str(path))
 
-    # Tests may run as root, whom no directory refuses.
+    # The permission error is faked, because tests may run as root, who can enter any directory.
     monkeypatch.setattr(Path, "exists", refused)
     result = CliRunner().invoke(main, [*command, str(tmp_path / "closed")])
     assert (result.exit_code, type(result.exception)) == (code, SystemExit)
@@ -55,7 +55,7 @@ def test_a_failed_restore_leaves_the_directory_without_an_owner(tmp_path: Path) 
 
 
 def test_an_interrupted_restore_blocks_the_node_until_it_is_repeated(tmp_path: Path) -> None:
-    """Started empty it could become a new cluster without the jobs that were to be restored."""
+    """If the node started empty, it could bootstrap a new cluster without the jobs that were to be restored."""
     right, data = backup_of(StateRow(), tmp_path, "right"), tmp_path / "data"
     (data / RESTORING).mkdir(parents=True)
     command = ["--id", "1", "--cluster-id", "new", "--data", str(data)]
@@ -69,7 +69,7 @@ def test_an_interrupted_restore_blocks_the_node_until_it_is_repeated(tmp_path: P
 
 @pytest.mark.parametrize("left", ["log", "state", "damaged.txt", "node.json"])
 def test_a_restore_refuses_a_directory_with_another_nodes_files(left: str, tmp_path: Path) -> None:
-    """With the note of its damage the new node would not start, and be told to give up the restored state."""
+    """A leftover corruption note would stop the new node, and advise the operator to discard the restored state."""
     (tmp_path / "copy").write_bytes(b"state")
     header = describe(StateRow(), size=5, cluster_id="old", node=1, version="0")
     (tmp_path / "b").write_bytes(b"".join(backup_chunks(header, tmp_path / "copy")))

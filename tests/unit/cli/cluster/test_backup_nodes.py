@@ -1,4 +1,4 @@
-"""Which node `raftsched cluster backup` has make the backup."""
+"""Tests which node `raftsched cluster backup` chooses to make the backup."""
 
 import json
 import subprocess
@@ -26,7 +26,7 @@ LEADER = 1
 
 
 class Node(FakeNode):
-    """Knows all `nodes`, and sends `backup`, unless its disk is full."""
+    """A fake node that lists `nodes` as the members, and streams `backup` unless its disk is full."""
 
     def __init__(self, backup: Path) -> None:
         self.nodes: list[Node] = []
@@ -68,7 +68,7 @@ def nodes(tmp_path: Path) -> Iterator[list[Node]]:
 
 
 def backup(file: Path, asked: list[Node], *arguments: str) -> str:
-    """The address of the node that made it."""
+    """Runs the backup command, and returns the address of the node that made the backup."""
     known = {"RAFTSCHED_NODES": " ".join(node.address for node in asked)}
     result = CliRunner().invoke(main, ["cluster", "backup", "--json", str(file), *arguments], env=known)
     assert result.exit_code == 0, result.output

@@ -1,4 +1,4 @@
-"""What `raftsched cluster status` makes of the answers of several nodes."""
+"""Tests how `raftsched cluster status` combines the responses of several nodes."""
 
 import json
 from collections.abc import Iterator
@@ -15,7 +15,7 @@ DEAD_LETTERS = cluster_pb2.Alarm(kind=cluster_pb2.ALARM_KIND_DEAD_LETTERS, messa
 
 
 class Node(FakeNode):
-    """Has what all nodes have to complain of, and a disk that is nearly full."""
+    """A fake node that reports a cluster-wide alarm, and its own alarm about a nearly full disk."""
 
     def __init__(self, number: int, cluster: list["Node"]) -> None:
         self._number = number
@@ -38,7 +38,7 @@ class Node(FakeNode):
 
 @pytest.fixture
 def address() -> Iterator[str]:
-    """Of one of two nodes."""
+    """Starts two fake nodes, and provides the address of one."""
     nodes: list[Node] = []
     nodes += [Node(1, nodes), Node(2, nodes)]
     yield nodes[0].address

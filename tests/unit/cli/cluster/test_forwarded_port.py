@@ -1,4 +1,4 @@
-"""`cluster status` and `cluster verify` through a forwarded port, when the members' addresses lead nowhere."""
+"""Tests `cluster status` and `cluster verify` through a forwarded port, with unreachable member addresses."""
 
 import json
 from collections.abc import Iterator
@@ -15,7 +15,7 @@ from tests.unit.cli.fake_node import FakeNode
 
 
 class Forwarded(FakeNode):
-    """Node 1 of three."""
+    """A fake node 1 of three, which is the only reachable one."""
 
     def __init__(self) -> None:
         self.connected, self.same, self.other = [2, 3], [1, 2, 3], list[int]()
@@ -54,7 +54,7 @@ def reported(node: Forwarded, command: str, key: str) -> tuple[int, list[str]]:
 def test_the_reachable_node_reports_which_peers_are_connected(node: Forwarded) -> None:
     assert reported(node, "status", "error") == (0, ["", "connected to node 1", "connected to node 1"])
     node.connected = [2]
-    assert reported(node, "status", "error") == (1, ["", "connected to node 1", "does not answer"])
+    assert reported(node, "status", "error") == (1, ["", "connected to node 1", "does not respond"])
 
 
 def test_the_reachable_node_relays_its_peers_verification_results(node: Forwarded) -> None:

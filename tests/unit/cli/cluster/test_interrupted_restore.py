@@ -1,4 +1,4 @@
-"""Whatever ends a restore, and wherever: no other node takes the directory over, and the next restore fills it."""
+"""Interrupts a restore at every step. No other node may take the directory over, and the next restore must succeed."""
 
 import errno
 import shutil
@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 from click.testing import CliRunner
-from raftsched.cli.node.data_directory import claimed
 
 from raftsched.cli.main import main
+from raftsched.cli.node.data_directory import claimed
 from raftsched.cli.printing.exit_codes import Failure
 from raftsched.store.environment import Store
 from raftsched.store.meta.meta_rows import StateRow
@@ -62,7 +62,7 @@ def test_no_step_of_a_restore_leaves_a_directory_that_another_node_takes_over(en
             assert not can_start(data_dir, 1, "old"), at
             assert can_start(data_dir, 1, "new"), at
         else:
-            # What was begun is not taken for a new node's directory, or nothing of it is left.
+            # A partial restore is either removed entirely, or cannot be mistaken for a new node's directory.
             copy = tmp_path / f"copy {at}"
             shutil.copytree(directory, copy)
             assert not (can_start(copy / "data", 1, "old") and any(data_dir.glob("state*"))), at

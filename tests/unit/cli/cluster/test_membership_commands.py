@@ -1,3 +1,5 @@
+"""Tests `raftsched cluster add`, `remove` and `transfer` against a real node."""
+
 from collections.abc import Iterator
 
 import pytest
@@ -11,7 +13,7 @@ NOWHERE = "127.0.0.1:9"
 
 @pytest.fixture
 def with_learner(cli: CommandLine) -> Iterator[CommandLine]:
-    """Node 2 is added, and never comes."""
+    """Adds node 2, which never starts and so remains a learner."""
     cli.text("cluster", "add", f"2={NOWHERE}")
     yield cli
     cli.text("cluster", "remove", "2")
@@ -23,7 +25,7 @@ def test_an_added_node_is_a_learner_until_it_starts(with_learner: CommandLine) -
     assert "it votes once it has caught up" in with_learner.text("cluster", "add", f"2={NOWHERE}")
     result = with_learner.run("cluster", "status")
     assert result.exit_code == 1
-    assert "does not answer" in result.stdout
+    assert "does not respond" in result.stdout
 
 
 def test_a_refused_membership_change_gives_the_reason_and_advice(with_learner: CommandLine) -> None:
@@ -44,7 +46,7 @@ def test_removing_a_non_member_succeeds(cli: CommandLine) -> None:
     assert [node["id"] for node in response["nodes"]] == [1]
     reported = cli.text("cluster", "remove", "7")
     assert "node 7 is not a member" in reported
-    # The node that was removed may answer, to which all others are out of reach.
+    # The response may come from the removed node, which is connected to no other node.
     assert "connected" not in reported
 
 

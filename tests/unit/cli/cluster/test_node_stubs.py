@@ -1,4 +1,4 @@
-"""Commands that ask one node after the other: whom they reach, and what they tell when none can answer."""
+"""Tests trying one node after another: which node is used, and which error is raised if all fail."""
 
 import contextlib
 import socket
@@ -13,7 +13,7 @@ from raftsched.client.errors import DeadlineExceeded, NoQuorum, RaftschedError, 
 from raftsched.v1 import cluster_pb2
 from tests.unit.cli.fake_node import FakeNode
 
-# One way: half around the world.
+# The one-way latency to a node on the other side of the world.
 FAR_S = 0.15
 
 
@@ -25,7 +25,7 @@ class Node(FakeNode):
 
 
 def carry(source: socket.socket, target: socket.socket) -> None:
-    """What goes one way of a long line, until either end hangs up."""
+    """Forwards one direction of a high-latency connection, until either end closes it."""
     with contextlib.suppress(OSError):
         while data := source.recv(65_536):
             time.sleep(FAR_S)

@@ -1,4 +1,4 @@
-"""What the crontab reader takes, how it reads it, and what it refuses with which reason."""
+"""Tests the crontab parser: which lines it accepts, how it interprets them, and why it refuses others."""
 
 from dataclasses import replace
 

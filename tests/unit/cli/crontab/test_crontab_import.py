@@ -1,4 +1,4 @@
-"""Importing crontabs into a real cluster: once, again, changed; and the commands of the samples, really run."""
+"""Tests importing crontabs into a real cluster, importing them again after changes, and running their commands."""
 
 import getpass
 import json
@@ -279,7 +279,7 @@ def test_the_samples_list_with_the_right_next_times(cli: CommandLine, name: str)
         assert datetime.fromisoformat(job["next_run_time"]).timestamp() in wanted
 
 
-# File -> what its commands must have called, in the order of its lines. Programs are recorded by their names.
+# Maps each file to the calls that its commands must make, in line order. Programs are recorded by name.
 CALLS = {
     # night-shift is installed in the sandbox, so the second line does nothing.
     "bakery": ["oven --check {root}/etc/bakery/ovens", "knead -s -w", "flour order 25"],
@@ -300,7 +300,7 @@ SYSTEM_DIRECTORIES = re.compile(r"(?<![\w/])/(?=(?:usr|etc|sbin|bin|run|var)/)")
 
 @pytest.fixture
 def sandbox(tmp_path: Path) -> Path:
-    """A small root directory with programs that only write down how they were called; `date` says it is the 5th."""
+    """A small root directory whose programs only log how they were called. Its `date` reports the 5th of the month."""
     root = tmp_path / "root"
     for program in PROGRAMS:
         path = root / program.lstrip("/")
@@ -333,10 +333,10 @@ def test_the_commands_of_the_samples_run(cli: CommandLine, sandbox: Path, name: 
 
 
 def inside(root: Path, payload: dict[str, Any]) -> dict[str, Any]:
-    """The same job with the system's directories in the sandbox, run as the worker's user."""
+    """Rewrites a job to use the sandbox instead of the system directories, and to run as the worker's user."""
     environment = {key: SYSTEM_DIRECTORIES.sub(f"{root}/", value) for key, value in payload["env"].items()}
     environment["SHELL"] = payload["env"].get("SHELL", "/bin/sh")
-    # The programs of the sandbox come before real ones of the same name.
+    # The sandbox comes first in PATH, so its programs shadow the real ones.
     own = environment.get("PATH", f"{root}/usr/bin").replace(":/sbin:/bin", "")
     environment["PATH"] = f"{own}:{root}/usr/bin:/usr/bin:/bin"
     command = SYSTEM_DIRECTORIES.sub(f"{root}/", payload["command"])

@@ -37,7 +37,7 @@ def test_each_line_is_taken_with_its_user_environment_and_command(name: str) -> 
 @pytest.mark.parametrize("time_zone", ["UTC", "Europe/Berlin", "America/New_York"])
 @pytest.mark.parametrize("name", sorted(name for name, lines in LINES.items() if lines))
 def test_each_line_ticks_when_debians_cron_would(name: str, time_zone: str) -> None:
-    # From a moment before each change of the clocks, and one in between.
+    # The start times lie just before each daylight saving change, and once in between.
     for start in ("2026-03-07T20:00", "2026-03-28T20:00", "2026-06-30T23:58", "2026-10-24T20:00", "2026-10-31T20:00"):
         after = datetime.fromisoformat(start).replace(tzinfo=zone(time_zone))
         for line in LINES[name]:
@@ -61,7 +61,7 @@ def test_a_dry_run_lists_names_and_next_times_and_names_refused_lines(name: str)
     assert len({line["name"] for line in taken}) == len(taken)
     for line, (_, expression, _, _) in zip(taken, LINES[name], strict=True):
         runs = [datetime.fromisoformat(text) for text in line["next_run_times"]]
-        # Between the two clocks a tick may have passed.
+        # A tick may have passed between the test's and the command's reading of the clock.
         starts = (now, datetime.now(UTC))
         assert runs in [
             [tick.astimezone(UTC) for tick in islice(CronSim(expression, at.astimezone(zone("Europe/Berlin"))), 3)]

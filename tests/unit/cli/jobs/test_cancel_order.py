@@ -1,4 +1,7 @@
-"""Commands that end the holders of a name start no tick of their overlap queues. The node runs in this process."""
+"""Cancelling or deleting a job together with its successors starts no tick from their overlap queues.
+
+The node runs in this process.
+"""
 
 from pathlib import Path
 
@@ -25,7 +28,7 @@ def job(name: str) -> JobSpec:
     ],
 )
 def test_no_tick_starts_that_is_queued_behind_a_predecessor(tmp_path: Path, line: str) -> None:
-    """Job 2 has the step of job 1, and job 3 has its name."""
+    """Job 1 has two successors: job 2 is the same workflow step, and job 3 has the same name."""
     with reachable(tmp_path, SMALL_STEPS) as wire:
         client = wire.client("default")
         client.apply([WorkflowSpec("w", [Node("root", job("b"))])])

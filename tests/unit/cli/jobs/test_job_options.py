@@ -1,4 +1,4 @@
-"""The options of `job create` and `job update`, as far as they are judged without a cluster."""
+"""Tests the validation of `job create` and `job update` options that needs no cluster."""
 
 import dataclasses
 import re
@@ -18,7 +18,7 @@ CONNECTION_OPTIONS = ("nodes", "timeout_ms", "as_json", "tls_authority", "tls_ce
 
 
 def refusal(*arguments: str) -> str:
-    """What a command says that is refused before any node is asked."""
+    """Returns the error message of a command that is rejected before any node is contacted."""
     result = CliRunner().invoke(main, arguments, env={"RAFTSCHED_NODES": "127.0.0.1:1"})
     assert result.exit_code == 2, result.output
     return " ".join(result.stderr.split())
@@ -107,8 +107,9 @@ def test_cron_only_options_are_refused_for_an_interval(flags: tuple[str, ...], o
 
 @pytest.mark.parametrize("state", ["dead_letter", "DEAD_LETTER", "Dead_Letter"])
 def test_a_state_is_taken_in_any_case(state: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    # It is refused at once; there is no time to ask again, and an answer that was cut short would say less.
+    # The connection is refused at once. The timeout leaves no time for a retry, which could end in a less specific
+    # error.
     monkeypatch.setattr(channels, "_FIRST_BACKOFF_S", 1e9)
     result = CliRunner().invoke(main, ["job", "list", "--state", state, "--node", "127.0.0.1:1"])
     assert result.exit_code == 5, "as far as the cluster"
-    assert "no node answers" in result.stderr
+    assert "no node responds" in result.stderr

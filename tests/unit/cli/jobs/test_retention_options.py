@@ -1,4 +1,4 @@
-"""What is kept of a job from the command line, and what is kept in all."""
+"""Tests a job's retention options, and the counts of retained records in `cluster status`."""
 
 from tests.unit.cli.conftest import CommandLine
 from tests.waiting import until

@@ -105,7 +105,7 @@ def test_a_workflow_waits_for_its_last_node(cli: CommandLine, code: int) -> None
 
 
 def between_rounds(monkeypatch: pytest.MonkeyPatch, *steps: Callable[[], object]) -> None:
-    """Takes one step in place of each pause, then presses Ctrl-C."""
+    """Replaces each pause of --watch by one of the given steps, and then simulates Ctrl-C."""
     left = [*steps]
 
     def pause(_seconds: float) -> None:

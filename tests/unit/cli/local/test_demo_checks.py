@@ -1,4 +1,4 @@
-"""The demo's verdict notices each kind of loss it is there to notice."""
+"""Tests that the demo's checks detect each kind of lost or duplicated work."""
 
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
@@ -112,7 +112,7 @@ def dead_letter(job_id: int, handler: str = DOOMED_HANDLER, attempt: int = 2) ->
 
 
 @pytest.mark.parametrize(
-    ("letters", "holds"),
+    ("letters", "passed"),
     [
         ([dead_letter(1), dead_letter(2)], True),
         ([dead_letter(1)], False),
@@ -127,7 +127,7 @@ def test_dead_letters_are_exactly_the_jobs_that_always_fail(letters: list[DeadLe
 
 
 TICKING = replace(job(7, JobState.CANCELLED), create_time=at(0.5), cancel_time=at(10.2))
-# Every two seconds; the one at 10 s is too close to the cancel to be sure of.
+# Ticks are two seconds apart. The tick at 10 s is so close to the cancellation that it may or may not fire.
 TICKS = (2, 4, 6, 8)
 
 
@@ -164,7 +164,7 @@ def test_the_tick_check_passes_if_each_tick_ran_or_was_skipped() -> None:
         (ticks(*TICKS, 4), [], tick_runs(*TICKS), "1 twice"),
         (ticks(*TICKS), [skipped(4, 4, 1)], tick_runs(*TICKS), "1 twice"),
         (ticks(2, 4, 6) + ticks(8, state=ExecutionState.PENDING), [], tick_runs(*TICKS), "1 unfinished"),
-        (ticks(*TICKS), [], tick_runs(2, 4, 8), "1 not written down by a worker"),
+        (ticks(*TICKS), [], tick_runs(2, 4, 8), "1 not logged by a worker"),
     ],
 )
 def test_a_wrong_tick_is_noticed(

@@ -22,7 +22,7 @@ from tests.waiting import DEADLINE_S, until
 @pytest.mark.cluster
 def test_the_demo_kills_the_leader_and_loses_nothing(tmp_path: Path) -> None:
     command = [sys.executable, "-m", "raftsched.cli.main", "demo", "--data", str(tmp_path / "demo")]
-    # What the user has set for other clusters must not reach this one.
+    # The user's variables for other clusters must not affect the demo's cluster.
     environment = {**os.environ, "RAFTSCHED_NODES": "127.0.0.1:1", "RAFTSCHED_LISTEN": "127.0.0.1:1"}
     done = subprocess.run(command, capture_output=True, text=True, timeout=3 * DEADLINE_S, env=environment, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
@@ -44,7 +44,7 @@ def test_the_demo_requires_an_empty_directory(tmp_path: Path) -> None:
     (tmp_path / "something").touch()
     result = CliRunner().invoke(main, ["demo", "--data", str(tmp_path)])
     assert result.exit_code == 2
-    assert "the demo starts from nothing" in result.stderr
+    assert "the demo needs an empty directory" in result.stderr
 
 
 class Dev:
@@ -66,7 +66,7 @@ class Dev:
         command += ["--base-port", str(self.port)]
         with self.output.open("wb") as output:
             self.process = subprocess.Popen(command, stdout=output, stderr=output)
-        until(lambda: self.process.poll() is not None or "Ctrl-C ends all" in self.text, "the cluster is up")
+        until(lambda: self.process.poll() is not None or "Ctrl-C stops everything" in self.text, "the cluster is up")
         assert self.process.poll() is None, self.text
 
     @property
@@ -82,7 +82,7 @@ class Dev:
 
 
 def free_base_port() -> int:
-    """The first of three ports in a row that are free."""
+    """Returns the first of three consecutive free ports."""
     for _ in range(100):
         (port,) = free_ports(1)
         if port < 65_000 and not {port + 1, port + 2} & used_ports():

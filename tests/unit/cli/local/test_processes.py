@@ -1,3 +1,5 @@
+"""Tests how `dev` and `demo` report the exit of their child processes."""
+
 from pathlib import Path
 
 from raftsched.cli.local.processes import Child, stop_children

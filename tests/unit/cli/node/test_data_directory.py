@@ -1,4 +1,4 @@
-"""A data directory is held by one process and belongs to one node."""
+"""A data directory is locked by one process, and belongs to one node."""
 
 import multiprocessing
 from multiprocessing.synchronize import Event
@@ -53,7 +53,7 @@ def test_another_nodes_directory_is_refused(tmp_path: Path, node_id: int, cluste
         claimed(tmp_path, node_id, cluster_id),
     ):
         pass
-    # A node on another's log would have forgotten its votes, and what it has confirmed.
+    # A node that ran on another node's log would have forgotten its own votes and the entries that it acknowledged.
     assert identity.NAME not in refused.value.advice
     (tmp_path / identity.NAME).unlink()
     with claimed(tmp_path, node_id, cluster_id):
@@ -68,7 +68,7 @@ def test_a_directory_that_cannot_be_made_is_named(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("name", ["log", "state"])
 def test_data_without_an_identity_file_is_not_adopted(name: str, tmp_path: Path) -> None:
-    """Copied from another node's directory without the rest, say."""
+    """For example, the log or state was copied from another node's directory without the identity file."""
     (tmp_path / name).mkdir()
     with pytest.raises(Failure, match=f"holds a {name}, but no node.json") as refused, claimed(tmp_path, 1, "c"):
         pass
@@ -80,6 +80,6 @@ def test_data_without_an_identity_file_is_not_adopted(name: str, tmp_path: Path)
 @pytest.mark.parametrize("text", ["{", "", "null"])
 def test_a_corrupt_identity_file_is_reported(text: str, tmp_path: Path) -> None:
     (tmp_path / identity.NAME).write_text(text)
-    with pytest.raises(Failure, match="is damaged") as refused, claimed(tmp_path, 1, "c"):
+    with pytest.raises(Failure, match="is corrupt") as refused, claimed(tmp_path, 1, "c"):
         pass
     assert '{"cluster_id": "c", "node_id": 1}' in refused.value.advice

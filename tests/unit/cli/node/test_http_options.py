@@ -1,3 +1,5 @@
+"""Tests the --http-* options of `raftsched node`, and the reading of token files."""
+
 import subprocess
 import sys
 from pathlib import Path

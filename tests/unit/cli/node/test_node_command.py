@@ -1,4 +1,4 @@
-"""What `raftsched node` says when it had to stop."""
+"""Tests the message of `raftsched node` after a fatal error."""
 
 import sys
 from pathlib import Path
@@ -16,10 +16,10 @@ FULL = lmdb.DiskError("mdb_txn_commit: No space left on device")
 
 
 @pytest.mark.parametrize(
-    ("error", "is_damage"),
+    ("error", "is_corruption"),
     [
         (FULL, False),
-        # LMDB's answer to a write that had room for its first part.
+        # LMDB reports this error when the disk fills up in the middle of a write.
         (lmdb.Error("mdb_txn_commit: Input/output error"), False),
         (StoreCorrupt("state: no LMDB file"), True),
     ],

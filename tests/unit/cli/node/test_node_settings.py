@@ -35,7 +35,7 @@ THREE = ("--peer", "1=10.0.0.1:1", "--peer", "2=10.0.0.2:1", "--peer", "3=10.0.0
 
 @pytest.fixture
 def started(monkeypatch: pytest.MonkeyPatch) -> list[NodeConfig]:
-    """What nodes would have been run with."""
+    """Stubs out running a node, and collects the configs that it would have been run with."""
     configs: list[NodeConfig] = []
     monkeypatch.setattr(node_command, "_run", configs.append)
     monkeypatch.setattr(node_command, "configure_logging", lambda *_, **__: None)
@@ -241,6 +241,6 @@ def test_settings_are_read_as_people_write_them(tmp_path: Path, monkeypatch: pyt
         "log_level": "warning",
         "disk_reserve_bytes": 10**9,
     }
-    # A node that already has its data in a directory named ~ keeps them.
+    # A node whose data is already in a directory literally named ~ keeps using it.
     (tmp_path / "~/data").mkdir(parents=True)
     assert read_settings_file(file)["data_dir"] == tmp_path / "~/data"

@@ -1,4 +1,4 @@
-"""When operators are told to repair a node, and when `raftsched repair` does not."""
+"""Tests when operators are advised to repair a node, and when `raftsched repair` refuses to."""
 
 from pathlib import Path
 
@@ -15,7 +15,7 @@ from raftsched.store.environment import Store
 
 @pytest.fixture
 def data_dir(tmp_path: Path) -> Path:
-    """Of node 1, which is stopped."""
+    """The data directory of node 1, which is stopped."""
     with claimed(tmp_path, 1, "raftsched"):
         Store(tmp_path / "state").close()
     return tmp_path
@@ -34,7 +34,7 @@ def test_no_repair_is_advised_for_another_releases_files(data_dir: Path, monkeyp
 
 
 def test_a_check_reports_a_recorded_divergence(data_dir: Path) -> None:
-    """The node has noted it, and does not start."""
+    """The node has recorded in a note that it differs from the others, and refuses to start."""
     command = ["repair", "--check", "--data", str(data_dir)]
     assert CliRunner().invoke(main, command).exit_code == 0
     corruption_note.write(data_dir, "it differs from the others")

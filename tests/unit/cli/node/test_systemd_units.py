@@ -1,4 +1,4 @@
-"""The units that operators install let nodes and workers end as they mean to, and log what the manual searches."""
+"""The shipped systemd units let nodes and workers stop gracefully, and produce the logs that the manual searches."""
 
 import tomllib
 from collections.abc import Mapping
@@ -20,7 +20,7 @@ def test_sigterm_does_not_reach_the_child_processes_of_handlers() -> None:
 
 
 def test_an_execution_is_followed_through_the_logs_of_nodes_and_workers_alike() -> None:
-    # The manual's search reads JSON, and passes over all else.
+    # The search command in the manual reads JSON lines, and ignores all others.
     assert "--log-format json" in service("raftsched-worker@.service")["ExecStart"]
     for config in (UNITS.parent / "three-nodes").glob("*.toml"):
         assert tomllib.loads(config.read_text())["log_format"] == "json"

@@ -140,7 +140,7 @@ def test_a_moment_is_now_or_relative_or_iso(text: str, zone: str | None, expecte
     [
         ("2030-01-31T09:00", None, "no UTC offset"),
         ("2026-03-29T02:30", "Europe/Berlin", "does not exist in Europe/Berlin"),
-        ("2026-10-25T02:30", "Europe/Berlin", "comes twice in Europe/Berlin"),
+        ("2026-10-25T02:30", "Europe/Berlin", "occurs twice in Europe/Berlin"),
         ("tomorrow", None, "no UTC offset"),
         ("01/02/2030 09:00", "UTC", "YYYY-MM-DD"),
         *(

@@ -1,4 +1,4 @@
-"""What commands say of the errors that the cluster answers with."""
+"""Tests the messages and advice that commands print for the cluster's errors."""
 
 import click
 import pytest

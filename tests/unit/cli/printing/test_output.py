@@ -1,4 +1,4 @@
-"""Tables fit a narrow terminal and stay whole in a pipe, and no text from elsewhere steers the terminal."""
+"""Tables fit a narrow terminal and are not cut in a pipe, and untrusted text cannot inject terminal commands."""
 
 import json
 from datetime import UTC, datetime

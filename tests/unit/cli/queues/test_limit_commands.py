@@ -42,7 +42,7 @@ def test_a_job_is_registered_with_a_concurrency_key(cli: CommandLine) -> None:
 
 
 def test_a_rate_throttled_execution_runs_once_the_limit_allows(cli: CommandLine) -> None:
-    """The worker is idle all the while: the node itself has to ask again when the next may go."""
+    """The worker stays idle throughout, so the node itself must retry the lease once the rate limit allows it."""
     cli.document("limit", "put", "tenant", "slowly", "--rate", "4", "--burst", "1")
     jobs = [
         cli.document(

@@ -1,4 +1,4 @@
-"""The options that choose jobs and executions: times lie in the past, and a wrong state gets advice."""
+"""Tests the filter options for jobs and executions: relative times point to the past, and a wrong state gets a hint."""
 
 import shlex
 from datetime import datetime

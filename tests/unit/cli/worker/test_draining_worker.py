@@ -1,4 +1,4 @@
-"""`cluster status` shows a worker that was told to stop and still runs a handler."""
+"""`cluster status` shows a worker that is draining and still runs a handler."""
 
 import threading
 

@@ -1,4 +1,4 @@
-"""`raftsched worker --http` between a real node and a real web server, which answers as each payload says."""
+"""Tests `raftsched worker --http` between a real node and a real web server, whose responses the payloads dictate."""
 
 import json
 import queue
@@ -26,7 +26,7 @@ HELD: queue.Queue[tuple[str, str]] = queue.Queue()
 
 
 class Application(BaseHTTPRequestHandler):
-    """Follows the payload at the first attempt, and echoes the request's headers otherwise."""
+    """Responds as the payload dictates at the first attempt, and otherwise echoes the request's headers."""
 
     def do_POST(self) -> None:
         order = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
@@ -158,7 +158,7 @@ def test_a_worker_with_named_handlers_gives_up_on_a_silent_server(
     thread = threading.Thread(target=worker.run)
     thread.start()
     try:
-        assert run(client, {"hold": True}, to="impatient").attempts[0].error == "no answer within 0.2 s"
+        assert run(client, {"hold": True}, to="impatient").attempts[0].error == "no response within 0.2 s"
         assert [one.state for one in client.executions(other.id)] == [ExecutionState.PENDING]
         client.cancel(other.id)
     finally:

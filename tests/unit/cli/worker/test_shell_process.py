@@ -25,13 +25,13 @@ from tests.waiting import DEADLINE_S, eventually, until
 
 @pytest.fixture
 def account(tmp_path: Path) -> Account:
-    """The user of this process, at home in an empty directory."""
+    """This process's account, with an empty directory as its home."""
     own = own_account()
     return Account(own.name, own.uid, own.gid, str(tmp_path))
 
 
 def alive(pid: int) -> bool:
-    """Whether the process exists and is not only waiting to be reaped."""
+    """Whether the process exists and is not a zombie."""
     try:
         return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] != "Z"
     except (FileNotFoundError, ProcessLookupError):
@@ -156,7 +156,7 @@ async def test_a_worker_as_pid_1_does_not_wait_for_zombies(
 ) -> None:
     monkeypatch.setattr(shell_process, "STOP_GRACE_S", 60.0)
     prctl, set_child_subreaper = ctypes.CDLL(None).prctl, 36
-    # What is orphaned becomes this process's, as if it were the first.
+    # This process becomes a subreaper, so that it inherits orphans as PID 1 would.
     assert prctl(set_child_subreaper, 1, 0, 0, 0) == 0
     try:
         running = asyncio.create_task(run_command("sleep 600 & touch begun; wait", account=account))
@@ -173,7 +173,7 @@ async def test_a_worker_that_ends_leaves_no_command_behind(account: Account, tmp
     running = asyncio.create_task(run_command(command, account=account))
     await eventually((tmp_path / "pid").exists)
     pid = int((tmp_path / "pid").read_text())
-    # As the pool of runners does it: once, and again after two seconds.
+    # The worker's pool of runners cancels in the same way: once, and again two seconds later.
     for _ in range(2):
         running.cancel()
         await asyncio.sleep(0.1)

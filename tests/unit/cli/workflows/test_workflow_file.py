@@ -1,3 +1,5 @@
+"""Tests the parsing of the JSON files of `workflow create`."""
+
 import dataclasses
 import json
 import re
@@ -88,7 +90,7 @@ def test_a_workflow_file_accepts_every_schedule_option() -> None:
 
 def test_every_field_of_a_job_is_type_checked() -> None:
     for field in dataclasses.fields(JobSpec):
-        # These two are for the cluster to judge.
+        # These two fields are validated by the cluster.
         if field.name not in ("_", "payload", "labels"):
             with pytest.raises(ValueError, match=re.escape(f"nodes[0].job.{field.name}")):
                 parse({"name": "a", "job": {"handler": "h", field.name: [{"x": 1}]}})
@@ -97,7 +99,8 @@ def test_every_field_of_a_job_is_type_checked() -> None:
 def test_a_root_may_run_now() -> None:
     (root,) = parse({"name": "a", "job": {"handler": "h", "run_at": "now"}})
     (again,) = parse({"name": "a", "job": {"handler": "h", "run_at": "now"}})
-    # The same at each repetition: a request id stands for one request.
+    # "now" is parsed to the same value each time, because a repeat with the same request id must be an identical
+    # request.
     assert root == again
 
 
@@ -106,7 +109,7 @@ def test_a_root_may_run_now() -> None:
     [
         ("{", "not JSON"),
         ("\n", "the file is empty"),
-        ("```\n{}\n```", "a fence of Markdown"),
+        ("```\n{}\n```", "a Markdown code fence"),
         ('{"nodes": [{"name": "a", "job": {"handler": "h", "run_at": null}}]}', "nodes[0].job.run_at: has no value"),
         ("[]", 'must be an object with "nodes"'),
         ('{"nodes": {}}', 'must be an object with "nodes"'),
