@@ -26,7 +26,7 @@ FAILED_WAIT_S = 1.0
 # A replay waits for the workers while so many executions are ready in its queues, since fresh ones line up behind
 # them. It still makes a step now and then, so that a lasting backlog cannot stop it.
 BACKLOG = 2_000
-LONGEST_HOLD_S = 1.0
+LONGEST_DELAY_S = 1.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,13 +64,13 @@ class BulkLoop:
         if not running:
             self._idle_at_index = self._machine.applied_index
         for number in sorted(running, key=lambda number: number <= self._last_action):
-            if not self._is_held(number, now_s) and self._propose(number, now_s):
+            if not self._waits_for_backlog(number, now_s) and self._propose(number, now_s):
                 break
         return None
 
-    def _is_held(self, number: int, now_s: float) -> bool:
+    def _waits_for_backlog(self, number: int, now_s: float) -> bool:
         replay = self._replays.get(number)
-        if replay is None or now_s >= replay.stepped_s + LONGEST_HOLD_S:
+        if replay is None or now_s >= replay.stepped_s + LONGEST_DELAY_S:
             return False
         served = self._machine.served_queues()
         return any(queue in served and self._machine.ready_by_queue.get(queue, 0) >= BACKLOG for queue in replay.queues)

@@ -18,8 +18,8 @@ class FailureLog:
     """Lives on the event loop."""
 
     def __init__(self) -> None:
-        self._room = IN_FULL
-        self._left_out = 0
+        self._lines_left = IN_FULL
+        self._unlogged = 0
         self._classes: Counter[str] = Counter()
         self._fields: dict[str, object] = {}
         self._timer: asyncio.TimerHandle | None = None
@@ -29,8 +29,8 @@ class FailureLog:
             return
         if self._timer is None:
             self._timer = asyncio.get_running_loop().call_later(PERIOD_S, self.end_period)
-        shown = len(failures) if logger.isEnabledFor(logging.DEBUG) else self._room
-        self._room = max(0, self._room - len(failures))
+        shown = len(failures) if logger.isEnabledFor(logging.DEBUG) else self._lines_left
+        self._lines_left = max(0, self._lines_left - len(failures))
         self._fields.update(session=session, worker=worker)
         for one in failures[:shown]:
             fields = {"token": one.token, "execution": one.execution_id, "permanent": one.permanent}
@@ -39,7 +39,7 @@ class FailureLog:
                 extra={**self._fields, **fields, "error": _first_line(one.error)},
             )
         if rest := failures[shown:]:
-            self._left_out += len(rest)
+            self._unlogged += len(rest)
             self._fields["error"] = _first_line(rest[-1].error)
             for name, count in Counter([one.error_class for one in rest]).items():
                 if name and (_first_line(name) in self._classes or len(self._classes) < _MAX_CLASSES):
@@ -49,10 +49,10 @@ class FailureLog:
         """Logs the number of attempts that were left out, their classes and the last error."""
         if self._timer is not None:
             self._timer.cancel()
-        if self._left_out:
-            fields = {"count": self._left_out, "classes": dict(self._classes)}
+        if self._unlogged:
+            fields = {"count": self._unlogged, "classes": dict(self._classes)}
             logger.info("more attempts failed or were put off", extra={**self._fields, **fields})
-        self._room, self._left_out, self._timer = IN_FULL, 0, None
+        self._lines_left, self._unlogged, self._timer = IN_FULL, 0, None
         self._classes.clear()
 
 

@@ -23,20 +23,20 @@ STEP_ROWS = 10_000
 # Rows looked at, and picked, at once.
 CHUNK_ROWS = 2_000
 # The fixed cost of a look, in rows.
-LOOK_ROWS = 20
+READ_COST_ROWS = 20
 # The time from one pass's start to the next.
 PASS_EVERY_S = 0.1
 # A pass starts so much earlier than the last one did: a job that was created late may be due at an earlier time.
 LOOK_BACK_MS = 1_000
 # A lane runs dry below this share of FULL. New passes wait so long for each row looked at, so they take 5 % of
 # the time.
-DRY_SHARE, REST_PER_ROW_S = 0.25, 0.000_02
+LOW_FRACTION, REST_PER_ROW_S = 0.25, 0.000_02
 # Fire feeds a lane that has this share of the oldest rows. So many are looked at in each shard.
-FED_SHARE, FRONT_ROWS = 0.125, 32
+DOMINANT_FRACTION, FRONT_ROWS = 0.125, 32
 
 
 class FireAhead:
-    """`look` while Fire is behind, `reset` when it is not. `is_looking` says whether a pass is under way."""
+    """`look` while Fire is behind, `reset` when it is not. `is_scanning` says whether a pass is under way."""
 
     def __init__(self, *, machine: MachineViews, clock: Clock) -> None:
         self._machine = machine
@@ -46,16 +46,16 @@ class FireAhead:
     def reset(self) -> None:
         """Starts the next pass at the oldest row. Call it when nothing is behind, or when the shards have changed."""
         # Lanes that are left to Fire.
-        self._left: set[bytes] = set()
+        self._skipped: set[bytes] = set()
         # The lanes that are left to Fire only because it feeds them.
-        self._fed: set[bytes] = set()
+        self._dominant: set[bytes] = set()
         # (second, key of the first row not looked at), by shard.
         self._heads: list[tuple[int, bytes]] = []
         # A pass covers only the rows that were due when it began, and skips the shards that had none.
         self._began_ms: int | None = None
         self._next_pass_s = 0.0
-        self._anew_from_s = self._clock.monotonic()
-        self._again: list[bytes] = []
+        self._restart_not_before_s = self._clock.monotonic()
+        self._retry_keys: list[bytes] = []
 
     @property
     def is_active(self) -> bool:
@@ -63,28 +63,28 @@ class FireAhead:
         return self._began_ms is not None
 
     @property
-    def is_looking(self) -> bool:
+    def is_scanning(self) -> bool:
         return bool(self._heads)
 
     @property
     def wait_s(self) -> float:
         """The time until there is more to look at."""
-        return 0.0 if self._heads or self._again else max(0.0, self._next_pass_s - self._clock.monotonic())
+        return 0.0 if self._heads or self._retry_keys else max(0.0, self._next_pass_s - self._clock.monotonic())
 
-    def has_plenty(self, enough: int) -> bool:
+    def backlogged_lanes_have(self, enough: int) -> bool:
         """Whether so much of every lane that is left to Fire is ready already. A fed lane can wait for a pass."""
-        full = self._left - self._fed
+        full = self._skipped - self._dominant
         return bool(full) and all(self._machine.ready_in(lane) >= enough for lane in full)
 
     def look(self, shards: Sequence[int], now_ms: int, *, fire_runs: bool) -> list[bytes]:
         """The keys to fire now, from one bounded step of a pass over the rows due at `now_ms` or a little earlier."""
-        if self._again:
-            again, self._again = self._again, []
+        if self._retry_keys:
+            again, self._retry_keys = self._retry_keys, []
             return again
         if not self._heads and self._clock.monotonic() >= self._next_pass_s:
-            if not fire_runs and self._clock.monotonic() >= self._anew_from_s and self._has_dry_lane():
+            if not fire_runs and self._clock.monotonic() >= self._restart_not_before_s and self._has_low_lane():
                 self.reset()
-            self._follow_front(shards if fire_runs else (), now_ms)
+            self._update_dominant_lanes(shards if fire_runs else (), now_ms)
             self._begin(shards, now_ms)
         began_ms = self._began_ms or 0
         picked: list[bytes] = []
@@ -95,8 +95,8 @@ class FireAhead:
             until_ms = min(began_ms, self._heads[0][0] * 1_000 + 999) if self._heads else began_ms
             look = self._machine.scan_due(start, until_ms, CHUNK_ROWS - len(picked))
             picked += self._pick(look.keys, look.lanes)
-            left -= len(look.keys) + LOOK_ROWS
-            self._anew_from_s += len(look.keys) * REST_PER_ROW_S
+            left -= len(look.keys) + READ_COST_ROWS
+            self._restart_not_before_s += len(look.keys) * REST_PER_ROW_S
             if look.following is not None:
                 self._push(look.following, began_ms)
         return picked
@@ -105,28 +105,30 @@ class FireAhead:
         """Notes that so many of the picked rows have fired."""
         if 0 < count < len(asked):
             # One command may not fire them all. The next one passes over the rows that have fired.
-            self._again = list(asked)
+            self._retry_keys = list(asked)
 
-    def _has_dry_lane(self) -> bool:
-        return any(self._machine.ready_in(lane) < DRY_SHARE * FULL for lane in self._left - self._fed)
+    def _has_low_lane(self) -> bool:
+        return any(self._machine.ready_in(lane) < LOW_FRACTION * FULL for lane in self._skipped - self._dominant)
 
-    def _follow_front(self, shards: Sequence[int], now_ms: int) -> None:
+    def _update_dominant_lanes(self, shards: Sequence[int], now_ms: int) -> None:
         """Finds the fed lanes before the first pass. Once any of them runs short, passes begin anew without them."""
         if not self.is_active:
-            self._fed = {lane for lane in self._at_front(shards, now_ms) if self._machine.ready_in(lane) < FULL}
-            self._left = set(self._fed)
+            self._dominant = {
+                lane for lane in self._dominant_lanes(shards, now_ms) if self._machine.ready_in(lane) < FULL
+            }
+            self._skipped = set(self._dominant)
             return
-        self._fed = {lane for lane in self._fed if self._machine.ready_in(lane) < FULL}
-        if self._fed and not self._fed <= self._at_front(shards, now_ms):
+        self._dominant = {lane for lane in self._dominant if self._machine.ready_in(lane) < FULL}
+        if self._dominant and not self._dominant <= self._dominant_lanes(shards, now_ms):
             self.reset()
 
-    def _at_front(self, shards: Sequence[int], now_ms: int) -> set[bytes]:
+    def _dominant_lanes(self, shards: Sequence[int], now_ms: int) -> set[bytes]:
         """The lanes with a good share of the oldest second's first rows."""
         oldest_ms = self._machine.next_due_ms(shards) or 0
         until_ms = min(now_ms, oldest_ms // 1_000 * 1_000 + 999)
-        looks = [self._machine.scan_due(keys.due_from(shard, 0), until_ms, FRONT_ROWS) for shard in shards]
-        counts = Counter(lane for look in looks for lane in look.lanes)
-        least = FED_SHARE * counts.total()
+        samples = [self._machine.scan_due(keys.due_from(shard, 0), until_ms, FRONT_ROWS) for shard in shards]
+        counts = Counter(lane for look in samples for lane in look.lanes)
+        least = DOMINANT_FRACTION * counts.total()
         return {lane for lane, count in counts.items() if count >= least}
 
     def _begin(self, shards: Sequence[int], now_ms: int) -> None:
@@ -145,9 +147,9 @@ class FireAhead:
 
     def _pick(self, due_keys: Sequence[bytes], lanes: Sequence[bytes]) -> list[bytes]:
         wanted = set()
-        for lane in set(lanes) - self._left:
+        for lane in set(lanes) - self._skipped:
             if self._machine.ready_in(lane) >= FULL:
-                self._left.add(lane)
+                self._skipped.add(lane)
             else:
                 wanted.add(lane)
         return [key for key, lane in zip(due_keys, lanes, strict=True) if lane in wanted] if wanted else []

@@ -49,7 +49,7 @@ class FireLoop:
         self._owners: tuple[int, ...] = ()
         self._shards: list[int] = []
         self._next_due_ms: int | None = None
-        self._looked_at_index = -1
+        self._read_at_index = -1
         self._ahead = FireAhead(machine=machine, clock=clock)
 
     def step(self) -> float | None:
@@ -66,7 +66,7 @@ class FireLoop:
             if picked:
                 self._fire_ahead(picked)
                 return None
-            if self._ahead.is_looking and self._ahead.has_plenty(READY_ENOUGH):
+            if self._ahead.is_scanning and self._ahead.backlogged_lanes_have(READY_ENOUGH):
                 return 0.0
         if due_ms is None:
             return None
@@ -84,7 +84,7 @@ class FireLoop:
     def _fire_ahead(self, picked: list[bytes]) -> None:
         def on_result(result: Result) -> None:
             self._in_flight = False
-            self._looked_at_index = -1
+            self._read_at_index = -1
             if isinstance(result, Fired):
                 self._ahead.fired(picked, result.count)
             else:
@@ -96,7 +96,7 @@ class FireLoop:
 
     def _on_result(self, result: Result) -> None:
         self._in_flight = False
-        self._looked_at_index = -1
+        self._read_at_index = -1
         self._was_light = isinstance(result, Fired) and result.more and result.is_light
         if not isinstance(result, Fired) or result.count == 0:
             self._not_before_s = self._clock.monotonic() + CLOCK_BEHIND_WAIT_S
@@ -107,10 +107,10 @@ class FireLoop:
         if owners is not self._owners:
             self._owners = owners
             self._shards = [shard for shard, owner in enumerate(owners) if owner == self._node_id]
-            self._looked_at_index = -1
+            self._read_at_index = -1
             self._ahead.reset()
-        if self._looked_at_index != self._machine.applied_index:
-            self._looked_at_index = self._machine.applied_index
+        if self._read_at_index != self._machine.applied_index:
+            self._read_at_index = self._machine.applied_index
             self._next_due_ms = self._machine.next_due_ms(self._shards) if self._shards else None
         return self._next_due_ms
 

@@ -66,7 +66,7 @@ class LeaderDuties:
         self._reviewed_s = NEVER_S
         # Looked up once per applied entry.
         self._deadline_ms: int | None = None
-        self._looked_at_index = -1
+        self._read_at_index = -1
 
     def lead(self, term: int) -> None:
         """This node leads from now on, in `term`."""
@@ -101,7 +101,7 @@ class LeaderDuties:
         if now_s - self._reviewed_s >= REVIEW_EVERY_S:
             self._reviewed_s = now_s
             self._ticks.step()
-            self._share_shards(live_nodes)
+            self._assign_shards(live_nodes)
         waits = [
             self._reviewed_s + REVIEW_AT_LEAST_EVERY_S - now_s,
             self._expire(now_s),
@@ -117,8 +117,8 @@ class LeaderDuties:
     def _expire(self, now_s: float) -> float | None:
         if self._tick_in_flight:
             return None
-        if self._looked_at_index != self._machine.applied_index:
-            self._looked_at_index = self._machine.applied_index
+        if self._read_at_index != self._machine.applied_index:
+            self._read_at_index = self._machine.applied_index
             self._deadline_ms = self._machine.next_deadline_ms()
         deadline_ms = self._deadline_ms
         if deadline_ms is None:
@@ -135,7 +135,7 @@ class LeaderDuties:
     def _on_ticked(self, _result: Result) -> None:
         self._tick_in_flight = False
 
-    def _share_shards(self, live_nodes: Mapping[int, int]) -> None:
+    def _assign_shards(self, live_nodes: Mapping[int, int]) -> None:
         owners = self._machine.shard_owners
         wanted = assign_shards(owners, live_nodes)
         if self._assigning or wanted == owners or not worth_moving(owners, wanted, live_nodes):

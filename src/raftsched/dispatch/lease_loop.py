@@ -76,7 +76,7 @@ class _WorkerGroup:
     handlers: HandlerSet
     streams: int = 0
     # Streams that have room and no Lease under way; the last one served comes last.
-    with_room: dict[int, _Stream] = field(default_factory=dict)
+    available: dict[int, _Stream] = field(default_factory=dict)
     # Executions asked for by Lease commands in flight. A command that names several queues counts in full for each.
     asked: int = 0
     # The time from which this node asks for the leasable executions, if there are any.
@@ -131,28 +131,28 @@ class LeaseLoop:
             grown = max(0, stream.free - stream.capacity)
             stream.capacity += grown
             self.capacity += grown
-            self._note_room(stream_id, stream)
+            self._update_availability(stream_id, stream)
 
     def withdraw(self, stream_id: int, total: int) -> None:
         """Lowers the stream's credit to `total`. A Lease that is under way is still delivered."""
         stream = self._streams.get(stream_id)
         if stream is not None:
             stream.credit_total = min(stream.credit_total, total)
-            self._note_room(stream_id, stream)
+            self._update_availability(stream_id, stream)
 
-    def limit_payloads(self, stream_id: int, room_bytes: int) -> None:
+    def limit_payloads(self, stream_id: int, free_bytes: int) -> None:
         """Limits the payloads of the stream's next Lease. With no room, nothing is leased."""
         stream = self._streams.get(stream_id)
         if stream is not None:
-            stream.payload_bytes_limit = min(room_bytes, PAYLOAD_BYTES_LIMIT)
-            self._note_room(stream_id, stream)
+            stream.payload_bytes_limit = min(free_bytes, PAYLOAD_BYTES_LIMIT)
+            self._update_availability(stream_id, stream)
 
     def stop(self) -> None:
         """Leases nothing more, for draining."""
         self.capacity = 0
         for stream_id, stream in self._streams.items():
             stream.credit_total = stream.capacity = 0
-            self._note_room(stream_id, stream)
+            self._update_availability(stream_id, stream)
 
     def applied(self, *, own: bool) -> None:
         """An entry has been applied. `own`: this node's commands may have made its executions ready."""
@@ -176,7 +176,7 @@ class LeaseLoop:
             # Crews may have handlers in common: one execution is not asked for by all of them.
             unclaimed = ready[queue] - sum(map(self._claimed, worker_groups))
             for worker_group in worker_groups:
-                if worker_group.with_room and unclaimed > 0:
+                if worker_group.available and unclaimed > 0:
                     unclaimed += self._claimed(worker_group)
                     self._ask(worker_group, waits_s)
                     unclaimed -= self._claimed(worker_group)
@@ -188,12 +188,12 @@ class LeaseLoop:
             # A session may have to run empty for a suspect of another queue.
             return None
         for worker_group in self._worker_groups.get(queue, {}).values():
-            if worker_group.with_room and worker_group.handlers.takes(handler, namespace):
-                return partial(self._lease, *next(iter(worker_group.with_room.items())), 1)
+            if worker_group.available and worker_group.handlers.takes(handler, namespace):
+                return partial(self._lease, *next(iter(worker_group.available.items())), 1)
         return None
 
     def _awake_queues(self) -> list[str]:
-        """Wakes the queues that have filled, and drops those with nothing to ask for. `_note_room` wakes queues too."""
+        """Wakes the queues that have filled, and drops those with nothing to ask for. `_update_availability` wakes queues too."""
         for queue in self._machine.take_filled_queues():
             for worker_group in self._worker_groups.get(queue, {}).values():
                 worker_group.ask_from_s = None
@@ -203,7 +203,7 @@ class LeaseLoop:
             queue: None
             for queue in self._awake
             if ready.get(queue)
-            and any(worker_group.with_room for worker_group in self._worker_groups.get(queue, {}).values())
+            and any(worker_group.available for worker_group in self._worker_groups.get(queue, {}).values())
         }
         return list(self._awake)
 
@@ -235,11 +235,11 @@ class LeaseLoop:
             worker_group.streams += 1
             worker_group.asked += stream.asked
             stream.worker_groups.append(worker_group)
-        self._note_room(stream_id, stream)
+        self._update_availability(stream_id, stream)
 
     def _leave_worker_groups(self, stream_id: int, stream: _Stream) -> None:
         for worker_group in stream.worker_groups:
-            worker_group.with_room.pop(stream_id, None)
+            worker_group.available.pop(stream_id, None)
             worker_group.streams -= 1
             worker_group.asked -= stream.asked
             if not worker_group.streams:
@@ -283,7 +283,7 @@ class LeaseLoop:
         if wait_s > 0:
             waits_s.append(wait_s)
             return
-        candidates = self._admitted(worker_group, waits_s) if machine.has_suspects() else worker_group.with_room.items()
+        candidates = self._admitted(worker_group, waits_s) if machine.has_suspects() else worker_group.available.items()
         streams, asked = [*islice(candidates, STREAMS_AT_ONCE)], worker_group.asked
         # The most room first; for a few executions the other streams need not ask too.
         for stream_id, stream in sorted(streams, key=lambda item: -item[1].free):
@@ -298,7 +298,7 @@ class LeaseLoop:
 
     def _admitted(self, worker_group: _WorkerGroup, waits_s: list[float]) -> Iterator[tuple[int, _Stream]]:
         """The streams with room whose sessions get something now, by the rules for suspects."""
-        for stream_id, stream in worker_group.with_room.items():
+        for stream_id, stream in worker_group.available.items():
             from_ms = self._machine.leasable_from_ms(stream.session, worker_group.queue)
             if from_ms and (wait_s := self._refill_wait_s(worker_group, from_ms)) > 0:
                 waits_s.append(wait_s)
@@ -315,15 +315,15 @@ class LeaseLoop:
             worker_group.asked += limit - stream.asked
         stream.asked = limit
 
-    def _note_room(self, stream_id: int, stream: _Stream) -> None:
+    def _update_availability(self, stream_id: int, stream: _Stream) -> None:
         """Call after each change of a stream's credit or queues."""
-        has_room = stream.free > 0 and stream.payload_bytes_limit > 0 and not stream.asked
+        is_available = stream.free > 0 and stream.payload_bytes_limit > 0 and not stream.asked
         for worker_group in stream.worker_groups:
-            if has_room:
-                worker_group.with_room[stream_id] = stream
+            if is_available:
+                worker_group.available[stream_id] = stream
                 self._awake[worker_group.queue] = None
             else:
-                worker_group.with_room.pop(stream_id, None)
+                worker_group.available.pop(stream_id, None)
 
     def _lease(self, stream_id: int, stream: _Stream, limit: int) -> None:
         self._note_asked(stream, limit)
@@ -332,7 +332,7 @@ class LeaseLoop:
             for worker_group in stream.worker_groups
         }
         stream.promised += limit
-        self._note_room(stream_id, stream)
+        self._update_availability(stream_id, stream)
         # Queues come first in turn, or an endless backlog would leave nothing to the queues after it.
         queues = stream.queues[stream.first_queue :] + stream.queues[: stream.first_queue]
         stream.first_queue = (stream.first_queue + 1) % len(queues)
@@ -347,7 +347,7 @@ class LeaseLoop:
             is_open = self._streams.get(stream_id) is stream
             if is_open:
                 self._place(stream_id, stream)
-                self._note_room(stream_id, stream)
+                self._update_availability(stream_id, stream)
             if isinstance(result, Leased) and granted:
                 for worker_group in stream.worker_groups:
                     worker_group.refill_wait_s = 0.0

@@ -14,7 +14,7 @@ SMALLEST_ALLOWANCE_BYTES = 32 * 1024
 # Below the smallest allowance, so that a stream without room always has a receipt coming.
 RECEIPT_EVERY_BYTES = SMALLEST_ALLOWANCE_BYTES // 2
 # Everything under way should arrive within this share of the heartbeat interval.
-_BUDGET_SHARE = 0.3
+_BUDGET_FRACTION = 0.3
 # The allowance grows to at most this many times an amount that has arrived in time.
 _GROWTH = 4
 
@@ -31,14 +31,14 @@ class LeasePace:
     """Belongs to one stream."""
 
     def __init__(self, heartbeat_interval_s: float) -> None:
-        self._budget_s = heartbeat_interval_s * _BUDGET_SHARE
+        self._budget_s = heartbeat_interval_s * _BUDGET_FRACTION
         self._allowance_bytes = SMALLEST_ALLOWANCE_BYTES
         self._sent_bytes = 0
         self._received_bytes = 0
         self._awaited: deque[_Awaited] = deque()
 
     @property
-    def room_bytes(self) -> int:
+    def free_bytes(self) -> int:
         """The limit for the next batch. At 0 the stream waits for a receipt."""
         return max(0, self._allowance_bytes - self._sent_bytes + self._received_bytes)
 

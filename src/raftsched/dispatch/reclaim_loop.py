@@ -19,11 +19,11 @@ logger = logging.getLogger(__name__)
 LIMIT = 1_000
 # Between two steps of a pass: sooner when the last one removed something.
 REMOVING_WAIT_S = 0.05
-LOOKING_WAIT_S = 0.25
+SCANNING_WAIT_S = 0.25
 # The pause halves, down to this, each time that a step removes so much. Ten thousand one-offs a second and their
 # request_ids are twenty thousand rows, and rows that expire faster than they go would fill the disk. The rest of a step
 # is for the rows that a pass only looks at.
-MUCH = LIMIT // 2
+MANY_REMOVED = LIMIT // 2
 LEAST_WAIT_S = 0.005
 # Between two passes: twice as long each time that one has removed nothing.
 PASS_WAIT_S = 10.0
@@ -86,12 +86,12 @@ class ReclaimLoop:
         if not isinstance(result, Reclaimed):
             return FAILED_WAIT_S
         self._removed_in_pass += result.removed
-        if result.removed > MUCH:
+        if result.removed > MANY_REMOVED:
             self._removing_wait_s = max(self._removing_wait_s / 2, LEAST_WAIT_S)
         else:
             self._removing_wait_s = min(self._removing_wait_s * 2, REMOVING_WAIT_S)
         if not result.done:
-            return self._removing_wait_s if result.removed else LOOKING_WAIT_S
+            return self._removing_wait_s if result.removed else SCANNING_WAIT_S
         if self._removed_in_pass:
             self._pass_wait_s = PASS_WAIT_S
             logger.info("removed what need not be kept", extra={"rows": self._removed_in_pass})

@@ -16,14 +16,14 @@ logger = logging.getLogger(__name__)
 # The work of one step, which applies in a few milliseconds.
 LIMIT = 4_000
 # The pauses between the steps of a sweep.
-LOOKING_WAIT_S = 0.05
+SCANNING_WAIT_S = 0.05
 REMOVING_WAIT_S = 0.01
 FAILED_WAIT_S = 1.0
 # The pause after a sweep: at least this, and twenty times as long as it searched in vain.
 LEAST_PAUSE_S = 10.0
-PAUSE_PER_LOOK_S = 20 * LOOKING_WAIT_S
+PAUSE_PER_FRUITLESS_STEP_S = 20 * SCANNING_WAIT_S
 # A step that removes something makes up for so many that do not.
-LOOKS_PER_REMOVAL = 10
+FRUITLESS_STEPS_PER_REMOVAL = 10
 
 
 class SweepViews(Protocol):
@@ -39,7 +39,7 @@ class SweepLoop:
         self._clock = clock
         self._in_flight = False
         self._not_before_s = clock.monotonic() + LEAST_PAUSE_S
-        self._looks_in_vain = 0
+        self._fruitless_steps = 0
         self._removed = 0
 
     def step(self, now_s: float) -> float | None:
@@ -59,11 +59,11 @@ class SweepLoop:
         if not isinstance(result, Reclaimed):
             return FAILED_WAIT_S
         self._removed += result.removed
-        self._looks_in_vain += -LOOKS_PER_REMOVAL if result.removed else 1
+        self._fruitless_steps += -FRUITLESS_STEPS_PER_REMOVAL if result.removed else 1
         if not result.done:
-            return REMOVING_WAIT_S if result.removed else LOOKING_WAIT_S
+            return REMOVING_WAIT_S if result.removed else SCANNING_WAIT_S
         if self._removed:
             logger.info("removed unused profiles, schedules and names", extra={"rows": self._removed})
-        pause_s = max(LEAST_PAUSE_S, PAUSE_PER_LOOK_S * self._looks_in_vain)
-        self._looks_in_vain = self._removed = 0
+        pause_s = max(LEAST_PAUSE_S, PAUSE_PER_FRUITLESS_STEP_S * self._fruitless_steps)
+        self._fruitless_steps = self._removed = 0
         return pause_s

@@ -21,10 +21,10 @@ logger = logging.getLogger(__name__)
 AT_ONCE = 8
 # ...but a tenth of a second where exclusions meet a calendar that moves ticks. Once so many times were looked at, the
 # others wait for the next step: a leader sends no heartbeats within one.
-LOOKS_AT_ONCE = 10_000
+CANDIDATES_PER_STEP = 10_000
 # Schedules looked at in one step, of a hundred thousand that may run short together: some 5 ms of the core thread. Many
 # more than are worked on, since some may have passed ticks to be counted first, in their turn.
-LOOKED_AT = 500
+SCHEDULES_PER_STEP = 500
 # Ticks that are replaced are at least so far away, so that all jobs that wait for one are found before.
 REPLACE_MARGIN_MS = 60_000
 # The least number of jobs looked at in a millisecond, and the longest time for replacing one schedule's ticks.
@@ -82,13 +82,13 @@ class TickLoop:
         self._clock = clock
         self._on_result = on_result
         self._zones = zones
-        self._under_way: set[int] = set()
+        self._in_flight: set[int] = set()
         # For each search that found no tick: how far it came, and when the next may begin.
         self._searched: dict[int, tuple[int, float]] = {}
         self._passed = PassedTicks()
         self._clock_epoch = 0
         # Times that were looked at in this step, beside those that were counted.
-        self._looks = 0
+        self._candidates = 0
 
     def step(self) -> None:
         """Proposes ticks for the schedules that need some; the rest waits until these are through."""
@@ -97,12 +97,12 @@ class TickLoop:
             # Searches and counts went by a clock that has been set back.
             self._clock_epoch, self._searched, self._passed = self._machine.rewind.epoch, {}, PassedTicks()
         self._passed.begin_step(has_asked_for_all=not self._is_spent())
-        self._looks = 0
+        self._candidates = 0
         # A schedule that is still in use would have been tried again long ago.
         stale_s = self._clock.monotonic() - FORGET_SEARCH_AFTER_S
         self._searched = {number: search for number, search in self._searched.items() if search[1] > stale_s}
         # More schedules are fetched than can be worked on, since some may have to wait.
-        for need in self._machine.schedules_to_extend(now_ms, LOOKED_AT + len(self._searched)):
+        for need in self._machine.schedules_to_extend(now_ms, SCHEDULES_PER_STEP + len(self._searched)):
             self._try(need, now_ms)
         for need in self._machine.schedules_to_replace(self._zones.version, AT_ONCE + len(self._searched)):
             self._try(need, now_ms)
@@ -110,7 +110,7 @@ class TickLoop:
             self._on_result()
 
     def _is_spent(self) -> bool:
-        return self._looks + self._passed.looks >= LOOKS_AT_ONCE
+        return self._candidates + self._passed.looks >= CANDIDATES_PER_STEP
 
     def _try(self, need: ScheduleNeed, now_ms: int) -> None:
         try:
@@ -121,7 +121,7 @@ class TickLoop:
             logger.error("cannot evaluate schedule %d here: %s", need.schedule_id, error)
 
     def _work_on(self, need: ScheduleNeed, now_ms: int) -> None:
-        if len(self._under_way) >= AT_ONCE or need.schedule_id in self._under_way or self._is_spent():
+        if len(self._in_flight) >= AT_ONCE or need.schedule_id in self._in_flight or self._is_spent():
             return
         searched_ms, not_before_s = self._searched.get(need.schedule_id, (0, 0.0))
         if self._clock.monotonic() < not_before_s:
@@ -141,7 +141,7 @@ class TickLoop:
             self._on_result()
             return
         batch = more_ticks(schedule, max(jump.after_ms, searched_ms), now_ms, zones=self._zones)
-        self._looks += batch.looks
+        self._candidates += batch.looks
         if not batch.ticks_ms and not batch.is_final:
             again_s = self._clock.monotonic() + SEARCH_AGAIN_S
             self._searched[need.schedule_id] = (0 if is_outdated else batch.searched_ms, again_s)
@@ -160,10 +160,10 @@ class TickLoop:
         return REPLACE_MARGIN_MS + self._machine.count_jobs() // JOBS_PER_MS + schedules * REPLACE_EACH_MS
 
     def _propose(self, schedule_id: int, batch: TickBatch, command: command_pb2.Command) -> None:
-        self._under_way.add(schedule_id)
+        self._in_flight.add(schedule_id)
 
         def on_result(_result: Result) -> None:
-            self._under_way.discard(schedule_id)
+            self._in_flight.discard(schedule_id)
             self._on_result()
 
         self._submit(command, 1 + len(batch.ticks_ms), on_result)

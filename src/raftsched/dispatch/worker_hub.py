@@ -15,12 +15,12 @@ execution_log = logging.getLogger("raftsched.execution")
 
 # A question goes over the stream that carried the lease, where it cannot overtake the lease. After this share of its
 # time it goes over the other streams too, since that one may be gone.
-CARRIER_ALONE_SHARE = 0.25
+CARRIER_ONLY_FRACTION = 0.25
 # The oldest questions without an answer are forgotten beyond this number.
 MAX_OPEN_QUESTIONS = 20_000
 
 
-class Held(NamedTuple):
+class LeasedExecution(NamedTuple):
     """An execution under one lease."""
 
     session: int
@@ -48,9 +48,9 @@ class WorkerHub:
         self._relay = relay
         self._streams: dict[int, list[ConnectedStream]] = defaultdict(list)
         # The subject of each open question, and whether its answer is relayed.
-        self._questions: dict[int, tuple[Held, bool]] = {}
+        self._questions: dict[int, tuple[LeasedExecution, bool]] = {}
         # The cancels that wait on this node.
-        self._waiting: dict[Held, list[asyncio.Future[bool]]] = {}
+        self._waiting: dict[LeasedExecution, list[asyncio.Future[bool]]] = {}
         self._next_question = itertools.count(1)
 
     def add(self, stream: ConnectedStream) -> None:
@@ -97,66 +97,68 @@ class WorkerHub:
 
     async def ask_to_drop(self, session: int, execution: int, token: int, timeout_s: float) -> bool | None:
         """Asks the worker to drop an execution. True: dropped unbegun; False: it has begun; None: no answer."""
-        held = Held(session, execution, token)
+        leased = LeasedExecution(session, execution, token)
         answer: asyncio.Future[bool] = asyncio.get_running_loop().create_future()
-        self._waiting.setdefault(held, []).append(answer)
+        self._waiting.setdefault(leased, []).append(answer)
         try:
             carriers = self._carriers(session, token)
-            self._ask(held, carriers, is_relayed=False)
-            if carriers or self._pass_on(held, RelayCancel.STEP_ASK_CARRIER):
-                await asyncio.wait((answer,), timeout=timeout_s * CARRIER_ALONE_SHARE)
-                timeout_s *= 1 - CARRIER_ALONE_SHARE
-            if not answer.done() and self._ask_anywhere(held):
+            self._ask(leased, carriers, is_relayed=False)
+            if carriers or self._relay_step(leased, RelayCancel.STEP_ASK_CARRIER):
+                await asyncio.wait((answer,), timeout=timeout_s * CARRIER_ONLY_FRACTION)
+                timeout_s *= 1 - CARRIER_ONLY_FRACTION
+            if not answer.done() and self._ask_anywhere(leased):
                 await asyncio.wait((answer,), timeout=timeout_s)
             return answer.result() if answer.done() else None
         finally:
-            self._waiting[held].remove(answer)
-            if not self._waiting[held]:
-                del self._waiting[held]
+            self._waiting[leased].remove(answer)
+            if not self._waiting[leased]:
+                del self._waiting[leased]
 
-    def answer(self, session: int, question: int, begun: bool) -> Held | None:
+    def answer(self, session: int, question: int, begun: bool) -> LeasedExecution | None:
         """Takes a worker's answer, and returns the question's subject. None: that session has no such question."""
-        held, is_relayed = self._questions.get(question, (None, False))
-        if held is None or held.session != session:
+        leased, is_relayed = self._questions.get(question, (None, False))
+        if leased is None or leased.session != session:
             return None
         del self._questions[question]
-        self._resolve(held, dropped=not begun)
+        self._resolve(leased, dropped=not begun)
         if is_relayed:
-            self._pass_on(held, RelayCancel.STEP_BEGUN if begun else RelayCancel.STEP_DROPPED)
-        return held
+            self._relay_step(leased, RelayCancel.STEP_BEGUN if begun else RelayCancel.STEP_DROPPED)
+        return leased
 
     def cancel_relayed(self, relayed: RelayCancel) -> None:
         """Takes a question or an answer that some node, perhaps this one, has passed to all."""
-        held = Held(relayed.session, relayed.execution, relayed.token)
+        leased = LeasedExecution(relayed.session, relayed.execution, relayed.token)
         if relayed.step == RelayCancel.STEP_ASK_CARRIER:
-            self._ask(held, self._carriers(held.session, held.token), is_relayed=True)
+            self._ask(leased, self._carriers(leased.session, leased.token), is_relayed=True)
         elif relayed.step == RelayCancel.STEP_ASK_ANY:
-            self._ask(held, self._streams.get(held.session, []), is_relayed=True)
+            self._ask(leased, self._streams.get(leased.session, []), is_relayed=True)
         else:
-            self._resolve(held, dropped=relayed.step == RelayCancel.STEP_DROPPED)
+            self._resolve(leased, dropped=relayed.step == RelayCancel.STEP_DROPPED)
 
     def _carriers(self, session: int, token: int) -> list[ConnectedStream]:
         return [stream for stream in self._streams.get(session, []) if stream.has_carried(token)]
 
-    def _ask_anywhere(self, held: Held) -> bool:
+    def _ask_anywhere(self, leased: LeasedExecution) -> bool:
         """False if the worker is out of reach."""
-        if self._pass_on(held, RelayCancel.STEP_ASK_ANY):
+        if self._relay_step(leased, RelayCancel.STEP_ASK_ANY):
             return True
-        self._ask(held, self._streams.get(held.session, []), is_relayed=False)
-        return held.session in self._streams
+        self._ask(leased, self._streams.get(leased.session, []), is_relayed=False)
+        return leased.session in self._streams
 
-    def _ask(self, held: Held, streams: list[ConnectedStream], *, is_relayed: bool) -> None:
+    def _ask(self, leased: LeasedExecution, streams: list[ConnectedStream], *, is_relayed: bool) -> None:
         for stream in streams:
             question = next(self._next_question)
-            self._questions[question] = (held, is_relayed)
+            self._questions[question] = (leased, is_relayed)
             self._questions.pop(question - MAX_OPEN_QUESTIONS, None)
-            stream.send(cancel_message(held.execution, held.token, worker_pb2.CANCEL_REASON_REQUESTED, question))
+            stream.send(cancel_message(leased.execution, leased.token, worker_pb2.CANCEL_REASON_REQUESTED, question))
 
-    def _pass_on(self, held: Held, step: RelayCancel.Step) -> bool:
-        return self._relay(RelayCancel(step=step, session=held.session, execution=held.execution, token=held.token))
+    def _relay_step(self, leased: LeasedExecution, step: RelayCancel.Step) -> bool:
+        return self._relay(
+            RelayCancel(step=step, session=leased.session, execution=leased.execution, token=leased.token)
+        )
 
-    def _resolve(self, held: Held, *, dropped: bool) -> None:
-        for answer in self._waiting.get(held, []):
+    def _resolve(self, leased: LeasedExecution, *, dropped: bool) -> None:
+        for answer in self._waiting.get(leased, []):
             if not answer.done():
                 answer.set_result(dropped)
 

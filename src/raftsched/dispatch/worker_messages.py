@@ -193,7 +193,9 @@ def in_parts(command: command_pb2.Command, ops: int) -> list[tuple[command_pb2.C
             last = min(first + at_once, count)
             column = slice(first * ID_BYTES, last * ID_BYTES)
             # A block joins the blocks before if there is room: there may be thousands of one execution each.
-            part, held = parts.pop() if parts and parts[-1][1] + last - first <= at_once else (command_pb2.Command(), 0)
+            part, filled = (
+                parts.pop() if parts and parts[-1][1] + last - first <= at_once else (command_pb2.Command(), 0)
+            )
             part.ack.blocks.add(
                 token=block.token,
                 executions=block.executions[column],
@@ -201,7 +203,7 @@ def in_parts(command: command_pb2.Command, ops: int) -> list[tuple[command_pb2.C
                 ended_ms=block.ended_ms[column],
                 results=block.results[first:last],
             )
-            parts.append((part, held + last - first))
+            parts.append((part, filled + last - first))
     for first in range(0, len(command.fail.failures), at_once):
         failures = command.fail.failures[first : first + at_once]
         parts.append((command_pb2.Command(fail=command_pb2.Fail(failures=failures)), len(failures)))

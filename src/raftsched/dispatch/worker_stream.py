@@ -113,14 +113,14 @@ class WorkerStream:
         self._hub = hub
         self._settings = settings
         self._draining = draining
-        self._unanswered = 0
-        self._room = asyncio.Event()
-        self._room.set()
+        self._in_flight = 0
+        self._may_read = asyncio.Event()
+        self._may_read.set()
         self._idle = asyncio.Event()
         self._idle.set()
         self._refusal: RaftschedError | None = None
         self._written_s = asyncio.get_running_loop().time()
-        self._held_credit = 0
+        self._deferred_credit = 0
         self._releasing_again = 0
         self._window_began_s = 0.0
         self._window_messages = 0
@@ -168,7 +168,7 @@ class WorkerStream:
         settings = self._settings
         if hello.sends_receipts:
             self._pace = LeasePace(settings.heartbeat_interval_ms / 1000)
-            self._core.post(self._follow_pace)
+            self._core.post(self._update_payload_limit)
         welcome = worker_pb2.Welcome(
             session=session,
             node=settings.node_id,
@@ -225,12 +225,12 @@ class WorkerStream:
             raise self._refusal
         self._count_message()
         self._refuse_if_unread()
-        await self._room.wait()
+        await self._may_read.wait()
         kind = message.WhichOneof("message")
         if kind == "ack":
             notes = note_commands(message.ack.notes, "ack.notes", self._core.level)
             ends = ack_commands(message.ack) if message.ack.leases or not notes else []
-            self._settle(notes + ends, message.ack.sequence)
+            self._submit_results(notes + ends, message.ack.sequence)
             if execution_log.isEnabledFor(logging.DEBUG):
                 for completed in message.ack.leases:
                     self._log_executions("acknowledged", completed.token, completed.execution_ids)
@@ -240,7 +240,7 @@ class WorkerStream:
         elif kind == "fail":
             notes = note_commands(message.fail.notes, "fail.notes", self._core.level)
             watched = message.fail.failures if message.fail.wants_dead_letters else ()
-            self._settle(notes + fail_commands(message.fail, self._core.level), message.fail.sequence, watched)
+            self._submit_results(notes + fail_commands(message.fail, self._core.level), message.fail.sequence, watched)
             self._failure_log.add(self.session, self.worker, message.fail.failures)
         elif kind == "heartbeat":
             self._heartbeat(message.heartbeat)
@@ -263,8 +263,8 @@ class WorkerStream:
     def written(self) -> None:
         """A message was taken off the outbox and written."""
         self._written_s = asyncio.get_running_loop().time()
-        if self._held_credit and self.send_queue.qsize() <= MAX_UNREAD:
-            self._credit(self._held_credit)
+        if self._deferred_credit and self.send_queue.qsize() <= MAX_UNREAD:
+            self._credit(self._deferred_credit)
 
     def _refuse_if_unread(self) -> None:
         unread = self.send_queue.qsize()
@@ -284,41 +284,41 @@ class WorkerStream:
                 f"more than {MAX_MESSAGES_PER_S} messages in a second; put more executions into each", field="stream"
             )
 
-    def _counted(self, answer: Callable[P, None]) -> Callable[P, None]:
+    def _track_in_flight(self, answer: Callable[P, None]) -> Callable[P, None]:
         """Counts a message as unanswered until the returned function is called."""
-        self._unanswered += 1
+        self._in_flight += 1
         self._idle.clear()
-        if self._unanswered >= MAX_IN_FLIGHT:
-            self._room.clear()
+        if self._in_flight >= MAX_IN_FLIGHT:
+            self._may_read.clear()
 
-        def answered(*args: P.args, **kwargs: P.kwargs) -> None:
-            self._unanswered -= 1
-            if self._unanswered < MAX_IN_FLIGHT:
-                self._room.set()
+        def on_done(*args: P.args, **kwargs: P.kwargs) -> None:
+            self._in_flight -= 1
+            if self._in_flight < MAX_IN_FLIGHT:
+                self._may_read.set()
             answer(*args, **kwargs)
-            if not self._unanswered:
+            if not self._in_flight:
                 self._idle.set()
 
-        return answered
+        return on_done
 
     def _submit(self, command: command_pb2.Command, ops: int, on_result: Callable[[Result], None]) -> None:
         if self._grant is not None:
             command.session = self.session
-        self._core.submit_nowait(command, ops, self._counted(on_result), SUBMIT_TIMEOUT_S)
+        self._core.submit_nowait(command, ops, self._track_in_flight(on_result), SUBMIT_TIMEOUT_S)
 
     def _credit(self, total: int) -> None:
         if self.send_queue.qsize() > MAX_UNREAD:
             # The stream waits until the worker has read some of its messages.
-            self._held_credit = total
+            self._deferred_credit = total
             return
-        self._held_credit = 0
+        self._deferred_credit = 0
         self._core.post(lambda: self._core.lease_loop.credit(self._id, total))
 
     def _withdraw(self, total: int) -> None:
-        self._held_credit = min(self._held_credit, total)
+        self._deferred_credit = min(self._deferred_credit, total)
         self._core.post(lambda: self._core.lease_loop.withdraw(self._id, total))
 
-    def _settle(
+    def _submit_results(
         self,
         parts: Sequence[tuple[command_pb2.Command, int]],
         sequence: int,
@@ -350,16 +350,16 @@ class WorkerStream:
             self._submit(part, part_ops, on_result)
 
     def _confirm_with_dead_letters(self, confirm: worker_pb2.Confirm, watched: Sequence[worker_pb2.Failure]) -> None:
-        send = self._counted(lambda: self.send(worker_pb2.ServerMessage(confirm=confirm)))
+        send = self._track_in_flight(lambda: self.send(worker_pb2.ServerMessage(confirm=confirm)))
 
-        def look() -> None:
+        def find_dead_letters() -> None:
             view = self._core.machine.view()
             for failure in watched:
                 if is_dead_letter_of(view, failure.execution_id, self.session, failure.token):
                     confirm.dead_letters.add(token=failure.token, execution_ids=[failure.execution_id])
             self._core.call_on_loop(send)
 
-        self._core.post(look)
+        self._core.post(find_dead_letters)
 
     def _release(self, command: command_pb2.Command, ops: int) -> None:
         """Proposes the release until it is done, even after the stream's end.
@@ -380,9 +380,9 @@ class WorkerStream:
         self._submit(command, ops, on_result)
 
     def _cancel_answer(self, answer: worker_pb2.CancelAnswer) -> None:
-        held = self._hub.answer(self.session, answer.question, answer.begun)
-        if held is not None and not answer.begun:
-            dropped = worker_pb2.LeasedExecutions(token=held.token, execution_ids=[held.execution])
+        leased = self._hub.answer(self.session, answer.question, answer.begun)
+        if leased is not None and not answer.begun:
+            dropped = worker_pb2.LeasedExecutions(token=leased.token, execution_ids=[leased.execution])
             command, ops = release_command(worker_pb2.Release(leases=[dropped]))
             asyncio.get_running_loop().call_later(RELEASE_DROPPED_AFTER_S, self._release, command, ops)
 
@@ -429,18 +429,18 @@ class WorkerStream:
     def _on_leased(self, leased: Leased) -> None:
         """On the core thread: a block for this stream."""
         wants_receipt = self._pace is not None and self._pace.sent(leased, self._now_s())
-        self._follow_pace()
+        self._update_payload_limit()
         self._core.call_on_loop(lambda: self._send_lease(leased, wants_receipt))
 
     def _on_receipt(self, token: int) -> None:
         """On the core thread."""
         if self._pace is not None:
             self._pace.received(token, self._now_s())
-            self._follow_pace()
+            self._update_payload_limit()
 
-    def _follow_pace(self) -> None:
+    def _update_payload_limit(self) -> None:
         if self._pace is not None:
-            self._core.lease_loop.limit_payloads(self._id, self._pace.room_bytes)
+            self._core.lease_loop.limit_payloads(self._id, self._pace.free_bytes)
 
     def _send_lease(self, leased: Leased, wants_receipt: bool) -> None:
         if execution_log.isEnabledFor(logging.DEBUG):

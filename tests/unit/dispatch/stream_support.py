@@ -68,8 +68,8 @@ class Setup:
             messages.append(self.stream.send_queue.get_nowait())
         return messages
 
-    def answer(self, result: Result) -> list[ServerMessage | None]:
-        self.core.submitted.answer(result)
+    def resolve(self, result: Result) -> list[ServerMessage | None]:
+        self.core.submitted.resolve(result)
         return self.sent()
 
 

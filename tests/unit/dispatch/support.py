@@ -124,7 +124,7 @@ class Views:
 
 @dataclass
 class Submitted:
-    """Keeps what a pump proposes; `answer` gives the oldest its result."""
+    """Keeps what a pump proposes; `resolve` gives the oldest its result."""
 
     commands: list[command_pb2.Command] = field(default_factory=list)
     waiting: list[OnResult] = field(default_factory=list)
@@ -134,7 +134,7 @@ class Submitted:
         self.commands.append(command)
         self.waiting.append(on_result)
 
-    def answer(self, result: Result) -> None:
+    def resolve(self, result: Result) -> None:
         self.waiting.pop(0)(result)
 
     def kinds(self) -> list[str | None]:

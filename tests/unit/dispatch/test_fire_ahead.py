@@ -38,7 +38,7 @@ def small(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(fire_loop, "READY_ENOUGH", FULL // 2)
 
 
-class Pumped:
+class LoopedMachine:
     """A machine whose due rows the pump fires; each command counts."""
 
     def __init__(self, node: Node) -> None:
@@ -50,7 +50,7 @@ class Pumped:
         self.lose_next = False
         node.do(command_pb2.AssignShards(owners=[node.node_id] * keys.SHARDS))
         node.open_session()
-        self.pump = FireLoop(
+        self.loop = FireLoop(
             node_id=node.node_id,
             machine=node.machine,
             submit=self._submit,
@@ -82,7 +82,7 @@ class Pumped:
         for step in range(at_most):
             if self.node.job(job).last_execution:
                 return step
-            self.pump.step()
+            self.loop.step()
         raise AssertionError("it does not fire")
 
     def run_dry(self) -> None:
@@ -90,7 +90,7 @@ class Pumped:
             due_ms = self.node.machine.next_due_ms(ALL_SHARDS)
             if due_ms is None or due_ms > self.clock.wall:
                 return
-            self.pump.step()
+            self.loop.step()
             self.advance(10)
         raise AssertionError("something that is due does not fire")
 
@@ -113,16 +113,14 @@ def fires_before_another_tenant(node: Node, backlog: int) -> tuple[int, int]:
     limit_tenant(node, "a")
     node.create(backlog, due_ms=START_MS, tenant="a")
     (job,) = node.create(due_ms=START_MS + 1_000, tenant="b")
-    pumped = Pumped(node)
-    pumped.advance(1_000)
-    steps = pumped.steps_until_fired(job)
-    return len(pumped.commands), steps
+    looped = LoopedMachine(node)
+    looped.advance(1_000)
+    steps = looped.steps_until_fired(job)
+    return len(looped.commands), steps
 
 
 @pytest.mark.parametrize("backlog", [1_000, 4_000])
-def test_another_tenants_job_waits_for_as_many_fires_however_many_rows_are_due_before_it(
-    node: Node, backlog: int
-) -> None:
+def test_another_tenants_job_waits_equally_long_behind_a_backlog_of_any_size(node: Node, backlog: int) -> None:
     fires, steps = fires_before_another_tenant(node, backlog)
     # Until the lane is full, and the one that names the job.
     assert fires == FULL // FIRE_LIMIT + 1
@@ -135,157 +133,159 @@ def test_another_lane_of_the_same_tenant_gets_past_a_backlog(tmp_path: Path, lev
     node = Node(tmp_path / "state", level=level)
     node.create(2_000, due_ms=START_MS)
     (job,) = node.create(due_ms=START_MS + 1_000, **other)
-    pumped = Pumped(node)
-    pumped.advance(1_000)
-    pumped.steps_until_fired(job, at_most=20)
+    looped = LoopedMachine(node)
+    looped.advance(1_000)
+    looped.steps_until_fired(job, at_most=20)
     assert node.job(job).last_execution == FULL + 1
     node.machine.close()
 
 
-def test_a_second_backlog_keeps_its_turns_while_fire_rests(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_second_backlog_is_still_served_while_the_ordinary_fire_is_idle(
+    node: Node, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(fire_loop, "READY_ENOUGH_SHARED", 500)
     node.create(3_000, due_ms=START_MS)
     second = node.create(400, due_ms=START_MS + 1_000, handler="other")
-    pumped = Pumped(node)
-    pumped.advance(1_000)
+    looped = LoopedMachine(node)
+    looped.advance(1_000)
     session = node.open_session(ttl_ms=3_600_000)
     for _ in range(50):
         for _ in range(15):
-            pumped.pump.step()
+            looped.loop.step()
         node.lease(session, 20)
-        pumped.advance(200)
+        looped.advance(200)
     assert node.execution(node.job(second[-1]).last_execution).attempt == 1
 
 
-def test_all_that_is_behind_fires_in_the_end(node: Node) -> None:
+def test_every_overdue_row_fires_eventually(node: Node) -> None:
     fires_before_another_tenant(node, 1_000)
-    pumped = Pumped(node)
-    pumped.advance(1_000)
-    pumped.run_dry()
+    looped = LoopedMachine(node)
+    looped.advance(1_000)
+    looped.run_dry()
     assert node.machine.ready_by_queue[QUEUE] == 1_001
 
 
-def test_where_there_is_one_lane_nothing_is_looked_at(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_nothing_is_scanned_when_there_is_only_one_lane(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(fire_loop, "READY_ENOUGH", 80)
     node.create(1_000, due_ms=START_MS)
-    pumped = Pumped(node)
+    looped = LoopedMachine(node)
     session = node.open_session(ttl_ms=3_600_000)
     looks: list[Any] = []
     monkeypatch.setattr(type(node.machine), "look_at_due", lambda *arguments: looks.append(arguments))
     for _ in range(100):
-        pumped.advance(BEHIND_MS)
-        pumped.pump.step()
+        looped.advance(BEHIND_MS)
+        looped.loop.step()
         node.lease(session, 40)
     assert node.machine.counters.leased == 1_000
     assert looks == []
-    assert len(pumped.commands) == 1_000 // FIRE_LIMIT
+    assert len(looped.commands) == 1_000 // FIRE_LIMIT
 
 
-def test_nothing_is_looked_at_while_fire_keeps_up(node: Node) -> None:
+def test_nothing_is_scanned_while_firing_keeps_up(node: Node) -> None:
     limit_tenant(node, "a")
     node.create(200, due_ms=START_MS, tenant="a")
     node.create(1, due_ms=START_MS, tenant="b")
-    pumped = Pumped(node)
-    pumped.advance(1)
-    pumped.run_dry()
+    looped = LoopedMachine(node)
+    looped.advance(1)
+    looped.run_dry()
     assert node.machine.has_full_lane
-    node.create(5, due_ms=pumped.clock.wall, tenant="b")
-    pumped.advance(1)
-    pumped.run_dry()
-    assert pumped.ahead() == 0
+    node.create(5, due_ms=looped.clock.wall, tenant="b")
+    looped.advance(1)
+    looped.run_dry()
+    assert looped.ahead() == 0
 
 
-def test_once_nothing_is_behind_a_lane_is_not_left_aside_any_more(node: Node) -> None:
+def test_a_lane_is_no_longer_skipped_once_firing_has_caught_up(node: Node) -> None:
     limit_tenant(node, "a", 1_000)
     node.create(300, due_ms=START_MS, tenant="a")
     node.create(5, due_ms=START_MS + 500, tenant="b")
-    pumped = Pumped(node)
-    pumped.advance(1_000)
-    pumped.run_dry()
-    assert pumped.ahead() == 1
+    looped = LoopedMachine(node)
+    looped.advance(1_000)
+    looped.run_dry()
+    assert looped.ahead() == 1
     session = node.open_session(ttl_ms=3_600_000)
     node.lease(session, 305)
-    pumped.pump.step()
-    node.create(300, due_ms=pumped.clock.wall, tenant="b")
-    node.create(20, due_ms=pumped.clock.wall + 1, tenant="a")
-    pumped.advance(1_000)
-    pumped.run_dry()
-    assert pumped.ahead() == 2, "now it is the lane of tenant B of which plenty is ready"
+    looped.loop.step()
+    node.create(300, due_ms=looped.clock.wall, tenant="b")
+    node.create(20, due_ms=looped.clock.wall + 1, tenant="a")
+    looped.advance(1_000)
+    looped.run_dry()
+    assert looped.ahead() == 2, "now it is the lane of tenant B of which plenty is ready"
 
 
-def test_a_lane_between_the_rows_of_a_full_one_is_left_to_fire(node: Node) -> None:
+def test_a_lane_interleaved_with_a_full_one_is_left_to_the_ordinary_fire(node: Node) -> None:
     node.create(2_000, due_ms=START_MS, tenants=["a", "a", "a", "b"])
-    pumped = Pumped(node)
-    pumped.advance(1_000)
-    pumped.run_dry()
-    assert pumped.ahead() == 0
+    looped = LoopedMachine(node)
+    looped.advance(1_000)
+    looped.run_dry()
+    assert looped.ahead() == 0
 
 
-def test_a_lane_that_fire_no_longer_feeds_is_fired_ahead(node: Node) -> None:
+def test_a_lane_that_is_no_longer_dominant_is_fired_ahead(node: Node) -> None:
     node.create(300, due_ms=START_MS - 2_000, tenants=["a", "a", "a", "b"])
     node.create(4_000, due_ms=START_MS - 1_000, tenant="a")
     (job,) = node.create(due_ms=START_MS, tenant="b")
-    pumped = Pumped(node)
+    looped = LoopedMachine(node)
     while not node.job(job).last_execution:
-        pumped.advance(50)
-        pumped.pump.step()
-    assert pumped.ahead() == 1
+        looped.advance(50)
+        looped.loop.step()
+    assert looped.ahead() == 1
     assert node.job(job).last_execution < 1_000
 
 
-def test_what_is_created_late_is_found_by_a_later_pass(node: Node) -> None:
+def test_a_job_that_is_created_late_is_found_by_a_later_pass(node: Node) -> None:
     limit_tenant(node, "a")
     node.create(2_000, due_ms=START_MS, tenant="a")
     (job,) = node.create(due_ms=START_MS + 1_000, tenant="b")
-    pumped = Pumped(node)
-    pumped.advance(2_000)
-    pumped.steps_until_fired(job)
-    (late,) = node.create(due_ms=pumped.clock.wall - LOOK_BACK_MS // 2, tenant="c")
-    before = len(pumped.commands)
-    pumped.advance(int(PASS_EVERY_S * 1_000))
-    pumped.steps_until_fired(late)
-    assert len(pumped.commands) - before < 8
+    looped = LoopedMachine(node)
+    looped.advance(2_000)
+    looped.steps_until_fired(job)
+    (late,) = node.create(due_ms=looped.clock.wall - LOOK_BACK_MS // 2, tenant="c")
+    before = len(looped.commands)
+    looped.advance(int(PASS_EVERY_S * 1_000))
+    looped.steps_until_fired(late)
+    assert len(looped.commands) - before < 8
 
 
-def test_what_was_lost_on_its_way_is_picked_again(node: Node) -> None:
+def test_the_rows_of_a_lost_command_are_picked_again(node: Node) -> None:
     limit_tenant(node, "a")
     node.create(2_000, due_ms=START_MS, tenant="a")
     jobs = node.create(3, due_ms=START_MS + 1_000, tenant="b")
-    pumped = Pumped(node)
-    pumped.advance(1_000)
+    looped = LoopedMachine(node)
+    looped.advance(1_000)
     for _ in range(FULL // FIRE_LIMIT):
-        pumped.pump.step()
-    pumped.lose_next = True
-    pumped.steps_until_fired(jobs[0])
-    assert pumped.ahead() == 2
+        looped.loop.step()
+    looped.lose_next = True
+    looped.steps_until_fired(jobs[0])
+    assert looped.ahead() == 2
     assert all(node.job(job).last_execution for job in jobs)
 
 
-def test_what_one_command_does_not_get_through_is_named_again(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_rows_that_one_command_does_not_fire_are_proposed_again(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("raftsched.state.rules.row_budget.Budget.is_spent", True)
     limit_tenant(node, "a")
     node.create(2_000, due_ms=START_MS, tenant="a")
     jobs = node.create(4, due_ms=START_MS + 1_000, tenant="b", every_ms=60_000, max_runs=5)
-    pumped = Pumped(node)
-    pumped.advance(1_000)
-    pumped.steps_until_fired(jobs[-1])
-    assert [fired.count for fired in pumped.results[-4:]] == [1] * 4
-    assert pumped.ahead() == 4
+    looped = LoopedMachine(node)
+    looped.advance(1_000)
+    looped.steps_until_fired(jobs[-1])
+    assert [fired.count for fired in looped.results[-4:]] == [1] * 4
+    assert looped.ahead() == 4
 
 
-def test_without_workers_nothing_goes_ahead(node: Node) -> None:
+def test_without_workers_nothing_is_fired_ahead(node: Node) -> None:
     limit_tenant(node, "a")
     node.create(2_000, due_ms=START_MS, tenant="a")
     node.create(due_ms=START_MS + 1_000, tenant="b")
-    pumped = Pumped(node)
-    pumped.advance(1_000)
+    looped = LoopedMachine(node)
+    looped.advance(1_000)
     for _ in range(3):
-        pumped.pump.step()
-    pumped.pump._served_queues = tuple
+        looped.loop.step()
+    looped.loop._served_queues = tuple
     for _ in range(50):
-        pumped.advance(100)
-        pumped.pump.step()
-    assert len(pumped.commands) == FULL // FIRE_LIMIT
+        looped.advance(100)
+        looped.loop.step()
+    assert len(looped.commands) == FULL // FIRE_LIMIT
 
 
 @settings(max_examples=15, deadline=None)
@@ -303,21 +303,21 @@ def test_within_a_lane_the_older_second_goes_first(
         limit_tenant(node, "a")
         for tenant, after_ms, count in due:
             node.create(count, due_ms=START_MS + after_ms, tenant=tenant)
-        pumped = Pumped(node)
+        looped = LoopedMachine(node)
         session = node.open_session(ttl_ms=3_600_000)
         for by_ms, leased in steps:
-            pumped.advance(by_ms)
-            pumped.pump.step()
-            node.now_ms = pumped.clock.wall
+            looped.advance(by_ms)
+            looped.loop.step()
+            node.now_ms = looped.clock.wall
             if leased:
                 node.lease(session, leased)
-        pumped.advance(6_000)
+        looped.advance(6_000)
         for _ in range(1_000):
             if node.machine.next_due_ms(ALL_SHARDS) is None:
                 break
-            pumped.pump.step()
+            looped.loop.step()
             node.lease(session, FULL)
-            pumped.advance(10)
+            looped.advance(10)
         assert node.machine.next_due_ms(ALL_SHARDS) is None
         newest: dict[int, int] = {}
         for key, _ in node.table("executions"):

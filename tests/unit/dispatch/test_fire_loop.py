@@ -9,125 +9,125 @@ from tests.unit.dispatch.support import ManualClock, Submitted, Views
 
 def make(views: Views, *served: str) -> tuple[FireLoop, Submitted, ManualClock]:
     submitted, clock = Submitted(), ManualClock()
-    pump = FireLoop(node_id=1, machine=views, submit=submitted, clock=clock, served_queues=lambda: served)
-    return pump, submitted, clock
+    loop = FireLoop(node_id=1, machine=views, submit=submitted, clock=clock, served_queues=lambda: served)
+    return loop, submitted, clock
 
 
 def test_it_sleeps_until_the_next_row_is_due() -> None:
-    pump, submitted, clock = make(Views(due_ms=1_000_250), "default")
-    assert pump.step() == 0.25
+    loop, submitted, clock = make(Views(due_ms=1_000_250), "default")
+    assert loop.step() == 0.25
     assert submitted.commands == []
     clock.wall += 250
-    assert pump.step() is None
+    assert loop.step() is None
     assert submitted.commands == [command_pb2.Command(fire=command_pb2.Fire(shards=range(32), limit=2_000))]
 
 
 def test_it_needs_no_call_while_nothing_is_due() -> None:
-    pump, submitted, _ = make(Views(), "default")
-    assert pump.step() is None
+    loop, submitted, _ = make(Views(), "default")
+    assert loop.step() is None
     assert submitted.commands == []
 
 
 def test_it_fires_only_its_own_shards() -> None:
-    pump, submitted, _ = make(Views(due_ms=0, shard_owners=(2, 1, 1, *(3,) * 29)), "default")
-    pump.step()
+    loop, submitted, _ = make(Views(due_ms=0, shard_owners=(2, 1, 1, *(3,) * 29)), "default")
+    loop.step()
     assert list(submitted.commands[0].fire.shards) == [1, 2]
 
 
 def test_a_node_without_shards_fires_nothing() -> None:
-    pump, submitted, _ = make(Views(due_ms=0, shard_owners=(2,) * 32), "default")
-    assert pump.step() is None
+    loop, submitted, _ = make(Views(due_ms=0, shard_owners=(2,) * 32), "default")
+    assert loop.step() is None
     assert submitted.commands == []
 
 
-def test_one_fire_is_under_way_at_a_time() -> None:
+def test_one_fire_is_in_flight_at_a_time() -> None:
     views = Views(due_ms=0)
-    pump, submitted, _ = make(views, "default")
-    pump.step()
-    pump.step()
+    loop, submitted, _ = make(views, "default")
+    loop.step()
+    loop.step()
     assert len(submitted.commands) == 1
-    submitted.answer(Fired(count=2_000, more=True))
-    pump.step()
+    submitted.resolve(Fired(count=2_000, more=True))
+    loop.step()
     assert len(submitted.commands) == 2
 
 
-def test_a_lost_fire_does_not_stop_the_pump() -> None:
-    pump, submitted, clock = make(Views(due_ms=0), "default")
-    pump.step()
-    submitted.answer(Rejected(OutcomeUnknown()))
+def test_a_lost_fire_does_not_stop_the_loop() -> None:
+    loop, submitted, clock = make(Views(due_ms=0), "default")
+    loop.step()
+    submitted.resolve(Rejected(OutcomeUnknown()))
     clock.now_s += CLOCK_BEHIND_WAIT_S
-    pump.step()
+    loop.step()
     assert len(submitted.commands) == 2
 
 
 def test_a_node_whose_clock_is_ahead_waits_for_the_replicated_clock_without_spinning() -> None:
-    pump, submitted, clock = make(Views(due_ms=1_000_000), "default")
-    pump.step()
-    submitted.answer(Fired(count=0, more=False))
-    wait_s = pump.step()
+    loop, submitted, clock = make(Views(due_ms=1_000_000), "default")
+    loop.step()
+    submitted.resolve(Fired(count=0, more=False))
+    wait_s = loop.step()
     assert wait_s is not None
     assert 0 < wait_s <= CLOCK_BEHIND_WAIT_S
     assert len(submitted.commands) == 1
     clock.now_s += CLOCK_BEHIND_WAIT_S
-    pump.step()
+    loop.step()
     assert len(submitted.commands) == 2
 
 
 def test_a_replicated_clock_ahead_of_this_node_is_followed() -> None:
-    pump, submitted, _ = make(Views(due_ms=2_000_000, now_ms=2_000_000), "default")
-    pump.step()
+    loop, submitted, _ = make(Views(due_ms=2_000_000, now_ms=2_000_000), "default")
+    loop.step()
     assert len(submitted.commands) == 1
 
 
 def test_it_waits_while_workers_have_enough() -> None:
     views = Views(due_ms=0, ready_by_queue={"default": READY_ENOUGH})
-    pump, submitted, _ = make(views, "default")
-    assert pump.step() is None
+    loop, submitted, _ = make(views, "default")
+    assert loop.step() is None
     assert submitted.commands == []
     views.ready_by_queue = {"default": READY_ENOUGH - 1}
-    pump.step()
+    loop.step()
     assert len(submitted.commands) == 1
 
 
 def test_a_queue_that_is_full_or_unserved_does_not_hold_up_another() -> None:
     views = Views(due_ms=0, ready_by_queue={"slow": READY_ENOUGH, "unserved": 10 * READY_ENOUGH})
-    pump, submitted, _ = make(views, "slow", "fast")
-    pump.step()
+    loop, submitted, _ = make(views, "slow", "fast")
+    loop.step()
     assert len(submitted.commands) == 1
 
 
 def test_without_any_worker_it_stops_at_a_bounded_backlog() -> None:
     views = Views(due_ms=0, ready_by_queue={"a": READY_ENOUGH // 2})
-    pump, submitted, _ = make(views)
-    pump.step()
-    submitted.answer(Fired(count=1, more=True))
+    loop, submitted, _ = make(views)
+    loop.step()
+    submitted.resolve(Fired(count=1, more=True))
     views.ready_by_queue = {"a": READY_ENOUGH // 2, "b": READY_ENOUGH // 2}
-    assert pump.step() is None
+    assert loop.step() is None
     assert len(submitted.commands) == 1
 
 
-def test_what_a_limit_holds_back_does_not_keep_others_from_becoming_ready() -> None:
+def test_throttled_executions_do_not_keep_others_from_becoming_ready() -> None:
     views = Views(due_ms=0, ready_by_queue={"default": 100 * READY_ENOUGH}, leasable_by_queue={"default": 0})
-    pump, submitted, _ = make(views, "default")
-    pump.step()
+    loop, submitted, _ = make(views, "default")
+    loop.step()
     assert len(submitted.commands) == 1
 
 
-def test_where_priorities_and_tenants_meet_what_is_due_becomes_ready_however_much_there_is() -> None:
+def test_a_queue_with_several_lanes_is_fired_beyond_the_usual_backlog() -> None:
     views = Views(due_ms=0, ready_by_queue={"default": 10 * READY_ENOUGH}, shared={"default"})
-    pump, submitted, _ = make(views, "default")
-    pump.step()
+    loop, submitted, _ = make(views, "default")
+    loop.step()
     assert len(submitted.commands) == 1
     views = Views(due_ms=0, ready_by_queue={"default": READY_ENOUGH_SHARED}, shared={"default"})
-    pump, submitted, _ = make(views, "default")
-    assert pump.step() is None
+    loop, submitted, _ = make(views, "default")
+    assert loop.step() is None
     assert submitted.commands == []
 
 
 def test_fires_are_larger_while_they_are_light_and_more_is_due() -> None:
-    pump, submitted, _ = make(Views(due_ms=0), "default")
-    pump.step()
+    loop, submitted, _ = make(Views(due_ms=0), "default")
+    loop.step()
     for more, is_light in ((True, True), (True, False), (False, True)):
-        submitted.answer(Fired(2_000, more, is_light))
-        pump.step()
+        submitted.resolve(Fired(2_000, more, is_light))
+        loop.step()
     assert [command.fire.limit for command in submitted.commands] == [2_000, 5_000, 2_000, 2_000]

@@ -56,7 +56,7 @@ def test_a_job_that_is_due_at_once_is_leased_by_the_entry_that_creates_it(
 
 
 @pytest.mark.usefixtures("granted")
-def test_a_later_job_and_a_job_without_a_worker_go_alone(engine: Engine) -> None:
+def test_a_later_job_and_a_job_without_a_worker_get_no_head_start(engine: Engine) -> None:
     assert create(engine, in_ms=60_000)[0] == 1
     assert create(engine, queue="unserved")[0] == 1
 
@@ -80,7 +80,7 @@ def test_the_lease_goes_to_a_worker_of_the_jobs_namespace(engine: Engine) -> Non
     assert create(engine, namespace="unserved")[0] == 1
 
 
-def test_a_limit_holds_and_the_pumps_start_the_job_later(engine: Engine, granted: list[Leased]) -> None:
+def test_a_limit_still_applies_and_the_loops_start_the_job_later(engine: Engine, granted: list[Leased]) -> None:
     def put_limit(concurrency: int) -> None:
         limit = command_pb2.PutLimit(scope=limit_pb2.LIMIT_SCOPE_TENANT, name="t", concurrency=concurrency)
         answer_to(engine, command_pb2.Command(put_limit=limit))

@@ -26,7 +26,7 @@ class Setup:
 
     def lead(self) -> None:
         self.duties.lead(4)
-        self.submitted.answer(Done())
+        self.submitted.resolve(Done())
         self.submitted.commands.clear()
 
 
@@ -37,26 +37,26 @@ def test_a_new_leader_announces_itself_with_the_grace_for_sessions() -> None:
     assert (started.node, started.term, started.session_grace_ms) == (1, 4, 10_000)
 
 
-def test_nothing_expires_before_the_announcement_is_through() -> None:
+def test_nothing_expires_before_the_announcement_is_applied() -> None:
     setup = Setup(Views(deadline_ms=0))
     setup.duties.lead(4)
     assert setup.duties.step(LIVE) is None
     assert setup.submitted.kinds() == ["leader_started"]
-    setup.submitted.answer(Done())
+    setup.submitted.resolve(Done())
     setup.duties.step(LIVE)
     assert "tick" in setup.submitted.kinds()
 
 
-def test_nothing_expires_either_when_there_was_no_room_for_the_announcement_until_it_is_made_again() -> None:
+def test_nothing_expires_until_a_rejected_announcement_is_retried() -> None:
     setup = Setup(Views(deadline_ms=0))
     setup.duties.lead(4)
-    setup.submitted.answer(Rejected(TooManyRequests()))
+    setup.submitted.resolve(Rejected(TooManyRequests()))
     assert setup.duties.step(LIVE) == pytest.approx(ANNOUNCE_AGAIN_S)
     assert setup.submitted.kinds() == ["leader_started"]
     setup.clock.now_s += ANNOUNCE_AGAIN_S
     assert setup.duties.step(LIVE) is None
     assert setup.submitted.kinds() == ["leader_started"] * 2
-    setup.submitted.answer(Done())
+    setup.submitted.resolve(Done())
     setup.duties.step(LIVE)
     assert "tick" in setup.submitted.kinds()
 
@@ -65,7 +65,7 @@ def test_an_earlier_terms_announcement_does_not_count_for_the_new_one() -> None:
     setup = Setup(Views(deadline_ms=0))
     setup.duties.lead(4)
     setup.duties.lead(6)
-    setup.submitted.answer(Done())
+    setup.submitted.resolve(Done())
     assert setup.duties.step(LIVE) is None
 
 
@@ -82,7 +82,7 @@ def test_a_deadline_that_a_tick_did_not_end_is_not_tried_in_a_busy_loop() -> Non
     setup = Setup(Views(deadline_ms=0, shard_owners=SHARED))
     setup.lead()
     setup.duties.step(LIVE)
-    setup.submitted.answer(Done())
+    setup.submitted.resolve(Done())
     wait_s = setup.duties.step(LIVE)
     assert wait_s is not None
     assert 0 < wait_s <= TICK_RETRY_S
@@ -103,7 +103,7 @@ def test_shards_stay_while_nothing_changes() -> None:
     assert setup.submitted.commands == []
 
 
-def test_shards_are_looked_at_again_when_something_else_has_woken_it() -> None:
+def test_shards_are_reviewed_again_when_the_loop_is_woken_for_another_reason() -> None:
     setup = Setup(Views(shard_owners=SHARED))
     setup.lead()
     setup.duties.step(LIVE)
@@ -115,7 +115,7 @@ def test_shards_are_looked_at_again_when_something_else_has_woken_it() -> None:
     assert setup.submitted.kinds() == ["assign_shards"]
 
 
-def test_schedules_that_run_short_are_looked_at() -> None:
+def test_schedules_that_run_short_of_ticks_are_extended() -> None:
     setup = Setup(Views(shard_owners=SHARED, needs=[Need(5)]))
     setup.lead()
     setup.duties.step(LIVE)

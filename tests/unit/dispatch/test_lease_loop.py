@@ -26,11 +26,11 @@ class Setup:
     def __init__(self, ready: int = 10_000) -> None:
         self.views = Views(ready_by_queue={"default": ready})
         self.submitted, self.clock = Submitted(), ManualClock()
-        self.pump = LeaseLoop(machine=self.views, submit=self.submitted, clock=self.clock)
+        self.loop = LeaseLoop(machine=self.views, submit=self.submitted, clock=self.clock)
         self.granted: list[Leased] = []
-        self.pump.open(1, 7, ["default"], self.granted.append)
+        self.loop.open(1, 7, ["default"], self.granted.append)
 
-    def somebody_took_the_next(self) -> None:
+    def another_node_leases_the_refill(self) -> None:
         """Which a rate had let through; the one after it comes a millisecond later."""
         self.clock.wall += 1
         self.views.refill_by_queue["default"] += 1
@@ -41,14 +41,14 @@ class Setup:
 
 def test_without_credit_nothing_is_leased() -> None:
     setup = Setup()
-    setup.pump.step()
+    setup.loop.step()
     assert setup.submitted.commands == []
 
 
 def test_credit_becomes_a_lease_for_its_session_and_queues() -> None:
     setup = Setup()
-    setup.pump.credit(1, 10)
-    setup.pump.step()
+    setup.loop.credit(1, 10)
+    setup.loop.step()
     lease = setup.submitted.commands[0].lease
     assert (lease.session, list(lease.queues), lease.limit) == (7, ["default"], 10)
 
@@ -56,72 +56,72 @@ def test_credit_becomes_a_lease_for_its_session_and_queues() -> None:
 def test_without_ready_executions_in_its_queues_nothing_is_leased() -> None:
     setup = Setup(ready=0)
     setup.views.ready_by_queue["other"] = 5
-    setup.pump.credit(1, 10)
-    assert setup.pump.step() is None
+    setup.loop.credit(1, 10)
+    assert setup.loop.step() is None
     assert setup.submitted.commands == []
 
 
 def test_credit_is_a_running_total_so_repeating_it_grants_nothing() -> None:
     setup = Setup()
-    setup.pump.credit(1, 10)
-    setup.pump.step()
-    setup.submitted.answer(leased(10))
-    setup.pump.credit(1, 10)
-    setup.pump.credit(1, 5)
-    setup.pump.step()
+    setup.loop.credit(1, 10)
+    setup.loop.step()
+    setup.submitted.resolve(leased(10))
+    setup.loop.credit(1, 10)
+    setup.loop.credit(1, 5)
+    setup.loop.step()
     assert setup.limits() == [10]
-    setup.pump.credit(1, 14)
-    setup.pump.step()
+    setup.loop.credit(1, 14)
+    setup.loop.step()
     assert setup.limits() == [10, 4]
 
 
 def test_withdrawn_credit_is_not_leased_until_it_is_granted_again() -> None:
     setup = Setup()
-    setup.pump.credit(1, 10)
-    setup.pump.step()
-    setup.pump.withdraw(1, 0)
-    setup.submitted.answer(leased(4))
-    setup.pump.step()
+    setup.loop.credit(1, 10)
+    setup.loop.step()
+    setup.loop.withdraw(1, 0)
+    setup.submitted.resolve(leased(4))
+    setup.loop.step()
     assert (setup.limits(), setup.granted) == ([10], [leased(4)])
-    setup.pump.credit(1, 5)
-    setup.pump.step()
+    setup.loop.credit(1, 5)
+    setup.loop.step()
     assert setup.limits() == [10, 1]
 
 
-def test_what_was_not_granted_stays_credit() -> None:
+def test_credit_that_a_lease_did_not_use_remains() -> None:
     setup = Setup()
-    setup.pump.credit(1, 10)
-    setup.pump.step()
-    setup.submitted.answer(leased(4))
-    setup.pump.step()
+    setup.loop.credit(1, 10)
+    setup.loop.step()
+    setup.submitted.resolve(leased(4))
+    setup.loop.step()
     assert setup.limits() == [10, 6]
 
 
-def test_a_large_credit_is_leased_piece_by_piece_with_one_under_way() -> None:
+def test_a_large_credit_is_leased_in_parts_with_one_in_flight() -> None:
     setup = Setup()
-    setup.pump.credit(1, 10 * LEASE_LIMIT)
-    setup.pump.step()
-    setup.pump.step()
+    setup.loop.credit(1, 10 * LEASE_LIMIT)
+    setup.loop.step()
+    setup.loop.step()
     assert setup.limits() == [LEASE_LIMIT]
-    setup.submitted.answer(leased(LEASE_LIMIT))
-    setup.pump.step()
+    setup.submitted.resolve(leased(LEASE_LIMIT))
+    setup.loop.step()
     assert setup.limits() == [LEASE_LIMIT, LEASE_LIMIT]
 
 
 def test_grants_reach_their_stream() -> None:
     setup = Setup()
-    setup.pump.credit(1, 3)
-    setup.pump.step()
-    setup.submitted.answer(leased(3))
+    setup.loop.credit(1, 3)
+    setup.loop.step()
+    setup.submitted.resolve(leased(3))
     assert setup.granted == [leased(3)]
 
 
-def test_a_grant_for_a_stream_that_is_gone_is_given_back() -> None:
+def test_a_grant_for_a_closed_stream_is_released() -> None:
     setup = Setup()
-    setup.pump.credit(1, 2)
-    setup.pump.step()
-    setup.pump.close(1)
-    setup.submitted.answer(leased(2, token=77))
+    setup.loop.credit(1, 2)
+    setup.loop.step()
+    setup.loop.close(1)
+    setup.submitted.resolve(leased(2, token=77))
     assert setup.granted == []
     (block,) = setup.submitted.commands[1].release.blocks
     assert block.token == 77
@@ -130,158 +130,158 @@ def test_a_grant_for_a_stream_that_is_gone_is_given_back() -> None:
 
 def test_after_an_empty_grant_it_waits_a_moment_instead_of_spinning() -> None:
     setup = Setup()
-    setup.pump.credit(1, 5)
-    setup.pump.step()
-    setup.submitted.answer(leased(0))
-    wait_s = setup.pump.step()
+    setup.loop.credit(1, 5)
+    setup.loop.step()
+    setup.submitted.resolve(leased(0))
+    wait_s = setup.loop.step()
     assert wait_s is not None
     assert 0 < wait_s <= EMPTY_WAIT_S
     assert setup.limits() == [5]
     setup.clock.now_s += EMPTY_WAIT_S
-    setup.pump.step()
+    setup.loop.step()
     assert setup.limits() == [5, 5]
 
 
 def test_a_lost_lease_command_does_not_keep_the_stream_waiting_for_ever() -> None:
     setup = Setup()
-    setup.pump.credit(1, 5)
-    setup.pump.step()
-    setup.submitted.answer(Rejected(OutcomeUnknown()))
+    setup.loop.credit(1, 5)
+    setup.loop.step()
+    setup.submitted.resolve(Rejected(OutcomeUnknown()))
     setup.clock.now_s += EMPTY_WAIT_S
-    setup.pump.step()
+    setup.loop.step()
     assert setup.limits() == [5, 5]
 
 
 def test_a_draining_node_leases_nothing_more() -> None:
     setup = Setup()
-    setup.pump.credit(1, 5)
-    setup.pump.stop()
-    setup.pump.step()
+    setup.loop.credit(1, 5)
+    setup.loop.stop()
+    setup.loop.step()
     assert setup.submitted.commands == []
 
 
 def test_whatever_credit_a_stream_gives_its_grants_and_its_weight_are_bounded() -> None:
     setup = Setup()
-    setup.pump.credit(1, 2**64 - 1)
-    assert setup.pump.capacity == MAX_FREE_CREDIT
-    setup.pump.step()
+    setup.loop.credit(1, 2**64 - 1)
+    assert setup.loop.capacity == MAX_FREE_CREDIT
+    setup.loop.step()
     assert setup.limits() == [LEASE_LIMIT]
 
 
 def test_the_weight_of_a_node_does_not_grow_with_what_its_workers_have_done() -> None:
     setup = Setup()
     for total in range(10, 1_000, 10):
-        setup.pump.credit(1, total)
-        setup.pump.step()
-        setup.submitted.answer(leased(10))
-    assert setup.pump.capacity == 10
+        setup.loop.credit(1, total)
+        setup.loop.step()
+        setup.submitted.resolve(leased(10))
+    assert setup.loop.capacity == 10
 
 
-def test_what_a_limit_holds_back_is_not_asked_for_until_something_is_applied() -> None:
+def test_throttled_executions_are_not_asked_for_until_an_entry_is_applied() -> None:
     setup = Setup()
     setup.views.leasable_by_queue = {"default": 0}
-    setup.pump.credit(1, 5)
-    assert setup.pump.step() is None
+    setup.loop.credit(1, 5)
+    assert setup.loop.step() is None
     assert setup.submitted.commands == []
     setup.views.leasable_by_queue = {"default": 1}
-    setup.pump.step()
+    setup.loop.step()
     assert setup.limits() == [5]
 
 
-def test_what_a_rate_holds_back_is_asked_for_when_the_next_one_may_go() -> None:
+def test_rate_limited_executions_are_asked_for_at_the_refill_time() -> None:
     setup = Setup()
     setup.views.leasable_by_queue = {"default": 0}
     setup.views.refill_by_queue = {"default": setup.clock.wall + 250}
-    setup.pump.credit(1, 5)
-    assert setup.pump.step() == 0.25
+    setup.loop.credit(1, 5)
+    assert setup.loop.step() == 0.25
     assert setup.submitted.commands == []
     setup.clock.wall += 250
-    setup.pump.step()
+    setup.loop.step()
     assert setup.limits() == [5]
 
 
-def test_where_another_was_quicker_a_rate_is_not_asked_about_all_the_time() -> None:
+def test_a_node_backs_off_after_another_node_wins_a_refill() -> None:
     setup = Setup()
     setup.views.leasable_by_queue = {"default": 0}
     setup.views.refill_by_queue = {"default": setup.clock.wall}
-    setup.pump.credit(1, 5)
-    setup.pump.step()
-    setup.somebody_took_the_next()
-    setup.submitted.answer(leased(0))
-    assert setup.pump.step() == pytest.approx(REFILL_WAIT_S)
+    setup.loop.credit(1, 5)
+    setup.loop.step()
+    setup.another_node_leases_the_refill()
+    setup.submitted.resolve(leased(0))
+    assert setup.loop.step() == pytest.approx(REFILL_WAIT_S)
     # What becomes leasable meanwhile does not wait for that.
     setup.views.leasable_by_queue = {"default": 1}
     setup.clock.now_s += EMPTY_WAIT_S
-    setup.pump.step()
+    setup.loop.step()
     assert setup.limits() == [5, 5]
 
 
-def test_the_longer_others_are_quicker_the_rarer_a_rate_is_asked_about_until_it_grants_something() -> None:
+def test_the_refill_backoff_grows_until_a_lease_is_granted() -> None:
     setup = Setup()
     setup.views.leasable_by_queue = {"default": 0}
     setup.views.refill_by_queue = {"default": setup.clock.wall}
-    setup.pump.credit(1, 5)
+    setup.loop.credit(1, 5)
     waits = []
     for count in (0, 0, 0, 0, 0, 0, 1, 0):
-        setup.pump.step()
-        setup.somebody_took_the_next()
-        setup.submitted.answer(leased(count))
-        waits.append(setup.pump.step() or 0.0)
+        setup.loop.step()
+        setup.another_node_leases_the_refill()
+        setup.submitted.resolve(leased(count))
+        waits.append(setup.loop.step() or 0.0)
         setup.clock.now_s += waits[-1]
     assert waits == pytest.approx([0.025, 0.05, 0.1, 0.2, 0.4, 0.4, 0.0, 0.025])
 
 
-def test_where_this_clock_is_ahead_a_rate_is_asked_about_as_soon_as_the_replicated_one_is_there() -> None:
+def test_a_node_whose_clock_is_ahead_asks_when_the_replicated_clock_reaches_the_refill() -> None:
     setup = Setup()
     setup.views.leasable_by_queue = {"default": 0}
     setup.views.refill_by_queue = {"default": setup.clock.wall}
     setup.views.now_ms = setup.clock.wall - 40
-    setup.pump.credit(1, 5)
+    setup.loop.credit(1, 5)
     for _ in range(3):
-        setup.pump.step()
-        setup.submitted.answer(leased(0))
-        assert setup.pump.step() == pytest.approx(0.04)
+        setup.loop.step()
+        setup.submitted.resolve(leased(0))
+        assert setup.loop.step() == pytest.approx(0.04)
         setup.clock.now_s += 0.04
     assert setup.limits() == [5, 5, 5]
 
 
-def test_a_few_that_another_node_made_ready_are_left_to_it_for_a_moment() -> None:
+def test_the_node_that_made_a_few_executions_ready_gets_a_head_start() -> None:
     setup = Setup(ready=0)
-    setup.pump.credit(1, 5)
-    setup.pump.applied(own=False)
+    setup.loop.credit(1, 5)
+    setup.loop.applied(own=False)
     setup.views.ready_by_queue["default"] = 3
-    setup.pump.applied(own=False)
-    assert setup.pump.step() == pytest.approx(OTHERS_FIRST_S)
+    setup.loop.applied(own=False)
+    assert setup.loop.step() == pytest.approx(OTHERS_FIRST_S)
     setup.clock.now_s += OTHERS_FIRST_S / 2
-    setup.pump.applied(own=True)
-    assert setup.pump.step() == pytest.approx(OTHERS_FIRST_S / 2), "they are still those"
+    setup.loop.applied(own=True)
+    assert setup.loop.step() == pytest.approx(OTHERS_FIRST_S / 2), "they are still those"
     assert setup.limits() == []
     setup.clock.now_s += OTHERS_FIRST_S
-    setup.pump.step()
+    setup.loop.step()
     assert setup.limits() == [5], "nobody wants them"
 
 
 @pytest.mark.parametrize(("own", "ready"), [(True, 1), (False, ENOUGH_FOR_ALL)])
-def test_what_this_node_made_ready_or_what_is_enough_for_all_is_asked_for_at_once(own: bool, ready: int) -> None:
+def test_own_executions_and_large_backlogs_are_asked_for_at_once(own: bool, ready: int) -> None:
     setup = Setup(ready=0)
-    setup.pump.credit(1, 5)
-    setup.pump.applied(own=False)
+    setup.loop.credit(1, 5)
+    setup.loop.applied(own=False)
     setup.views.ready_by_queue["default"] = ready
-    setup.pump.applied(own=own)
-    setup.pump.step()
+    setup.loop.applied(own=own)
+    setup.loop.step()
     assert setup.limits() == [5]
 
 
-def test_few_that_are_ready_are_asked_for_by_those_with_most_room() -> None:
+def test_a_few_ready_executions_go_to_the_streams_with_the_most_credit() -> None:
     setup = Setup(ready=12)
     for stream, credit in ((1, 5), (2, 10), (3, 8), (4, 9)):
         if stream > 1:
-            setup.pump.open(stream, 7, ["default"], setup.granted.append)
-        setup.pump.credit(stream, credit)
-    setup.pump.step()
+            setup.loop.open(stream, 7, ["default"], setup.granted.append)
+        setup.loop.credit(stream, credit)
+    setup.loop.step()
     assert setup.limits() == [10, 9]
     setup.views.ready_by_queue["default"] = 20
-    setup.pump.step()
+    setup.loop.step()
     assert setup.limits() == [10, 9, 8]
 
 
@@ -290,32 +290,32 @@ def test_a_stream_waits_for_the_first_of_its_queues() -> None:
     setup.views.ready_by_queue["fast"] = 3
     setup.views.leasable_by_queue = {"default": 0, "fast": 3}
     setup.views.refill_by_queue = {"default": setup.clock.wall + 250}
-    setup.pump.open(2, 7, ["default", "fast"], setup.granted.append)
-    setup.pump.credit(2, 4)
-    setup.pump.step()
+    setup.loop.open(2, 7, ["default", "fast"], setup.granted.append)
+    setup.loop.credit(2, 4)
+    setup.loop.step()
     assert setup.limits() == [4]
 
 
-def test_each_queue_of_a_stream_is_first_in_turn() -> None:
+def test_the_order_of_a_streams_queues_rotates() -> None:
     setup = Setup()
     setup.views.ready_by_queue |= {"busy": 10_000, "mail": 10_000}
-    setup.pump.open(2, 8, ["busy", "mail"], setup.granted.append)
-    setup.pump.credit(2, 100)
+    setup.loop.open(2, 8, ["busy", "mail"], setup.granted.append)
+    setup.loop.credit(2, 100)
     for _ in range(3):
-        setup.pump.step()
-        setup.submitted.answer(leased(10))
+        setup.loop.step()
+        setup.submitted.resolve(leased(10))
     first = [command.lease.queues[0] for command in setup.submitted.commands]
     assert first == ["busy", "mail", "busy"]
 
 
-class Looked(str):
+class CountedName(str):
     """The name of a queue; counts how often any is looked up."""
 
     __slots__ = ()
     count = 0
 
     def __hash__(self) -> int:
-        Looked.count += 1
+        CountedName.count += 1
         return super().__hash__()
 
 
@@ -325,68 +325,68 @@ def test_entries_steps_and_workers_that_leave_cost_the_same_however_many_others_
         setup = Setup(ready=0)
         setup.views.ready_by_queue["nobodys"] = 1
         for number in range(workers):
-            setup.pump.open(2 + number, 7, [Looked("default"), Looked("mail")], setup.granted.append)
-            setup.pump.credit(2 + number, 1)
-        Looked.count = 0
+            setup.loop.open(2 + number, 7, [CountedName("default"), CountedName("mail")], setup.granted.append)
+            setup.loop.credit(2 + number, 1)
+        CountedName.count = 0
         for ready in (0, 1):
             setup.views.ready_by_queue["default"] = ready
-            setup.pump.applied(own=True)
-            setup.pump.step()
+            setup.loop.applied(own=True)
+            setup.loop.step()
         assert setup.limits() == [1]
-        setup.pump.close(2)
-        looked.append(Looked.count)
+        setup.loop.close(2)
+        looked.append(CountedName.count)
     assert looked[0] == looked[1]
 
 
-def test_when_very_many_workers_have_room_some_ask_in_each_step_until_all_have() -> None:
+def test_leases_for_very_many_workers_are_spread_over_several_steps() -> None:
     setup = Setup()
     for number in range(STREAMS_AT_ONCE + 5):
-        setup.pump.open(2 + number, 7, ["default"], setup.granted.append)
-        setup.pump.credit(2 + number, 1)
-    assert setup.pump.step() == 0.0
+        setup.loop.open(2 + number, 7, ["default"], setup.granted.append)
+        setup.loop.credit(2 + number, 1)
+    assert setup.loop.step() == 0.0
     assert len(setup.limits()) == STREAMS_AT_ONCE
-    assert setup.pump.step() is None
+    assert setup.loop.step() is None
     assert len(setup.limits()) == STREAMS_AT_ONCE + 5
 
 
-def test_what_a_queue_is_asked_for_is_forgotten_with_the_stream_that_asked() -> None:
+def test_a_closed_streams_lease_in_flight_no_longer_counts_for_its_queue() -> None:
     setup = Setup(ready=1)
-    setup.pump.credit(1, 1)
-    setup.pump.step()
-    setup.pump.open(2, 8, ["default"], setup.granted.append)
-    setup.pump.credit(2, 1)
-    assert setup.pump.step() is None
-    setup.pump.close(1)
-    setup.pump.step()
+    setup.loop.credit(1, 1)
+    setup.loop.step()
+    setup.loop.open(2, 8, ["default"], setup.granted.append)
+    setup.loop.credit(2, 1)
+    assert setup.loop.step() is None
+    setup.loop.close(1)
+    setup.loop.step()
     assert setup.limits() == [1, 1]
-    setup.submitted.answer(Rejected(OutcomeUnknown()))
-    assert setup.pump.step() is None
+    setup.submitted.resolve(Rejected(OutcomeUnknown()))
+    assert setup.loop.step() is None
     assert setup.limits() == [1, 1]
 
 
 @pytest.mark.parametrize(("ready", "credit"), [(0, 1), (1, 0)])
-def test_a_queue_without_work_or_room_costs_nothing_until_it_has_both(ready: int, credit: int) -> None:
+def test_a_queue_costs_nothing_until_it_has_both_work_and_credit(ready: int, credit: int) -> None:
     setup = Setup(ready=0)
     setup.views.ready_by_queue["mail"] = ready
-    setup.pump.open(2, 7, [Looked("mail")], setup.granted.append)
-    setup.pump.credit(2, credit)
-    setup.pump.step()
-    Looked.count = 0
-    setup.pump.applied(own=True)
-    setup.pump.step()
-    assert (Looked.count, setup.limits()) == (0, [])
+    setup.loop.open(2, 7, [CountedName("mail")], setup.granted.append)
+    setup.loop.credit(2, credit)
+    setup.loop.step()
+    CountedName.count = 0
+    setup.loop.applied(own=True)
+    setup.loop.step()
+    assert (CountedName.count, setup.limits()) == (0, [])
     setup.views.ready_by_queue["mail"] = 1
     if not credit:
-        setup.pump.credit(2, 1)
-    setup.pump.step()
+        setup.loop.credit(2, 1)
+    setup.loop.step()
     assert setup.limits() == [1]
 
 
 def test_very_many_streams_are_reviewed_over_several_steps() -> None:
     setup = Setup(ready=0)
     for number in range(2 * STREAMS_AT_ONCE):
-        setup.pump.open(2 + number, 7, ["default"], setup.granted.append)
+        setup.loop.open(2 + number, 7, ["default"], setup.granted.append)
     setup.clock.now_s += 60
-    assert setup.pump.step() == 0.0
-    setup.pump.close(2 * STREAMS_AT_ONCE)
-    assert [setup.pump.step(), setup.pump.step()] == [0.0, None]
+    assert setup.loop.step() == 0.0
+    setup.loop.close(2 * STREAMS_AT_ONCE)
+    assert [setup.loop.step(), setup.loop.step()] == [0.0, None]

@@ -19,13 +19,13 @@ def leased(token: int, size: int) -> Leased:
 
 @pytest.mark.parametrize("bytes_per_s", [30e3, 500e3, 10e6])
 @pytest.mark.parametrize("round_trip_s", [0.005, 0.2])
-def test_batches_fill_the_line_and_arrive_within_a_heartbeat(bytes_per_s: float, round_trip_s: float) -> None:
+def test_batches_use_the_bandwidth_and_arrive_within_a_heartbeat(bytes_per_s: float, round_trip_s: float) -> None:
     pace = LeasePace(INTERVAL_S)
     receipts: deque[tuple[int, float]] = deque()
     now_s = free_at_s = carried = 0.0
     token = 0
     while now_s < 30:
-        while size := min(pace.room_bytes, 100_000):
+        while size := min(pace.free_bytes, 100_000):
             token += 1
             carried += size
             free_at_s = max(free_at_s, now_s) + size / bytes_per_s
@@ -40,17 +40,17 @@ def test_batches_fill_the_line_and_arrive_within_a_heartbeat(bytes_per_s: float,
 @pytest.mark.parametrize("sends_receipts", [True, False])
 async def test_only_a_worker_that_sends_receipts_is_waited_for(sends_receipts: bool) -> None:
     setup, first = Setup(), hello()
-    pump, submitted = setup.core.lease_loop, setup.core.pump_submitted
+    loop, submitted = setup.core.lease_loop, setup.core.pump_submitted
     first.hello.sends_receipts = sends_receipts
     await setup.stream.hello(first)
     await setup.stream.handle(worker_pb2.WorkerMessage(credit=worker_pb2.Credit(total=10)))
-    pump.step()
+    loop.step()
     limit = submitted.commands[0].lease.payload_bytes_limit
     assert limit == (SMALLEST_ALLOWANCE_BYTES if sends_receipts else PAYLOAD_BYTES_LIMIT)
-    submitted.answer(leased(9, 100_000))
+    submitted.resolve(leased(9, 100_000))
     assert setup.sent()[-1].lease_batch.wants_receipt is sends_receipts
-    pump.step()
+    loop.step()
     assert bool(submitted.waiting) is not sends_receipts
     await setup.stream.handle(worker_pb2.WorkerMessage(receipt=worker_pb2.Receipt(token=9)))
-    pump.step()
+    loop.step()
     assert submitted.waiting

@@ -9,12 +9,12 @@ START_MS = 1_800_000_000_000
 MINUTELY = CronSchedule(("* * * * *",))
 
 
-def test_a_table_that_is_not_far_behind_goes_on_where_it_ends() -> None:
+def test_a_table_that_is_not_far_behind_continues_at_its_end() -> None:
     now_ms = START_MS + CATCH_UP_MAX * SECOND_MS
     assert PassedTicks().jump(1, MINUTELY, START_MS, now_ms, TZDATA) == Jump(START_MS, 0)
 
 
-def test_ticks_before_the_latest_that_may_run_are_left_out_and_counted() -> None:
+def test_ticks_too_old_to_run_are_omitted_and_counted() -> None:
     passed = PassedTicks()
     minutes = 30_000
     now_ms = START_MS + minutes * MINUTE_MS
@@ -29,7 +29,7 @@ def test_ticks_before_the_latest_that_may_run_are_left_out_and_counted() -> None
     )
 
 
-def test_only_a_few_schedules_are_counted_at_a_time_and_all_get_their_turn() -> None:
+def test_a_few_schedules_are_counted_at_a_time_until_all_are_done() -> None:
     passed = PassedTicks()
     now_ms = START_MS + 11_000 * MINUTE_MS
     jumps: dict[int, Jump] = {}
@@ -58,7 +58,7 @@ def test_a_schedule_that_has_ended_is_counted_to_its_end() -> None:
     assert PassedTicks().jump(1, ended, START_MS, START_MS + 900 * DAY_MS, TZDATA) == Jump(START_MS, 0)
 
 
-def test_what_exclusions_leave_here_and_there_is_counted_a_few_ticks_at_a_time() -> None:
+def test_ticks_that_exclusions_make_sparse_are_counted_a_few_at_a_time() -> None:
     hourly = CronSchedule(("* * * * * *",), exclude=("* 1-59 * * * *", "1-59 * * * * *"))
     passed, calls = PassedTicks(), 1
     while (jump := passed.jump(1, hourly, START_MS, START_MS + DAY_MS, TZDATA)) is None:

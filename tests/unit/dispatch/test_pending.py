@@ -79,7 +79,7 @@ def test_a_new_leader_gets_everything_at_once(table: PendingTable, proposer: Pro
     assert [command.request for command in proposer.proposed] == [100, 101, 102]
 
 
-def test_a_full_replica_refuses_what_was_never_proposed(table: PendingTable, proposer: Proposer) -> None:
+def test_a_full_replica_rejects_a_command_that_was_never_proposed(table: PendingTable, proposer: Proposer) -> None:
     proposer.full = True
     results: list[Result] = []
     table.submit(tick(), 1, results.append, now_s=0, timeout_s=5)
@@ -108,7 +108,7 @@ def test_a_full_table_refuses_at_once(table: PendingTable, monkeypatch: pytest.M
     assert isinstance(results[0].error, TooManyRequests)
 
 
-def test_a_stopping_node_answers_everyone_that_it_does_not_know(table: PendingTable) -> None:
+def test_a_stopping_node_fails_proposed_commands_with_an_unknown_outcome(table: PendingTable) -> None:
     results: list[Result] = []
     for _ in range(2):
         table.submit(tick(), 1, results.append, now_s=0, timeout_s=5)
@@ -128,7 +128,7 @@ def test_a_command_that_the_replica_will_never_take_is_rejected_with_its_error()
     assert len(table) == 0
 
 
-def test_requests_of_an_earlier_run_are_told_from_those_of_this_one(table: PendingTable) -> None:
+def test_requests_from_before_a_restart_are_recognized(table: PendingTable) -> None:
     for _ in range(2):
         table.submit(tick(), 1, lambda _result: None, now_s=0, timeout_s=1)
     assert [table.is_of_this_process(request) for request in (99, 100, 101, 102)] == [False, True, True, False]

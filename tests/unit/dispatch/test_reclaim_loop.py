@@ -8,9 +8,9 @@ from raftsched.dispatch.reclaim_loop import (
     FAILED_WAIT_S,
     IDLE_WAIT_S,
     LONGEST_PASS_WAIT_S,
-    LOOKING_WAIT_S,
     PASS_WAIT_S,
     REMOVING_WAIT_S,
+    SCANNING_WAIT_S,
     ReclaimLoop,
 )
 from raftsched.model.errors import InvalidField, NoQuorum
@@ -24,15 +24,15 @@ SETTINGS = RetentionSettings(age_ms=5_000, executions=7, request_id_age_ms=9_000
 class Bench:
     def __init__(self) -> None:
         self.machine, self.submitted, self.clock = Views(reclaim_due=True), Submitted(), ManualClock()
-        self.pump = ReclaimLoop(machine=self.machine, submit=self.submitted, clock=self.clock, settings=SETTINGS)
+        self.loop = ReclaimLoop(machine=self.machine, submit=self.submitted, clock=self.clock, settings=SETTINGS)
 
     def step(self) -> float | None:
-        return self.pump.step(self.clock.now_s)
+        return self.loop.step(self.clock.now_s)
 
-    def answer(self, removed: int, *, done: bool = False) -> float | None:
+    def resolve(self, removed: int, *, done: bool = False) -> float | None:
         """The wait after the next step has come back so."""
         assert self.step() is None
-        self.submitted.answer(Reclaimed(removed, done))
+        self.submitted.resolve(Reclaimed(removed, done))
         wait_s = self.step()
         if wait_s is not None:
             self.clock.now_s += wait_s
@@ -57,14 +57,14 @@ def test_there_is_one_step_at_a_time() -> None:
 
 def test_steps_that_remove_come_faster_and_passes_that_find_nothing_more_rarely() -> None:
     bench = Bench()
-    assert bench.answer(5) == pytest.approx(REMOVING_WAIT_S)
-    assert bench.answer(0) == pytest.approx(LOOKING_WAIT_S)
-    assert bench.answer(0, done=True) == pytest.approx(PASS_WAIT_S)
-    assert bench.answer(0, done=True) == pytest.approx(2 * PASS_WAIT_S)
+    assert bench.resolve(5) == pytest.approx(REMOVING_WAIT_S)
+    assert bench.resolve(0) == pytest.approx(SCANNING_WAIT_S)
+    assert bench.resolve(0, done=True) == pytest.approx(PASS_WAIT_S)
+    assert bench.resolve(0, done=True) == pytest.approx(2 * PASS_WAIT_S)
     for _ in range(5):
-        wait_s = bench.answer(0, done=True)
+        wait_s = bench.resolve(0, done=True)
     assert wait_s == pytest.approx(LONGEST_PASS_WAIT_S)
-    assert bench.answer(1, done=True) == pytest.approx(PASS_WAIT_S)
+    assert bench.resolve(1, done=True) == pytest.approx(PASS_WAIT_S)
 
 
 def test_removal_keeps_up_with_ten_thousand_one_offs_a_second() -> None:
@@ -77,13 +77,13 @@ def test_removal_keeps_up_with_ten_thousand_one_offs_a_second() -> None:
         bench.step()
         removed = min(int(old), bench.submitted.commands[-1].reclaim.limit)
         bench.clock.now_s += 0.02
-        bench.submitted.answer(Reclaimed(removed, done=False))
+        bench.submitted.resolve(Reclaimed(removed, done=False))
         bench.clock.now_s += bench.step() or 0.0
         old += 20_000 * (bench.clock.now_s - began_s) - removed
     assert old < 10_000
 
 
-def test_nothing_is_proposed_while_a_look_finds_nothing() -> None:
+def test_nothing_is_proposed_while_nothing_has_expired() -> None:
     bench = Bench()
     bench.machine.reclaim_due = False
     assert bench.step() == IDLE_WAIT_S
@@ -98,14 +98,14 @@ def test_nothing_is_proposed_while_a_look_finds_nothing() -> None:
 def test_a_step_without_a_result_is_proposed_again() -> None:
     bench = Bench()
     bench.step()
-    bench.submitted.answer(Rejected(NoQuorum()))
+    bench.submitted.resolve(Rejected(NoQuorum()))
     assert bench.step() == pytest.approx(FAILED_WAIT_S)
     bench.clock.now_s += FAILED_WAIT_S
     bench.step()
     assert bench.submitted.kinds() == ["reclaim", "reclaim"]
 
 
-def test_too_many_dead_letters_are_told_once_until_there_are_fewer(caplog: pytest.LogCaptureFixture) -> None:
+def test_too_many_dead_letters_are_logged_once_until_there_are_fewer(caplog: pytest.LogCaptureFixture) -> None:
     bench = Bench()
     told = []
     with caplog.at_level(logging.WARNING):
@@ -126,7 +126,7 @@ def test_too_many_dead_letters_are_told_once_until_there_are_fewer(caplog: pytes
         ({"dead_letter_quota": -1}, "retention.dead_letter_quota"),
     ],
 )
-def test_settings_that_cannot_be_are_refused(settings: dict[str, int], field: str) -> None:
+def test_invalid_retention_settings_are_refused(settings: dict[str, int], field: str) -> None:
     with pytest.raises(InvalidField) as caught:
         RetentionSettings(**settings)
     assert caught.value.field == field

@@ -37,7 +37,7 @@ def test_with_no_live_node_the_owners_stay() -> None:
 
 
 @given(owners_strategy, credits_strategy)
-def test_every_shard_has_a_live_owner_in_proportion_and_a_second_look_moves_nothing(
+def test_shards_go_to_live_nodes_in_proportion_and_a_second_assignment_moves_nothing(
     owners: list[int], credits_by_node: dict[int, int]
 ) -> None:
     result = assign_shards(owners, credits_by_node)

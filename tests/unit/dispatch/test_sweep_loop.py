@@ -2,7 +2,7 @@
 
 import pytest
 
-from raftsched.dispatch.sweep_loop import FAILED_WAIT_S, LEAST_PAUSE_S, LOOKING_WAIT_S, SweepLoop
+from raftsched.dispatch.sweep_loop import FAILED_WAIT_S, LEAST_PAUSE_S, SCANNING_WAIT_S, SweepLoop
 from raftsched.model.errors import NoQuorum
 from raftsched.state.results import Reclaimed, Rejected, Result
 from tests.unit.dispatch.support import ManualClock, Submitted, Views
@@ -10,14 +10,14 @@ from tests.unit.dispatch.support import ManualClock, Submitted, Views
 
 def pause_after(results: list[Result]) -> float | None:
     clock, submitted = ManualClock(), Submitted()
-    pump = SweepLoop(machine=Views(sweep_due=True), submit=submitted, clock=clock)
+    loop = SweepLoop(machine=Views(sweep_due=True), submit=submitted, clock=clock)
     for result in results:
         clock.now_s += LEAST_PAUSE_S
-        pump.step(clock.now_s)
-        pump.step(clock.now_s)
+        loop.step(clock.now_s)
+        loop.step(clock.now_s)
         assert len(submitted.waiting) == 1
-        submitted.answer(result)
-    return pump.step(clock.now_s)
+        submitted.resolve(result)
+    return loop.step(clock.now_s)
 
 
 def test_nothing_is_proposed_while_no_sweep_is_due() -> None:
@@ -26,9 +26,9 @@ def test_nothing_is_proposed_while_no_sweep_is_due() -> None:
     assert not submitted.commands
 
 
-def test_a_long_search_in_vain_is_followed_by_a_long_pause() -> None:
+def test_a_long_fruitless_sweep_is_followed_by_a_long_pause() -> None:
     results: list[Result] = [Reclaimed(0, done=number == 999) for number in range(1_000)]
-    assert pause_after(results) == pytest.approx(20 * 1_000 * LOOKING_WAIT_S)
+    assert pause_after(results) == pytest.approx(20 * 1_000 * SCANNING_WAIT_S)
 
 
 def test_a_sweep_that_removed_much_is_soon_followed_by_the_next() -> None:

@@ -39,7 +39,7 @@ class Setup:
         self.views, self.submitted, self.clock = views, Submitted(), ManualClock()
         self.more = 0
         given = {"zones": zones} if zones is not None else {}
-        self.pump = TickLoop(machine=views, submit=self.submitted, clock=self.clock, on_result=self._on_result, **given)
+        self.loop = TickLoop(machine=views, submit=self.submitted, clock=self.clock, on_result=self._on_result, **given)
 
     def _on_result(self) -> None:
         self.more += 1
@@ -47,7 +47,7 @@ class Setup:
 
 def test_a_schedule_that_runs_short_gets_its_coming_ticks() -> None:
     setup = Setup(Views(needs=[Need(5)]))
-    setup.pump.step()
+    setup.loop.step()
     extend = setup.submitted.commands[0].extend_ticks
     assert (extend.schedule, extend.after_ms, extend.final) == (5, 960_000, False)
     assert list(extend.ticks_ms)[:2] == [1_020_000, 1_080_000]
@@ -57,16 +57,16 @@ def test_a_schedule_that_runs_short_gets_its_coming_ticks() -> None:
 
 def test_many_short_schedules_are_extended_a_few_at_a_time() -> None:
     setup = Setup(Views(needs=[Need(number) for number in range(1, 21)]))
-    setup.pump.step()
+    setup.loop.step()
     assert len(setup.submitted.commands) == AT_ONCE
-    setup.submitted.answer(Done())
+    setup.submitted.resolve(Done())
     assert setup.more == 1
     setup.views.needs.pop(0)
-    setup.pump.step()
+    setup.loop.step()
     assert len(setup.submitted.commands) == AT_ONCE + 1
 
 
-def test_of_very_many_short_schedules_a_part_is_looked_at_in_one_step(
+def test_one_step_reads_only_a_part_of_very_many_short_schedules(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """To look at all would take longer than the others wait for a heartbeat, each time that a few are extended."""
@@ -88,40 +88,40 @@ def test_of_very_many_short_schedules_a_part_is_looked_at_in_one_step(
     node.machine.close()
 
 
-def test_a_table_that_is_far_behind_goes_on_with_the_latest_ticks() -> None:
+def test_a_table_that_is_far_behind_continues_with_the_latest_ticks() -> None:
     setup = Setup(Views(needs=[Need(5)]))
     minutes = 30_000
     setup.clock.wall = 960_000 + minutes * MINUTE_MS
     while not setup.submitted.commands:
         calls = setup.more
-        setup.pump.step()
+        setup.loop.step()
         assert setup.submitted.commands or setup.more == calls + 1, "it asks to go on at once"
     extend = setup.submitted.commands[0].extend_ticks
     assert (extend.after_ms, extend.omitted) == (960_000, minutes - CATCH_UP_MAX)
     assert extend.ticks_ms[0] == 960_000 + (minutes - CATCH_UP_MAX + 1) * MINUTE_MS
 
 
-def test_that_no_tick_comes_any_more_is_told_to_all() -> None:
+def test_the_end_of_a_schedule_is_replicated() -> None:
     schedule = command_pb2.Schedule(expression="* * * * *", time_zone="UTC", end_ms=1_020_001)
     setup = Setup(Views(needs=[Need(5, schedule=schedule), Need(6, schedule=schedule, last_tick_ms=1_020_000)]))
-    setup.pump.step()
+    setup.loop.step()
     first, second = (command.extend_ticks for command in setup.submitted.commands)
     assert (list(first.ticks_ms), first.final) == ([1_020_000], True)
     assert (list(second.ticks_ms), second.final) == ([], True)
 
 
-def test_a_search_in_vain_goes_on_later_where_it_stopped() -> None:
+def test_a_fruitless_search_resumes_later_where_it_stopped() -> None:
     setup = Setup(Views(needs=[Need(5, schedule=NEVER, last_tick_ms=0)]))
     for searches in (1, 2, 3):
-        setup.pump.step()
-        setup.pump.step()
-        ((searched_ms, _),) = setup.pump._searched.values()
+        setup.loop.step()
+        setup.loop.step()
+        ((searched_ms, _),) = setup.loop._searched.values()
         assert searched_ms == searches * SEARCH_MAX * 1000
         setup.clock.now_s += SEARCH_AGAIN_S
     assert setup.submitted.commands == []
 
 
-def test_of_schedules_that_take_long_to_evaluate_each_has_its_own_step() -> None:
+def test_each_slow_schedule_is_evaluated_in_a_separate_step() -> None:
     """A leader that looked through a year for each of eight at once would be silent until others elect one."""
     row = (
         rows.CALENDAR.pack(7)
@@ -136,7 +136,7 @@ def test_of_schedules_that_take_long_to_evaluate_each_has_its_own_step() -> None
     setup = Setup(Views(outdated=list(needs), calendars={("default", "holidays"): row}))
     setup.clock.wall = start_ms
     for steps in (1, 2, 3):
-        setup.pump.step()
+        setup.loop.step()
         assert len(setup.submitted.commands) == steps
         assert setup.more == steps, "it asks to go on at once"
 
@@ -155,14 +155,14 @@ class OtherRules:
 BERLIN = command_pb2.Schedule(expression="0 12 * * *", time_zone="Europe/Berlin")
 
 
-def test_a_table_of_another_release_gets_other_ticks_from_a_while_away() -> None:
+def test_a_table_of_another_tz_release_is_replaced_after_a_margin() -> None:
     old = meta_rows.TickTableRow(time_zone_database=database_version())
     # 1 July 1996: noon is at 10:00 UTC by summer time.
     start_ms = 836_179_200_000
     need = Need(5, schedule=BERLIN, last_tick_ms=start_ms + 90 * 86_400_000, rules=old)
     setup = Setup(Views(outdated=[need]), OtherRules())
     setup.clock.wall = start_ms
-    setup.pump.step()
+    setup.loop.step()
     replace = setup.submitted.commands[0].replace_ticks
     assert replace.replaced.time_zone_database == database_version()
     assert replace.rules.time_zone_database == "2099z"
@@ -174,13 +174,13 @@ def test_the_more_jobs_and_schedules_there_are_the_later_the_first_tick_changes(
     old = meta_rows.TickTableRow(time_zone_database="2000a")
     needs = [Need(number, schedule=BERLIN, last_tick_ms=1 << 45, rules=old) for number in range(1, 101)]
     setup = Setup(Views(outdated=list(needs), jobs=2_000_000))
-    setup.pump.step()
+    setup.loop.step()
     after_ms = setup.submitted.commands[0].replace_ticks.after_ms
     assert after_ms - setup.clock.wall == REPLACE_MARGIN_MS + 2_000_000 // JOBS_PER_MS + 100 * REPLACE_EACH_MS
     assert len(setup.submitted.commands) == AT_ONCE
 
 
-def test_jobs_that_are_gone_do_not_put_off_new_ticks(tmp_path: Path) -> None:
+def test_removed_jobs_do_not_delay_new_ticks(tmp_path: Path) -> None:
     """A busy cluster has had 300 billion after a year: a changed calendar would count half a year later."""
     node = Node(tmp_path)
     node.machine.counters.jobs = 300_000_000_000
@@ -195,11 +195,11 @@ def test_jobs_that_are_gone_do_not_put_off_new_ticks(tmp_path: Path) -> None:
     node.machine.close()
 
 
-def test_what_jobs_may_have_run_early_stays_as_it_was() -> None:
+def test_ticks_that_jobs_may_have_run_early_are_not_replaced() -> None:
     old = meta_rows.TickTableRow(time_zone_database="2000a")
     need = Need(5, schedule=BERLIN, last_tick_ms=1 << 45, rules=old, early_ms=3_600_000)
     setup = Setup(Views(outdated=[need]))
-    setup.pump.step()
+    setup.loop.step()
     (command,) = setup.submitted.commands
     after_ms = setup.clock.wall + 3_600_000 + REPLACE_MARGIN_MS + REPLACE_EACH_MS
     assert command.replace_ticks.after_ms == after_ms
@@ -210,7 +210,7 @@ def test_a_short_table_of_another_release_is_replaced_from_its_end() -> None:
     old = meta_rows.TickTableRow(time_zone_database="2000a")
     need = Need(5, schedule=BERLIN, last_tick_ms=1_000, rules=old)
     setup = Setup(Views(needs=[need], outdated=[need]))
-    setup.pump.step()
+    setup.loop.step()
     assert setup.submitted.kinds() == ["replace_ticks"]
     assert setup.submitted.commands[0].replace_ticks.after_ms == 1_000
 
@@ -222,7 +222,7 @@ def test_a_table_older_than_a_calendar_of_its_schedule_gets_other_ticks() -> Non
     row = rows.CALENDAR.pack(7) + calendar.SerializeToString()
     need = Need(5, schedule=schedule, last_tick_ms=400 * 86_400_000, rules=meta_rows.TickTableRow(calendars_version=3))
     setup = Setup(Views(outdated=[need], calendars={("default", "closed"): row}))
-    setup.pump.step()
+    setup.loop.step()
     replace = setup.submitted.commands[0].replace_ticks
     assert (replace.replaced.calendars_version, replace.rules.calendars_version) == (3, 7)
     assert list(replace.ticks_ms)[:2] == [12 * 3_600_000, 60 * 3_600_000]
@@ -231,18 +231,18 @@ def test_a_table_older_than_a_calendar_of_its_schedule_gets_other_ticks() -> Non
 def test_a_schedule_that_cannot_be_evaluated_here_holds_up_no_other_and_is_tried_again() -> None:
     unknown = command_pb2.Schedule(expression="0 3 * * *", time_zone="Europe/Newtown")
     setup = Setup(Views(needs=[Need(5, unknown), Need(6)]))
-    setup.pump.step()
+    setup.loop.step()
     assert [command.extend_ticks.schedule for command in setup.submitted.commands] == [6]
     unknown.time_zone = "Europe/Berlin"
-    setup.pump.step()
+    setup.loop.step()
     assert len(setup.submitted.commands) == 1
     setup.clock.now_s += SEARCH_AGAIN_S
-    setup.pump.step()
+    setup.loop.step()
     assert setup.submitted.commands[1].replace_ticks.schedule == 5
 
 
 def test_a_zone_that_this_node_does_not_know_costs_little_however_many_schedules_have_it() -> None:
     unknown = command_pb2.Schedule(expression="* * * * *", time_zone="Mars/Olympus")
     setup = Setup(Views(needs=[Need(number, unknown) for number in range(100)]))
-    assert calls_of(setup.pump.step) < 100_000
+    assert calls_of(setup.loop.step) < 100_000
     assert setup.submitted.commands == []

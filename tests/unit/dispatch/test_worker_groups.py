@@ -17,7 +17,7 @@ from tests.unit.state.support.machines import QUEUE, Node
 from tests.unit.state.support.workers import crash_with_all, settings_of
 
 
-class Pumps:
+class Loops:
     def __init__(self, node: Node) -> None:
         self.node, self.clock, self.submitted = node, ManualClock(wall=node.now_ms), Submitted()
         self.granted: list[Leased] = []
@@ -45,7 +45,7 @@ class Pumps:
             self.fire.step()
             self.lease.step()
             while self.submitted.waiting:
-                self.submitted.answer(self.node.do(self.submitted.commands[-len(self.submitted.waiting)]))
+                self.submitted.resolve(self.node.do(self.submitted.commands[-len(self.submitted.waiting)]))
                 self.lease.applied(own=True)
 
     def handlers(self) -> list[str]:
@@ -56,82 +56,82 @@ class Pumps:
 
 
 @pytest.fixture
-def pumps(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Pumps]:
+def loops(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Loops]:
     node = Node(tmp_path, level=getattr(request, "param", 2))
-    yield Pumps(node)
+    yield Loops(node)
     node.machine.close()
 
 
 def test_a_backlog_that_nobody_can_run_blocks_nothing_and_is_not_asked_for(
-    pumps: Pumps, monkeypatch: pytest.MonkeyPatch
+    loops: Loops, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(fire_loop, "READY_ENOUGH", 20)
     monkeypatch.setattr(fire_loop, "FIRE_LIMIT", 20)
-    pumps.node.create(200, handler="nobodys")
-    pumps.node.create(handler="mine", due_ms=pumps.node.now_ms + 1_000)
-    pumps.connect("mine")
-    pumps.run()
-    assert (pumps.handlers(), pumps.leases()) == (["mine"], 1)
+    loops.node.create(200, handler="nobodys")
+    loops.node.create(handler="mine", due_ms=loops.node.now_ms + 1_000)
+    loops.connect("mine")
+    loops.run()
+    assert (loops.handlers(), loops.leases()) == (["mine"], 1)
 
 
 @pytest.mark.parametrize("pumps", [1], indirect=True)
-def test_handlers_of_open_streams_count_as_soon_as_the_level_rises(pumps: Pumps) -> None:
-    pumps.connect("mine")
-    pumps.node.create(handler="before")
-    pumps.run()
-    assert "name_handlers" not in pumps.submitted.kinds()
+def test_handlers_of_open_streams_count_as_soon_as_the_level_rises(loops: Loops) -> None:
+    loops.connect("mine")
+    loops.node.create(handler="before")
+    loops.run()
+    assert "name_handlers" not in loops.submitted.kinds()
     for handler in ("after", "mine"):
-        pumps.node.create(handler=handler)
-    pumps.node.fire()
-    pumps.node.do(command_pb2.SetLevel(level=2, release="0.2.0"))
-    pumps.run()
-    assert pumps.handlers() == ["before", "mine"]
+        loops.node.create(handler=handler)
+    loops.node.fire()
+    loops.node.do(command_pb2.SetLevel(level=2, release="0.2.0"))
+    loops.run()
+    assert loops.handlers() == ["before", "mine"]
 
 
-def test_handlers_are_named_again_when_the_command_was_lost(pumps: Pumps) -> None:
+def test_handlers_are_named_again_when_the_command_was_lost(loops: Loops) -> None:
     for handler in ("other", "mine"):
-        pumps.node.create(handler=handler)
-    pumps.connect("mine")
-    pumps.submitted.answer(Rejected(OutcomeUnknown()))
-    pumps.run()
-    assert pumps.handlers() == ["mine"]
+        loops.node.create(handler=handler)
+    loops.connect("mine")
+    loops.submitted.resolve(Rejected(OutcomeUnknown()))
+    loops.run()
+    assert loops.handlers() == ["mine"]
 
 
-def test_one_execution_is_not_asked_for_by_every_crew_that_could_run_it(pumps: Pumps) -> None:
+def test_one_execution_is_not_asked_for_by_every_group_that_could_run_it(loops: Loops) -> None:
     for number in range(10):
-        pumps.connect("h", f"own{number}")
-    pumps.node.create()
-    pumps.run()
-    assert pumps.leases() == 1
+        loops.connect("h", f"own{number}")
+    loops.node.create()
+    loops.run()
+    assert loops.leases() == 1
 
 
-def test_crews_take_turns_under_a_common_limit(pumps: Pumps) -> None:
-    pumps.node.do(command_pb2.PutLimit(scope=limit_pb2.LIMIT_SCOPE_QUEUE, name=QUEUE, concurrency=1))
+def test_worker_groups_are_served_round_robin_under_a_common_limit(loops: Loops) -> None:
+    loops.node.do(command_pb2.PutLimit(scope=limit_pb2.LIMIT_SCOPE_QUEUE, name=QUEUE, concurrency=1))
     for handler in "ab":
-        pumps.node.create(5, handler=handler)
-        pumps.connect(handler)
+        loops.node.create(5, handler=handler)
+        loops.connect(handler)
     for _ in range(4):
-        pumps.run()
-        pumps.node.ack(pumps.granted[-1].token, pumps.granted[-1].executions)
-    assert pumps.handlers() == ["a", "b"] * 2
-    assert pumps.leases() <= 4 * 3
+        loops.run()
+        loops.node.ack(loops.granted[-1].token, loops.granted[-1].executions)
+    assert loops.handlers() == ["a", "b"] * 2
+    assert loops.leases() <= 4 * 3
 
 
-def test_suspects_are_asked_for_only_by_workers_that_may_take_more(pumps: Pumps) -> None:
-    pumps.node.create(11)
-    pumps.node.fire()
-    crash_with_all(pumps.node, 2)
+def test_suspects_are_asked_for_only_by_workers_that_may_take_more(loops: Loops) -> None:
+    loops.node.create(11)
+    loops.node.fire()
+    crash_with_all(loops.node, 2)
     for _ in range(2):
-        pumps.connect("h")
-    pumps.run()
-    assert ([len(leased.executions) for leased in pumps.granted], pumps.leases()) == ([4, 4], 2)
+        loops.connect("h")
+    loops.run()
+    assert ([len(leased.executions) for leased in loops.granted], loops.leases()) == ([4, 4], 2)
 
 
-def test_suspects_that_a_rate_holds_back_are_asked_for_when_it_refills(pumps: Pumps) -> None:
-    pumps.node.create(2)
-    pumps.node.fire()
-    crash_with_all(pumps.node, 2)
-    pumps.node.do(command_pb2.PutLimit(scope=limit_pb2.LIMIT_SCOPE_QUEUE, name=QUEUE, rate=1_000, burst=1))
-    pumps.connect("h")
-    pumps.run()
-    assert ([len(leased.executions) for leased in pumps.granted], pumps.leases()) == ([1, 1], 3)
+def test_rate_limited_suspects_are_asked_for_at_the_refill_time(loops: Loops) -> None:
+    loops.node.create(2)
+    loops.node.fire()
+    crash_with_all(loops.node, 2)
+    loops.node.do(command_pb2.PutLimit(scope=limit_pb2.LIMIT_SCOPE_QUEUE, name=QUEUE, rate=1_000, burst=1))
+    loops.connect("h")
+    loops.run()
+    assert ([len(leased.executions) for leased in loops.granted], loops.leases()) == ([1, 1], 3)

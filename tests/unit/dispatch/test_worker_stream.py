@@ -59,7 +59,7 @@ async def test_hello_joins_a_session_that_another_stream_opened() -> None:
     assert setup.core.submitted.commands == []
 
 
-async def test_hello_with_a_session_that_is_over_is_told_so_and_the_stream_ends() -> None:
+async def test_hello_with_an_ended_session_gets_session_lost_and_the_stream_ends() -> None:
     setup = Setup()
     assert not await setup.stream.hello(hello(session=8))
     lost, end = setup.sent()
@@ -88,22 +88,22 @@ async def test_an_ack_is_confirmed_only_when_the_quorum_has_it(setup: Setup) -> 
     (block,) = setup.core.submitted.commands[0].ack.blocks
     assert block.executions == bytes(7) + b"\x05" + bytes(7) + b"\x06"
     assert setup.sent() == []
-    assert setup.answer(Acknowledged([])) == [ServerMessage(confirm=worker_pb2.Confirm(sequence=3))]
+    assert setup.resolve(Acknowledged([])) == [ServerMessage(confirm=worker_pb2.Confirm(sequence=3))]
 
 
-async def test_a_stale_ack_is_told_which_executions_were_refused(setup: Setup) -> None:
+async def test_the_confirmation_of_a_stale_ack_lists_the_refused_executions(setup: Setup) -> None:
     await setup.stream.handle(ack(sequence=3))
     confirm = worker_pb2.Confirm(sequence=3, stale_execution_ids=[6])
-    assert setup.answer(Acknowledged([6])) == [ServerMessage(confirm=confirm)]
+    assert setup.resolve(Acknowledged([6])) == [ServerMessage(confirm=confirm)]
 
 
-async def test_an_ack_without_an_answer_in_time_is_to_be_sent_again(setup: Setup) -> None:
+async def test_an_ack_that_times_out_must_be_resent(setup: Setup) -> None:
     await setup.stream.handle(ack(sequence=3))
     confirm = worker_pb2.Confirm(sequence=3, retry=True)
-    assert setup.answer(Rejected(OutcomeUnknown())) == [ServerMessage(confirm=confirm)]
+    assert setup.resolve(Rejected(OutcomeUnknown())) == [ServerMessage(confirm=confirm)]
 
 
-async def test_a_message_about_very_many_is_several_commands_and_one_confirmation(setup: Setup) -> None:
+async def test_a_large_message_becomes_several_commands_and_one_confirmation(setup: Setup) -> None:
     leases = [
         worker_pb2.Completed(
             token=token,
@@ -126,9 +126,9 @@ async def test_a_message_about_very_many_is_several_commands_and_one_confirmatio
     assert b"".join(block.started_ms for block in blocks[:2]) == pack_ids(range(2_500))
     assert blocks[3].results[-1] == b"2499"
     for stale in ([6], [], [5_001]):
-        assert setup.answer(Acknowledged(stale)) == []
+        assert setup.resolve(Acknowledged(stale)) == []
     confirm = worker_pb2.Confirm(sequence=3, stale_execution_ids=[6, 5_001, 7_000])
-    assert setup.answer(Acknowledged([7_000])) == [ServerMessage(confirm=confirm)]
+    assert setup.resolve(Acknowledged([7_000])) == [ServerMessage(confirm=confirm)]
 
 
 async def test_a_message_about_very_many_blocks_of_one_execution_is_a_few_commands(setup: Setup) -> None:
@@ -147,16 +147,16 @@ async def test_very_many_failures_are_to_be_sent_again_when_one_part_of_them_is_
     await setup.stream.handle(WorkerMessage(fail=worker_pb2.Fail(sequence=4, failures=failures)))
     parts = [[failure.execution for failure in command.fail.failures] for command in setup.core.submitted.commands]
     assert parts == [list(range(1, 1_001)), list(range(1_001, 2_001)), list(range(2_001, 2_501))]
-    assert setup.answer(Acknowledged([1])) == []
-    assert setup.answer(Rejected(OutcomeUnknown())) == []
+    assert setup.resolve(Acknowledged([1])) == []
+    assert setup.resolve(Rejected(OutcomeUnknown())) == []
     confirm = worker_pb2.Confirm(sequence=4, retry=True)
-    assert setup.answer(Acknowledged([])) == [ServerMessage(confirm=confirm)]
+    assert setup.resolve(Acknowledged([])) == [ServerMessage(confirm=confirm)]
 
 
 async def test_a_message_that_the_state_machine_refuses_ends_the_stream_with_its_error(setup: Setup) -> None:
     await setup.stream.handle(ack())
     error = InvalidField("is broken", field="ack")
-    assert setup.answer(Rejected(error)) == [None]
+    assert setup.resolve(Rejected(error)) == [None]
     assert setup.stream.refusal is error
 
 
@@ -197,16 +197,16 @@ async def test_long_error_texts_are_cut_at_a_character(setup: Setup) -> None:
     assert setup.core.submitted.commands[0].fail.failures[0].error == "ü" * 2_048
 
 
-async def test_a_heartbeat_is_answered_when_the_renewal_is_through(setup: Setup) -> None:
+async def test_a_heartbeat_is_confirmed_once_the_renewal_is_applied(setup: Setup) -> None:
     await setup.stream.handle(WorkerMessage(heartbeat=worker_pb2.Heartbeat(sequence=4, held_tokens=[9])))
     renew = setup.core.submitted.commands[0].renew
     assert (renew.sessions[0].session, renew.grant_timeout_ms) == (7, 5_000)
-    assert setup.answer(Renewed(lost=[])) == [ServerMessage(renewed=worker_pb2.Renewed(sequence=4))]
+    assert setup.resolve(Renewed(lost=[])) == [ServerMessage(renewed=worker_pb2.Renewed(sequence=4))]
 
 
 async def test_a_heartbeat_of_an_expired_session_ends_all_its_streams(setup: Setup) -> None:
     await setup.stream.handle(WorkerMessage(heartbeat=worker_pb2.Heartbeat(sequence=4)))
-    lost, end = setup.answer(Renewed(lost=[7]))
+    lost, end = setup.resolve(Renewed(lost=[7]))
     assert lost is not None
     assert lost.WhichOneof("message") == "session_lost"
     assert end is None
@@ -214,13 +214,13 @@ async def test_a_heartbeat_of_an_expired_session_ends_all_its_streams(setup: Set
 
 async def test_a_renewal_that_is_lost_is_not_answered(setup: Setup) -> None:
     await setup.stream.handle(WorkerMessage(heartbeat=worker_pb2.Heartbeat(sequence=4)))
-    assert setup.answer(Rejected(OutcomeUnknown())) == []
+    assert setup.resolve(Rejected(OutcomeUnknown())) == []
 
 
 async def test_credit_is_leased_and_the_block_is_sent_in_columns(setup: Setup) -> None:
     await setup.stream.handle(WorkerMessage(credit=worker_pb2.Credit(total=2)))
     setup.core.lease_loop.step()
-    setup.core.pump_submitted.answer(Leased(7, 9, [5, 6], [1, 2], [10, 20], [1, 2], [1, 3], [b"", b"x"], kinds=KINDS))
+    setup.core.pump_submitted.resolve(Leased(7, 9, [5, 6], [1, 2], [10, 20], [1, 2], [1, 3], [b"", b"x"], kinds=KINDS))
     (message,) = setup.sent()
     assert message is not None
     batch = message.lease_batch
@@ -232,7 +232,7 @@ async def test_credit_is_leased_and_the_block_is_sent_in_columns(setup: Setup) -
 async def test_columns_that_say_nothing_stay_empty(setup: Setup) -> None:
     await setup.stream.handle(WorkerMessage(credit=worker_pb2.Credit(total=2)))
     setup.core.lease_loop.step()
-    setup.core.pump_submitted.answer(Leased(7, 9, [5, 6], [1, 2], [10, 20], [1, 1], [3, 3], kinds=KINDS))
+    setup.core.pump_submitted.resolve(Leased(7, 9, [5, 6], [1, 2], [10, 20], [1, 1], [3, 3], kinds=KINDS))
     (message,) = setup.sent()
     assert message is not None
     batch = message.lease_batch
@@ -245,7 +245,7 @@ async def test_columns_that_say_nothing_stay_empty(setup: Setup) -> None:
 async def test_a_started_execution_that_is_not_the_workers_any_more_is_cancelled(setup: Setup) -> None:
     leases = [worker_pb2.LeasedExecutions(token=9, execution_ids=[5])]
     await setup.stream.handle(WorkerMessage(started=worker_pb2.Started(leases=leases, started_ms=1)))
-    (message,) = setup.answer(Acknowledged([5]))
+    (message,) = setup.resolve(Acknowledged([5]))
     assert message is not None
     assert message.cancel_execution == worker_pb2.CancelExecution(
         execution_id=5, token=9, reason="CANCEL_REASON_LEASE_LOST"
@@ -258,13 +258,13 @@ async def test_a_release_that_the_quorum_did_not_take_is_submitted_again(
     monkeypatch.setattr(worker_stream, "RELEASE_AGAIN_AFTER_S", 0.0)
     leases = [worker_pb2.LeasedExecutions(token=9, execution_ids=[5])]
     await setup.stream.handle(WorkerMessage(release=worker_pb2.Release(leases=leases)))
-    setup.answer(Rejected(OutcomeUnknown()))
+    setup.resolve(Rejected(OutcomeUnknown()))
     later = asyncio.Event()
     asyncio.get_running_loop().call_later(0.0, later.set)
     await later.wait()
     first, second = setup.core.submitted.commands
     assert first == second
-    setup.answer(Acknowledged([]))
+    setup.resolve(Acknowledged([]))
     await setup.stream.wait_until_idle()
     assert setup.core.submitted.waiting == []
 
@@ -272,7 +272,7 @@ async def test_a_release_that_the_quorum_did_not_take_is_submitted_again(
 async def test_goodbye_closes_the_session_and_then_the_stream(setup: Setup) -> None:
     await setup.stream.handle(WorkerMessage(goodbye=worker_pb2.Goodbye()))
     assert setup.core.submitted.commands[0].close_session.session == 7
-    assert setup.answer(Done()) == [None]
+    assert setup.resolve(Done()) == [None]
 
 
 async def test_a_worker_is_told_of_leases_that_were_ended_for_it(setup: Setup) -> None:
@@ -287,8 +287,8 @@ async def test_a_worker_is_asked_whether_it_has_begun(setup: Setup, begun: bool)
     asked = asyncio.create_task(setup.hub.ask_to_drop(7, 5, 9, timeout_s=5))
     message = await setup.stream.send_queue.get()
     assert message is not None
-    answer = worker_pb2.CancelAnswer(question=message.cancel_execution.question, begun=begun)
-    await setup.stream.handle(WorkerMessage(cancel_answer=answer))
+    resolve = worker_pb2.CancelAnswer(question=message.cancel_execution.question, begun=begun)
+    await setup.stream.handle(WorkerMessage(cancel_answer=resolve))
     assert await asked is (not begun)
 
 
@@ -320,7 +320,7 @@ async def test_a_stream_with_too_much_unanswered_is_not_read_until_there_is_room
     third = asyncio.create_task(setup.stream.handle(ack(3)))
     await asyncio.sleep(0)
     assert not third.done()
-    setup.answer(Acknowledged([]))
+    setup.resolve(Acknowledged([]))
     await third
     assert len(setup.core.submitted.commands) == 3
 
@@ -333,7 +333,7 @@ async def test_a_stream_is_not_read_while_most_parts_of_a_long_message_are_unans
     await setup.stream.handle(WorkerMessage(fail=worker_pb2.Fail(sequence=1, failures=failures)))
     following = asyncio.create_task(setup.stream.handle(ack(2)))
     for unanswered in (2, 1):
-        setup.answer(Acknowledged([]))
+        setup.resolve(Acknowledged([]))
         await asyncio.sleep(0)
         await asyncio.sleep(0)
         assert following.done() == (unanswered < 2)
@@ -361,7 +361,7 @@ async def test_all_answered_waits_for_the_quorum(setup: Setup) -> None:
     waiting = asyncio.create_task(setup.stream.wait_until_idle())
     await asyncio.sleep(0)
     assert not waiting.done()
-    setup.core.submitted.answer(Acknowledged([]))
+    setup.core.submitted.resolve(Acknowledged([]))
     await waiting
 
 
@@ -396,10 +396,10 @@ async def test_only_the_session_that_was_asked_may_answer(setup: Setup) -> None:
     asked = asyncio.create_task(setup.hub.ask_to_drop(7, 5, 9, timeout_s=5))
     message = await setup.stream.send_queue.get()
     assert message is not None
-    setup.hub.answer(8, message.cancel_execution.question, begun=False)
+    setup.hub.resolve(8, message.cancel_execution.question, begun=False)
     await asyncio.sleep(0)
     assert not asked.done()
-    setup.hub.answer(7, message.cancel_execution.question, begun=True)
+    setup.hub.resolve(7, message.cancel_execution.question, begun=True)
     assert await asked is False
 
 

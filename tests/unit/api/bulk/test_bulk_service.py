@@ -158,7 +158,7 @@ async def test_a_replay_waits_for_workers_and_for_disk_space(
     await client.create_bulk_action(REPLAY, all=True)
     leader = Leader(api)
     assert [leader.step(), leader.step()] == [True, False]
-    leader.now_s += bulk_loop.LONGEST_HOLD_S
+    leader.now_s += bulk_loop.LONGEST_DELAY_S
     assert [leader.step(), leader.step()] == [True, False]
     api.core.succeed(api.core.lease(session))
     api.core.takes_work = False
