@@ -15,7 +15,7 @@ from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.calls.shared_barrier import SharedBarrier
 from raftsched.api.calls.trace_context import trace_of
 from raftsched.api.jobs.setting_table import level_refusal
-from raftsched.api.ports import Core, Look
+from raftsched.api.ports import Core, ResultReader
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import (
     NodeDiverged,
@@ -120,7 +120,12 @@ class CoreGate:
         return results
 
     async def _submit(
-        self, command: command_pb2.Command, context: RpcContext, ops: int, at_least_s: float, reader: Look | None
+        self,
+        command: command_pb2.Command,
+        context: RpcContext,
+        ops: int,
+        at_least_s: float,
+        reader: ResultReader | None,
     ) -> Result:
         self._refuse_if_unhealthy()
         (refusal,) = await self.refusals([command], context)

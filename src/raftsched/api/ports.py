@@ -18,7 +18,7 @@ T = TypeVar("T")
 
 # A callback that runs on the core thread with a command's result and the state after the command's log entry. A later
 # command of the same entry may already have deleted the rows. Any exception from the callback stops the node.
-Look = Callable[[View, Result], None]
+ResultReader = Callable[[View, Result], None]
 
 
 class Core(Protocol):
@@ -35,7 +35,7 @@ class Core(Protocol):
         """
 
     async def submit(
-        self, command: command_pb2.Command, ops: int = 1, timeout_s: float = 10.0, look: Look | None = None
+        self, command: command_pb2.Command, ops: int = 1, timeout_s: float = 10.0, look: ResultReader | None = None
     ) -> Result:
         """Replicates `command`, and returns its result once this node has applied it.
 

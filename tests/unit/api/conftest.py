@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from raftsched.client import Client
-from tests.unit.api.harness import Desk
+from tests.unit.api.harness import Harness
 from tests.unit.api.support import Api, running_api
 
 
@@ -23,6 +23,6 @@ async def sdk(api: Api) -> AsyncIterator[Client]:
 
 
 @pytest.fixture
-async def desk(api: Api) -> AsyncIterator[Desk]:
+async def harness(api: Api) -> AsyncIterator[Harness]:
     async with Client([api.address], caller="ann") as client:
-        yield Desk(client, api.core)
+        yield Harness(client, api.core)

@@ -10,7 +10,7 @@ from tests.unit.api.support import LocalCore
 
 
 @dataclass
-class Desk:
+class Harness:
     """The clock begins on Friday, 15 January 2027, at 08:00 UTC."""
 
     client: Client

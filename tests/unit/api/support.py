@@ -15,7 +15,7 @@ import pytest
 from google.rpc import error_details_pb2
 from grpc_status import rpc_status
 
-from raftsched.api.ports import Look
+from raftsched.api.ports import ResultReader
 from raftsched.api.server import ApiServer, Service
 from raftsched.dispatch.cluster_view import ClusterView, DiskView, PeerView, VerificationView
 from raftsched.internal.v1 import command_pb2
@@ -52,7 +52,7 @@ class LocalCore:
         # Without a quorum: for long, and with all that was committed once.
         self.is_cut_off = True
         # What the worker says when it is asked to drop an execution, and what it was asked.
-        self.worker_answer: bool | None = None
+        self.worker_response: bool | None = None
         self.asked: list[tuple[int, int, int]] = []
         self.submitted = 0
         # The cluster, as the leader would have it; what it refuses to change it with; who was asked to lead.
@@ -65,7 +65,7 @@ class LocalCore:
         self._changed = asyncio.Condition()
 
     async def submit(
-        self, command: command_pb2.Command, ops: int = 1, timeout_s: float = 10.0, look: Look | None = None
+        self, command: command_pb2.Command, ops: int = 1, timeout_s: float = 10.0, look: ResultReader | None = None
     ) -> Result:
         assert ops >= 1
         assert timeout_s >= 0
@@ -75,7 +75,7 @@ class LocalCore:
         result = self.apply(command)
         if look is not None and not isinstance(result, Rejected):
             look(self.machine.view(), result)
-        await self._tell()
+        await self._notify_waiters()
         return result
 
     async def submit_many(
@@ -88,7 +88,7 @@ class LocalCore:
             refused = isinstance(result, Rejected)
             answers.append((result, None if refused else look(self.machine.view(), result)))
         self.submitted += len(commands)
-        await self._tell()
+        await self._notify_waiters()
         return answers
 
     def refusal_of_work(self) -> RaftschedError | None:
@@ -102,7 +102,7 @@ class LocalCore:
     async def committed(self, index: int) -> None:
         if self.machine.applied_index < index:
             self.waiting += 1
-            await self._tell()
+            await self._notify_waiters()
             async with self._changed:
                 await self._changed.wait_for(lambda: self.machine.applied_index >= index)
         self.machine.commit()
@@ -157,7 +157,7 @@ class LocalCore:
     async def ask_worker(self, session: int, execution: int, token: int, timeout_s: float) -> bool | None:
         assert timeout_s > 0
         self.asked.append((session, execution, token))
-        return self.worker_answer
+        return self.worker_response
 
     async def until_waiting(self, reads: int) -> None:
         """Returns once so many reads have begun to wait for their index."""
@@ -167,9 +167,9 @@ class LocalCore:
     async def apply_nothing(self) -> None:
         """The next entry comes, with nothing in it."""
         self.machine.apply_entry(self.machine.applied_index + 1, 1, b"")
-        await self._tell()
+        await self._notify_waiters()
 
-    async def _tell(self) -> None:
+    async def _notify_waiters(self) -> None:
         async with self._changed:
             self._changed.notify_all()
 

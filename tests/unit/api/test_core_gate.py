@@ -106,12 +106,12 @@ def test_a_short_deadline_still_leaves_time_for_the_work(left_s: float, for_work
 
 async def test_a_catch_up_continues_after_its_caller_times_out(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     asked = 0
-    may_answer = asyncio.Event()
+    may_respond = asyncio.Event()
 
     async def slow() -> int:
         nonlocal asked
         asked += 1
-        await may_answer.wait()
+        await may_respond.wait()
         return 0
 
     monkeypatch.setattr(api.core, "read_barrier", slow)
@@ -119,7 +119,7 @@ async def test_a_catch_up_continues_after_its_caller_times_out(api: Api, monkeyp
         async with refused() as told:
             await started.jobs.ListJobs(job_pb2.ListJobsRequest(), timeout=0.2)
         assert told.code is grpc.StatusCode.DEADLINE_EXCEEDED
-        may_answer.set()
+        may_respond.set()
         await listed(started)
     assert asked == 1
 

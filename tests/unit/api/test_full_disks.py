@@ -46,13 +46,13 @@ async def test_each_call_that_adds_work_is_refused_unless_it_was_accepted_before
     for call in calls:
         await call("before")
     api.core.takes_work = False
-    held = api.core.machine.applied_index
+    index_before = api.core.machine.applied_index
     for call in calls:
         async with refused() as told:
             await call("new")
         assert (told.code, told.reason) == (grpc.StatusCode.RESOURCE_EXHAUSTED, "DISKS_NEARLY_FULL")
     # Nothing of it has come into the log.
-    assert api.core.machine.applied_index == held
+    assert api.core.machine.applied_index == index_before
     for call in calls:
         await call("before")
 

@@ -216,7 +216,7 @@ def _disk_alarm(node_id: int, disk: DiskView | None) -> list[cluster_pb2.Alarm]:
     if disk is None:
         return []
     message = (
-        f"the disk of node {node_id} has {disk.room >> 20:,} MiB available; new work is refused when most nodes"
+        f"the disk of node {node_id} has {disk.budget >> 20:,} MiB available; new work is refused when most nodes"
         f" have less than {disk.reserve >> 20:,} MiB: free up space on all nodes"
     )
     return [cluster_pb2.Alarm(kind=cluster_pb2.ALARM_KIND_DISK, message=message)]
@@ -257,12 +257,12 @@ def _queues(used: list[str], ready: dict[str, int], workers: list[WorkerRecord])
 
 def worker_messages(workers: Sequence[WorkerRecord], machine: Machine) -> Iterator[cluster_pb2.Worker]:
     """Yields a message for each worker. Handler names are included until MAX_HANDLER_BYTES is used up."""
-    room = MAX_HANDLER_BYTES
+    budget = MAX_HANDLER_BYTES
     for worker in workers:
         message, handlers = _worker(worker), machine.handlers_of(worker.session)
-        if room > 0 and not handlers.all_but:
+        if budget > 0 and not handlers.all_but:
             message.handlers.extend(sorted(handlers.names))
-            room -= message.ByteSize()
+            budget -= message.ByteSize()
         yield message
 
 

@@ -58,9 +58,9 @@ def test_only_the_exact_token_has_its_role_and_no_error_quotes_it(header: str, s
 @SEEDED
 @given(NAMES, st.sampled_from([(PERSON_PROPERTY, b"an?n"), ("x509_subject", b"CN=shop")]))
 def test_a_grant_needs_the_exact_name_and_the_matching_authentication_method(
-    name: bytes, proof: tuple[str, bytes]
+    name: bytes, auth_method: tuple[str, bytes]
 ) -> None:
-    key, granted = proof
+    key, granted = auth_method
     found = identity(**{key: name})
     assert (found.grant is not None) == (name == granted)
     assert str(found.refusal).isprintable()

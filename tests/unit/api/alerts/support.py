@@ -12,7 +12,7 @@ from tests.unit.state.support.machines import create_command, wrapped
 from tests.waiting import eventually
 
 
-def bury(core: LocalCore, *names: str) -> None:
+def make_dead_letters(core: LocalCore, *names: str) -> None:
     core.apply(wrapped(create_command(len(names), names=names)))
     core.fire()
     leased, fail = core.lease(core.open_session()), command_pb2.Fail()

@@ -18,7 +18,7 @@ from raftsched.client import AlertKind, ChannelNotFound, Client, InvalidField
 from raftsched.model import errors
 from raftsched.node.alerts.settings import AlertSettings, SmtpSettings
 from raftsched.v1 import alert_pb2
-from tests.unit.api.alerts.support import bury, deliver
+from tests.unit.api.alerts.support import deliver, make_dead_letters
 from tests.unit.api.support import LocalCore
 from tests.unit.raft.callers import make_certificate
 from tests.webhook_receiver import Receiver
@@ -27,7 +27,7 @@ from tests.webhook_receiver import Receiver
 async def test_a_message_is_retried_with_one_id_and_delays_only_its_own_resolution(
     core: LocalCore, client: Client, receiver: Receiver
 ) -> None:
-    bury(core, "a", "b")
+    make_dead_letters(core, "a", "b")
     await client.discard([1])
     receiver.answers = [500]
     first, other, end = await deliver(core, client, 2, receiver.url)
@@ -49,7 +49,7 @@ async def test_a_message_is_dropped_after_its_last_retry_and_redirects_are_not_f
 ) -> None:
     monkeypatch.setattr(delivery_loop, "RETRY_DELAYS_S", (1,))
     receiver.usual_answer = status
-    bury(core, "a")
+    make_dead_letters(core, "a")
     for made in range(1, attempts + 1):
         core.now_ms += 1_000
         (delivery,) = await deliver(core, client, made, receiver.origin)
@@ -60,7 +60,7 @@ async def test_a_message_is_dropped_after_its_last_retry_and_redirects_are_not_f
 async def test_the_sending_node_checks_addresses_against_its_own_settings(
     core: LocalCore, client: Client, receiver: Receiver
 ) -> None:
-    bury(core, "a")
+    make_dead_letters(core, "a")
     (delivery,) = await deliver(core, client, 1)
     assert "allow_webhooks" in delivery.attempts[0].error
     assert not receiver.requests
@@ -68,7 +68,7 @@ async def test_the_sending_node_checks_addresses_against_its_own_settings(
 
 async def test_no_response_shows_a_secret(core: LocalCore, client: Client, receiver: Receiver) -> None:
     secret, receiver.usual_answer = receiver.secret, 500
-    bury(core, "a")
+    make_dead_letters(core, "a")
     records = [one async for one in client.audit()]
     shown = repr(
         [[one async for one in client.alert_channels()], records, await deliver(core, client, 1, receiver.url)]
@@ -83,7 +83,7 @@ async def test_lists_are_paged_and_filtered(core: LocalCore, client: Client) -> 
     await client.put_alert_rule("late", AlertKind.STARTS_LATE, threshold=60, namespace="other")
     assert [rule.name async for rule in client.alert_rules(namespace="", page_size=1)] == ["dead", "late"]
     assert [rule.name async for rule in client.alert_rules()] == ["dead"]
-    bury(core, "a", "b", "c", "d")
+    make_dead_letters(core, "a", "b", "c", "d")
     await client.discard([1, 2])
     assert [one.job_name async for one in client.alerts(page_size=1)] == ["c", "d"]
     assert [one.job_name async for one in client.alerts(resolved=True, page_size=1)] == ["b", "a"]
@@ -158,8 +158,8 @@ async def test_an_alert_arrives_by_e_mail(tmp_path: Path, security: str) -> None
     alert = alert_pb2.Alert(id=7, message="Job Grüße\nhas a dead letter.", next_step="Replay it.")
     delivery = alert_pb2.AlertDelivery(message_id="msg_1", type="alert.raised", alert=alert)
 
-    async def send(address: str, authority: Path | None = directory / "certificate.pem") -> Outcome:
-        sender = Sender(AlertSettings((), ("@example.test",), smtp, authority), "test")
+    async def send(address: str, ca_file: Path | None = directory / "certificate.pem") -> Outcome:
+        sender = Sender(AlertSettings((), ("@example.test",), smtp, ca_file), "test")
         return await sender.send(alert_pb2.AlertChannel(email=address), delivery)
 
     async with server:

@@ -21,7 +21,7 @@ from raftsched.node.alerts.settings import AlertSettings, SmtpSettings
 from raftsched.state.queries.alerts import due_deliveries
 from raftsched.store.records import alert_rows
 from raftsched.v1 import alert_pb2
-from tests.unit.api.alerts.support import bury, deliver
+from tests.unit.api.alerts.support import deliver, make_dead_letters
 from tests.unit.api.support import LocalCore
 from tests.unit.raft.callers import make_certificate
 from tests.unit.state.support.machines import wrapped
@@ -59,9 +59,9 @@ async def test_a_try_later_response_backs_off_the_whole_channel(
     core: LocalCore, client: Client, receiver: Receiver, status: int, headers: dict[str, str], state: str, wait_s: int
 ) -> None:
     receiver.answers, receiver.headers = [status], headers
-    bury(core, "a", "b")
+    make_dead_letters(core, "a", "b")
     await deliver(core, client, 1, receiver.url)
-    bury(core, "c")
+    make_dead_letters(core, "c")
     found = await health(client)
     assert (found.state, found.error, len(receiver.requests)) == (state, f"HTTP {status}", 1)
     assert found.attempt_time is not None
@@ -71,7 +71,7 @@ async def test_a_try_later_response_backs_off_the_whole_channel(
 
 async def test_a_test_message_obeys_retry_after_too(core: LocalCore, client: Client, receiver: Receiver) -> None:
     receiver.answers, receiver.headers = [429], {"Retry-After": "30"}
-    bury(core, "a")
+    make_dead_letters(core, "a")
     await deliver(core, client, 1, receiver.url)
     queue_test(core)
     _, test = await deliver(core, client, 2, receiver.url)
@@ -84,7 +84,7 @@ async def test_a_stopped_channel_loses_nothing(
     core: LocalCore, client: Client, receiver: Receiver, way_back: str
 ) -> None:
     receiver.answers = [410, 500]
-    bury(core, "a", "b")
+    make_dead_letters(core, "a", "b")
     await deliver(core, client, 1, receiver.url)
     queue_test(core)
     await deliver(core, client, 2, receiver.url)
@@ -101,7 +101,7 @@ async def test_a_stopped_channel_loses_nothing(
 async def test_a_rejection_from_a_previous_address_does_not_stop_the_channel(
     core: LocalCore, client: Client, receiver: Receiver
 ) -> None:
-    bury(core, "a")
+    make_dead_letters(core, "a")
     (delivery,) = [one async for one in client.alert_deliveries("ops")]
     record = alerting_pb2.RecordDelivery(channel="ops", number=1, message_id=delivery.message_id, attempt=1, error="no")
     record.channel_state = alert_pb2.CHANNEL_STATE_STOPPED
@@ -161,9 +161,9 @@ class MailServer:
             await asyncio.Event().wait()
         return self.answers.get("DATA", "250 OK")
 
-    def sender(self, *login: str, authority: Path | None = None) -> Sender:
+    def sender(self, *login: str, ca_file: Path | None = None) -> Sender:
         smtp = SmtpSettings(self.address, "jobs@example.test", "starttls" if login else "none", *login)
-        return Sender(AlertSettings((), ("@example.test",), smtp, authority), "test")
+        return Sender(AlertSettings((), ("@example.test",), smtp, ca_file), "test")
 
 
 @pytest.fixture
@@ -194,7 +194,7 @@ async def test_a_wrong_password_stops_the_channel(server: MailServer, tmp_path: 
     directory, tls = make_certificate(tmp_path / "mail", "IP:127.0.0.1"), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     tls.load_cert_chain(directory / "certificate.pem", directory / "key.pem")
     server.options = {"tls_context": tls, "authenticator": lambda *_: AuthResult(success=False, handled=False)}
-    sender = server.sender("ann", "wrong", authority=directory / "certificate.pem")
+    sender = server.sender("ann", "wrong", ca_file=directory / "certificate.pem")
     outcome = await sender.send(alert_pb2.AlertChannel(email="ops@example.test"), MESSAGE)
     assert (outcome.verdict, outcome.error[:8]) == (Verdict.CHANNEL_REFUSED, "SMTP 535")
 

@@ -28,7 +28,7 @@ def etl(*more: Node, **root: Any) -> WorkflowSpec:
     return WorkflowSpec("etl", [*nodes, *more])
 
 
-def follower(name: str, *upstreams: int | str, **settings: Any) -> JobSpec:
+def downstream(name: str, *upstreams: int | str, **settings: Any) -> JobSpec:
     return JobSpec(name, name=name, depends_on=upstreams, **settings)
 
 

@@ -8,7 +8,7 @@ import pytest
 
 from raftsched.client import BulkKind, Client, JobSpec, JobState, JobStateForbids, Node, WorkflowSpec
 from raftsched.internal.v1 import command_pb2
-from tests.unit.api.apply.support import MINUTE, START, differences, etl, follower, lease, outcomes, run_all
+from tests.unit.api.apply.support import MINUTE, START, differences, downstream, etl, lease, outcomes, run_all
 from tests.unit.api.bulk.bulk_leader import Leader
 from tests.unit.api.support import Api
 
@@ -48,7 +48,7 @@ async def test_a_backfill_follows_an_update_but_keeps_its_priority(api: Api, sdk
 async def test_a_cancel_ends_the_backfill_of_a_replaced_job(api: Api, sdk: Client, key: int | str) -> None:
     await outcomes(sdk, [YEARLY, UPSTREAM])
     await begin(sdk)
-    await outcomes(sdk, [follower("a", "up"), UPSTREAM])
+    await outcomes(sdk, [downstream("a", "up"), UPSTREAM])
     preview = await sdk.preview_bulk_action(BulkKind.CANCEL_JOBS, handler="a")
     assert sorted(preview.example_ids) == [1, 3]
     await sdk.cancel(key)
@@ -60,7 +60,7 @@ async def test_a_cancel_ends_the_backfill_of_a_replaced_job(api: Api, sdk: Clien
 @pytest.mark.parametrize(
     ("old", "new", "kind", "name"),
     [
-        ([YEARLY, UPSTREAM], [follower("a", "up"), UPSTREAM], "", "a"),
+        ([YEARLY, UPSTREAM], [downstream("a", "up"), UPSTREAM], "", "a"),
         ([flow("a", "b")], [flow("a", "c")], "", "a"),
         ([flow("a", "b")], [flow("a", "c")], "_workflow", "w"),
         ([flow("a", "b")], [flow("renamed", "b")], "_workflow", "w"),
@@ -85,8 +85,8 @@ async def test_a_pause_suspends_the_backfill_of_a_replaced_job(
 async def test_why_names_the_backfill_that_has_a_pending_run(api: Api, sdk: Client) -> None:
     await outcomes(sdk, [YEARLY])
     await begin(sdk)
-    owed = await sdk.explain("a", when=date(START.year - 1, 1, 1))
-    assert (owed.reason, owed.command) == ("CATCHING_UP", "raftsched backfill get 1")
+    pending = await sdk.explain("a", when=date(START.year - 1, 1, 1))
+    assert (pending.reason, pending.command) == ("CATCHING_UP", "raftsched backfill get 1")
     assert (await sdk.explain("a", when=date(START.year - 1, 1, 2))).reason == "NOT_CREATED_YET"
     assert "CATCHING_UP" in [one.reason for one in (await sdk.explain("a")).also]
     handlers_run(api)
@@ -136,7 +136,7 @@ async def test_a_pause_suspends_the_backfill_of_a_completed_job(api: Api, sdk: C
 async def test_the_pause_of_a_replaced_job_ends_with_its_backfill(api: Api, sdk: Client) -> None:
     await outcomes(sdk, [YEARLY, UPSTREAM])
     await begin(sdk)
-    await outcomes(sdk, [follower("a", "up"), UPSTREAM])
+    await outcomes(sdk, [downstream("a", "up"), UPSTREAM])
     await sdk.pause(1)
     assert handlers_run(api) == []
     await sdk.cancel_backfill(1)

@@ -3,7 +3,7 @@
 import pytest
 
 from raftsched.client import Client, DependencyRule, JobNotFound, JobSpec, Node, OverlapPolicy
-from tests.unit.api.apply.support import follower, lease, outcomes, run_all
+from tests.unit.api.apply.support import downstream, lease, outcomes, run_all
 from tests.unit.api.support import Api
 
 ALL_DONE = DependencyRule.ALL_DONE
@@ -35,7 +35,7 @@ async def test_a_join_does_not_wait_for_a_paused_step_below_a_cancelled_step(api
 
 async def test_a_cancelled_workflow_propagates_its_oldest_tick_first(api: Api, sdk: Client) -> None:
     workflow = await sdk.create_workflow([Node("root", ROOT)])
-    await sdk.create_spec(follower("after", 1, rule=ALL_DONE, overlap=OverlapPolicy.REPLACE))
+    await sdk.create_spec(downstream("after", 1, rule=ALL_DONE, overlap=OverlapPolicy.REPLACE))
     for _ in range(2):
         api.core.now_ms += 60_000
         api.core.fire()
@@ -45,8 +45,8 @@ async def test_a_cancelled_workflow_propagates_its_oldest_tick_first(api: Api, s
 
 async def test_a_pruned_job_that_still_runs_propagates_its_oldest_tick_first(api: Api, sdk: Client) -> None:
     await sdk.create_spec(ROOT)
-    await outcomes(sdk, [follower("upper", 1, queue="slow")])
-    await sdk.create_spec(follower("lower", 2, rule=ALL_DONE, overlap=OverlapPolicy.QUEUE))
+    await outcomes(sdk, [downstream("upper", 1, queue="slow")])
+    await sdk.create_spec(downstream("lower", 2, rule=ALL_DONE, overlap=OverlapPolicy.QUEUE))
     for _ in range(3):
         run_all(api, 60)
     api.core.lease(api.core.open_session(queues=("slow",)), ("slow",), limit=1)
@@ -56,8 +56,8 @@ async def test_a_pruned_job_that_still_runs_propagates_its_oldest_tick_first(api
 
 async def test_a_deleted_upstream_is_matched_only_by_its_own_name(sdk: Client) -> None:
     await sdk.create("a", name="a", cron="* * * * *")
-    await sdk.ensure_job(follower("b", "a"))
+    await sdk.ensure_job(downstream("b", "a"))
     await sdk.delete("a")
-    assert (await sdk.ensure_job(follower("b", "a"))).outcome == "UNCHANGED"
+    assert (await sdk.ensure_job(downstream("b", "a"))).outcome == "UNCHANGED"
     with pytest.raises(JobNotFound, match="no job named 'other'"):
-        await sdk.ensure_job(follower("b", "other"))
+        await sdk.ensure_job(downstream("b", "other"))

@@ -7,16 +7,16 @@ from typing import Any
 import pytest
 
 from raftsched.client import Calendar, Client, IdempotencyConflict, JobSpec, Node, WorkflowSpec
-from tests.unit.api.apply.support import follower, outcomes
+from tests.unit.api.apply.support import downstream, outcomes
 
 A = JobSpec("a", name="a", cron="* * * * *")
-CHAIN = [A, follower("b", "a")]
+CHAIN = [A, downstream("b", "a")]
 FLOW = WorkflowSpec("w", [Node("a", A)])
 ON_WORKDAYS = [Calendar("holidays", dates=[date(2030, 1, 1)]), replace(A, calendars=["holidays"])]
 
 
 @pytest.mark.parametrize(
-    ("first", "later"), [(CHAIN, []), (CHAIN, [FLOW]), ([FLOW, follower("b", "a")], [A]), (ON_WORKDAYS, [])]
+    ("first", "later"), [(CHAIN, []), (CHAIN, [FLOW]), ([FLOW, downstream("b", "a")], [A]), (ON_WORKDAYS, [])]
 )
 async def test_a_delayed_duplicate_succeeds_although_its_dependencies_were_pruned(
     sdk: Client, first: list[Any], later: list[Any]

@@ -21,8 +21,8 @@ from tests.unit.api.apply.support import (
     MINUTE,
     START,
     declared_rows,
+    downstream,
     expire,
-    follower,
     lease,
     outcomes,
     run_all,
@@ -33,7 +33,7 @@ A = JobSpec("a", name="a", cron="* * * * *")
 
 
 def singles(round_: int) -> list[JobSpec]:
-    return [A, follower("b", "a", rule=(DependencyRule.ALL_SUCCESS, DependencyRule.NONE_FAILED)[round_ % 2])]
+    return [A, downstream("b", "a", rule=(DependencyRule.ALL_SUCCESS, DependencyRule.NONE_FAILED)[round_ % 2])]
 
 
 def flow(round_: int) -> list[WorkflowSpec]:
@@ -145,11 +145,11 @@ async def test_a_name_excludes_a_step_that_had_another_name(api: Api, sdk: Clien
 @pytest.mark.parametrize("holder", [A, WorkflowSpec("v", [Node("a", A)]), WorkflowSpec("w", [Node("renamed", A)])])
 @pytest.mark.parametrize(("action", "ran"), [("cancel", []), ("delete", []), ("retry", [("a", 60)])])
 async def test_a_name_still_reaches_a_step_that_no_longer_has_it(
-    api: Api, sdk: Client, holder: JobSpec | WorkflowSpec, action: str, ran: list[tuple[str, int]]
+    api: Api, sdk: Client, successor: JobSpec | WorkflowSpec, action: str, ran: list[tuple[str, int]]
 ) -> None:
     await outcomes(sdk, [WorkflowSpec("w", [Node("a", A)])])
     api.core.fail(lease(api, 60), permanent=False)
-    await outcomes(sdk, [holder])
+    await outcomes(sdk, [successor])
     await getattr(sdk, action)("a")
     assert run_all(api, 0 if action == "retry" else 30) == ran
     assert (await sdk.get(1)).state == "CANCELLED"
@@ -163,13 +163,13 @@ async def test_a_name_still_reaches_a_step_that_no_longer_has_it(
 @pytest.mark.parametrize("holder", ["job", "other workflow", "renamed step"])
 @pytest.mark.parametrize(("overlap", "later"), [(OverlapPolicy.SKIP, []), (OverlapPolicy.QUEUE, [("a", 120)])])
 async def test_the_overlap_policy_counts_the_run_of_a_step_that_lost_the_name(
-    api: Api, sdk: Client, holder: str, overlap: OverlapPolicy, later: list[tuple[str, int]]
+    api: Api, sdk: Client, successor: str, overlap: OverlapPolicy, later: list[tuple[str, int]]
 ) -> None:
     job = replace(A, overlap=overlap)
     await outcomes(sdk, [WorkflowSpec("w", [Node("a", job)])])
     leased = lease(api, 60)
-    workflow = WorkflowSpec("w" if holder == "renamed step" else "v", [Node("renamed", job)])
-    await outcomes(sdk, [job if holder == "job" else workflow])
+    workflow = WorkflowSpec("w" if successor == "renamed step" else "v", [Node("renamed", job)])
+    await outcomes(sdk, [job if successor == "job" else workflow])
     assert (await sdk.get("a")).earlier_ids == (1,)
     assert run_all(api, 60) == []
     api.core.succeed(leased)

@@ -11,7 +11,7 @@ from raftsched.state.rules.dependencies import work_queue
 from tests.unit.api.apply.support import MINUTE, START, lease, outcomes, received, run_all
 from tests.unit.api.support import Api
 
-MINDFUL = [OverlapPolicy.SKIP, OverlapPolicy.QUEUE, OverlapPolicy.REPLACE]
+EXCLUSIVE_POLICIES = [OverlapPolicy.SKIP, OverlapPolicy.QUEUE, OverlapPolicy.REPLACE]
 
 
 def flow(last: str, policy: OverlapPolicy) -> list[WorkflowSpec]:
@@ -29,19 +29,19 @@ def step_backfills(api: Api) -> Leased:
 
 
 @pytest.mark.parametrize("holders", ["b", "bc"])
-async def test_replace_skips_the_queued_ticks_of_predecessors(api: Api, sdk: Client, holders: str) -> None:
-    for last in holders:
+async def test_replace_skips_the_queued_ticks_of_predecessors(api: Api, sdk: Client, last_steps: str) -> None:
+    for last in last_steps:
         await outcomes(sdk, flow(last, OverlapPolicy.QUEUE))
         for _ in range(2):
             api.core.now_ms += 60_000
             api.core.fire()
     await outcomes(sdk, flow("z", OverlapPolicy.REPLACE))
-    assert run_all(api, 60) == [("a", 60 + 120 * len(holders))]
+    assert run_all(api, 60) == [("a", 60 + 120 * len(last_steps))]
     skipped = [one async for one in sdk.occurrences("a") if one.skipped == "OVERLAP"]
-    assert sum(one.count for one in skipped) == 2 * len(holders) - 1
+    assert sum(one.count for one in skipped) == 2 * len(last_steps) - 1
 
 
-@pytest.mark.parametrize("policy", MINDFUL)
+@pytest.mark.parametrize("policy", EXCLUSIVE_POLICIES)
 async def test_a_backfill_waits_for_the_run_of_a_predecessor(api: Api, sdk: Client, policy: OverlapPolicy) -> None:
     await outcomes(sdk, flow("b", policy))
     running = lease(api, 60)
@@ -53,7 +53,7 @@ async def test_a_backfill_waits_for_the_run_of_a_predecessor(api: Api, sdk: Clie
     assert len(step_backfills(api).executions) == 1
 
 
-@pytest.mark.parametrize("policy", [*MINDFUL, OverlapPolicy.ALLOW])
+@pytest.mark.parametrize("policy", [*EXCLUSIVE_POLICIES, OverlapPolicy.ALLOW])
 async def test_the_backfill_of_a_predecessor_obeys_the_policy_of_its_successor(
     api: Api, sdk: Client, policy: OverlapPolicy
 ) -> None:
@@ -117,13 +117,13 @@ def alone(workflow: str, job: str) -> WorkflowSpec:
 @pytest.mark.parametrize("heirs", [[alone("w", "a")], [alone("w", "a"), alone("w", "c")], [minutely("a")]])
 @pytest.mark.parametrize("rest", [[], [JobSpec("b", name="b", cron="@yearly")]])
 async def test_a_prune_starts_no_tick_that_waits_behind_another_pruned_workflow(
-    api: Api, sdk: Client, heirs: list[WorkflowSpec | JobSpec], rest: list[JobSpec]
+    api: Api, sdk: Client, successors: list[WorkflowSpec | JobSpec], rest: list[JobSpec]
 ) -> None:
     await outcomes(sdk, [alone("v", "a")])
-    for heir in heirs:
+    for successor in successors:
         api.core.now_ms += 60_000
         api.core.fire()
-        await outcomes(sdk, [alone("v", "b"), heir])
+        await outcomes(sdk, [alone("v", "b"), successor])
     api.core.now_ms += 60_000
     api.core.fire()
     await outcomes(sdk, rest)
@@ -136,7 +136,7 @@ def two_roots(last: str, policy: OverlapPolicy) -> list[WorkflowSpec]:
     return [WorkflowSpec("w", [*roots, Node(last, JobSpec(last), depends_on=["a", "b"])])]
 
 
-@pytest.mark.parametrize("policy", [*MINDFUL, OverlapPolicy.ALLOW])
+@pytest.mark.parametrize("policy", [*EXCLUSIVE_POLICIES, OverlapPolicy.ALLOW])
 @pytest.mark.parametrize("successor", ["workflow", "jobs"])
 @pytest.mark.parametrize("paused", ["", "a"])
 async def test_the_backfills_of_a_predecessor_and_its_successor_both_finish(
@@ -185,7 +185,7 @@ async def about_backfill(sdk: Client, job: int | str) -> Explanation:
     return found
 
 
-@pytest.mark.parametrize("policy", MINDFUL)
+@pytest.mark.parametrize("policy", EXCLUSIVE_POLICIES)
 async def test_why_names_the_same_named_job_whose_run_a_backfill_waits_for(
     api: Api, sdk: Client, policy: OverlapPolicy
 ) -> None:

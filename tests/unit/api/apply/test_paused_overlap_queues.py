@@ -10,7 +10,7 @@ from raftsched.state.queries.overdue import OverdueSearch
 from raftsched.state.results import Leased
 from raftsched.store import keys
 from raftsched.v1.alert_pb2 import ALERT_KIND_NEVER_STARTED
-from tests.unit.api.apply.support import MINUTE, START, etl, follower, lease, outcomes, run_all
+from tests.unit.api.apply.support import MINUTE, START, downstream, etl, lease, outcomes, run_all
 from tests.unit.api.bulk.bulk_leader import Leader
 from tests.unit.api.support import Api
 
@@ -71,7 +71,7 @@ async def test_a_name_reaches_the_paused_queue_of_a_predecessor(
     upstream = JobSpec("up", name="up", cron="@yearly")
     await outcomes(sdk, [JobSpec("extract", name="extract", **QUEUEING), upstream])
     running = fill_queue(api)
-    await outcomes(sdk, [follower("extract", "up"), upstream])
+    await outcomes(sdk, [downstream("extract", "up"), upstream])
     await sdk.pause("extract")
     api.core.succeed(running)
     assert run_all(api) == []
@@ -104,7 +104,7 @@ async def test_the_pause_of_a_completed_job_outlasts_a_deployment(
     await (sdk.pause_workflow("w") if is_workflow else sdk.pause("extract"))
     job = replace(job, cron="*/10 * * * *")
     more = [Node("load", JobSpec("load"), depends_on=["extract"])] if change == "replacement" else []
-    single = follower("extract", "up") if more else job
+    single = downstream("extract", "up") if more else job
     changed = WorkflowSpec("w", [Node("extract", job), *more]) if is_workflow else single
     results = await sdk.apply([changed, upstream], application="shop")
     assert [one.paused for one in results if one.name != "up"] == [True]

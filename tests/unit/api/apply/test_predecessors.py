@@ -22,9 +22,9 @@ from tests.unit.api.apply.support import (
     START,
     declared_rows,
     differences,
+    downstream,
     etl,
     expire,
-    follower,
     lease,
     outcomes,
     run_all,
@@ -64,7 +64,7 @@ async def test_pause_and_resume_reach_the_run_of_a_replaced_workflow(
 
 
 @pytest.mark.parametrize(
-    "specs", [([flow()], [WIDER]), ([A, follower("b", "a")], [A, follower("b", "a", rule=ALL_DONE)])]
+    "specs", [([flow()], [WIDER]), ([A, downstream("b", "a")], [A, downstream("b", "a", rule=ALL_DONE)])]
 )
 @pytest.mark.parametrize(("action", "ran"), [("cancel", []), ("delete", []), ("retry", [("b", 60)])])
 async def test_a_name_reaches_the_retry_of_a_replaced_job_or_step(
@@ -81,13 +81,13 @@ async def test_a_name_reaches_the_retry_of_a_replaced_job_or_step(
 
 
 @pytest.mark.parametrize("owed", ["backfill", "queue", "pause"])
-async def test_a_prune_stops_the_replaced_workflow_too(api: Api, sdk: Client, owed: str) -> None:
+async def test_a_prune_stops_the_replaced_workflow_too(api: Api, sdk: Client, pending: str) -> None:
     root = {"cron": "* * * * *", "overlap": OverlapPolicy.QUEUE}
     await outcomes(sdk, [etl(**root)])
     leased = lease(api, 60)
-    if owed == "backfill":
+    if pending == "backfill":
         await sdk.create_backfill(1, START - 3 * MINUTE, START - MINUTE)
-    elif owed == "queue":
+    elif pending == "queue":
         lease(api, 60)
     else:
         await sdk.pause(2)
@@ -98,7 +98,7 @@ async def test_a_prune_stops_the_replaced_workflow_too(api: Api, sdk: Client, ow
     for _ in range(3):
         api.core.apply(command_pb2.Command(tick=command_pb2.Tick(limit=100)))
         ran += run_all(api, 2)
-    assert ran == ([] if owed == "pause" else [("load", 60), ("mail", 60)])
+    assert ran == ([] if pending == "pause" else [("load", 60), ("mail", 60)])
     assert (await sdk.get_workflow(1)).state == "CANCELLED"
     expire(api)
     assert declared_rows(api) == 0
@@ -128,10 +128,10 @@ async def test_a_pruned_workflow_with_two_roots_finishes_only_a_run_that_has_beg
 
 
 async def test_the_last_result_of_a_replaced_job_is_kept_for_the_new_downstream(api: Api, sdk: Client) -> None:
-    await outcomes(sdk, [A, follower("b", "a"), follower("c", "b")])
+    await outcomes(sdk, [A, downstream("b", "a"), downstream("c", "b")])
     api.core.succeed(lease(api, 60))
     leased = lease(api)
-    await outcomes(sdk, [A, follower("b", "a", rule=ALL_DONE), follower("c", "b")])
+    await outcomes(sdk, [A, downstream("b", "a", rule=ALL_DONE), downstream("c", "b")])
     for name in ("a", "c"):
         await sdk.pause(name)
     api.core.succeed(leased)
@@ -148,7 +148,7 @@ async def test_a_name_finds_the_history_of_its_replaced_and_pruned_jobs(api: Api
     await sdk.create("b", name="b")
     run_all(api)
     await sdk.delete("b")
-    for specs in ([A, follower("b", "a")], [A, follower("b", "a", rule=ALL_DONE)], [A], [A, follower("b", "a")]):
+    for specs in ([A, downstream("b", "a")], [A, downstream("b", "a", rule=ALL_DONE)], [A], [A, downstream("b", "a")]):
         await outcomes(sdk, specs)
         run_all(api, 60, failing={"b"})
     assert [one.job_id async for one in sdk.find_executions(job="b", page_size=1)] == [5, 4, 3]
@@ -205,8 +205,8 @@ async def test_an_apply_counts_the_dead_letters_that_it_makes_unreplayable(
     for _ in range(2):
         run_all(api, 60, failing=["b"])
     results = await sdk.apply(after, application="shop", prune=True, dry_run=dry_run)
-    told = {one.name: differences(one).get("dead_letters") for one in results}
-    assert told == {"once": None, "w": None if after == [flow()] else ("2 to replay", "only to discard")}
+    reported = {one.name: differences(one).get("dead_letters") for one in results}
+    assert reported == {"once": None, "w": None if after == [flow()] else ("2 to replay", "only to discard")}
 
 
 @pytest.mark.parametrize("root", [{"cron": "* * * * *"}, {"delay": MINUTE}])
@@ -242,10 +242,10 @@ async def test_a_root_that_replaces_a_cancelled_root_begins_with_the_next_tick(a
 
 async def test_a_success_in_a_batch_counts_for_the_successor_of_its_job(api: Api, sdk: Client) -> None:
     x = JobSpec("x", name="x", cron="* * * * *")
-    await outcomes(sdk, [A, x, follower("y", "x")])
+    await outcomes(sdk, [A, x, downstream("y", "x")])
     await sdk.create_spec(JobSpec("outside", depends_on=["a"]))
     leased = lease(api, 60)
-    await outcomes(sdk, [x, follower("y", "x"), follower("a", "y"), follower("b", "a")])
+    await outcomes(sdk, [x, downstream("y", "x"), downstream("a", "y"), downstream("b", "a")])
     await sdk.pause("a")
     api.core.succeed(leased)
     assert sorted(run_all(api)) == [("b", 60), ("outside", 60), ("y", 60)]
@@ -255,11 +255,11 @@ async def test_a_success_in_a_batch_counts_for_the_successor_of_its_job(api: Api
 async def test_a_last_run_counts_for_the_current_job_after_an_intermediate_successor_is_gone(
     api: Api, sdk: Client, ends_first: bool
 ) -> None:
-    await outcomes(sdk, [A, follower("b", "a"), follower("c", "b")])
+    await outcomes(sdk, [A, downstream("b", "a"), downstream("c", "b")])
     api.core.succeed(lease(api, 60))
     leased = lease(api)
     for rule in (ALL_DONE, DependencyRule.NONE_FAILED):
-        await outcomes(sdk, [A, follower("b", "a", rule=rule), follower("c", "b")])
+        await outcomes(sdk, [A, downstream("b", "a", rule=rule), downstream("c", "b")])
     for name in ("a", "c"):
         await sdk.pause(name)
     if ends_first:
@@ -274,11 +274,11 @@ async def test_a_last_run_counts_for_the_current_job_after_an_intermediate_succe
 
 
 async def test_a_last_run_counts_for_a_successor_that_is_pruned(api: Api, sdk: Client) -> None:
-    await outcomes(sdk, [A, follower("b", "a"), follower("c", "b")])
+    await outcomes(sdk, [A, downstream("b", "a"), downstream("c", "b")])
     api.core.succeed(lease(api, 60))
     leased = lease(api)
-    await outcomes(sdk, [A, follower("b", "a", rule=ALL_DONE)])
-    await sdk.create_spec(follower("outside", "b"))
+    await outcomes(sdk, [A, downstream("b", "a", rule=ALL_DONE)])
+    await sdk.create_spec(downstream("outside", "b"))
     await outcomes(sdk, [A])
     api.core.succeed(leased)
     assert run_all(api) == [("outside", 60)]
@@ -295,7 +295,7 @@ async def test_a_pruned_one_off_workflow_finishes_a_run_that_a_later_step_has_be
     assert run_all(api) == [("extract", 60)]
 
 
-async def queue_in_three_holders(api: Api, sdk: Client) -> None:
+async def queue_in_three_generations(api: Api, sdk: Client) -> None:
     """The first workflow's tick waits for a worker, and the ticks of the two later workflows wait behind it."""
     root = Node("a", replace(A, overlap=OverlapPolicy.QUEUE))
     for count in range(3):
@@ -306,7 +306,7 @@ async def queue_in_three_holders(api: Api, sdk: Client) -> None:
 
 
 async def test_a_replaced_workflow_runs_the_tick_that_waits_behind_a_predecessor(api: Api, sdk: Client) -> None:
-    await queue_in_three_holders(api, sdk)
+    await queue_in_three_generations(api, sdk)
     assert (await sdk.preview_bulk_action(BulkKind.CANCEL_JOBS, handler="a")).count == 3
     assert [time_s for handler, time_s in run_all(api) if handler == "a"] == [60, 120, 180]
     assert (await sdk.get_workflow(2)).state == "CANCELLED"
@@ -316,7 +316,7 @@ async def test_a_replaced_workflow_runs_the_tick_that_waits_behind_a_predecessor
 async def test_ending_a_job_by_name_starts_no_tick_that_waits_behind_a_predecessor(
     api: Api, sdk: Client, way: str
 ) -> None:
-    await queue_in_three_holders(api, sdk)
+    await queue_in_three_generations(api, sdk)
     await (outcomes(sdk, []) if way == "prune" else getattr(sdk, way)("a"))
     api.core.machine.commit()
     assert [(one.job_id, one.state) async for one in sdk.find_executions()] == [(1, "CANCELLED")]
@@ -340,10 +340,10 @@ async def test_a_downstream_repeats_a_tick_with_a_successor_only_if_its_rule_is_
     api: Api, sdk: Client, is_cancelled: bool
 ) -> None:
     slow, other = replace(A, name="slow", queue="slow"), replace(A, name="other", handler="other")
-    join = follower("c", "a", "other", rule=ALL_DONE)
+    join = downstream("c", "a", "other", rule=ALL_DONE)
     await outcomes(sdk, [A, slow, other, join])
     leased = lease(api, 60)
-    await outcomes(sdk, [follower("a", "slow"), slow, other, join])
+    await outcomes(sdk, [downstream("a", "slow"), slow, other, join])
     api.core.succeed(leased)
     assert run_all(api) == [("c", 60)]
     if is_cancelled:

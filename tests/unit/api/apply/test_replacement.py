@@ -24,9 +24,9 @@ from tests.unit.api.apply.support import (
     MINUTE,
     START,
     declared_rows,
+    downstream,
     etl,
     expire,
-    follower,
     lease,
     outcomes,
     run_all,
@@ -45,15 +45,15 @@ async def skips(sdk: Client, job: int | str) -> list[tuple[str, int]]:
 
 @pytest.mark.parametrize("upstream", [LATER, WorkflowSpec("flow", [Node("root", LATER)])])
 async def test_a_prune_starts_no_pruned_downstream(api: Api, sdk: Client, upstream: Any) -> None:
-    await outcomes(sdk, [upstream, follower("m", "later", rule=ALL_DONE), follower("z", "m", rule=ALL_DONE)])
+    await outcomes(sdk, [upstream, downstream("m", "later", rule=ALL_DONE), downstream("z", "m", rule=ALL_DONE)])
     await outcomes(sdk, [])
     assert api.core.machine.counters.executions == 0
 
 
 async def test_a_replacement_starts_no_downstream_that_retires_with_it(api: Api, sdk: Client) -> None:
-    kept, other = follower("kept", "b", rule=ALL_DONE), replace(LATER, name="other")
-    await outcomes(sdk, [LATER, other, follower("b", "later"), kept, follower("pruned", "b", rule=ALL_DONE)])
-    await outcomes(sdk, [LATER, other, follower("b", "other"), kept])
+    kept, other = downstream("kept", "b", rule=ALL_DONE), replace(LATER, name="other")
+    await outcomes(sdk, [LATER, other, downstream("b", "later"), kept, downstream("pruned", "b", rule=ALL_DONE)])
+    await outcomes(sdk, [LATER, other, downstream("b", "other"), kept])
     assert api.core.machine.counters.executions == 0
     assert [handler for handler, _ in run_all(api, 5_400)] == ["later", "later", "b", "kept"]
 
@@ -63,12 +63,12 @@ async def test_a_replacement_starts_no_downstream_that_retires_with_it(api: Api,
 async def test_an_apply_lifts_the_suppression_that_an_interrupted_apply_left(
     api: Api, sdk: Client, upstream: JobSpec, priority: int, outcome: str
 ) -> None:
-    held = follower("b", "a", rule=ALL_DONE, priority=0)
-    await outcomes(sdk, [upstream, held])
+    suppressed = downstream("b", "a", rule=ALL_DONE, priority=0)
+    await outcomes(sdk, [upstream, suppressed])
     await sdk.create("outside", depends_on=["b"])
     api.core.apply(command_pb2.Command(hold_jobs=command_pb2.HoldJobs(jobs=[2])))
     assert run_all(api, 60, failing={"a"}) == [("a", 60)]
-    assert (await outcomes(sdk, [upstream, replace(held, priority=priority)]))["b"] == outcome
+    assert (await outcomes(sdk, [upstream, replace(suppressed, priority=priority)]))["b"] == outcome
     assert run_all(api) == [("b", 60), ("outside", 60)]
 
 
@@ -180,14 +180,14 @@ async def test_a_policy_that_a_successor_gets_later_counts_the_old_run(api: Api,
     assert run_all(api, 60) == []
 
 
-@pytest.mark.parametrize("before", [[follower("c", "b")], []])
+@pytest.mark.parametrize("before", [[downstream("c", "b")], []])
 async def test_a_new_downstream_is_notified_of_the_last_run_of_a_replaced_job(
     api: Api, sdk: Client, before: Any
 ) -> None:
-    await outcomes(sdk, [A, follower("b", "a"), *before])
+    await outcomes(sdk, [A, downstream("b", "a"), *before])
     api.core.succeed(lease(api, 60))
     leased = lease(api)
-    await outcomes(sdk, [A, follower("b", "a", rule=ALL_DONE), follower("c", "b")])
+    await outcomes(sdk, [A, downstream("b", "a", rule=ALL_DONE), downstream("c", "b")])
     api.core.succeed(leased)
     assert run_all(api) == [("c", 60)]
 
@@ -196,23 +196,23 @@ async def test_a_new_downstream_is_notified_of_the_last_run_of_a_replaced_job(
 async def test_the_instances_of_a_paused_downstream_run_or_are_recorded(
     api: Api, sdk: Client, upstreams: list[str], ran: list[tuple[str, int]]
 ) -> None:
-    await outcomes(sdk, [A, A2, follower("b", "a")])
+    await outcomes(sdk, [A, A2, downstream("b", "a")])
     await sdk.pause("b")
     run_all(api, 60)
-    await outcomes(sdk, [A, A2, follower("b", *upstreams, rule=ALL_DONE)])
+    await outcomes(sdk, [A, A2, downstream("b", *upstreams, rule=ALL_DONE)])
     await sdk.resume("b")
     assert (run_all(api), await skips(sdk, 3)) == (ran, [] if ran else [("UPDATED", 1)])
 
 
 async def test_a_successor_runs_an_instance_that_a_replay_has_revived(api: Api, sdk: Client) -> None:
-    last = follower("c", "b", rule=ALL_DONE)
-    await outcomes(sdk, [A, follower("b", "a"), last])
+    last = downstream("c", "b", rule=ALL_DONE)
+    await outcomes(sdk, [A, downstream("b", "a"), last])
     api.core.fail(failed := lease(api, 60))
     assert run_all(api) == [("c", 60)]
     await sdk.pause("b")
     await sdk.replay(failed.executions)
     assert run_all(api) == [("a", 60)]
-    await outcomes(sdk, [A, follower("b", "a", rule=ALL_DONE), last])
+    await outcomes(sdk, [A, downstream("b", "a", rule=ALL_DONE), last])
     await sdk.resume("b")
     # The last job has had this tick.
     assert run_all(api) == [("b", 60)]

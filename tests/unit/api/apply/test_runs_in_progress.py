@@ -9,7 +9,7 @@ from raftsched.client import Client, DependencyRule, JobSpec, Node, OverlapPolic
 from raftsched.internal.v1 import command_pb2
 from raftsched.state.results import Leased, Result
 from raftsched.v1 import worker_pb2
-from tests.unit.api.apply.support import follower, lease, outcomes, run_all
+from tests.unit.api.apply.support import downstream, lease, outcomes, run_all
 from tests.unit.api.support import Api
 
 RULES = (DependencyRule.ALL_SUCCESS, DependencyRule.ALL_DONE, DependencyRule.NONE_FAILED)
@@ -49,7 +49,7 @@ async def test_a_replacement_keeps_the_order_of_a_tick(
 ) -> None:
     rng, specs = random.Random(seed), {name: root(name) for name in "ax"}
     for name in "bcde":
-        specs[name] = follower(name, *rng.sample([*specs], rng.randint(1, 2)), rule=rng.choice(RULES))
+        specs[name] = downstream(name, *rng.sample([*specs], rng.randint(1, 2)), rule=rng.choice(RULES))
     await outcomes(sdk, specs.values())
     worker, apply = Worker(api, rng), api.core.apply
     api.core.now_ms += 60_000
@@ -73,7 +73,7 @@ async def test_a_replacement_keeps_the_order_of_a_tick(
 
 async def test_a_downstream_is_notified_when_the_successor_of_its_upstream_fails_at_once(api: Api, sdk: Client) -> None:
     def listed(rule: DependencyRule) -> list[JobSpec]:
-        return [root("a"), root("x"), follower("b", "a", "x", rule=rule), follower("c", "b", rule=RULES[1])]
+        return [root("a"), root("x"), downstream("b", "a", "x", rule=rule), downstream("c", "b", rule=RULES[1])]
 
     await outcomes(sdk, listed(DependencyRule.ALL_DONE))
     leased = lease(api, 60)
@@ -86,7 +86,7 @@ async def test_the_downstream_of_a_named_step_gets_the_last_run_of_the_replaced_
     def listed(step: str) -> list[JobSpec | WorkflowSpec]:
         return [
             WorkflowSpec("w", [Node("a", root("a")), Node(step, JobSpec(step), depends_on=["a"])]),
-            follower("outside", "a"),
+            downstream("outside", "a"),
         ]
 
     await outcomes(sdk, listed("old"))
@@ -98,7 +98,7 @@ async def test_the_downstream_of_a_named_step_gets_the_last_run_of_the_replaced_
 
 
 async def test_why_names_the_apply_that_suppresses_a_job(api: Api, sdk: Client) -> None:
-    await outcomes(sdk, [root("a"), follower("b", "a", rule=DependencyRule.ALL_DONE)])
+    await outcomes(sdk, [root("a"), downstream("b", "a", rule=DependencyRule.ALL_DONE)])
     api.core.apply(command_pb2.Command(hold_jobs=command_pb2.HoldJobs(jobs=[2])))
     assert run_all(api, 60, failing={"a"}) == [("a", 60)]
     assert "an apply that has not finished" in (await sdk.explain("b")).summary
@@ -106,7 +106,7 @@ async def test_why_names_the_apply_that_suppresses_a_job(api: Api, sdk: Client) 
 
 async def test_updating_an_upstream_starts_no_downstream_that_the_same_call_prunes(api: Api, sdk: Client) -> None:
     queueing = replace(root("a"), overlap=OverlapPolicy.QUEUE)
-    await outcomes(sdk, [queueing, root("x"), follower("join", "a", "x", rule=DependencyRule.ALL_DONE)])
+    await outcomes(sdk, [queueing, root("x"), downstream("join", "a", "x", rule=DependencyRule.ALL_DONE)])
     leased = lease(api, 60)
     api.core.succeed(replace(leased, executions=[leased.executions[leased.jobs.index(2)]]))
     assert run_all(api, 60) == [("x", 120)]

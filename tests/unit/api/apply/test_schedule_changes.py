@@ -165,14 +165,14 @@ async def test_a_change_after_an_outage_covers_the_ticks_beyond_the_tick_table(
         await with_leader(api, sdk.apply(wanted, application="shop", prune=True))
     ran = [at_s for handler, at_s in run_all(api) if handler == "extract"]
     assert ran == ([] if before == "paused" or how == "prune" else [7_200])
-    holder = 1
+    job = 1
     if (before, how) == ("paused", "replace"):
         # The successor has taken over the pause with its ticks.
-        holder = (await sdk.get_workflow("etl")).id
-        await with_leader(api, sdk.resume(holder))
+        job = (await sdk.get_workflow("etl")).id
+        await with_leader(api, sdk.resume(job))
         ran = [at_s for handler, at_s in run_all(api) if handler == "extract"]
         assert ran == [7_200]
-    assert len(ran) + sum(count for _, count, _ in skipped(api, holder)) == 120
+    assert len(ran) + sum(count for _, count, _ in skipped(api, job)) == 120
 
 
 async def test_a_change_just_after_the_end_of_a_table_runs_its_last_tick(api: Api, sdk: Client) -> None:

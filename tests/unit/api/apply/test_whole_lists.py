@@ -25,9 +25,9 @@ from tests.unit.api.apply.support import (
     MINUTE,
     START,
     differences,
+    downstream,
     etl,
     expire,
-    follower,
     lease,
     outcomes,
     run_all,
@@ -44,7 +44,7 @@ async def test_a_new_chain_is_created_in_any_order(
 ) -> None:
     monkeypatch.setattr(ensure_calls, "SLICE", slice_size)
     flow = WorkflowSpec("w", [Node("root", A)])
-    specs = [follower("c", "b"), follower("b", "a"), flow]
+    specs = [downstream("c", "b"), downstream("b", "a"), flow]
     for dry_run in (True, False):
         assert await outcomes(sdk, specs, dry_run=dry_run) == {"c": "CREATED", "b": "CREATED", "w": "CREATED"}
     assert set((await outcomes(sdk, specs)).values()) == {"UNCHANGED"}
@@ -52,8 +52,8 @@ async def test_a_new_chain_is_created_in_any_order(
 
 
 async def test_replacing_a_job_also_replaces_its_downstreams(api: Api, sdk: Client) -> None:
-    await outcomes(sdk, [A, A2, follower("b", "a"), follower("c", "b")])
-    specs = [A, A2, follower("b", "a", "a2"), follower("c", "b")]
+    await outcomes(sdk, [A, A2, downstream("b", "a"), downstream("c", "b")])
+    specs = [A, A2, downstream("b", "a", "a2"), downstream("c", "b")]
     planned = await sdk.apply(specs, dry_run=True)
     assert differences(planned[3]) == {"dependencies.job_ids": ("3", "the new b")}
     assert [one.outcome for one in await sdk.apply(specs)] == [one.outcome for one in planned]
@@ -61,38 +61,38 @@ async def test_replacing_a_job_also_replaces_its_downstreams(api: Api, sdk: Clie
 
 
 async def test_a_revived_upstream_gets_its_downstream_back(api: Api, sdk: Client) -> None:
-    await outcomes(sdk, [A, follower("b", "a")])
+    await outcomes(sdk, [A, downstream("b", "a")])
     await sdk.cancel("a")
-    assert await outcomes(sdk, [A, follower("b", "a")]) == {"a": "REVIVED", "b": "REPLACED"}
+    assert await outcomes(sdk, [A, downstream("b", "a")]) == {"a": "REVIVED", "b": "REPLACED"}
     assert run_all(api, 60) == [("a", 60), ("b", 60)]
 
 
 @pytest.mark.parametrize("has_run", [False, True])
 async def test_a_one_off_becomes_recurring_with_its_downstream(api: Api, sdk: Client, has_run: bool) -> None:
-    await outcomes(sdk, [JobSpec("a", name="a"), follower("b", "a")])
+    await outcomes(sdk, [JobSpec("a", name="a"), downstream("b", "a")])
     if has_run:
         run_all(api)
     else:
         with pytest.raises(JobStateForbids, match="other jobs depend"):
             await sdk.ensure_job(A)
-    assert await outcomes(sdk, [A, follower("b", "a")]) == {"a": "REPLACED", "b": "REPLACED"}
+    assert await outcomes(sdk, [A, downstream("b", "a")]) == {"a": "REPLACED", "b": "REPLACED"}
     assert run_all(api, 60) == [("a", 60), ("b", 60)]
 
 
 @pytest.mark.parametrize("upstream", ["a", 1])
 async def test_the_upstream_of_a_listed_job_is_not_pruned(api: Api, sdk: Client, upstream: int | str) -> None:
-    await outcomes(sdk, [A, follower("b", "a")])
+    await outcomes(sdk, [A, downstream("b", "a")])
     submitted = api.core.submitted
     with pytest.raises(InvalidField, match="would be pruned"):
-        await outcomes(sdk, [follower("b", upstream)])
+        await outcomes(sdk, [downstream("b", upstream)])
     with pytest.raises(DependencyCycle, match="is a cycle"):
-        await outcomes(sdk, [follower("a", "b"), follower("b", "a")])
+        await outcomes(sdk, [downstream("a", "b"), downstream("b", "a")])
     assert api.core.submitted == submitted
 
 
 @pytest.mark.parametrize("upstream", [MIGRATE, WorkflowSpec("w", [Node("only", MIGRATE)])])
 async def test_a_list_is_accepted_again_after_retention(api: Api, sdk: Client, upstream: Any) -> None:
-    specs = [upstream, A, follower("once", "migrate"), follower("always", "migrate", "a")]
+    specs = [upstream, A, downstream("once", "migrate"), downstream("always", "migrate", "a")]
     await outcomes(sdk, specs)
     run_all(api)
     expire(api)
@@ -111,9 +111,9 @@ async def test_a_new_downstream_gets_the_outcome_of_a_removed_upstream(
         await sdk.cancel_execution(1)
     run_all(api)
     expire(api)
-    assert (await sdk.ensure_job(follower("reindex", "migrate"))).outcome == "CREATED"
+    assert (await sdk.ensure_job(downstream("reindex", "migrate"))).outcome == "CREATED"
     assert len(run_all(api)) == runs
-    assert not (await sdk.ensure_job(follower("reindex", "migrate"))).changed
+    assert not (await sdk.ensure_job(downstream("reindex", "migrate"))).changed
 
 
 @pytest.mark.parametrize("series", [{"cron": "* * * * *"}, {"every": MINUTE}])
@@ -121,13 +121,13 @@ async def test_an_ended_schedule_does_not_block_an_apply(api: Api, sdk: Client, 
     async with Client([api.address], "running") as running:
         await outcomes(running, [JobSpec("a", name="a", **series), etl(**series)])
         ended = {**series, "end": START - 5 * MINUTE}
-        specs = [JobSpec("a", name="a", **ended), follower("b", "a"), etl(**ended)]
+        specs = [JobSpec("a", name="a", **ended), downstream("b", "a"), etl(**ended)]
         for client in (sdk, running):
             await outcomes(client, specs)
             assert set((await outcomes(client, specs)).values()) == {"UNCHANGED"}
             assert (await client.get("a")).state == "COMPLETED"
     assert run_all(api, 600) == []
-    await outcomes(sdk, [JobSpec("a", name="a", **series), follower("b", "a")])
+    await outcomes(sdk, [JobSpec("a", name="a", **series), downstream("b", "a")])
     assert run_all(api, 60) == [("a", 660), ("b", 660)]
 
 
@@ -157,7 +157,7 @@ async def test_an_adopted_workflow_comes_back_after_its_prune(api: Api, sdk: Cli
 
 async def test_a_chain_is_applied_and_pruned_at_level_2(tmp_path: Path) -> None:
     async with running_api(tmp_path, level=2) as api, Client([api.address]) as sdk:
-        await outcomes(sdk, [follower("b", "a", rule=DependencyRule.ALL_DONE), A])
+        await outcomes(sdk, [downstream("b", "a", rule=DependencyRule.ALL_DONE), A])
         assert run_all(api, 60) == [("a", 60), ("b", 60)]
         assert await outcomes(sdk, []) == {"a": "PRUNED", "b": "PRUNED"}
         assert run_all(api, 60) == []
@@ -214,15 +214,15 @@ async def test_changing_a_payload_that_a_backlog_needs_prevents_all_changes(
 @pytest.mark.parametrize("change", ["none", "prune", "replace"])
 async def test_an_apply_names_the_downstreams_that_lose_an_upstream(sdk: Client, change: str, dry_run: bool) -> None:
     root = JobSpec("a", name="a", cron="* * * * *")
-    before = [root, follower("b", "a"), follower("listed", "b")]
+    before = [root, downstream("b", "a"), downstream("listed", "b")]
     await outcomes(sdk, before)
     outside, cancelled = [await sdk.create("outside", depends_on=["b"]) for _ in range(2)]
     await sdk.cancel(cancelled.id)
-    replaced = [root, follower("b", "a", rule=DependencyRule.ALL_DONE), before[2]]
+    replaced = [root, downstream("b", "a", rule=DependencyRule.ALL_DONE), before[2]]
     after = {"none": before, "prune": [root], "replace": replaced}[change]
     results = await sdk.apply(after, application="shop", prune=True, dry_run=dry_run)
-    told = {one.name: found for one in results if (found := differences(one).get("followers"))}
-    assert told == ({} if change == "none" else {"b": (str(outside.id), "lose this upstream")})
+    reported = {one.name: found for one in results if (found := differences(one).get("followers"))}
+    assert reported == ({} if change == "none" else {"b": (str(outside.id), "lose this upstream")})
 
 
 @pytest.mark.parametrize("has_begun", [False, True])
@@ -244,5 +244,5 @@ async def test_a_pruned_one_off_keeps_its_downstream_once_it_has_started(
 async def test_a_recurring_job_that_becomes_dependent_lists_only_real_differences(sdk: Client) -> None:
     root = JobSpec("a", name="a", cron="* * * * *")
     await outcomes(sdk, [root, JobSpec("b", name="b", every=60)])
-    found = differences(await sdk.ensure_job(follower("b", "a")))
+    found = differences(await sdk.ensure_job(downstream("b", "a")))
     assert ("run_at" in found, found["overlap"]) == (False, ("skip", "allow"))

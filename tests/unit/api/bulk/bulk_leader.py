@@ -13,7 +13,7 @@ class Leader:
         self.core = core = api.core
         self.now_s = 0.0
         self.proposed: list[tuple[command_pb2.Command, OnResult]] = []
-        self.pump = bulk_loop.BulkLoop(
+        self.loop = bulk_loop.BulkLoop(
             machine=core.machine, submit=self.submit, clock=self, refusal_of_work=core.refusal_of_work
         )
 
@@ -29,7 +29,7 @@ class Leader:
 
     def search(self) -> None:
         self.now_s += 0.01
-        self.pump.step(self.now_s)
+        self.loop.step(self.now_s)
 
     def step(self) -> bool:
         self.search()

@@ -11,7 +11,7 @@ from raftsched.client import BulkKind, CatchUpPolicy, ExecutionState, InvalidFie
 from raftsched.model.jitter import job_jitter_ms
 from raftsched.state.queries import backlogs
 from tests.unit.api.bulk.bulk_leader import Leader
-from tests.unit.api.harness import Desk
+from tests.unit.api.harness import Harness
 from tests.unit.api.support import Api
 
 CANCEL = BulkKind.CANCEL_EXECUTIONS
@@ -21,18 +21,18 @@ MINUTE = timedelta(minutes=1)
 @pytest.mark.parametrize("max_rows", [1, 40_000])
 @pytest.mark.parametrize(("fired", "passes_due_jobs"), [(0, True), (120, True), (120, False)])
 async def test_a_queue_is_emptied_while_jobs_keep_firing(
-    api: Api, desk: Desk, monkeypatch: pytest.MonkeyPatch, max_rows: int, fired: int, passes_due_jobs: bool
+    api: Api, harness: Harness, monkeypatch: pytest.MonkeyPatch, max_rows: int, fired: int, passes_due_jobs: bool
 ) -> None:
     monkeypatch.setattr(backlogs, "MAX_ROWS", max_rows)
     monkeypatch.setattr(service, "PREVIEW_SLICES", 2)
     monkeypatch.setattr(service, "SLICE_COST", 100)
-    client = desk.client
+    client = harness.client
     await client.create_many([JobSpec("h", queue="mail"), JobSpec("h", queue="mail"), JobSpec("h")] * 200)
-    later = await desk.create(queue="mail", delay=MINUTE)
+    later = await harness.create(queue="mail", delay=MINUTE)
     api.core.fire(limit=fired)
     preview = await client.preview_bulk_action(CANCEL, queue="mail")
-    desk.advance(minutes=1)
-    new = await desk.create(queue="mail")
+    harness.advance(minutes=1)
+    new = await harness.create(queue="mail")
     preview = preview if passes_due_jobs else replace(preview, due_jobs="")
     action = await client.create_bulk_action(CANCEL, queue="mail", preview=preview)
     while Leader(api).step():
@@ -55,88 +55,92 @@ async def test_a_queue_is_emptied_while_jobs_keep_firing(
         ({"error_contains": "boom"}, [1, 2]),
     ],
 )
-async def test_the_filter_applies_to_due_jobs(api: Api, desk: Desk, where: dict[str, Any], left: list[int]) -> None:
-    await desk.client.create_many([JobSpec("a", labels={"team": "x"}), JobSpec("b")])
-    await desk.client.create_bulk_action(CANCEL, **where)
+async def test_the_filter_applies_to_due_jobs(
+    api: Api, harness: Harness, where: dict[str, Any], left: list[int]
+) -> None:
+    await harness.client.create_many([JobSpec("a", labels={"team": "x"}), JobSpec("b")])
+    await harness.client.create_bulk_action(CANCEL, **where)
     while Leader(api).step():
         pass
-    assert list(desk.lease_after().jobs) == left
+    assert list(harness.lease_after().jobs) == left
 
 
-async def test_a_recurring_job_loses_its_due_ticks_and_keeps_the_later_ones(api: Api, desk: Desk) -> None:
-    job = await desk.create(every=MINUTE, catch_up=CatchUpPolicy.ALL, overlap=OverlapPolicy.ALLOW)
-    desk.advance(minutes=3)
-    await desk.client.create_bulk_action(CANCEL, all=True)
+async def test_a_recurring_job_loses_its_due_ticks_and_keeps_the_later_ones(api: Api, harness: Harness) -> None:
+    job = await harness.create(every=MINUTE, catch_up=CatchUpPolicy.ALL, overlap=OverlapPolicy.ALLOW)
+    harness.advance(minutes=3)
+    await harness.client.create_bulk_action(CANCEL, all=True)
     while Leader(api).step():
         pass
-    assert list(desk.lease_after(minutes=1).jobs) == [job]
+    assert list(harness.lease_after(minutes=1).jobs) == [job]
     assert api.core.machine.counters.executions == 4
 
 
-async def test_the_due_jobs_of_a_preview_are_valid_only_for_a_cancel_of_executions(desk: Desk) -> None:
-    await desk.create()
-    preview = await desk.client.preview_bulk_action(CANCEL, all=True)
+async def test_the_due_jobs_of_a_preview_are_valid_only_for_a_cancel_of_executions(harness: Harness) -> None:
+    await harness.create()
+    preview = await harness.client.preview_bulk_action(CANCEL, all=True)
     with pytest.raises(InvalidField, match="only for CANCEL_EXECUTIONS"):
-        await desk.client.create_bulk_action(BulkKind.DELETE_JOBS, all=True, preview=preview)
+        await harness.client.create_bulk_action(BulkKind.DELETE_JOBS, all=True, preview=preview)
     with pytest.raises(InvalidField, match="preview"):
-        await desk.client.create_bulk_action(CANCEL, all=True, preview=replace(preview, due_jobs="08011063"))
+        await harness.client.create_bulk_action(CANCEL, all=True, preview=replace(preview, due_jobs="08011063"))
 
 
 @pytest.mark.parametrize(("taken", "left"), [(0, [1, 2]), (1, [2]), (2, [])])
 async def test_a_newest_id_alone_takes_the_due_jobs_of_its_own_preview(
-    api: Api, desk: Desk, taken: int, left: list[int]
+    api: Api, harness: Harness, taken: int, left: list[int]
 ) -> None:
-    previews = [await desk.client.preview_bulk_action(CANCEL, all=True)]
+    previews = [await harness.client.preview_bulk_action(CANCEL, all=True)]
     for _ in range(2):
-        await desk.create()
-        previews.append(await desk.client.preview_bulk_action(CANCEL, all=True))
-    await desk.client.create_bulk_action(CANCEL, all=True, preview=replace(previews[taken], due_jobs=""))
+        await harness.create()
+        previews.append(await harness.client.preview_bulk_action(CANCEL, all=True))
+    await harness.client.create_bulk_action(CANCEL, all=True, preview=replace(previews[taken], due_jobs=""))
     while Leader(api).step():
         pass
-    assert sorted(desk.lease_after().jobs) == left
+    assert sorted(harness.lease_after().jobs) == left
 
 
 @pytest.mark.parametrize("fires_after_count", [False, True])
 @pytest.mark.parametrize("seconds", [50, 70])
-async def test_a_job_is_due_by_its_jitter(api: Api, desk: Desk, seconds: int, fires_after_count: bool) -> None:
+async def test_a_job_is_due_by_its_jitter(api: Api, harness: Harness, seconds: int, fires_after_count: bool) -> None:
     spec = JobSpec("h", cron="1 * * * *", jitter=MINUTE / 2, jitter_mode=JitterMode.AROUND)
-    await desk.client.create_many([spec] * 20)
+    await harness.client.create_many([spec] * 20)
     later = [job for job in range(1, 21) if 60_000 + job_jitter_ms(job, 30_000, 30_000) > seconds * 1000]
-    desk.advance(seconds=seconds)
-    preview = await desk.client.preview_bulk_action(CANCEL, all=True)
+    harness.advance(seconds=seconds)
+    preview = await harness.client.preview_bulk_action(CANCEL, all=True)
     assert 0 < preview.count == 20 - len(later) < 20
     if fires_after_count:
-        desk.fire_after(minutes=1)
-    await desk.client.create_bulk_action(CANCEL, all=True, preview=preview)
+        harness.fire_after(minutes=1)
+    await harness.client.create_bulk_action(CANCEL, all=True, preview=preview)
     while Leader(api).step():
         pass
-    assert sorted(desk.lease_after(minutes=1).jobs) == later
+    assert sorted(harness.lease_after(minutes=1).jobs) == later
 
 
 @pytest.mark.parametrize("fired", ["in time", "after the count", "never"])
 @pytest.mark.parametrize(("bound", "left"), [("since", [1]), ("until", [2, 3])])
-async def test_a_time_bound_applies_to_due_jobs(api: Api, desk: Desk, fired: str, bound: str, left: list[int]) -> None:
-    start = desk.now
+async def test_a_time_bound_applies_to_due_jobs(
+    api: Api, harness: Harness, fired: str, bound: str, left: list[int]
+) -> None:
+    start = harness.now
     for run_at in (start, start + 2 * MINUTE, start - MINUTE):
-        await desk.create(run_at=run_at)
+        await harness.create(run_at=run_at)
         if fired == "in time":
             api.core.fire()
-        desk.advance(minutes=2)
+        harness.advance(minutes=2)
     where: dict[str, Any] = {bound: start + MINUTE}
-    preview = await desk.client.preview_bulk_action(CANCEL, **where)
+    preview = await harness.client.preview_bulk_action(CANCEL, **where)
     if fired == "after the count":
         api.core.fire()
-    await desk.client.create_bulk_action(CANCEL, preview=preview, **where)
+    await harness.client.create_bulk_action(CANCEL, preview=preview, **where)
     while Leader(api).step():
         pass
-    assert (preview.count, sorted(desk.lease_after().jobs)) == (3 - len(left), left)
+    assert (preview.count, sorted(harness.lease_after().jobs)) == (3 - len(left), left)
 
 
-async def test_a_recurring_job_keeps_its_due_ticks_at_or_after_until(api: Api, desk: Desk) -> None:
-    job = await desk.create(every=MINUTE, catch_up=CatchUpPolicy.ALL, overlap=OverlapPolicy.ALLOW)
-    desk.advance(minutes=3)
-    action = await desk.client.create_bulk_action(CANCEL, until=desk.now)
+async def test_a_recurring_job_keeps_its_due_ticks_at_or_after_until(api: Api, harness: Harness) -> None:
+    job = await harness.create(every=MINUTE, catch_up=CatchUpPolicy.ALL, overlap=OverlapPolicy.ALLOW)
+    harness.advance(minutes=3)
+    action = await harness.client.create_bulk_action(CANCEL, until=harness.now)
     while Leader(api).step():
         pass
-    assert (await desk.client.get_bulk_action(action.id, linearizable=True)).changed == 2
-    assert list(desk.lease_after().jobs) == [job]
+    assert (await harness.client.get_bulk_action(action.id, linearizable=True)).changed == 2
+    assert list(harness.lease_after().jobs) == [job]

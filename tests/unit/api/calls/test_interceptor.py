@@ -202,13 +202,13 @@ async def test_a_call_that_its_client_abandons_is_cancelled_quietly(caplog: pyte
 
 async def test_calls_beyond_the_limit_are_refused_and_those_in_flight_complete() -> None:
     release = asyncio.Event()
-    under_way = 0
+    in_flight = 0
     full = asyncio.Event()
 
     async def get_job(_request: job_pb2.GetJobRequest, _context: Any) -> job_pb2.GetJobResponse:
-        nonlocal under_way
-        under_way += 1
-        if under_way == 2:
+        nonlocal in_flight
+        in_flight += 1
+        if in_flight == 2:
             full.set()
         await release.wait()
         return job_pb2.GetJobResponse(index=1)

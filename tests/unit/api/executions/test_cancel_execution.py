@@ -31,7 +31,7 @@ async def test_a_waiting_execution_is_cancelled_at_once(api: Api) -> None:
 async def test_an_execution_that_its_worker_dropped_is_cancelled(api: Api) -> None:
     await fired(api)
     leased = api.core.lease(api.core.open_session())
-    api.core.worker_answer = True
+    api.core.worker_response = True
     answer = await cancel(api)
     assert (answer.state, answer.cancel_requested) == (execution_pb2.EXECUTION_STATE_CANCELLED, False)
     assert api.core.asked == [(1, 1, leased.token)]
@@ -42,7 +42,7 @@ async def test_an_execution_that_may_have_started_is_asked_to_stop(api: Api) -> 
         await fired(api)
         session = api.core.open_session()
         leased = api.core.lease(session)
-        api.core.worker_answer = answer
+        api.core.worker_response = answer
         (number,) = leased.executions
         request = execution_pb2.CancelExecutionRequest(id=number)
         asked = (await api.executions.CancelExecution(request)).execution

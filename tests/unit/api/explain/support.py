@@ -7,7 +7,7 @@ import click
 
 from raftsched.cli.main import main
 from raftsched.client import Explanation
-from tests.unit.api.harness import Desk
+from tests.unit.api.harness import Harness
 
 
 def checked(answer: Explanation, reasons: str, *words: str) -> Explanation:
@@ -25,5 +25,5 @@ def checked(answer: Explanation, reasons: str, *words: str) -> Explanation:
     return answer
 
 
-async def why(desk: Desk, job: int | str, reasons: str, *words: str, **asked: Any) -> Explanation:
-    return checked(await desk.client.explain(job, **asked), reasons, *words)
+async def why(harness: Harness, job: int | str, reasons: str, *words: str, **asked: Any) -> Explanation:
+    return checked(await harness.client.explain(job, **asked), reasons, *words)

@@ -8,96 +8,96 @@ from raftsched.api.explain import periods
 from raftsched.client import Calendar, CalendarRule, CalendarUse, CatchUpPolicy, DependencyRule, LimitScope
 from raftsched.internal.v1.command_pb2 import Command
 from tests.unit.api.explain.support import why
-from tests.unit.api.harness import Desk
+from tests.unit.api.harness import Harness
 
 DAILY, MINUTELY = "0 8 * * *", "* * * * *"
 
 
 @pytest.fixture(autouse=True)
-def _worker(desk: Desk) -> None:
-    desk.core.open_session()
+def _worker(harness: Harness) -> None:
+    harness.core.open_session()
 
 
-async def test_a_job_waits_for_its_time_its_jitter_and_the_fire_backlog(desk: Desk) -> None:
-    job = await desk.create(cron=DAILY, jitter=timedelta(hours=1), max_runs=1)
-    answer = await why(desk, job, "NOT_DUE", "Sat 2027-01-16 08:")
-    await why(desk, job, "NOT_DUE", when="tomorrow")
-    await why(desk, job, "COMPLETED", "only 1 run left", when="2027-01-17")
-    desk.advance(days=1)
-    assert (await why(desk, job, "JITTER")).until == answer.until
-    desk.advance(hours=1)
-    await why(desk, job, "FIRE_BACKLOG")
-    desk.core.succeed(desk.lease_after())
-    await why(desk, job, "COMPLETED SUCCEEDED", "limited to 1 run")
-    await why(desk, job, "SUCCEEDED", when="today")
-    await why(desk, job, "COMPLETED", when="tomorrow")
+async def test_a_job_waits_for_its_time_its_jitter_and_the_fire_backlog(harness: Harness) -> None:
+    job = await harness.create(cron=DAILY, jitter=timedelta(hours=1), max_runs=1)
+    answer = await why(harness, job, "NOT_DUE", "Sat 2027-01-16 08:")
+    await why(harness, job, "NOT_DUE", when="tomorrow")
+    await why(harness, job, "COMPLETED", "only 1 run left", when="2027-01-17")
+    harness.advance(days=1)
+    assert (await why(harness, job, "JITTER")).until == answer.until
+    harness.advance(hours=1)
+    await why(harness, job, "FIRE_BACKLOG")
+    harness.core.succeed(harness.lease_after())
+    await why(harness, job, "COMPLETED SUCCEEDED", "limited to 1 run")
+    await why(harness, job, "SUCCEEDED", when="today")
+    await why(harness, job, "COMPLETED", when="tomorrow")
 
 
-async def test_the_advice_for_a_one_off_does_not_run_it_twice(desk: Desk) -> None:
-    job = await desk.create(delay=timedelta(days=1))
-    assert (await why(desk, job, "NOT_DUE")).command == f"raftsched job reschedule {job} --run-at now"
+async def test_the_advice_for_a_one_off_does_not_run_it_twice(harness: Harness) -> None:
+    job = await harness.create(delay=timedelta(days=1))
+    assert (await why(harness, job, "NOT_DUE")).command == f"raftsched job reschedule {job} --run-at now"
 
 
-async def test_a_mistyped_queue_shows_before_the_job_is_due(desk: Desk) -> None:
-    job = await desk.create(cron=DAILY, queue="typo")
-    await why(desk, job, "NOT_DUE NO_WORKER")
-    desk.advance(days=1)
-    await why(desk, job, "NO_WORKER FIRE_BACKLOG")
+async def test_a_mistyped_queue_shows_before_the_job_is_due(harness: Harness) -> None:
+    job = await harness.create(cron=DAILY, queue="typo")
+    await why(harness, job, "NOT_DUE NO_WORKER")
+    harness.advance(days=1)
+    await why(harness, job, "NO_WORKER FIRE_BACKLOG")
 
 
-async def test_a_pause_says_by_whom_and_explains_only_days_with_ticks(desk: Desk) -> None:
-    job = await desk.create(cron="0 9 * * mon-fri", time_zone="Europe/London")
-    await desk.client.pause(job, note="audit")
-    await why(desk, job, "JOB_PAUSED", 'by ann (stated) on Fri 2027-01-15 08:00 GMT: "audit"')
-    desk.advance(days=6)
-    await why(desk, job, "JOB_PAUSED", "audit", when="monday")
-    await desk.client.resume(job)
-    desk.core.succeed(desk.lease_after())
-    await why(desk, job, "JOB_PAUSED", "skipped 3 runs", when="Mon")
-    await why(desk, job, "NOT_SCHEDULED", "Sunday 2027-01-17", "at 09:00 on Monday to Friday", when="sunday")
-    await why(desk, job, "NOT_CREATED_YET", when="last thursday")
-    await desk.client.cancel(job)
-    await why(desk, job, "CANCELLED SUCCEEDED")
+async def test_a_pause_says_by_whom_and_explains_only_days_with_ticks(harness: Harness) -> None:
+    job = await harness.create(cron="0 9 * * mon-fri", time_zone="Europe/London")
+    await harness.client.pause(job, note="audit")
+    await why(harness, job, "JOB_PAUSED", 'by ann (stated) on Fri 2027-01-15 08:00 GMT: "audit"')
+    harness.advance(days=6)
+    await why(harness, job, "JOB_PAUSED", "audit", when="monday")
+    await harness.client.resume(job)
+    harness.core.succeed(harness.lease_after())
+    await why(harness, job, "JOB_PAUSED", "skipped 3 runs", when="Mon")
+    await why(harness, job, "NOT_SCHEDULED", "Sunday 2027-01-17", "at 09:00 on Monday to Friday", when="sunday")
+    await why(harness, job, "NOT_CREATED_YET", when="last thursday")
+    await harness.client.cancel(job)
+    await why(harness, job, "CANCELLED SUCCEEDED")
 
 
-async def test_a_failure_of_last_night_is_still_reported(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
-    job = await desk.create(every=timedelta(hours=1))
-    desk.core.fail(desk.lease_after(hours=1))
-    await why(desk, job, "FAILED NOT_DUE", "no such host")
+async def test_a_failure_of_last_night_is_still_reported(harness: Harness, monkeypatch: pytest.MonkeyPatch) -> None:
+    job = await harness.create(every=timedelta(hours=1))
+    harness.core.fail(harness.lease_after(hours=1))
+    await why(harness, job, "FAILED NOT_DUE", "no such host")
     for _ in range(3):
-        desk.core.succeed(desk.lease_after(hours=1))
-    await why(desk, job, "NOT_DUE SUCCEEDED FAILED")
-    answer = await why(desk, job, "FAILED SUCCEEDED NOT_DUE", when="today")
+        harness.core.succeed(harness.lease_after(hours=1))
+    await why(harness, job, "NOT_DUE SUCCEEDED FAILED")
+    answer = await why(harness, job, "FAILED SUCCEEDED NOT_DUE", when="today")
     assert "2 earlier runs likewise" in answer.also[0].summary
-    await why(desk, job, "SUCCEEDED", "Execution 3", when=desk.now - timedelta(hours=1))
-    await why(desk, job, "NOT_SCHEDULED", "every 1h", when=desk.now - timedelta(minutes=30))
+    await why(harness, job, "SUCCEEDED", "Execution 3", when=harness.now - timedelta(hours=1))
+    await why(harness, job, "NOT_SCHEDULED", "every 1h", when=harness.now - timedelta(minutes=30))
     monkeypatch.setattr(periods, "MAX_OCCURRENCES", 2)
-    await why(desk, job, "NO_RECORD SUCCEEDED NOT_DUE", "too many runs", when="today")
+    await why(harness, job, "NO_RECORD SUCCEEDED NOT_DUE", "too many runs", when="today")
 
 
-async def test_a_job_that_paused_itself_shows_the_failure(desk: Desk) -> None:
-    job = await desk.create(cron=DAILY, pause_after_failures=1)
-    desk.core.fail(desk.lease_after(days=1))
-    await why(desk, job, "JOB_PAUSED FAILED", "was paused on", "dead letters")
+async def test_a_job_that_paused_itself_shows_the_failure(harness: Harness) -> None:
+    job = await harness.create(cron=DAILY, pause_after_failures=1)
+    harness.core.fail(harness.lease_after(days=1))
+    await why(harness, job, "JOB_PAUSED FAILED", "was paused on", "dead letters")
 
 
 @pytest.mark.parametrize(("policy", "words"), [("SKIP", "skipped its run"), ("QUEUE", "holds back its run")])
-async def test_an_overlap_names_the_unfinished_run(desk: Desk, policy: str, words: str) -> None:
-    job = await desk.create(cron=MINUTELY, overlap=policy)
-    desk.lease_after(minutes=1)
-    await why(desk, job, "RUNNING NOT_DUE")
-    desk.fire_after(minutes=1)
-    assert (await why(desk, job, "OVERLAP RUNNING NOT_DUE", words)).blocking_execution_ids == (1,)
+async def test_an_overlap_names_the_unfinished_run(harness: Harness, policy: str, words: str) -> None:
+    job = await harness.create(cron=MINUTELY, overlap=policy)
+    harness.lease_after(minutes=1)
+    await why(harness, job, "RUNNING NOT_DUE")
+    harness.fire_after(minutes=1)
+    assert (await why(harness, job, "OVERLAP RUNNING NOT_DUE", words)).blocking_execution_ids == (1,)
 
 
-async def test_an_outage_leaves_jobs_skipping_catching_up_or_without_ticks(desk: Desk) -> None:
-    skipping = await desk.create(cron=DAILY)
-    paced = await desk.create(cron=DAILY, catch_up="ALL", catch_up_interval=timedelta(hours=1))
-    starved = await desk.create(cron=MINUTELY)
-    desk.core.succeed(desk.lease_after(days=3))
-    await why(desk, skipping, "MISSED", "2 runs", when="sunday")
-    await why(desk, paced, "CATCHING_UP SUCCEEDED", "in 1h")
-    answer = await desk.client.explain(starved)
+async def test_an_outage_leaves_jobs_skipping_catching_up_or_without_ticks(harness: Harness) -> None:
+    skipping = await harness.create(cron=DAILY)
+    paced = await harness.create(cron=DAILY, catch_up="ALL", catch_up_interval=timedelta(hours=1))
+    awaiting_ticks = await harness.create(cron=MINUTELY)
+    harness.core.succeed(harness.lease_after(days=3))
+    await why(harness, skipping, "MISSED", "2 runs", when="sunday")
+    await why(harness, paced, "CATCHING_UP SUCCEEDED", "in 1h")
+    answer = await harness.client.explain(awaiting_ticks)
     assert "AWAITING_TICKS" in [one.reason for one in (answer, *answer.also)]
 
 
@@ -105,104 +105,104 @@ async def test_an_outage_leaves_jobs_skipping_catching_up_or_without_ticks(desk:
     ("rule", "reason", "words"),
     [("NEXT_OPEN_DAY", "CALENDAR_MOVED", "to Mon 2027-01-18 08:00"), ("EXCLUDE", "CALENDAR_EXCLUDED", "leaves out")],
 )
-async def test_a_calendar_explains_an_excluded_tick(desk: Desk, rule: str, reason: str, words: str) -> None:
-    await desk.client.put_calendar(Calendar(name="holidays", dates=[date(2027, 1, 17)]))
-    job = await desk.create(cron="0 8 * * sun", calendars=[CalendarUse("holidays", CalendarRule(rule))])
-    desk.advance(days=2, hours=1)
-    await why(desk, job, f"{reason} NOT_DUE", "holidays", words)
-    desk.core.succeed(desk.lease_after(days=1))
-    await why(desk, job, reason, words, when="sunday")
+async def test_a_calendar_explains_an_excluded_tick(harness: Harness, rule: str, reason: str, words: str) -> None:
+    await harness.client.put_calendar(Calendar(name="holidays", dates=[date(2027, 1, 17)]))
+    job = await harness.create(cron="0 8 * * sun", calendars=[CalendarUse("holidays", CalendarRule(rule))])
+    harness.advance(days=2, hours=1)
+    await why(harness, job, f"{reason} NOT_DUE", "holidays", words)
+    harness.core.succeed(harness.lease_after(days=1))
+    await why(harness, job, reason, words, when="sunday")
 
 
-async def test_exclusions_and_clock_changes_explain_a_day(desk: Desk) -> None:
-    job = await desk.create(cron="30 2 * * *", time_zone="Europe/Berlin", gap="SKIP", exclude=["* * * * sat"])
-    await why(desk, job, "EXCLUDED", "* * * * sat", when=date(2027, 3, 27))
-    await why(desk, job, "CLOCK_CHANGE", "02:30 is left out", when=date(2027, 3, 28))
-    await why(desk, job, "NOT_DUE", when=date(2027, 3, 29))
+async def test_exclusions_and_clock_changes_explain_a_day(harness: Harness) -> None:
+    job = await harness.create(cron="30 2 * * *", time_zone="Europe/Berlin", gap="SKIP", exclude=["* * * * sat"])
+    await why(harness, job, "EXCLUDED", "* * * * sat", when=date(2027, 3, 27))
+    await why(harness, job, "CLOCK_CHANGE", "02:30 is left out", when=date(2027, 3, 28))
+    await why(harness, job, "NOT_DUE", when=date(2027, 3, 29))
 
 
-async def test_a_day_without_a_record_is_not_guessed_at(desk: Desk) -> None:
-    job = await desk.create(cron=DAILY)
+async def test_a_day_without_a_record_is_not_guessed_at(harness: Harness) -> None:
+    job = await harness.create(cron=DAILY)
     for _ in range(3):
-        desk.core.succeed(desk.lease_after(days=1))
-    desk.core.apply(Command(reclaim={"limit": 1_000, "age_ms": 1_000}))
-    await why(desk, job, "NO_RECORD", when="saturday")
-    await desk.client.update(job, cron="0 9 * * mon")
-    await why(desk, job, "SCHEDULE_CHANGED", when="saturday")
+        harness.core.succeed(harness.lease_after(days=1))
+    harness.core.apply(Command(reclaim={"limit": 1_000, "age_ms": 1_000}))
+    await why(harness, job, "NO_RECORD", when="saturday")
+    await harness.client.update(job, cron="0 9 * * mon")
+    await why(harness, job, "SCHEDULE_CHANGED", when="saturday")
 
 
 @pytest.mark.parametrize("cron", [None, DAILY])
-async def test_a_dependent_job_names_the_upstream_that_it_waits_for(desk: Desk, cron: str | None) -> None:
-    good, bad = await desk.create(cron=cron), await desk.create(cron=cron, name="load")
-    job = await desk.create(depends_on=[good, bad])
-    assert (await why(desk, job, "UPSTREAM_UNFINISHED")).blocking_job_ids == (good, bad)
-    desk.fire_after(days=1)
-    desk.core.succeed(desk.core.lease(1, limit=1))
-    await why(desk, job, "UPSTREAM_UNFINISHED", "waits for job 2 (load) to finish")
-    assert (await desk.client.explain(job, when="today")).blocking_job_ids == (bad,)
-    desk.core.fail(desk.core.lease(1))
-    answer = await why(desk, job, "UPSTREAM_FAILED" + " UPSTREAM_UNFINISHED" * bool(cron), "job 2 (load) failed")
+async def test_a_dependent_job_names_the_upstream_that_it_waits_for(harness: Harness, cron: str | None) -> None:
+    good, bad = await harness.create(cron=cron), await harness.create(cron=cron, name="load")
+    job = await harness.create(depends_on=[good, bad])
+    assert (await why(harness, job, "UPSTREAM_UNFINISHED")).blocking_job_ids == (good, bad)
+    harness.fire_after(days=1)
+    harness.core.succeed(harness.core.lease(1, limit=1))
+    await why(harness, job, "UPSTREAM_UNFINISHED", "waits for job 2 (load) to finish")
+    assert (await harness.client.explain(job, when="today")).blocking_job_ids == (bad,)
+    harness.core.fail(harness.core.lease(1))
+    answer = await why(harness, job, "UPSTREAM_FAILED" + " UPSTREAM_UNFINISHED" * bool(cron), "job 2 (load) failed")
     assert answer.command == "raftsched why --execution 2"
-    assert (await desk.client.explain(job, when="today")).reason == "UPSTREAM_FAILED"
+    assert (await harness.client.explain(job, when="today")).reason == "UPSTREAM_FAILED"
     if cron:
-        await why(desk, job, "NO_RECORD", "runs only after", when="yesterday")
+        await why(harness, job, "NO_RECORD", "runs only after", when="yesterday")
 
 
-async def test_a_limit_is_the_cause_for_due_work_that_has_not_fired(desk: Desk) -> None:
-    retrying = await desk.ready()
-    desk.core.fail(desk.lease_after(), permanent=False)
-    await desk.client.put_limit(LimitScope.HANDLER, "h", concurrency=1)
-    await desk.ready()
-    desk.lease_after()
-    job = await desk.create()
-    desk.advance(seconds=5)
-    assert not (await why(desk, job, "LIMIT_FULL FIRE_BACKLOG")).also[0].remedy
-    assert "its turn to fire" in (await why(desk, retrying, "BACKOFF LIMIT_FULL")).remedy
+async def test_a_limit_is_the_cause_for_due_work_that_has_not_fired(harness: Harness) -> None:
+    retrying = await harness.ready()
+    harness.core.fail(harness.lease_after(), permanent=False)
+    await harness.client.put_limit(LimitScope.HANDLER, "h", concurrency=1)
+    await harness.ready()
+    harness.lease_after()
+    job = await harness.create()
+    harness.advance(seconds=5)
+    assert not (await why(harness, job, "LIMIT_FULL FIRE_BACKLOG")).also[0].remedy
+    assert "its turn to fire" in (await why(harness, retrying, "BACKOFF LIMIT_FULL")).remedy
 
 
-async def test_unfired_jobs_may_be_ahead_by_their_priority_too(desk: Desk) -> None:
-    desk.core.open_session()
-    job = await desk.ready()
-    await desk.ready(priority=9)
-    await desk.create(priority=9)
-    await why(desk, job, "HIGHER_PRIORITY_FIRST", "at least 1 execution")
+async def test_unfired_jobs_may_be_ahead_by_their_priority_too(harness: Harness) -> None:
+    harness.core.open_session()
+    job = await harness.ready()
+    await harness.ready(priority=9)
+    await harness.create(priority=9)
+    await why(harness, job, "HIGHER_PRIORITY_FIRST", "at least 1 execution")
 
 
-async def test_a_skipped_tick_is_explained_by_its_pause_until_a_backfill_has_run_it(desk: Desk) -> None:
-    hour, start = timedelta(hours=1), desk.now
-    job = await desk.create(every=hour, catch_up=CatchUpPolicy.NONE)
-    await desk.client.pause(job)
-    desk.advance(hours=3.5)
-    await desk.client.resume(job)
-    desk.core.fire()
-    await why(desk, job, "JOB_PAUSED", when=start + hour)
-    await desk.client.create_backfill(job, start + hour, start + 3 * hour)
+async def test_a_skipped_tick_is_explained_by_its_pause_until_a_backfill_has_run_it(harness: Harness) -> None:
+    hour, start = timedelta(hours=1), harness.now
+    job = await harness.create(every=hour, catch_up=CatchUpPolicy.NONE)
+    await harness.client.pause(job)
+    harness.advance(hours=3.5)
+    await harness.client.resume(job)
+    harness.core.fire()
+    await why(harness, job, "JOB_PAUSED", when=start + hour)
+    await harness.client.create_backfill(job, start + hour, start + 3 * hour)
     for _step in range(3):
-        desk.advance(seconds=5)
-        desk.core.apply(Command(tick={"limit": 100}))
-        if (leased := desk.lease_after()).executions:
-            desk.core.succeed(leased)
+        harness.advance(seconds=5)
+        harness.core.apply(Command(tick={"limit": 100}))
+        if (leased := harness.lease_after()).executions:
+            harness.core.succeed(leased)
     for hours, reason in ((1, "SUCCEEDED"), (2, "SUCCEEDED"), (3, "JOB_PAUSED")):
-        await why(desk, job, reason, when=start + hours * hour)
-    await why(desk, job, "JOB_PAUSED SUCCEEDED NOT_DUE", when="today")
+        await why(harness, job, reason, when=start + hours * hour)
+    await why(harness, job, "JOB_PAUSED SUCCEEDED NOT_DUE", when="today")
 
 
-async def test_the_downstreams_of_a_completed_root_name_it(desk: Desk) -> None:
-    root, other = await desk.create(cron=DAILY, max_runs=1), await desk.create(cron="0 0 1 1 *")
-    middle = await desk.create(depends_on=[root])
-    last = await desk.create(depends_on=[middle])
-    either = await desk.create(depends_on=[root, other], rule=DependencyRule.ANY_SUCCESS)
-    leased = desk.lease_after(days=1)
-    assert (await desk.client.get(root)).state == "COMPLETED"
-    await why(desk, last, "UPSTREAM_UNFINISHED", "waits for job 3 to finish before its next run")
+async def test_the_downstreams_of_a_completed_root_name_it(harness: Harness) -> None:
+    root, other = await harness.create(cron=DAILY, max_runs=1), await harness.create(cron="0 0 1 1 *")
+    middle = await harness.create(depends_on=[root])
+    last = await harness.create(depends_on=[middle])
+    either = await harness.create(depends_on=[root, other], rule=DependencyRule.ANY_SUCCESS)
+    leased = harness.lease_after(days=1)
+    assert (await harness.client.get(root)).state == "COMPLETED"
+    await why(harness, last, "UPSTREAM_UNFINISHED", "waits for job 3 to finish before its next run")
     while leased.executions:
-        desk.core.succeed(leased)
-        leased = desk.core.lease(1)
-    desk.core.machine.commit()
+        harness.core.succeed(leased)
+        leased = harness.core.lease(1)
+    harness.core.machine.commit()
     for job in (middle, last):
-        answer = await desk.client.explain(job)
+        answer = await harness.client.explain(job)
         assert (answer.blocking_job_ids, "no further run because job 1 is complete" in answer.summary) == (
             (root,),
             True,
         )
-    assert (await desk.client.explain(either)).blocking_job_ids == (other,)
+    assert (await harness.client.explain(either)).blocking_job_ids == (other,)

@@ -11,40 +11,40 @@ from raftsched.client import ExecutionNotFound, ExplainReason, InvalidField, Job
 from raftsched.dispatch.cluster_view import ClockView, ClusterView
 from raftsched.v1 import explain_pb2, explain_pb2_grpc
 from tests.unit.api.explain.support import checked, why
-from tests.unit.api.harness import Desk
+from tests.unit.api.harness import Harness
 from tests.unit.api.support import Api, refused
 
 
-async def test_a_node_without_a_quorum_explains_from_its_local_state(desk: Desk) -> None:
-    failed = await desk.ready()
-    desk.core.fail(desk.lease_after())
-    job = await desk.ready()
-    desk.core.has_quorum = desk.core.is_cut_off = False
-    await why(desk, job, "NO_QUORUM WORKERS_BUSY")
-    await why(desk, failed, "FAILED NO_QUORUM", when="today")
-    await why(desk, "unheard-of", "NO_QUORUM")
+async def test_a_node_without_a_quorum_explains_from_its_local_state(harness: Harness) -> None:
+    failed = await harness.ready()
+    harness.core.fail(harness.lease_after())
+    job = await harness.ready()
+    harness.core.has_quorum = harness.core.is_cut_off = False
+    await why(harness, job, "NO_QUORUM WORKERS_BUSY")
+    await why(harness, failed, "FAILED NO_QUORUM", when="today")
+    await why(harness, "unheard-of", "NO_QUORUM")
 
 
-async def test_full_disks_stop_only_new_work(desk: Desk) -> None:
-    job = await desk.ready()
-    desk.core.fail(desk.lease_after())
-    desk.core.takes_work = False
-    await why(desk, job, "FAILED DISKS_FULL")
-    checked(await desk.client.explain_queue("default"), "DISKS_FULL IDLE")
+async def test_full_disks_stop_only_new_work(harness: Harness) -> None:
+    job = await harness.ready()
+    harness.core.fail(harness.lease_after())
+    harness.core.takes_work = False
+    await why(harness, job, "FAILED DISKS_FULL")
+    checked(await harness.client.explain_queue("default"), "DISKS_FULL IDLE")
 
 
-async def test_a_replicated_clock_that_is_ahead_is_reported(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
-    job, known = await desk.ready(), await desk.core.status()
+async def test_a_replicated_clock_that_is_ahead_is_reported(harness: Harness, monkeypatch: pytest.MonkeyPatch) -> None:
+    job, known = await harness.ready(), await harness.core.status()
 
     async def status() -> ClusterView:
         return replace(known, clock=ClockView(ahead_ms=20_000))
 
-    monkeypatch.setattr(desk.core, "status", status)
-    assert "20s ahead" in (await why(desk, job, "NO_WORKER CLOCK_AHEAD")).also[0].summary
+    monkeypatch.setattr(harness.core, "status", status)
+    assert "20s ahead" in (await why(harness, job, "NO_WORKER CLOCK_AHEAD")).also[0].summary
 
 
-async def test_invalid_requests_are_refused(desk: Desk, api: Api) -> None:
-    client, job = desk.client, await desk.create(cron="0 8 * * *", time_zone="Pacific/Kiritimati")
+async def test_invalid_requests_are_refused(harness: Harness, api: Api) -> None:
+    client, job = harness.client, await harness.create(cron="0 8 * * *", time_zone="Pacific/Kiritimati")
     for error, call in (
         (JobNotFound, client.explain(9)),
         (JobNotFound, client.explain("typo")),
@@ -60,9 +60,9 @@ async def test_invalid_requests_are_refused(desk: Desk, api: Api) -> None:
     ):
         with pytest.raises(error):
             await call
-    await why(desk, job, "NOT_DUE NO_WORKER")
-    await why(desk, job, "NOT_DUE", when="9998-12-31")
-    await why(desk, job, "NOT_CREATED_YET NOT_SCHEDULED", when=datetime(1970, 1, 1, tzinfo=UTC))
+    await why(harness, job, "NOT_DUE NO_WORKER")
+    await why(harness, job, "NOT_DUE", when="9998-12-31")
+    await why(harness, job, "NOT_CREATED_YET NOT_SCHEDULED", when=datetime(1970, 1, 1, tzinfo=UTC))
     for fields, field in (({}, "job_id"), ({"queue": "default", "day": "today"}, "day")):
         async with refused() as told:
             await explain_pb2_grpc.ExplainServiceStub(api.channel).Explain(explain_pb2.ExplainRequest(**fields))

@@ -17,45 +17,45 @@ from raftsched.model import levels
 from raftsched.state.queries import failing
 from raftsched.state.results import SessionOpened
 from raftsched.v1 import alert_pb2, cluster_pb2
-from tests.unit.api.harness import Desk
+from tests.unit.api.harness import Harness
 from tests.unit.api.support import running_api
 
 HOUR = timedelta(hours=1)
 
 
-async def problems(desk: Desk, kind: str = "") -> list[HealthProblem]:
-    health = await desk.client.health(linearizable=True)
+async def problems(harness: Harness, kind: str = "") -> list[HealthProblem]:
+    health = await harness.client.health(linearizable=True)
     assert health.verdict == (Verdict.UNHEALTHY if health.problems else Verdict.HEALTHY)
     assert all(one.next_step for one in health.problems)
     return [one for one in health.problems if kind in ("", one.kind)]
 
 
-async def summaries(desk: Desk, kind: str = "") -> list[str]:
-    return [one.summary for one in await problems(desk, kind)]
+async def summaries(harness: Harness, kind: str = "") -> list[str]:
+    return [one.summary for one in await problems(harness, kind)]
 
 
-async def test_work_that_succeeds_or_waits_for_a_free_worker_is_healthy(desk: Desk) -> None:
-    await desk.create()
-    desk.core.succeed(desk.lease_after(seconds=0))
-    await desk.ready()
-    await desk.create(queue="later", delay=HOUR)
-    assert await problems(desk) == []
+async def test_work_that_succeeds_or_waits_for_a_free_worker_is_healthy(harness: Harness) -> None:
+    await harness.create()
+    harness.core.succeed(harness.lease_after(seconds=0))
+    await harness.ready()
+    await harness.create(queue="later", delay=HOUR)
+    assert await problems(harness) == []
 
 
-async def test_a_failing_step_is_named_with_its_first_failure_among_other_failures(desk: Desk) -> None:
+async def test_a_failing_step_is_named_with_its_first_failure_among_other_failures(harness: Harness) -> None:
     steps = [Node("fetch", JobSpec("etl", every=HOUR)), Node("prices", JobSpec("etl"), depends_on=["fetch"])]
-    await desk.client.ensure_workflow(WorkflowSpec("daily-import", steps))
+    await harness.client.ensure_workflow(WorkflowSpec("daily-import", steps))
     failed_at = []
     for tick in range(4):
-        desk.core.succeed(desk.lease_after(hours=1))
-        second = desk.lease_after(seconds=0)
-        (desk.core.fail if tick else desk.core.succeed)(second)
-        failed_at.append(desk.now)
+        harness.core.succeed(harness.lease_after(hours=1))
+        second = harness.lease_after(seconds=0)
+        (harness.core.fail if tick else harness.core.succeed)(second)
+        failed_at.append(harness.now)
     for handler in "abcdef":
-        await desk.client.create_many([JobSpec(handler)] * 5)
-    desk.core.fail(desk.lease_after(seconds=1))
+        await harness.client.create_many([JobSpec(handler)] * 5)
+    harness.core.fail(harness.lease_after(seconds=1))
 
-    step, alike, *_, rest, dead = await problems(desk)
+    step, alike, *_, rest, dead = await problems(harness)
     assert step.summary == "The step daily-import / prices has failed in 3 runs in a row."
     assert (step.since_time, step.may_be_older, step.error) == (failed_at[1], False, "no such host")
     assert (step.workflow_name, step.step, step.execution_id) == ("daily-import", "prices", second.executions[0])
@@ -64,138 +64,142 @@ async def test_a_failing_step_is_named_with_its_first_failure_among_other_failur
     assert dead.summary == "33 runs failed for good, and are dead letters."
 
 
-async def test_similar_recurring_jobs_are_reported_as_failing_since_an_early_run(desk: Desk) -> None:
-    await desk.client.create_many([JobSpec("sync", every=HOUR)] * 4)
+async def test_similar_recurring_jobs_are_reported_as_failing_since_an_early_run(harness: Harness) -> None:
+    await harness.client.create_many([JobSpec("sync", every=HOUR)] * 4)
     failed_at = []
     for _ in range(3):
-        desk.core.fail(desk.lease_after(hours=1))
-        failed_at.append(desk.now)
-    (alike,) = await problems(desk, "FAILING")
+        harness.core.fail(harness.lease_after(hours=1))
+        failed_at.append(harness.now)
+    (alike,) = await problems(harness, "FAILING")
     assert alike.summary == "4 jobs of the handler sync have failed."
     assert (alike.since_time, alike.may_be_older) == (failed_at[0], True)
 
 
-async def test_a_job_stops_failing_with_a_success_but_its_dead_letter_stays(desk: Desk) -> None:
-    await desk.create(name="nightly", every=HOUR)
-    dead = desk.lease_after(hours=1)
-    desk.core.fail(dead)
-    assert await summaries(desk, "FAILING") == ["The job nightly has failed."]
-    desk.core.succeed(desk.lease_after(hours=1))
-    assert await summaries(desk) == ["1 run failed for good, and is a dead letter."]
-    await desk.client.discard(list(dead.executions))
-    assert await problems(desk) == []
+async def test_a_job_stops_failing_with_a_success_but_its_dead_letter_stays(harness: Harness) -> None:
+    await harness.create(name="nightly", every=HOUR)
+    dead = harness.lease_after(hours=1)
+    harness.core.fail(dead)
+    assert await summaries(harness, "FAILING") == ["The job nightly has failed."]
+    harness.core.succeed(harness.lease_after(hours=1))
+    assert await summaries(harness) == ["1 run failed for good, and is a dead letter."]
+    await harness.client.discard(list(dead.executions))
+    assert await problems(harness) == []
 
 
-async def test_a_retry_is_a_problem_until_it_succeeds(desk: Desk) -> None:
-    job = await desk.create(retry=RetryPolicy(max_attempts=3))
-    desk.core.fail(desk.lease_after(seconds=0), permanent=False)
-    (waiting,) = await problems(desk)
+async def test_a_retry_is_a_problem_until_it_succeeds(harness: Harness) -> None:
+    job = await harness.create(retry=RetryPolicy(max_attempts=3))
+    harness.core.fail(harness.lease_after(seconds=0), permanent=False)
+    (waiting,) = await problems(harness)
     assert (waiting.summary, waiting.severe) == (f"Job {job} (h) has failed, and is being retried.", False)
-    again = desk.lease_after(minutes=5)
-    assert await problems(desk) == [waiting]
-    desk.core.succeed(again)
-    assert await problems(desk) == []
+    again = harness.lease_after(minutes=5)
+    assert await problems(harness) == [waiting]
+    harness.core.succeed(again)
+    assert await problems(harness) == []
 
 
-async def test_an_old_one_off_is_only_a_dead_letter(desk: Desk) -> None:
-    await desk.create()
-    desk.core.fail(desk.lease_after(seconds=0))
-    desk.advance(days=2)
-    assert [one.kind for one in await problems(desk)] == ["DEAD_LETTERS"]
+async def test_an_old_one_off_is_only_a_dead_letter(harness: Harness) -> None:
+    await harness.create()
+    harness.core.fail(harness.lease_after(seconds=0))
+    harness.advance(days=2)
+    assert [one.kind for one in await problems(harness)] == ["DEAD_LETTERS"]
 
 
-async def test_missing_workers_and_handlers_count_unless_the_queue_is_paused(desk: Desk) -> None:
-    began = desk.now
-    await desk.client.create_many([JobSpec("send"), *[JobSpec("digest")] * 30, JobSpec("h", queue="exports")])
-    desk.fire_after(seconds=0)
-    session = desk.core.open_session()
-    desk.core.apply(Command(name_handlers=command_pb2.NameHandlers(session=session, handlers=["send"])))
-    desk.advance(seconds=3)
-    no_worker, no_handler = await problems(desk)
+async def test_missing_workers_and_handlers_count_unless_the_queue_is_paused(harness: Harness) -> None:
+    began = harness.now
+    await harness.client.create_many([JobSpec("send"), *[JobSpec("digest")] * 30, JobSpec("h", queue="exports")])
+    harness.fire_after(seconds=0)
+    session = harness.core.open_session()
+    harness.core.apply(Command(name_handlers=command_pb2.NameHandlers(session=session, handlers=["send"])))
+    harness.advance(seconds=3)
+    no_worker, no_handler = await problems(harness)
     assert no_worker.summary == "No worker serves the queue exports, which has 1 run waiting."
     assert no_worker.since_time == began
     assert no_handler.summary == "No worker of the queue default has the handler digest, which has 30 runs waiting."
-    await desk.client.pause_queue("exports")
-    desk.core.open_session()
-    assert await problems(desk) == []
+    await harness.client.pause_queue("exports")
+    harness.core.open_session()
+    assert await problems(harness) == []
 
 
 @pytest.mark.parametrize("settings", [{}, {"concurrency_key": "k"}])
-async def test_workers_of_another_namespace_do_not_count(desk: Desk, settings: dict[str, Any]) -> None:
+async def test_workers_of_another_namespace_do_not_count(harness: Harness, settings: dict[str, Any]) -> None:
     def open_session(namespace: str, handler: str) -> None:
         opening = command_pb2.OpenSession(worker="w", queues=["default"], ttl_ms=60_000, namespace=namespace)
-        opened = desk.core.apply(Command(open_session=opening))
+        opened = harness.core.apply(Command(open_session=opening))
         assert isinstance(opened, SessionOpened)
-        desk.core.apply(Command(name_handlers=command_pb2.NameHandlers(session=opened.session, handlers=[handler])))
+        harness.core.apply(Command(name_handlers=command_pb2.NameHandlers(session=opened.session, handlers=[handler])))
 
     open_session("bank", "send")
-    await desk.create(handler="send", namespace="bank", **settings)
-    job = await desk.create(handler="send", namespace="shop", **settings)
-    await desk.create(handler="digest", namespace="shop", **settings)
-    desk.fire_after(seconds=0)
+    await harness.create(handler="send", namespace="bank", **settings)
+    job = await harness.create(handler="send", namespace="shop", **settings)
+    await harness.create(handler="digest", namespace="shop", **settings)
+    harness.fire_after(seconds=0)
     lack = "worker of the queue default has a token for the namespace shop"
-    assert await summaries(desk) == await summaries(desk, "NO_WORKER") == [f"No {lack}, which has 2 runs waiting."]
-    assert lack in (await desk.client.explain(job)).summary
-    assert (await desk.client.get(job)).wait_reason == f"no {lack}"
+    assert (
+        await summaries(harness) == await summaries(harness, "NO_WORKER") == [f"No {lack}, which has 2 runs waiting."]
+    )
+    assert lack in (await harness.client.explain(job)).summary
+    assert (await harness.client.get(job)).wait_reason == f"no {lack}"
     open_session("shop", "digest")
-    assert await summaries(desk) == [
+    assert await summaries(harness) == [
         "No worker of the queue default has the handler send for the namespace shop, which has 1 run waiting."
     ]
     open_session("", "send")
-    assert await problems(desk) == []
+    assert await problems(harness) == []
 
 
-async def test_a_channel_fails_until_a_message_gets_through(desk: Desk) -> None:
+async def test_a_channel_fails_until_a_message_gets_through(harness: Harness) -> None:
     channel = alert_pb2.AlertChannel(name="ops", email="ops@example.com")
-    desk.core.apply(Command(put_alert_channel=alerting_pb2.PutAlertChannel(channel=channel)))
+    harness.core.apply(Command(put_alert_channel=alerting_pb2.PutAlertChannel(channel=channel)))
     for number in range(1, 31):
-        desk.core.apply(Command(test_alert_channel=alerting_pb2.TestAlertChannel(name="ops", message_id=f"m{number}")))
-    assert await problems(desk) == []
+        harness.core.apply(
+            Command(test_alert_channel=alerting_pb2.TestAlertChannel(name="ops", message_id=f"m{number}"))
+        )
+    assert await problems(harness) == []
 
     def attempt(number: int, error: str) -> None:
         record = alerting_pb2.RecordDelivery(
             channel="ops", number=1, message_id="m1", attempt=number, error=error, retry_after_ms=1_000
         )
-        desk.core.apply(Command(record_delivery=record))
-        desk.advance(seconds=1)
+        harness.core.apply(Command(record_delivery=record))
+        harness.advance(seconds=1)
 
-    began = desk.now
+    began = harness.now
     attempt(1, "refused")
     attempt(2, "HTTP 500")
-    (problem,) = await problems(desk)
+    (problem,) = await problems(harness)
     assert (problem.kind, problem.channel, problem.error, problem.since_time) == ("CHANNEL", "ops", "HTTP 500", began)
     attempt(3, "")
-    assert await problems(desk) == []
+    assert await problems(harness) == []
 
 
-async def test_a_rule_shows_its_newest_alert_and_their_number(desk: Desk) -> None:
+async def test_a_rule_shows_its_newest_alert_and_their_number(harness: Harness) -> None:
     rule = alert_pb2.AlertRule(namespace="default", name="dead", kind=alert_pb2.ALERT_KIND_DEAD_LETTER)
-    desk.core.apply(Command(put_alert_rule=alerting_pb2.PutAlertRule(rule=rule.SerializeToString())))
+    harness.core.apply(Command(put_alert_rule=alerting_pb2.PutAlertRule(rule=rule.SerializeToString())))
     for name in ("first", "second"):
-        await desk.create(name=name)
-        desk.core.fail(desk.lease_after(seconds=1))
-    (summary,) = await summaries(desk, "ALERT")
+        await harness.create(name=name)
+        harness.core.fail(harness.lease_after(seconds=1))
+    (summary,) = await summaries(harness, "ALERT")
     assert "second" in summary
     assert summary.endswith("The rule dead has 2 open alerts.")
 
 
-async def test_an_alarm_is_named_once(desk: Desk) -> None:
-    await desk.create(delay=HOUR)
-    desk.core.full_disk = DiskView(room=1 << 20, reserve=1 << 30)
-    assert (await summaries(desk))[0].startswith("The disk of node 1 has room for 1 MiB")
+async def test_an_alarm_is_named_once(harness: Harness) -> None:
+    await harness.create(delay=HOUR)
+    harness.core.full_disk = DiskView(room=1 << 20, reserve=1 << 30)
+    assert (await summaries(harness))[0].startswith("The disk of node 1 has room for 1 MiB")
     alarm = alert_pb2.Alert(kind=alert_pb2.ALERT_KIND_DISK_FULL, node=1, message="Recorded.")
-    report = alerting_pb2.ReportAlerts(seen_index=desk.core.machine.applied_index, seen_term=1, raised=[alarm])
-    desk.core.apply(Command(report_alerts=report))
-    assert await summaries(desk) == ["Recorded."]
+    report = alerting_pb2.ReportAlerts(seen_index=harness.core.machine.applied_index, seen_term=1, raised=[alarm])
+    harness.core.apply(Command(report_alerts=report))
+    assert await summaries(harness) == ["Recorded."]
 
 
-async def test_a_node_that_is_not_serving_reports_only_node_problems(desk: Desk) -> None:
-    await desk.ready()
-    desk.core.health = cluster_pb2.NODE_HEALTH_DIVERGED
-    assert await summaries(desk) == ["Node 1 has damaged data."]
+async def test_a_node_that_is_not_serving_reports_only_node_problems(harness: Harness) -> None:
+    await harness.ready()
+    harness.core.health = cluster_pb2.NODE_HEALTH_DIVERGED
+    assert await summaries(harness) == ["Node 1 has damaged data."]
 
 
-async def test_disconnected_silent_or_lagging_members_are_problems(desk: Desk) -> None:
+async def test_disconnected_silent_or_lagging_members_are_problems(harness: Harness) -> None:
     well = PeerView(2, "b:1", connected=True, match_index=0, health=cluster_pb2.NODE_HEALTH_SERVING)
     peers = (
         well,
@@ -204,31 +208,31 @@ async def test_disconnected_silent_or_lagging_members_are_problems(desk: Desk) -
         replace(well, node_id=5, is_silent=True),
         replace(well, node_id=6, health=cluster_pb2.NODE_HEALTH_BEHIND),
     )
-    found = node_problems(replace(await desk.core.status(), peers=peers))
+    found = node_problems(replace(await harness.core.status(), peers=peers))
     assert [(one.node, one.severe) for one in found] == [(4, True), (5, True), (6, False)]
 
 
-async def test_a_search_that_stops_early_says_so(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_search_that_stops_early_says_so(harness: Harness, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(failing, "MAX_FOUND", 5)
     monkeypatch.setattr(failing, "MAX_STREAK_LINKS", 2)
-    await desk.client.create_many([JobSpec("many")] * 20)
-    desk.core.fail(desk.lease_after(seconds=0))
-    assert await summaries(desk, "FAILING") == ["At least 5 jobs of the handler many have failed."]
-    await desk.create(name="hourly", every=HOUR)
+    await harness.client.create_many([JobSpec("many")] * 20)
+    harness.core.fail(harness.lease_after(seconds=0))
+    assert await summaries(harness, "FAILING") == ["At least 5 jobs of the handler many have failed."]
+    await harness.create(name="hourly", every=HOUR)
     for _ in range(3):
-        desk.core.fail(desk.lease_after(hours=1))
-    hourly = (await problems(desk))[0]
+        harness.core.fail(harness.lease_after(hours=1))
+    hourly = (await problems(harness))[0]
     assert (hourly.summary, hourly.may_be_older) == ("The job hourly has failed in at least 2 runs in a row.", True)
 
 
-async def test_an_expensive_verdict_is_cached(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_an_expensive_verdict_is_cached(harness: Harness, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(verdict, "COSTLY_WORK", -1)
-    assert await problems(desk) == []
-    await desk.ready()
-    desk.core.machine.commit()
-    assert (await desk.client.health()).verdict == Verdict.HEALTHY
-    desk.advance(milliseconds=verdict.REUSED_MS)
-    assert (await desk.client.health()).verdict == Verdict.UNHEALTHY
+    assert await problems(harness) == []
+    await harness.ready()
+    harness.core.machine.commit()
+    assert (await harness.client.health()).verdict == Verdict.HEALTHY
+    harness.advance(milliseconds=verdict.REUSED_MS)
+    assert (await harness.client.health()).verdict == Verdict.UNHEALTHY
 
 
 @pytest.mark.parametrize(("level", "expected"), [(levels.LEVEL_1, Verdict.UNKNOWN), (levels.LEVEL_2, Verdict.HEALTHY)])
@@ -237,10 +241,10 @@ async def test_many_successes_hide_nothing_at_earlier_levels(
 ) -> None:
     monkeypatch.setattr(failing, "MAX_WORK", 50)
     async with running_api(tmp_path, level=level) as api, Client([api.address]) as client:
-        desk = Desk(client, api.core)
-        await client.create_many([JobSpec("h", run_at=desk.now)] * 900)
-        api.core.succeed(desk.lease_after(seconds=0))
+        harness = Harness(client, api.core)
+        await client.create_many([JobSpec("h", run_at=harness.now)] * 900)
+        api.core.succeed(harness.lease_after(seconds=0))
         assert (await client.health(linearizable=True)).verdict == expected
-        await desk.create(run_at=desk.now)
-        api.core.fail(desk.lease_after(seconds=0))
-        assert [one.kind for one in await problems(desk)] == ["FAILING", "DEAD_LETTERS"]
+        await harness.create(run_at=harness.now)
+        api.core.fail(harness.lease_after(seconds=0))
+        assert [one.kind for one in await problems(harness)] == ["FAILING", "DEAD_LETTERS"]

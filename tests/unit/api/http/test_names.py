@@ -3,7 +3,7 @@
 import pytest
 
 from raftsched.client import Client, JobSpec
-from tests.unit.api.apply.support import follower, lease, outcomes, run_all
+from tests.unit.api.apply.support import downstream, lease, outcomes, run_all
 from tests.unit.api.http.support import Http
 from tests.unit.api.support import Api
 
@@ -14,7 +14,7 @@ async def replaced(api: Api, sdk: Client) -> None:
     upstream = JobSpec("up", name="up", cron="@yearly")
     await outcomes(sdk, [JobSpec("a", name="a", cron="* * * * *"), upstream])
     api.core.fail(lease(api, 60), permanent=False)
-    await outcomes(sdk, [follower("a", "up"), upstream])
+    await outcomes(sdk, [downstream("a", "up"), upstream])
 
 
 @pytest.mark.parametrize("line", ["DELETE /api/jobs/a", "POST /api/jobs/a:delete"])

@@ -39,14 +39,14 @@ class Call:
         return {}
 
 
-class Held:
+class BlockedService:
     """A service whose first create stays under way until `finish`. `commands` has the later commands."""
 
     def __init__(self, api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
         self.commands: list[command_pb2.Command] = []
         self._service = JobService(CoreGate(api.core), lambda: START_MS)
         self._go, self._submit = asyncio.Event(), api.core.submit
-        monkeypatch.setattr(api.core, "submit", self._hold)
+        monkeypatch.setattr(api.core, "submit", self._block_first)
         monkeypatch.setattr(create_batcher, "MAX_BATCH_WAIT_S", 1_000)
         self._first = self.create("first")
 
@@ -58,7 +58,7 @@ class Held:
         asyncio.get_running_loop().call_soon(self._go.set)
         return (await asyncio.gather(self._first, *calls, return_exceptions=True))[1:]
 
-    async def _hold(self, command: command_pb2.Command, *more: Any) -> Any:
+    async def _block_first(self, command: command_pb2.Command, *more: Any) -> Any:
         if command.create_jobs.key == "first":
             await self._go.wait()
         else:
@@ -67,43 +67,47 @@ class Held:
 
 
 @pytest.fixture
-async def held(api: Api, monkeypatch: pytest.MonkeyPatch) -> Held:
-    return Held(api, monkeypatch)
+async def blocked(api: Api, monkeypatch: pytest.MonkeyPatch) -> BlockedService:
+    return BlockedService(api, monkeypatch)
 
 
-async def test_a_hundred_creates_share_a_command(held: Held) -> None:
-    answers = await held.finish(*(held.create(str(n), payload=b"%d" % n, priority=n % 3) for n in range(150)))
+async def test_a_hundred_creates_share_a_command(blocked: BlockedService) -> None:
+    answers = await blocked.finish(*(blocked.create(str(n), payload=b"%d" % n, priority=n % 3) for n in range(150)))
     assert [(int(one.job.payload), one.job.priority) for one in answers] == [(n, n % 3) for n in range(150)]
-    assert [len(command.create_each.create.jobs) for command in held.commands] == [100, 50]
+    assert [len(command.create_each.create.jobs) for command in blocked.commands] == [100, 50]
 
 
-async def test_retries_and_conflicts_within_a_batch_are_reported(held: Held) -> None:
-    new, repeat, other = await held.finish(held.create("a"), held.create("a"), held.create("a", priority=1))
-    assert (new.existed, repeat.existed, repeat.job, len(held.commands)) == (False, True, new.job, 1)
+async def test_retries_and_conflicts_within_a_batch_are_reported(blocked: BlockedService) -> None:
+    new, repeat, other = await blocked.finish(blocked.create("a"), blocked.create("a"), blocked.create("a", priority=1))
+    assert (new.existed, repeat.existed, repeat.job, len(blocked.commands)) == (False, True, new.job, 1)
     assert isinstance(other, IdempotencyConflict)
 
 
-async def test_callers_traces_and_deadlines_are_not_mixed(held: Held) -> None:
+async def test_callers_traces_and_deadlines_are_not_mixed(blocked: BlockedService) -> None:
     calls = [Call(), Call(name="bob"), Call(trace=TRACE), Call(remaining_s=3)] * 2
-    await held.finish(*(held.create(str(number), call) for number, call in enumerate(calls)))
-    signed = [(command.audit.caller.name, command.trace) for command in held.commands]
+    await blocked.finish(*(blocked.create(str(number), call) for number, call in enumerate(calls)))
+    signed = [(command.audit.caller.name, command.trace) for command in blocked.commands]
     assert signed == [("ann", ""), ("bob", ""), ("ann", TRACE), ("ann", "")]
 
 
-async def test_a_cancelled_caller_does_not_affect_the_others(held: Held) -> None:
-    gone, *others = map(held.create, "abc")
+async def test_a_cancelled_caller_does_not_affect_the_others(blocked: BlockedService) -> None:
+    gone, *others = map(blocked.create, "abc")
     asyncio.get_running_loop().call_soon(gone.cancel)
-    assert [answer.job.id for answer in await held.finish(*others)] == [2, 3]
+    assert [answer.job.id for answer in await blocked.finish(*others)] == [2, 3]
 
 
-async def test_a_hung_create_does_not_block_the_others(held: Held, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_hung_create_does_not_block_the_others(
+    blocked: BlockedService, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(create_batcher, "MAX_BATCH_WAIT_S", 0.001)
-    assert [answer.job.id for answer in await asyncio.gather(*map(held.create, "ab"))] == [1, 2]
-    await held.finish()
+    assert [answer.job.id for answer in await asyncio.gather(*map(blocked.create, "ab"))] == [1, 2]
+    await blocked.finish()
 
 
 @pytest.mark.parametrize(("lost", "error"), [("has_quorum", NoQuorum), ("takes_work", DisksNearlyFull)])
-async def test_each_caller_receives_a_refusal(api: Api, held: Held, lost: str, error: type[Exception]) -> None:
-    calls = [*map(held.create, "ab")]
+async def test_each_caller_receives_a_refusal(
+    api: Api, blocked: BlockedService, lost: str, error: type[Exception]
+) -> None:
+    calls = [*map(blocked.create, "ab")]
     asyncio.get_running_loop().call_soon(setattr, api.core, lost, False)
-    assert [type(answer) for answer in await held.finish(*calls)] == [error, error]
+    assert [type(answer) for answer in await blocked.finish(*calls)] == [error, error]

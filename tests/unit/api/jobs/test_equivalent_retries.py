@@ -10,7 +10,7 @@ from tests.unit.api.jobs.create_forms import FORMS, HOUR
 from tests.unit.api.support import Api
 
 
-def as_answered(job: Job) -> JobSpec:
+def as_returned(job: Job) -> JobSpec:
     names = {field.name for field in dataclasses.fields(JobSpec)} - {"delay", "name"}
     return JobSpec(**{name: getattr(job, name) for name in names})
 
@@ -43,9 +43,9 @@ async def test_a_retry_returns_the_same_jobs_with_the_original_or_the_resolved_t
             api.core.now_ms += passed_ms
             api.core.fire()
             assert await create(other, spec) == ids
-            assert await create(other, as_answered(first)) == ids
+            assert await create(other, as_returned(first)) == ids
         if first.every:
-            assert await create(other, dataclasses.replace(as_answered(first), start=first.next_run_time)) == ids
+            assert await create(other, dataclasses.replace(as_returned(first), start=first.next_run_time)) == ids
 
 
 @pytest.mark.parametrize("other", [{}, {"delay": 6}, {"delay": 4}, {"delay": 5, "queue": "q"}, {"every": HOUR}])

@@ -63,7 +63,7 @@ async def test_a_pending_execution_is_cancelled_with_its_job(api: Api) -> None:
 async def test_a_leased_execution_is_cancelled_once_its_worker_has_dropped_it(api: Api) -> None:
     job = await create(api)
     leased = fire_and_lease(api)
-    api.core.worker_answer = True
+    api.core.worker_response = True
     assert (await cancel(api, job)).state == job_pb2.JOB_STATE_CANCELLED
     assert api.core.asked == [(leased.session, leased.executions[0], leased.token)]
     assert (await execution_of(api, job)).state == execution_pb2.EXECUTION_STATE_CANCELLED
@@ -84,7 +84,7 @@ async def test_the_worker_is_asked_about_each_of_many_leased_executions(api: Api
         api.core.fire()
         if not at_once or minute == 6:
             leased.append(api.core.lease(session))
-    api.core.worker_answer = True
+    api.core.worker_response = True
     assert (await cancel(api, job)).state == job_pb2.JOB_STATE_CANCELLED
     held = [(session, execution, block.token) for block in leased for execution in block.executions]
     assert len(held) == 6
@@ -94,7 +94,7 @@ async def test_the_worker_is_asked_about_each_of_many_leased_executions(api: Api
 async def test_a_leased_execution_that_has_started_prevents_the_cancel(api: Api) -> None:
     job = await create(api)
     leased = fire_and_lease(api)
-    api.core.worker_answer = False
+    api.core.worker_response = False
     async with refused() as told:
         await cancel(api, job)
     assert (told.code, told.reason) == (grpc.StatusCode.FAILED_PRECONDITION, "JOB_RUNNING")
@@ -114,7 +114,7 @@ async def test_a_worker_that_does_not_respond_counts_as_running(api: Api) -> Non
 async def test_a_cancel_gives_up_if_the_execution_keeps_moving_between_workers(api: Api) -> None:
     job = await create(api)
     fire_and_lease(api)
-    api.core.worker_answer = True
+    api.core.worker_response = True
 
     async def ask_worker(session: int, execution: int, token: int, timeout_s: float) -> bool | None:
         dropped = await type(api.core).ask_worker(api.core, session, execution, token, timeout_s)

@@ -42,13 +42,13 @@ def fields_within(message: Any) -> Iterator[Any]:
 def test_every_request_that_takes_an_id_takes_a_name() -> None:
     for request in REQUESTS.values():
         for field in fields_within(request.DESCRIPTOR):
-            holder = field.containing_type
-            path = f"{holder.name}.{field.name}"
-            is_own_id = field.name == "id" and ("Job" in holder.name or "Workflow" in holder.name)
+            message = field.containing_type
+            path = f"{message.name}.{field.name}"
+            is_own_id = field.name == "id" and ("Job" in message.name or "Workflow" in message.name)
             if path in NAMED_ELSEWHERE:
                 assert NAMED_ELSEWHERE[path] in request.DESCRIPTOR.fields_by_name
             elif path not in NO_REFERENCES and (is_own_id or field.name.startswith(("job_id", "workflow_id"))):
-                assert field.name.replace("id", "name") in holder.fields_by_name, path
+                assert field.name.replace("id", "name") in message.fields_by_name, path
 
 
 @pytest.mark.parametrize("kind", [Client, SyncClient])

@@ -44,7 +44,7 @@ async def test_the_same_request_id_starts_one_execution(api: Api) -> None:
     )
 
 
-async def test_the_overlap_policy_holds(api: Api) -> None:
+async def test_the_overlap_policy_applies_to_triggers(api: Api) -> None:
     job = await create(api)
     await api.jobs.TriggerJob(job_pb2.TriggerJobRequest(id=job))
     skipped = await api.jobs.TriggerJob(job_pb2.TriggerJobRequest(id=job))

@@ -141,10 +141,10 @@ def test_an_invalid_job_after_valid_jobs_is_named(bad: job_pb2.Job, field: str) 
     ],
 )
 def test_columns_are_refused_at_level_1_or_if_they_do_not_fit(
-    tmp_path: Path, level: int, damage: Callable[[command_pb2.CreateJobs], object]
+    tmp_path: Path, level: int, corrupt: Callable[[command_pb2.CreateJobs], object]
 ) -> None:
     create = command([job(labels={"a": "1"})] * 2, 2)
-    damage(create)
+    corrupt(create)
     node = Node(tmp_path, level=level)
     with closing(node.machine):
         assert isinstance(node.want(Rejected, create).error, InvalidField)

@@ -65,14 +65,14 @@ def test_attempts_are_counted_once_with_their_delays_and_lengths(node: Node) -> 
     node.create(5, handler="mail")
     node.advance(2_000)
     node.fire()
-    given_back = node.lease(session)
-    node.release(given_back.token, given_back.executions)
+    released = node.lease(session)
+    node.release(released.token, released.executions)
     leased = node.lease(session)
     first, second, retried, dead, _lost = leased.executions
     node.advance(3_000)
     for _ in range(2):
         node.ack(leased.token, [first, second], node.now_ms - 500, node.now_ms)
-    node.ack(given_back.token, [retried, 999])
+    node.ack(released.token, [retried, 999])
     node.fail(leased.token, [retried])
     node.fail(leased.token, [dead], permanent=True)
     assert values(node, "queue_ready") == {"default": 0}
@@ -145,11 +145,11 @@ def test_many_names_make_at_most_a_thousand_series_and_the_worst_queue_is_among_
         node.ack(leased.token + 1, leased.executions[2:])
         with calls.timed(name):
             pass
-    tally = node.machine.tally
+    metrics = node.machine.metrics
     for reason in execution_pb2.SkipReason.keys():  # noqa: SIM118
-        tally.occurrences.of(("more", "skipped", reason), node.now_ms).add()
+        metrics.occurrences.of(("more", "skipped", reason), node.now_ms).add()
     for outcome in ("timed_out", "snoozed"):
-        for meter in (tally.finished, tally.durations):
+        for meter in (metrics.finished, metrics.durations):
             meter.of(("more", "more", outcome), node.now_ms).add()
     # Paused queues add up to 30 series, and other mixes of outcomes up to 16.
     assert sum(not line.startswith("#") for line in text_of(node, calls).splitlines()) <= 1_000 - 46

@@ -8,16 +8,16 @@ from raftsched.api.metrics import job_families
 from raftsched.client import InvalidField, JobSpec, NodeTooOld, QueueNotFound
 from raftsched.state.queries import backlogs, queues
 from raftsched.state.queries.backlogs import queue_figures
-from tests.unit.api.harness import Desk
+from tests.unit.api.harness import Harness
 
 
-async def test_a_queue_ages_while_the_cluster_is_idle(desk: Desk) -> None:
-    assert (await desk.client.get_queue("default")).oldest_ready_age is None
+async def test_a_queue_ages_while_the_cluster_is_idle(harness: Harness) -> None:
+    assert (await harness.client.get_queue("default")).oldest_ready_age is None
     for _ in range(3):
-        await desk.ready()
-    desk.core.lease(desk.core.open_session(), limit=1)
-    desk.advance(seconds=30)
-    queue = await desk.client.get_queue("default")
+        await harness.ready()
+    harness.core.lease(harness.core.open_session(), limit=1)
+    harness.advance(seconds=30)
+    queue = await harness.client.get_queue("default")
     assert (queue.ready, queue.running, queue.workers, queue.oldest_ready_age) == (2, 1, 1, timedelta(seconds=30))
     assert (queue.rates.ready_per_s, queue.rates.leased_per_s) == (0.05, 0.017)
 
@@ -26,42 +26,44 @@ async def test_a_queue_ages_while_the_cluster_is_idle(desk: Desk) -> None:
     ("max_rows", "sample_work", "error"), [(40_000, 15_000, 0), (40_000, 500, 0.01), (30, 500, 0.4)]
 )
 async def test_due_jobs_that_have_not_fired_count_as_ready(
-    desk: Desk, monkeypatch: pytest.MonkeyPatch, max_rows: int, sample_work: int, error: float
+    harness: Harness, monkeypatch: pytest.MonkeyPatch, max_rows: int, sample_work: int, error: float
 ) -> None:
     monkeypatch.setattr(backlogs, "MAX_ROWS", max_rows)
     monkeypatch.setattr(backlogs, "SAMPLE_WORK", sample_work)
-    client = desk.client
-    await client.create_many([JobSpec("h", run_at=desk.now - timedelta(days=1))] * 3_000)
-    await desk.create(delay=timedelta(hours=1))
-    desk.advance(seconds=20)
-    desk.core.fire(limit=100)
-    desk.advance(seconds=10)
+    client = harness.client
+    await client.create_many([JobSpec("h", run_at=harness.now - timedelta(days=1))] * 3_000)
+    await harness.create(delay=timedelta(hours=1))
+    harness.advance(seconds=20)
+    harness.core.fire(limit=100)
+    harness.advance(seconds=10)
     queue = await client.get_queue("default")
     assert (queue.ready, queue.oldest_ready_age) == (pytest.approx(3_000, rel=error), timedelta(seconds=30))
     assert [one.ready async for one in client.queues(busy=True)] == [queue.ready]
     assert [one.ready for one in (await client.status()).queues] == [queue.ready]
     assert f"{queue.ready:,} executions has waited 30s" in (await client.explain_queue("default")).summary
-    with desk.core.store.read() as view:
-        ready, oldest_s, *_ = job_families.queues(queue_figures(view, desk.core.machine.queues, desk.core.now_ms), view)
+    with harness.core.store.read() as view:
+        ready, oldest_s, *_ = job_families.queues(
+            queue_figures(view, harness.core.machine.queues, harness.core.now_ms), view
+        )
     assert [metric.samples[0].value for metric in (ready, oldest_s)] == [queue.ready, 30]
 
 
-async def test_a_small_queue_shows_behind_a_sampled_backlog(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_small_queue_shows_behind_a_sampled_backlog(harness: Harness, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(backlogs, "SAMPLE_WORK", 500)
     monkeypatch.setattr(backlogs, "COSTLY_WORK", 100)
-    await desk.client.create_many([JobSpec("h")] * 3_000)
-    await desk.client.create_many([JobSpec("h", queue="mail")] * 3)
-    desk.core.open_session(queues=("mail",))
-    assert (await desk.client.explain_queue("mail")).reason == "FIRE_BACKLOG"
-    await desk.create(queue="mail")
-    assert (await desk.client.get_queue("mail")).ready == 3, "a costly count is used again"
-    assert (await desk.client.get_queue("mail", linearizable=True)).ready == 4
+    await harness.client.create_many([JobSpec("h")] * 3_000)
+    await harness.client.create_many([JobSpec("h", queue="mail")] * 3)
+    harness.core.open_session(queues=("mail",))
+    assert (await harness.client.explain_queue("mail")).reason == "FIRE_BACKLOG"
+    await harness.create(queue="mail")
+    assert (await harness.client.get_queue("mail")).ready == 3, "a costly count is used again"
+    assert (await harness.client.get_queue("mail", linearizable=True)).ready == 4
 
 
-async def test_a_pause_keeps_its_time_and_a_delayed_duplicate_changes_nothing(desk: Desk) -> None:
-    client, began = desk.client, desk.now
+async def test_a_pause_keeps_its_time_and_a_delayed_duplicate_changes_nothing(harness: Harness) -> None:
+    client, began = harness.client, harness.now
     await client.pause_queue("default", note="first", request_id="one")
-    desk.advance(seconds=5)
+    harness.advance(seconds=5)
     await client.pause_queue("default", note="zweite Prüfung")
     queue = await client.pause_queue("default")
     assert (queue.pause_time, queue.paused_by, queue.pause_note) == (began, "ann (stated)", "zweite Prüfung")
@@ -70,39 +72,41 @@ async def test_a_pause_keeps_its_time_and_a_delayed_duplicate_changes_nothing(de
     assert [record.action async for record in client.audit()] == ["queue.resume", "queue.pause", "queue.pause"]
 
 
-async def test_pages_join_the_queues_of_jobs_workers_and_pauses(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_pages_join_the_queues_of_jobs_workers_and_pauses(
+    harness: Harness, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(queues, "MAX_EXAMINED", 2)
-    await desk.ready(queue="mail.b")
-    await desk.create(queue="a", cron="@daily")
-    sessions = [desk.core.open_session(queues=served) for served in (("mail", "mail.b"), ("x", "y", "z"), ("mail",))]
-    await desk.client.pause_queue("z")
+    await harness.ready(queue="mail.b")
+    await harness.create(queue="a", cron="@daily")
+    sessions = [harness.core.open_session(queues=served) for served in (("mail", "mail.b"), ("x", "y", "z"), ("mail",))]
+    await harness.client.pause_queue("z")
     for wanted, names in (
         ({}, "a mail mail.b x y z"),
         ({"prefix": "mail"}, "mail mail.b"),
         ({"busy": True}, "mail.b z"),
     ):
-        assert [queue.name async for queue in desk.client.queues(page_size=1, **wanted)] == names.split()
-    assert [worker.session async for worker in desk.client.workers(page_size=2)] == sessions
-    assert [worker.session async for worker in desk.client.workers(queue="mail", page_size=1)] == sessions[::2]
+        assert [queue.name async for queue in harness.client.queues(page_size=1, **wanted)] == names.split()
+    assert [worker.session async for worker in harness.client.workers(page_size=2)] == sessions
+    assert [worker.session async for worker in harness.client.workers(queue="mail", page_size=1)] == sessions[::2]
 
 
-async def test_typos_bad_names_and_level_1_are_refused(desk: Desk) -> None:
-    for call in (desk.client.get_queue, desk.client.pause_queue, desk.client.resume_queue):
+async def test_typos_bad_names_and_level_1_are_refused(harness: Harness) -> None:
+    for call in (harness.client.get_queue, harness.client.pause_queue, harness.client.resume_queue):
         for name, error in (("typo", QueueNotFound), ("", InvalidField), ("No Queue", InvalidField)):
             with pytest.raises(error):
                 await call(name)
-    desk.core.machine.level = 1
+    harness.core.machine.level = 1
     with pytest.raises(NodeTooOld):
-        await desk.client.pause_queue("default")
+        await harness.client.pause_queue("default")
 
 
-async def test_a_pause_waits_for_the_level_of_a_new_cluster(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
-    await desk.client.create("h")
-    machine = desk.core.machine
+async def test_a_pause_waits_for_the_level_of_a_new_cluster(harness: Harness, monkeypatch: pytest.MonkeyPatch) -> None:
+    await harness.client.create("h")
+    machine = harness.core.machine
     level, machine.level = machine.level, 1
 
     async def catch_up(*_: object) -> None:
         machine.level = level
 
     monkeypatch.setattr("raftsched.api.core_gate.CoreGate.wait_readable", catch_up)
-    assert (await desk.client.pause_queue("default")).paused
+    assert (await harness.client.pause_queue("default")).paused

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from google.protobuf.field_mask_pb2 import FieldMask
 
-from raftsched.api.schedules import excluded_ticks as api_left_out
+from raftsched.api.schedules import excluded_ticks as excluded_ticks
 from raftsched.client import Client
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.calendars import Calendar, CalendarUse
@@ -158,7 +158,7 @@ async def test_a_long_closure_is_listed_in_several_pages(api: Api) -> None:
 async def test_a_page_evaluates_a_bounded_number_of_ticks_however_few_are_excluded(
     api: Api, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(api_left_out, "MAX_TICKS", 3 * 1_440)
+    monkeypatch.setattr(excluded_ticks, "MAX_TICKS", 3 * 1_440)
     starts_ms = [START_MS + day * DAY_MS + 2 * HOUR_MS for day in range(1, 10)]
     await put(api, *[(start_ms, start_ms + HOUR_MS) for start_ms in starts_ms])
     job = await create(api, "* * * * *")

@@ -169,9 +169,9 @@ async def test_a_resumed_job_is_upstream_failed_again_also_for_a_new_downstream(
     await sdk.ensure_workflow(etl(delay=MINUTE))
     run_all(api, 60, failing=["extract"])
     await sdk.pause(2)
-    follower = await sdk.create("h", depends_on=[2])
+    downstream = await sdk.create("h", depends_on=[2])
     await sdk.resume(2)
-    assert [(await sdk.get(job, linearizable=True)).state for job in (2, follower.id)] == ["UPSTREAM_FAILED"] * 2
+    assert [(await sdk.get(job, linearizable=True)).state for job in (2, downstream.id)] == ["UPSTREAM_FAILED"] * 2
 
 
 async def test_the_feed_shows_that_a_job_is_revived(api: Api, sdk: Client) -> None:

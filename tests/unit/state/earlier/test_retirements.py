@@ -7,7 +7,7 @@ import pytest
 
 from raftsched.client import Client, JobSpec, Node
 from raftsched.internal.v1 import command_pb2
-from tests.unit.api.apply.support import etl, follower, lease, outcomes, run_all
+from tests.unit.api.apply.support import downstream, etl, lease, outcomes, run_all
 from tests.unit.api.support import Api, running_api
 
 
@@ -47,7 +47,7 @@ async def test_a_jobs_name_reaches_the_old_retry(api: Api, sdk: Client) -> None:
     upstream = JobSpec("up", name="up", cron="@yearly")
     await outcomes(sdk, [JobSpec("a", name="a", cron="* * * * *"), upstream])
     api.core.fail(lease(api, 60), permanent=False)
-    await outcomes(sdk, [follower("a", "up"), upstream])
+    await outcomes(sdk, [downstream("a", "up"), upstream])
     rise(api)
     await sdk.cancel("a")
     assert run_all(api, 30) == []
