@@ -31,7 +31,7 @@ def call(address: str, first: peer_pb2.PeerMessage) -> PeerConnection:
     return connection
 
 
-def has_hung_up(connected: socket.socket) -> bool:
+def is_closed_by_peer(connected: socket.socket) -> bool:
     """Waits for the other end to do it; whatever it had not read resets the connection."""
     try:
         return connected.recv(1) == b""
@@ -52,10 +52,8 @@ def make_certificate(directory: Path, names: str, signed_by: Path | None = None,
     return directory
 
 
-def tls_of(directory: Path, authority: Path) -> PeerAuth:
-    return watch_tls(
-        TlsFiles(directory / "certificate.pem", directory / "key.pem", authority / "certificate.pem")
-    ).value.auth
+def tls_of(directory: Path, ca: Path) -> PeerAuth:
+    return watch_tls(TlsFiles(directory / "certificate.pem", directory / "key.pem", ca / "certificate.pem")).value.auth
 
 
 def make_tls(directory: Path) -> PeerAuth:

@@ -7,7 +7,7 @@ from raftsched.model.errors import RaftschedError
 from tests.unit.raft.support import SimCluster, SimNode, timed_config
 
 
-class Asked:
+class ChangeOutcome:
     """A change that was asked for: how it ended, once it has."""
 
     def __init__(self) -> None:
@@ -44,20 +44,20 @@ class GrowingCluster(SimCluster):
             self.crash(number)
         del self.nodes[number]
 
-    def add(self, number: int, *, at: SimNode | None = None, timeout_s: float = 10.0) -> Asked:
-        asked = Asked()
+    def add(self, number: int, *, at: SimNode | None = None, timeout_s: float = 10.0) -> ChangeOutcome:
+        asked = ChangeOutcome()
         self._at_node(at).live.add_node(number, f"n{number}:1", asked, timeout_s=timeout_s)
         return asked
 
-    def remove(self, number: int, *, at: SimNode | None = None, timeout_s: float = 10.0) -> Asked:
-        asked = Asked()
+    def remove(self, number: int, *, at: SimNode | None = None, timeout_s: float = 10.0) -> ChangeOutcome:
+        asked = ChangeOutcome()
         self._at_node(at).live.remove_node(number, asked, timeout_s=timeout_s)
         return asked
 
     def _at_node(self, at: SimNode | None) -> SimNode:
         return at if at is not None else next(self.up())
 
-    def until_done(self, asked: Asked, seconds: float = 15) -> None:
+    def until_done(self, asked: ChangeOutcome, seconds: float = 15) -> None:
         assert self.run_until(lambda: asked.is_over, seconds)
         assert asked.error is None, repr(asked.error)
 

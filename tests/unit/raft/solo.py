@@ -110,7 +110,7 @@ class Solo:
             ),
         )
 
-    def tell_terms(self, *sources: int, term: int | None = None) -> None:
+    def report_terms(self, *sources: int, term: int | None = None) -> None:
         """These peers answer the question of a node with a new disk."""
         self.tick(after_s=QUERY_EVERY_S)
         for source in sources:
@@ -121,7 +121,7 @@ class Solo:
         self.clock.now_s += after_s
         return self.replica.tick()
 
-    def settle(self) -> None:
+    def run_until_idle(self) -> None:
         """Ticks until there is nothing left to do at once, with a reader who waits for what is applied."""
         self.replica.request_commit()
         for _ in range(1_000):
@@ -152,7 +152,7 @@ class Solo:
         self.become_leader()
         for number in self.peers:
             self.accept(number, self.log.last_index)
-        self.settle()
+        self.run_until_idle()
         assert self.replica.commit_index == self.log.last_index
         self.transport.take()
 

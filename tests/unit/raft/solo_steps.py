@@ -5,7 +5,7 @@ from typing import Any
 
 from raftsched.internal.v1 import command_pb2, peer_pb2
 from raftsched.raft.membership import Membership
-from tests.unit.raft.growing import Asked
+from tests.unit.raft.growing import ChangeOutcome
 from tests.unit.raft.solo import Solo
 
 
@@ -36,10 +36,10 @@ def leader_with_state(directory: Path, *, commands: int = 5, **settings: Any) ->
         leader.replica.propose(b"%d" % number, 1)
         leader.tick()
         leader.accept(2, leader.log.last_index)
-        leader.settle()
+        leader.run_until_idle()
         leader.tick(after_s=0.01)
     leader.replica.request_commit()
-    leader.settle()
+    leader.run_until_idle()
     leader.transport.take()
     return leader
 
@@ -48,8 +48,8 @@ def membership_entry(membership: Membership, now_ms: int = 1) -> bytes:
     return b"\x02" + command_pb2.Entry(now_ms=now_ms, membership=membership.pack()).SerializeToString()
 
 
-def add(solo: Solo, node_id: int = 4, address: str = "", timeout_s: float = 10.0) -> Asked:
-    asked = Asked()
+def add(solo: Solo, node_id: int = 4, address: str = "", timeout_s: float = 10.0) -> ChangeOutcome:
+    asked = ChangeOutcome()
     solo.replica.add_node(node_id, address or f"n{node_id}:1", asked, timeout_s=timeout_s)
     solo.tick()
     return asked
@@ -58,4 +58,4 @@ def add(solo: Solo, node_id: int = 4, address: str = "", timeout_s: float = 10.0
 def accept_all(solo: Solo, *peers: int) -> None:
     for peer in peers:
         solo.accept(peer, solo.log.last_index)
-    solo.settle()
+    solo.run_until_idle()

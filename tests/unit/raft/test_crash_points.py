@@ -61,14 +61,14 @@ class Failpoints:
 Step = Callable[[Solo], None]
 
 
-def story(directory: Path) -> tuple[list[Step], str]:
+def make_scenario(directory: Path) -> tuple[list[Step], str]:
     """The steps of one follower's life, and the state it must end with."""
     leader = leader_with_state(directory / "leader", commands=30)
     for _ in range(3):
         leader.replica.step_down()
         leader.become_leader()
         leader.accept(2, leader.log.last_index)
-        leader.settle()
+        leader.run_until_idle()
         leader.tick(after_s=0.2)
     leader.transport.take()
     chunks = chunks_from(leader)
@@ -80,19 +80,19 @@ def story(directory: Path) -> tuple[list[Step], str]:
     def grow(solo: Solo) -> None:
         for count in range(8):
             solo.append(prev=count, prev_term=1 if count else 0, entries=early[count : count + 1], commit=min(count, 5))
-            solo.settle()
+            solo.run_until_idle()
 
     def overwrite(solo: Solo) -> None:
         others = [(2, entry(b"other %d" % number)) for number in range(4)]
         solo.append(source=3, term=2, prev=6, prev_term=1, entries=others, commit=10)
-        solo.settle()
+        solo.run_until_idle()
 
     def install(solo: Solo) -> None:
         for chunk in chunks:
             solo.receive(2, term=term, snapshot_chunk=chunk.snapshot_chunk)
-            solo.settle()
+            solo.run_until_idle()
 
-    def go_on(solo: Solo) -> None:
+    def resume(solo: Solo) -> None:
         solo.append(
             source=2,
             term=term,
@@ -101,9 +101,9 @@ def story(directory: Path) -> tuple[list[Step], str]:
             entries=[(term, command) for command in after],
             commit=snapshot.index + len(after),
         )
-        solo.settle()
+        solo.run_until_idle()
 
-    steps: list[Step] = [grow, overwrite, install, go_on]
+    steps: list[Step] = [grow, overwrite, install, resume]
     reference = Solo(directory / "reference", log_keep_entries=3)
     for step in steps:
         step(reference)
@@ -122,8 +122,8 @@ def die(solo: Solo) -> None:
     solo.log._env.close()
 
 
-def test_a_node_killed_at_any_step_keeps_its_word_and_ends_where_the_others_are(tmp_path: Path) -> None:
-    steps, chain = story(tmp_path)
+def test_a_node_killed_at_any_step_keeps_what_it_acknowledged_and_catches_up(tmp_path: Path) -> None:
+    steps, chain = make_scenario(tmp_path)
     crash_at, seen = 0, set()
     while True:
         crash_at += 1
@@ -136,8 +136,8 @@ def test_a_node_killed_at_any_step_keeps_its_word_and_ends_where_the_others_are(
                 step(solo)
         except Crash as crash:
             seen.add(str(crash))
-            answered = [message.append_reply for message in solo.transport.take(body="append_reply")]
-            promised = max((reply.match_index for reply in answered if reply.success), default=0)
+            replies = [message.append_reply for message in solo.transport.take(body="append_reply")]
+            promised = max((reply.match_index for reply in replies if reply.success), default=0)
             term, vote, commit = solo.log.durable_term, solo.log.vote, solo.machine.committed_index
             die(solo)
         else:
@@ -165,7 +165,7 @@ def test_a_node_killed_at_any_step_keeps_its_word_and_ends_where_the_others_are(
     assert crash_at > 50
 
 
-def test_a_log_that_was_reset_after_its_state_is_brought_in_line_at_the_start(tmp_path: Path) -> None:
+def test_a_log_that_lags_an_installed_snapshot_is_reset_at_start(tmp_path: Path) -> None:
     machine = ChainMachine(tmp_path / "state.json")
     for index in range(1, 8):
         machine.apply_entry(index, 4, entry(b"%d" % index)[1:])
@@ -191,7 +191,7 @@ def test_a_state_that_was_lost_comes_back_from_the_leader_and_the_log_stays(tmp_
     for index in range(1, leader.log.last_index + 1):
         one = leader.log.entry(index)
         follower.append(prev=index - 1, prev_term=min(index - 1, 1), entries=[(1, one.command)], commit=index)
-        follower.settle()
+        follower.run_until_idle()
         follower.tick(after_s=0.2)
     assert follower.log.base_index > 10
     last = follower.log.last_index
@@ -202,29 +202,29 @@ def test_a_state_that_was_lost_comes_back_from_the_leader_and_the_log_stays(tmp_
     again.tick(after_s=10)
     assert not again.transport.take(body="vote_request")
     again.append(prev=last, prev_term=1, entries=[], commit=last)
-    (answer,) = again.transport.take()
-    assert answer.append_reply.needs_snapshot
+    (response,) = again.transport.take()
+    assert response.append_reply.needs_snapshot
     for chunk in chunks_from(leader):
         again.replica.receive(2, chunk)
-        again.settle()
-    again.settle()
+        again.run_until_idle()
+    again.run_until_idle()
     assert again.machine.chain == leader.machine.chain
     assert again.log.last_index == last, "acknowledged entries were not given up"
     leader.close()
     again.close()
 
 
-def test_a_transfer_goes_on_where_it_was_after_a_lost_chunk(tmp_path: Path) -> None:
+def test_a_snapshot_transfer_resumes_after_a_lost_chunk(tmp_path: Path) -> None:
     leader = leader_with_state(tmp_path / "leader")
     follower = Solo(tmp_path / "follower")
     chunks = chunks_from(leader)
     for chunk in (chunks[0], *chunks[2:]):
         follower.replica.receive(2, chunk)
         follower.tick()
-    answers = [message.snapshot_reply for message in follower.transport.take(body="snapshot_reply")]
-    assert answers[0].received == 1_000
-    assert all(answer.rewind and answer.received == 1_000 for answer in answers[1:])
-    leader.receive(2, snapshot_reply=answers[-1])
+    responses = [message.snapshot_reply for message in follower.transport.take(body="snapshot_reply")]
+    assert responses[0].received == 1_000
+    assert all(response.rewind and response.received == 1_000 for response in responses[1:])
+    leader.receive(2, snapshot_reply=responses[-1])
     leader.tick()
     (again,) = leader.transport.take(to=2, body="snapshot_chunk")[:1]
     assert again.snapshot_chunk.offset == 1_000
@@ -240,10 +240,10 @@ def test_a_snapshot_of_an_earlier_term_is_refused(tmp_path: Path) -> None:
     (chunk, *_) = chunks_from(leader)
     follower.replica.receive(2, chunk)
     follower.tick()
-    (answer,) = follower.transport.take(to=2)
-    assert answer.term == 7
-    assert not answer.snapshot_reply.received
-    leader.replica.receive(2, answer)
+    (response,) = follower.transport.take(to=2)
+    assert response.term == 7
+    assert not response.snapshot_reply.received
+    leader.replica.receive(2, response)
     assert not leader.replica.is_leader
     leader.close()
     follower.close()

@@ -31,8 +31,8 @@ class StockCounter(Stock):
 def test_stock_node_applies_a_failing_entry_again_and_again_and_loses_its_callback(stock_clock: StockClock) -> None:
     stock = StockCounter()
     stock.become_leader(stock_clock)
-    answers: list[Any] = []
-    stock.fail(callback=lambda *answer: answers.append(answer))
+    responses: list[Any] = []
+    stock.fail(callback=lambda *response: responses.append(response))
     stock.doTick()
     for name in stock.nodes:
         stock.receive(name, type="next_node_idx", next_node_idx=4, reset=False, success=True)
@@ -40,10 +40,10 @@ def test_stock_node_applies_a_failing_entry_again_and_again_and_loses_its_callba
         with pytest.raises(ZeroDivisionError):
             stock.doTick()
     assert stock.calls == 5
-    assert answers == []
+    assert responses == []
 
 
-def test_an_entry_that_cannot_be_applied_stops_the_node_once_and_for_all(tmp_path: Path) -> None:
+def test_an_entry_that_cannot_be_applied_stops_the_node_permanently(tmp_path: Path) -> None:
     solo = Solo(tmp_path)
     solo.machine.fail_at = 2
     solo.append(prev=0, prev_term=0, entries=[(1, A), (1, B), (1, A)], commit=3, tick=False)
@@ -67,7 +67,7 @@ def test_an_entry_of_an_unknown_kind_stops_the_node(tmp_path: Path) -> None:
     solo.close()
 
 
-def test_one_entry_is_applied_per_tick_and_its_effects_are_handed_over(tmp_path: Path) -> None:
+def test_one_entry_is_applied_per_tick_and_its_effects_are_delivered(tmp_path: Path) -> None:
     solo = Solo(tmp_path)
     solo.append(prev=0, prev_term=0, entries=[(1, A), (1, B)], commit=2, tick=False)
     assert solo.tick() == 0.0
@@ -78,7 +78,7 @@ def test_one_entry_is_applied_per_tick_and_its_effects_are_handed_over(tmp_path:
     solo.close()
 
 
-def test_nothing_is_applied_that_this_node_has_not_on_disk(tmp_path: Path) -> None:
+def test_an_entry_is_not_applied_before_it_is_on_the_local_disk(tmp_path: Path) -> None:
     solo = Solo(tmp_path, is_slow=True)
     solo.append(prev=0, prev_term=0, entries=[(1, A)], commit=1)
     solo.tick()
@@ -94,48 +94,48 @@ def test_nothing_is_applied_that_this_node_has_not_on_disk(tmp_path: Path) -> No
 def test_stock_callback_of_a_leader_without_a_majority_never_comes(stock_clock: StockClock) -> None:
     stock = StockCounter()
     stock.become_leader(stock_clock)
-    answers: list[Any] = []
-    stock.fail(callback=lambda *answer: answers.append(answer))
+    responses: list[Any] = []
+    stock.fail(callback=lambda *response: responses.append(response))
     stock.doTick()
     for _ in range(100):
         stock_clock.now_s += 60
         stock.doTick()
     assert not stock._isLeader()
-    assert answers == [], "nobody will ever know"
+    assert responses == [], "nobody will ever know"
 
 
-def test_a_read_on_a_deposed_leader_goes_on_with_the_next_one(tmp_path: Path) -> None:
+def test_a_read_on_a_deposed_leader_is_retried_with_the_next_leader(tmp_path: Path) -> None:
     solo = Solo(tmp_path)
     solo.lead_with_quorum()
-    answers: list[int | None] = []
-    solo.replica.read_barrier(answers.append)
+    responses: list[int | None] = []
+    solo.replica.read_barrier(responses.append)
     solo.tick()
     later = entry(b"b", now_ms=solo.clock.wall_ms())
     solo.append(source=3, term=2, prev=1, prev_term=1, entries=[(2, later)], commit=2)
-    (question,) = solo.transport.take(to=3, body="read_request")
-    solo.receive(3, read_reply=peer_pb2.ReadReply(id=question.read_request.id, index=2))
-    solo.settle()
-    assert answers == [2]
+    (request,) = solo.transport.take(to=3, body="read_request")
+    solo.receive(3, read_reply=peer_pb2.ReadReply(id=request.read_request.id, index=2))
+    solo.run_until_idle()
+    assert responses == [2]
     solo.close()
 
 
-def test_every_read_is_answered_once_at_its_deadline_at_the_latest(tmp_path: Path) -> None:
+def test_every_read_completes_exactly_once_by_its_deadline(tmp_path: Path) -> None:
     solo = Solo(tmp_path)
-    answers: list[int | None] = []
+    responses: list[int | None] = []
     for _ in range(3):
-        solo.replica.read_barrier(answers.append)
+        solo.replica.read_barrier(responses.append)
         solo.tick(after_s=0.5)
     solo.tick(after_s=1.6)
-    assert answers == [None]
+    assert responses == [None]
     solo.tick(after_s=10)
-    assert answers == [None, None, None]
-    solo.replica.read_barrier(answers.append)
+    assert responses == [None, None, None]
+    solo.replica.read_barrier(responses.append)
     solo.replica.destroy()
-    assert answers == [None, None, None, None]
+    assert responses == [None, None, None, None]
     solo.close()
 
 
-def test_commands_wait_for_a_leader_only_so_long(tmp_path: Path) -> None:
+def test_queued_commands_are_dropped_if_no_leader_appears_in_time(tmp_path: Path) -> None:
     solo = Solo(tmp_path, queue_max_ops=3)
     for _ in range(3):
         solo.replica.propose(b"early", 1)
@@ -168,7 +168,7 @@ def test_forwarded_commands_are_proposed_by_a_leader_and_dropped_by_others(tmp_p
     solo.receive(2, forward=peer_pb2.Forward(commands=[b"x", b"y"], ops=[1, 1]))
     solo.tick()
     solo.accept(2, 2)
-    solo.settle()
+    solo.run_until_idle()
     assert solo.machine.commands == [b"x", b"y"]
     solo.close()
 

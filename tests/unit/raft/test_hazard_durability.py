@@ -21,7 +21,7 @@ stock_leaves_files_open = pytest.mark.filterwarnings("ignore::pytest.PytestUnrai
 A, B = entry(b"a"), entry(b"b")
 
 
-def damage(path: Path, content: bytes, other: bytes) -> None:
+def corrupt_file(path: Path, content: bytes, other: bytes) -> None:
     """Replaces what a file holds, as a failing disk might."""
     data = path.read_bytes()
     assert content in data
@@ -31,7 +31,7 @@ def damage(path: Path, content: bytes, other: bytes) -> None:
 # 5: the log
 
 
-def test_stock_journal_syncs_nothing_before_it_answers(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_stock_journal_syncs_nothing_before_the_reply(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     synced: list[str] = []
     monkeypatch.setattr(os, "fsync", lambda _: synced.append("fsync"))
     monkeypatch.setattr(stock_journal.ResizableFile, "flush", lambda _: synced.append("flush"))
@@ -43,12 +43,12 @@ def test_stock_journal_syncs_nothing_before_it_answers(tmp_path: Path, monkeypat
     stock.destroy()
 
 
-def test_stock_journal_loads_damaged_entries(tmp_path: Path) -> None:
+def test_stock_journal_loads_corrupt_entries(tmp_path: Path) -> None:
     path = tmp_path / "journal"
     journal = stock_journal.FileJournal(str(path))
     journal.add(b"pay 100", 1, 1)
     journal._destroy()
-    damage(path, b"100", b"000")
+    corrupt_file(path, b"100", b"000")
     again = stock_journal.FileJournal(str(path))
     assert again[0] == (b"pay 000", 1, 1)
     again._destroy()
@@ -73,14 +73,14 @@ def test_the_log_syncs_data_and_root_of_every_commit(tmp_path: Path) -> None:
     log.close()
 
 
-def test_a_damaged_entry_is_named_and_the_log_not_opened(tmp_path: Path) -> None:
+def test_a_corrupt_entry_is_named_and_the_log_is_not_opened(tmp_path: Path) -> None:
     log = RaftLog(tmp_path / "log")
     log.set_term(1, 0)
     log.append(1, 1, b"first")
     log.append(2, 1, b"pay 100")
     log.flush()
     log.close()
-    damage(tmp_path / "log" / "data.mdb", b"pay 100", b"pay 900")
+    corrupt_file(tmp_path / "log" / "data.mdb", b"pay 100", b"pay 900")
     with pytest.raises(StoreCorrupt, match="log entry 2 is damaged"):
         RaftLog(tmp_path / "log")
 
@@ -100,7 +100,7 @@ def test_memory_holds_only_the_newest_entries_and_the_rest_is_read_and_checked(t
 
 
 @stock_leaves_files_open
-def test_stock_follower_answers_within_the_message_handler(tmp_path: Path) -> None:
+def test_stock_follower_replies_before_its_entries_are_durable(tmp_path: Path) -> None:
     stock = Stock(journal=str(tmp_path / "journal"))
     shutil.copy(tmp_path / "journal", tmp_path / "as the disk has it")
     stock.append(prev=1, prev_term=0, entries=[(REGULAR, 2, 1), (REGULAR, 3, 1)])
@@ -113,7 +113,7 @@ def test_stock_follower_answers_within_the_message_handler(tmp_path: Path) -> No
     again.destroy()
 
 
-def test_an_answer_waits_for_the_disk(tmp_path: Path) -> None:
+def test_a_reply_waits_for_the_flush(tmp_path: Path) -> None:
     solo = Solo(tmp_path, is_slow=True)
     solo.append(prev=0, prev_term=0, entries=[(1, A)])
     solo.tick()
@@ -168,7 +168,7 @@ def test_entries_leave_before_the_leaders_own_flush_but_it_counts_itself_only_af
     solo.close()
 
 
-def test_an_answer_of_a_term_that_is_over_no_longer_leaves(tmp_path: Path) -> None:
+def test_a_deferred_reply_from_an_earlier_term_is_dropped(tmp_path: Path) -> None:
     solo = Solo(tmp_path, is_slow=True)
     solo.append(prev=0, prev_term=0, entries=[(1, A)])
     solo.append(source=3, term=2, prev=0, prev_term=0, entries=[(2, B)])
@@ -179,7 +179,7 @@ def test_an_answer_of_a_term_that_is_over_no_longer_leaves(tmp_path: Path) -> No
     solo.close()
 
 
-def test_a_write_in_flight_does_not_vouch_for_entries_that_were_truncated(tmp_path: Path) -> None:
+def test_a_write_in_flight_does_not_make_truncated_indexes_durable(tmp_path: Path) -> None:
     solo = Solo(tmp_path, is_slow=True)
     solo.append(prev=0, prev_term=0, entries=[(1, A), (1, A), (1, A)])
     solo.append(source=3, term=2, prev=1, prev_term=1, entries=[(2, B)])
@@ -191,7 +191,7 @@ def test_a_write_in_flight_does_not_vouch_for_entries_that_were_truncated(tmp_pa
     solo.close()
 
 
-def test_a_disk_that_fails_stops_the_node_and_nothing_more_leaves(tmp_path: Path) -> None:
+def test_a_disk_failure_stops_the_node_before_it_sends_anything_more(tmp_path: Path) -> None:
     solo = Solo(tmp_path, is_slow=True)
     solo.append(prev=0, prev_term=0, entries=[(1, A)])
 
@@ -244,7 +244,7 @@ def test_the_commit_index_never_passes_the_log_whatever_a_crash_loses(tmp_path: 
         log.close()
 
 
-def test_a_commit_index_beyond_the_log_is_damage(tmp_path: Path) -> None:
+def test_a_commit_index_beyond_the_log_is_corruption(tmp_path: Path) -> None:
     log = RaftLog(tmp_path / "log")
     log.set_term(1, 0)
     log.append(1, 1, A)
@@ -258,7 +258,7 @@ def test_a_commit_index_beyond_the_log_is_damage(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_what_was_applied_survives_a_power_loss_of_all_nodes_and_a_staggered_start(tmp_path: Path, seed: int) -> None:
+def test_applied_entries_survive_a_power_loss_of_all_nodes_and_a_staggered_start(tmp_path: Path, seed: int) -> None:
     cluster = SimCluster(tmp_path, nodes=3, seed=seed)
     assert cluster.run_until(lambda: cluster.leader() is not None, 10)
     for number in range(20):

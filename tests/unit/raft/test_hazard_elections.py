@@ -72,7 +72,7 @@ def test_a_node_that_is_cut_off_does_not_raise_its_term(tmp_path: Path) -> None:
     solo.close()
 
 
-def test_a_leader_that_is_heard_is_not_deposed_by_a_candidate(tmp_path: Path) -> None:
+def test_a_live_leader_is_not_deposed_by_a_candidate(tmp_path: Path) -> None:
     solo = Solo(tmp_path)
     solo.lead_with_quorum()
     term = solo.replica.term
@@ -88,7 +88,7 @@ def test_a_leader_that_is_heard_is_not_deposed_by_a_candidate(tmp_path: Path) ->
     solo.close()
 
 
-def test_a_follower_refuses_its_vote_while_it_hears_a_leader(tmp_path: Path) -> None:
+def test_a_follower_refuses_its_vote_while_it_has_a_live_leader(tmp_path: Path) -> None:
     solo = Solo(tmp_path)
     solo.append(prev=0, prev_term=0, entries=[(1, A)], commit=1)
     solo.transport.take()
@@ -124,7 +124,7 @@ def test_only_a_log_that_is_at_least_as_new_gets_a_vote(
     solo.close()
 
 
-def test_who_may_not_lead_stands_in_when_a_candidate_lacks_what_it_has(tmp_path: Path) -> None:
+def test_a_node_that_may_not_lead_campaigns_when_a_candidate_lacks_its_entries(tmp_path: Path) -> None:
     """Of three nodes the leader has died, and only this one has its last entry."""
     solo = Solo(tmp_path)
     solo.append(prev=0, prev_term=0, entries=[(1, A), (1, A)], commit=1)
@@ -175,7 +175,7 @@ def test_the_vote_of_a_disk_that_came_back_empty_makes_no_majority(tmp_path: Pat
 
 
 @pytest.mark.parametrize("is_committed", [False, True])
-def test_the_votes_of_all_are_those_of_the_members_before_a_change_too_until_it_is_committed(
+def test_a_unanimous_vote_includes_a_removed_voter_until_its_removal_is_committed(
     tmp_path: Path, is_committed: bool
 ) -> None:
     solo = Solo(tmp_path)
@@ -190,7 +190,7 @@ def test_the_votes_of_all_are_those_of_the_members_before_a_change_too_until_it_
     solo.close()
 
 
-def test_a_node_says_that_it_has_joined_once_a_leader_has_filled_its_log(tmp_path: Path) -> None:
+def test_a_node_reports_that_it_has_joined_once_it_has_all_committed_entries(tmp_path: Path) -> None:
     solo = Solo(tmp_path, joined=False)
 
     def says_so(term: int) -> bool:
@@ -201,7 +201,7 @@ def test_a_node_says_that_it_has_joined_once_a_leader_has_filled_its_log(tmp_pat
         assert message.vote_reply.granted
         return message.vote_reply.joined
 
-    solo.tell_terms(2, 3)
+    solo.report_terms(2, 3)
     assert not says_so(9)
     solo.append(source=2, term=9, prev=0, prev_term=0, entries=[(3, A), (3, A)], commit=1)
     assert not says_so(10), "that leader does not yet know itself what was committed"
@@ -218,8 +218,8 @@ def test_the_first_election_of_a_cluster_needs_every_member(tmp_path: Path, capl
     cluster.crash(3)
     cluster.run(20)
     assert cluster.leader() is None
-    told = [record for record in caplog.records if "waiting for every member" in record.message]
-    assert len(told) == 2, "each of the two says so once"
+    records = [record for record in caplog.records if "waiting for every member" in record.message]
+    assert len(records) == 2, "each of the two says so once"
     cluster.start(3)
     assert cluster.run_until(lambda: cluster.leader() is not None, 10)
     cluster.run(1)
@@ -243,15 +243,15 @@ def test_two_emptied_disks_begin_no_new_history_without_the_third_node(tmp_path:
     cluster.run(20)
     assert cluster.leader() is None
     cluster.start(3)
-    is_converging = cluster.run_until(lambda: max(cluster.applied) > kept and cluster.all_applied_the_same(), 10)
-    assert is_converging, "with the third node its history does"
+    has_resumed = cluster.run_until(lambda: max(cluster.applied) > kept and cluster.all_applied_the_same(), 10)
+    assert has_resumed, "with the third node its history does"
     cluster.close()
 
 
 # 10: leadership ends when nobody hears it, and reads know
 
 
-def test_stock_leader_believes_in_itself_for_half_a_minute_alone(stock_clock: StockClock) -> None:
+def test_stock_leader_stays_for_half_a_minute_without_followers(stock_clock: StockClock) -> None:
     stock = Stock()
     stock.become_leader(stock_clock)
     for _ in range(29):
@@ -261,7 +261,7 @@ def test_stock_leader_believes_in_itself_for_half_a_minute_alone(stock_clock: St
     assert not hasattr(stock, "read_barrier")
 
 
-def test_a_leader_that_no_majority_answers_steps_down(tmp_path: Path) -> None:
+def test_a_leader_without_responses_from_a_majority_steps_down(tmp_path: Path) -> None:
     solo = Solo(tmp_path)
     solo.lead_with_quorum()
     for _ in range(19):
@@ -290,30 +290,30 @@ def test_a_leader_that_was_stopped_for_a_while_steps_down_before_it_does_anythin
     solo.close()
 
 
-def test_a_read_waits_for_a_majority_that_answered_after_it_came(tmp_path: Path) -> None:
+def test_a_read_waits_for_a_majority_to_acknowledge_a_later_round(tmp_path: Path) -> None:
     solo = Solo(tmp_path)
     solo.lead_with_quorum()
-    answers: list[int | None] = []
-    solo.replica.read_barrier(answers.append)
+    responses: list[int | None] = []
+    solo.replica.read_barrier(responses.append)
     solo.tick()
     (asked,) = solo.transport.take(to=2, body="append")
     solo.accept(2, 1, round=asked.append.round - 1)
     solo.tick()
-    assert answers == [], "that was an answer to an earlier message"
+    assert responses == [], "that was an answer to an earlier message"
     solo.accept(3, 1, round=asked.append.round)
     solo.tick()
-    assert answers == [1]
+    assert responses == [1]
     solo.close()
 
 
 def test_a_read_on_an_isolated_leader_fails_in_time(tmp_path: Path) -> None:
     solo = Solo(tmp_path)
     solo.lead_with_quorum()
-    answers: list[int | None] = []
-    solo.replica.read_barrier(answers.append)
+    responses: list[int | None] = []
+    solo.replica.read_barrier(responses.append)
     for _ in range(31):
         solo.tick(after_s=0.1)
-    assert answers == [None]
+    assert responses == [None]
     solo.close()
 
 
@@ -321,34 +321,34 @@ def test_a_new_leader_reads_only_once_an_entry_of_its_term_is_committed(tmp_path
     solo = Solo(tmp_path)
     solo.append(prev=0, prev_term=0, entries=[(1, A)], commit=1)
     solo.become_leader()
-    answers: list[int | None] = []
-    solo.replica.read_barrier(answers.append)
+    responses: list[int | None] = []
+    solo.replica.read_barrier(responses.append)
     solo.accept(2, 1, round=99)
     solo.accept(3, 1, round=99)
-    solo.settle()
-    assert answers == []
+    solo.run_until_idle()
+    assert responses == []
     solo.accept(2, 2)
-    solo.settle()
+    solo.run_until_idle()
     solo.accept(2, 2, round=1)
-    solo.settle()
-    assert answers == [2]
+    solo.run_until_idle()
+    assert responses == [2]
     solo.close()
 
 
 def test_a_read_on_a_follower_asks_the_leader_and_waits_until_it_has_applied(tmp_path: Path) -> None:
     solo = Solo(tmp_path)
     solo.append(prev=0, prev_term=0, entries=[(1, A)], commit=1)
-    answers: list[int | None] = []
-    solo.replica.read_barrier(answers.append)
-    solo.replica.read_barrier(answers.append)
+    responses: list[int | None] = []
+    solo.replica.read_barrier(responses.append)
+    solo.replica.read_barrier(responses.append)
     solo.tick()
-    (question,) = solo.transport.take(to=2, body="read_request")
-    solo.receive(2, read_reply=peer_pb2.ReadReply(id=question.read_request.id, index=2))
-    solo.settle()
-    assert answers == []
+    (request,) = solo.transport.take(to=2, body="read_request")
+    solo.receive(2, read_reply=peer_pb2.ReadReply(id=request.read_request.id, index=2))
+    solo.run_until_idle()
+    assert responses == []
     solo.append(prev=1, prev_term=1, entries=[(1, A)], commit=2)
-    solo.settle()
-    assert answers == [2, 2]
+    solo.run_until_idle()
+    assert responses == [2, 2]
     solo.close()
 
 
@@ -370,7 +370,7 @@ def test_a_follower_whose_connection_to_the_leader_breaks_does_not_wait_for_the_
     solo.close()
 
 
-def test_a_leader_that_is_heard_again_after_its_connection_broke_is_kept(tmp_path: Path) -> None:
+def test_a_follower_keeps_a_leader_that_reconnects(tmp_path: Path) -> None:
     solo = Solo(tmp_path)
     solo.append(prev=0, prev_term=0, entries=[(1, A)], commit=1)
     solo.transport.disconnect(2)

@@ -46,7 +46,7 @@ def test_a_differing_entry_and_what_follows_it_are_replaced(tmp_path: Path) -> N
     solo.close()
 
 
-def test_the_commit_index_does_not_pass_what_the_message_has_shown(tmp_path: Path) -> None:
+def test_the_commit_index_does_not_pass_the_entries_that_the_message_verified(tmp_path: Path) -> None:
     solo = Solo(tmp_path)
     # Entries of an earlier leadership that the leader of term 2 does not have.
     solo.append(prev=0, prev_term=0, entries=[(1, A), (1, B), (1, C)])
@@ -55,7 +55,7 @@ def test_the_commit_index_does_not_pass_what_the_message_has_shown(tmp_path: Pat
     solo.close()
 
 
-def test_stock_follower_commits_what_no_message_has_shown() -> None:
+def test_stock_follower_commits_unverified_entries() -> None:
     stock = Stock()
     stock.append(prev=1, prev_term=0, entries=[(REGULAR, index, 1) for index in range(2, 6)])
     # A chunk of a snapshot by the leader of a later term, which knows nothing about this node's entries.
@@ -84,7 +84,7 @@ def test_a_follower_with_a_shorter_log_says_where_it_ends(tmp_path: Path) -> Non
     solo.close()
 
 
-def test_an_entry_damaged_on_its_way_is_not_taken(tmp_path: Path) -> None:
+def test_an_entry_corrupted_in_transit_is_ignored(tmp_path: Path) -> None:
     solo = Solo(tmp_path)
     bad = peer_pb2.LogEntry(term=1, command=A, checksum=1)
     solo.receive(2, term=1, append=peer_pb2.AppendEntries(entries=[bad]))
@@ -97,7 +97,7 @@ def test_an_entry_damaged_on_its_way_is_not_taken(tmp_path: Path) -> None:
 # 2: the next entry to send never moves back on success
 
 
-def test_stock_leader_sends_again_what_is_under_way(stock_clock: StockClock) -> None:
+def test_stock_leader_resends_entries_in_flight(stock_clock: StockClock) -> None:
     stock = Stock()
     stock.become_leader(stock_clock)
     for _ in range(3):
@@ -111,7 +111,7 @@ def test_stock_leader_sends_again_what_is_under_way(stock_clock: StockClock) -> 
     assert stock.next_index["b"] == 3, "entries 3 to 5 will be sent twice"
 
 
-def test_an_answer_to_an_earlier_message_moves_nothing_back(tmp_path: Path) -> None:
+def test_a_reply_to_an_earlier_message_does_not_lower_the_next_index(tmp_path: Path) -> None:
     solo = Solo(tmp_path, entries_in_flight=10)
     solo.lead_with_quorum()
     for command in (A, B, C):
@@ -144,7 +144,7 @@ def test_a_lost_message_is_sent_again_once_the_follower_refuses_the_next(tmp_pat
 # 3: answers of another leadership count for nothing
 
 
-def test_stock_leader_believes_an_answer_to_an_earlier_leadership(stock_clock: StockClock) -> None:
+def test_stock_leader_counts_a_reply_from_an_earlier_term(stock_clock: StockClock) -> None:
     stock = Stock()
     stock.become_leader(stock_clock)
     # Sent to this node when it led an earlier term and the follower had entries that were replaced since.
@@ -155,15 +155,15 @@ def test_stock_leader_believes_an_answer_to_an_earlier_leadership(stock_clock: S
     assert stock.log[-1] == (NO_OP, 2, 1)
 
 
-def test_an_answer_of_an_earlier_term_is_dropped(tmp_path: Path) -> None:
+def test_a_reply_from_an_earlier_term_is_dropped(tmp_path: Path) -> None:
     solo = Solo(tmp_path)
     solo.become_leader()
     solo.accept(2, 1, term=solo.replica.term - 1)
-    solo.settle()
+    solo.run_until_idle()
     assert solo.replica.match_indexes[2] == 0
     assert solo.replica.commit_index == 0
     solo.accept(2, 1)
-    solo.settle()
+    solo.run_until_idle()
     assert solo.replica.commit_index == 1
     solo.close()
 

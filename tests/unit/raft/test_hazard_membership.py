@@ -39,7 +39,7 @@ def test_stock_makes_a_second_change_before_the_first_is_committed(stock_clock: 
     stock._destroy()
 
 
-def test_ours_refuses_it(tmp_path: Path) -> None:
+def test_a_second_change_is_refused_until_the_first_is_committed(tmp_path: Path) -> None:
     solo = Solo(tmp_path)
     solo.lead_with_quorum()
     first = add(solo, 4)
@@ -53,7 +53,7 @@ def test_ours_refuses_it(tmp_path: Path) -> None:
 
 # pysyncobj leaves the file of its journal's meta data to the garbage collector.
 @pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
-def test_stock_forgets_in_a_restart_who_the_members_are(tmp_path: Path) -> None:
+def test_stock_node_forgets_the_membership_in_a_restart(tmp_path: Path) -> None:
     journal = str(tmp_path / "journal")
     stock = Stock(journal=journal, dynamicMembershipChange=True)
     change = MEMBERSHIP + pickle.dumps(["add", "d", Node("d")])
@@ -69,7 +69,7 @@ def test_stock_forgets_in_a_restart_who_the_members_are(tmp_path: Path) -> None:
     restarted._destroy()
 
 
-def test_ours_remembers_in_a_restart(tmp_path: Path) -> None:
+def test_the_membership_survives_a_restart(tmp_path: Path) -> None:
     three = Membership.of_voters([1, 2, 3])
     four = three.with_learner(4, "n4:1").with_voter(4)
     solo = Solo(tmp_path)
@@ -80,7 +80,7 @@ def test_ours_remembers_in_a_restart(tmp_path: Path) -> None:
     restarted.close()
 
 
-def test_all_remember_it_when_the_log_has_forgotten(tmp_path: Path) -> None:
+def test_the_membership_survives_log_compaction(tmp_path: Path) -> None:
     """Restarted together after the entries were compacted away, and one filled from a snapshot."""
     cluster = GrowingCluster(
         tmp_path, nodes=3, seed=3, log_keep_entries=5, compact_max_entries=5, snapshot_chunk_bytes=1_000

@@ -26,8 +26,8 @@ def test_stock_follower_says_that_it_installed_a_snapshot_it_could_not_load(stoc
     stock.take("next_node_idx")
     for part in ((b"damaged", True, False), (b"", False, True)):
         stock.receive("b", type="append_entries", term=1, commit_index=9, serialized=part)
-    (answer,) = stock.take("next_node_idx")
-    assert answer["success"]
+    (response,) = stock.take("next_node_idx")
+    assert response["success"]
     assert stock.raftCommitIndex == 2, "and its unmatched last entry counts as committed"
     assert stock_clock.now_s > 0
 
@@ -65,16 +65,16 @@ def test_a_snapshot_brings_state_and_log_to_the_same_place(tmp_path: Path) -> No
     assert follower.machine.chain == leader.machine.chain
     assert follower.machine.applied_index == follower.replica.commit_index == follower.log.base_index
     assert follower.log.base_term == 1
-    (answer,) = [
+    (response,) = [
         message.snapshot_reply
         for message in follower.transport.take(body="snapshot_reply")
         if message.snapshot_reply.installed_index
     ]
-    leader.receive(2, snapshot_reply=answer)
+    leader.receive(2, snapshot_reply=response)
     leader.replica.propose(b"next", 1)
     leader.tick()
     appends = [message.append for message in leader.transport.take(to=2, body="append")]
-    assert appends[-1].prev_index == answer.installed_index
+    assert appends[-1].prev_index == response.installed_index
     assert not list((tmp_path / "follower" / "snapshots").iterdir())
     leader.close()
     follower.close()
@@ -94,18 +94,18 @@ def test_nothing_is_committed_while_chunks_arrive(tmp_path: Path) -> None:
     follower.close()
 
 
-def test_a_snapshot_that_was_damaged_on_its_way_is_asked_for_again(tmp_path: Path) -> None:
+def test_a_snapshot_corrupted_in_transit_is_sent_again(tmp_path: Path) -> None:
     leader = leader_with_state(tmp_path / "leader")
     follower = Solo(tmp_path / "follower")
     for chunk in chunks_from(leader):
         chunk.snapshot_chunk.data = chunk.snapshot_chunk.data.replace(b"1", b"2")
         follower.replica.receive(2, chunk)
         follower.tick()
-    answers = [message.snapshot_reply for message in follower.transport.take(body="snapshot_reply")]
-    assert answers[-1].corrupt
-    assert not any(answer.installed_index for answer in answers)
+    responses = [message.snapshot_reply for message in follower.transport.take(body="snapshot_reply")]
+    assert responses[-1].corrupt
+    assert not any(response.installed_index for response in responses)
     assert follower.machine.applied_index == 0
-    leader.receive(2, snapshot_reply=answers[-1])
+    leader.receive(2, snapshot_reply=responses[-1])
     for _ in range(3):
         leader.accept(3, 1)
         leader.tick(after_s=1)
@@ -175,7 +175,7 @@ def test_compaction_and_snapshots_fork_nothing(tmp_path: Path, monkeypatch: pyte
     leader.close()
 
 
-def test_the_log_keeps_what_the_last_commit_but_one_of_the_state_needs(tmp_path: Path) -> None:
+def test_compaction_stops_at_the_second_to_last_state_commit(tmp_path: Path) -> None:
     leader = leader_with_state(tmp_path, commands=10, log_keep_entries=1, state_commit_interval_ms=1_000_000)
     commits: list[int] = []
     commit = leader.machine.commit
@@ -184,7 +184,7 @@ def test_the_log_keeps_what_the_last_commit_but_one_of_the_state_needs(tmp_path:
         leader.replica.propose(b"more %d" % number, 1)
         leader.tick()
         leader.accept(2, leader.log.last_index)
-        leader.settle()
+        leader.run_until_idle()
         assert leader.replica.first_log_index <= ([0, 0, *commits])[-2] + 1 or len(commits) < 2
     assert len(commits) == 5
     assert leader.replica.first_log_index == commits[-2] + 1
@@ -204,7 +204,7 @@ def test_compaction_deletes_a_bounded_number_of_entries_at_once(tmp_path: Path) 
     solo.close()
 
 
-def test_a_snapshot_under_way_holds_the_entries_that_come_after_it(tmp_path: Path) -> None:
+def test_a_snapshot_in_progress_pins_the_entries_after_it(tmp_path: Path) -> None:
     leader = leader_with_state(tmp_path, commands=30, log_keep_entries=2, snapshot_window_chunks=1)
     leader.receive(2, append_reply=peer_pb2.AppendReply(needs_snapshot=True))
     leader.tick()
@@ -213,7 +213,7 @@ def test_a_snapshot_under_way_holds_the_entries_that_come_after_it(tmp_path: Pat
         leader.replica.propose(b"%d" % number, 1)
         leader.tick()
         leader.accept(3, leader.log.last_index)
-        leader.settle()
+        leader.run_until_idle()
     assert leader.replica.first_log_index <= chunk.snapshot_chunk.index + 1
     leader.close()
 
@@ -224,20 +224,20 @@ def load(leader: Solo, entries: int, size: int = 1) -> None:
         leader.replica.propose(bytes(size), 1)
         leader.tick()
         leader.accept(3, leader.log.last_index)
-        leader.settle()
+        leader.run_until_idle()
 
 
-def wait(leader: Solo, seconds: int, *, entries: int = 0, answering: tuple[int, ...] = (3,)) -> None:
+def wait(leader: Solo, seconds: int, *, entries: int = 0, responding: tuple[int, ...] = (3,)) -> None:
     """So many entries a second are committed meanwhile."""
     for _ in range(seconds):
         leader.tick(after_s=1)
-        for number in answering:
+        for number in responding:
             leader.accept(number, leader.replica.match_indexes[number])
         load(leader, entries)
     assert leader.replica.is_leader
 
 
-def test_a_copy_that_takes_longer_than_the_log_is_long_is_of_use_all_the_same(tmp_path: Path) -> None:
+def test_a_snapshot_that_is_slow_to_make_pins_the_entries_after_it(tmp_path: Path) -> None:
     leader = leader_with_state(tmp_path, commands=30, log_keep_entries=10)
     leader.files.is_automatic = False
     leader.receive(2, append_reply=peer_pb2.AppendReply(needs_snapshot=True))
@@ -256,12 +256,12 @@ def test_a_copy_that_takes_longer_than_the_log_is_long_is_of_use_all_the_same(tm
     leader.close()
 
 
-def test_who_has_installed_a_snapshot_gets_all_that_came_after_it_from_the_log(tmp_path: Path) -> None:
+def test_a_follower_gets_all_entries_after_its_snapshot_from_the_log(tmp_path: Path) -> None:
     leader = leader_with_state(tmp_path, commands=30, log_keep_entries=10, append_max_bytes=1)
     last = chunks_from(leader)[-1].snapshot_chunk
     load(leader, 60)
     leader.receive(2, snapshot_reply=peer_pb2.SnapshotReply(transfer=last.transfer, installed_index=last.index))
-    wait(leader, 40, answering=(2, 3))
+    wait(leader, 40, responding=(2, 3))
     for index in range(last.index, leader.log.last_index):
         leader.accept(2, index)
         load(leader, 1 if index % 3 == 0 else 0)
@@ -271,20 +271,20 @@ def test_who_has_installed_a_snapshot_gets_all_that_came_after_it_from_the_log(t
     assert len(leader.log) <= 12, "nobody needs more any longer"
 
 
-def test_the_log_does_not_wait_for_who_falls_further_behind_after_a_snapshot(tmp_path: Path) -> None:
+def test_compaction_does_not_wait_for_a_follower_whose_lag_grows_after_a_snapshot(tmp_path: Path) -> None:
     leader = leader_with_state(tmp_path, commands=30, log_keep_entries=10)
     last = chunks_from(leader)[-1].snapshot_chunk
     load(leader, 20)
     leader.receive(2, snapshot_reply=peer_pb2.SnapshotReply(transfer=last.transfer, installed_index=last.index))
-    wait(leader, 50, entries=1, answering=(2, 3))
+    wait(leader, 50, entries=1, responding=(2, 3))
     assert len(leader.log) >= 50
-    wait(leader, 20, entries=1, answering=(2, 3))
+    wait(leader, 20, entries=1, responding=(2, 3))
     assert len(leader.log) <= 12
     leader.close()
     leader.close()
 
 
-def test_the_log_does_not_wait_for_a_follower_that_is_connected_and_never_answers(tmp_path: Path) -> None:
+def test_compaction_does_not_wait_for_a_connected_follower_that_never_responds(tmp_path: Path) -> None:
     leader = leader_with_state(tmp_path, commands=30, log_keep_entries=10)
     leader.receive(2, append_reply=peer_pb2.AppendReply(needs_snapshot=True))
     wait(leader, 90, entries=1)
@@ -298,14 +298,14 @@ def test_the_log_does_not_wait_for_a_follower_that_is_connected_and_never_answer
     leader.close()
 
 
-def test_a_leader_does_not_wait_until_a_copy_that_is_of_no_more_use_is_deleted(tmp_path: Path) -> None:
+def test_an_unused_snapshot_is_deleted_in_the_background(tmp_path: Path) -> None:
     """To delete a large file takes longer than followers wait for a heartbeat."""
     leader = leader_with_state(tmp_path)
     last = chunks_from(leader)[-1].snapshot_chunk
     (copy,) = (tmp_path / "snapshots").iterdir()
     leader.files.is_automatic = False
     leader.receive(2, snapshot_reply=peer_pb2.SnapshotReply(transfer=last.transfer, installed_index=last.index))
-    wait(leader, 40, answering=(2, 3))
+    wait(leader, 40, responding=(2, 3))
     assert copy.exists()
     leader.files.run_all()
     assert not copy.exists()
@@ -323,15 +323,15 @@ def test_a_copy_that_cannot_be_made_is_not_tried_again_at_once(tmp_path: Path, m
 
     monkeypatch.setattr(leader.machine, "snapshot_to", fail)
     leader.receive(2, append_reply=peer_pb2.AppendReply(needs_snapshot=True))
-    wait(leader, 50, answering=(2, 3))
+    wait(leader, 50, responding=(2, 3))
     assert len(tries) == 1
     assert not tries[0].exists()
-    wait(leader, 20, answering=(2, 3))
+    wait(leader, 20, responding=(2, 3))
     assert len(tries) == 2
     leader.close()
 
 
-def test_a_follower_gets_back_where_the_log_keeps_few_entries_since_they_are_large(tmp_path: Path) -> None:
+def test_a_follower_catches_up_although_large_entries_keep_the_log_short(tmp_path: Path) -> None:
     leader = leader_with_state(tmp_path, commands=30, log_keep_entries=1_000, log_keep_bytes=80_000)
     last = chunks_from(leader)[-1].snapshot_chunk
     load(leader, 100, size=2_000)
@@ -366,7 +366,7 @@ def test_the_log_does_not_wait_for_a_follower_that_always_fails_in_the_middle_of
     leader.close()
 
 
-def test_who_was_away_when_a_leader_was_elected_gets_from_the_log_what_it_lacks(tmp_path: Path) -> None:
+def test_a_follower_that_missed_the_election_catches_up_from_the_log(tmp_path: Path) -> None:
     """As the leader before, which was killed and comes back."""
     leader = leader_with_state(tmp_path, commands=30, log_keep_entries=10)
     leader.replica.step_down()

@@ -60,12 +60,12 @@ def test_commit_and_the_next_entry_go_out_in_the_tick_that_sees_the_majority(tmp
     assert message.append.commit_index == 2
     assert len(message.append.entries) == 1, "what had gathered is one entry"
     solo.accept(2, 3)
-    solo.settle()
+    solo.run_until_idle()
     assert solo.machine.commands == [b"one", b"two", b"three"]
     solo.close()
 
 
-def test_a_follower_learns_at_once_that_its_command_is_committed_and_does_not_answer_that(tmp_path: Path) -> None:
+def test_a_follower_gets_a_commit_notice_for_its_command_at_once_and_sends_no_reply(tmp_path: Path) -> None:
     leader, follower = Solo(tmp_path / "leader"), Solo(tmp_path / "follower")
     leader.lead_with_quorum()
     leader.accept(2, 1)
@@ -74,7 +74,7 @@ def test_a_follower_learns_at_once_that_its_command_is_committed_and_does_not_an
     (append,) = leader.transport.take(to=3, body="append")
     follower.append(prev=0, prev_term=0, entries=[(1, leader.log.entry(1).command)], commit=1)
     follower.replica.receive(2, append)
-    follower.settle()
+    follower.run_until_idle()
     leader.accept(3, 2)
     leader.tick()
     (notice,) = leader.transport.take(to=3, body="append")
@@ -82,7 +82,7 @@ def test_a_follower_learns_at_once_that_its_command_is_committed_and_does_not_an
     assert not notice.append.entries
     follower.transport.take()
     follower.replica.receive(2, notice)
-    follower.settle()
+    follower.run_until_idle()
     assert follower.machine.commands == [b"one"]
     assert not follower.transport.take()
     leader.close()
@@ -100,26 +100,26 @@ def test_followers_learn_of_the_commands_of_others_with_the_next_message_or_soon
         leader.accept(3, leader.log.last_index)
         leader.accept(2, leader.log.last_index)
         wait_s = leader.tick()
-    told = [(len(message.append.entries), message.append.commit_index) for message in leader.transport.take(to=2)]
-    assert told == [(1, 1), (1, 2)]
+    sent = [(len(message.append.entries), message.append.commit_index) for message in leader.transport.take(to=2)]
+    assert sent == [(1, 1), (1, 2)]
     leader.tick(after_s=wait_s)
     assert wait_s == pytest.approx(0.01)
     assert [message.append.commit_index for message in leader.transport.take(to=2)] == [3]
     leader.close()
 
 
-def test_a_follower_where_somebody_waits_for_others_commands_is_told_at_once(tmp_path: Path) -> None:
+def test_a_follower_that_requests_a_commit_notice_gets_it_at_once(tmp_path: Path) -> None:
     leader, follower = Solo(tmp_path / "leader"), Solo(tmp_path / "follower")
     follower.append(source=2, prev=0, prev_term=0, entries=[])
     follower.transport.take()
     follower.replica.request_commit_notice()
-    ((to, question),) = follower.transport.sent
+    ((to, request),) = follower.transport.sent
     assert to == 2
     leader.lead_with_quorum()
     leader.tick(after_s=0.01)
     leader.replica.propose(b"one", 1)
     leader.tick()
-    leader.replica.receive(3, question)
+    leader.replica.receive(3, request)
     for peer in (2, 3):
         leader.accept(peer, leader.log.last_index)
     leader.transport.take()
@@ -130,7 +130,7 @@ def test_a_follower_where_somebody_waits_for_others_commands_is_told_at_once(tmp
     follower.close()
 
 
-def test_commands_for_a_leader_that_does_not_keep_up_stay_where_there_is_a_limit(tmp_path: Path) -> None:
+def test_commands_stay_in_the_bounded_queue_while_the_leaders_connection_is_congested(tmp_path: Path) -> None:
     follower = Solo(tmp_path, queue_max_ops=2)
     follower.append(source=2, prev=0, prev_term=0, entries=[])
     follower.transport.take()
@@ -156,7 +156,7 @@ def test_an_entry_ends_where_its_operations_or_bytes_reach_the_limit(tmp_path: P
     solo.tick()
     entries = [entry for message in solo.transport.take(to=2, body="append") for entry in message.append.entries]
     solo.accept(2, 5)
-    solo.settle()
+    solo.run_until_idle()
     assert len(entries) == 4
     assert [len(command) for command in solo.machine.commands] == [10, 10, 10, 2_000, 10]
     solo.close()
@@ -168,7 +168,7 @@ def test_the_replicated_clock_never_goes_back_not_even_with_a_leader_whose_clock
     solo.replica.propose(b"one", 1)
     solo.tick()
     solo.accept(2, 2)
-    solo.settle()
+    solo.run_until_idle()
     first = solo.machine.now_ms
     assert first == solo.clock.wall_ms()
     solo.clock.skew_ms = -3_600_000
@@ -178,7 +178,7 @@ def test_the_replicated_clock_never_goes_back_not_even_with_a_leader_whose_clock
     solo.replica.propose(b"two", 1)
     solo.tick()
     solo.accept(2, 4)
-    solo.settle()
+    solo.run_until_idle()
     assert solo.machine.commands == [b"one", b"two"]
     assert solo.machine.now_ms == first
     solo.close()
@@ -213,7 +213,7 @@ def test_a_pickle_in_an_entry_stays_bytes(tmp_path: Path) -> None:
     solo.receive(2, forward=peer_pb2.Forward(commands=[bomb], ops=[1]))
     solo.tick()
     solo.accept(2, 2)
-    solo.settle()
+    solo.run_until_idle()
     assert solo.machine.commands == [bomb]
     solo.close()
     again = Solo(tmp_path / "node")

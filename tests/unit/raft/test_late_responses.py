@@ -21,10 +21,10 @@ def solo(tmp_path: Path) -> Iterator[Solo]:
 
 def follow(solo: Solo) -> None:
     solo.append(prev=0, prev_term=0, entries=[(1, entry(b"a"))], commit=1)
-    solo.settle()
+    solo.run_until_idle()
 
 
-def test_the_refusal_of_an_earlier_terms_message_repeats_nothing_of_it(solo: Solo) -> None:
+def test_the_refusal_of_a_message_from_an_earlier_term_echoes_none_of_its_fields(solo: Solo) -> None:
     solo.append(source=3, term=5, prev=0, prev_term=0, entries=[(5, entry(b"a"))])
     solo.receive(2, term=4, append=peer_pb2.AppendEntries(prev_index=9, prev_term=4, round=20))
     solo.tick()
@@ -45,7 +45,7 @@ def test_a_round_in_the_refusal_of_an_earlier_release_confirms_no_read(solo: Sol
     assert reads == [solo.log.last_index]
 
 
-def test_answers_for_an_earlier_process_end_no_read_and_no_change(tmp_path: Path) -> None:
+def test_responses_for_an_earlier_process_complete_no_read_and_no_change(tmp_path: Path) -> None:
     numbers = []
     for life in (1, 2):
         with closing(Solo(tmp_path, rng=random.Random(life))) as solo:
@@ -61,7 +61,7 @@ def test_answers_for_an_earlier_process_end_no_read_and_no_change(tmp_path: Path
             assert (reads, change.is_over) == (([1], True) if life == 1 else ([], False))
 
 
-def test_a_change_is_not_refused_by_the_answer_to_an_earlier_try(solo: Solo) -> None:
+def test_the_refusal_of_an_earlier_send_does_not_fail_a_change(solo: Solo) -> None:
     follow(solo)
     change = add(solo)
     solo.append(source=3, term=2, prev=1, prev_term=1, entries=[], commit=1)
@@ -73,7 +73,7 @@ def test_a_change_is_not_refused_by_the_answer_to_an_earlier_try(solo: Solo) -> 
     assert change.is_done
 
 
-def test_a_refusal_is_heard_over_a_line_that_is_slower_than_the_tries(solo: Solo) -> None:
+def test_a_refusal_arrives_although_the_round_trip_exceeds_the_resend_interval(solo: Solo) -> None:
     follow(solo)
     change = add(solo)
     for _ in range(2):

@@ -20,7 +20,7 @@ def test_leadership_goes_to_the_most_advanced_follower_once_it_has_everything(tm
     solo.replica.propose(b"x", 1)
     solo.tick()
     solo.accept(3, 2)
-    solo.settle()
+    solo.run_until_idle()
     solo.replica.propose(b"y", 1)
     solo.tick()
     assert solo.replica.transfer_leadership(None)
@@ -73,7 +73,7 @@ def test_leadership_goes_to_another_node_when_the_first_does_not_take_it(tmp_pat
     solo.close()
 
 
-def test_a_leader_that_may_not_lead_does_not_wait_for_ever_for_one_that_may_not_either(tmp_path: Path) -> None:
+def test_a_leader_that_may_not_lead_steps_down_when_its_transfer_times_out(tmp_path: Path) -> None:
     solo = Solo(tmp_path, nodes=5)
     solo.lead_with_quorum()
     solo.replica.may_lead = False
@@ -87,7 +87,7 @@ def test_a_leader_that_may_not_lead_does_not_wait_for_ever_for_one_that_may_not_
     solo.close()
 
 
-def test_only_a_leader_with_somebody_to_hand_to_can_hand_over(tmp_path: Path) -> None:
+def test_a_transfer_needs_a_leader_and_a_connected_voter(tmp_path: Path) -> None:
     solo = Solo(tmp_path)
     assert not solo.replica.transfer_leadership(None)
     solo.lead_with_quorum()
@@ -99,7 +99,7 @@ def test_only_a_leader_with_somebody_to_hand_to_can_hand_over(tmp_path: Path) ->
     solo.close()
 
 
-def test_who_is_asked_by_its_leader_stands_at_once_and_without_a_pre_vote(tmp_path: Path) -> None:
+def test_timeout_now_starts_an_election_at_once_without_a_pre_vote(tmp_path: Path) -> None:
     solo = Solo(tmp_path)
     solo.append(prev=0, prev_term=0, entries=[(1, A)], commit=1)
     solo.receive(3, term=1, timeout_now=peer_pb2.TimeoutNow())
@@ -111,7 +111,7 @@ def test_who_is_asked_by_its_leader_stands_at_once_and_without_a_pre_vote(tmp_pa
     solo.close()
 
 
-def test_who_steps_down_leaves_the_next_election_to_the_others(tmp_path: Path) -> None:
+def test_a_leader_that_steps_down_delays_its_next_campaign(tmp_path: Path) -> None:
     solo = Solo(tmp_path)
     solo.lead_with_quorum()
     solo.replica.step_down()
@@ -140,10 +140,10 @@ def test_changes_of_state_are_logged_once_with_their_facts(tmp_path: Path, caplo
         solo.replica.propose(b"%d" % number, 1)
         solo.tick(after_s=0.01)
         solo.accept(2, solo.log.last_index)
-        solo.settle()
+        solo.run_until_idle()
     solo.append(source=3, term=2, prev=1, prev_term=1, entries=[])
-    told = [(record.message, getattr(record, "term", None)) for record in caplog.records]
-    assert told == [("asking for votes", 1), ("became leader", 1), ("stepped down", 2)]
+    records = [(record.message, getattr(record, "term", None)) for record in caplog.records]
+    assert records == [("asking for votes", 1), ("became leader", 1), ("stepped down", 2)]
     assert caplog.records[-1].__dict__["reason"] == "heard from the leader"
     solo.close()
 
@@ -210,7 +210,7 @@ def test_a_leader_that_may_not_lead_stays_while_the_only_other_node_needs_its_en
         solo.replica.propose(b"x", 1)
         solo.tick()
         solo.accept(3, solo.log.last_index)
-        solo.settle()
+        solo.run_until_idle()
     solo.transport.disconnect(3)
     solo.replica.may_lead = False
     for match in range(2, solo.log.last_index):

@@ -87,14 +87,14 @@ async def test_reports_reach_the_other_nodes_core_threads(tmp_path: Path) -> Non
         leader = await cluster.leader()
         follower = cluster.nodes[cluster.other_than(leader)]
 
-        def tell(*reports: bytes) -> None:
+        def queue_reports(*reports: bytes) -> None:
             waiting = list(reports)
             leader.peers.report_for = lambda peer: waiting.pop(0) if peer == follower.number and waiting else b""
 
         # With what Raft sends, in order.
-        await result(leader.call(lambda: tell(b"one", b"two")))
+        await result(leader.call(lambda: queue_reports(b"one", b"two")))
         await eventually(lambda: follower.reports == [(leader.number, b"one"), (leader.number, b"two")])
-        await result(leader.call(lambda: tell(b"three")))
+        await result(leader.call(lambda: queue_reports(b"three")))
         assert await result(leader.call(lambda: leader.peers.send_report(follower.number)))
         await eventually(lambda: follower.reports[2:] == [(leader.number, b"three")])
 
@@ -125,7 +125,7 @@ async def test_a_node_that_comes_back_with_an_empty_disk_gets_the_state(tmp_path
         assert again.machine.count == leader.machine.count
 
 
-async def test_leadership_is_handed_over_without_an_election_timeout(tmp_path: Path) -> None:
+async def test_leadership_is_transferred_without_an_election_timeout(tmp_path: Path) -> None:
     async with running(tmp_path) as cluster:
         leader = await cluster.leader()
         await propose(leader)

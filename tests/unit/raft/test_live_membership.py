@@ -41,12 +41,12 @@ class Nodes:
     async def leader(self) -> LiveNode:
         found: list[LiveNode] = []
 
-        def look() -> bool:
+        def has_leader() -> bool:
             # A former leader may take itself for one for a while, but not for one with a quorum.
             found[:] = [node for node in self.nodes.values() if node.replica.is_leader and node.replica.has_quorum]
             return bool(found)
 
-        await eventually(look)
+        await eventually(has_leader)
         return found[0]
 
     async def change(self, ask: Callable[[LiveNode, Callable[[RaftschedError | None], None]], None]) -> None:
@@ -86,7 +86,7 @@ async def nodes(tmp_path: Path) -> AsyncIterator[Nodes]:
             await nodes.stop(number)
 
 
-async def test_a_node_is_let_in_once_it_is_added_and_told_once_it_is_removed(nodes: Nodes) -> None:
+async def test_a_node_is_admitted_once_it_is_added_and_refused_once_it_is_removed(nodes: Nodes) -> None:
     await propose(await nodes.leader())
     joining = await nodes.start(4)
     await eventually(lambda: not joining.replica.is_member)
@@ -121,7 +121,7 @@ async def test_a_node_that_knows_only_former_members_is_found_by_the_present_one
     await nodes.agreed()
 
 
-async def test_a_stranger_is_told_by_which_entry_it_is_no_member_unless_it_knows_a_newer_one(nodes: Nodes) -> None:
+async def test_a_non_member_is_refused_with_the_membership_index_unless_it_knows_a_newer_one(nodes: Nodes) -> None:
     node = await nodes.leader()
     await propose(node)
     hello = peer_pb2.Hello(node=9, cluster="test", to=node.number, address="127.0.0.1:9", membership_index=1)

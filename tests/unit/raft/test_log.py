@@ -26,7 +26,7 @@ def contents(log: RaftLog) -> list[tuple[int, int, bytes]]:
     return [(index, term, command) for command, index, term in log[:]]
 
 
-def test_what_was_flushed_is_there_after_a_restart(tmp_path: Path) -> None:
+def test_flushed_changes_survive_a_restart(tmp_path: Path) -> None:
     log = make(tmp_path)
     log.set_term(3, 2)
     log.append(1, 2, b"a")
@@ -45,7 +45,7 @@ def test_what_was_flushed_is_there_after_a_restart(tmp_path: Path) -> None:
     again.close()
 
 
-def test_what_was_not_flushed_is_gone(tmp_path: Path) -> None:
+def test_unflushed_changes_are_lost_in_a_restart(tmp_path: Path) -> None:
     log = make(tmp_path, count=2)
     log.append(3, 1, b"lost")
     log.set_term(9, 1)
@@ -83,7 +83,7 @@ def test_truncation_replaces_the_end(tmp_path: Path) -> None:
     again.close()
 
 
-def test_what_is_committed_is_never_truncated(tmp_path: Path) -> None:
+def test_committed_entries_are_never_truncated(tmp_path: Path) -> None:
     log = make(tmp_path, count=5)
     log.set_commit_index(3)
     with pytest.raises(ImpossibleState, match="3 is committed"):
@@ -93,7 +93,7 @@ def test_what_is_committed_is_never_truncated(tmp_path: Path) -> None:
     log.close()
 
 
-def test_compaction_remembers_the_last_entry_that_went(tmp_path: Path) -> None:
+def test_compaction_keeps_the_index_and_term_of_the_last_deleted_entry(tmp_path: Path) -> None:
     log = make(tmp_path, count=4)
     log.set_term(2, 0)
     for index in range(5, 11):
@@ -177,7 +177,7 @@ def test_entries_are_read_from_memory_and_disk_alike(tmp_path: Path) -> None:
     log.close()
 
 
-def test_entries_in_the_middle_are_not_counted_from_an_end(tmp_path: Path) -> None:
+def test_reading_the_middle_of_the_log_does_not_traverse_the_deque_of_sizes(tmp_path: Path) -> None:
     """In a log that waits for a node to get a large state there may be millions, and each is sent to it."""
     steps = []
 
@@ -227,7 +227,9 @@ def test_an_entry_is_not_dropped_from_memory_before_it_is_on_disk(tmp_path: Path
         ),
     ],
 )
-def test_damage_is_named(tmp_path: Path, harm: Callable[[object, RaftLog], None], message: str) -> None:
+def test_each_kind_of_corruption_is_named(
+    tmp_path: Path, harm: Callable[[object, RaftLog], None], message: str
+) -> None:
     log = make(tmp_path, count=5)
     with log._env.begin(write=True) as txn:
         harm(txn, log)
@@ -236,7 +238,7 @@ def test_damage_is_named(tmp_path: Path, harm: Callable[[object, RaftLog], None]
         RaftLog(tmp_path)
 
 
-def test_damage_in_older_entries_is_found_when_they_are_read(tmp_path: Path) -> None:
+def test_corruption_in_older_entries_is_found_when_they_are_read(tmp_path: Path) -> None:
     log = make(tmp_path, count=100)
     with log._env.begin(write=True) as txn:
         record = bytearray(txn.get((3).to_bytes(8, "big"), db=log._entries_db))  # type: ignore[arg-type]
@@ -250,7 +252,7 @@ def test_damage_in_older_entries_is_found_when_they_are_read(tmp_path: Path) -> 
     again.close()
 
 
-def test_an_entry_at_another_place_is_damage(tmp_path: Path) -> None:
+def test_an_entry_at_the_wrong_index_is_corruption(tmp_path: Path) -> None:
     log = make(tmp_path, count=2)
     with log._env.begin(write=True) as txn:
         first = txn.get((1).to_bytes(8, "big"), db=log._entries_db)
@@ -261,7 +263,7 @@ def test_an_entry_at_another_place_is_damage(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("size", [0, 5_000, 20_000])
-def test_a_file_that_was_cut_short_is_damage_and_no_crash(tmp_path: Path, size: int) -> None:
+def test_a_truncated_file_is_reported_as_corrupt_without_a_crash(tmp_path: Path, size: int) -> None:
     make(tmp_path, count=500).close()
     with (tmp_path / "data.mdb").open("r+b") as file:
         file.truncate(size)

@@ -52,7 +52,7 @@ def flipped(whole: Path, directory: Path, position: int, bit: int) -> Path:
     return directory
 
 
-def found_or_content(directory: Path) -> object:
+def content_unless_corrupt(directory: Path) -> object:
     """None when the damage is found."""
     try:
         log = RaftLog(directory)
@@ -68,14 +68,16 @@ def found_or_content(directory: Path) -> object:
 
 
 def test_a_flipped_bit_is_found_or_changes_nothing(whole: Path, tmp_path: Path) -> None:
-    expected = found_or_content(whole)
+    expected = content_unless_corrupt(whole)
     assert expected is not None
     size = (whole / "data.mdb").stat().st_size
     chance = random.Random(5)
     found = 0
-    for turn in range(FLIPS):
-        position = chance.randrange(size) if turn % 2 else chance.randrange(size) // PAGE * PAGE + chance.randrange(150)
-        outcome = found_or_content(flipped(whole, tmp_path / "log", position, chance.randrange(8)))
+    for attempt in range(FLIPS):
+        position = (
+            chance.randrange(size) if attempt % 2 else chance.randrange(size) // PAGE * PAGE + chance.randrange(150)
+        )
+        outcome = content_unless_corrupt(flipped(whole, tmp_path / "log", position, chance.randrange(8)))
         assert outcome in (None, expected), f"silent change at {position}"
         found += outcome is None
     assert found > FLIPS // 10
@@ -84,16 +86,16 @@ def test_a_flipped_bit_is_found_or_changes_nothing(whole: Path, tmp_path: Path) 
 @pytest.mark.parametrize("slot", [0, 1])
 @pytest.mark.parametrize("bit", range(16))
 def test_a_log_does_not_open_at_an_older_commit(whole: Path, tmp_path: Path, slot: int, bit: int) -> None:
-    expected = found_or_content(whole)
+    expected = content_unless_corrupt(whole)
     position = slot * PAGE + TRANSACTION + bit // 8
-    assert found_or_content(flipped(whole, tmp_path / "log", position, bit % 8)) in (None, expected)
+    assert content_unless_corrupt(flipped(whole, tmp_path / "log", position, bit % 8)) in (None, expected)
 
 
-def test_a_check_counts_what_it_has_read_and_rests_between(tmp_path: Path) -> None:
+def test_a_check_counts_its_entries_and_pauses_between_slices(tmp_path: Path) -> None:
     log = written(tmp_path, 4 * SLICE_ENTRIES, flush_every=100)
-    rests: list[int] = []
-    assert log.check(lambda: rests.append(1)) == 2 * SLICE_ENTRIES
-    assert len(rests) == 1
+    pauses: list[int] = []
+    assert log.check(lambda: pauses.append(1)) == 2 * SLICE_ENTRIES
+    assert len(pauses) == 1
     log.close()
 
 
@@ -117,13 +119,13 @@ def test_a_log_may_change_while_it_is_checked(tmp_path: Path) -> None:
     log.close()
 
 
-def test_an_empty_log_is_whole(tmp_path: Path) -> None:
+def test_an_empty_log_passes_the_check(tmp_path: Path) -> None:
     log = RaftLog(tmp_path)
     assert log.check() == 0
     log.close()
 
 
-def test_damage_under_a_running_log_is_named(tmp_path: Path) -> None:
+def test_corruption_under_an_open_log_is_named(tmp_path: Path) -> None:
     log = written(tmp_path)
     file = tmp_path / "data.mdb"
     # LMDB maps the file: what is written to it is seen at once.

@@ -24,19 +24,19 @@ def test_a_learner_does_not_count_until_it_votes() -> None:
     assert THREE.voters == {1, 2, 3}, "never changed"
 
 
-def test_it_comes_back_from_its_bytes_which_are_the_same_everywhere() -> None:
+def test_a_membership_round_trips_through_deterministic_bytes() -> None:
     grown = THREE.with_learner(4, "d:1")
     assert Membership.unpack(grown.pack()) == grown
     assert THREE.with_learner(5, "e:1").with_learner(4, "d:1").without(5).pack() == grown.pack()
 
 
 @pytest.mark.parametrize("content", [b"", b"\xff", Membership({1: Member(1, "a:1", is_voter=False)}).pack()])
-def test_bytes_that_name_no_voter_are_damage(content: bytes) -> None:
+def test_a_stored_membership_without_voters_is_corruption(content: bytes) -> None:
     with pytest.raises(StoreCorrupt):
         Membership.unpack(content)
 
 
-def test_the_newest_counts_until_the_logs_end_is_taken_back() -> None:
+def test_the_newest_membership_is_in_effect_until_it_is_truncated() -> None:
     history = MembershipHistory(0, THREE)
     grown = THREE.with_learner(4, "d:1")
     history.appended(7, grown)
@@ -49,7 +49,7 @@ def test_the_newest_counts_until_the_logs_end_is_taken_back() -> None:
     assert (history.index, history.current) == (0, THREE)
 
 
-def test_what_is_applied_is_never_taken_back_and_what_came_before_it_is_forgotten() -> None:
+def test_an_applied_membership_is_never_truncated_and_supersedes_earlier_ones() -> None:
     history = MembershipHistory(0, THREE)
     history.appended(7, THREE.without(3))
     history.appended(9, THREE.without(3).without(2))

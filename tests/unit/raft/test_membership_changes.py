@@ -22,7 +22,7 @@ from raftsched.model.errors import (
 from raftsched.raft.change_requests import MAX_PENDING, ChangeRequests
 from raftsched.raft.membership import Membership
 from raftsched.raft.progress import CAUGHT_UP_ENTRIES
-from tests.unit.raft.growing import Asked
+from tests.unit.raft.growing import ChangeOutcome
 from tests.unit.raft.solo import Solo, entry
 from tests.unit.raft.solo_steps import accept_all, add, membership_entry
 
@@ -37,8 +37,8 @@ def leader(tmp_path: Path) -> Solo:
     return solo
 
 
-def remove(solo: Solo, node_id: int) -> Asked:
-    asked = Asked()
+def remove(solo: Solo, node_id: int) -> ChangeOutcome:
+    asked = ChangeOutcome()
     solo.replica.remove_node(node_id, asked, timeout_s=10.0)
     solo.tick()
     return asked
@@ -51,13 +51,13 @@ def grow(solo: Solo) -> None:
     solo.transport.connect(4)
 
 
-def test_a_clusters_first_leader_puts_its_settings_on_record(leader: Solo) -> None:
+def test_a_clusters_first_leader_commits_its_peers_as_the_membership(leader: Solo) -> None:
     assert leader.machine.membership == (1, THREE.pack())
     assert leader.log.last_index == 1
     leader.close()
 
 
-def test_a_node_enters_as_a_learner_at_once_and_its_asker_is_told_once_it_is_committed(leader: Solo) -> None:
+def test_a_learner_is_added_at_once_and_the_request_completes_on_commit(leader: Solo) -> None:
     asked = add(leader)
     assert leader.replica.membership == FOUR
     assert not asked.is_over
@@ -101,7 +101,7 @@ def test_a_learner_votes_once_it_has_caught_up(leader: Solo) -> None:
     leader.close()
 
 
-def test_a_learner_that_was_heard_of_long_ago_does_not_vote(leader: Solo) -> None:
+def test_a_learner_that_is_out_of_contact_is_not_promoted(leader: Solo) -> None:
     grow(leader)
     for number in range(CAUGHT_UP_ENTRIES + 5):
         leader.replica.propose(b"%d" % number, 1)
@@ -130,7 +130,7 @@ def test_there_is_one_change_at_a_time(leader: Solo) -> None:
     leader.close()
 
 
-def test_a_leader_changes_nothing_before_it_knows_what_was_decided_before_it(tmp_path: Path) -> None:
+def test_a_leader_changes_no_membership_before_it_has_committed_in_its_term(tmp_path: Path) -> None:
     solo = Solo(tmp_path)
     solo.become_leader()
     asked = add(solo, timeout_s=1.0)
@@ -147,13 +147,13 @@ def test_a_leader_changes_nothing_before_it_knows_what_was_decided_before_it(tmp
     solo.close()
 
 
-def test_whether_a_change_that_was_asked_for_again_is_made_is_not_known_without_an_answer(tmp_path: Path) -> None:
+def test_a_resent_change_without_a_response_has_an_unknown_outcome(tmp_path: Path) -> None:
     solo = Solo(tmp_path)
     solo.append(prev=0, prev_term=0, entries=[(1, membership_entry(THREE))], commit=1)
     asked = add(solo, timeout_s=2.0)
-    (question,) = solo.transport.take(to=2, body="change_request")
+    (sent,) = solo.transport.take(to=2, body="change_request")
     too_early = LeaderNotReady()
-    reply = peer_pb2.ChangeReply(id=question.change_request.id, reason=too_early.reason, message=too_early.message)
+    reply = peer_pb2.ChangeReply(id=sent.change_request.id, reason=too_early.reason, message=too_early.message)
     solo.receive(2, change_reply=reply)
     solo.tick(after_s=0.5)
     assert solo.transport.take(to=2, body="change_request"), "asked again"
@@ -162,7 +162,7 @@ def test_whether_a_change_that_was_asked_for_again_is_made_is_not_known_without_
     solo.close()
 
 
-def test_what_is_so_already_is_done_and_what_contradicts_it_is_refused(leader: Solo) -> None:
+def test_a_repeated_change_succeeds_and_a_conflicting_one_is_refused(leader: Solo) -> None:
     grow(leader)
     again = add(leader)
     assert again.is_done
@@ -182,7 +182,7 @@ def test_a_follower_is_removed_and_gets_nothing_more(leader: Solo) -> None:
     assert leader.replica.membership.voters == {1, 2}
     leader.transport.take()
     leader.accept(3, 2)
-    leader.settle()
+    leader.run_until_idle()
     assert not asked.is_over, "who is to go does not count"
     accept_all(leader, 2)
     assert asked.is_done
@@ -202,7 +202,7 @@ def test_a_learner_that_never_comes_can_be_removed(leader: Solo) -> None:
     leader.close()
 
 
-def test_nobody_is_removed_whom_the_others_could_not_do_without(leader: Solo) -> None:
+def test_a_removal_that_would_lose_the_quorum_is_refused(leader: Solo) -> None:
     for _ in range(3):
         leader.tick(after_s=1.0)
         leader.accept(2, 1)
@@ -219,12 +219,12 @@ def test_nobody_is_removed_whom_the_others_could_not_do_without(leader: Solo) ->
 def test_the_last_voter_stays(tmp_path: Path) -> None:
     solo = Solo(tmp_path, nodes=1)
     solo.tick(after_s=5)
-    solo.settle()
+    solo.run_until_idle()
     assert isinstance(remove(solo, 1).error, QuorumAtRisk)
     solo.close()
 
 
-def test_a_leader_that_is_to_go_hands_over_first_and_the_next_one_is_asked(leader: Solo) -> None:
+def test_a_leader_that_is_to_be_removed_transfers_leadership_first(leader: Solo) -> None:
     asked = remove(leader, 1)
     assert not asked.is_over
     leader.tick()
@@ -232,10 +232,10 @@ def test_a_leader_that_is_to_go_hands_over_first_and_the_next_one_is_asked(leade
     assert leader.replica.membership == THREE
     leader.receive(2, term=2, vote_request=peer_pb2.VoteRequest(for_term=2, last_index=1, last_term=1, transfer=True))
     leader.append(source=2, term=2, prev=1, prev_term=1, entries=[(2, b"\x01")])
-    (question,) = leader.transport.take(to=2, body="change_request")
-    assert question.change_request.remove == 1
+    (sent,) = leader.transport.take(to=2, body="change_request")
+    assert sent.change_request.remove == 1
     # The next leader does not send the entry to the one that it removes.
-    leader.receive(2, change_reply=peer_pb2.ChangeReply(id=question.change_request.id, index=3))
+    leader.receive(2, change_reply=peer_pb2.ChangeReply(id=sent.change_request.id, index=3))
     assert asked.is_done
     leader.close()
 
@@ -248,7 +248,7 @@ def test_a_leader_nobody_can_replace_stays(leader: Solo) -> None:
 
 
 def test_leadership_goes_where_it_was_asked_to(leader: Solo) -> None:
-    asked = Asked()
+    asked = ChangeOutcome()
     leader.replica.request_transfer(3, asked, timeout_s=10)
     leader.tick()
     leader.tick()
@@ -258,8 +258,8 @@ def test_leadership_goes_where_it_was_asked_to(leader: Solo) -> None:
     leader.close()
 
 
-def test_who_leads_since_somebody_else_should_is_not_asked_to_hand_over_again(leader: Solo) -> None:
-    asked = Asked()
+def test_a_completed_transfer_is_not_resent_to_the_new_leader(leader: Solo) -> None:
+    asked = ChangeOutcome()
     leader.replica.request_transfer(None, asked, timeout_s=10)
     leader.tick()
     leader.append(source=3, term=2, prev=1, prev_term=1, entries=[(2, b"\x01")])
@@ -271,11 +271,11 @@ def test_who_leads_since_somebody_else_should_is_not_asked_to_hand_over_again(le
 @pytest.mark.parametrize(("target", "error"), [(4, CannotLead), (9, NodeNotFound)])
 def test_leadership_goes_to_no_learner_and_no_stranger(leader: Solo, target: int, error: type[Exception]) -> None:
     grow(leader)
-    asked = Asked()
+    asked = ChangeOutcome()
     leader.replica.request_transfer(target, asked, timeout_s=10)
     leader.tick()
     assert isinstance(asked.error, error)
-    here = Asked()
+    here = ChangeOutcome()
     leader.replica.request_transfer(1, here, timeout_s=10)
     leader.tick()
     leader.tick()
@@ -283,18 +283,18 @@ def test_leadership_goes_to_no_learner_and_no_stranger(leader: Solo, target: int
     leader.close()
 
 
-def test_a_follower_asks_its_leader_again_until_it_is_answered(tmp_path: Path) -> None:
+def test_a_follower_resends_a_change_until_the_leader_responds(tmp_path: Path) -> None:
     solo = Solo(tmp_path)
     solo.append(prev=0, prev_term=0, entries=[(1, membership_entry(THREE))], commit=1)
     asked = add(solo)
-    (question,) = solo.transport.take(to=2, body="change_request")
-    assert (question.change_request.add.node, question.change_request.add.address) == (4, "n4:1")
+    (sent,) = solo.transport.take(to=2, body="change_request")
+    assert (sent.change_request.add.node, sent.change_request.add.address) == (4, "n4:1")
     solo.tick()
     assert not solo.transport.take(body="change_request")
     solo.tick(after_s=0.79)
     solo.tick(after_s=0.02)
     assert solo.transport.take(to=2, body="change_request")
-    solo.receive(2, change_reply=peer_pb2.ChangeReply(id=question.change_request.id, index=2))
+    solo.receive(2, change_reply=peer_pb2.ChangeReply(id=sent.change_request.id, index=2))
     solo.tick()
     assert not asked.is_over, "not applied here yet"
     solo.append(prev=1, prev_term=1, entries=[(1, membership_entry(FOUR))], commit=2)
@@ -307,22 +307,22 @@ def test_a_refusal_travels_with_its_reason(tmp_path: Path) -> None:
     solo = Solo(tmp_path)
     solo.append(prev=0, prev_term=0, entries=[(1, membership_entry(THREE))], commit=1)
     asked = remove(solo, 3)
-    (question,) = solo.transport.take(to=2, body="change_request")
-    refusal = peer_pb2.ChangeReply(id=question.change_request.id, reason="QUORUM_AT_RISK", message="Too few.")
+    (sent,) = solo.transport.take(to=2, body="change_request")
+    refusal = peer_pb2.ChangeReply(id=sent.change_request.id, reason="QUORUM_AT_RISK", message="Too few.")
     solo.receive(2, change_reply=refusal)
     assert isinstance(asked.error, QuorumAtRisk)
     assert asked.error.message == "Too few."
     solo.close()
 
 
-def test_a_peers_question_is_answered_once_its_change_is_committed(leader: Solo) -> None:
+def test_a_peers_request_gets_its_reply_once_the_change_is_committed(leader: Solo) -> None:
     request = peer_pb2.ChangeRequest(id=7, add=peer_pb2.AddMember(node=4, address="n4:1"))
     leader.receive(3, change_request=request)
     leader.receive(3, change_request=request)
     leader.tick()
     assert not leader.transport.take(body="change_reply")
     leader.accept(2, 2)
-    leader.settle()
+    leader.run_until_idle()
     (reply,) = leader.transport.take(to=3, body="change_reply")
     assert (reply.change_reply.id, reply.change_reply.index) == (7, 2)
     leader.receive(3, change_request=peer_pb2.ChangeRequest(id=8, transfer=9))
@@ -332,15 +332,15 @@ def test_a_peers_question_is_answered_once_its_change_is_committed(leader: Solo)
     leader.close()
 
 
-def test_every_question_ends_at_its_deadline_and_there_are_only_so_many(tmp_path: Path) -> None:
+def test_change_requests_time_out_and_are_limited_in_number(tmp_path: Path) -> None:
     solo = Solo(tmp_path)
     unasked = add(solo, timeout_s=0.5)
     solo.tick(after_s=0.6)
     assert isinstance(unasked.error, NoQuorum)
     solo.append(prev=0, prev_term=0, entries=[(1, membership_entry(THREE))])
-    unanswered = add(solo, timeout_s=0.3)
+    without_reply = add(solo, timeout_s=0.3)
     solo.tick(after_s=0.4)
-    assert isinstance(unanswered.error, OutcomeUnknown)
+    assert isinstance(without_reply.error, OutcomeUnknown)
     waiting = [add(solo, timeout_s=100) for _ in range(MAX_PENDING)]
     with pytest.raises(TooManyRequests):
         add(solo)
@@ -349,7 +349,7 @@ def test_every_question_ends_at_its_deadline_and_there_are_only_so_many(tmp_path
     solo.close()
 
 
-def test_a_membership_counts_for_a_follower_from_when_it_is_in_its_log_until_it_is_taken_back(tmp_path: Path) -> None:
+def test_a_membership_is_in_effect_on_a_follower_from_its_append_until_its_truncation(tmp_path: Path) -> None:
     solo = Solo(tmp_path)
     first = membership_entry(THREE)
     solo.append(prev=0, prev_term=0, entries=[(1, first), (1, membership_entry(FOUR))], commit=1)
@@ -361,7 +361,7 @@ def test_a_membership_counts_for_a_follower_from_when_it_is_in_its_log_until_it_
     assert restarted.replica.membership == FOUR, "from the log, beyond the state"
     restarted.append(source=3, term=2, prev=1, prev_term=1, entries=[(2, entry(b"x"))], commit=2)
     assert restarted.replica.membership == THREE
-    restarted.settle()
+    restarted.run_until_idle()
     restarted.machine.commit()
     restarted.close()
 
@@ -404,7 +404,7 @@ def test_votes_of_learners_elect_nobody(tmp_path: Path) -> None:
     solo.close()
 
 
-def test_a_node_that_is_told_that_it_is_no_member_asks_for_no_votes_until_a_leader_counts_it_in(
+def test_a_refused_node_does_not_campaign_until_a_leader_contacts_it(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     solo = Solo(tmp_path)
@@ -433,7 +433,7 @@ def test_a_removed_node_asks_for_no_votes(tmp_path: Path) -> None:
     solo = Solo(tmp_path)
     entries = [(1, membership_entry(THREE)), (1, membership_entry(THREE.without(1)))]
     solo.append(prev=0, prev_term=0, entries=entries, commit=2)
-    solo.settle()
+    solo.run_until_idle()
     solo.transport.take()
     assert not solo.replica.is_member
     for _ in range(5):
@@ -442,7 +442,7 @@ def test_a_removed_node_asks_for_no_votes(tmp_path: Path) -> None:
     solo.close()
 
 
-def test_a_leader_that_this_node_has_not_heard_of_is_heard(tmp_path: Path) -> None:
+def test_a_node_follows_a_leader_that_it_does_not_know_as_a_member(tmp_path: Path) -> None:
     """It was elected by members that came while this node was away."""
     solo = Solo(tmp_path)
     solo.append(prev=0, prev_term=0, entries=[(1, membership_entry(THREE))], commit=1)
@@ -455,13 +455,13 @@ def test_a_leader_that_this_node_has_not_heard_of_is_heard(tmp_path: Path) -> No
     solo.close()
 
 
-def test_a_node_that_stops_does_not_say_that_a_change_was_not_made() -> None:
+def test_a_node_that_stops_reports_the_outcome_of_a_sent_change_as_unknown() -> None:
     """The leader that it asked may make it yet."""
     requests = ChangeRequests(itertools.count(1), node_id=1, resend_after_s=1.0, not_ready_s=1.0)
-    told: list[RaftschedError | None] = []
-    requests.add(peer_pb2.ChangeRequest(remove=3), told.append, leader=2, deadline_s=5.0)
+    outcomes: list[RaftschedError | None] = []
+    requests.add(peer_pb2.ChangeRequest(remove=3), outcomes.append, leader=2, deadline_s=5.0)
     assert requests.take_due(2, 0.0)
-    requests.add(peer_pb2.ChangeRequest(remove=4), told.append, leader=0, deadline_s=5.0)
+    requests.add(peer_pb2.ChangeRequest(remove=4), outcomes.append, leader=0, deadline_s=5.0)
     requests.fail_all(NodeDraining())
-    assert [type(error) for error in told] == [OutcomeUnknown, NodeDraining]
+    assert [type(error) for error in outcomes] == [OutcomeUnknown, NodeDraining]
     assert not len(requests)

@@ -42,12 +42,12 @@ AGREES = {"granted": True, "joined": True}
         pytest.param({2: {"is_learner": True}, 3: AGREES}, False, id="a voter must grant its vote"),
     ],
 )
-def test_an_election_with_an_emptied_disk_needs_the_learner(solo: Solo, answers: dict, is_elected: bool) -> None:
+def test_an_election_with_an_emptied_disk_needs_the_learner(solo: Solo, responses: dict, is_elected: bool) -> None:
     lose_the_leader(solo, learner=3)
     assert {to for to, message in solo.transport.sent if message.HasField("vote_request")} == {2, 3}
     for pre_vote in (True, False):
-        for peer, answer in answers.items():
-            solo.receive(peer, vote_reply=peer_pb2.VoteReply(pre_vote=pre_vote, for_term=2, **answer))
+        for peer, response in responses.items():
+            solo.receive(peer, vote_reply=peer_pb2.VoteReply(pre_vote=pre_vote, for_term=2, **response))
     assert solo.replica.is_leader == is_elected
 
 

@@ -33,30 +33,30 @@ def test_the_queue_is_bounded_by_operations_and_by_bytes() -> None:
 
 def test_reads_that_come_during_a_round_wait_for_the_next() -> None:
     reads = ReadBarriers(max_waiting=10, timeout_s=3.0, resend_after_s=0.6)
-    answers: list[tuple[str, int | None]] = []
-    reads.add(lambda index: answers.append(("first", index)), 0.0)
+    responses: list[tuple[str, int | None]] = []
+    reads.add(lambda index: responses.append(("first", index)), 0.0)
     reads.begin_round(1, 7)
-    reads.add(lambda index: answers.append(("second", index)), 0.0)
+    reads.add(lambda index: responses.append(("second", index)), 0.0)
     assert not reads.wants_round
     reads.confirmed(1)
     reads.applied(6)
-    assert answers == []
+    assert responses == []
     reads.applied(7)
-    assert answers == [("first", 7)]
+    assert responses == [("first", 7)]
     assert reads.wants_round
     reads.begin_round(2, 9)
     reads.confirmed(1)
     reads.applied(20)
-    assert len(answers) == 1
+    assert len(responses) == 1
     reads.confirmed(2)
     reads.applied(20)
-    assert answers[1:] == [("second", 20)]
+    assert responses[1:] == [("second", 20)]
 
 
-def test_a_question_that_got_no_answer_is_asked_again() -> None:
+def test_a_read_request_without_a_usable_reply_is_resent() -> None:
     reads = ReadBarriers(max_waiting=10, timeout_s=3.0, resend_after_s=0.6)
-    answers: list[int | None] = []
-    reads.add(answers.append, 0.0)
+    responses: list[int | None] = []
+    reads.add(responses.append, 0.0)
     first, second = 1, 2
     reads.on_request_sent(first, 0.0)
     reads.on_reply(first, 0)
@@ -64,11 +64,11 @@ def test_a_question_that_got_no_answer_is_asked_again() -> None:
     reads.on_request_sent(second, 0.6)
     reads.on_reply(second, 5)
     reads.applied(5)
-    assert answers == [5]
+    assert responses == [5]
     assert not reads
 
 
-def test_a_late_answer_counts_for_the_reads_that_came_before_its_question() -> None:
+def test_a_late_reply_serves_only_the_reads_from_before_its_request() -> None:
     reads = ReadBarriers(max_waiting=10, timeout_s=3.0, resend_after_s=0.6)
     early: list[int | None] = []
     late: list[int | None] = []
@@ -193,13 +193,13 @@ def test_a_thread_works_in_order_and_its_results_are_taken_by_poll() -> None:
 
 
 def test_a_closed_thread_drops_what_has_not_begun() -> None:
-    begun, go_on = threading.Event(), threading.Event()
+    begun, resume = threading.Event(), threading.Event()
     background = ThreadBackground(lambda: None, name="test")
     worked: list[int] = []
 
     def first() -> None:
         begun.set()
-        go_on.wait(DEADLINE_S)
+        resume.wait(DEADLINE_S)
         worked.append(1)
 
     background.submit(first, lambda *_: None)
@@ -209,7 +209,7 @@ def test_a_closed_thread_drops_what_has_not_begun() -> None:
     closing.start()
     while not background._closing:
         pass
-    go_on.set()
+    resume.set()
     closing.join(DEADLINE_S)
     background.poll()
     assert worked == [1]

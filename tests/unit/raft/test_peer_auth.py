@@ -55,7 +55,7 @@ def calling(address: str, auth: PeerAuth, first: PeerMessage = HELLO) -> Iterato
             yield connection
 
 
-def answer_to(address: str, auth: PeerAuth, first: PeerMessage = HELLO) -> str | None:
+def response_to(address: str, auth: PeerAuth, first: PeerMessage = HELLO) -> str | None:
     """The kind of the node's answer; None if it hangs up without one."""
     with suppress(OSError), calling(address, auth, first) as connection:
         return connection.receive_blocking().WhichOneof("body")
@@ -68,15 +68,15 @@ def without_checks(auth: PeerAuth, preamble: bytes = b"") -> PeerAuth:
     return PeerAuth(preamble, tls=auth.tls)
 
 
-def proofs_in_use(node: LiveNode) -> list[PeerAuth]:
+def auth_methods_in_use(node: LiveNode) -> list[PeerAuth]:
     """On the core thread."""
     ends = (*node.peers._outbound.values(), *node.peers._inbound.values())
     return [end.connection.auth for end in ends if end.connection is not None]
 
 
-async def test_a_secret_is_switched_on_and_exchanged_node_by_node(tmp_path: Path) -> None:
+async def test_a_secret_is_introduced_and_rotated_node_by_node(tmp_path: Path) -> None:
     async def all_use(auth_methods: Sequence[PeerAuth], node: LiveNode) -> bool:
-        in_use = await result(node.call(lambda: proofs_in_use(node)))
+        in_use = await result(node.call(lambda: auth_methods_in_use(node)))
         return len(in_use) == 4 and set(in_use) <= set(auth_methods)
 
     addresses = free_addresses(3)
@@ -86,10 +86,10 @@ async def test_a_secret_is_switched_on_and_exchanged_node_by_node(tmp_path: Path
                 node.peers.set_auth_methods(auth_methods)
                 await eventually(lambda auth_methods=auth_methods, node=node: all_use(auth_methods, node))
                 await propose(node)
-        assert [answer_to(addresses[1], auth) for auth in (NO_AUTH, OLD)] == [None, None]
+        assert [response_to(addresses[1], auth) for auth in (NO_AUTH, OLD)] == [None, None]
 
 
-async def test_a_caller_is_hung_up_on_when_its_proof_is_withdrawn(tmp_path: Path) -> None:
+async def test_a_connection_is_closed_when_its_authentication_method_is_withdrawn(tmp_path: Path) -> None:
     addresses = free_addresses(2)
     async with running(tmp_path, addresses, NO_AUTH) as (node,):
         with calling(addresses[1], NO_AUTH) as connection:
@@ -99,18 +99,18 @@ async def test_a_caller_is_hung_up_on_when_its_proof_is_withdrawn(tmp_path: Path
                 connection.receive_blocking()
 
 
-async def test_only_the_secret_opens_a_node_that_has_one(tmp_path: Path) -> None:
+async def test_a_node_with_a_secret_admits_only_peers_with_that_secret(tmp_path: Path) -> None:
     addresses, certified = free_addresses(2), watch_tls(Certs(tmp_path / "certs").node()).value.auth
     # The id of a secret crosses the network as it is.
     knows_the_id = without_checks(secret_auth("another" * 5), OLD.preamble)
     async with running(tmp_path, addresses, OLD) as (node,):
         for auth in (NO_AUTH, NEW, without_checks(certified), knows_the_id):
-            assert answer_to(addresses[1], auth) is None
+            assert response_to(addresses[1], auth) is None
         assert not node.peers.peer_releases
-        assert answer_to(addresses[1], secret_auth(SECRET)) == "welcome"
+        assert response_to(addresses[1], secret_auth(SECRET)) == "welcome"
 
 
-async def test_a_clients_certificate_gets_no_answer_even_as_a_guest_on_a_nodes_host(tmp_path: Path) -> None:
+async def test_a_client_certificate_gets_no_response_even_as_a_guest_on_a_nodes_host(tmp_path: Path) -> None:
     certs, addresses = Certs(tmp_path / "certs"), free_addresses(3)
     own, client, named = certs.node(), certs.issue("client"), certs.issue("named")
     # Other authorities put host names into clients' certificates too.
@@ -126,26 +126,28 @@ async def test_a_clients_certificate_gets_no_answer_even_as_a_guest_on_a_nodes_h
     )
     async with running(tmp_path, addresses, watch_tls(own).value.auth):
         for first in (HELLO, guest):
-            answers = [answer_to(addresses[1], watch_tls(files).value.auth, first) for files in (client, named, own)]
-            assert answers == [None, None, "welcome"]
+            responses = [
+                response_to(addresses[1], watch_tls(files).value.auth, first) for files in (client, named, own)
+            ]
+            assert responses == [None, None, "welcome"]
 
 
 @pytest.mark.parametrize("kind", ["secret", "certificate"])
-def test_a_node_says_nothing_to_a_stranger_that_sits_at_a_peers_address(tmp_path: Path, kind: str) -> None:
+def test_a_node_sends_no_message_to_an_impostor_at_a_peers_address(tmp_path: Path, kind: str) -> None:
     if kind == "secret":
         own, strangers = OLD, secret_auth("another" * 5)
     else:
         certs = Certs(tmp_path)
         own, strangers = (watch_tls(files).value.auth for files in (certs.node(), certs.issue("127.0.0.1")))
     strangers.tls.server.verify_mode = 0
-    answers: list[object] = []
+    responses: list[object] = []
     with socket.create_server(("127.0.0.1", 0)) as server:
         dialer = PeerDialer(
             1,
             server.getsockname(),
             hello=Hello,
             auth_methods=lambda: (own,),
-            on_response=lambda *told: answers.append(told),
+            on_response=lambda *arguments: responses.append(arguments),
         )
         dialer.dial()
         with server.accept()[0] as plain:
@@ -156,7 +158,7 @@ def test_a_node_says_nothing_to_a_stranger_that_sits_at_a_peers_address(tmp_path
                 strangers.tls.server.wrap_socket(plain, server_side=True) as tls,
             ):
                 tls.recv(1)
-    assert not answers
+    assert not responses
 
 
 def framed(data: bytes) -> bytes:
@@ -178,7 +180,7 @@ FIRST_BYTES = st.one_of(
     # The beginning of a TLS handshake.
     st.binary(max_size=64).map(lambda body: b"\x16\x03\x01" + struct.pack(">H", len(body) + 1) + b"\x01" + body),
 )
-OPENINGS = st.sampled_from([b"", SECRET_PREFIX, OLD.preamble]) | corrupt(OLD.preamble)
+PREAMBLES = st.sampled_from([b"", SECRET_PREFIX, OLD.preamble]) | corrupt(OLD.preamble)
 
 
 def exchange(address: str, data: bytes) -> bytes:
@@ -195,30 +197,30 @@ def exchange(address: str, data: bytes) -> bytes:
 
 
 @pytest.mark.parametrize("kind", ["secret", "certificate", "none"])
-def test_any_bytes_at_the_door_end_in_a_hang_up_or_a_whole_message(tmp_path: Path, kind: str) -> None:
+def test_any_bytes_at_the_listener_end_in_a_close_or_a_complete_message(tmp_path: Path, kind: str) -> None:
     auth = {"secret": OLD, "none": NO_AUTH}.get(kind) or watch_tls(Certs(tmp_path).node()).value.auth
     (address,) = free_addresses(1).values()
-    heard: queue.SimpleQueue[PeerMessage] = queue.SimpleQueue()
+    admitted: queue.SimpleQueue[PeerMessage] = queue.SimpleQueue()
 
     def on_inbound(connection: PeerConnection, first: PeerMessage) -> None:
-        heard.put(first)
+        admitted.put(first)
         connection.close()
 
     @SEEDED
-    @given(OPENINGS, FIRST_BYTES)
+    @given(PREAMBLES, FIRST_BYTES)
     def check(preamble: bytes, first: bytes) -> None:
         data = preamble + first
         assert exchange(address, data)[:1] in (b"", TLS_ALERT)
-        if not heard.empty():
+        if not admitted.empty():
             assert auth == NO_AUTH
-            assert heard.get() == PeerMessage.FromString(data[4 : 4 + int.from_bytes(data[:4])])
+            assert admitted.get() == PeerMessage.FromString(data[4 : 4 + int.from_bytes(data[:4])])
 
-    door = PeerListener(address, auth_methods=lambda: (auth,), on_inbound=on_inbound)
-    door.open()
-    with closing(door):
+    listener = PeerListener(address, auth_methods=lambda: (auth,), on_inbound=on_inbound)
+    listener.open()
+    with closing(listener):
         check()
-        assert answer_to(address, auth) is None
-        assert heard.get(timeout=DEADLINE_S) == HELLO
+        assert response_to(address, auth) is None
+        assert admitted.get(timeout=DEADLINE_S) == HELLO
 
 
 NUMBERS = st.sampled_from([0, 1, 2, 2**32 - 1])

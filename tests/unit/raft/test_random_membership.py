@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from tests.unit.raft.chaos import Chaos
-from tests.unit.raft.growing import Asked, GrowingCluster
+from tests.unit.raft.growing import ChangeOutcome, GrowingCluster
 
 FAULTS = {
     "calm": ("start", "start", "leader"),
@@ -15,7 +15,7 @@ FAULTS = {
     "network": ("split", "heal", "heal", "lossy", "slow", "leader"),
     "disks": ("power", "power", "disks", "crash", "start"),
 }  # fmt: skip
-MOST_NODES = 6
+MAX_NODES = 6
 LONGEST_WAIT_S = 5.0
 
 
@@ -25,7 +25,7 @@ class MembershipChaos(Chaos):
     def __init__(self, cluster: GrowingCluster, faults: tuple[str, ...]) -> None:
         super().__init__(cluster, faults)
         self.growing = cluster
-        self.asked: list[Asked] = []
+        self.asked: list[ChangeOutcome] = []
 
     def step(self) -> None:
         if self.rng.random() < 0.7:
@@ -37,7 +37,7 @@ class MembershipChaos(Chaos):
         up = list(cluster.up())
         if not up:
             return
-        at, number = rng.choice(up), rng.randint(1, MOST_NODES)
+        at, number = rng.choice(up), rng.randint(1, MAX_NODES)
         if rng.random() < 0.5:
             if number not in cluster.nodes:
                 cluster.join(number)

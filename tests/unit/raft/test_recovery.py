@@ -23,7 +23,7 @@ def emptied(tmp_path: Path) -> Iterator[Solo]:
         yield solo
 
 
-def answers(solo: Solo, to: int = 2) -> list[peer_pb2.AppendReply]:
+def responses(solo: Solo, to: int = 2) -> list[peer_pb2.AppendReply]:
     solo.tick()
     return [message.append_reply for message in solo.transport.take(to=to, body="append_reply")]
 
@@ -31,10 +31,10 @@ def answers(solo: Solo, to: int = 2) -> list[peer_pb2.AppendReply]:
 def heartbeat(solo: Solo, *, index: int, commit: int, term: int = 1) -> list[peer_pb2.AppendReply]:
     append = peer_pb2.AppendEntries(prev_index=index, prev_term=term, commit_index=commit, round=7)
     solo.receive(2, term=term, append=append)
-    return answers(solo)
+    return responses(solo)
 
 
-def settled(cluster: SimCluster) -> SimNode:
+def wait_for_agreement(cluster: SimCluster) -> SimNode:
     assert cluster.run_until(cluster.all_applied_the_same, 20)
     cluster.run(1)
     leader = cluster.leader()
@@ -52,33 +52,33 @@ def replace_disk(cluster: SimCluster, number: int) -> SimNode:
 # --- the node that recovers -------------------------------------------------------------------------------------------
 
 
-def test_it_confirms_only_old_entries_and_no_read_round_until_it_knows_the_term(emptied: Solo) -> None:
+def test_a_recovering_node_acknowledges_only_old_entries_and_no_round_until_it_knows_the_term(emptied: Solo) -> None:
     """A leader of any release then has nothing to count."""
     emptied.append(prev=0, prev_term=0, entries=[(1, A)], commit=20)
-    assert [(one.match_index, one.recovery) for one in answers(emptied)] == [(1, ASKING)]
+    assert [(one.match_index, one.recovery) for one in responses(emptied)] == [(1, ASKING)]
     assert [one.round for one in heartbeat(emptied, index=1, commit=20)] == [0]
     emptied.append(prev=1, prev_term=1, entries=[(1, A)] * 3, commit=20)
-    assert answers(emptied) == [], "a leader would promote a learner that lacks only 16 entries"
+    assert responses(emptied) == [], "a leader would promote a learner that lacks only 16 entries"
     emptied.append(prev=4, prev_term=1, entries=[(1, A)] * 17, commit=20)
-    emptied.tell_terms(2)
+    emptied.report_terms(2)
     assert heartbeat(emptied, index=21, commit=20) == []
     assert (emptied.replica.waits_for, emptied.replica.has_joined) == ({3}, False)
-    emptied.tell_terms(3)
+    emptied.report_terms(3)
     assert [(one.match_index, one.round) for one in heartbeat(emptied, index=21, commit=20)] == [(21, 7)]
     assert emptied.replica.has_joined
 
 
-def test_it_answers_no_read_round_while_it_is_filled(emptied: Solo) -> None:
-    emptied.tell_terms(2, 3)
+def test_a_recovering_node_acknowledges_no_read_round_while_it_catches_up(emptied: Solo) -> None:
+    emptied.report_terms(2, 3)
     emptied.append(prev=0, prev_term=0, entries=[(1, A)], commit=2)
     assert {(one.round, one.recovery) for one in heartbeat(emptied, index=1, commit=2)} == {(0, FILLING)}
 
 
-def test_it_refuses_a_leader_of_an_earlier_term_than_it_was_told(emptied: Solo) -> None:
-    emptied.tell_terms(2, term=1)
-    emptied.tell_terms(3, term=2)
+def test_a_recovering_node_refuses_a_leader_from_before_the_term_that_it_has_learned(emptied: Solo) -> None:
+    emptied.report_terms(2, term=1)
+    emptied.report_terms(3, term=2)
     emptied.append(prev=0, prev_term=0, entries=[(1, A)], term=1)
-    assert [one.success for one in answers(emptied)] == [False]
+    assert [one.success for one in responses(emptied)] == [False]
     assert (emptied.replica.term, emptied.log.last_index) == (2, 0)
 
 
@@ -86,10 +86,10 @@ def test_a_deposed_leaders_entries_do_not_hide_its_loss_from_the_next_leader(emp
     """That leader believes the old disk's confirmation of entry 2, and ignores refusals unless the log is shorter."""
     emptied.append(prev=0, prev_term=0, entries=[(1, A), (1, A)], commit=1)
     emptied.append(source=3, term=2, prev=2, prev_term=2, entries=[])
-    assert [(one.success, one.last_index) for one in answers(emptied, to=3)] == [(False, 1)]
+    assert [(one.success, one.last_index) for one in responses(emptied, to=3)] == [(False, 1)]
 
 
-def test_answers_to_an_earlier_process_do_not_count(emptied: Solo) -> None:
+def test_term_replies_for_an_earlier_process_do_not_count(emptied: Solo) -> None:
     emptied.tick()
     number = emptied.transport.take(to=2, body="vote_request")[0].vote_request.for_term
     for peer in (2, 3):
@@ -97,29 +97,29 @@ def test_answers_to_an_earlier_process_do_not_count(emptied: Solo) -> None:
     assert emptied.replica.waits_for == {2, 3}
 
 
-def test_terms_of_a_majority_are_not_enough_without_the_mark(tmp_path: Path) -> None:
+def test_terms_of_a_majority_are_not_enough_without_the_barrier(tmp_path: Path) -> None:
     """Node 5 may be a candidate that holds the old disk's vote, and has yet to ask the others."""
     with closing(Solo(tmp_path, nodes=5, joined=False)) as solo:
         solo.append(prev=0, prev_term=0, entries=[(1, A)], commit=1)
-        solo.tell_terms(2, 3, 4)
+        solo.report_terms(2, 3, 4)
         assert heartbeat(solo, index=1, commit=1) == []
-        (mark,) = solo.transport.take(to=2, body="forward")[0].forward.commands
-        solo.append(prev=1, prev_term=1, entries=[(1, entry(mark))], commit=1)
-        assert (answers(solo), solo.replica.waits_for) == ([], {5})
+        (barrier,) = solo.transport.take(to=2, body="forward")[0].forward.commands
+        solo.append(prev=1, prev_term=1, entries=[(1, entry(barrier))], commit=1)
+        assert (responses(solo), solo.replica.waits_for) == ([], {5})
         heartbeat(solo, index=2, commit=2)
-        solo.settle()
+        solo.run_until_idle()
         assert [one.match_index for one in heartbeat(solo, index=2, commit=2)] == [2]
         assert solo.replica.has_joined
 
 
 def test_the_members_in_the_log_count_instead_of_those_in_old_settings(emptied: Solo) -> None:
-    emptied.tell_terms(2, 3)
+    emptied.report_terms(2, 3)
     emptied.append(prev=0, prev_term=0, entries=[(1, membership_entry(Membership.of_voters(range(1, 6))))], commit=1)
-    assert (answers(emptied), emptied.replica.waits_for) == ([], {4, 5})
+    assert (responses(emptied), emptied.replica.waits_for) == ([], {4, 5})
 
 
-def test_it_does_not_lead_by_a_half_filled_log_in_which_it_was_the_only_member(emptied: Solo) -> None:
-    emptied.tell_terms(2, 3)
+def test_a_recovering_node_does_not_lead_with_a_partial_log_in_which_it_was_the_only_member(emptied: Solo) -> None:
+    emptied.report_terms(2, 3)
     emptied.append(prev=0, prev_term=0, entries=[(1, membership_entry(Membership.of_voters([1])))], commit=9)
     for _ in range(3):
         emptied.tick(after_s=5)
@@ -129,8 +129,8 @@ def test_it_does_not_lead_by_a_half_filled_log_in_which_it_was_the_only_member(e
 # --- its leader -------------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize(("stage", "stays"), [(ASKING, False), (FILLING, True)])
-def test_a_leader_has_no_quorum_with_it_and_stays_only_if_it_knows_the_term(
+@pytest.barrier.parametrize(("stage", "stays"), [(ASKING, False), (FILLING, True)])
+def test_a_leader_that_needs_a_recovering_node_stays_only_if_that_node_knows_the_term(
     tmp_path: Path, stage: peer_pb2.RecoveryStage, stays: bool
 ) -> None:
     with closing(Solo(tmp_path)) as leader:
@@ -141,7 +141,7 @@ def test_a_leader_has_no_quorum_with_it_and_stays_only_if_it_knows_the_term(
         assert (leader.replica.is_leader, leader.replica.has_quorum) == (stays, False)
 
 
-def test_a_leader_that_hears_everyone_stays_to_fill_it_and_tells_that_there_is_no_quorum(tmp_path: Path) -> None:
+def test_a_leader_in_contact_with_all_members_stays_and_reports_that_it_lacks_a_quorum(tmp_path: Path) -> None:
     """The node's settings may name a member that is gone, and only the log or the snapshot says so."""
     with closing(Solo(tmp_path / "leader", nodes=2)) as leader, closing(Solo(tmp_path / "follower")) as follower:
         leader.lead_with_quorum()
@@ -153,7 +153,7 @@ def test_a_leader_that_hears_everyone_stays_to_fill_it_and_tells_that_there_is_n
         assert (follower.replica.leader_id, follower.replica.has_quorum) == (2, False)
 
 
-def test_a_leader_does_not_hand_over_to_it(tmp_path: Path) -> None:
+def test_a_leader_does_not_transfer_leadership_to_a_recovering_node(tmp_path: Path) -> None:
     with closing(Solo(tmp_path)) as leader:
         leader.lead_with_quorum()
         leader.accept(2, 0, recovery=FILLING)
@@ -164,10 +164,12 @@ def test_a_leader_does_not_hand_over_to_it(tmp_path: Path) -> None:
 # --- whole clusters ---------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("seed", range(3))
-def test_a_deposed_leader_commits_nothing_with_it_however_often_it_is_emptied(tmp_path: Path, seed: int) -> None:
+@pytest.barrier.parametrize("seed", range(3))
+def test_a_deposed_leader_commits_nothing_with_a_node_whose_disk_is_emptied_repeatedly(
+    tmp_path: Path, seed: int
+) -> None:
     with closing(SimCluster(tmp_path, nodes=3, seed=seed, leader_fallback_ms=60_000)) as cluster:
-        old = settled(cluster)
+        old = wait_for_agreement(cluster)
         cluster.partition({old.number}, cluster.nodes.keys() - {old.number})
         assert cluster.run_until(lambda: cluster.leader() is not old, 10)
         new = cluster.leader()
@@ -184,17 +186,17 @@ def test_a_deposed_leader_commits_nothing_with_it_however_often_it_is_emptied(tm
             assert node.live.waits_for == {new.number}
         assert (old.live.is_leader, reads) == (True, [None, None])
         cluster.heal()
-        settled(cluster)
+        wait_for_agreement(cluster)
         assert all(b"first" in node.machine.commands for node in cluster.up())
         assert not any(b"second" in node.machine.commands for node in cluster.up())
 
 
-@pytest.mark.parametrize(
+@pytest.barrier.parametrize(
     "settings", [{}, {"log_keep_entries": 2}, {"append_max_bytes": 1}], ids=["entries", "snapshot", "large entries"]
 )
-def test_it_recovers_while_another_of_five_is_down(tmp_path: Path, settings: dict[str, int]) -> None:
+def test_a_node_recovers_while_another_of_five_is_down(tmp_path: Path, settings: dict[str, int]) -> None:
     with closing(SimCluster(tmp_path, nodes=5, seed=1, **settings)) as cluster:
-        leader = settled(cluster)
+        leader = wait_for_agreement(cluster)
         for _ in range(8):
             leader.live.propose(b"a", 1)
             cluster.run(0.3)
@@ -209,7 +211,7 @@ def test_it_recovers_while_another_of_five_is_down(tmp_path: Path, settings: dic
 
 def test_a_learner_joins_while_the_node_that_it_replaces_is_dead(tmp_path: Path) -> None:
     with closing(GrowingCluster(tmp_path, nodes=3, seed=1)) as cluster:
-        leader = settled(cluster)
+        leader = wait_for_agreement(cluster)
         cluster.crash(leader.number % 3 + 1)
         cluster.join(4)
         cluster.until_done(cluster.add(4, at=leader))
@@ -220,7 +222,7 @@ def test_a_learner_joins_while_the_node_that_it_replaces_is_dead(tmp_path: Path)
 def test_a_voter_whose_removal_is_not_committed_is_asked_for_its_vote(tmp_path: Path) -> None:
     """The new disk's vote counts only if everyone agrees, and that voter may still belong to everyone."""
     with closing(GrowingCluster(tmp_path, nodes=3, seed=1)) as cluster:
-        leader = settled(cluster)
+        leader = wait_for_agreement(cluster)
         removed, number = sorted(cluster.nodes.keys() - {leader.number})
         cluster.crash(number)
         cluster.wipe(number)
@@ -230,14 +232,14 @@ def test_a_voter_whose_removal_is_not_committed_is_asked_for_its_vote(tmp_path: 
         assert cluster.run_until(lambda: cluster.nodes[number].live.has_joined, 15)
 
 
-@pytest.mark.parametrize("nodes", [1, 2])
-def test_a_cluster_that_cannot_spare_a_node_goes_on_after_a_new_disk(tmp_path: Path, nodes: int) -> None:
+@pytest.barrier.parametrize("nodes", [1, 2])
+def test_a_cluster_of_one_or_two_nodes_resumes_after_a_new_disk(tmp_path: Path, nodes: int) -> None:
     with closing(SimCluster(tmp_path, nodes=nodes, seed=1)) as cluster:
-        settled(cluster).live.propose(b"a", 1)
+        wait_for_agreement(cluster).live.propose(b"a", 1)
         cluster.run(1)
         if nodes == 1:
             # The only disk had everything, so this is a new cluster.
             cluster.applied, cluster.chains, cluster.leaders = {}, {}, {}
         node = replace_disk(cluster, 1)
-        settled(cluster)
+        wait_for_agreement(cluster)
         assert (node.live.has_joined, node.machine.count) == (True, nodes - 1)

@@ -26,10 +26,10 @@ def test_an_entry_of_an_earlier_term_is_committed_only_with_one_of_this_term(tmp
     assert solo.log.last_index == 3
     solo.accept(2, 2)
     solo.accept(3, 2)
-    solo.settle()
+    solo.run_until_idle()
     assert solo.replica.commit_index == 0, "all have entry 2, and another leader could still replace it"
     solo.accept(2, 3)
-    solo.settle()
+    solo.run_until_idle()
     assert solo.replica.commit_index == 3
     solo.close()
 
@@ -38,10 +38,10 @@ def test_a_majority_of_five_is_three(tmp_path: Path) -> None:
     solo = Solo(tmp_path, nodes=5)
     solo.become_leader()
     solo.accept(2, 1)
-    solo.settle()
+    solo.run_until_idle()
     assert solo.replica.commit_index == 0
     solo.accept(5, 1)
-    solo.settle()
+    solo.run_until_idle()
     assert solo.replica.commit_index == 1
     solo.close()
 
@@ -51,12 +51,12 @@ def test_a_single_node_commits_alone(tmp_path: Path) -> None:
     solo.tick(after_s=2)
     assert solo.replica.is_leader
     solo.replica.propose(b"alone", 1)
-    solo.settle()
+    solo.run_until_idle()
     assert solo.machine.commands == [b"alone"]
-    answers: list[int | None] = []
-    solo.replica.read_barrier(answers.append)
-    solo.settle()
-    assert answers == [solo.machine.applied_index]
+    responses: list[int | None] = []
+    solo.replica.read_barrier(responses.append)
+    solo.run_until_idle()
+    assert responses == [solo.machine.applied_index]
     solo.close()
 
 
@@ -67,7 +67,7 @@ def test_a_lagging_follower_gets_a_window_at_a_time(tmp_path: Path) -> None:
         solo.replica.propose(b"x" * 1_000, 1)
         solo.tick()
         solo.accept(3, solo.log.last_index)
-        solo.settle()
+        solo.run_until_idle()
     solo.transport.take()
     solo.receive(2, append_reply=peer_pb2.AppendReply(prev_index=9, hint_index=1, last_index=1))
     solo.tick()
@@ -90,7 +90,7 @@ def test_a_follower_that_lacks_very_many_small_entries_gets_some_in_each_step(tm
         solo.replica.propose(b"x", 1)
         solo.tick()
         solo.accept(3, solo.log.last_index)
-        solo.settle()
+        solo.run_until_idle()
     solo.transport.take()
     solo.accept(2, 1)
     solo.receive(2, append_reply=peer_pb2.AppendReply(prev_index=9, hint_index=1, last_index=1))
@@ -103,7 +103,7 @@ def test_a_follower_that_lacks_very_many_small_entries_gets_some_in_each_step(tm
     solo.close()
 
 
-def test_after_a_lost_connection_what_is_not_confirmed_is_sent_again(tmp_path: Path) -> None:
+def test_unacknowledged_entries_are_resent_after_a_reconnect(tmp_path: Path) -> None:
     solo = Solo(tmp_path, entries_in_flight=5)
     solo.lead_with_quorum()
     for _ in range(3):
@@ -153,7 +153,7 @@ def test_heartbeats_go_to_those_that_are_connected_and_no_more_often_than_due(tm
     solo.close()
 
 
-def test_a_follower_that_differs_is_led_back_to_what_is_committed(tmp_path: Path) -> None:
+def test_a_follower_with_conflicting_entries_is_repaired_from_its_commit_index(tmp_path: Path) -> None:
     """The whole conversation, with a real follower that has entries of a leadership nobody else saw."""
     leader, follower = Solo(tmp_path / "leader"), Solo(tmp_path / "follower")
     follower.append(prev=0, prev_term=0, entries=[(1, A)], commit=1)
@@ -176,7 +176,7 @@ def test_a_follower_that_differs_is_led_back_to_what_is_committed(tmp_path: Path
     follower.close()
 
 
-def test_entries_of_a_large_log_come_from_disk_for_one_that_was_away(tmp_path: Path) -> None:
+def test_a_lagging_follower_gets_uncached_entries_from_disk(tmp_path: Path) -> None:
     solo = Solo(tmp_path)
     solo.log._cache_bytes = 500
     solo.lead_with_quorum()
@@ -184,7 +184,7 @@ def test_entries_of_a_large_log_come_from_disk_for_one_that_was_away(tmp_path: P
         solo.replica.propose(b"%3d" % number * 30, 1)
         solo.tick()
         solo.accept(3, solo.log.last_index)
-        solo.settle()
+        solo.run_until_idle()
     assert solo.log.cached_bytes <= 500
     solo.transport.take()
     solo.receive(2, append_reply=peer_pb2.AppendReply(hint_index=0, last_index=0))
@@ -193,7 +193,7 @@ def test_entries_of_a_large_log_come_from_disk_for_one_that_was_away(tmp_path: P
     solo.close()
 
 
-def test_answers_of_strangers_and_of_peers_to_nothing_do_not_matter(tmp_path: Path) -> None:
+def test_replies_from_non_members_and_unsolicited_replies_are_ignored(tmp_path: Path) -> None:
     solo = Solo(tmp_path)
     solo.receive(9, term=99, append_reply=peer_pb2.AppendReply(success=True, match_index=7))
     solo.receive(9, term=99, vote_reply=peer_pb2.VoteReply(for_term=99, granted=True, joined=True))

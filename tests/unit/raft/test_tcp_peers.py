@@ -22,7 +22,7 @@ from tests.unit.raft.bomb import Bomb
 from tests.unit.raft.callers import (
     call,
     free_addresses,
-    has_hung_up,
+    is_closed_by_peer,
     make_certificate,
     make_tls,
     propose,
@@ -72,7 +72,7 @@ async def test_bytes_that_are_no_message_end_the_connection_and_run_nothing(tmp_
     try:
         with socket.create_connection(peer_address(addresses[1]), 5) as stranger:
             stranger.sendall(len(data).to_bytes(4, "big") + data if has_size else data)
-            assert has_hung_up(stranger)
+            assert is_closed_by_peer(stranger)
         assert not target.exists()
         await propose(node)
     finally:
@@ -80,7 +80,7 @@ async def test_bytes_that_are_no_message_end_the_connection_and_run_nothing(tmp_
 
 
 @pytest.mark.parametrize("address", ["", "h", "h:", "h:x", "h:0", "h:70000", "h:²", "\0:1", "a" * 1_000 + ":1", ".:1"])
-async def test_where_a_caller_says_it_can_be_reached_may_be_anything(tmp_path: Path, address: str) -> None:
+async def test_any_address_in_a_hello_is_harmless(tmp_path: Path, address: str) -> None:
     # A sole member would stop when it hears of a later membership.
     addresses = free_addresses(2)
     node, other = (LiveNode(number, tmp_path / str(number), addresses) for number in addresses)
@@ -117,7 +117,7 @@ async def test_a_newer_connection_of_a_node_replaces_the_older_one(tmp_path: Pat
         await node.stop()
 
 
-async def test_of_two_processes_that_run_as_the_same_node_the_first_stays_and_the_other_is_told(tmp_path: Path) -> None:
+async def test_of_two_processes_with_one_node_id_the_first_stays_and_the_other_is_refused(tmp_path: Path) -> None:
     """As when a machine was cloned. A node that was restarted is let in at once."""
     addresses = free_addresses(2)
     node = LiveNode(1, tmp_path, addresses)
@@ -188,7 +188,7 @@ async def test_messages_of_any_size_arrive_whole_and_in_order(tmp_path: Path, si
             await node.stop()
 
 
-async def test_a_peer_that_does_not_keep_up_is_connected_anew_and_raft_told(
+async def test_a_peer_that_does_not_keep_up_is_reconnected_and_raft_is_notified(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(tcp_peers, "QUEUE_MAX_BYTES", 1_000_000)
@@ -231,7 +231,7 @@ async def test_a_peer_that_does_not_keep_up_is_connected_anew_and_raft_told(
         connection.close()
 
 
-async def test_callers_that_say_nothing_make_way_for_those_that_do(
+async def test_silent_connections_are_evicted_for_new_handshakes(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, tls: PeerAuth
 ) -> None:
     monkeypatch.setattr(peer_handshake, "MAX_PENDING_HANDSHAKES", 3)
@@ -243,7 +243,7 @@ async def test_callers_that_say_nothing_make_way_for_those_that_do(
         await second.start()
         await eventually(lambda: 1 in second.replica.connected_ids)
         for one in silent[:3]:
-            assert has_hung_up(one)
+            assert is_closed_by_peer(one)
     finally:
         for one in silent:
             one.close()
@@ -283,7 +283,7 @@ async def test_nodes_find_each_other_once_there_are_threads_again(
             await node.stop()
 
 
-async def test_only_a_few_are_heard_that_are_no_members(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_number_of_guests_is_limited(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(tcp_peers, "MAX_GUESTS", 2)
     addresses = free_addresses(2)
     node = LiveNode(1, tmp_path, addresses)
@@ -303,21 +303,21 @@ async def test_only_a_few_are_heard_that_are_no_members(tmp_path: Path, monkeypa
         await node.stop()
 
 
-async def test_a_member_that_knows_more_is_answered_where_it_says_that_it_is_now(tmp_path: Path) -> None:
+async def test_a_member_with_a_newer_membership_is_dialed_at_its_new_address(tmp_path: Path) -> None:
     """And the loss of the old connection is told before the new one, however busy the core thread is."""
     addresses = free_addresses(3)
     node = LiveNode(1, tmp_path, {number: addresses[number] for number in (1, 2)})
-    answered = threading.Event()
+    has_responded = threading.Event()
     connections = []
 
-    def answer(server: socket.socket) -> None:
+    def respond(server: socket.socket) -> None:
         connections.append(PeerConnection(server.accept()[0]))
         connections[-1].receive_blocking()
         connections[-1].send_blocking(peer_pb2.PeerMessage(welcome=peer_pb2.Welcome(node=2)))
 
     def be_busy() -> None:
         """Until the new connection is there to be taken over."""
-        assert answered.wait(DEADLINE_S)
+        assert has_responded.wait(DEADLINE_S)
         until(lambda: node.peers._arriving, every_s=0.001)
 
     with (
@@ -326,15 +326,15 @@ async def test_a_member_that_knows_more_is_answered_where_it_says_that_it_is_now
     ):
         await node.start()
         try:
-            await asyncio.to_thread(answer, old)
+            await asyncio.to_thread(respond, old)
             await eventually(lambda: node.replica.connected_ids == {2})
             hello = peer_pb2.Hello(node=2, cluster="test", to=1, address=addresses[3], membership_index=1_000)
             # Both are done in the same round of the core thread.
             connections.append(call(addresses[1], peer_pb2.PeerMessage(hello=hello)))
             assert connections[-1].receive_blocking().HasField("welcome")
             node.call(be_busy)
-            await asyncio.to_thread(answer, new)
-            answered.set()
+            await asyncio.to_thread(respond, new)
+            has_responded.set()
             await eventually(lambda: node.replica.connected_ids == {2})
             await result(node.call(lambda: node.peers.send_report(2)))
             assert node.replica.connected_ids == {2}
@@ -344,7 +344,7 @@ async def test_a_member_that_knows_more_is_answered_where_it_says_that_it_is_now
                 connection.close()
 
 
-async def test_a_guest_is_answered_that_knows_less_than_what_is_not_applied_yet(tmp_path: Path) -> None:
+async def test_a_guest_needs_only_a_newer_membership_than_the_applied_one(tmp_path: Path) -> None:
     addresses = free_addresses(3)
     guest_address = addresses.pop(3)
     # Its peer is away, so Raft has nothing to say of members. A lone leader would stop at the guest's call.
@@ -357,13 +357,13 @@ async def test_a_guest_is_answered_that_knows_less_than_what_is_not_applied_yet(
             hello = peer_pb2.Hello(node=7, cluster="test", to=1, address=guest_address, membership_index=5)
             with closing(call(addresses[1], peer_pb2.PeerMessage(hello=hello))) as guest:
                 assert guest.receive_blocking().HasField("welcome")
-                with closing(PeerConnection((await asyncio.to_thread(server.accept))[0])) as answering:
-                    assert answering.receive_blocking().hello.to == 7
+                with closing(PeerConnection((await asyncio.to_thread(server.accept))[0])) as responding:
+                    assert responding.receive_blocking().hello.to == 7
     finally:
         await node.stop()
 
 
-async def test_with_certificates_only_nodes_of_the_same_authority_are_heard(tmp_path: Path) -> None:
+async def test_only_nodes_with_a_certificate_of_the_same_ca_are_admitted(tmp_path: Path) -> None:
     ours, theirs = (make_tls(tmp_path / name) for name in ("ours", "theirs"))
     addresses = free_addresses(3)
     nodes = {number: LiveNode(number, tmp_path / f"{number}", addresses, auth=ours) for number in addresses}
@@ -389,9 +389,9 @@ async def test_with_certificates_only_nodes_of_the_same_authority_are_heard(tmp_
 
 
 async def test_a_clients_certificate_does_not_make_a_node(tmp_path: Path) -> None:
-    authority = make_certificate(tmp_path / "authority", "DNS:authority")
+    ca = make_certificate(tmp_path / "authority", "DNS:authority")
     node_tls, client_tls = (
-        tls_of(make_certificate(tmp_path / name, names, authority), authority)
+        tls_of(make_certificate(tmp_path / name, names, ca), ca)
         for name, names in (("node", "IP:127.0.0.1"), ("client", "DNS:me"))
     )
     addresses = free_addresses(2)
@@ -399,41 +399,41 @@ async def test_a_clients_certificate_does_not_make_a_node(tmp_path: Path) -> Non
     await node.start()
     hello = peer_pb2.PeerMessage(hello=peer_pb2.Hello(node=2, cluster="test", to=1, version="0.1.0"))
     try:
-        for tls, answer in ((client_tls, "refusal"), (node_tls, "welcome")):
+        for tls, respond in ((client_tls, "refusal"), (node_tls, "welcome")):
             connected = socket.create_connection(peer_address(addresses[1]))
             connection = PeerConnection(tls.tls.client.wrap_socket(connected, server_hostname="127.0.0.1"))
             connection.send_blocking(hello)
-            assert connection.receive_blocking().WhichOneof("body") == answer
+            assert connection.receive_blocking().WhichOneof("body") == respond
             connection.close()
     finally:
         await node.stop()
 
 
-async def test_who_has_to_make_way_while_it_is_judged_harms_nobody(
+async def test_evicting_a_connection_during_its_admission_is_harmless(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(peer_handshake, "MAX_PENDING_HANDSHAKES", 1)
     both = make_tls(tmp_path / "tls")
     (address,) = free_addresses(1).values()
-    judged: queue.SimpleQueue[bool] = queue.SimpleQueue()
+    certified: queue.SimpleQueue[bool] = queue.SimpleQueue()
 
-    def judge(connection: PeerConnection, _first: peer_pb2.PeerMessage) -> None:
+    def on_inbound(connection: PeerConnection, _first: peer_pb2.PeerMessage) -> None:
         with socket.create_connection(peer_address(address), 5) as another:
             # It is taken after the one before has been shown out.
-            assert has_hung_up(caller)
+            assert is_closed_by_peer(caller)
             another.shutdown(socket.SHUT_RDWR)
-        judged.put(connection.certifies("127.0.0.1"))
+        certified.put(connection.certifies("127.0.0.1"))
         connection.close()
 
-    door = PeerListener(address, auth_methods=lambda: (both,), on_inbound=judge)
-    door.open()
+    listener = PeerListener(address, auth_methods=lambda: (both,), on_inbound=on_inbound)
+    listener.open()
     caller = both.tls.client.wrap_socket(
         socket.create_connection(peer_address(address), 5), server_hostname="127.0.0.1", suppress_ragged_eofs=True
     )
     PeerConnection(caller).send_blocking(peer_pb2.PeerMessage(hello=peer_pb2.Hello(node=2)))
-    assert await asyncio.to_thread(judged.get, timeout=DEADLINE_S)
+    assert await asyncio.to_thread(certified.get, timeout=DEADLINE_S)
     caller.close()
-    door.close()
+    listener.close()
 
 
 @pytest.mark.parametrize(
@@ -451,11 +451,11 @@ async def test_who_has_to_make_way_while_it_is_judged_harms_nobody(
         (("email", "node-1"), "node-1", False),
     ],
 )
-def test_whom_a_certificate_names(name: tuple[str, str], host: str, is_named: bool) -> None:
+def test_certificate_names_are_matched_against_the_host(name: tuple[str, str], host: str, is_named: bool) -> None:
     assert _names_host([("DNS", "other"), name], host) == is_named
 
 
-async def test_before_it_is_started_nothing_is_sent() -> None:
+async def test_nothing_is_sent_before_the_transport_is_started() -> None:
     addresses = free_addresses(3)
     peers = TcpPeers(
         node_id=1, peers=addresses, cluster_id="test", run=1, listen=addresses[1], deliver=lambda call: call()
@@ -473,7 +473,7 @@ async def test_before_it_is_started_nothing_is_sent() -> None:
         ("h:65535", ("h", 55_535)),
     ],
 )
-def test_nodes_meet_ten_thousand_ports_above_or_below_their_clients(address: str, expected: tuple[str, int]) -> None:
+def test_the_peer_port_is_ten_thousand_above_or_below_the_client_port(address: str, expected: tuple[str, int]) -> None:
     assert peer_address(address) == expected
 
 
