@@ -1,4 +1,4 @@
-"""Tokens, roles and the access mode."""
+"""The values of access control: roles, grants, tokens and the access mode."""
 
 from dataclasses import field
 from datetime import datetime
@@ -11,7 +11,11 @@ from raftsched.v1 import access_pb2
 
 
 class Role(StrEnum):
-    """Each of VIEWER, OPERATOR, EDITOR and ADMIN contains the one before."""
+    """A set of calls that a caller may make.
+
+    VIEWER, OPERATOR, EDITOR and ADMIN each include all permissions of the previous role. WORKER is the role of worker
+    processes.
+    """
 
     UNSPECIFIED = "UNSPECIFIED"
     VIEWER = "VIEWER"
@@ -22,16 +26,16 @@ class Role(StrEnum):
 
 
 class AccessMode(StrEnum):
-    """Whether the nodes check their callers."""
+    """Whether the nodes enforce roles."""
 
     UNSPECIFIED = "UNSPECIFIED"
-    OPEN = "OPEN"  # every caller may do everything
-    OBSERVE = "OBSERVE"  # likewise, but the nodes note the callers that they would refuse
+    OPEN = "OPEN"  # Every caller may do everything.
+    OBSERVE = "OBSERVE"  # Every call is allowed, but the nodes record the calls that ENFORCE would reject.
     ENFORCE = "ENFORCE"
 
 
 class GrantKind(StrEnum):
-    """The holder of a role."""
+    """The kind of principal that a grant gives its role to."""
 
     UNSPECIFIED = "UNSPECIFIED"
     TOKEN = "TOKEN"
@@ -41,14 +45,14 @@ class GrantKind(StrEnum):
 
 @frozen(kw_only=True)
 class Grant:
-    """A role, and its holder."""
+    """A role given to a token, a client certificate or a person. `Client.create_token` explains the fields."""
 
     name: str
     kind: GrantKind
     role: Role
-    # Empty: all namespaces.
+    # The namespace in which the role applies; empty for all namespaces.
     namespace: str
-    # "*" stands for all.
+    # The queues that the principal may use; "*" means all.
     queues: tuple[str, ...]
     expire_time: datetime | None
     note: str
@@ -59,7 +63,7 @@ class Grant:
 
 @frozen(kw_only=True)
 class NewToken:
-    """A token, which nobody can show again, and its grant."""
+    """A newly created token and its grant. The cluster stores only a hash, so the token cannot be shown again."""
 
     token: str = field(repr=False)
     grant: Grant
@@ -67,7 +71,7 @@ class NewToken:
 
 @frozen(kw_only=True)
 class Identity:
-    """A caller as one node sees it. `calls` names the methods of the API that it may call."""
+    """A caller's identity as one node sees it. `calls` lists the API methods that the caller may call."""
 
     caller: Caller
     grant: Grant | None
@@ -77,7 +81,7 @@ class Identity:
 
 @frozen(kw_only=True)
 class Refusal:
-    """The calls of one caller to one method that one node has refused, or would have refused."""
+    """A count of one caller's calls to one method that a node has rejected, or would have rejected in OBSERVE mode."""
 
     node: int
     caller: Caller

@@ -1,4 +1,4 @@
-"""Alerts, their rules, channels and deliveries, as the client returns them."""
+"""The values of alerting: alerts, alert rules, notification channels and deliveries."""
 
 import base64
 import secrets
@@ -14,7 +14,11 @@ from raftsched.v1 import alert_pb2, execution_pb2
 
 
 class AlertKind(StrEnum):
-    """The condition of a rule or, from QUEUE_STALLED on, an alarm of the cluster."""
+    """The condition that an alert reports.
+
+    STARTS_LATE to SKIPPED are conditions of alert rules. QUEUE_STALLED and the later members are built-in alarms about
+    the cluster.
+    """
 
     UNSPECIFIED = "UNSPECIFIED"
     STARTS_LATE = "STARTS_LATE"
@@ -36,7 +40,12 @@ class AlertKind(StrEnum):
 
 
 class AlertEnd(StrEnum):
-    """The reason for an alert's end, where that is not the end of its cause."""
+    """Why an alert was resolved although its condition had not cleared.
+
+    * JOB_SUCCEEDED: the job has succeeded since, but its dead letters remain.
+    * JOB_ENDED: the job was cancelled, deleted or replaced.
+    * UNWATCHED: the rule was changed or deleted, or the job no longer matches it.
+    """
 
     UNSPECIFIED = "UNSPECIFIED"
     JOB_SUCCEEDED = "JOB_SUCCEEDED"
@@ -45,7 +54,15 @@ class AlertEnd(StrEnum):
 
 
 class ChannelState(StrEnum):
-    """A THROTTLED channel obeys Retry-After. A STOPPED one sends nothing until a test arrives or it is put again."""
+    """The delivery state of an alert channel.
+
+    * UNTRIED: nothing was sent since the channel was created or replaced.
+    * WORKING: the last message was delivered.
+    * FAILING: the last attempt failed, and the channel keeps retrying.
+    * THROTTLED: the receiver responded with Retry-After, and the channel waits until then.
+    * STOPPED: the receiver rejected the channel permanently. Messages wait until a test message is delivered or
+      `put_alert_channel` is called again.
+    """
 
     UNSPECIFIED = "UNSPECIFIED"
     UNTRIED = "UNTRIED"
@@ -56,7 +73,7 @@ class ChannelState(StrEnum):
 
 
 class DeliveryState(StrEnum):
-    """A message is PENDING until an attempt succeeds or the last one fails."""
+    """The state of a message. It is PENDING until an attempt succeeds or the last attempt fails."""
 
     UNSPECIFIED = "UNSPECIFIED"
     PENDING = "PENDING"
@@ -66,7 +83,10 @@ class DeliveryState(StrEnum):
 
 @frozen()
 class Alert:
-    """One breach of a rule, or an alarm of the cluster, which has no `rule`. It is open until `resolve_time`."""
+    """One violation of an alert rule, or a cluster alarm, whose `rule` is empty.
+
+    It is open until `resolve_time` is set.
+    """
 
     id: int
     kind: AlertKind
@@ -82,12 +102,12 @@ class Alert:
     queue: str
     handler: str
     node: int | None
-    # The time from which the threshold counted.
+    # The time from which the rule's threshold was measured.
     since_time: datetime | None
     skip_reason: SkipReason | None
     failures: int
     error: str
-    # Set if the job is a step of a workflow. A workflow may have no name.
+    # Set, with `step_name`, if the job is a step of a workflow. `workflow_name` is empty for an unnamed workflow.
     workflow_id: int | None = None
     workflow_name: str = ""
     step_name: str = ""
@@ -96,7 +116,7 @@ class Alert:
 
 @frozen()
 class AlertRule:
-    """A rule; Client.put_alert_rule explains the fields."""
+    """An alert rule. `Client.put_alert_rule` explains the fields."""
 
     namespace: str
     name: str
@@ -113,28 +133,31 @@ class AlertRule:
 
 @frozen()
 class ChannelHealth:
-    """The outcome of a channel's latest attempts: `failures` of them have failed in a row, from `since_time` on."""
+    """The outcome of a channel's latest delivery attempts.
+
+    `failures` counts the consecutive failures since `since_time`.
+    """
 
     state: ChannelState
     attempt_time: datetime | None
     error: str
     failures: int
     since_time: datetime | None
-    # The whole channel waits until this time.
+    # The channel sends no message before this time.
     retry_time: datetime | None
 
 
 @frozen()
 class AlertChannel:
-    """A webhook or an e-mail address. `url` holds only the scheme, host and port."""
+    """A destination for alerts: a webhook or an e-mail address. `url` shows only the scheme, host and port."""
 
     name: str
     url: str
     email: str
     cluster_alarms: bool
-    # Only in lists, and not part of a comparison.
+    # Set only by `Client.alert_channels`, and ignored when channels are compared.
     health: ChannelHealth | None = field(default=None, compare=False)
-    # The file on the nodes that holds the secret; empty if the cluster stores it.
+    # The file on the nodes that holds the webhook's secret; empty if the cluster stores the secret.
     secret_file: str = ""
 
 
@@ -164,7 +187,7 @@ class AlertDelivery:
 
 
 def new_webhook_secret() -> str:
-    """A random secret for a webhook, in the form of Standard Webhooks."""
+    """Returns a random secret for signing a webhook's messages, in the Standard Webhooks format."""
     return "whsec_" + base64.b64encode(secrets.token_bytes(32)).decode()
 
 

@@ -1,4 +1,4 @@
-"""The asyncio client: its settings and connections. Its methods come from the parts in `calls/`."""
+"""The asyncio `Client`: its settings and lifecycle. Its API methods are inherited from the mixins in `calls/`."""
 
 from collections.abc import Sequence
 from types import TracebackType
@@ -53,30 +53,31 @@ class Client(
     WaitCalls,
     WorkflowCalls,
 ):
-    """The asyncio client of a cluster. Use it as an async context manager, or close it.
-
-    Args:
-        addresses: The nodes, as "host:port"; any of them will do. The default is RAFTSCHED_NODES (separated by blanks
-            or commas), or else the nodes of `raftsched dev`.
-        namespace: The namespace of calls that name none.
-        timeout_s: A call is retried on other nodes until one answers or this time has passed.
-        credentials: TLS credentials, such as TlsFiles. The default is the files in RAFTSCHED_TLS_AUTHORITY,
-            RAFTSCHED_TLS_CERTIFICATE and RAFTSCHED_TLS_KEY. Without these, or with NO_TLS, nothing is encrypted.
-        caller: The name that the audit trail shows for this client's changes, marked as its own statement. The default
-            is RAFTSCHED_CALLER, or else user@host. An empty name states nothing.
-        token: The token that gives this client its role. The default is RAFTSCHED_TOKEN, or else the content of the
-            file RAFTSCHED_TOKEN_FILE. An empty token sends none.
+    """The asyncio client of a cluster. Use it as an async context manager, or call `close`.
 
     Many methods share these arguments:
-        job_id, job, workflow: An id, or as a string a name in the client's namespace.
-        request_id: Makes a change happen once, however often it is sent. The client makes up an id for its own retries.
-            Pass your own to repeat a call safely after an error or a restart.
-        linearizable: Makes a read see every client's changes. Otherwise a read sees at least this client's changes,
-            whichever node answers.
-        page_size: The number of items that a listing fetches at a time, up to 1,000.
 
-    Every method may raise a RaftschedError. All coroutines of an event loop may share a client. Two loops that run at
-    the same time may not: that raises OtherEventLoop. Threads share a SyncClient.
+    * `job_id`, `job`, `workflow`: an integer is an id, and a string is a name in the client's namespace.
+    * `request_id`: an idempotency key, which makes a change happen once however often it is sent. The client generates
+      one for its own retries. Pass your own to repeat a call safely after an error or a restart.
+    * `linearizable`: makes a read see the changes of all clients. Otherwise a read sees at least this client's changes,
+      whichever node serves it.
+    * `page_size`: the number of items that a listing fetches per request, up to 1,000.
+
+    Every method may raise a RaftschedError. All coroutines of one event loop may share a client. Using it from two
+    event loops that run at the same time raises OtherEventLoop; threads should share a SyncClient instead.
+
+    Args:
+        addresses: The nodes, as "host:port". Any node can serve any call. The default is RAFTSCHED_NODES (separated by
+            spaces or commas), or else the nodes of `raftsched dev`.
+        namespace: The default namespace of calls.
+        timeout_s: A call is retried on other nodes until one responds or this time has passed.
+        credentials: TLS credentials, such as TlsFiles. The default is the files in RAFTSCHED_TLS_AUTHORITY,
+            RAFTSCHED_TLS_CERTIFICATE and RAFTSCHED_TLS_KEY. Without these, or with NO_TLS, nothing is encrypted.
+        caller: The name that the audit trail shows for this client's changes, labelled as unverified. The default is
+            RAFTSCHED_CALLER, or else user@host. An empty string sends no name.
+        token: The access token that gives this client its role. The default is RAFTSCHED_TOKEN, or else the content of
+            the file RAFTSCHED_TOKEN_FILE. An empty string sends no token.
     """
 
     def __init__(
@@ -97,11 +98,11 @@ class Client(
 
     @property
     def addresses(self) -> tuple[str, ...]:
-        """The nodes that this client knows."""
+        """The addresses of the nodes that this client uses."""
         return self._pool.addresses
 
     async def close(self) -> None:
-        """Closes the connections; calls under way fail with ClientClosed."""
+        """Closes the connections. Calls in flight fail with ClientClosed."""
         self._creates.close()
         self._keys.close()
         await self._pool.close()

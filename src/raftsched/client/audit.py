@@ -9,18 +9,20 @@ from raftsched.v1 import audit_pb2
 
 
 class CallerProof(StrEnum):
-    """The evidence for a caller's name."""
+    """How a caller's name was authenticated."""
 
-    UNSPECIFIED = "UNSPECIFIED"  # anonymous
-    STATED = "STATED"  # the client's own statement, which nobody has checked
+    UNSPECIFIED = "UNSPECIFIED"  # The caller is anonymous.
+    STATED = "STATED"  # The client supplied the name itself, and it was not verified.
     CERTIFICATE = "CERTIFICATE"
     TOKEN = "TOKEN"
-    PROXY = "PROXY"  # a person, whom a trusted proxy has named
+    PROXY = "PROXY"  # A trusted proxy authenticated a person and passed on the name.
 
 
 @frozen(kw_only=True)
 class Caller:
-    """The origin of a call. `stated_name` is the client's own statement beside a certificate or a token."""
+    """Who made a call. If a certificate or token gave `name`, `stated_name` is the unverified name that the client
+    sent.
+    """
 
     name: str
     proof: CallerProof
@@ -36,7 +38,7 @@ class Caller:
 
 @frozen(kw_only=True)
 class AuditChange:
-    """A setting that changed, in words. `before` is None for an argument of the call."""
+    """One changed setting, as display text. `before` is None if the entry records an argument of the call instead."""
 
     field: str
     before: str | None
@@ -45,16 +47,16 @@ class AuditChange:
 
 @frozen(kw_only=True)
 class AuditRecord:
-    """One call that changed something."""
+    """The record of one call that changed something."""
 
     id: int
     time: datetime
     caller: Caller
-    # The kind of thing and the action, such as "job.pause".
+    # The resource type and the action, such as "job.pause".
     action: str
     namespace: str
     name: str
-    # The job that the call was about, or the first of `job_count`.
+    # The affected job, or the first one if the call affected `job_count` jobs.
     job_id: int | None
     job_count: int
     changes: tuple[AuditChange, ...]

@@ -1,4 +1,4 @@
-"""Backfills as plain values, with aware datetimes in UTC and timedeltas."""
+"""The values of backfills, which run a recurring job for past scheduled times."""
 
 from datetime import datetime, timedelta
 from enum import StrEnum
@@ -13,7 +13,7 @@ class BackfillState(StrEnum):
 
     UNSPECIFIED = "UNSPECIFIED"
     RUNNING = "RUNNING"
-    DONE = "DONE"  # everything has fired
+    DONE = "DONE"  # Every scheduled time in the range has been handled; executions may still be running.
     CANCELLED = "CANCELLED"
 
 
@@ -25,20 +25,22 @@ class Backfill:
     job_id: int
     start: datetime
     end: datetime
-    # Executions fire at least this far apart.
+    # The minimum time between two executions of the backfill.
     interval: timedelta
     priority: int
     state: BackfillState
-    # The scheduled times in the range; then those that this backfill fired, and those passed over as run before.
+    # The number of scheduled times in the range.
     total: int
+    # The number of scheduled times that this backfill has fired.
     fired: int
+    # The number of scheduled times that were skipped because they had already run.
     passed_over: int
     create_time: datetime | None
 
 
 @frozen(kw_only=True)
 class BackfillPreview:
-    """The `total` of scheduled times in a range, and the number `passed_over` because they have run."""
+    """The number of scheduled times in a range (`total`), and how many of them have already run (`passed_over`)."""
 
     total: int
     passed_over: int

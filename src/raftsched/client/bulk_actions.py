@@ -1,4 +1,4 @@
-"""The values of bulk actions."""
+"""The values of bulk actions, which apply one action to every job or execution that matches a filter."""
 
 from collections.abc import Mapping
 from datetime import datetime
@@ -14,7 +14,7 @@ from raftsched.v1 import bulk_pb2
 
 
 class BulkKind(StrEnum):
-    """The kind of a bulk action. Each kind takes only the items that it can change."""
+    """The kind of a bulk action. Each kind selects only the matching items that it can change."""
 
     UNSPECIFIED = "UNSPECIFIED"
     REPLAY_DEAD_LETTERS = "REPLAY_DEAD_LETTERS"
@@ -37,18 +37,22 @@ class BulkState(StrEnum):
 
 @frozen(kw_only=True)
 class BulkPreview:
-    """The number of items that an action would take, the newest id that existed then, and up to 10 of the items."""
+    """The result of `Client.preview_bulk_action`.
+
+    `count` is the number of items that the action would affect, and `example_ids` lists up to 10 of them. `newest_id`
+    is the highest id that existed at the time of the preview.
+    """
 
     count: int
     newest_id: int
     example_ids: tuple[int, ...]
-    # The counted jobs that were due and had not fired, in a form that only `create_bulk_action` reads.
+    # An opaque value for `create_bulk_action`. It identifies the counted jobs that were due but had not fired.
     due_jobs: str = ""
 
 
 @frozen(kw_only=True)
 class BulkRefusal:
-    """A job or an execution that an action could not change."""
+    """A job or execution that a bulk action could not change, with the error's reason and message."""
 
     id: int
     reason: str
@@ -57,21 +61,21 @@ class BulkRefusal:
 
 @frozen(kw_only=True)
 class BulkAction:
-    """One action for everything that matches a filter."""
+    """One action applied to every item that matches a filter, with its progress."""
 
     id: int
     kind: BulkKind
-    # The filter in the API's words, for display.
+    # The filter with the field names of the API, for display.
     filter: Mapping[str, Any]
     note: str
     state: BulkState
-    # The preview's count, if there was one.
+    # The item count of the preview; None if the action was started without a preview.
     expected: int | None
     changed: int
     refused: int
-    # The first 20.
+    # The first 20 items that could not be changed.
     refusals: tuple[BulkRefusal, ...]
-    # An estimate from 0 to 1.
+    # The estimated fraction that is done, from 0 to 1.
     progress: float
     caller: Caller
     create_time: datetime

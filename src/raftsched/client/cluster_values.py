@@ -1,4 +1,4 @@
-"""A cluster and its nodes as plain values, with aware datetimes in UTC."""
+"""The values that describe the status of a cluster, its nodes and its workers."""
 
 from datetime import datetime, timedelta
 from enum import StrEnum
@@ -7,7 +7,16 @@ from raftsched.client.messages.frozen import frozen
 
 
 class NodeHealth(StrEnum):
-    """SERVING, or the reason why a node does not serve."""
+    """Whether a node is serving and, if not, why.
+
+    * NO_QUORUM: the node cannot reach a quorum.
+    * DRAINING: the node is shutting down.
+    * DIVERGED: the node's state differs from the quorum's, and must be rebuilt from the other nodes.
+    * NOT_A_MEMBER: the node was removed from the cluster, or has not been added yet.
+    * JOINING: the node is new or has lost its log, and still lacks committed changes.
+    * BEHIND: the node has not caught up with the leader yet, or lags by more than 3 s.
+    * STALLED: the node's disk or its Raft thread has hung for more than 3 s.
+    """
 
     UNSPECIFIED = "UNSPECIFIED"
     SERVING = "SERVING"
@@ -21,7 +30,7 @@ class NodeHealth(StrEnum):
 
 
 class NodeRole(StrEnum):
-    """A voter counts towards the quorum. A learner is still catching up."""
+    """A member's role in Raft. A VOTER counts towards the quorum. A LEARNER is still catching up, and does not vote."""
 
     UNSPECIFIED = "UNSPECIFIED"
     VOTER = "VOTER"
@@ -30,17 +39,17 @@ class NodeRole(StrEnum):
 
 @frozen(kw_only=True)
 class NodeStatus:
-    """A member of the cluster, as the answering node sees it."""
+    """A member of the cluster, as seen by the node that responded."""
 
     id: int
     address: str
     connected: bool
-    # Highest log entry known to be on it; only the leader knows, else 0.
+    # The highest log index known to be replicated on the member. It is 0 unless the leader responded.
     match_index: int
     role: NodeRole
-    # The release of the node; empty where the answering node does not know it.
+    # The member's release; empty if the responding node does not know it.
     version: str = ""
-    # The URL of the node's REST API and dashboard; empty if it has none, or the answering node does not know it.
+    # The URL of the member's REST API and dashboard; empty if it has none, or the responding node does not know it.
     http_url: str = ""
 
 
@@ -55,16 +64,16 @@ class QueueStatus:
 
 @frozen(kw_only=True)
 class WorkerStatus:
-    """A worker's session."""
+    """A connected worker, identified by its session. `leased` is the number of executions that it has leased."""
 
     session: int
     name: str
     queues: tuple[str, ...]
     leased: int
     expire_time: datetime | None
-    # Empty: it names none, as workers of 0.1.0, or the cluster is at level 1.
+    # Empty if the worker accepts any handler, as workers of 0.1.0 do, or if the cluster is at level 1.
     handlers: tuple[str, ...] = ()
-    # The worker was told to stop and is finishing its running handlers.
+    # Whether the worker is shutting down and finishing its running handlers.
     draining: bool = False
 
 
@@ -72,16 +81,17 @@ class AlarmKind(StrEnum):
     """The cause of an alarm."""
 
     UNSPECIFIED = "UNSPECIFIED"
-    CLOCK = "CLOCK"  # a clock is off, or the replicated clock was set back in the last hour
-    DEAD_LETTERS = "DEAD_LETTERS"  # more than the quota; none is ever dropped
-    DISK = "DISK"  # that of the node that answers is nearly full
-    NODE_BEHIND = "NODE_BEHIND"  # a member keeps the level from rising, or is too old for it
-    NO_NEW_WORK = "NO_NEW_WORK"  # calls that add work fail with DisksNearlyFull
+    CLOCK = "CLOCK"  # A node's clock is wrong, or the replicated clock is ahead or was set back in the last hour.
+    DEAD_LETTERS = "DEAD_LETTERS"  # There are more dead letters than the quota allows. None is ever dropped.
+    DISK = "DISK"  # The disk of the responding node is nearly full.
+    # A member blocks the upgrade to the next level, or its release is too old for the current level.
+    NODE_BEHIND = "NODE_BEHIND"
+    NO_NEW_WORK = "NO_NEW_WORK"  # Disks are so full that calls that add work fail with DisksNearlyFull.
 
 
 @frozen(kw_only=True)
 class Alarm:
-    """A condition that needs an operator. The message is for people."""
+    """A condition that needs an operator's attention, with a human-readable message."""
 
     kind: AlarmKind
     message: str
@@ -89,13 +99,15 @@ class Alarm:
 
 @frozen(kw_only=True)
 class Kept:
-    """Rows that are kept beside jobs and executions until their time is over."""
+    """The numbers of auxiliary records that the cluster stores in addition to jobs and executions, until
+    they expire.
+    """
 
     skipped_ranges: int
     attempts: int
     request_ids: int
     dedup_keys: int
-    # Workers' sessions, open and closed.
+    # Worker sessions, both open and closed.
     sessions: int
 
 
@@ -104,7 +116,7 @@ class ClusterStatus:
     """One node's view of the cluster."""
 
     node: int
-    # None when it knows of none.
+    # The leader's node id; None if this node knows of no leader.
     leader: int | None
     has_quorum: bool
     term: int
@@ -115,31 +127,33 @@ class ClusterStatus:
     replicated_clock: datetime | None
     version: str
     nodes: tuple[NodeStatus, ...]
-    # shard_owners[i] is the node that dispatches shard i.
+    # `shard_owners[i]` is the node that fires the due jobs of shard i. Jobs are divided into shards for firing.
     shard_owners: tuple[int, ...]
     queues: tuple[QueueStatus, ...]
     workers: tuple[WorkerStatus, ...]
     jobs: int
     executions: int
     dead_letters: int
-    # None when nothing waits.
+    # The earliest due time of any waiting job or retry; None if nothing is waiting.
     oldest_due_time: datetime | None
     health: NodeHealth
     cluster_id: str
     time_zone_database: str
     alarms: tuple[Alarm, ...]
     kept: Kept
-    # The level of this node's state, and the highest level that its release runs.
+    # The level of this node's state. The level is the replicated version number that selects the cluster's behaviour
+    # and storage formats.
     level: int = 1
+    # The highest level that this node's release supports.
     highest_level: int = 1
-    # A sentence for each member that keeps the level from rising.
+    # One sentence for each member that blocks the upgrade to the next level.
     level_held_back_by: tuple[str, ...] = ()
-    # How far the replicated clock is ahead of the nodes' clocks; None up to 2 s.
+    # How far the replicated clock is ahead of the nodes' clocks; None if by 2 s or less.
     clock_ahead: timedelta | None = None
-    # The time to which the replicated clock was last set back, and by how much.
+    # The time to which the replicated clock was last set back. `clock_set_back_by` is the size of that step.
     clock_set_back_time: datetime | None = None
     clock_set_back_by: timedelta | None = None
-    # A sentence for each risk of this node that is no alarm, such as listening without TLS.
+    # One sentence for each risk on this node that is not an alarm, such as listening without TLS.
     warnings: tuple[str, ...] = ()
-    # The members from which this node must hear before its new disk can count.
+    # The members that this node must contact before it counts towards the quorum after starting on an empty disk.
     waits_for: tuple[int, ...] = ()

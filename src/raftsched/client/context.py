@@ -1,4 +1,4 @@
-"""A handler's view of the execution that it runs."""
+"""`Context`, the object through which a handler reads its execution's details and calls back to the cluster."""
 
 import json
 import threading
@@ -24,14 +24,14 @@ _scan_json = json.JSONDecoder().raw_decode
 
 
 class StopReason(StrEnum):
-    """The reason why a worker stopped a handler. Only after CANCELLED is the handler's outcome still reported."""
+    """Why a worker stopped a handler. The handler's outcome is still reported only after CANCELLED."""
 
-    # A caller has cancelled the execution. It succeeds if its handler returns all the same, and is not tried again.
+    # A caller cancelled the execution. It is not retried, but it succeeds if the handler returns anyway.
     CANCELLED = "CANCELLED"
     RUN_TIMEOUT = "RUN_TIMEOUT"
-    # Another worker may have the execution by now.
+    # The lease has expired or may have, so another worker may be running the execution.
     LEASE_LOST = "LEASE_LOST"
-    # The job's next occurrence took its place, as the overlap policy REPLACE wants it.
+    # The job's next occurrence replaced the execution, under the overlap policy REPLACE.
     REPLACED = "REPLACED"
     SHUTDOWN = "SHUTDOWN"
 
@@ -45,17 +45,19 @@ class ExecutionStopped(Exception):
 
 
 class Context:
-    """One execution, as its handler sees it.
+    """The execution that a handler is running. The worker passes it as the handler's first argument.
 
-    An execution may run more than once. `idempotency_key` is the same for every attempt of the occurrence. `token`
-    grows with every lease, so a store that remembers the highest token can refuse an attempt that was overtaken.
+    An execution may run more than once. `idempotency_key` is the same for every attempt of the occurrence. The fencing
+    token `token` grows with every lease, so an external store that remembers the highest token can reject writes from
+    an outdated attempt.
     """
 
-    # Defaults of the class, so that creating one, which happens for every execution, sets three attributes.
-    # Why the worker has stopped this execution; None while it may go on.
+    # These three are class-level defaults, so that `__init__`, which runs for every execution, need not set them.
+
+    # Why the worker has stopped this execution; None if it has not.
     stop_reason: StopReason | None = None
     _event: threading.Event | None = None
-    # Output and progress, once there are any; for the worker's own use.
+    # Internal to the worker: the attempt's output and progress, created on first use.
     notes: Notes | None = None
 
     def __init__(self, block: Block, index: int, started_ms: int) -> None:
@@ -68,7 +70,7 @@ class Context:
 
     @property
     def location(self) -> tuple[Block, int]:
-        """The block that holds the execution, and its index there; for the worker's own use."""
+        """Internal to the worker: the lease block that contains the execution, and its index in that block."""
         return self._block, self._index
 
     @property
@@ -77,53 +79,62 @@ class Context:
 
     @property
     def execution_id(self) -> int:
+        """The id of the execution, which is the same for all its attempts."""
         return self._block.ids[self._index]
 
     @property
     def job_id(self) -> int:
+        """The id of the execution's job."""
         return self._block.job_ids[self._index]
 
     @property
     def scheduled_for(self) -> datetime:
-        """The occurrence's time on its schedule: not delayed by jitter, backoff or load."""
+        """The occurrence's scheduled time, without any delay from jitter, backoff or load."""
         return _EPOCH + timedelta(milliseconds=self._block.scheduled_for_ms[self._index])
 
     @property
     def attempt(self) -> int:
-        """The attempt's number, from 1. A failure raises it, but a lost lease does not."""
+        """The attempt number, starting at 1. A failure increments it, but a lost lease does not."""
         attempts = self._block.attempts
         return attempts[self._index] if attempts else 1
 
     @property
     def max_attempts(self) -> int:
+        """The total number of attempts that the job's retry policy allows."""
         return self._kind.max_attempts
 
     @property
     def token(self) -> int:
-        """Fencing token of the lease."""
+        """The fencing token of the lease, which is larger than that of any earlier lease."""
         return self._block.token
 
     @property
     def idempotency_key(self) -> str:
-        """Names the occurrence: the job and the milliseconds since the epoch of `scheduled_for`."""
+        """A key that identifies the occurrence: the job id, "@", and `scheduled_for` in milliseconds since
+        the epoch.
+        """
         return f"{self.job_id}@{self._block.scheduled_for_ms[self._index]}"
 
     def dedup(self, key: str = "", *, keep: timedelta | float | None = None) -> Dedup:
-        """Claims a key with the cluster for the time of a block. The default key is `idempotency_key`.
+        """Claims a deduplication key in the cluster for the duration of a `with` block.
 
             async with context.dedup() as once:
                 if once.done:
                     return
                 once.result = await charge_the_card()
 
-        * A block that ends without an error completes the key. Later attempts find `done`, and `result` as bytes.
-        * `result` takes any value that a handler may return. A value that cannot be kept, such as one over 64 KiB,
-          fails the execution for good but still completes the key.
-        * After an error or a lost lease, the next run takes the key over. It cannot know how far this run came.
-        * A key that another run holds raises KeyBusy, which puts this run off.
+        * A block that exits without an exception completes the key. Later attempts see `done`, and `result` as bytes.
+        * `result` takes any value that a handler may return. A value that cannot be stored, such as one over 64 KiB,
+          fails the execution permanently but still completes the key.
+        * After an exception or a lost lease, the next run takes over the key. It cannot know how far this run got.
+        * If another run currently holds the key, entering the block raises KeyBusy, which snoozes this execution.
 
-        The key is kept while its run goes on, and for `keep` after its last change (7 days by default). Use plain
-        `with` in a thread or a process.
+        Use plain `with` in a handler that runs in a thread or a process.
+
+        Args:
+            key: The key, within the job's namespace. Default: `idempotency_key`.
+            keep: How long the key is stored after its last change, as a timedelta or in seconds. It never expires while
+                its run is in progress. Default: 7 days.
         """
         return Dedup(
             self._calls,
@@ -135,38 +146,42 @@ class Context:
         )
 
     def progress(self, value: Any, total: float | None = None, message: str = "") -> None:
-        """Reports how far this execution has come, for people and for its next attempt.
+        """Reports this execution's progress, for display and as a checkpoint for its next attempt.
 
             context.progress(done, total=len(rows), message="importing")
             context.progress({"cursor": page.next})
 
-        `value` is any JSON value of up to 4 KiB. A number with a `total` shows as a bar. The call never waits, and any
-        kind of handler may make it as often as it likes: the worker sends the latest report once a second, and when
-        the attempt ends. Raises InvalidField.
+        `value` is any JSON value of up to 4 KiB. A number with a `total` is shown as a progress bar. The call never
+        blocks, and any kind of handler may make it at any rate: the worker sends only the latest report, once a second
+        and when the attempt ends. Raises InvalidField for an invalid argument.
         """
         self.open_notes().set_progress(progress_report(value, total, message))
 
     @property
     def last_progress(self) -> Progress | None:
-        """The last progress of this execution's earlier attempts; None if they reported none.
+        """The last progress that an earlier attempt of this execution reported; None if there is none.
 
-        The last second of a worker that died may be missing, so the work after this point may have been done in part.
+        If a worker crashed, the reports of its last second may be lost. Some work after this point may therefore be
+        done already.
         """
         report = self._block.batch.progress.get(self.execution_id)
         return progress_value(report) if report is not None else None
 
     def open_notes(self) -> Notes:
-        """For the worker's own use. Threads that call it at the same time get the same notes."""
+        """Internal to the worker: returns `notes`, creating it if needed. Concurrent threads get the same object."""
         return self.notes or vars(self).setdefault("notes", Notes())
 
     @property
     def upstreams(self) -> tuple[Upstream, ...]:
-        """The executions that this one follows, in the order in which its job names their jobs; empty without any."""
+        """The upstream executions that this execution depends on, in the order of the job's `depends_on`."""
         return tuple(upstream for upstream in self.all_upstreams if upstream.execution_id)
 
     @property
     def all_upstreams(self) -> tuple[Upstream, ...]:
-        """`upstreams`, followed by the upstreams that never ran or have not ended. Each has its `state`."""
+        """`upstreams`, followed by the upstream jobs that never ran or have not finished.
+
+        `Upstream.state` says which.
+        """
         return tuple(
             Upstream(
                 node=found.node,
@@ -178,16 +193,16 @@ class Context:
         )
 
     async def upstream_result(self, upstream: str | int) -> bytes:
-        """The value that an upstream's handler returned, as bytes; empty if it returned nothing.
+        """Returns the result of an upstream's handler, as bytes; empty if the handler returned nothing.
 
-        Name the upstream by its step in the workflow, or by its job's id. Raises KeyError if it is not among
+        `upstream` is the step name in the workflow, or the upstream's job id. Raises KeyError if it is not in
         `upstreams`, and NoResult if it did not succeed.
         """
         execution_id = self._upstream(upstream).execution_id
         return await self._calls.ask(partial(Client.get_result, execution_id=execution_id, linearizable=True))
 
     def upstream_result_sync(self, upstream: str | int) -> bytes:
-        """The blocking form of upstream_result, for handlers in threads and processes."""
+        """The blocking form of `upstream_result`, for handlers in threads and processes."""
         return self._calls.wait(self.upstream_result(upstream))
 
     def _upstream(self, wanted: str | int) -> Upstream:
@@ -195,7 +210,7 @@ class Context:
             if wanted == (found.node if isinstance(wanted, str) else found.job_id):
                 return found
         known = ", ".join(repr(found.node or found.job_id) for found in self.upstreams) or "none"
-        raise KeyError(f"{wanted!r} is no upstream of this execution; it has: {known}")
+        raise KeyError(f"{wanted!r} is not an upstream of this execution; it has: {known}")
 
     @property
     def _calls(self) -> Calls:
@@ -209,7 +224,10 @@ class Context:
 
     @property
     def trace_headers(self) -> dict[str, str]:
-        """The W3C headers for requests made by this attempt: of the current span, or else of the creating call."""
+        """The W3C trace context headers to send with outgoing requests.
+
+        They identify the current span or, if there is none, the call that created a one-off job or triggered this run.
+        """
         origin = self._block.trace(self._index)
         if (current := trace_headers()) or origin is None or origin.is_link:
             return current
@@ -222,6 +240,7 @@ class Context:
 
     @property
     def handler(self) -> str:
+        """The job's handler name."""
         return self._kind.handler
 
     @property
@@ -234,29 +253,31 @@ class Context:
 
     @property
     def content_type(self) -> str:
+        """The media type of the payload; empty if the job has none."""
         return self._kind.content_type
 
     @property
     def payload(self) -> bytes:
+        """The job's payload, which the handler also receives as its second argument."""
         payloads = self._block.payloads
         return payloads[self._index] if payloads else b""
 
     def json(self) -> Any:
-        """The payload, decoded from JSON. Raises ValueError."""
+        """Returns the payload, decoded from JSON. Raises ValueError if it is not valid JSON."""
         payload = self.payload
         try:
             value, end = _scan_json(text := payload.decode())
         except ValueError:
             return json.loads(payload)
-        # `json.loads` takes twice as long, since it allows for other encodings and for surrounding spaces.
+        # `json.loads` takes twice as long, so it is only the fallback for other encodings and surrounding whitespace.
         return value if end == len(text) else json.loads(payload)
 
     @property
     def cancelled(self) -> threading.Event:
-        """Set when the worker stops this execution.
+        """An event that is set when the worker stops this execution.
 
-        A handler in a thread has to look at it, or call `raise_if_cancelled`; a coroutine gets CancelledError
-        anyway, and a handler in a process is killed.
+        A handler in a thread must check it, or call `raise_if_cancelled`. A coroutine gets CancelledError anyway, and a
+        handler in a process is killed.
         """
         if self._event is None:
             with _event_lock:
@@ -267,12 +288,12 @@ class Context:
         return self._event
 
     def raise_if_cancelled(self) -> None:
-        """Raises ExecutionStopped once the worker has stopped this execution."""
+        """Raises ExecutionStopped if the worker has stopped this execution."""
         if self.stop_reason is not None:
             raise ExecutionStopped(self.stop_reason)
 
     def mark_stopped(self, reason: StopReason) -> None:
-        """For the worker's own use."""
+        """Internal to the worker: records the stop, and sets `cancelled`."""
         self.stop_reason = reason
         with _event_lock:
             event = self._event
@@ -285,10 +306,10 @@ current_execution: ContextVar[Context | None] = ContextVar("raftsched_execution"
 
 
 def current_context() -> Context:
-    """The context of the task or handler that is running. Raises LookupError anywhere else."""
+    """Returns the context of the running task or handler. Raises LookupError outside of one."""
     context = current_execution.get()
     if context is None:
-        raise LookupError("no execution runs here: a task has a context in a worker, but not in a direct call")
+        raise LookupError("no current execution: a task has a context when a worker runs it, not when called directly")
     return context
 
 

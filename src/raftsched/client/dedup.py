@@ -1,4 +1,7 @@
-"""Dedup: lets a handler that may run twice do something once, by a key that the cluster keeps."""
+"""Deduplication keys, which let a handler that may run twice perform a side effect once (see `Context.dedup`).
+
+The module also has the client through which handlers call the cluster.
+"""
 
 import asyncio
 import contextlib
@@ -17,10 +20,10 @@ from raftsched.client.outcomes import Snooze
 from raftsched.client.values import KeyClaim
 
 T = TypeVar("T")
-# A method of Client with its arguments. It can be pickled, so that a handler's process can send it to the worker.
+# A Client method bound to its arguments. It is picklable, so that a handler process can send it to the worker.
 ClientCall = Callable[[Client], Coroutine[Any, Any, T]]
 
-# An attempt that finds another at work waits so long: the other may be about to end.
+# An execution that finds its key claimed is snoozed for this long, because the other run may finish soon.
 _BUSY_DELAY = timedelta(seconds=5)
 _TIMEOUT_S = 30.0
 
@@ -28,26 +31,29 @@ _TIMEOUT_S = 30.0
 class KeyBusy(Snooze):
     """Another run has claimed the key, still holds its lease and has not completed the key.
 
-    Unless the handler catches this error, the execution is put off for a few seconds without failing.
+    Unless the handler catches this exception, the execution is snoozed for five seconds, without a failure.
     """
 
     def __init__(self, key: str) -> None:
         self.key = key
-        super().__init__(_BUSY_DELAY, f"another run is at work on {key!r}")
+        super().__init__(_BUSY_DELAY, f"another run has claimed the key {key!r}")
 
 
 class Calls(Protocol):
-    """A handler's way to the cluster."""
+    """The interface through which a handler's context calls the cluster."""
 
     async def ask(self, call: ClientCall[T]) -> T:
-        """Makes the call with the worker's client."""
+        """Makes the call with the worker's client, and returns its result."""
 
     def wait(self, call: Coroutine[Any, Any, T]) -> T:
-        """Blocks until a coroutine that awaits only `ask` has ended."""
+        """Runs a coroutine that awaits only `ask`, and blocks until it returns."""
 
 
 class HandlerCalls:
-    """Makes the calls of a worker's handlers, over connections that open when first used. Made on the loop."""
+    """Makes the cluster calls of a worker's handlers.
+
+    Create it on the worker's event loop; it connects on first use.
+    """
 
     def __init__(
         self, addresses: Sequence[str], credentials: grpc.ChannelCredentials | None, token: str | None = None
@@ -60,7 +66,7 @@ class HandlerCalls:
 
     async def ask(self, call: ClientCall[T]) -> T:
         if asyncio.get_running_loop() is not self._loop:
-            # A handler in a thread runs an event loop of its own.
+            # The caller is a handler in a thread that runs its own event loop.
             return await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(self.ask(call), self._loop))
         if self._client is None:
             self._client = Client(
@@ -69,7 +75,10 @@ class HandlerCalls:
         return await call(self._client)
 
     def wait(self, call: Coroutine[Any, Any, T]) -> T:
-        """From a thread: the call's result. Raises RuntimeError on the event loop, which would wait for itself."""
+        """Blocks a handler's thread until the call returns.
+
+        Raises RuntimeError on the event loop, which would deadlock.
+        """
         try:
             running: asyncio.AbstractEventLoop | None = asyncio.get_running_loop()
         except RuntimeError:
@@ -87,7 +96,7 @@ class HandlerCalls:
 
 
 class Dedup:
-    """One key, claimed for the time of a `with` or `async with` block; see Context.dedup."""
+    """A deduplication key that is claimed for the duration of a `with` or `async with` block. See `Context.dedup`."""
 
     def __init__(
         self,
@@ -100,10 +109,9 @@ class Dedup:
         keep: timedelta | float | None,
     ) -> None:
         self.key = key
-        # An earlier attempt has completed the key: there is nothing left to do, and `result` is its result.
+        # True if an earlier run has completed the key. The work is then already done, and `result` holds its result.
         self.done = False
-        # Set this inside the `with` statement, to any value that a handler may return. A later attempt finds it as
-        # bytes.
+        # Set this inside the `with` block to any value that a handler may return. Later runs read it as bytes.
         self.result: Any = b""
         self._calls = calls
         self._namespace = namespace
@@ -121,7 +129,8 @@ class Dedup:
             try:
                 await self._complete()
             except asyncio.CancelledError:
-                # A stopped handler still completes its key, or the block would run again. A second cancel ends this.
+                # A cancelled handler still completes its key, because otherwise the block would run again. A second
+                # cancellation interrupts this.
                 with contextlib.suppress(Exception):
                     await self._complete()
                 raise
@@ -154,7 +163,7 @@ class Dedup:
         return await self._calls.ask(claim)
 
     async def _complete(self) -> None:
-        """The key is completed even if the result cannot be kept: the work must not be done again."""
+        """Completes the key, even if the result cannot be stored, because the work must not be repeated."""
         refused: PlainFailure | None = None
         try:
             result = encode_result(self.result, "the block's result is")

@@ -1,4 +1,4 @@
-"""The values of calls that create or update by name."""
+"""The arguments and results of `Client.apply` and the `ensure_` methods, which create or update resources by name."""
 
 from collections.abc import Sequence
 from dataclasses import KW_ONLY
@@ -9,7 +9,7 @@ from raftsched.client.values import Job, LimitScope, Node
 
 
 class ResourceKind(StrEnum):
-    """A kind of thing that is kept by name."""
+    """The type of a named resource."""
 
     UNSPECIFIED = "UNSPECIFIED"
     JOB = "JOB"
@@ -19,7 +19,17 @@ class ResourceKind(StrEnum):
 
 
 class EnsureOutcome(StrEnum):
-    """The effect of a call on a resource. UPDATED keeps the id; REPLACED and REVIVED give the name to a new id."""
+    """The effect of `apply` or an `ensure_` method on a resource.
+
+    * UNCHANGED: the resource already matched the spec.
+    * CREATED: the resource did not exist.
+    * UPDATED: the resource was changed, and keeps its id and history.
+    * REPLACED: a job or workflow with a new id has taken over the name.
+    * REVIVED: a job or workflow with a new id has taken over the name of a cancelled one.
+    * ALREADY_RAN: the job or workflow has had its only run, and was not changed.
+    * PRUNED: the resource was removed, because the application no longer lists it.
+    * IN_USE: the calendar was not pruned, because a job outside the request uses it.
+    """
 
     UNSPECIFIED = "UNSPECIFIED"
     UNCHANGED = "UNCHANGED"
@@ -34,7 +44,7 @@ class EnsureOutcome(StrEnum):
 
 @frozen()
 class FieldDifference:
-    """A setting that differs. The values are for people: long ones are cut, and an unset one is empty."""
+    """A setting that differs from the spec. The values are display text: long ones are truncated, unset ones empty."""
 
     field: str
     before: str
@@ -43,17 +53,17 @@ class FieldDifference:
 
 @frozen(kw_only=True)
 class Ensured:
-    """The effect of a call on one resource."""
+    """The effect of `apply` or an `ensure_` method on one resource."""
 
     kind: ResourceKind
     name: str
     outcome: EnsureOutcome
-    # The id of the job or workflow; 0 for other resources, and if a dry run would create it.
+    # The id of the job or workflow. It is 0 for other resources, and for one that a dry run would create.
     id: int
     differences: tuple[FieldDifference, ...]
-    # The job, or a step of the workflow, is paused and stays so.
+    # Whether the job, or a step of the workflow, is paused. The call does not resume it.
     paused: bool
-    # Only ensure_job returns the stored job.
+    # The stored job. Only `ensure_job` sets it.
     job: Job | None = None
 
     @property
@@ -64,7 +74,11 @@ class Ensured:
 
 @frozen()
 class WorkflowSpec:
-    """A workflow with a name. `adopt_id` is a workflow without a name to take over, unless the name is in use."""
+    """A named workflow, for `Client.ensure_workflow` and `Client.apply`.
+
+    `adopt_id` is the id of an existing unnamed workflow that should get this name. It is ignored once the name is in
+    use.
+    """
 
     name: str
     nodes: Sequence[Node]
@@ -74,7 +88,7 @@ class WorkflowSpec:
 
 @frozen()
 class LimitSpec:
-    """A limit to set; see Client.put_limit."""
+    """A limit, for `Client.ensure_limit` and `Client.apply`. `Client.put_limit` explains the fields."""
 
     scope: LimitScope
     name: str

@@ -1,6 +1,7 @@
-"""Every error the client raises on purpose, built from the google.rpc details that a node answers with.
+"""The SDK's exceptions, and their construction from the google.rpc details of a node's error response.
 
-The docstring of a class is its default message. `reason` is stable and meant for programs; the message is for people.
+A class's docstring is its default message. `reason` is stable and meant for programs. The message is for people, and
+may change.
 """
 
 from collections.abc import Iterable
@@ -14,9 +15,9 @@ from google.rpc import error_details_pb2, status_pb2
 from raftsched.client.messages.frozen import frozen
 from raftsched.v1 import job_pb2
 
-# Where gRPC carries google.rpc.Status.
-# The last release that added methods.
+# The latest release that added API methods.
 _NEWEST_CALLS = "0.3.0"
+# The key of the trailing metadata in which gRPC carries the google.rpc.Status of an error.
 _DETAILS_KEY = "grpc-status-details-bin"
 _EXPRESSIONS = ("expression", "more_expressions", "exclude")
 _NEW_CRON_FORMS = (
@@ -26,7 +27,7 @@ _NEW_CRON_FORMS = (
 
 @frozen()
 class FieldViolation:
-    """One field of the request and what is wrong with it."""
+    """An invalid field of a request, with a description of the problem."""
 
     field: str
     description: str
@@ -37,7 +38,7 @@ class RaftschedError(Exception):
 
     # The ErrorInfo.reason that nodes send for this class.
     default_reason: str = ""
-    # Repeating the same request may succeed; the client has already done so until its time was over.
+    # Whether repeating the request may succeed. The client has already retried it until its timeout.
     retryable: bool = False
 
     def __init__(
@@ -52,15 +53,15 @@ class RaftschedError(Exception):
     ) -> None:
         self.message = message or (type(self).__doc__ or "").strip()
         self.reason = reason or self.default_reason
-        # The first field that is at fault; empty when none is.
+        # The path of the first invalid field; empty if no field is at fault.
         self.field = field
         self.metadata = metadata or {}
         self.violations = tuple(violations)
-        # None when the client refused the request before sending it.
+        # The gRPC status code; None if the error arose in the client.
         self.code = code
-        # A failed mutation's id: repeating the call with it cannot do the change twice.
+        # The request id of a failed change. Repeating the call with this id cannot apply the change twice.
         self.request_id = ""
-        # The jobs that create_many registered in earlier batches.
+        # For an error of `create_many`: the ids of the jobs that its earlier batches registered.
         self.created_ids: tuple[int, ...] = ()
         super().__init__(self.message)
 
@@ -83,7 +84,7 @@ class NodeTooOld(RaftschedError):
 
 
 class NotImplementedField(RaftschedError):
-    """This version of the cluster does not carry that field out."""
+    """This version of the cluster does not implement that field."""
 
     default_reason = "FIELD_NOT_IMPLEMENTED"
 
@@ -161,7 +162,7 @@ class GrantNotFound(RaftschedError):
 
 
 class LeaseOver(RaftschedError):
-    """The execution is not leased under that token any more: another run of it may have begun."""
+    """The execution is no longer leased under that token; another run of it may have begun."""
 
     default_reason = "LEASE_OVER"
 
@@ -209,13 +210,13 @@ class NoResult(RaftschedError):
 
 
 class JobFailed(NoResult):
-    """The job ended without a result; `metadata["state"]` says how."""
+    """The job ended without a result; `metadata["state"]` holds its final state."""
 
     default_reason = "JOB_FAILED"
 
 
 class WaitTimeout(NoResult, TimeoutError):
-    """The job had no result when the time to wait was over; it goes on."""
+    """The wait timed out before the job had a result. The job itself continues."""
 
     default_reason = "WAIT_TIMEOUT"
 
@@ -227,13 +228,13 @@ class WorkflowNotFound(RaftschedError):
 
 
 class DependencyCycle(InvalidField):
-    """These jobs depend on each other in a circle; `metadata["path"]` shows it."""
+    """These jobs form a dependency cycle; `metadata["path"]` shows it."""
 
     default_reason = "DEPENDENCY_CYCLE"
 
 
 class UnknownNode(InvalidField):
-    """The workflow has no node of that name; `metadata["path"]` shows who depends on it."""
+    """The workflow has no step of that name; `metadata["path"]` shows which step depends on it."""
 
     default_reason = "UNKNOWN_NODE"
 
@@ -245,7 +246,7 @@ class QueueNotFound(RaftschedError):
 
 
 class FeedPositionLost(RaftschedError):
-    """The events after that index are no longer kept. Read the present state again, and watch from there."""
+    """The events after that index are no longer retained. Read the current state again, and watch from there."""
 
     default_reason = "FEED_POSITION_LOST"
 
@@ -281,7 +282,7 @@ class NotDeadLetter(RaftschedError):
 
 
 class NoRetryWaiting(RaftschedError):
-    """No retry waits that could be brought forward."""
+    """No execution is waiting for a retry."""
 
     default_reason = "NO_RETRY_WAITING"
 
@@ -294,7 +295,7 @@ class Unavailable(RaftschedError):
 
 
 class DeadlineExceeded(Unavailable):
-    """No node answered in time; a mutation may still be carried out."""
+    """No node responded in time; a requested change may still be applied."""
 
     default_reason = "DEADLINE_EXCEEDED"
 
@@ -306,9 +307,9 @@ class Overloaded(Unavailable):
 
 
 class DisksNearlyFull(RaftschedError):
-    """The disks of the nodes are nearly full, so no new work is taken: delete jobs, or make room on them."""
+    """The nodes' disks are nearly full, so new work is rejected: delete jobs, or free disk space."""
 
-    # Not retryable: somebody has to make room first.
+    # This error is not retryable, because an operator must free disk space first.
     default_reason = "DISKS_NEARLY_FULL"
 
 
@@ -319,7 +320,7 @@ class NoQuorum(Unavailable):
 
 
 class OutcomeUnknown(Unavailable):
-    """The quorum did not answer in time; the request may still be carried out."""
+    """The quorum did not respond in time; the request may still be applied."""
 
     default_reason = "OUTCOME_UNKNOWN"
 
@@ -331,13 +332,13 @@ class NodeDraining(Unavailable):
 
 
 class NodeDiverged(Unavailable):
-    """The node's state differs from the quorum's; it serves nothing."""
+    """The node's state differs from the quorum's, so it has stopped serving."""
 
     default_reason = "NODE_DIVERGED"
 
 
 class NodeNotReady(Unavailable):
-    """The node's disk or core thread hangs."""
+    """The node's disk or Raft thread is hanging."""
 
     default_reason = "NODE_NOT_READY"
 
@@ -355,7 +356,7 @@ class ClientClosed(RaftschedError):
 
 
 class ForkedWhileOpen(RaftschedError):
-    """This process was forked while a client was connected; close it before, or use it only after the fork."""
+    """This process was forked while a client was connected. Close clients before forking, or connect after it."""
 
     default_reason = "FORKED_WHILE_OPEN"
 
@@ -367,13 +368,13 @@ class CannotCallHere(RaftschedError):
 
 
 class OtherEventLoop(RaftschedError):
-    """Another event loop that still runs uses this Client: make one for each, or share a SyncClient."""
+    """Another running event loop uses this Client: create one Client per loop, or share a SyncClient."""
 
     default_reason = "OTHER_EVENT_LOOP"
 
 
 class HandlersStuck(RaftschedError):
-    """Stopped handlers that do not end hold all of the worker's slots, so it cannot begin any execution."""
+    """Stuck handlers that ignore being stopped occupy all of the worker's slots, so it cannot start any execution."""
 
     default_reason = "HANDLERS_STUCK"
 
@@ -426,8 +427,8 @@ _BY_REASON: dict[str, type[RaftschedError]] = {
     )
 }
 
-# For answers that carry no ErrorInfo: gRPC's own, from the transport. A call that the node cut off (CANCELLED, while
-# it stops) is as unknown as one that lost its connection.
+# The classes for errors without ErrorInfo, which come from gRPC itself. A node that is stopping cuts calls off with
+# CANCELLED. Their outcome is as unknown as that of a call that lost its connection.
 _BY_CODE: dict[grpc.StatusCode, type[RaftschedError]] = {
     grpc.StatusCode.UNAVAILABLE: Unavailable,
     grpc.StatusCode.CANCELLED: Unavailable,
@@ -439,12 +440,12 @@ _CODES: dict[int, grpc.StatusCode] = {code.value[0]: code for code in grpc.Statu
 
 
 def from_rpc(failure: grpc.aio.AioRpcError) -> RaftschedError:
-    """The typed error for a failed call: by ErrorInfo.reason, else by the status code."""
+    """Returns the exception for a failed call, chosen by ErrorInfo.reason or else by the status code."""
     return _typed(failure.code(), failure.details() or "", _details(failure))
 
 
 def from_refusal(refusal: job_pb2.CreateError) -> RaftschedError:
-    """The typed error for a create that failed among others: the same as for a call of its own."""
+    """Returns the exception for one rejected request of a bulk call, as if that request had been sent alone."""
     return _typed(_CODES.get(refusal.code, grpc.StatusCode.UNKNOWN), refusal.message, refusal.details)
 
 
@@ -460,7 +461,7 @@ def _typed(code: grpc.StatusCode, message: str, details: Iterable[Any]) -> Rafts
             violations.extend(FieldViolation(item.field, item.description) for item in bad_request.field_violations)
     cls = _BY_REASON.get(info.reason) or _BY_CODE.get(code, RaftschedError)
     if code is grpc.StatusCode.UNIMPLEMENTED and not info.reason:
-        # gRPC itself answers so for a method that the node's release lacks.
+        # gRPC itself returns this code for a method that the node's release lacks.
         needed = f"This call needs raftsched {_NEWEST_CALLS} or later on the nodes ({message})"
         return NodeTooOld(needed, metadata={"release": _NEWEST_CALLS}, code=code)
     field = violations[0].field if violations else ""

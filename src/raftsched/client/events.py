@@ -1,4 +1,4 @@
-"""The events of the change feed, as the client returns them."""
+"""The events of the change feed, which `Client.watch` yields."""
 
 from collections.abc import Iterator
 from datetime import datetime
@@ -56,14 +56,17 @@ class Event:
 
 
 class EventBatch:
-    """The events that arrived together. Iterating builds them one by one; `len` counts them without that cost."""
+    """A batch of events from `Client.watch`.
+
+    Iterating builds the Event objects lazily, and `len` does not build them.
+    """
 
     def __init__(self, message: event_pb2.WatchEventsResponse) -> None:
         self._message = message
 
     @property
     def index(self) -> int:
-        """The position after this batch. Pass it as `after_index` to go on from here."""
+        """The feed position after this batch. Pass it to `watch` as `after_index` to resume from here."""
         return self._message.index
 
     def __len__(self) -> int:

@@ -1,4 +1,4 @@
-"""The answers to why something does not run."""
+"""The results of `Client.explain` and its siblings, which say why a job, execution or queue is not running."""
 
 from datetime import datetime
 from enum import StrEnum
@@ -9,7 +9,7 @@ from raftsched.v1 import explain_pb2
 
 
 class ExplainReason(StrEnum):
-    """The stable code of an explanation. A reason that only newer nodes know is UNSPECIFIED."""
+    """The stable, machine-readable reason of an explanation. A reason from a newer release reads as UNSPECIFIED."""
 
     UNSPECIFIED = "UNSPECIFIED"
     NO_QUORUM = "NO_QUORUM"
@@ -56,24 +56,25 @@ class ExplainReason(StrEnum):
 
 @frozen(kw_only=True)
 class Explanation:
-    """The answer to a why. Programs switch on `reason`; the sentences may change between releases."""
+    """Why something is not running, or how it ended. Programs should use `reason`, because the texts may change."""
 
     reason: ExplainReason
     summary: str
-    # A sentence on what would change it, and a command line that does so or shows more. Either may be empty.
+    # A sentence on how to resolve the situation; may be empty.
     remedy: str
+    # A command line that applies the remedy or shows more detail; may be empty.
     command: str
     job_id: int | None
     execution_id: int | None
     queue: str
-    # The time at which the wait ends by itself.
+    # When the wait will end without intervention, if that is known.
     until: datetime | None
-    # Up to 10 jobs and executions that are in the way.
+    # Up to 10 jobs that cause the wait. `blocking_execution_ids` lists executions in the same way.
     blocking_job_ids: tuple[int, ...]
     blocking_execution_ids: tuple[int, ...]
     error: str
     error_class: str
-    # Further facts, the most important first.
+    # Further explanations that also apply, the most important first.
     also: tuple["Explanation", ...]
 
     def __str__(self) -> str:

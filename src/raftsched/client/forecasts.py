@@ -1,4 +1,4 @@
-"""The values of previews and forecasts."""
+"""The values of schedule previews, load forecasts and upcoming daylight saving time changes."""
 
 from datetime import datetime, timedelta
 from enum import StrEnum
@@ -8,7 +8,14 @@ from raftsched.client.queues import QueueRates
 
 
 class ScheduleMarkKind(StrEnum):
-    """The effect of a clock change, a calendar or an exclusion. CLOCK_CHANGE leaves all ticks at their local times."""
+    """How a clock change, a calendar or an exclusion affects a schedule's ticks.
+
+    * CLOCK_CHANGE: the clocks change, and every tick keeps its local time.
+    * GAP_SHIFTED, GAP_SKIPPED: the clocks jump forward over a tick, which fires right after the gap or not at all.
+    * FOLD_ONCE, FOLD_TWICE: the clocks go back over a tick, which fires once or both times.
+    * CALENDAR_MOVED, CALENDAR_EXCLUDED: a calendar moves or excludes ticks.
+    * EXCLUDED: an `exclude` expression excludes ticks.
+    """
 
     UNSPECIFIED = "UNSPECIFIED"
     CLOCK_CHANGE = "CLOCK_CHANGE"
@@ -23,13 +30,13 @@ class ScheduleMarkKind(StrEnum):
 
 @frozen(kw_only=True)
 class ScheduleMark:
-    """A place where a schedule does not do what its cron expression alone suggests."""
+    """An annotation in a schedule preview, where the ticks differ from what the cron expression alone suggests."""
 
     kind: ScheduleMarkKind
-    # The time of the clock change, or of the first of `count` ticks that were moved or left out.
+    # The time of the clock change, or of the first of the `count` ticks that were moved or excluded.
     time: datetime
     count: int
-    # The tick that results.
+    # The time at which the affected tick fires instead, if it does.
     tick: datetime | None
     note: str
     # The name of the calendar, or the exclude expression.
@@ -38,12 +45,12 @@ class ScheduleMark:
 
 @frozen(kw_only=True)
 class SchedulePreview:
-    """A schedule in words, its coming ticks, and the marks up to the last of them."""
+    """A description of a schedule in English, its next ticks, and the annotations (`marks`) up to the last tick."""
 
     description: str
     ticks: tuple[datetime, ...]
     marks: tuple[ScheduleMark, ...]
-    # True if the search stopped early, or the node's release knows no marks.
+    # True if `marks` may be incomplete, because the search stopped early or the node's release does not compute them.
     marks_incomplete: bool
 
 
@@ -58,7 +65,7 @@ class ComparedTick:
 
 @frozen(kw_only=True)
 class ScheduleComparison:
-    """The first times at which either schedule ticks, and a preview of each."""
+    """The next ticks of an old and a new schedule, merged in time order, and a preview of each schedule."""
 
     ticks: tuple[ComparedTick, ...]
     old: SchedulePreview
@@ -75,23 +82,29 @@ class LoadMinute:
 
 @frozen(kw_only=True)
 class Load:
-    """The present backlog and the coming minutes. If `estimated`, `minutes` and `overdue` come from a sample."""
+    """The cluster's current backlog, and a per-minute forecast of due runs.
+
+    If `estimated` is set, `minutes` and `overdue` are extrapolated from a sample.
+    """
 
     count_time: datetime
     minutes: tuple[LoadMinute, ...]
-    # Jobs and retries that are due but not fired.
+    # The number of jobs and retries that are due but have not fired yet.
     overdue: int
     oldest_overdue_time: datetime | None
     estimated: bool
     ready: int
     running: int
-    # Over the last few seconds.
+    # The throughput over the last few seconds.
     rates: QueueRates
 
 
 @frozen(kw_only=True)
 class AffectedSchedule:
-    """A schedule with ticks in the time that a clock change skips or repeats, and its number of jobs."""
+    """A cron schedule with ticks in the time that a clock change skips or repeats.
+
+    `jobs` counts the jobs that use it.
+    """
 
     expression: str
     description: str
@@ -101,7 +114,10 @@ class AffectedSchedule:
 
 @frozen(kw_only=True)
 class ClockChange:
-    """A coming clock change in a zone that `jobs` jobs use. `shift` is positive if clocks go forward."""
+    """An upcoming clock change in a time zone.
+
+    `jobs` counts the zone's jobs; `shift` is positive if clocks go forward.
+    """
 
     time_zone: str
     time: datetime

@@ -1,4 +1,4 @@
-"""The verdict on the cluster's health, with its problems."""
+"""The result of `Client.health`: an overall verdict, and the problems that were found."""
 
 from datetime import datetime
 from enum import StrEnum
@@ -9,7 +9,7 @@ from raftsched.v1 import cluster_pb2
 
 
 class Verdict(StrEnum):
-    """UNKNOWN means that no problem was found, but that the search stopped early."""
+    """The overall health. UNKNOWN means that no problem was found, but the check stopped early."""
 
     UNSPECIFIED = "UNSPECIFIED"
     HEALTHY = "HEALTHY"
@@ -18,7 +18,7 @@ class Verdict(StrEnum):
 
 
 class HealthProblemKind(StrEnum):
-    """The subject of a problem."""
+    """What a health problem is about."""
 
     UNSPECIFIED = "UNSPECIFIED"
     NODE = "NODE"
@@ -33,17 +33,21 @@ class HealthProblemKind(StrEnum):
 
 @frozen(kw_only=True)
 class HealthProblem:
-    """The fields from `node` on are set where they apply. For many jobs, they describe the latest failure."""
+    """One problem that the health check found, with a suggested next step.
+
+    The fields from `node` onwards are set where they apply. If the problem covers many jobs, they describe the latest
+    failure.
+    """
 
     kind: HealthProblemKind
-    # False for a problem that may pass by itself, such as a retry.
+    # False for a problem that may resolve itself, such as a failure that will be retried.
     severe: bool
     summary: str
     next_step: str
-    # A command line that takes the next step or shows more; may be empty.
+    # A command line that takes the next step or shows more detail; may be empty.
     command: str
     since_time: datetime | None
-    # The search stopped at since_time.
+    # True if the search stopped at `since_time`, so the problem may have begun earlier.
     may_be_older: bool
     node: int | None
     queue: str
@@ -59,7 +63,7 @@ class HealthProblem:
 
 @frozen(kw_only=True)
 class ClusterHealth:
-    """The verdict on the nodes and the work. A kind of problem has at most five entries."""
+    """The health of the nodes and of the jobs. `problems` has at most five entries of each kind."""
 
     verdict: Verdict
     summary: str

@@ -1,4 +1,4 @@
-"""The import path that Client had in 0.1.0. The class lives in async_client.py."""
+"""Keeps the import path that Client had in release 0.1.0. The class is defined in async_client.py."""
 
 from raftsched.client.async_client import Client
 from raftsched.client.calls.execution_calls import BATCH_REPLAYS

@@ -1,4 +1,4 @@
-"""Gathers an attempt's output and progress until the worker sends them."""
+"""Buffers an attempt's *notes*, that is, its captured output and its progress, until the worker sends them."""
 
 import math
 
@@ -7,37 +7,50 @@ from raftsched.v1 import worker_pb2
 # See Note in worker.proto.
 MAX_OUTPUT_BYTES = 8 * 1024
 PROGRESS_EVERY_S = 1.0
-_CUT_MARK = "[earlier output is left out]\n"
+_CUT_MARK = "[earlier output truncated]\n"
 
 
 class Notes:
-    """Any thread may write, and the event loop takes. A lock would hang a signal handler that prints."""
+    """The output and progress of one attempt.
 
-    # The output of a success is sent too.
+    Any thread may call `write` and `set_progress`, and the event loop calls the `take_` methods. There is no lock,
+    because a signal handler that prints would deadlock on it.
+
+    Invariant: `_sequence` grows by one for each new progress report that is taken, so the cluster can ignore a late or
+    repeated note.
+    """
+
+    # Whether the output is sent after a success too, and not only after a failure.
     keeps_output_on_success = False
-    # The last progress, and the last that was taken.
+    # The latest progress report; and the last report that was taken for sending, with the time of the last interim
+    # note.
     progress: worker_pb2.ProgressReport | None = None
     _taken_progress: worker_pb2.ProgressReport | None = None
     _taken_s = -math.inf
     _sequence = 0
+    # The end of the output, and its value when it was last taken for sending.
     _tail = _taken_tail = ""
 
     def write(self, text: str) -> None:
-        # The extra character shows that the beginning is lost.
+        # Keep one character more than fits, so that `_truncated` notices that the beginning was cut.
         self._tail = (self._tail + text[-MAX_OUTPUT_BYTES - 1 :])[-MAX_OUTPUT_BYTES - 1 :]
 
     def set_progress(self, progress: worker_pb2.ProgressReport) -> None:
         self.progress = progress
 
     def take_interim(self, now_s: float) -> worker_pb2.Note | None:
-        """The progress of a running handler, if it is new and its turn has come."""
+        """Returns a note with a running handler's progress, if that is new and `PROGRESS_EVERY_S` has passed."""
         if self.progress is self._taken_progress or now_s < self._taken_s + PROGRESS_EVERY_S:
             return None
         self._taken_s = now_s
         return self.take_final(with_output=False)
 
     def take_final(self, *, with_output: bool) -> worker_pb2.Note | None:
-        """The last progress, even if it was taken before: that note may arrive after the attempt has ended."""
+        """Returns the attempt's last note, or None if there is nothing to send.
+
+        The note repeats the latest progress even if that was taken before, because the earlier note may arrive after
+        the attempt has ended and be ignored.
+        """
         progress, tail, output = self.progress, self._tail, ""
         if with_output and tail is not self._taken_tail:
             self._taken_tail, output = tail, _fitted(tail)
@@ -53,10 +66,10 @@ class Notes:
 
 
 def _fitted(tail: str) -> str:
-    """The text, or else its last whole lines that fit below a mark."""
+    """Returns the output if it fits the limit, or else a truncation notice followed by its last whole lines."""
     encoded = tail.encode(errors="replace")
     if len(encoded) <= MAX_OUTPUT_BYTES:
         return encoded.decode()
     end = encoded[len(_CUT_MARK) - MAX_OUTPUT_BYTES :].decode(errors="ignore")
-    # A very long line is worth more than a clean cut.
+    # Cut at a line break only if that loses at most an eighth of the text.
     return _CUT_MARK + end[end.find("\n", 0, len(end) // 8) + 1 :]

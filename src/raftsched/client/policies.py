@@ -1,4 +1,4 @@
-"""The policies that a job chooses from: retries, overlap, catching up, jitter, dependencies and retention."""
+"""A job's policies: retries, overlap, catch-up, jitter, dependency rules and retention."""
 
 from contextlib import suppress
 from datetime import timedelta
@@ -11,7 +11,7 @@ from raftsched.client.messages.frozen import frozen
 
 
 class Backoff(StrEnum):
-    """The growth of the delay from attempt to attempt."""
+    """How the retry delay grows from attempt to attempt."""
 
     UNSPECIFIED = "UNSPECIFIED"
     EXPONENTIAL = "EXPONENTIAL"
@@ -20,15 +20,21 @@ class Backoff(StrEnum):
 
 
 class JitterMode(StrEnum):
-    """The side of its scheduled time to which the jitter moves an occurrence."""
+    """The direction in which jitter moves an occurrence from its scheduled time. AFTER only delays it."""
 
     UNSPECIFIED = "UNSPECIFIED"
     AFTER = "AFTER"
-    AROUND = "AROUND"  # before or after it, by the same share each time
+    AROUND = "AROUND"  # Earlier or later, by an offset that is fixed for each job.
 
 
 class OverlapPolicy(StrEnum):
-    """The policy for an occurrence that comes due while the job has an unfinished execution."""
+    """What happens to an occurrence that comes due while the job has an unfinished execution.
+
+    * SKIP: the occurrence is recorded as skipped.
+    * ALLOW: it runs concurrently.
+    * QUEUE: it waits until the unfinished execution ends.
+    * REPLACE: it runs, and the unfinished execution is cancelled.
+    """
 
     UNSPECIFIED = "UNSPECIFIED"
     SKIP = "SKIP"
@@ -38,7 +44,13 @@ class OverlapPolicy(StrEnum):
 
 
 class CatchUpPolicy(StrEnum):
-    """The policy that decides which missed occurrences run."""
+    """Which occurrences run after several were missed, for example during an outage or a pause.
+
+    * LATEST: only the most recent one.
+    * ALL: all of them, up to `catch_up_limit`.
+    * NONE: none, except that the most recent one runs if it is within `catch_up_window` and was not missed during a
+      pause.
+    """
 
     UNSPECIFIED = "UNSPECIFIED"
     LATEST = "LATEST"
@@ -47,11 +59,13 @@ class CatchUpPolicy(StrEnum):
 
 
 class DependencyRule(StrEnum):
-    """The rule that lets a dependent job run. A cancelled upstream is skipped: neither success nor failure.
+    """The condition on its upstreams under which a dependent job runs.
+
+    A cancelled upstream counts as skipped, which is neither a success nor a failure.
 
     * ALL_SUCCESS: every upstream has succeeded.
-    * ALL_DONE: every upstream has ended, in any way.
-    * ANY_SUCCESS: one upstream has succeeded.
+    * ALL_DONE: every upstream has finished, with any outcome.
+    * ANY_SUCCESS: at least one upstream has succeeded.
     * NONE_FAILED: every upstream has succeeded or was skipped.
     """
 
@@ -64,12 +78,13 @@ class DependencyRule(StrEnum):
 
 @frozen()
 class Retention:
-    """Bounds on a job's finished executions and skipped ranges. History past either bound is removed.
+    """How long a job's finished executions and skipped occurrences are kept. History beyond either limit is removed.
 
     Args:
-        max_age: The time since an execution ended, 1 s to 10 years. Default: the cluster's, normally 30 days.
-        max_executions: The number of newest executions to keep, up to 100,000; up to a quarter more may stay. Default:
-            the cluster's, normally any number.
+        max_age: The maximum time since an execution ended, 1 s to 10 years. Default: the cluster's setting, normally 30
+            days.
+        max_executions: The number of newest executions to keep, up to 100,000. Up to a quarter more may remain.
+            Default: the cluster's setting, normally unlimited.
     """
 
     max_age: timedelta | None = None
@@ -88,14 +103,15 @@ class RetryPolicy:
     """The rules for retrying a failed attempt. An execution that may not be retried becomes a dead letter.
 
     Args:
-        max_attempts: The number of attempts in all, 1 to 10,000. Default: 3.
+        max_attempts: The total number of attempts, 1 to 10,000. Default: 3.
         initial_backoff: The delay before the second attempt. Default: 1 s.
         max_backoff: The longest delay, up to 30 days. Default: 1 hour, or `initial_backoff` if that is longer.
-        multiplier: The factor of EXPONENTIAL growth, 1 to 100. Default: 2.
-        jitter: The share of the delay that varies, 0 to 1. With 1, any delay up to the full one is taken. Default: 0.
-        backoff: The growth of the delay: EXPONENTIAL (the default), LINEAR or FIXED.
-        max_elapsed: No attempt begins later than this after the first, up to 1 year. Default: no bound.
-        non_retryable_errors: Up to 32 exception classes that are not retried, nor are their subclasses. Write
+        multiplier: The growth factor of EXPONENTIAL backoff, 1 to 100. Default: 2.
+        jitter: The fraction of the delay that is randomized, 0 to 1. With 1, the delay is anywhere between zero and the
+            full backoff. Default: 0.
+        backoff: How the delay grows: EXPONENTIAL (the default), LINEAR or FIXED.
+        max_elapsed: No attempt starts later than this after the first attempt, up to 1 year. Default: no limit.
+        non_retryable_errors: Up to 32 exception classes that are not retried, including their subclasses. Write
             "module.Class", or "ValueError" for a built-in class. Default: none.
     """
 
@@ -127,7 +143,10 @@ class RetryPolicy:
 
 
 def _read_seconds(policy: object, *fields: str) -> None:
-    """Turns seconds into timedeltas. The call that uses the policy refuses a wrong value, and names its whole path."""
+    """Converts fields given in seconds to timedeltas.
+
+    An invalid value stays as it is, so that the call that uses the policy can reject it with the field's full path.
+    """
     for field in fields:
         if isinstance(value := getattr(policy, field), int | float):
             with suppress(InvalidField):

@@ -1,4 +1,4 @@
-"""A handler's progress: as callers and later attempts read it, and as it travels to the cluster."""
+"""Progress reports of handlers: the `Progress` value, and its conversion to and from the protobuf message."""
 
 import json
 import math
@@ -18,26 +18,26 @@ _to_json = json.JSONEncoder(ensure_ascii=False, allow_nan=False).encode
 
 @frozen(kw_only=True)
 class Progress:
-    """The arguments of an execution's last `Context.progress` call that has reached the cluster."""
+    """An execution's progress: the arguments of the last `Context.progress` call that reached the cluster."""
 
     value: Any
     total: float | None = None
     message: str = ""
-    # The attempt that reported it, and the time: in the answer of get_execution only.
+    # The attempt that reported the progress. Only `Client.get_execution` sets this and `report_time`.
     attempt: int | None = None
     report_time: datetime | None = None
 
 
 def progress_report(value: object, total: float | None, message: str) -> worker_pb2.ProgressReport:
-    """Raises InvalidField."""
+    """Builds the message for `Context.progress`. Raises InvalidField for an invalid argument."""
     try:
         encoded = _to_json(value).encode(errors="backslashreplace")
     except (TypeError, ValueError, RecursionError) as error:
         raise InvalidField(f"is not a JSON value ({error})", field="value") from error
     if len(encoded) > MAX_VALUE_BYTES:
-        raise InvalidField(f"has {len(encoded):,} bytes as JSON; at most {MAX_VALUE_BYTES:,} are right", field="value")
+        raise InvalidField(f"has {len(encoded):,} bytes as JSON; the limit is {MAX_VALUE_BYTES:,}", field="value")
     if total is not None and not (isinstance(total, int | float) and 0 <= total < math.inf):
-        raise InvalidField(f"{total!r} is not a finite number from 0 on", field="total")
+        raise InvalidField(f"{total!r} is not a finite, non-negative number", field="total")
     if not isinstance(message, str):
         raise InvalidField("must be a str", field="message")
     text = message[:MAX_MESSAGE_LENGTH].encode(errors="replace").decode()

@@ -1,4 +1,4 @@
-"""A queue, with its counts and rates."""
+"""The values that describe a queue: its counts, rates and history."""
 
 from datetime import UTC, datetime, timedelta
 
@@ -9,7 +9,7 @@ from raftsched.v1 import queue_pb2
 
 @frozen(kw_only=True)
 class QueueRates:
-    """Executions a second in the whole cluster. `failed_per_s` counts attempts."""
+    """Executions per second, across the whole cluster. `failed_per_s` counts failed attempts."""
 
     ready_per_s: float
     leased_per_s: float
@@ -19,15 +19,19 @@ class QueueRates:
 
 @frozen(kw_only=True)
 class Queue:
-    """A queue. Jobs that wait for their time, and retries in their backoff, are not ready."""
+    """A queue's current counts and rates.
+
+    `ready` counts the executions that are waiting for a worker. It excludes jobs that are not due yet, and retries that
+    are still in their backoff.
+    """
 
     name: str
     ready: int
     running: int
     workers: int
-    # Right to a second; None if nothing is ready.
+    # How long the oldest ready execution has waited, accurate to a second; None if nothing is ready.
     oldest_ready_age: timedelta | None
-    # Over the last minute.
+    # The throughput over the last minute.
     rates: QueueRates
     paused: bool
     pause_time: datetime | None
@@ -37,14 +41,14 @@ class Queue:
 
 @frozen(kw_only=True)
 class QueueHistoryStep:
-    """A queue in one step of time. Waits and durations are None if none was measured."""
+    """A queue's statistics for one time interval. Waits and durations are None if none was measured."""
 
     start_time: datetime
     length: timedelta
     succeeded: int
-    # Attempts that failed or timed out.
+    # The number of attempts that failed or timed out.
     failed: int
-    # From an execution's due time to its first lease.
+    # The mean time from an execution's due time to its first lease.
     mean_wait: timedelta | None
     longest_wait: timedelta | None
     mean_duration: timedelta | None
@@ -53,11 +57,14 @@ class QueueHistoryStep:
 
 @frozen(kw_only=True)
 class QueueOutlook:
-    """A queue's work that is not due yet. A partial count stopped early, so the true number may be larger."""
+    """Counts of a queue's work that is not due yet.
 
-    # Executions that wait for the end of their backoff.
+    An `_is_partial` flag means that the count is only a lower bound.
+    """
+
+    # The number of executions that are waiting for their retry backoff to end.
     retrying: int
-    # Jobs whose next run lies ahead.
+    # The number of jobs whose next run is in the future.
     scheduled: int
     retrying_is_partial: bool
     scheduled_is_partial: bool

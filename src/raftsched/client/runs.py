@@ -1,4 +1,4 @@
-"""The entries of a job's short history."""
+"""Summaries of a job's recent runs, as found in `Job.last_run` and `Job.recent_runs`."""
 
 from datetime import datetime
 from enum import StrEnum
@@ -9,7 +9,7 @@ from raftsched.v1 import job_pb2
 
 
 class RunOutcome(StrEnum):
-    """The values of ExecutionState, and SKIPPED."""
+    """The state of a run: a value of ExecutionState, or SKIPPED."""
 
     UNSPECIFIED = "UNSPECIFIED"
     PENDING = "PENDING"
@@ -25,19 +25,20 @@ class RunOutcome(StrEnum):
 
 @frozen(kw_only=True)
 class Run:
-    """An execution in brief, or occurrences that were skipped."""
+    """A summary of one execution, or of consecutive occurrences that were skipped."""
 
     scheduled_for: datetime
     outcome: RunOutcome
-    # None when SKIPPED.
+    # None if the outcome is SKIPPED.
     execution_id: int | None
     attempt: int
     start_time: datetime | None
     end_time: datetime | None
-    # The main line of the newest error.
+    # The most informative line of the latest error.
     error: str
-    # When SKIPPED: a reason such as "overlap", and the number of occurrences up to `scheduled_for`.
+    # If the outcome is SKIPPED, a reason such as "overlap".
     skip_reason: str
+    # If the outcome is SKIPPED, the number of skipped occurrences. `scheduled_for` is the last of them.
     skip_count: int
 
 

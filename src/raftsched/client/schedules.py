@@ -1,4 +1,4 @@
-"""Values that tell when a schedule ticks where clocks change, and on which days it does not."""
+"""Daylight saving time policies and calendars, which modify the ticks of cron schedules."""
 
 from collections.abc import Sequence
 from dataclasses import KW_ONLY
@@ -9,15 +9,15 @@ from raftsched.client.messages.frozen import frozen
 
 
 class GapPolicy(StrEnum):
-    """The policy for a fixed time of day that is skipped when clocks go forward."""
+    """What happens to a tick at a fixed local time that does not exist because the clocks go forward."""
 
     UNSPECIFIED = "UNSPECIFIED"
-    SHIFT = "SHIFT"  # it fires at the first instant after the gap
+    SHIFT = "SHIFT"  # The tick fires at the first instant after the gap.
     SKIP = "SKIP"
 
 
 class FoldPolicy(StrEnum):
-    """The policy for a fixed time of day that comes twice when clocks go back."""
+    """When a tick fires whose fixed local time occurs twice because the clocks go back."""
 
     UNSPECIFIED = "UNSPECIFIED"
     FIRST = "FIRST"
@@ -26,16 +26,16 @@ class FoldPolicy(StrEnum):
 
 
 class CalendarRule(StrEnum):
-    """The rule for a tick that falls within a calendar."""
+    """What happens to a tick that falls on a calendar's dates or in its windows."""
 
     UNSPECIFIED = "UNSPECIFIED"
-    EXCLUDE = "EXCLUDE"  # it is left out
-    NEXT_OPEN_DAY = "NEXT_OPEN_DAY"  # it moves to the same time of the next day that is open
+    EXCLUDE = "EXCLUDE"  # The tick is dropped.
+    NEXT_OPEN_DAY = "NEXT_OPEN_DAY"  # The tick moves to the same time on the next day that is not excluded.
 
 
 @frozen()
 class CalendarUse:
-    """The name of a calendar in the job's namespace, and the rule for ticks within it."""
+    """A reference to a calendar in the job's namespace, with the rule for the ticks that it covers."""
 
     calendar: str
     rule: CalendarRule = CalendarRule.EXCLUDE
@@ -45,13 +45,12 @@ class CalendarUse:
 class Calendar:
     """A named set of days and time windows for schedules to avoid.
 
-    `dates` are read in each schedule's time zone. A window is a pair (start, end) of aware datetimes, and excludes its
-    end. `namespace` defaults to the client's.
+    `dates` are interpreted in each schedule's time zone. A window is a pair (start, end) of timezone-aware datetimes,
+    and excludes its end. `namespace` defaults to the client's namespace.
     """
 
     name: str
     dates: Sequence[date] = ()
     windows: Sequence[tuple[datetime, datetime]] = ()
     _: KW_ONLY
-    # The client's when empty.
     namespace: str = ""

@@ -1,4 +1,4 @@
-"""The order of a search for jobs, and the groups that a search for failures finds."""
+"""The values of searches: the sort order of job lists, and groups of similar failures."""
 
 from dataclasses import field
 from datetime import datetime
@@ -14,21 +14,21 @@ from raftsched.v1 import execution_pb2
 class JobOrder(StrEnum):
     """The order of a list of jobs."""
 
-    UNSPECIFIED = "UNSPECIFIED"  # the same as OLDEST
+    UNSPECIFIED = "UNSPECIFIED"  # The same as OLDEST.
     OLDEST = "OLDEST"
     NEWEST = "NEWEST"
-    NEXT_RUN = "NEXT_RUN"  # jobs without a next run come last
+    NEXT_RUN = "NEXT_RUN"  # By next run time. Jobs without a next run come last.
 
 
 @frozen(kw_only=True)
 class FailedStep:
-    """A workflow's step in a FailureGroup."""
+    """A workflow step that has failures in a FailureGroup."""
 
     workflow_id: int
     # Empty for a workflow without a name.
     workflow_name: str
     step: str
-    # The tick of the step's newest execution in the group.
+    # The scheduled time of the step's newest execution in the group.
     scheduled_for: datetime = field(compare=False)
 
 
@@ -36,26 +36,26 @@ class FailedStep:
 class FailureGroup:
     """Failures of one error class whose messages differ only in numbers, ids and the like."""
 
-    # The value for the filter `failure_group`.
+    # Pass this value as the filter `failure_group` to select the group's executions.
     id: str
     error_class: str
     # The shared message, with * for the parts that vary.
     pattern: str
     count: int
-    # The part of `count` that can be replayed or discarded.
+    # How many of the `count` failures are dead letters that can be replayed or discarded.
     dead_letters: int
     first_time: datetime
     last_time: datetime
     # The newest execution of the group.
     example: Execution
-    # Up to 10.
+    # Up to 10 of the affected handlers.
     handlers: tuple[str, ...]
     steps: tuple[FailedStep, ...] = ()
 
 
 @frozen(kw_only=True)
 class Failures:
-    """Groups of failures, the largest first. Unless `complete`, older failures were not counted."""
+    """Groups of similar failures, largest first. `complete` is False if the count stopped before the oldest failure."""
 
     groups: tuple[FailureGroup, ...]
     complete: bool

@@ -1,4 +1,7 @@
-"""Builds a tracer provider from the OTEL_* variables. OpenTelemetry's SDK reads all but the choice of exporters."""
+"""Builds an OpenTelemetry tracer provider from the OTEL_* variables, for `enable_tracing(export=True)`.
+
+This module only chooses the exporters. OpenTelemetry's SDK reads the other variables itself.
+"""
 
 import logging
 import os
@@ -10,7 +13,7 @@ from opentelemetry.sdk.trace.export import BatchSpanProcessor, SpanExporter
 
 log = logging.getLogger("raftsched.client.tracing")
 
-# The name under which each protocol's exporter registers, and its package.
+# By OTLP protocol: the exporter's entry point name, and the package that provides it.
 _OTLP = {
     "grpc": ("otlp_proto_grpc", "opentelemetry-exporter-otlp-proto-grpc"),
     "http/protobuf": ("otlp_proto_http", "opentelemetry-exporter-otlp-proto-http"),
@@ -18,7 +21,7 @@ _OTLP = {
 
 
 def configured_provider() -> TracerProvider:
-    """A variable that cannot be obeyed gets a warning, since jobs matter more than their traces."""
+    """Returns the provider. An unsupported setting only logs a warning, because jobs matter more than their traces."""
     if set(_choices("OTEL_PROPAGATORS")) - {"tracecontext"}:
         log.warning("OTEL_PROPAGATORS does not apply to jobs: they carry only traceparent and tracestate")
     provider = TracerProvider()

@@ -1,4 +1,4 @@
-"""Makes the OpenTelemetry spans of calls and attempts. Only tracing.py imports this module."""
+"""Creates the OpenTelemetry spans of calls and attempts. tracing.py imports this module when tracing is enabled."""
 
 from collections.abc import Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager
@@ -14,12 +14,12 @@ _W3C = TraceContextTextMapPropagator()
 
 
 class Spans:
-    """With `exports`, sets up a provider unless the application has done so."""
+    """Creates spans. With `exports`, it installs a tracer provider unless the application already has one."""
 
     def __init__(self, *, exports: bool) -> None:
         self.exports = exports
         if exports and isinstance(trace.get_tracer_provider(), trace.ProxyTracerProvider):
-            # An application with a provider of its own needs only OpenTelemetry's API.
+            # The import is lazy, so that an application with its own provider needs only OpenTelemetry's API package.
             from raftsched.client.span_export import configured_provider
 
             trace.set_tracer_provider(configured_provider())
@@ -31,11 +31,11 @@ class Spans:
         return headers
 
     def adopt(self, headers: Mapping[str, str]) -> None:
-        """Makes another process's span the current one."""
+        """Makes the span that these headers from another process identify the current span."""
         otel_context.attach(_W3C.extract(headers))
 
     def call(self, request: object) -> AbstractContextManager[object]:
-        """The span of a changing call, over all its retries."""
+        """Returns the span of a mutating call, which covers all its retries."""
         return self._tracer.start_as_current_span(
             type(request).__name__.removesuffix("Request"),
             kind=trace.SpanKind.PRODUCER,
@@ -44,7 +44,7 @@ class Spans:
 
     @contextmanager
     def attempt(self, batch: worker_pb2.LeaseBatch) -> Iterator[None]:
-        """The span of a handler's run. `batch` holds only its execution."""
+        """Opens the span of one attempt. `batch` contains only that attempt's execution."""
         origin = batch.traces[0] if batch.traces else worker_pb2.TraceContext()
         caller = _W3C.extract({"traceparent": origin.traceparent, "tracestate": origin.tracestate})
         with self._tracer.start_as_current_span(
@@ -78,7 +78,7 @@ def _attributes(batch: worker_pb2.LeaseBatch) -> dict[str, str | int]:
 
 
 def _record(span: trace.Span, error: BaseException) -> None:
-    """Records the failure as the cluster gets it, which also covers handlers in processes."""
+    """Records the failure on the span in the form sent to the cluster, which also works for handlers in processes."""
     report = report_of(error)
     if report.snooze:
         span.add_event("snoozed", {"raftsched.delay_ms": report.retry_after_ms})

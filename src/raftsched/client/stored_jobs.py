@@ -1,4 +1,7 @@
-"""Jobs as bytes, for programs that keep a job before they register it. Every later release reads these bytes."""
+"""Serializes jobs for programs that store a job before they register it, such as the transactional outbox.
+
+Every later release can read these bytes.
+"""
 
 import asyncio
 from collections.abc import Sequence
@@ -15,17 +18,17 @@ from raftsched.v1 import job_pb2
 
 
 def job_bytes(spec: JobSpec, namespace: str) -> bytes:
-    """The serialized Job of job.proto; `namespace` serves where the spec names none. Raises InvalidField."""
+    """Returns the spec as a serialized job.proto Job. `namespace` is the default namespace. Raises InvalidField."""
     return convert.job_message(spec, namespace).SerializeToString()
 
 
 def unregistered_job(job: bytes) -> Job:
-    """The settings and payload in these bytes. The job has no id and no state."""
+    """Decodes the result of `job_bytes`. The returned job has no id and no state."""
     return convert.job_value(job_pb2.Job.FromString(job))
 
 
 def create_each(client: SyncClient, requests: Sequence[tuple[str, bytes]]) -> list[RaftschedError | None]:
-    """Registers each job under its request id, all at once. Returns each job's error, or None if it is registered."""
+    """Registers each (request id, job) pair concurrently. Returns each job's error, or None if it was registered."""
 
     async def create_all(calls: Client) -> list[RaftschedError | None]:
         return await asyncio.gather(*(_create(calls, *request) for request in requests))

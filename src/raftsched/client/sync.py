@@ -1,4 +1,4 @@
-"""The blocking client, for scripts: the asyncio client's methods, run on an event loop in a thread of its own."""
+"""`SyncClient`, the blocking client. It runs the methods of the asyncio `Client` on an event loop in another thread."""
 
 import functools
 import inspect
@@ -30,9 +30,9 @@ T = TypeVar("T")
 
 
 class _PageByPage(Client):
-    """Listings yield a whole page at a time, since a hand-over from the loop's thread costs some 50 µs.
+    """A Client whose listings yield whole pages, because each handoff from the loop's thread costs about 50 µs.
 
-    No page is fetched in advance: the next match may be millions of jobs away, or fail to come.
+    Pages are not prefetched, because the next match may be millions of jobs away, and fetching it may fail.
     """
 
     def _items(self, pages: AsyncIterator[Page], values: Callable[[Page], Iterable[T]]) -> AsyncIterator[Any]:
@@ -52,9 +52,9 @@ def _blocking(
 def _blocking_for_many(
     method: Callable[Concatenate[Client, P], Coroutine[Any, Any, T]], timeout_s: float | None = None
 ) -> Callable[Concatenate["SyncClient", P], T]:
-    """Wraps a method that takes several items. The caller's thread fetches them: they may come from this client.
+    """Wraps a method that takes an iterable. The iterable is read in the caller's thread, since it may use this client.
 
-    A method that takes longer for more items has an infinite `timeout_s` in place of the client's.
+    `timeout_s` replaces the client's timeout. It is infinite for methods whose duration grows with the number of items.
     """
 
     @functools.wraps(method)
@@ -91,7 +91,8 @@ async def _next(pages: AsyncIterator[Any]) -> Any:
     return await anext(pages, None)
 
 
-# Other threads do not go along with a fork, but the locks that they held then do.
+# All clients, so that a forked child can replace their locks. A lock that another thread held during the fork would
+# otherwise stay locked forever.
 _clients: "weakref.WeakSet[SyncClient]" = weakref.WeakSet()
 
 
@@ -104,10 +105,12 @@ os.register_at_fork(after_in_child=_renew_locks)
 
 
 class SyncClient:
-    """The blocking face of Client: same arguments, same answers, same errors. Threads and greenlets may share it.
+    """The blocking version of Client, with the same arguments, results and errors. Threads and greenlets may share it.
 
-    Use it as a context manager, or close it. A client made before a fork works after it in both processes, unless
-    it, or any other client or worker, was connected then: calls raise ForkedWhileOpen in the new process.
+    Use it as a context manager, or call `close`. Listings return ordinary iterators.
+
+    A client that was created before a fork works in both processes, as long as no client or worker was connected at the
+    time of the fork. Otherwise calls in the child raise ForkedWhileOpen.
     """
 
     def __init__(
@@ -124,7 +127,8 @@ class SyncClient:
             addresses, namespace, timeout_s=timeout_s, credentials=credentials, caller=caller, token=token
         )
         self._timeout_s = timeout_s
-        # Reentrant, because a signal handler or a finalizer may make a call in the middle of another.
+        # The lock guards `_closed` and `_thread`. It is reentrant because a signal handler or a finalizer may make a
+        # call in the middle of another call.
         self._lock = threading.RLock()
         _clients.add(self)
         self._closed = False
@@ -252,7 +256,7 @@ class SyncClient:
 
     @property
     def addresses(self) -> tuple[str, ...]:
-        """The nodes that this client knows."""
+        """The addresses of the nodes that this client uses."""
         return self._client.addresses
 
     @property
@@ -260,9 +264,9 @@ class SyncClient:
         return self._client.namespace
 
     def close(self) -> None:
-        """Closes the connections and ends the thread; harmless when repeated."""
+        """Closes the connections and stops the client's thread. Calling it again has no effect."""
         if sys.is_finalizing():
-            # The thread has been stopped, and the connections end with the process.
+            # The interpreter has already stopped the thread, and the connections close with the process.
             return
         with self._lock:
             self._closed = True
@@ -286,12 +290,16 @@ class SyncClient:
             self._run(self._client._pool.disconnect())
 
     def _own_thread(self) -> LoopThread:
-        """Starts the thread at the first call: servers fork, and gevent patches, after the application is imported."""
+        """Returns the loop thread, starting it on first use.
+
+        An earlier start would precede a server's fork, or gevent's monkey patching.
+        """
         if self._closed:
             raise ClientClosed
         if self._thread is None or self._thread.is_inherited:
             self._thread = LoopThread()
-            # A service that makes a client for each request and forgets to close it would run out of threads and files.
+            # Without this finalizer, a service that creates a client per request and never closes it would run out of
+            # threads and file descriptors.
             self._finalizer = weakref.finalize(self, self._thread.close, self._client.close, None)
             self._finalizer.atexit = False
         return self._thread

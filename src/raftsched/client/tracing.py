@@ -1,4 +1,4 @@
-"""Switches OpenTelemetry traces on for this process. Until then, the library is not even imported."""
+"""Turns OpenTelemetry tracing on for this process. OpenTelemetry is not imported until then."""
 
 from collections.abc import Callable
 from functools import partial
@@ -7,16 +7,17 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from raftsched.client.spans import Spans
 
-# None while traces are off.
+# None while tracing is off.
 spans: "Spans | None" = None
 
 
 def enable_tracing(*, export: bool = False) -> None:
-    """Traces the changing calls of all clients, and every attempt of all workers, in this process.
+    """Traces the mutating calls of all clients, and every attempt of all workers, in this process.
 
-    Spans go to the global tracer provider. With `export`, a process without a provider gets one that exports spans as
-    the OTEL_* variables say, by default over OTLP/gRPC. A variable that cannot be obeyed is logged as a warning.
-    Raises ImportError unless raftsched is installed with its extra `otel`.
+    Spans go to the global tracer provider. With `export`, a process without a provider gets one that is configured by
+    the OTEL_* variables, and exports over OTLP/gRPC by default. An unsupported setting is logged as a warning.
+
+    Raises ImportError unless raftsched is installed with its `otel` extra.
     """
     global spans
     try:
@@ -28,12 +29,12 @@ def enable_tracing(*, export: bool = False) -> None:
 
 
 def trace_headers() -> dict[str, str]:
-    """`traceparent` and `tracestate` of the current span; empty without a span, or while traces are off."""
+    """Returns `traceparent` and `tracestate` of the current span; empty if there is no span or tracing is off."""
     return spans.headers() if spans is not None else {}
 
 
 def hand_over() -> Callable[[], None] | None:
-    """A function that a child process calls to go on under the current span; None while traces are off."""
+    """Returns a picklable function with which a child process joins the current span; None while tracing is off."""
     return partial(_take_over, spans.headers(), export=spans.exports) if spans is not None else None
 
 

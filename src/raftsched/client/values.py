@@ -1,4 +1,7 @@
-"""The plain values that the client takes and returns, with aware datetimes in UTC and timedeltas."""
+"""The core values that the client takes and returns: jobs, executions, attempts, occurrences and limits.
+
+All of them are immutable. Returned times are timezone-aware datetimes in UTC, and durations are timedeltas.
+"""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import KW_ONLY, field
@@ -20,18 +23,19 @@ from raftsched.client.schedules import CalendarUse, FoldPolicy, GapPolicy
 
 
 class JobState(StrEnum):
-    """The state of a job."""
+    """The state of a job. SUCCEEDED and DEAD_LETTER apply only to one-off jobs, and mirror their execution."""
 
     UNSPECIFIED = "UNSPECIFIED"
-    SCHEDULED = "SCHEDULED"  # waits for its next occurrence
-    ACTIVE = "ACTIVE"  # a one-off whose execution is pending, leased, running or backing off
+    SCHEDULED = "SCHEDULED"  # The job is waiting for its next occurrence.
+    ACTIVE = "ACTIVE"  # A one-off job whose execution is pending, leased, running or waiting for a retry.
     SUCCEEDED = "SUCCEEDED"
     DEAD_LETTER = "DEAD_LETTER"
     CANCELLED = "CANCELLED"
-    COMPLETED = "COMPLETED"  # its schedule has ended, or it has run max_runs times
-    PAUSED = "PAUSED"  # nothing fires until it is resumed
-    BLOCKED = "BLOCKED"  # waits for the jobs it depends on
-    UPSTREAM_FAILED = "UPSTREAM_FAILED"  # its rule cannot be met unless an upstream's dead letter is replayed
+    COMPLETED = "COMPLETED"  # The schedule has ended, or the job has run `max_runs` times.
+    PAUSED = "PAUSED"  # The job does not fire until it is resumed.
+    BLOCKED = "BLOCKED"  # The job is waiting for its upstream jobs.
+    # The job's dependency rule cannot be met, unless an upstream's dead letter is replayed.
+    UPSTREAM_FAILED = "UPSTREAM_FAILED"
 
 
 class ExecutionState(StrEnum):
@@ -42,21 +46,21 @@ class ExecutionState(StrEnum):
     LEASED = "LEASED"
     RUNNING = "RUNNING"
     SUCCEEDED = "SUCCEEDED"
-    FAILED = "FAILED"  # the last attempt failed and the next one waits for its backoff
+    FAILED = "FAILED"  # The last attempt failed, and the execution is waiting for its retry.
     DEAD_LETTER = "DEAD_LETTER"
     CANCELLED = "CANCELLED"
-    SNOOZED = "SNOOZED"  # its handler has put it off; no attempt was used
+    SNOOZED = "SNOOZED"  # The handler postponed the execution, without using an attempt.
 
 
 class AttemptOutcome(StrEnum):
-    """The way an attempt ended; UNSPECIFIED while it goes on."""
+    """How an attempt ended; UNSPECIFIED while it is in progress."""
 
     UNSPECIFIED = "UNSPECIFIED"
     SUCCEEDED = "SUCCEEDED"
     FAILED = "FAILED"
     LEASE_LOST = "LEASE_LOST"
     TIMED_OUT = "TIMED_OUT"
-    SNOOZED = "SNOOZED"  # uses no attempt
+    SNOOZED = "SNOOZED"  # A snooze does not count towards `max_attempts`.
 
 
 class ExecutionCause(StrEnum):
@@ -71,7 +75,15 @@ class ExecutionCause(StrEnum):
 
 
 class SkipReason(StrEnum):
-    """The reason why an occurrence did not run."""
+    """Why an occurrence did not run.
+
+    * OVERLAP, CATCH_UP: the job's overlap policy or catch-up policy skipped it.
+    * CANCELLED, PAUSED: the job was cancelled or paused.
+    * START_DEADLINE: it did not start within the job's `start_deadline`.
+    * CALENDAR: a calendar excluded it.
+    * UPDATED: the schedule was changed before it came due.
+    * UPSTREAM: the dependency rule could not be met, or an upstream had no execution for that time.
+    """
 
     UNSPECIFIED = "UNSPECIFIED"
     OVERLAP = "OVERLAP"
@@ -81,20 +93,21 @@ class SkipReason(StrEnum):
     START_DEADLINE = "START_DEADLINE"
     CALENDAR = "CALENDAR"
     UPDATED = "UPDATED"
-    UPSTREAM = "UPSTREAM"  # the dependency rule could not be met, or an upstream had no execution for that time
+    UPSTREAM = "UPSTREAM"
 
 
 @frozen()
 class JobSpec:
-    """A job to register. Client.create takes the same arguments.
+    """The definition of a job to register. `Client.create` takes the same arguments.
 
-    An argument that is None, 0, empty or UNSPECIFIED takes the default named below. Datetimes must be aware. A
-    duration is a timedelta, or a number of seconds.
+    An argument that is None, 0, empty or UNSPECIFIED takes the default named below. Datetimes must be timezone-aware. A
+    duration is a timedelta or a number of seconds. A *tick* is a time that a recurring schedule names, and an
+    *occurrence* is the job at one scheduled time.
 
     The work:
         handler: The name under which workers register the function to run.
-        payload: The handler's input, up to 256 KiB. Bytes go as they are, a str as UTF-8, and other values as JSON. The
-            handler always receives bytes. Default: empty.
+        payload: The handler's input, up to 256 KiB. Bytes are sent unchanged, a str as UTF-8, and other values as JSON.
+            The handler always receives bytes. Default: empty.
         content_type: The payload's media type. Default: derived from the payload.
 
     The schedule, at most one of these five. Without any, the job runs once, now:
@@ -102,50 +115,56 @@ class JobSpec:
         delay: Runs the job once, this long after its registration by the cluster's clock.
         cron: Runs the job at each tick of this expression: five fields, or six with seconds first.
         every: Runs the job at this interval, 1 s to 10 years.
-        depends_on: Runs the job after the jobs with these ids or names, up to 500.
+        depends_on: Runs the job after the upstream jobs with these ids or names, up to 500.
 
     Details of the schedule:
-        start: No tick comes before this time, and an interval counts from it. Default: the registration.
-        end: No tick comes at or after this time. A duration here or in `start` counts like `delay`. Default: no end.
+        start: No tick comes before this time, and an interval counts from it. Default: the time of registration.
+        end: No tick comes at or after this time. A duration here or in `start` counts from the registration. Default:
+            no end.
         max_runs: The job is COMPLETED once this many occurrences have fired or are queued. Default: no limit.
         time_zone: The IANA time zone of `cron`. Default: "UTC".
-        more_crons: Further cron expressions, whose ticks are added. Default: none.
-        exclude: Cron expressions whose times are left out of `cron`. Default: none.
+        more_crons: Further cron expressions, whose ticks are added to those of `cron`. Default: none.
+        exclude: Cron expressions whose times are removed from the schedule. Default: none.
         calendars: Calendars that `cron` avoids, by name or as CalendarUse. Default: none.
-        gap: A fixed time that the clocks skip runs right after the gap (SHIFT, the default), or not at all (SKIP).
-        fold: A fixed time that comes twice runs the FIRST time (the default), the LAST time, or BOTH times.
-        jitter: Moves every run by the job's own fixed share of this time, up to 1 hour. Default: none.
-        jitter_mode: AFTER (the default) only delays. AROUND may also run early, and needs a jitter of at most half the
-            time between two ticks.
-        rule: The outcomes of `depends_on` that let the job run; see DependencyRule. Default: ALL_SUCCESS.
+        gap: When daylight saving time skips a fixed local time, the job runs right after the gap (SHIFT, the default)
+            or not at all (SKIP).
+        fold: When a fixed local time occurs twice, the job runs the FIRST time (the default), the LAST time, or BOTH
+            times.
+        jitter: Shifts every run by an offset of up to this duration, which is fixed for each job. At most 1 hour.
+            Default: none.
+        jitter_mode: AFTER (the default) only delays runs. AROUND may also run them early, and needs a jitter of at most
+            half the time between two ticks.
+        rule: The outcomes of the upstreams that let the job run; see DependencyRule. Default: ALL_SUCCESS.
 
     Overlapping and missed occurrences:
         overlap: While an execution is unfinished, a new occurrence is skipped (SKIP), runs (ALLOW), waits (QUEUE) or
-            cancels it (REPLACE). Default: SKIP, but ALLOW with `depends_on`.
-        overlap_limit: The most occurrences that wait (QUEUE; default: 100) or are unfinished (ALLOW; default: any).
-        catch_up: The missed occurrences that run: LATEST (the default), ALL or NONE. NONE still runs the latest if it
-            is within the window and was not missed in a pause.
-        catch_up_window: Occurrences missed by more than this are skipped. Default: no bound, but 1 minute for NONE.
-        catch_up_limit: The most missed occurrences that ALL runs, the latest ones. Default and maximum: 10,000.
-        catch_up_interval: The time between missed occurrences under ALL, shorter than `every`. Default: none.
-        start_deadline: An occurrence that no worker has taken this long after its time is skipped. Default: none.
+            cancels that execution (REPLACE). Default: SKIP, but ALLOW with `depends_on`.
+        overlap_limit: The maximum number of waiting occurrences under QUEUE (default: 100), or of unfinished executions
+            under ALLOW (default: no limit).
+        catch_up: The missed occurrences that run: LATEST (the default), ALL or NONE. NONE still runs the latest one if
+            it is within `catch_up_window` and was not missed during a pause.
+        catch_up_window: Occurrences that are later than this are skipped. Default: no limit, but 1 minute for NONE.
+        catch_up_limit: ALL runs at most this many missed occurrences, the latest ones. Default and maximum: 10,000.
+        catch_up_interval: The pause between two missed occurrences under ALL, shorter than `every`. Default: none.
+        start_deadline: An occurrence is skipped if no worker has leased it this long after its time. Default: none.
 
     Failures:
         retry: See RetryPolicy. Default: three attempts, 1 s and 2 s apart.
-        run_timeout: An attempt fails this long after it was leased. Default: none.
-        pause_after_failures: The job pauses itself after this many dead letters in a row. Default: never.
+        run_timeout: An attempt fails if it is still running this long after it was leased. Default: none.
+        pause_after_failures: The job pauses itself after this many consecutive dead letters. Default: never.
 
     Sharing workers:
         queue: Only workers that serve this queue run the job. Default: "default".
         priority: 0 (the default) to 9. Higher priorities go first, but one lease in ten goes to a lower priority.
-        tenant: Tenants of equal priority take turns, and can have limits. Default: none.
-        concurrency_key, concurrency_limit: At most this many executions with this key are leased or running at once in
-            the namespace. A key alone has a limit of 1. Default: no key.
+        tenant: The party that the job runs for. Tenants of equal priority are served round-robin, and can have limits.
+            Default: none.
+        concurrency_key, concurrency_limit: At most `concurrency_limit` executions with this key are leased or running
+            at once in the namespace. A key without a limit has a limit of 1. Default: no key.
 
     Names and history:
         name: A name that is unique among the namespace's unfinished jobs. Default: none.
         namespace: The scope of names, calendars and concurrency keys. Default: the client's namespace.
-        labels: Up to 32 pairs to filter listings by. Default: none.
+        labels: Up to 32 key-value pairs to filter listings by. Default: none.
         retention: See Retention. Default: the cluster's setting, normally 30 days.
     """
 
@@ -193,7 +212,7 @@ class JobSpec:
 
 @frozen(kw_only=True)
 class Job:
-    """A registered job."""
+    """A registered job, with its settings and current state. JobSpec explains the settings."""
 
     id: int
     namespace: str
@@ -205,13 +224,13 @@ class Job:
     priority: int
     tenant: str
     labels: dict[str, str]
-    # Exactly one of these three is set, or `depends_on` is not empty.
+    # Exactly one of `run_at`, `cron`, `every` and `depends_on` is set.
     run_at: datetime | None
     cron: str | None
     every: timedelta | None
-    # The time zone of a cron schedule; else empty.
+    # The time zone of a cron schedule; empty for other schedules.
     time_zone: str
-    # None for an interval: its ticks are anchored, but the anchor is not stored.
+    # Always None for an interval schedule. Its ticks keep their phase, but the start time itself is not stored.
     start: datetime | None
     jitter: timedelta
     retry: RetryPolicy
@@ -221,39 +240,42 @@ class Job:
     state: JobState
     create_time: datetime | None
     next_run_time: datetime | None
-    # The newest execution; None before the first.
+    # The id of the newest execution; None before the first.
     last_execution_id: int | None
     cancel_time: datetime | None
-    # In the answer to create: the request_id had registered this same job before.
+    # True if `create` returned a job that an earlier call with the same `request_id` had registered.
     existed: bool = False
-    # Dead letters in a row after which it is paused; 0: never.
+    # The job pauses itself after this many consecutive dead letters; 0 means never.
     pause_after_failures: int = 0
-    # At most so many executions of all jobs of the namespace with this key are leased or running at once; "": any.
+    # At most `concurrency_limit` executions with this key are leased or running at once in the namespace. Empty if the
+    # job has no key.
     concurrency_key: str = ""
     concurrency_limit: int = 0
-    # Changes with the job's settings; see Client.update.
+    # A version tag that changes whenever the job's settings change; see `Client.update`.
     etag: str = ""
-    # Ids of the jobs that it depends on, and when their ends let it run.
+    # The ids of the upstream jobs. `rule` says which of their outcomes let this job run.
     depends_on: tuple[int, ...] = ()
     rule: DependencyRule = DependencyRule.UNSPECIFIED
-    # None for a job outside a workflow.
+    # The id of the job's workflow; None for a job outside a workflow.
     workflow_id: int | None = None
-    # The name of that workflow, if it has one, and the name of the job's step in it.
+    # The name of the job's workflow, if it has one. `step` is the job's step name in that workflow.
     workflow_name: str = field(default="", compare=False)
     step: str = field(default="", compare=False)
-    # While PAUSED: why, and since when.
+    # While the job is PAUSED, the note that was given for the pause.
     pause_note: str = ""
     pause_time: datetime | None = None
-    # In the answers of get and get_by_name: the wait_reason of its newest occurrence that is due.
+    # Why the job's newest due occurrence is still waiting. Only `get` and `get_by_name` set it.
     wait_reason: str = field(default="", compare=False)
-    # In the same answers: the job is UPSTREAM_FAILED, and replays under way may bring it back.
+    # True if the job is UPSTREAM_FAILED, but replays of its upstreams are in progress and may still let it run. Only
+    # `get` and `get_by_name` set it.
     awaits_replay: bool = field(default=False, compare=False)
-    # In the answer for a name: the replaced and pruned jobs that a cancel of the name would reach too.
+    # The ids of replaced and pruned jobs of the same name that cancelling by name would cancel too. It is set only when
+    # the job was looked up by name.
     earlier_ids: tuple[int, ...] = field(default=(), compare=False)
-    # The newest execution; and the history that `list` was asked for, newest first.
+    # A summary of the newest execution.
     last_run: Run | None = field(default=None, compare=False)
+    # The job's recent history, newest first. Only `Client.list` with `recent_runs` sets it.
     recent_runs: tuple[Run, ...] = field(default=(), compare=False)
-    # JobSpec explains the remaining settings.
     end: datetime | None = None
     more_crons: tuple[str, ...] = ()
     exclude: tuple[str, ...] = ()
@@ -272,9 +294,9 @@ class Job:
 
 @frozen(kw_only=True)
 class Attempt:
-    """One try at an execution, from its lease on."""
+    """One attempt at an execution, from its lease to its outcome."""
 
-    # From 1; a lost lease and a snooze use no attempt, so that the run after them has the same number.
+    # The attempt number, starting at 1. A lost lease or a snooze uses no attempt, so the next run has the same number.
     number: int
     worker: str
     lease_time: datetime | None
@@ -283,21 +305,21 @@ class Attempt:
     outcome: AttemptOutcome
     error: str
     error_class: str
-    # The fencing token of its lease.
+    # The fencing token of the attempt's lease.
     token: int = field(default=0, compare=False)
-    # The end of what the handler logged and printed. A success has none, unless it is a shell job's.
+    # The tail of what the handler logged and printed. It is empty after a success, except for shell jobs.
     output: str = field(default="", compare=False)
 
 
 @frozen(kw_only=True)
 class Execution:
-    """The record of running one occurrence of a job."""
+    """The record of running one occurrence of a job, through all its attempts."""
 
     id: int
     job_id: int
     scheduled_for: datetime
     state: ExecutionState
-    # Attempts begun, from 1; 0 before the first lease.
+    # The number of attempts started; 0 before the first lease.
     attempt: int
     lost_leases: int
     fire_time: datetime | None
@@ -307,21 +329,22 @@ class Execution:
     token: int
     worker: str
     error: str
-    # When it runs again, in FAILED and SNOOZED.
+    # When the execution runs again, if it is FAILED or SNOOZED.
     retry_time: datetime | None
-    # The execution that a replay of this dead letter started.
+    # If this dead letter was replayed, the id of the new execution.
     replayed_as: int | None
-    # The newest ones, oldest first; in the answer of get_execution only.
+    # The most recent attempts, oldest first. Only `get_execution` sets them.
     attempts: tuple[Attempt, ...] = ()
     cause: ExecutionCause = ExecutionCause.UNSPECIFIED
-    # A caller wants it cancelled, and its worker was told.
+    # True if a caller has requested cancellation, and the worker was asked to stop the handler.
     cancel_requested: bool = False
-    # A dead letter that was discarded.
+    # True for a dead letter that was discarded.
     discarded: bool = False
-    # The reason why it stays PENDING, such as "no worker serves the queue mail"; empty while it waits for its turn.
+    # Why the execution stays PENDING, such as "no worker serves the queue mail". It is empty if the execution is simply
+    # waiting in its queue.
     wait_reason: str = field(default="", compare=False)
     job_name: str = field(default="", compare=False)
-    # For a workflow's step: the workflow, its name if it has one, and the step's name.
+    # Set, with `step`, if the job is a step of a workflow. `workflow_name` is empty for an unnamed workflow.
     workflow_id: int | None = field(default=None, compare=False)
     workflow_name: str = field(default="", compare=False)
     step: str = field(default="", compare=False)
@@ -329,28 +352,35 @@ class Execution:
     handler: str = field(default="", compare=False)
     queue: str = field(default="", compare=False)
     error_class: str = field(default="", compare=False)
-    # Executions with similar errors share this id; see Client.failures.
+    # Executions with similar errors share this id; see `Client.failures`.
     failure_group: str = field(default="", compare=False)
-    # The time of its latest event, which the filters `since` and `until` go by.
+    # The time of the execution's latest event. The filters `since` and `until` compare this time.
     change_time: datetime | None = field(default=None, compare=False)
-    # In the answer of get_execution: the payload that a trigger gave it in place of the job's.
+    # The payload that a trigger supplied in place of the job's, if any. Only `get_execution` sets it.
     payload: bytes | None = field(default=None, compare=False)
-    # In the answer of get_execution: the last progress that any attempt has reported.
+    # The last progress that any attempt has reported. Only `get_execution` sets it.
     progress: Progress | None = field(default=None, compare=False)
 
 
 @frozen(kw_only=True)
 class Triggered:
-    """The outcome of a trigger."""
+    """The result of `Client.trigger`."""
 
-    # None when it was skipped, or waits in the job's overlap queue.
+    # The new execution's id. It is None if the overlap policy skipped the run, or queued it behind an unfinished one.
     execution_id: int | None
     scheduled_for: datetime
     skipped: bool
 
 
 class UpstreamState(StrEnum):
-    """The way in which an upstream ended. An UPSTREAM_FAILED job never ran, because its own rule could not be met."""
+    """The outcome of an upstream job, at the time when the downstream execution was leased.
+
+    * SUCCEEDED: its execution succeeded.
+    * FAILED: its execution became a dead letter.
+    * UPSTREAM_FAILED: it never ran, because its own dependency rule could not be met.
+    * SKIPPED: it was cancelled, deleted or skipped.
+    * UNFINISHED: it has not finished yet, which the rule ANY_SUCCESS allows.
+    """
 
     UNSPECIFIED = "UNSPECIFIED"
     SUCCEEDED = "SUCCEEDED"
@@ -362,20 +392,23 @@ class UpstreamState(StrEnum):
 
 @frozen(kw_only=True)
 class Upstream:
-    """The execution of an upstream job that a dependent execution follows."""
+    """An upstream job of the running execution, with its outcome. See `Context.upstreams`."""
 
-    # In the workflow of both; empty outside of one.
+    # The upstream's step name in the workflow; empty outside a workflow.
     node: str
     job_id: int
-    # 0 if the upstream never ran or has not ended.
+    # The id of the upstream's execution; 0 if the upstream never ran or has not finished.
     execution_id: int
-    # UNSPECIFIED from nodes of 0.1.0.
+    # Nodes of release 0.1.0 leave this UNSPECIFIED.
     state: UpstreamState = field(default=UpstreamState.UNSPECIFIED, compare=False)
 
 
 @frozen()
 class Node:
-    """A step of a workflow to register. `job` has a schedule only if `depends_on`, names of other steps, is empty."""
+    """A step of a workflow to register. It is a node of the workflow's graph, and unrelated to a cluster node.
+
+    `depends_on` lists the names of other steps. Only a step without dependencies may have a schedule in `job`.
+    """
 
     name: str
     job: JobSpec
@@ -396,12 +429,12 @@ class NodeState:
 
 @frozen(kw_only=True)
 class Workflow:
-    """A registered workflow."""
+    """The result of `Client.create_workflow`."""
 
     id: int
-    # By step.
+    # The job id of each step, by step name.
     job_ids: Mapping[str, int]
-    # The request_id had registered this same workflow before.
+    # True if an earlier call with the same `request_id` had registered this workflow.
     existed: bool = False
 
 
@@ -417,21 +450,26 @@ class SkippedOccurrence:
 
 @frozen(kw_only=True)
 class Occurrence:
-    """The outcome of one scheduled time, or of neighbouring times that were skipped for the same reason."""
+    """The outcome of one scheduled time, or of consecutive scheduled times that were skipped for the same reason."""
 
     scheduled_for: datetime
-    # Equal to scheduled_for unless count is more than 1.
+    # Equal to `scheduled_for`, unless `count` is more than 1.
     last_scheduled_for: datetime
     count: int
-    # Exactly one of these three: its newest execution, why it was skipped, or that it waits in the overlap queue.
+    # The occurrence's newest execution. Exactly one of `execution`, `skipped` and `queued` is set.
     execution: Execution | None = None
     skipped: SkipReason | None = None
+    # True if the occurrence is waiting for an earlier execution to finish, under the overlap policy QUEUE.
     queued: bool = False
 
 
 @frozen(kw_only=True)
 class KeyClaim:
-    """The answer to a claim: the key is `claimed`, `completed` with a `result`, or held by another run."""
+    """The result of `Client.claim_key`.
+
+    If `claimed` is set, the caller now owns the key. If `completed` is set, an earlier run finished the work, and
+    `result` holds its result. If neither is set, another run holds the key.
+    """
 
     claimed: bool
     completed: bool
@@ -442,7 +480,7 @@ class KeyClaim:
 
 @frozen(kw_only=True)
 class DeadLetter:
-    """An execution that ran out of attempts, or failed for good, and was not replayed."""
+    """An execution that ran out of attempts or failed permanently, and has not been replayed."""
 
     execution: Execution
     namespace: str
@@ -452,7 +490,7 @@ class DeadLetter:
 
 
 class LimitScope(StrEnum):
-    """The kind of name that a limit applies to."""
+    """What a limit applies to."""
 
     UNSPECIFIED = "UNSPECIFIED"
     QUEUE = "QUEUE"
@@ -462,16 +500,17 @@ class LimitScope(StrEnum):
 
 @frozen(kw_only=True)
 class Limit:
-    """Bounds on the leases of a queue, tenant or handler; see Client.put_limit."""
+    """A concurrency limit, rate limit or weight for a queue, tenant or handler; see `Client.put_limit`."""
 
     scope: LimitScope
     name: str
-    # 0 for these two: any number.
+    # The maximum number of executions leased or running at once; 0 means no limit.
     concurrency: int
+    # The maximum average number of executions leased per second; 0 means no limit.
     rate_per_s: float
-    # Executions that may be leased at once after a quiet time; 0 without a rate.
+    # The number of executions that may be leased at once after an idle period; 0 without a rate limit.
     burst: int
-    # A tenant's share when tenants are served in turn; 0 for others.
+    # A tenant's weight in the round-robin among tenants; 0 for other scopes.
     weight: int
-    # Executions leased or running now.
+    # The number of executions that are currently leased or running.
     leased: int

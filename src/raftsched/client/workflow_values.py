@@ -1,4 +1,4 @@
-"""Workflows and their runs, as the client returns them."""
+"""The values that describe registered workflows and their runs. The API calls a workflow's steps *nodes*."""
 
 from collections.abc import Mapping
 from datetime import datetime, timedelta
@@ -13,7 +13,12 @@ from raftsched.v1 import execution_pb2, job_pb2, workflow_pb2
 
 
 class WorkflowState(StrEnum):
-    """ACTIVE and COMPLETED workflows begin no further run: their last run is under way, or has ended."""
+    """The state of a workflow.
+
+    * SCHEDULED: a root step is waiting for its next scheduled time.
+    * ACTIVE: the last run is in progress, and no further run will start.
+    * COMPLETED: the last run has finished, and no further run will start.
+    """
 
     UNSPECIFIED = "UNSPECIFIED"
     SCHEDULED = "SCHEDULED"
@@ -24,7 +29,16 @@ class WorkflowState(StrEnum):
 
 
 class RunState(StrEnum):
-    """The state of a workflow's run, or of a step in it. A FAILED step has a dead letter."""
+    """The state of a workflow run, or of one step in it.
+
+    * WAITING: the step is waiting for its time, for its upstreams, or for an earlier execution to finish.
+    * PENDING: the execution is waiting for a worker.
+    * RETRYING: the execution is waiting for its next attempt.
+    * FAILED: the execution is a dead letter.
+    * UPSTREAM_FAILED: the step's dependency rule cannot be met.
+    * PAUSED: the step would be WAITING, but is paused.
+    * NO_RECORD: the run never reached the step, or retention has removed the record.
+    """
 
     UNSPECIFIED = "UNSPECIFIED"
     WAITING = "WAITING"
@@ -42,7 +56,7 @@ class RunState(StrEnum):
 
 @frozen(kw_only=True)
 class NodeRun:
-    """A step in one run."""
+    """The state of one step in one workflow run."""
 
     name: str
     job_id: int
@@ -56,23 +70,23 @@ class NodeRun:
 
 @frozen(kw_only=True)
 class WorkflowRun:
-    """One pass through a workflow's graph."""
+    """One run of a workflow: all its steps for one scheduled time."""
 
     scheduled_for: datetime
     state: RunState
-    # The number of steps in each state that occurs.
+    # The number of steps in each state. States without steps are omitted.
     counts: Mapping[RunState, int]
     # The names of the first 10 FAILED steps.
     failed_nodes: tuple[str, ...]
     start_time: datetime | None
     end_time: datetime | None
-    # Only Client.workflow_run returns the steps.
+    # The steps. Only `Client.workflow_run` sets them.
     nodes: tuple[NodeRun, ...] = ()
 
 
 @frozen(kw_only=True)
 class WorkflowInfo:
-    """A workflow as a whole. Workflows of create_workflow have no name."""
+    """A summary of a registered workflow. `name` is empty if `Client.create_workflow` registered it."""
 
     id: int
     namespace: str
@@ -80,6 +94,7 @@ class WorkflowInfo:
     application: str
     state: WorkflowState
     node_count: int
+    # The name of the first step, which helps to identify a workflow without a name.
     first_node: str
     cron: str | None
     time_zone: str

@@ -210,7 +210,7 @@ async def test_a_run_that_finds_another_at_work_is_put_off(node: str) -> None:
         put_off = await finished(client, second.id, ExecutionState.SNOOZED)
     assert busy == ["shared"]
     assert put_off.attempts[0].outcome is AttemptOutcome.SNOOZED
-    assert "another run is at work on 'shared'" in put_off.attempts[0].error
+    assert "another run has claimed the key 'shared'" in put_off.attempts[0].error
 
 
 async def test_keys_are_claimed_by_hand_too_and_only_under_a_lease(node: str) -> None:

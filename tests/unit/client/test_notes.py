@@ -31,7 +31,7 @@ def test_long_output_keeps_its_end_and_says_so(line: str) -> None:
     note = gathered.take_final(with_output=True)
     assert note is not None
     assert 7_000 < len(note.output.encode()) <= limits.OUTPUT_MAX_BYTES
-    assert note.output.startswith("[earlier output is left out]\n")
+    assert note.output.startswith("[earlier output truncated]\n")
     assert note.output.endswith(" 1999\n")
 
 

@@ -1,4 +1,4 @@
-"""All methods of Client, in one part for each noun. The values that they return are defined in the directory above.
+"""The API methods of Client, as one mixin per resource. The values that they return are defined in the parent package.
 
-Each part derives from ClientPart (`part.py`) alone, and `async_client.py` joins the parts.
+Each mixin derives only from `ClientPart` (part.py), and `async_client.py` combines them.
 """

@@ -1,4 +1,4 @@
-"""The client's calls about tokens, roles and the access mode."""
+"""Client methods for access control: tokens, roles and the access mode."""
 
 import hashlib
 import re
@@ -17,7 +17,7 @@ from raftsched.v1 import access_pb2
 
 
 class AccessCalls(ClientPart):
-    """A part of Client."""
+    """The access control methods of Client."""
 
     async def create_token(
         self,
@@ -32,22 +32,22 @@ class AccessCalls(ClientPart):
         streams: int = 0,
         token: str | None = None,
     ) -> NewToken:
-        """Makes a token and gives it a role. The cluster gets only its hash. Raises NameTaken.
+        """Creates an access token with a role. The cluster receives only the token's hash. Raises NameTaken.
 
         Args:
-            name: The token's name in lists and in the audit trail.
-            namespace: The only namespace in which the role counts. Default: all that the caller has.
-            queues: The queues that the token may serve or get code run on; "*" stands for all. Default: all for a
-                viewer, an operator and an admin of all namespaces, and otherwise "default".
-            expires_in: The token's life. Default: until it is revoked.
-            calls_per_s: The most calls a second at each node. Default: 5,000.
-            streams: The most open streams at each node. Default: 10,000 for a worker, and otherwise 200.
-            token: A random text of your own, such as one from a store of secrets. Default: a new one.
+            name: The token's name in listings and in the audit trail.
+            namespace: Restricts the role to this namespace. Default: all namespaces that the caller has access to.
+            queues: The queues that the token may serve as a worker, or run jobs on; "*" means all. Default: all queues
+                for a viewer, an operator and an admin of all namespaces, and otherwise only "default".
+            expires_in: The token's lifetime. Default: until it is revoked.
+            calls_per_s: The maximum number of calls per second at each node. Default: 5,000.
+            streams: The maximum number of open streams at each node. Default: 10,000 for a worker, and otherwise 200.
+            token: Your own random token text, for example from a secrets manager. Default: a generated token.
         """
         if token is None:
             token = f"rst_{secrets.token_hex(32)}"
         elif not isinstance(token, str) or not re.fullmatch(r"[!-~]{32,4096}", token):
-            raise InvalidField("must be 32 to 4096 random ASCII characters without blanks", field="token")
+            raise InvalidField("must be 32 to 4096 random ASCII characters without spaces", field="token")
         settings = {"name": name, "namespace": namespace, "note": note, "calls_per_s": calls_per_s, "streams": streams}
         request = _request(GrantKind.TOKEN, role, queues, expires_in, settings)
         request.token_sha256 = hashlib.sha256(token.encode()).hexdigest()
@@ -67,12 +67,12 @@ class AccessCalls(ClientPart):
         calls_per_s: int = 0,
         streams: int = 0,
     ) -> Grant:
-        """Gives a role to a certificate or a person. The other arguments are those of `create_token`.
+        """Gives a role to a client certificate or a person. The other arguments are those of `create_token`.
 
         Args:
             kind: CERTIFICATE or PERSON.
-            name: The certificate's subject, such as "CN=billing", or the name that a trusted proxy sends. The person
-                "*" stands for everybody without a grant of their own.
+            name: The certificate's subject, such as "CN=billing", or the user name that a trusted proxy sends. The
+                person "*" matches everyone who has no other grant.
         """
         settings = {"name": name, "namespace": namespace, "note": note, "calls_per_s": calls_per_s, "streams": streams}
         request = _request(kind, role, queues, expires_in, settings)
@@ -81,7 +81,7 @@ class AccessCalls(ClientPart):
         return access.grant_value((await self._mutate(lambda stubs: stubs.access.CreateGrant, request)).grant)
 
     def grants(self, *, namespace: str = "", page_size: int = 0, linearizable: bool = False) -> AsyncIterator[Grant]:
-        """The tokens and other grants in order of their names: all that the caller may see, or those of a namespace."""
+        """Lists tokens and other grants by name: all that the caller may see, or only those of `namespace`."""
         request = build(access_pb2.ListGrantsRequest, namespace=namespace, page_size=page_size)
         pages = self._pages(lambda stubs: stubs.access.ListGrants, request, linearizable)
         return self._items(pages, lambda page: map(access.grant_value, page.grants))
@@ -92,21 +92,21 @@ class AccessCalls(ClientPart):
         await self._mutate(lambda stubs: stubs.access.RevokeGrant, request)
 
     async def who_am_i(self, *, linearizable: bool = False) -> Identity:
-        """This client's name and role, and the calls that it may make."""
+        """Returns this client's identity and role, and the calls that it may make."""
         request = access_pb2.WhoAmIRequest(read=self._read(linearizable))
         return access.identity_value(await self._call(lambda stubs: stubs.access.WhoAmI, request))
 
     async def set_access_mode(self, mode: AccessMode, *, request_id: str | None = None) -> None:
-        """Switches the cluster's checks on or off. ENFORCE needs an admin of all namespaces to exist."""
+        """Turns the enforcement of roles on or off. ENFORCE requires that an admin of all namespaces exists."""
         name = f"ACCESS_MODE_{member_name(AccessMode, mode, 'mode')}"
         request = build(access_pb2.SetAccessModeRequest, mode=name, request_id=convert.request_id(request_id))
         await self._mutate(lambda stubs: stubs.access.SetAccessMode, request)
 
     async def refusals(self, address: str | None = None) -> list[Refusal]:
-        """The callers that one node has refused since its start, or would have refused, newest first.
+        """Returns the calls that one node has rejected since it started, or would have rejected, newest first.
 
         Args:
-            address: The node to ask, one of the client's. Default: any.
+            address: The node to ask, which must be one of the client's addresses. Default: any node.
         """
         answer = await self._pool.call(
             lambda stubs: stubs.access.ListRefusals,

@@ -1,4 +1,4 @@
-"""The client's calls about alerts, their rules and their channels."""
+"""Client methods for alerts, alert rules and notification channels."""
 
 import asyncio
 import time
@@ -26,12 +26,12 @@ from raftsched.client.values import SkipReason
 from raftsched.v1 import alert_pb2
 
 _LOOK_EVERY_S = 0.25
-# A node waits this long for a receiver's answer.
+# A node waits this long for the response of a channel's receiver.
 _ATTEMPT_S = 15.0
 
 
 class AlertCalls(ClientPart):
-    """A part of Client."""
+    """The alerting methods of Client."""
 
     def alerts(
         self,
@@ -42,9 +42,10 @@ class AlertCalls(ClientPart):
         page_size: int = 0,
         linearizable: bool = False,
     ) -> AsyncIterator[Alert]:
-        """The open alerts, the cluster's alarms first. With `resolved`, the resolved ones instead, newest first.
+        """Lists the open alerts, cluster alarms first. With `resolved`, lists the resolved alerts instead, newest
+        first.
 
-        `job` is an id or a name. `namespace` defaults to the client's, and "" means all.
+        `job` is an id or a name. `namespace` defaults to the client's namespace, and "" means all namespaces.
         """
         namespace = self.namespace if namespace is None else namespace
         request = build(alert_pb2.ListAlertsRequest, resolved=resolved, namespace=namespace, page_size=page_size)
@@ -68,14 +69,19 @@ class AlertCalls(ClientPart):
         namespace: str = "",
         request_id: str | None = None,
     ) -> AlertRule:
-        """Creates or replaces a rule. Safe to repeat. Raises ChannelNotFound.
+        """Creates or replaces an alert rule. Safe to repeat. Raises ChannelNotFound.
+
+        `job`, `labels`, `queue` and `handler` select the jobs to watch. By default the rule watches the whole
+        namespace.
 
         Args:
-            job, labels, queue, handler: The jobs to watch; `job` is an id or a name. Default: the whole namespace.
-            threshold: For STARTS_LATE, NEVER_STARTED, RUNS_TOO_LONG and SILENT: a timedelta, or seconds.
-            failures: For REPEATED_FAILURES: the failed attempts in a row. Default: 3.
-            skip_reasons: For SKIPPED. Default: OVERLAP, CATCH_UP, START_DEADLINE and UPSTREAM.
-            channels: The names of the channels that get the rule's alerts.
+            job: A job's id or name.
+            threshold: For STARTS_LATE, NEVER_STARTED, RUNS_TOO_LONG and SILENT: the time after which the alert is
+                raised, as a timedelta or in seconds.
+            failures: For REPEATED_FAILURES: the number of consecutive failed attempts. Default: 3.
+            skip_reasons: For SKIPPED: the reasons that raise an alert. Default: OVERLAP, CATCH_UP, START_DEADLINE and
+                UPSTREAM.
+            channels: The names of the channels that receive the rule's alerts.
         """
         rule = build(
             alert_pb2.AlertRule,
@@ -99,14 +105,14 @@ class AlertCalls(ClientPart):
     def alert_rules(
         self, *, namespace: str | None = None, page_size: int = 0, linearizable: bool = False
     ) -> AsyncIterator[AlertRule]:
-        """The rules in order of name. `namespace` defaults to the client's, and "" means all."""
+        """Lists the alert rules by name. `namespace` defaults to the client's namespace, and "" means all."""
         namespace = self.namespace if namespace is None else namespace
         request = build(alert_pb2.ListAlertRulesRequest, namespace=namespace, page_size=page_size)
         pages = self._pages(lambda stubs: stubs.alerts.ListAlertRules, request, linearizable)
         return self._items(pages, lambda page: map(rule_value, page.rules))
 
     async def delete_alert_rule(self, name: str, *, namespace: str = "", request_id: str | None = None) -> None:
-        """Deletes a rule and resolves its open alerts; harmless when there is none."""
+        """Deletes an alert rule and resolves its open alerts. Does nothing if the rule does not exist."""
         request = build(
             alert_pb2.DeleteAlertRuleRequest,
             namespace=namespace or self.namespace,
@@ -126,15 +132,17 @@ class AlertCalls(ClientPart):
         secret_file: str = "",
         request_id: str | None = None,
     ) -> AlertChannel:
-        """Creates or replaces a channel. The nodes' settings must allow its address. Safe to repeat.
+        """Creates or replaces an alert channel. The nodes' settings must allow its destination. Safe to repeat.
 
-        A channel that waits or is stopped sends again.
+        Replacing a channel that is backing off or STOPPED makes it send again.
 
         Args:
-            url, secret: A webhook, and the secret that signs its messages; `new_webhook_secret` makes one.
-            secret_file: In place of `secret`, the name of a file in the nodes' secrets_dir. No backup holds it.
-            email: An address to write to instead.
-            cluster_alarms: The channel also gets the cluster's alarms.
+            url: The URL of a webhook.
+            secret: The secret that signs the webhook's messages; see `new_webhook_secret`.
+            secret_file: The name of a file in the nodes' `secrets_dir`, instead of `secret`. Backups then do not
+                contain the secret.
+            email: An e-mail address, instead of a webhook.
+            cluster_alarms: Whether the channel also receives the cluster's built-in alarms.
         """
         channel = build(
             alert_pb2.AlertChannel,
@@ -149,21 +157,21 @@ class AlertCalls(ClientPart):
         return channel_value((await self._mutate(lambda stubs: stubs.alerts.PutAlertChannel, request)).channel)
 
     def alert_channels(self, *, page_size: int = 0, linearizable: bool = False) -> AsyncIterator[AlertChannel]:
-        """The channels in order of name, with their health and without their secrets."""
+        """Lists the alert channels by name, with their health and without their secrets."""
         request = build(alert_pb2.ListAlertChannelsRequest, page_size=page_size)
         pages = self._pages(lambda stubs: stubs.alerts.ListAlertChannels, request, linearizable)
         return self._items(pages, lambda page: map(channel_value, page.channels))
 
     async def delete_alert_channel(self, name: str, *, request_id: str | None = None) -> None:
-        """Deletes a channel with its deliveries; harmless when there is none. Raises ChannelInUse."""
+        """Deletes a channel, if it exists, and its deliveries. Raises ChannelInUse while an alert rule uses it."""
         request = build(alert_pb2.DeleteAlertChannelRequest, name=name, request_id=convert.request_id(request_id))
         await self._mutate(lambda stubs: stubs.alerts.DeleteAlertChannel, request)
 
     async def test_alert_channel(self, name: str, *, request_id: str | None = None) -> AlertDelivery:
         """Sends a test message, and returns its delivery once that is DELIVERED or FAILED.
 
-        If the message arrives, a stopped channel sends again. Raises ChannelNotFound, and DeadlineExceeded if earlier
-        messages or a slow mail server hold the test up.
+        A delivered test restarts a STOPPED channel. Raises ChannelNotFound, and DeadlineExceeded if earlier messages or
+        a slow mail server delay the test for too long.
         """
         request = build(alert_pb2.TestAlertChannelRequest, name=name, request_id=convert.request_id(request_id))
         queued = await self._mutate(lambda stubs: stubs.alerts.TestAlertChannel, request)
@@ -174,12 +182,12 @@ class AlertCalls(ClientPart):
             for found in (await self._call(lambda stubs: stubs.alerts.ListAlertDeliveries, listing)).deliveries:
                 if found.message_id == queued.message_id and found.state != alert_pb2.DELIVERY_STATE_PENDING:
                     return delivery_value(found)
-        raise DeadlineExceeded(f"the test message {queued.message_id} still waits; see the channel's deliveries")
+        raise DeadlineExceeded(f"the test message {queued.message_id} is still pending; see the channel's deliveries")
 
     def alert_deliveries(
         self, channel: str, *, page_size: int = 0, linearizable: bool = False
     ) -> AsyncIterator[AlertDelivery]:
-        """A channel's messages with their attempts, newest first. Raises ChannelNotFound."""
+        """Lists a channel's messages with their delivery attempts, newest first. Raises ChannelNotFound."""
         request = build(alert_pb2.ListAlertDeliveriesRequest, channel=channel, page_size=page_size)
         pages = self._pages(lambda stubs: stubs.alerts.ListAlertDeliveries, request, linearizable)
         return self._items(pages, lambda page: map(delivery_value, page.deliveries))

@@ -1,4 +1,4 @@
-"""The client's call that lists the audit trail."""
+"""The Client method that lists the audit trail."""
 
 from collections.abc import AsyncIterator
 from datetime import datetime
@@ -10,7 +10,7 @@ from raftsched.v1 import audit_pb2
 
 
 class AuditCalls(ClientPart):
-    """A part of Client."""
+    """The audit trail method of Client."""
 
     def audit(
         self,
@@ -24,15 +24,15 @@ class AuditCalls(ClientPart):
         page_size: int = 0,
         linearizable: bool = False,
     ) -> AsyncIterator[AuditRecord]:
-        """The records of changes, newest first, page by page as they are consumed.
+        """Lists the audit records, newest first. Pages are fetched as they are consumed.
 
         Args:
             job: A job's id or name. The job may have been deleted.
-            namespace: The default is the client's namespace for a job's name, and otherwise all namespaces.
-            caller: A caller's name. "ann" also finds "ann@host" and "CN=ann,O=Shop".
-            action: An action such as "job.pause", or a kind such as "job".
-            since: The earliest time.
-            until: The first time that is left out.
+            namespace: Default: the client's namespace if `job` is a name, and otherwise all namespaces.
+            caller: A caller's name. "ann" also matches "ann@host" and "CN=ann,O=Shop".
+            action: An action such as "job.pause", or a resource type such as "job".
+            since: The start of the time range, inclusive.
+            until: The end of the time range, exclusive.
         """
         wanted = build(audit_pb2.AuditFilter, namespace=namespace, caller=caller, action=action)
         if isinstance(job, str):

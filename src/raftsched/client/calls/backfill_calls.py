@@ -1,4 +1,4 @@
-"""The client's calls about backfills: runs of a recurring job for scheduled times that are past."""
+"""Client methods for backfills, which run a recurring job for past scheduled times."""
 
 from collections.abc import AsyncIterator
 from datetime import datetime, timedelta
@@ -13,7 +13,7 @@ from raftsched.v1 import backfill_pb2
 
 
 class BackfillCalls(ClientPart):
-    """A part of Client."""
+    """The backfill methods of Client."""
 
     async def preview_backfill(
         self, job_id: int | str, start: datetime, end: datetime, *, linearizable: bool = False
@@ -40,11 +40,11 @@ class BackfillCalls(ClientPart):
         priority: int = 0,
         request_id: str | None = None,
     ) -> Backfill:
-        """Runs the job for the scheduled times of a past range that have not run, oldest first.
+        """Starts a backfill: runs the job for each scheduled time in a past range that has not run yet, oldest first.
 
-        The runs are at least `interval` apart (1 s by default), and have `priority` instead of the job's. A scheduled
-        time runs once, however many backfills name it. Raises JobStateForbids while another backfill of the job runs,
-        and the errors of `preview_backfill`.
+        The runs are at least `interval` apart (1 s by default), and use `priority` instead of the job's priority. A
+        scheduled time runs once, however many backfills cover it. Raises JobStateForbids while another backfill of the
+        job is running, and the errors of `preview_backfill`.
         """
         request = build(backfill_pb2.CreateBackfillRequest, request_id=convert.request_id(request_id))
         set_time(request.backfill.start, start, "start")
@@ -56,7 +56,7 @@ class BackfillCalls(ClientPart):
         return backfill_value((await change_job(self, job_id, send, request, "backfill.job_id")).backfill)
 
     async def get_backfill(self, backfill_id: int, *, linearizable: bool = False) -> Backfill:
-        """The backfill with that id. Raises BackfillNotFound."""
+        """Returns the backfill with this id. Raises BackfillNotFound."""
         request = build(backfill_pb2.GetBackfillRequest, id=backfill_id, read=self._read(linearizable))
         answer = await self._call(lambda stubs: stubs.backfills.GetBackfill, request)
         return backfill_value(answer.backfill)
@@ -64,13 +64,13 @@ class BackfillCalls(ClientPart):
     def backfills(
         self, job_id: int | str, *, page_size: int = 0, linearizable: bool = False
     ) -> AsyncIterator[Backfill]:
-        """The backfills of a job, newest first, page by page. A name covers its replaced and pruned jobs too."""
+        """Lists a job's backfills, newest first. A name also covers the replaced and pruned jobs of that name."""
         request = build(backfill_pb2.ListBackfillsRequest, page_size=page_size)
         pages = pages_of_holders(self, job_id, lambda stubs: stubs.backfills.ListBackfills, request, linearizable)
         return self._items(pages, lambda page: map(backfill_value, page.backfills))
 
     async def cancel_backfill(self, backfill_id: int, *, request_id: str | None = None) -> Backfill:
-        """Stops a backfill. Executions that have fired go on. Safe to repeat. Raises BackfillNotFound."""
+        """Stops a backfill. Executions that have already fired continue. Safe to repeat. Raises BackfillNotFound."""
         request = build(backfill_pb2.CancelBackfillRequest, id=backfill_id, request_id=convert.request_id(request_id))
         answer = await self._mutate(lambda stubs: stubs.backfills.CancelBackfill, request)
         return backfill_value(answer.backfill)

@@ -1,4 +1,4 @@
-"""The client's calls about bulk actions: one action for everything that matches a filter."""
+"""Client methods for bulk actions, which apply one action to everything that matches a filter."""
 
 import asyncio
 import math
@@ -20,10 +20,10 @@ _LONGEST_POLL_S = 1.0
 
 
 class BulkCalls(ClientPart):
-    """A part of Client."""
+    """The bulk action methods of Client."""
 
     async def preview_bulk_action(self, /, kind: BulkKind, *, all: bool = False, **where: Any) -> BulkPreview:
-        """Counts the items that `create_bulk_action` would take now. Changes nothing."""
+        """Counts the items that `create_bulk_action` would affect now, with the same arguments. Changes nothing."""
         request = bulk_pb2.PreviewBulkActionRequest(action=self._bulk_action(kind, where, all=all))
         count, due_jobs = 0, ""
         examples: tuple[int, ...] = ()
@@ -47,14 +47,15 @@ class BulkCalls(ClientPart):
         request_id: str | None = None,
         **where: Any,
     ) -> BulkAction:
-        """Starts an action on the existing items that match, and returns at once. The cluster does the rest.
+        """Starts an action on all existing items that match, and returns immediately. The cluster does the work.
 
         Args:
             kind: The action.
-            all: Must be true if `where` names no more than a namespace.
-            preview: Spares the items that came after this count, and lets the progress be told by it.
-            note: The note of paused jobs.
-            where: The arguments of JobFilter or ExecutionFilter, by the kind. An empty value is refused.
+            all: Must be True if `where` has no condition other than a namespace, as a guard against mistakes.
+            preview: The result of `preview_bulk_action`. The action then skips items created after the preview, and
+                measures its progress against the preview's count.
+            note: For PAUSE_JOBS, the note to set on the paused jobs.
+            where: The keywords of JobFilter or ExecutionFilter, depending on `kind`. An empty value is rejected.
         """
         action = self._bulk_action(kind, where, all=all, note=note)
         if preview is not None:
@@ -66,12 +67,14 @@ class BulkCalls(ClientPart):
         return bulk_action_value((await self._mutate(lambda stubs: stubs.bulk.CreateBulkAction, request)).action)
 
     async def get_bulk_action(self, action_id: int, *, linearizable: bool = False) -> BulkAction:
-        """The action with its progress. Raises BulkActionNotFound."""
+        """Returns the bulk action with its progress. Raises BulkActionNotFound."""
         request = build(bulk_pb2.GetBulkActionRequest, id=action_id, read=self._read(linearizable))
         return bulk_action_value((await self._call(lambda stubs: stubs.bulk.GetBulkAction, request)).action)
 
     async def wait_bulk_action(self, action_id: int, *, timeout_s: float = math.inf) -> BulkAction:
-        """Returns the action once it has ended, or still RUNNING after `timeout_s`. Raises BulkActionNotFound."""
+        """Waits for the action to end, and returns it; after `timeout_s` it is still RUNNING. Raises
+        BulkActionNotFound.
+        """
         deadline_s, poll_s = time.monotonic() + checked_timeout(timeout_s), _FIRST_POLL_S
         while True:
             action = await self.get_bulk_action(action_id, linearizable=True)
@@ -82,13 +85,13 @@ class BulkCalls(ClientPart):
             poll_s = min(2 * poll_s, _LONGEST_POLL_S)
 
     def bulk_actions(self, *, page_size: int = 0, linearizable: bool = False) -> AsyncIterator[BulkAction]:
-        """The last 1,000 actions, newest first, page by page as they are consumed."""
+        """Lists the last 1,000 bulk actions, newest first."""
         request = build(bulk_pb2.ListBulkActionsRequest, page_size=page_size)
         pages = self._pages(lambda stubs: stubs.bulk.ListBulkActions, request, linearizable)
         return self._items(pages, lambda page: map(bulk_action_value, page.actions))
 
     async def cancel_bulk_action(self, action_id: int, *, request_id: str | None = None) -> BulkAction:
-        """Stops an action. Its work so far stays done. Safe to repeat. Raises BulkActionNotFound."""
+        """Stops a bulk action without undoing its changes so far. Safe to repeat. Raises BulkActionNotFound."""
         request = build(bulk_pb2.CancelBulkActionRequest, id=action_id, request_id=convert.request_id(request_id))
         return bulk_action_value((await self._mutate(lambda stubs: stubs.bulk.CancelBulkAction, request)).action)
 

@@ -1,4 +1,4 @@
-"""The client's calls about calendars: days and windows of time that schedules leave out, or move away from."""
+"""Client methods for calendars: named sets of days and time windows that schedules avoid."""
 
 from collections.abc import AsyncIterator
 
@@ -11,10 +11,10 @@ from raftsched.v1 import calendar_pb2
 
 
 class CalendarCalls(ClientPart):
-    """A part of Client."""
+    """The calendar methods of Client."""
 
     async def put_calendar(self, calendar: Calendar, *, request_id: str | None = None) -> Calendar:
-        """Creates or replaces a calendar; ticks of schedules that use it are computed anew. Harmless when repeated."""
+        """Creates or replaces a calendar, and recomputes the ticks of the schedules that use it. Safe to repeat."""
         request = build(
             calendar_pb2.PutCalendarRequest,
             calendar=calendar_message(calendar, self.namespace),
@@ -24,7 +24,7 @@ class CalendarCalls(ClientPart):
         return calendar_value(answer.calendar)
 
     async def get_calendar(self, name: str, *, namespace: str = "", linearizable: bool = False) -> Calendar:
-        """The calendar with that name. Raises CalendarNotFound."""
+        """Returns the calendar with this name. Raises CalendarNotFound."""
         request = build(
             calendar_pb2.GetCalendarRequest,
             namespace=namespace or self.namespace,
@@ -37,7 +37,7 @@ class CalendarCalls(ClientPart):
     def calendars(
         self, *, namespace: str = "", page_size: int = 0, linearizable: bool = False
     ) -> AsyncIterator[Calendar]:
-        """The calendars of a namespace, in order of name, page by page as they are consumed."""
+        """Lists the calendars of a namespace by name."""
         request = build(calendar_pb2.ListCalendarsRequest, namespace=namespace or self.namespace, page_size=page_size)
         pages = self._pages(lambda stubs: stubs.calendars.ListCalendars, request, linearizable)
         return self._items(pages, lambda page: map(calendar_value, page.calendars))

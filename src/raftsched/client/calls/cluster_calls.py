@@ -1,4 +1,4 @@
-"""The client's calls that show the cluster and change its members."""
+"""Client methods for the cluster's status, health and membership."""
 
 from collections.abc import Sequence
 
@@ -11,11 +11,11 @@ from raftsched.v1 import cluster_pb2, job_pb2
 
 
 class ClusterCalls(ClientPart):
-    """A part of Client."""
+    """The cluster methods of Client."""
 
     async def status(self, address: str | None = None, *, linearizable: bool = False) -> ClusterStatus:
-        """One node's view of the cluster. `address` picks one of `addresses`; by default any node answers."""
-        # No min_index: a node that lags behind should say so rather than keep its operator waiting.
+        """Returns one node's view of the cluster. `address` picks one of the client's nodes; by default any node."""
+        # Omit min_index, so that a lagging node reports its lag instead of making the operator wait.
         request = build(cluster_pb2.GetStatusRequest, read=job_pb2.ReadOptions(linearizable=linearizable))
         answer = await self._pool.call(
             lambda stubs: stubs.cluster.GetStatus, request, timeout_s=self._timeout_s, address=address
@@ -23,7 +23,7 @@ class ClusterCalls(ClientPart):
         return convert.status_value(answer)
 
     async def health(self, address: str | None = None, *, linearizable: bool = False) -> ClusterHealth:
-        """Judges the nodes and the work, and names each problem with its next step. `address` is as for `status`."""
+        """Checks the nodes and the jobs, and returns each problem with a next step. `address` works as in `status`."""
         request = build(cluster_pb2.GetHealthRequest, read=job_pb2.ReadOptions(linearizable=linearizable))
         answer = await self._pool.call(
             lambda stubs: stubs.cluster.GetHealth, request, timeout_s=self._timeout_s, address=address
@@ -31,10 +31,10 @@ class ClusterCalls(ClientPart):
         return health_value(answer)
 
     async def add_node(self, node_id: int, address: str, *, request_id: str | None = None) -> Sequence[NodeStatus]:
-        """Adds a node to the cluster; returns its nodes. The new one is a learner until it has caught up.
+        """Adds a node to the cluster, and returns all members. The new node is a learner until it has caught up.
 
-        Repeating it changes nothing. The errors have the reasons MEMBER_EXISTS (with another address),
-        MEMBERSHIP_CHANGE_IN_PROGRESS, LEADER_NOT_READY.
+        Safe to repeat. An error's `reason` may be MEMBER_EXISTS (the id is in use with another address),
+        MEMBERSHIP_CHANGE_IN_PROGRESS or LEADER_NOT_READY.
         """
         request = build(
             cluster_pb2.AddNodeRequest, id=node_id, address=address, request_id=convert.request_id(request_id)
@@ -43,9 +43,10 @@ class ClusterCalls(ClientPart):
         return convert.node_values(answer.nodes)
 
     async def remove_node(self, node_id: int, *, request_id: str | None = None) -> Sequence[NodeStatus]:
-        """Removes a node from the cluster, and returns the remaining nodes. Safe to repeat.
+        """Removes a node from the cluster, and returns the remaining members. Safe to repeat.
 
-        Errors have the reasons of `add_node`, QUORUM_AT_RISK, or CANNOT_LEAD if the node leads and no other node can.
+        An error's `reason` may be one of those of `add_node`, QUORUM_AT_RISK, or CANNOT_LEAD if the node is the leader
+        and no other node can take over.
         """
         answer = await self._mutate(
             lambda stubs: stubs.cluster.RemoveNode,
@@ -54,9 +55,9 @@ class ClusterCalls(ClientPart):
         return convert.node_values(answer.nodes)
 
     async def transfer_leadership(self, to: int | None = None, *, request_id: str | None = None) -> int:
-        """Moves leadership to node `to`, or by default to any other node. Returns the new leader.
+        """Transfers leadership to node `to`, or by default to any other node. Returns the new leader's id.
 
-        Errors have the reasons NODE_NOT_FOUND and CANNOT_LEAD.
+        An error's `reason` may be NODE_NOT_FOUND or CANNOT_LEAD.
         """
         answer = await self._mutate(
             lambda stubs: stubs.cluster.TransferLeadership,

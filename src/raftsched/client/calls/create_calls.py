@@ -1,4 +1,4 @@
-"""The client's calls that register jobs."""
+"""Client methods that register jobs, singly or in batches."""
 
 import asyncio
 from collections.abc import Iterable, Mapping, Sequence
@@ -28,12 +28,12 @@ from raftsched.client.values import (
 )
 from raftsched.v1 import job_pb2
 
-# create_many lets the event loop run this often while it reads specs.
+# While `create_many` reads specs, it yields to the event loop at this interval.
 _TURN_S = 0.001
 
 
 class CreateCalls(ClientPart):
-    """A part of Client."""
+    """The job creation methods of Client."""
 
     async def create(
         self,
@@ -79,15 +79,15 @@ class CreateCalls(ClientPart):
         jitter_mode: JitterMode = JitterMode.UNSPECIFIED,
         request_id: str | None = None,
     ) -> Job:
-        """Registers one job, which is on a quorum's disks when this returns.
+        """Registers one job. When this returns, the job is on the disks of a quorum.
 
-        `create("mail.send")` runs the job now, and `delay=timedelta(hours=1)` an hour later. `help(JobSpec)` explains
-        every argument and its default, apart from `request_id`.
+        `create("mail.send")` runs the job now, and adding `delay=timedelta(hours=1)` runs it an hour later. JobSpec
+        explains every argument and its default, except `request_id`; see `help(JobSpec)`.
 
         `request_id` makes the call safe to repeat. The same id with the same arguments returns the same job, with
         `existed` set. With other arguments it raises IdempotencyConflict. By default each call registers a new job.
 
-        Raises InvalidField, NameTaken, and DisksNearlyFull until somebody makes room for new jobs.
+        Raises InvalidField, NameTaken, and DisksNearlyFull while the nodes lack the disk space for new jobs.
         """
         # All other arguments are the fields of JobSpec.
         fields = {**locals(), "labels": labels or {}}
@@ -95,7 +95,7 @@ class CreateCalls(ClientPart):
         return await self.create_spec(JobSpec(**fields), request_id=request_id)
 
     async def create_spec(self, spec: JobSpec, *, request_id: str | None = None) -> Job:
-        """Registers one job, like `create`."""
+        """Registers the job that `spec` defines, like `create`."""
         with within("job"):
             job = convert.job_message(spec, self.namespace)
         request = job_pb2.CreateJobRequest(job=job, request_id=convert.request_id(request_id))
@@ -103,12 +103,14 @@ class CreateCalls(ClientPart):
         return convert.job_value(answer.job, existed=answer.existed)
 
     async def create_many(self, specs: Iterable[JobSpec], *, request_id: str | None = None) -> Sequence[int]:
-        """Registers many jobs and returns their ids in the same order.
+        """Registers many jobs, and returns their ids in the same order.
 
-        The jobs go in batches of up to 10,000, each all or none. If a batch is refused, the error's `field` counts from
-        the first spec, and its `created_ids` holds the jobs of earlier batches. Repeat the whole call with the same
-        specs and `request_id` to register only the missing jobs. The next batch is read from `specs` while the
-        cluster works on the previous one.
+        The jobs are sent in batches of up to 10,000, and each batch is atomic. The next batch is read from `specs`
+        while the cluster stores the previous one.
+
+        If a batch is rejected, the index in the error's `field` refers to the whole of `specs`, and its `created_ids`
+        holds the jobs of the earlier batches. Repeat the call with the same specs and `request_id` to register only the
+        missing jobs.
         """
         batcher, turn_s = Batcher(self.namespace), 0.0
         with ManyCreated(self, request_id) as many:
@@ -133,7 +135,10 @@ class _Sent(NamedTuple):
 
 
 class ManyCreated:
-    """Sends the batches of one create_many. Only one is under way, so no batch follows a refused one."""
+    """Sends the batches of one `create_many` call.
+
+    Only one batch is in flight, so none is sent after a rejected one.
+    """
 
     def __init__(self, client: ClientPart, request_id: str | None) -> None:
         self._client = client
@@ -148,12 +153,15 @@ class ManyCreated:
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        """Adds the jobs so far to an error, and cancels a batch that nobody waits for. Any thread."""
+        """Adds the ids created so far to an error, and cancels a batch that is still in flight.
+
+        Any thread may call it.
+        """
         if isinstance(error, RaftschedError):
             error.created_ids = tuple(self._ids)
             error.request_id = self._key
         if (sent := self._under_way) is not None:
-            # A closed loop has ended all its tasks.
+            # If the loop is closed, all its tasks have already finished.
             with suppress(RuntimeError):
                 sent.call.get_loop().call_soon_threadsafe(sent.call.cancel)
 
@@ -166,10 +174,11 @@ class ManyCreated:
             self._under_way = _Sent(batch, asyncio.create_task(self._create(batch)), monotonic())
 
     async def wait(self) -> list[int]:
-        """The ids of all jobs that were sent. Raises the error of the last batch."""
+        """Waits for the batch in flight, and returns the ids of all jobs so far. Raises that batch's error."""
         sent, self._under_way = self._under_way, None
         if sent is not None:
-            # A slow source of specs may have blocked the event loop while the call's time ran out.
+            # A slow `specs` iterator may have blocked the event loop until the call timed out. That is not the
+            # cluster's fault, so the batch gets one more try.
             was_held_up = monotonic() - sent.time_s > self._client._timeout_s / 2
             try:
                 await sent.call

@@ -1,4 +1,4 @@
-"""The client's calls that create or update by name."""
+"""Client methods that create or update resources by name: `apply` and the `ensure_` family."""
 
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any
@@ -13,23 +13,23 @@ from raftsched.client.schedules import Calendar
 from raftsched.client.values import Job, JobSpec
 from raftsched.v1 import apply_pb2, limit_pb2
 
-# Larger applications are checked whole, and then changed in calls of so many resources.
+# An `apply` with more resources is first validated as a whole, and then applied in chunks of this size.
 SLICE = 500
-# The lists of a request, in the order of its results.
+# The resource lists of an ApplyRequest, in the order in which their results are returned.
 _LISTS = ("calendars", "limits", "jobs", "workflows")
-# A call gets this much more time for each job.
+# A call's timeout is extended by this much for each job in it.
 _JOB_S = 0.01
 
 
 class EnsureCalls(ClientPart):
-    """A part of Client."""
+    """The declarative methods of Client."""
 
     async def ensure_job(self, spec: JobSpec, *, dry_run: bool = False, request_id: str | None = None) -> Ensured:
-        """Creates the job with the spec's name, changes what differs, or leaves the job alone.
+        """Makes the job with the spec's name match the spec: creates it, updates what differs, or does nothing.
 
-        Every replica of an application may call this at each start. Settings that the spec leaves out return to their
-        defaults. A paused job stays paused, and a cancelled job is created anew. A one-off that has fired runs again
-        only for another `run_at` in the future. `dry_run` reports the effect and changes nothing.
+        Every replica of an application may call this at each start. Settings that the spec omits are reset to their
+        defaults. A paused job stays paused, and a cancelled job is created again. A one-off job that has already fired
+        runs again only if `run_at` changes to a future time. `dry_run` reports the effect and changes nothing.
         """
         require(spec, JobSpec, "spec")
         with within("job"):
@@ -41,10 +41,10 @@ class EnsureCalls(ClientPart):
     async def ensure_workflow(
         self, spec: WorkflowSpec, *, dry_run: bool = False, request_id: str | None = None
     ) -> Ensured:
-        """Works like ensure_job for a workflow.
+        """Works like `ensure_job`, for a named workflow.
 
-        Other steps, edges or rules replace the workflow by one with a new id. The old workflow finishes the runs that
-        it has begun, and is then cancelled.
+        If the steps, dependencies or dependency rules differ, the workflow is replaced by one with a new id. The old
+        workflow finishes the runs that it has started, and is then cancelled.
         """
         require(spec, WorkflowSpec, "spec")
         with within("workflow"):
@@ -61,7 +61,7 @@ class EnsureCalls(ClientPart):
     async def ensure_calendar(
         self, calendar: Calendar, *, dry_run: bool = False, request_id: str | None = None
     ) -> Ensured:
-        """Works like put_calendar, but reports the differences and writes nothing if there are none."""
+        """Works like `put_calendar`, but reports the differences and writes nothing if there are none."""
         message = calendar_message(calendar, self.namespace)
         request = build(
             apply_pb2.EnsureCalendarRequest,
@@ -72,7 +72,7 @@ class EnsureCalls(ClientPart):
         return _value((await self._mutate(lambda stubs: stubs.apply.EnsureCalendar, request)).result)
 
     async def ensure_limit(self, spec: LimitSpec, *, dry_run: bool = False, request_id: str | None = None) -> Ensured:
-        """Works like put_limit, but reports the differences and writes nothing if there are none."""
+        """Works like `put_limit`, but reports the differences and writes nothing if there are none."""
         require(spec, LimitSpec, "spec")
         with within("limit"):
             limit = _limit_message(spec)
@@ -92,17 +92,19 @@ class EnsureCalls(ClientPart):
         progress: Callable[[int, int], None] | None = None,
         request_id: str | None = None,
     ) -> Sequence[Ensured]:
-        """Ensures many resources in the client's namespace. All are checked before any changes.
+        """Creates or updates many resources in the client's namespace. All are validated before anything changes.
+
+        Returns the effects on calendars, limits, jobs and workflows, in that order, followed by the pruned resources.
+        The index in an error's `field` counts resources of one kind, as in "jobs[3].queue". If the call is interrupted,
+        repeat it.
 
         Args:
-            application: The owner of the resources from now on. Default: owners stay as they are.
+            application: The name to record as the owner of these resources. Default: owners do not change.
             dry_run: Reports the effects and changes nothing.
-            prune: Removes the resources that the application owns and this call lacks.
-            take_over: Takes resources from other applications, instead of raising OwnedByOther.
-            progress: Gets the number of changes made and of all changes, if more than 500 resources go in parts.
-
-        Returns the effects on calendars, limits, jobs and workflows, then the pruned resources. An error's `field`
-        counts within a kind, as in "jobs[3].queue". Repeat a call that was interrupted.
+            prune: Removes the resources that `application` owns but that are not in `resources`.
+            take_over: Takes over resources that other applications own, instead of raising OwnedByOther.
+            progress: Called with the number of changes made and the total, when more than 500 resources are applied in
+                chunks.
         """
         terms = {
             "namespace": self.namespace,
@@ -118,7 +120,8 @@ class EnsureCalls(ClientPart):
             return await self._apply(whole)
         whole.dry_run = True
         planned = await self._apply(whole)
-        # Dependencies and names that pass between resources need the order that only the whole request gives.
+        # Do not split the request if jobs have dependencies, or are replaced or pruned. Such changes must be applied in
+        # an order that the node can derive only from the whole request.
         is_linked = any(job.HasField("dependencies") for job in whole.jobs) or any(map(_ends_jobs, planned))
         changing = [at for at, one in enumerate(planned) if one.changed and at < len(places) and not is_linked]
         made: dict[int, Ensured] = {}
@@ -127,7 +130,7 @@ class EnsureCalls(ClientPart):
             made.update(zip(some, await self._apply_part(whole, [places[at] for at in some], terms), strict=True))
             if progress is not None:
                 progress(len(made), len(changing))
-        # The last call prunes, and mends whatever others have changed meanwhile.
+        # The final call with the whole request prunes, and corrects anything that others have changed meanwhile.
         whole.dry_run = False
         return [made.get(at, one) for at, one in enumerate(await self._apply(whole))]
 
@@ -147,7 +150,7 @@ class EnsureCalls(ClientPart):
 
     async def _apply(self, request: apply_pb2.ApplyRequest) -> Sequence[Ensured]:
         jobs = len(request.jobs) + sum(len(workflow.nodes) for workflow in request.workflows)
-        # The size of a prune is not known here.
+        # The client cannot know how much a prune removes, so it doubles the timeout.
         work_s = _JOB_S * jobs + (self._timeout_s if request.prune else 0.0)
         answer = await self._mutate(lambda stubs: stubs.apply.Apply, request, work_s)
         return [_value(result) for result in answer.results]

@@ -1,4 +1,4 @@
-"""The client's reader of the change feed, which moves to another node when its stream breaks."""
+"""`Client.watch`, which reads the change feed and fails over to another node when its stream breaks."""
 
 import asyncio
 from collections.abc import AsyncIterator, Iterable
@@ -19,13 +19,13 @@ from raftsched.v1 import event_pb2
 if TYPE_CHECKING:
     _Stream = grpc.aio.UnaryStreamCall[event_pb2.WatchEventsRequest, event_pb2.WatchEventsResponse]
 
-# Nodes send a batch every 5 seconds, so a stream that is silent for this long is dead.
+# Nodes send a batch at least every 5 seconds, so a stream that is silent for this long is dead.
 _SILENCE_S = 12.0
 _REOPEN_AFTER_S = 0.05
 
 
 class EventCalls(ClientPart):
-    """A part of Client."""
+    """The change feed method of Client."""
 
     async def watch(
         self,
@@ -38,19 +38,21 @@ class EventCalls(ClientPart):
         handler: str = "",
         jobs: Iterable[int | str] = (),
     ) -> AsyncIterator[EventBatch]:
-        """Follows the changes of jobs, executions and alerts, in order, without loss or repeat across nodes.
+        """Yields the changes of jobs, executions and alerts, in order. No event is lost or repeated when a node fails.
 
-        The first batch is empty and gives the starting position. Empty batches also come while nothing happens.
+        The first batch is empty and gives the starting position. Empty batches also arrive while nothing happens.
+        Raises FeedPositionLost if the next events are no longer retained, and Unavailable if no node responds within
+        the client's timeout.
 
         Args:
-            after_index: Starts after the batch with this index. Default: starts when the first batch is asked for.
-            from_oldest: Without an `after_index`, starts with the oldest event that is kept.
-            types, queue, handler: Only such events.
-            namespace: Default: the client's. "" means all namespaces, and the cluster's alarms.
-            jobs: Only the events of these jobs, by id or name. A name also means its replaced and its later jobs.
-
-        Raises FeedPositionLost when the next events are no longer kept, and Unavailable when no node has answered for
-        the client's timeout.
+            after_index: Starts after the batch with this index. Default: starts when the first batch is requested.
+            from_oldest: Without `after_index`, starts at the oldest retained event.
+            types: Only events of these types.
+            namespace: Default: the client's namespace. "" means all namespaces, plus the cluster's alarms.
+            queue: Only events of this queue.
+            handler: Only events of this handler.
+            jobs: Only the events of these jobs, by id or name. A name also covers the replaced jobs of that name, and
+                jobs that take the name later.
         """
         request = build(event_pb2.WatchEventsRequest, after_index=after_index, from_oldest=from_oldest)
         wanted = request.filter
@@ -61,9 +63,9 @@ class EventCalls(ClientPart):
             extend(wanted, "types", ["EVENT_TYPE_" + member_name(EventType, one, "types")])
         for job in [jobs] if isinstance(jobs, int | str) else jobs:
             if isinstance(job, str):
-                # The id goes along, because the job may have lost its name by the time the stream is opened again.
+                # Send the id as well, because the job may have lost its name by the time the stream is reopened.
                 wanted.job_ids.append(await id_of(self, job, linearizable=True, namespace=namespace or ""))
-                # Without a namespace, the node would look for the name in "default".
+                # Without a namespace in the filter, the node would resolve the name in "default".
                 if wanted.namespace or self.namespace == "default":
                     wanted.job_names.append(job)
             else:
@@ -97,7 +99,7 @@ async def _open(
     timeout: float,  # noqa: ASYNC109
     metadata: Metadata,
 ) -> tuple["_Stream", event_pb2.WatchEventsResponse]:
-    """A stream and its first batch. The pool retries this like a unary call."""
+    """Opens a stream and returns it with its first batch, so that the pool can retry this like a unary call."""
     stream = stubs.events.WatchEvents(request, metadata=metadata)
     try:
         async with asyncio.timeout(timeout):
@@ -110,14 +112,14 @@ async def _open(
 
 
 async def _next_batch(stream: "_Stream") -> event_pb2.WatchEventsResponse | None:
-    """None when the stream has broken and another may work."""
+    """Returns the next batch, or None if the stream has broken and should be reopened."""
     try:
         async with asyncio.timeout(_SILENCE_S):
             batch = await stream.read()
     except TimeoutError:
         return None
     except asyncio.CancelledError:
-        # Closing a channel cancels its streams, but not the task that reads them.
+        # Closing a channel raises CancelledError in its readers too. Propagate it only if this task was cancelled.
         task = asyncio.current_task()
         if task is not None and task.cancelling():
             raise

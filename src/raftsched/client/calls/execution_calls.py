@@ -1,4 +1,4 @@
-"""The client's calls that read and change executions, occurrences and dead letters."""
+"""Client methods that read and change executions, occurrences and dead letters."""
 
 from collections.abc import AsyncIterator, Iterable, Sequence
 from dataclasses import replace
@@ -15,15 +15,15 @@ from raftsched.client.values import (
 )
 from raftsched.v1 import execution_pb2
 
-# The most executions in one ReplayDeadLetters or DiscardDeadLetters; see execution.proto.
+# The maximum number of executions in one ReplayDeadLetters or DiscardDeadLetters; see execution.proto.
 BATCH_REPLAYS = 1_000
 
 
 class ExecutionCalls(ClientPart):
-    """A part of Client."""
+    """The execution methods of Client."""
 
     async def get_execution(self, execution_id: int, *, linearizable: bool = False) -> Execution:
-        """The execution with that id. Raises ExecutionNotFound."""
+        """Returns the execution with this id, including its attempts and progress. Raises ExecutionNotFound."""
         request = build(execution_pb2.GetExecutionRequest, id=execution_id, read=self._read(linearizable))
         answer = await self._call(lambda stubs: stubs.executions.GetExecution, request)
         payload = answer.payload if answer.HasField("payload") else None
@@ -42,9 +42,9 @@ class ExecutionCalls(ClientPart):
         return convert.execution_value(answer.execution)
 
     async def retry_execution(self, execution_id: int, *, request_id: str | None = None) -> Execution:
-        """Brings the next attempt of a FAILED or SNOOZED execution forward to now, and returns the execution.
+        """Retries a FAILED or SNOOZED execution now instead of after its delay, and returns the execution.
 
-        The execution keeps its id and its idempotency key, and gains no attempt. Raises NoRetryWaiting in any other
+        The execution keeps its id and idempotency key, and gets no extra attempt. Raises NoRetryWaiting in any other
         state, and ExecutionNotFound.
         """
         request = build(execution_pb2.RetryExecutionRequest, id=execution_id, request_id=convert.request_id(request_id))
@@ -52,9 +52,9 @@ class ExecutionCalls(ClientPart):
         return convert.execution_value(answer.execution)
 
     async def retry(self, job_id: int | str, *, request_id: str | None = None) -> Sequence[int]:
-        """Works like `retry_execution`, for the job with that id or name. Returns the ids of its retried executions.
+        """Calls `retry_execution` for the waiting executions of the job with this id or name, and returns their ids.
 
-        Raises NoRetryWaiting if none of the job's newest 1,000 executions waits for a retry, and JobNotFound.
+        Raises NoRetryWaiting if none of the job's newest 1,000 executions is waiting for a retry, and JobNotFound.
         """
         job = key_fields(job_id, self.namespace, "job_")
         request = build(execution_pb2.RetryJobRequest, **job, request_id=convert.request_id(request_id))
@@ -64,7 +64,7 @@ class ExecutionCalls(ClientPart):
     def executions(
         self, job_id: int | str, *, page_size: int = 0, linearizable: bool = False
     ) -> AsyncIterator[Execution]:
-        """The executions of a job, newest first. A name includes its replaced and pruned jobs."""
+        """Lists a job's executions, newest first. A name also covers the replaced and pruned jobs of that name."""
         request = build(execution_pb2.ListExecutionsRequest, page_size=page_size)
         pages = pages_of_holders(self, job_id, lambda stubs: stubs.executions.ListExecutions, request, linearizable)
         return self._items(pages, lambda page: map(convert.execution_value, page.executions))
@@ -72,7 +72,7 @@ class ExecutionCalls(ClientPart):
     def skipped(
         self, job_id: int | str, *, page_size: int = 0, linearizable: bool = False
     ) -> AsyncIterator[SkippedOccurrence]:
-        """The occurrences of a job that did not run, with the reason, oldest first."""
+        """Lists the occurrences of a job that did not run, with the reason, oldest first."""
         request = build(execution_pb2.ListSkippedOccurrencesRequest, page_size=page_size)
         pages = pages_of_holders(
             self, job_id, lambda stubs: stubs.executions.ListSkippedOccurrences, request, linearizable
@@ -88,7 +88,7 @@ class ExecutionCalls(ClientPart):
         page_size: int = 0,
         linearizable: bool = False,
     ) -> AsyncIterator[Occurrence]:
-        """The outcome of each scheduled time of a job, newest first, from `start` up to but excluding `end`."""
+        """Lists the outcome of each scheduled time of a job, newest first, from `start` up to but excluding `end`."""
         request = build(execution_pb2.ListOccurrencesRequest, page_size=page_size)
         if start is not None:
             set_time(request.start, start, "start")
@@ -98,9 +98,10 @@ class ExecutionCalls(ClientPart):
         return self._items(pages, lambda page: map(convert.occurrence_value, page.occurrences))
 
     async def replay(self, execution_ids: Iterable[int], *, request_id: str | None = None) -> Sequence[int]:
-        """Starts a new execution for each of these dead letters; returns their ids in the same order.
+        """Starts a new execution for each of these dead letters, and returns the new ids in the same order.
 
-        They go in batches of up to 1,000. Repeating it gives the same ids. Raises NotDeadLetter, ExecutionNotFound.
+        The ids are sent in batches of up to 1,000. Repeating the call returns the same new ids. Raises NotDeadLetter
+        and ExecutionNotFound.
         """
         key = convert.request_id(request_id)
         old = [*execution_ids]
@@ -114,9 +115,9 @@ class ExecutionCalls(ClientPart):
         return new
 
     async def discard(self, execution_ids: Iterable[int], *, request_id: str | None = None) -> None:
-        """Discards dead letters. They can no longer be replayed, and retention removes them in time.
+        """Discards dead letters. They can no longer be replayed, and retention eventually removes them.
 
-        The ids go in batches of up to 1,000. Safe to repeat. Raises NotDeadLetter and ExecutionNotFound.
+        The ids are sent in batches of up to 1,000. Safe to repeat. Raises NotDeadLetter and ExecutionNotFound.
         """
         key = convert.request_id(request_id)
         ids = [*execution_ids]

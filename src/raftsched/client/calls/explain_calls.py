@@ -1,4 +1,4 @@
-"""The client's calls that say why something does not run."""
+"""Client methods that explain why a job, an execution or a queue is not running."""
 
 from datetime import date, datetime
 
@@ -10,7 +10,7 @@ from raftsched.v1 import explain_pb2
 
 
 class ExplainCalls(ClientPart):
-    """A part of Client."""
+    """The `explain` methods of Client."""
 
     async def explain(
         self,
@@ -21,12 +21,14 @@ class ExplainCalls(ClientPart):
         namespace: str = "",
         linearizable: bool = False,
     ) -> Explanation:
-        """Says why a job does not run, or why its last run failed. Works without a quorum. Raises JobNotFound.
+        """Explains why a job is not running, or why its last run failed. Works without a quorum. Raises JobNotFound.
 
         Args:
             job: The job's id, or its name in `namespace`.
-            when: Asks about the minute from a datetime on, or about a day: a date, "yesterday" or "sunday".
-            time_zone: The zone of that day and of the times in sentences. Default: the job's own, or else UTC.
+            when: Asks about a particular time instead of now. A datetime means the minute that starts then. A date, or
+                a word such as "yesterday" or "sunday", means that day.
+            time_zone: The time zone of that day, and of the times in the explanation. Default: the job's time zone, or
+                else UTC.
         """
         request = build(explain_pb2.ExplainRequest, **key_fields(job, namespace or self.namespace, "job_"))
         if isinstance(when, datetime):
@@ -38,12 +40,12 @@ class ExplainCalls(ClientPart):
     async def explain_execution(
         self, execution_id: int, *, time_zone: str = "", linearizable: bool = False
     ) -> Explanation:
-        """Says why an execution waits, or how it ended. Raises ExecutionNotFound."""
+        """Explains why an execution is waiting, or how it ended. Raises ExecutionNotFound."""
         request = build(explain_pb2.ExplainRequest, execution_id=execution_id)
         return await self._explain(request, time_zone, linearizable)
 
     async def explain_queue(self, name: str, *, time_zone: str = "", linearizable: bool = False) -> Explanation:
-        """Says why the executions of a queue wait. Raises QueueNotFound."""
+        """Explains why the executions of a queue are waiting. Raises QueueNotFound."""
         return await self._explain(build(explain_pb2.ExplainRequest, queue=name), time_zone, linearizable)
 
     async def _explain(self, request: explain_pb2.ExplainRequest, time_zone: str, linearizable: bool) -> Explanation:

@@ -1,4 +1,4 @@
-"""The client's calls that look ahead: previews, the coming load, and clock changes."""
+"""Client methods for forecasts: schedule previews, the upcoming load, and daylight saving time changes."""
 
 from collections.abc import Sequence
 from datetime import UTC, datetime
@@ -15,20 +15,20 @@ from raftsched.v1 import forecast_pb2, job_pb2
 
 
 class ForecastCalls(ClientPart):
-    """A part of Client."""
+    """The forecast methods of Client."""
 
     async def next_ticks(self, spec: JobSpec, *, after: datetime | None = None, count: int = 10) -> Sequence[datetime]:
-        """Returns the times at which a job would run, without jitter. Registers nothing.
+        """Returns the next times at which a job would run, without jitter. Registers nothing.
 
-        The job counts as registered at `after` (default: now). `count` may be up to 1,000. Raises the errors that
-        registering the job would raise.
+        The times are computed as if the job were registered at `after` (default: now). `count` may be up to 1,000.
+        Raises the errors that registering the job would raise.
         """
         return list((await self.preview(spec, after=after, count=count)).ticks)
 
     async def preview(
         self, spec: JobSpec, *, after: datetime | None = None, count: int = 10
     ) -> forecasts.SchedulePreview:
-        """Works like `next_ticks`, and adds the schedule in words and the effects of clock changes and calendars."""
+        """Works like `next_ticks`, and adds a description and the effects of clock changes and calendars."""
         with within("job"):
             job = convert.job_message(spec, self.namespace)
         request = build(job_pb2.PreviewScheduleRequest, job=job, count=count)
@@ -40,12 +40,12 @@ class ForecastCalls(ClientPart):
     async def compare_schedules(
         self, old: JobSpec | int | str, new: JobSpec, *, after: datetime | None = None, count: int = 20
     ) -> forecasts.ScheduleComparison:
-        """Shows the ticks that a change of schedule would keep, remove and add. Changes nothing.
+        """Returns the ticks that a change of schedule would keep, remove and add. Changes nothing.
 
         `old` is a spec, or the id or name of a registered job. The other arguments work as in `next_ticks`.
         """
         with within("new_job"):
-            # A job that is named by its id lends its namespace.
+            # If `old` is an id, send no default namespace, so that the node uses that job's namespace.
             new_job = convert.job_message(new, "" if isinstance(old, int) else self.namespace)
         if isinstance(old, JobSpec):
             with within("old_job"):
@@ -65,7 +65,7 @@ class ForecastCalls(ClientPart):
         )
 
     async def load(self, *, minutes: int = 60, linearizable: bool = False) -> forecasts.Load:
-        """The present backlog, and the runs that come due in each of up to 1,440 minutes."""
+        """Returns the current backlog, and the number of runs due in each of the next `minutes`, up to 1,440."""
         request = build(forecast_pb2.GetLoadRequest, minutes=minutes, read=self._read(linearizable))
         answer = await self._call(lambda stubs: stubs.forecast.GetLoad, request)
         return forecasts.Load(
@@ -84,7 +84,7 @@ class ForecastCalls(ClientPart):
     async def clock_changes(
         self, *, days: int = 366, page_size: int = 1_000, linearizable: bool = False
     ) -> Sequence[forecasts.ClockChange]:
-        """The clock changes of up to 400 coming days in the zones of all cron schedules, in order of time."""
+        """Returns the clock changes in the next `days`, up to 400, for the time zones of all cron jobs, by time."""
         request = build(
             forecast_pb2.ListClockChangesRequest, days=days, page_size=page_size, read=self._read(linearizable)
         )
@@ -119,7 +119,7 @@ def _mark(mark: job_pb2.ScheduleMark) -> forecasts.ScheduleMark:
 
 
 def _clock_change(parts: Sequence[forecast_pb2.ClockChange]) -> forecasts.ClockChange:
-    """Joins the parts of one change that came on several pages."""
+    """Merges the parts of one clock change that arrived on several pages."""
     return forecasts.ClockChange(
         time_zone=parts[0].time_zone,
         time=time_value(parts[0].time),

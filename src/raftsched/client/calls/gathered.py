@@ -1,4 +1,7 @@
-"""Joins concurrent creates, or claims and completions of keys, into bulk calls. A call costs more than its work."""
+"""Coalesces a client's concurrent requests into bulk calls: job creations, and claims and completions of dedup keys.
+
+A gRPC call costs more than the work of one such request. Callers notice nothing: each gets its own response or error.
+"""
 
 import asyncio
 import contextvars
@@ -19,23 +22,23 @@ from raftsched.client.transport.compatibility import is_unknown_field
 from raftsched.client.transport.stubs import Answer, Method, Stubs
 from raftsched.v1 import dedup_pb2, job_pb2
 
-# The limits of job.proto and dedup.proto. The bytes leave room for the requests' tags and lengths.
+# The limits of job.proto and dedup.proto. The byte limit leaves a margin for the requests' tags and lengths.
 BULK_REQUESTS = 1_000
 BULK_KEYS = 250
 BULK_BYTES = 1_000_000
-# The most calls under way at once; other creates wait for one to end. More calls make smaller messages, and each costs
-# as much as dozens of creates.
+# The maximum number of create calls in flight; further creates queue up. More calls would mean smaller messages, and
+# each call costs as much as dozens of creates.
 MOST_CALLS = 2
-# Nobody waits longer for another's call to end: its node may hang while the others do not.
+# A call in flight delays queued requests for at most this long, because its node may hang while the others work.
 PATIENCE_S = 0.25
-# Requests go singly for so long after a node did not know the bulk call. The node may be upgraded meanwhile.
+# After a node turns out to lack the bulk call, requests are sent singly for this long. It may be upgraded meanwhile.
 SINGLY_S = 60.0
 
 Sent = TypeVar("Sent", bound=Message)
 
 
 class _Asked:
-    """One request that somebody waits for."""
+    """One caller's request, with the future that the caller awaits."""
 
     __slots__ = ("answer", "deadline_s", "error", "request", "size")
 
@@ -43,9 +46,9 @@ class _Asked:
         self.request = request
         self.size = request.ByteSize()
         self.deadline_s = deadline_s
-        # The error of the joint call that left this create unanswered. The create may be carried out all the same.
+        # The retryable error of a bulk call that carried this request. The request may have been applied anyway.
         self.error: RaftschedError | None = None
-        # An answer of None sends the request by itself.
+        # A result of None means that the caller must send the request by itself.
         self.answer: asyncio.Future[Any] = loop.create_future()
 
 
@@ -53,33 +56,42 @@ _Outcomes = Iterable[tuple[_Asked, job_pb2.CreateOutcome | dedup_pb2.KeyOutcome]
 
 
 class _Gathered(ABC):
-    """A client's requests for one bulk call, each of which may take `timeout_s`."""
+    """Queues the requests for one bulk RPC, and sends them together. Each request may take `timeout_s` in total.
+
+    A request waits in `_waiting` until `_capacity` allows another call. It then travels in a bulk call, or its caller
+    sends it singly: if it is alone, if the bulk call failed, or if the node is too old. Only the current event loop
+    changes the state, and a new loop starts with empty state.
+
+    Invariant: whenever `_waiting` is not empty, `_send` is scheduled or `_in_flight` is not empty. Every entry leaves
+    `_in_flight` within `MAX_WAIT_S` and then schedules `_send`, so no request is stranded.
+    """
 
     def __init__(self, pool: ChannelPool, timeout_s: float) -> None:
         self._pool = pool
         self._timeout_s = timeout_s
         self._waiting: deque[_Asked] = deque()
-        # Calls that others wait for, each with the timer that ends the wait.
+        # The calls that queued requests are waiting behind, single or bulk, each with the timer that ends that wait.
         self._under_way: dict[object, asyncio.TimerHandle] = {}
+        # The task of each unfinished bulk call, with its requests, so that `close` can fail them.
         self._messages: dict[asyncio.Task[None], list[_Asked]] = {}
         self._singly_until_s = 0.0
         self._loop: asyncio.AbstractEventLoop | None = None
 
     @abstractmethod
     def _room(self) -> int:
-        """The most requests for a call that begins now; 0 if they should wait for a call under way."""
+        """Returns how many requests a new call may take now; 0 if they should wait for a call in flight."""
 
     @abstractmethod
     async def _bulk(self, stubs: Stubs, together: Sequence[_Asked], **options: Any) -> _Outcomes:
         """Makes the bulk call, and pairs each request with its outcome."""
 
     async def call(self, method: Method[Sent, Answer], request: Sent) -> Answer:
-        """Gives the same answer and the same errors as ChannelPool.call of the request alone."""
+        """Sends the request, with the same response and errors as `ChannelPool.call` would give for it alone."""
         loop = asyncio.get_running_loop()
         if loop is not self._loop or not self._waiting:
             self._pool.enter_loop()
         if loop is not self._loop:
-            # The previous loop's requests ended with that loop.
+            # The requests of the previous event loop ended with that loop.
             self._loop = loop
             self._waiting, self._under_way, self._messages = deque(), {}, {}
         now_s = loop.time()
@@ -101,7 +113,7 @@ class _Gathered(ABC):
             self._end(call)
 
     def close(self) -> None:
-        """Ends all but single calls with ClientClosed; those end with the pool."""
+        """Fails queued and bulk requests with ClientClosed. Single calls fail when the pool closes."""
         for asked in (*self._waiting, *chain.from_iterable(self._messages.values())):
             if not asked.answer.done():
                 asked.answer.set_exception(ClientClosed())
@@ -110,7 +122,10 @@ class _Gathered(ABC):
             task.cancel()
 
     def _send_soon(self) -> None:
-        """Lets the requests of this turn of the loop go along. A shared call has the context of none of its callers."""
+        """Schedules `_send` for the next event loop iteration, so that more requests can join.
+
+        It runs in an empty `contextvars` context, because a shared call belongs to none of its callers.
+        """
         if self._loop is not None and not self._loop.is_closed():
             self._loop.call_soon(self._send, context=contextvars.Context())
 
@@ -125,7 +140,7 @@ class _Gathered(ABC):
                 task.add_done_callback(self._messages.pop)
 
     def _take(self, room: int) -> list[_Asked]:
-        """The oldest requests that are still awaited, as many as go into one message."""
+        """Dequeues the oldest requests that are still awaited, as many as fit into one message."""
         taken: list[_Asked] = []
         size = 0
         while self._waiting and len(taken) < room:
@@ -144,7 +159,7 @@ class _Gathered(ABC):
         return call
 
     def _end(self, call: object) -> None:
-        """The call has ended, or the patience with it has."""
+        """Stops a call from delaying the queue, because it has finished or `MAX_WAIT_S` has passed."""
         timer = self._under_way.pop(call, None)
         if timer is not None:
             timer.cancel()
@@ -152,11 +167,14 @@ class _Gathered(ABC):
                 self._send_soon()
 
     async def _carry(self, together: list[_Asked], call: object) -> None:
-        """Sends the requests as one message, to node after node. If that fails, each goes alone while time is left."""
+        """Sends the requests as one bulk call, with failover.
+
+        If that fails, each request with time left is sent singly.
+        """
         now_s = asyncio.get_running_loop().time
         error: RaftschedError | None = None
         try:
-            # The first has the least time.
+            # The first request is the oldest, so it has the earliest deadline.
             await self._pool.call(
                 lambda stubs: partial(self._ask, stubs),
                 together,
@@ -172,7 +190,7 @@ class _Gathered(ABC):
                 if asked.answer.done():
                     continue
                 if error is not None and asked.deadline_s - now_s() < PATIENCE_S:
-                    # Each caller's error has its own request_id and traceback.
+                    # Each caller gets a copy, because each error has its own request_id and traceback.
                     asked.answer.set_exception(copy.copy(error))
                 else:
                     if error is not None and error.retryable:
@@ -181,7 +199,7 @@ class _Gathered(ABC):
             self._end(call)
 
     async def _ask(self, stubs: Stubs, together: list[_Asked], **options: Any) -> None:
-        """Asks one node for the unanswered creates. Raises a retryable error if some remain unanswered."""
+        """Makes one attempt on one node with the unresolved requests. Raises a retryable error if some need a retry."""
         left = [asked for asked in together if not asked.answer.done()]
         if not left:
             return
@@ -204,7 +222,7 @@ class _Gathered(ABC):
                 again = more_telling(error, again, mutates=True)
                 asked.error = more_telling(error, asked.error, mutates=True)
             elif is_unknown_field(error):
-                # A call of its own adapts the request to an older node.
+                # Send it singly, because only a single call can adapt the request to an older node.
                 asked.answer.set_result(None)
             else:
                 asked.answer.set_exception(final(error, asked.error, mutates=True))
@@ -213,7 +231,7 @@ class _Gathered(ABC):
 
 
 class GatheredCreates(_Gathered):
-    """Takes the requests of CreateJob."""
+    """Coalesces CreateJob requests into BulkCreateJobs."""
 
     def _room(self) -> int:
         return BULK_REQUESTS if len(self._under_way) < MOST_CALLS else 0
@@ -224,10 +242,11 @@ class GatheredCreates(_Gathered):
 
 
 class GatheredKeys(_Gathered):
-    """Takes the requests of Claim and Complete."""
+    """Coalesces the Claim and Complete requests of dedup keys into BulkChangeKeys."""
 
     def _room(self) -> int:
-        # A worker has one request for each handler slot at most, so a second call would halve the size of both.
+        # Prefer one call in flight. A worker has at most one request per handler slot, so a second call would halve the
+        # size of both.
         return BULK_KEYS if not self._under_way or len(self._waiting) >= BULK_KEYS else 0
 
     async def _bulk(self, stubs: Stubs, together: Sequence[_Asked], **options: Any) -> _Outcomes:

@@ -1,4 +1,4 @@
-"""The client's calls that read and change registered jobs."""
+"""Client methods that read and change registered jobs."""
 
 from datetime import datetime
 from functools import partial
@@ -15,16 +15,16 @@ from raftsched.v1 import job_pb2
 
 
 class JobCalls(ClientPart):
-    """A part of Client."""
+    """The job methods of Client."""
 
     async def get(self, job_id: int | str, *, linearizable: bool = False) -> Job:
-        """The job with that id or name. Raises JobNotFound."""
+        """Returns the job with this id or name. Raises JobNotFound."""
         request = build(job_pb2.GetJobRequest, **key_fields(job_id, self.namespace), read=self._read(linearizable))
         answer = await self._call(lambda stubs: stubs.jobs.GetJob, request)
         return convert.job_value(answer.job)
 
     async def get_by_name(self, name: str, *, namespace: str = "", linearizable: bool = False) -> Job:
-        """The newest job with that name. Raises JobNotFound."""
+        """Returns the newest job with this name. Raises JobNotFound."""
         request = build(
             job_pb2.GetJobRequest,
             name=build(job_pb2.JobName, namespace=namespace or self.namespace, name=name),
@@ -34,16 +34,17 @@ class JobCalls(ClientPart):
         return convert.job_value(answer.job)
 
     async def cancel(self, job_id: int | str, *, request_id: str | None = None) -> Job:
-        """Cancels the job and returns it; harmless when repeated.
+        """Cancels the job and returns it. Safe to repeat.
 
-        Raises JobRunning while an execution of it runs, JobFinished when nothing is left to cancel, JobNotFound.
+        Raises JobRunning while one of its executions is running, JobFinished if nothing is left to cancel, and
+        JobNotFound.
         """
         request = build(job_pb2.CancelJobRequest, request_id=convert.request_id(request_id))
         answer = await self._change_job(job_id, lambda stubs: stubs.jobs.CancelJob, request)
         return convert.job_value(answer.job)
 
     async def pause(self, job_id: int | str, note: str = "", *, request_id: str | None = None) -> Job:
-        """Stops the job from firing until it is resumed. Executions under way go on.
+        """Stops the job from firing until it is resumed. Executions in progress continue.
 
         Safe to repeat; a new note replaces the old note. Raises JobStateForbids if the job will not run again, and
         JobNotFound.
@@ -62,9 +63,9 @@ class JobCalls(ClientPart):
         return convert.job_value(answer.job)
 
     async def delete(self, job_id: int | str, *, request_id: str | None = None) -> None:
-        """Removes the job with its history; its name is free at once. Harmless when repeated.
+        """Deletes the job with its history, and frees its name immediately. Safe to repeat.
 
-        Raises JobStateForbids while an execution of it is leased or running, JobNotFound.
+        Raises JobStateForbids while one of its executions is leased or running, and JobNotFound.
         """
         request = build(job_pb2.DeleteJobRequest, request_id=convert.request_id(request_id))
         await self._change_job(job_id, lambda stubs: stubs.jobs.DeleteJob, request)
@@ -72,14 +73,15 @@ class JobCalls(ClientPart):
     async def update(
         self, job_id: int | str, /, *, etag: str = "", request_id: str | None = None, **changes: Any
     ) -> Job:
-        """Changes the given settings, named as in JobSpec, and keeps all others.
+        """Changes the given settings, which are named as in JobSpec, and keeps all others.
 
-        A new `cron` keeps the time zone, calendars, exclusions and bounds. `retry` and `retention` also take a mapping
-        of the fields to change: `retry={"max_attempts": 10}`. JobSpec's default value, such as `end=None`, unsets a
-        setting. A tick that is already due fires once under the old settings, and executions under way keep theirs.
+        * A new `cron` keeps the time zone, calendars, exclusions, start and end.
+        * `retry` and `retention` also take a mapping of the fields to change: `retry={"max_attempts": 10}`.
+        * Passing JobSpec's default value, such as `end=None`, resets a setting.
+        * A tick that is already due fires once under the old settings. Executions in progress keep the old settings.
 
-        With the `etag` of an earlier answer it raises EtagMismatch if the job has changed since. Raises InvalidField,
-        NameTaken, JobStateForbids, JobNotFound.
+        With the `etag` of a Job that was read earlier, the call raises EtagMismatch if the job has changed since. It
+        also raises InvalidField, NameTaken, JobStateForbids and JobNotFound.
         """
         with within("job"):
             job, names = job_changes(changes)
@@ -90,7 +92,7 @@ class JobCalls(ClientPart):
         )
 
     async def reschedule(self, job_id: int | str, run_at: datetime, *, request_id: str | None = None) -> Job:
-        """Moves a one-off that has not fired to another time. Raises JobStateForbids and JobNotFound."""
+        """Moves a one-off job that has not fired yet to another time. Raises JobStateForbids and JobNotFound."""
         request = build(job_pb2.RescheduleJobRequest, request_id=convert.request_id(request_id))
         set_time(request.run_at, run_at, "run_at")
         answer = await self._change_job(job_id, lambda stubs: stubs.jobs.RescheduleJob, request)
@@ -106,13 +108,18 @@ class JobCalls(ClientPart):
         request_id: str | None = None,
         content_type: str = "",
     ) -> Triggered:
-        """Runs a job now, outside its schedule. A `payload` replaces the job's for this execution (see JobSpec).
+        """Runs a job now, outside its schedule.
 
-        The payload has the job's content type if that suits it, and else the type of its form. `content_type` sets it.
+        One `request_id` starts one execution, however often it is sent. Raises JobStateForbids for a job that is
+        cancelled or has upstreams, and JobNotFound.
 
-        A run that the overlap policy forbids is recorded as skipped. With `refuse_overlap` it raises OverlapRefused
-        instead, and with `ignore_overlap` it starts anyway. One `request_id` starts one execution, however often it is
-        sent. Raises JobStateForbids for a job that is cancelled or depends on others, and JobNotFound.
+        Args:
+            payload: Replaces the job's payload for this execution, encoded as in JobSpec.
+            ignore_overlap: Starts the run even if the overlap policy forbids it. By default such a run is recorded as
+                skipped.
+            refuse_overlap: Raises OverlapRefused if the overlap policy forbids the run.
+            content_type: The media type of `payload`. Default: the job's content type if it suits the payload, and
+                otherwise the type derived from the payload.
         """
         request = build(
             job_pb2.TriggerJobRequest,

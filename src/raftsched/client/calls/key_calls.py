@@ -1,4 +1,4 @@
-"""The client's calls about keys that handlers claim; see `Context.dedup` for the usual way."""
+"""Low-level Client methods for deduplication keys. Handlers normally use `Context.dedup` instead."""
 
 from datetime import timedelta
 from functools import lru_cache
@@ -11,16 +11,16 @@ from raftsched.v1 import dedup_pb2
 
 
 class KeyCalls(ClientPart):
-    """A part of Client. Concurrent calls share their requests to the cluster."""
+    """The deduplication key methods of Client. Concurrent calls are coalesced into bulk requests."""
 
     async def claim_key(
         self, key: str, *, execution_id: int, token: int, namespace: str = "", keep: timedelta | float | None = None
     ) -> KeyClaim:
-        """Claims a key for one attempt of an execution. Safe to repeat.
+        """Claims a deduplication key for the attempt with this execution id and fencing token. Safe to repeat.
 
-        The first attempt to claim the key gets `claimed`. If its lease ends before it completes the key, the next
-        attempt does. The key is kept for `keep` after its last change, 7 days by default. Raises LeaseOver if the
-        calling run was overtaken.
+        The first attempt to claim the key gets `claimed`. If its lease ends before it completes the key, the next claim
+        succeeds. The key is stored for `keep` after its last change, 7 days by default. Raises LeaseOver if the
+        caller's own lease has ended.
         """
         request = build(
             dedup_pb2.ClaimRequest,
@@ -36,7 +36,7 @@ class KeyCalls(ClientPart):
         return _claim_value(answer.SerializeToString())
 
     async def complete_key(self, key: str, *, token: int, result: bytes = b"", namespace: str = "") -> None:
-        """Marks a claimed key as done. Later claims get `result`, of up to 64 KiB.
+        """Records a claimed key as completed. Later claims receive `result`, which may have up to 64 KiB.
 
         Safe to repeat. Raises KeyNotOwned if another run has claimed the key since.
         """
@@ -49,5 +49,5 @@ class KeyCalls(ClientPart):
 
 @lru_cache(maxsize=4)
 def _claim_value(answer: bytes) -> KeyClaim:
-    """Cached, because the claims of one bulk call usually get equal answers."""
+    """Decodes a ClaimResponse. It is cached because the claims of one bulk call usually get identical responses."""
     return convert.claim_value(dedup_pb2.ClaimResponse.FromString(answer))

@@ -1,4 +1,4 @@
-"""The client's calls about limits: how fast, and how many at once, executions are leased."""
+"""Client methods for concurrency limits, rate limits and tenant weights."""
 
 from collections.abc import AsyncIterator
 
@@ -10,7 +10,7 @@ from raftsched.v1 import limit_pb2
 
 
 class LimitCalls(ClientPart):
-    """A part of Client."""
+    """The limit methods of Client."""
 
     async def put_limit(
         self,
@@ -23,14 +23,18 @@ class LimitCalls(ClientPart):
         weight: int = 0,
         request_id: str | None = None,
     ) -> Limit:
-        """Creates or replaces a cluster-wide limit, which counts from the next lease on. Safe to repeat.
+        """Creates or replaces a cluster-wide limit, which applies from the next lease on. Safe to repeat.
 
         Args:
-            scope, name: The queue, tenant or handler to limit, across all namespaces.
-            concurrency: The most executions leased or running at once, up to 1,000,000. Default: no limit.
-            rate_per_s: The most executions leased a second on average, 0.001 to 1,000,000. Default: no limit.
-            burst: The most executions leased at once after a quiet time. Default: the rate, but at least 1.
-            weight: The number of executions in a tenant's turn, 1 to 100. Default: 1.
+            scope: Whether `name` is a queue, a tenant or a handler.
+            name: The queue, tenant or handler to limit, across all namespaces.
+            concurrency: The maximum number of executions leased or running at once, up to 1,000,000. Default: no limit.
+            rate_per_s: The maximum average number of executions leased per second, 0.001 to 1,000,000. Default: no
+                limit.
+            burst: The maximum number of executions leased at once after an idle period. Default: the rate, but at least
+                1.
+            weight: For a tenant, the number of executions that it gets in each round of the round-robin among tenants,
+                1 to 100. Default: 1.
         """
         request = build(limit_pb2.PutLimitRequest, request_id=convert.request_id(request_id))
         request.limit.SetInParent()
@@ -43,13 +47,13 @@ class LimitCalls(ClientPart):
         return convert.limit_value(answer.limit)
 
     def limits(self, *, page_size: int = 0, linearizable: bool = False) -> AsyncIterator[Limit]:
-        """All limits in order of scope and name, with what is leased under each, page by page as they are consumed."""
+        """Lists all limits by scope and name, each with its number of currently leased executions."""
         request = build(limit_pb2.ListLimitsRequest, page_size=page_size)
         pages = self._pages(lambda stubs: stubs.limits.ListLimits, request, linearizable)
         return self._items(pages, lambda page: map(convert.limit_value, page.limits))
 
     async def delete_limit(self, scope: LimitScope, name: str, *, request_id: str | None = None) -> None:
-        """Deletes a limit; harmless when there is none."""
+        """Deletes a limit. Does nothing if the limit does not exist."""
         request = build(limit_pb2.DeleteLimitRequest, request_id=convert.request_id(request_id))
         convert.fill_limit(request, scope, {"name": name})
         await self._mutate(lambda stubs: stubs.limits.DeleteLimit, request)

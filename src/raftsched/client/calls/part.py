@@ -1,4 +1,8 @@
-"""The base class of the parts of Client: it sends their requests, and keeps the index that reads wait for."""
+"""The base class of Client's mixins, which sends their requests.
+
+It also provides read-your-writes consistency: it tracks the highest Raft index that the client has seen, and each read
+asks the node to wait for that index.
+"""
 
 from collections.abc import AsyncIterator, Callable, Iterable
 from contextlib import nullcontext
@@ -35,7 +39,7 @@ T = TypeVar("T")
 
 
 class ClientPart:
-    """Client sets the attributes."""
+    """The state and helpers that Client's mixins share. `Client.__init__` sets the attributes."""
 
     namespace: str
     _pool: ChannelPool
@@ -46,7 +50,11 @@ class ClientPart:
 
     @property
     def _index(self) -> int:
-        """The highest Raft index in any answer: reads ask for at least that. A stand-in's indexes are another log's."""
+        """The highest Raft index in any response so far, which reads send as their `min_index`.
+
+        It is neither used nor updated while an in-process test cluster is active, because that cluster has a different
+        log.
+        """
         return self._highest_index if stand_in.current is None else 0
 
     @_index.setter
@@ -72,7 +80,7 @@ class ClientPart:
 
     async def _create(self, request: job_pb2.CreateJobRequest) -> job_pb2.CreateJobResponse:
         if tracing.spans is not None:
-            # A call carries one trace context, so traced creates are not gathered.
+            # A call carries only one trace context, so traced creates are not coalesced.
             return await self._mutate(lambda stubs: stubs.jobs.CreateJob, request)
         try:
             answer = await self._creates.call(lambda stubs: stubs.jobs.CreateJob, request)
@@ -83,12 +91,15 @@ class ClientPart:
         return answer
 
     def _refused(self, error: RaftschedError, request_id: str) -> None:
-        """Reads that follow see the cause of the refusal, such as the job that has the name."""
+        """Adds the request id to an error, and notes its index.
+
+        Later reads then see its cause, such as a conflicting job.
+        """
         error.request_id = request_id
         self._index = max(self._index, int(error.metadata.get("index", 0)))
 
     async def _pages(self, method: Method[Listing, Page], request: Listing, linearizable: bool) -> AsyncIterator[Page]:
-        """Fetches each page of a listing when it is asked for."""
+        """Yields the pages of a listing, fetching each on demand."""
         while True:
             request.read.CopyFrom(self._read(linearizable))
             page = await self._call(method, request)
@@ -98,7 +109,7 @@ class ClientPart:
             request.page_token = page.next_page_token
 
     async def _items(self, pages: AsyncIterator[Page], values: Callable[[Page], Iterable[T]]) -> AsyncIterator[T]:
-        """The values of the pages, one by one."""
+        """Yields the values of all pages, one by one."""
         async for page in pages:
             for value in values(page):
                 yield value

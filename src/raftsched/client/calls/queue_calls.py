@@ -1,4 +1,4 @@
-"""The client's calls about queues and their workers."""
+"""Client methods for queues and their workers."""
 
 from collections.abc import AsyncIterator
 
@@ -11,23 +11,29 @@ from raftsched.v1 import queue_pb2
 
 
 class QueueCalls(ClientPart):
-    """A part of Client."""
+    """The queue methods of Client."""
 
     def queues(
         self, *, prefix: str = "", busy: bool = False, page_size: int = 0, linearizable: bool = False
     ) -> AsyncIterator[Queue]:
-        """The queues whose names begin with `prefix`, by name. `busy` leaves out idle queues that are not paused."""
+        """Lists the queues whose names start with `prefix`, by name.
+
+        `busy` omits idle queues unless they are paused.
+        """
         request = build(queue_pb2.ListQueuesRequest, prefix=prefix, busy=busy, page_size=page_size)
         pages = self._pages(lambda stubs: stubs.queues.ListQueues, request, linearizable)
         return self._items(pages, lambda page: map(queue_value, page.queues))
 
     async def get_queue(self, name: str, *, linearizable: bool = False) -> Queue:
-        """The queue with that name. Raises QueueNotFound."""
+        """Returns the queue with this name. Raises QueueNotFound."""
         request = build(queue_pb2.GetQueueRequest, name=name, read=self._read(linearizable))
         return queue_value((await self._call(lambda stubs: stubs.queues.GetQueue, request)).queue)
 
     async def queue_history(self, name: str, *, linearizable: bool = False) -> list[QueueHistoryStep]:
-        """The queue's last 24 hours in steps of ten minutes, oldest first. Needs level 3. Raises QueueNotFound."""
+        """Returns the queue's statistics for the last 24 hours, in ten-minute intervals, oldest first.
+
+        The cluster must be at level 3 (release 0.3.0) or later. Raises QueueNotFound.
+        """
         request = build(queue_pb2.GetQueueHistoryRequest, name=name, read=self._read(linearizable))
         return history_values(await self._call(lambda stubs: stubs.queues.GetQueueHistory, request))
 
@@ -37,19 +43,19 @@ class QueueCalls(ClientPart):
         return outlook_value(await self._call(lambda stubs: stubs.queues.GetQueueOutlook, request))
 
     async def pause_queue(self, name: str, *, note: str = "", request_id: str | None = None) -> Queue:
-        """Stops leasing from a queue. Its jobs still fire, and leased executions go on. Raises QueueNotFound."""
+        """Stops leasing from a queue. Its jobs still fire, and leased executions continue. Raises QueueNotFound."""
         request = build(queue_pb2.PauseQueueRequest, name=name, note=note, request_id=convert.request_id(request_id))
         return queue_value((await self._mutate(lambda stubs: stubs.queues.PauseQueue, request)).queue)
 
     async def resume_queue(self, name: str, *, request_id: str | None = None) -> Queue:
-        """Lets workers lease from a queue again; harmless if it is not paused. Raises QueueNotFound."""
+        """Lets workers lease from a queue again. Does nothing if the queue is not paused. Raises QueueNotFound."""
         request = build(queue_pb2.ResumeQueueRequest, name=name, request_id=convert.request_id(request_id))
         return queue_value((await self._mutate(lambda stubs: stubs.queues.ResumeQueue, request)).queue)
 
     def workers(
         self, *, queue: str = "", page_size: int = 0, linearizable: bool = False
     ) -> AsyncIterator[WorkerStatus]:
-        """The connected workers, or only those of one queue, in order of session."""
+        """Lists the connected workers, or only those that serve `queue`, by session id."""
         request = build(queue_pb2.ListWorkersRequest, queue=queue, page_size=page_size)
         pages = self._pages(lambda stubs: stubs.queues.ListWorkers, request, linearizable)
         return self._items(pages, lambda page: map(convert.worker_value, page.workers))

@@ -1,6 +1,7 @@
-"""The client's calls that search jobs, executions and failures.
+"""Client methods that search jobs, executions and failures.
 
-A long search takes many pages. `on_progress` hears the share that is done after each; it must not call the client.
+A long search takes many pages. After each page, `on_progress` is called with the fraction of the search that is done.
+That callback must not call the client.
 """
 
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping
@@ -35,7 +36,7 @@ _MAX_NAMED = 10
 
 
 class SearchCalls(ClientPart):
-    """A part of Client."""
+    """The search methods of Client."""
 
     def list(
         self,
@@ -55,9 +56,12 @@ class SearchCalls(ClientPart):
         recurring: bool = False,
         search_steps: bool = False,
     ) -> AsyncIterator[Job]:
-        """The jobs that match all given filters; see JobFilter. Pages are fetched as they are consumed.
+        """Lists the jobs that match all given filters; see JobFilter. Pages are fetched as they are consumed.
 
-        `recent_runs` asks for a history of up to 20 entries with each job.
+        Args:
+            recent_runs: The number of recent runs to return with each job, up to 20.
+            on_progress: Called after each page with the fraction of the search that is done. It must not call the
+                client.
         """
         where = JobFilter(
             namespace=namespace,
@@ -82,7 +86,7 @@ class SearchCalls(ClientPart):
 
         def new_jobs(page: job_pb2.ListJobsResponse) -> Iterable[Job]:
             jobs = [job for job in _reported(page, on_progress).jobs if job.id not in seen]
-            # A job that fires between two pages comes again at its next run.
+            # In this order, a job that fires between two pages would be listed again at its new next run time.
             if order == JobOrder.NEXT_RUN:
                 seen.update(job.id for job in jobs)
             return map(convert.job_value, jobs)
@@ -97,7 +101,7 @@ class SearchCalls(ClientPart):
         on_progress: OnProgress | None = None,
         **where: Unpack[ExecutionFilter],
     ) -> AsyncIterator[Execution]:
-        """The executions of all jobs that match the filters, newest first; see ExecutionFilter."""
+        """Lists the executions of all jobs that match the filters, newest first; see ExecutionFilter."""
         request = build(
             execution_pb2.ListExecutionsRequest, filter=execution_filter(where, self.namespace), page_size=page_size
         )
@@ -114,9 +118,9 @@ class SearchCalls(ClientPart):
         on_progress: OnProgress | None = None,
         **where: Unpack[FailureConditions],
     ) -> AsyncIterator[DeadLetter]:
-        """The dead letters that were neither replayed nor discarded, oldest first; see DeadLetterFilter.
+        """Lists the dead letters that were neither replayed nor discarded, oldest first; see DeadLetterFilter.
 
-        The dead letters of all namespaces ("*") always come with the newest execution first.
+        With the namespace "*" (all namespaces), the newest execution always comes first.
         """
         wanted = execution_filter({"namespace": namespace or self.namespace, **where})
         if not wanted.namespace:
@@ -130,7 +134,7 @@ class SearchCalls(ClientPart):
             page_size=page_size,
             newest_first=newest_first,
         )
-        # Nodes of release 0.1.0 know no filter.
+        # Send the filter only if it has a condition, because nodes of release 0.1.0 do not support it.
         wanted.ClearField("namespace")
         if wanted.ListFields():
             request.filter.CopyFrom(wanted)
@@ -147,12 +151,14 @@ class SearchCalls(ClientPart):
         on_progress: OnProgress | None = None,
         **where: Unpack[ExecutionFilter],
     ) -> Failures:
-        """Counts failures by their kind of error, from the newest back, and stops soon after `count_up_to`.
+        """Groups failures by similar errors and counts them, starting at the newest and stopping soon after
+        `count_up_to`.
 
-        Without a `state` it counts executions that wait for a retry, and dead letters that can be replayed.
+        Without a `state` filter, it counts executions that are waiting for a retry and dead letters that can be
+        replayed.
         """
         if not isinstance(count_up_to, int) or count_up_to < 1:
-            raise InvalidField("must be a whole number from 1 on", field="count_up_to")
+            raise InvalidField("must be a positive integer", field="count_up_to")
         request = execution_pb2.ListFailureGroupsRequest(filter=execution_filter(where, self.namespace))
         groups: dict[str, FailureGroup] = {}
         while count_up_to > 0:

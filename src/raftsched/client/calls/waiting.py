@@ -1,4 +1,4 @@
-"""Waits for the result of a job."""
+"""`Client.wait_result`, which polls a job until it has a result."""
 
 import asyncio
 import math
@@ -12,18 +12,18 @@ from raftsched.client.messages.fields import as_span
 from raftsched.client.transport import stand_in
 from raftsched.client.values import Execution, ExecutionState, Job, JobState, Triggered
 
-# The pause between two looks is a share of the time waited so far, so short jobs answer fast and long ones cost little.
+# The poll interval is this fraction of the time waited so far. Short jobs return quickly, and long ones cost little.
 _PAUSE_SHARE = 0.2
 _SHORTEST_PAUSE_S = 0.002
 _LONGEST_PAUSE_S = 1.0
-# The look at the end of the timeout may take this long, so that a timeout of 0 still returns a result that is there.
+# The last poll may exceed the timeout by this much, so that a timeout of 0 still returns an existing result.
 LAST_LOOK_S = 1.0
 
 _ENDED = (JobState.CANCELLED, JobState.COMPLETED, JobState.UPSTREAM_FAILED)
 
 
 class _Reads(Protocol):
-    """The methods of other parts that a wait uses."""
+    """The methods of Client's other mixins that `wait_result` uses."""
 
     async def get(self, job_id: int | str, *, linearizable: bool = False) -> Job: ...
     async def get_execution(self, execution_id: int, *, linearizable: bool = False) -> Execution: ...
@@ -31,20 +31,22 @@ class _Reads(Protocol):
 
 
 class WaitCalls(ClientPart):
-    """A part of Client."""
+    """The `wait_result` method of Client."""
 
     async def wait_result(
         self: _Reads,
         job: Job | Triggered | int | str,
         timeout: float | timedelta | None = None,  # noqa: ASYNC109
     ) -> bytes:
-        """Waits until the job has succeeded, through all its retries, and returns its handler's result.
-
-        `job` is a job, its id or name, or the answer of `trigger`. A recurring job gives the result of its newest
-        execution, or of its first if it has not run yet. `timeout` is in seconds; None waits without a limit.
+        """Waits through all retries until the job has succeeded, and returns its handler's result.
 
         Raises JobFailed if the job became a dead letter, was cancelled or can no longer run. Raises WaitTimeout, which
-        is a TimeoutError, when the time is over; the job goes on. Raises JobNotFound.
+        is a TimeoutError, after `timeout`; the job itself continues. Raises JobNotFound.
+
+        Args:
+            job: A job, its id or name, or the result of `trigger`. For a recurring job, the call waits for its newest
+                execution, or for its first if it has not run yet.
+            timeout: A timedelta or a number of seconds. Default: no limit.
         """
         timeout_s, advice = timeout_seconds(timeout), ""
         if (local := stand_in.current) is not None:
@@ -65,7 +67,7 @@ class WaitCalls(ClientPart):
 
 
 def never_runs(job: Job) -> bool:
-    """Whether the job starts no further run, unless somebody acts."""
+    """Whether the job will start no further run without intervention."""
     return job.state in _ENDED and not job.awaits_replay
 
 
@@ -74,20 +76,21 @@ def pause_after_s(waited_s: float) -> float:
 
 
 def timeout_seconds(timeout: float | timedelta | None) -> float:
-    """Infinite for None. Raises InvalidField."""
+    """Returns the timeout in seconds, or infinity for None. Raises InvalidField."""
     return math.inf if timeout is None or timeout == math.inf else as_span(timeout, "timeout").total_seconds()
 
 
 class _Watch:
-    """Follows a job until it has an execution, and that execution from then on.
+    """Polls a job until it has an execution, and from then on polls that execution.
 
-    Reads are linearizable: a node that is cut off would show an old state for ever.
+    `seen` describes the last observed state, for the timeout's message. Reads are linearizable, because a partitioned
+    node would otherwise return a stale state forever.
     """
 
     def __init__(self, client: _Reads, job: Job | Triggered | int | str) -> None:
         self._client = client
         self._execution_id: int | None = None
-        self.seen = "no node has answered"
+        self.seen = "no node has responded"
         self._name = job if isinstance(job, str) else ""
         if not isinstance(job, Triggered):
             self._job_id = job.id if isinstance(job, Job) else job
@@ -97,11 +100,11 @@ class _Watch:
             self._execution_id = job.execution_id
 
     async def look(self) -> bytes | None:
-        """The result; None while there may still be one. Raises JobFailed."""
+        """Polls once. Returns the result, or None if there may still be one later. Raises JobFailed."""
         if self._execution_id is None:
             job = await self._client.get(self._job_id, linearizable=True)
             if self._name and self._name != self._job_id and job.last_execution_id is None and never_runs(job):
-                # A deployment may have given the name, and the run, to a successor.
+                # The job may have been replaced before it ran. Its successor under the same name then runs instead.
                 with suppress(JobNotFound):
                     job = await self._client.get(self._name, linearizable=True)
             self._job_id = job.id
@@ -113,7 +116,7 @@ class _Watch:
             if job.state is JobState.SUCCEEDED:
                 return await self._client.get_result(job.last_execution_id)
             self._execution_id = job.last_execution_id
-            # A short handler ends during that call, and its result then takes one more call instead of two.
+            # A short handler often finishes during this call, which saves the separate poll of the execution.
             with suppress(NoResult):
                 return await self._client.get_result(self._execution_id, linearizable=True)
         execution = await self._client.get_execution(self._execution_id, linearizable=True)

@@ -1,4 +1,4 @@
-"""The client's calls about workflows and results."""
+"""Client methods for workflows, and for reading an execution's result."""
 
 from collections.abc import AsyncIterator, Iterable
 from datetime import datetime
@@ -28,13 +28,13 @@ def _node(number: int, node: Node, namespace: str) -> workflow_pb2.WorkflowNode:
 
 
 class WorkflowCalls(ClientPart):
-    """A part of Client."""
+    """The workflow methods of Client, and `get_result`."""
 
     async def create_workflow(self, nodes: Iterable[Node], *, request_id: str | None = None) -> Workflow:
-        """Registers a job for each step, all or none: up to 10,000, with up to 50,000 dependencies together.
+        """Registers a workflow atomically, as one job per step. It may have up to 10,000 steps and 50,000 dependencies.
 
-        `request_id` is an idempotency key, as in create. Raises DependencyCycle and UnknownNode, which name the path,
-        InvalidField, NameTaken and IdempotencyConflict.
+        `request_id` is an idempotency key, as in `create`. Raises DependencyCycle and UnknownNode, whose metadata names
+        the steps involved, and InvalidField, NameTaken and IdempotencyConflict.
         """
         request = build(
             workflow_pb2.CreateWorkflowRequest,
@@ -50,7 +50,10 @@ class WorkflowCalls(ClientPart):
     def workflow(
         self, workflow_id: int | str, *, page_size: int = 0, linearizable: bool = False
     ) -> AsyncIterator[NodeState]:
-        """The steps of a workflow, by id or name, with their jobs, in order of creation. Raises WorkflowNotFound."""
+        """Lists the steps of the workflow with this id or name, with their jobs, as created.
+
+        Raises WorkflowNotFound.
+        """
         request = build(workflow_pb2.GetWorkflowRequest, **key_fields(workflow_id, self.namespace), page_size=page_size)
         pages = self._pages(lambda stubs: stubs.workflows.GetWorkflow, request, linearizable)
         return self._items(pages, lambda page: map(convert.node_value, page.nodes))
@@ -64,7 +67,10 @@ class WorkflowCalls(ClientPart):
         page_size: int = 0,
         linearizable: bool = False,
     ) -> AsyncIterator[WorkflowInfo]:
-        """Workflows, newest first. `search` is a part of the name. `namespace` defaults to the client's; "" is all."""
+        """Lists workflows, newest first. `search` is a substring of the name.
+
+        `namespace` defaults to the client's namespace, and "" means all namespaces.
+        """
         request = build(
             workflow_pb2.ListWorkflowsRequest,
             namespace=self.namespace if namespace is None else namespace,
@@ -76,7 +82,7 @@ class WorkflowCalls(ClientPart):
         return self._items(pages, lambda page: map(workflow_value, page.workflows))
 
     async def get_workflow(self, workflow: int | str, *, linearizable: bool = False) -> WorkflowInfo:
-        """The workflow with this id or name. Raises WorkflowNotFound."""
+        """Returns the workflow with this id or name. Raises WorkflowNotFound."""
         key = key_fields(workflow, self.namespace)
         request = build(workflow_pb2.GetWorkflowRunRequest, **key, page_size=1, read=self._read(linearizable))
         return workflow_value((await self._call(lambda stubs: stubs.workflows.GetWorkflowRun, request)).workflow)
@@ -84,9 +90,10 @@ class WorkflowCalls(ClientPart):
     async def workflow_run(
         self, workflow: int | str, scheduled_for: datetime | None = None, *, linearizable: bool = False
     ) -> WorkflowRun:
-        """The newest run at or before that time, with each step's state and edges. Raises WorkflowNotFound.
+        """Returns the newest run at or before `scheduled_for`, with each step's state and dependencies.
 
-        The default is the newest run of all, or the coming run of a workflow that has had none.
+        By default it returns the newest run of all, or the upcoming run if the workflow has not run yet. Raises
+        WorkflowNotFound.
         """
         request = build(workflow_pb2.GetWorkflowRunRequest, **key_fields(workflow, self.namespace))
         if scheduled_for is not None:
@@ -103,7 +110,7 @@ class WorkflowCalls(ClientPart):
     def workflow_runs(
         self, workflow: int | str, *, page_size: int = 0, linearizable: bool = False
     ) -> AsyncIterator[WorkflowRun]:
-        """A workflow's runs, newest first. Raises WorkflowNotFound."""
+        """Lists a workflow's runs, newest first. Raises WorkflowNotFound."""
         request = build(
             workflow_pb2.ListWorkflowRunsRequest, **key_fields(workflow, self.namespace), page_size=page_size
         )
@@ -113,21 +120,21 @@ class WorkflowCalls(ClientPart):
     async def pause_workflow(
         self, workflow: int | str, *, note: str = "", request_id: str | None = None
     ) -> WorkflowInfo:
-        """Pauses every step that is still to run. Executions under way go on."""
+        """Pauses every step that can still run. Executions in progress continue."""
         key = key_fields(workflow, self.namespace)
         request = build(workflow_pb2.PauseWorkflowRequest, **key, note=note, request_id=convert.request_id(request_id))
         answer = await self._mutate(lambda stubs: stubs.workflows.PauseWorkflow, request)
         return workflow_value(answer.workflow)
 
     async def resume_workflow(self, workflow: int | str, *, request_id: str | None = None) -> WorkflowInfo:
-        """Resumes every paused step. The roots' catch-up policy handles missed ticks."""
+        """Resumes every paused step. The catch-up policy of the root steps decides which missed ticks run."""
         key = key_fields(workflow, self.namespace)
         request = build(workflow_pb2.ResumeWorkflowRequest, **key, request_id=convert.request_id(request_id))
         answer = await self._mutate(lambda stubs: stubs.workflows.ResumeWorkflow, request)
         return workflow_value(answer.workflow)
 
     async def cancel_workflow(self, workflow: int | str, *, request_id: str | None = None) -> WorkflowInfo:
-        """Cancels every step and its unfinished executions. Running handlers are told to stop."""
+        """Cancels every step and its unfinished executions. Running handlers are asked to stop."""
         key = key_fields(workflow, self.namespace)
         request = build(workflow_pb2.CancelWorkflowRequest, **key, request_id=convert.request_id(request_id))
         answer = await self._mutate(lambda stubs: stubs.workflows.CancelWorkflow, request)
@@ -142,10 +149,10 @@ class WorkflowCalls(ClientPart):
     async def trigger_workflow(
         self, workflow: int | str, *, ignore_overlap: bool = False, request_id: str | None = None
     ) -> datetime:
-        """Starts a run now, and returns the time by which workflow_run finds it.
+        """Starts a run now, and returns its scheduled time, which identifies the run for `workflow_run`.
 
-        Raises OverlapRefused if a root's overlap policy forbids the run and `ignore_overlap` is not set. Raises
-        JobStateForbids if the workflow is paused, is cancelled, or has had its only run.
+        Raises OverlapRefused if a root step's overlap policy forbids the run and `ignore_overlap` is not set. Raises
+        JobStateForbids if the workflow is paused, is cancelled, or has already had its only run.
         """
         key = key_fields(workflow, self.namespace)
         request = build(
@@ -158,7 +165,7 @@ class WorkflowCalls(ClientPart):
         return time_value(answer.scheduled_for)
 
     async def get_result(self, execution_id: int, *, linearizable: bool = False) -> bytes:
-        """The value that an execution's handler returned, as bytes; empty if it returned nothing.
+        """Returns the result of an execution's handler, as bytes; empty if the handler returned nothing.
 
         Raises ExecutionNotFound, and NoResult unless the execution has succeeded.
         """

@@ -1,1 +1,1 @@
-"""Conversions between the SDK's values and protobuf messages, and the decorator of those values' classes."""
+"""Converts between the SDK's values and protobuf messages. `frozen.py` has the decorator that defines those values."""

@@ -1,4 +1,8 @@
-"""Turns the specs of create_many into requests. Each distinct schedule and set of settings is converted once."""
+"""Builds the BatchCreateJobs requests of `create_many`.
+
+This is the fast path beside `convert.job_message`, and must produce the same messages. It converts each distinct
+schedule and each distinct set of settings only once.
+"""
 
 import dataclasses
 from collections.abc import Callable, Hashable
@@ -12,15 +16,15 @@ from raftsched.client.messages.fields import assign
 from raftsched.client.values import JobSpec
 from raftsched.v1 import job_pb2
 
-# The most jobs of one BatchCreateJobs; see job.proto.
+# The maximum number of jobs in one BatchCreateJobs; see job.proto.
 BATCH_JOBS = 10_000
-# Kept below gRPC's default message limit of 4 MiB, so that any node takes it.
+# This stays below gRPC's default message limit of 4 MiB, so that any node accepts the request.
 BATCH_BYTES = 3 * 1024 * 1024
-# Room for a job's tag and length in the request.
+# The allowance for each job's protobuf tag and length prefix.
 _FRAME_BYTES = 8
 _MOST_PARTS = 50_000
 
-# Few jobs of a batch may have these settings in common, so each job gets them by itself.
+# These settings often differ from job to job, so they are set individually instead of being part of the cache key.
 _OWNERS = ("tenant", "concurrency_key")
 _NO_SETTINGS = ("name", "payload", "labels", *_OWNERS, *SCHEDULE_FIELDS)
 _setting_values = attrgetter(*(field.name for field in dataclasses.fields(JobSpec) if field.name not in _NO_SETTINGS))
@@ -28,7 +32,11 @@ _schedule_values = attrgetter(*(name for name in SCHEDULE_FIELDS if name not in 
 
 
 class Batcher:
-    """Fills one request after another. Every release cuts batches at the same specs, so a repeated call matches."""
+    """Splits a stream of specs into requests. `batch` is the request that is being filled.
+
+    Every release must split at the same specs. Otherwise a call that is repeated with the same request_id would not
+    match the original batches.
+    """
 
     def __init__(self, namespace: str) -> None:
         self.batch = job_pb2.BatchCreateJobsRequest()
@@ -39,7 +47,7 @@ class Batcher:
         self._schedules = _Parts(partial(set_schedule, is_needed=True))
 
     def add(self, spec: JobSpec) -> job_pb2.BatchCreateJobsRequest | None:
-        """Returns the full batch if this spec begins a new one. Raises InvalidField."""
+        """Adds a spec. If it starts a new batch, returns the previous, full batch. Raises InvalidField."""
         job = self._jobs.add()
         try:
             self._fill(job, spec)
@@ -57,7 +65,7 @@ class Batcher:
         return full
 
     def _fill(self, job: job_pb2.Job, spec: JobSpec) -> None:
-        # Datetimes that differ only in their fold are equal, though they may be an hour apart.
+        # `fold` is part of the key, because datetimes that differ only in `fold` compare equal but are an hour apart.
         folds = getattr(spec.start, "fold", 0), getattr(spec.end, "fold", 0)
         schedule = _schedule_values(spec), folds, spec.run_at is None, spec.delay is None
         settings = self._settings.of(_setting_values(spec), spec)[2]
@@ -79,20 +87,20 @@ def _set_common_settings(job: job_pb2.Job, spec: JobSpec, namespace: str) -> Non
 
 
 class _Parts:
-    """Remembers one part of the messages of specs, as `fill` sets it."""
+    """A cache of serialized partial Job messages. `fill` sets the fields that belong to the part."""
 
     def __init__(self, fill: Callable[[job_pb2.Job, JobSpec], None]) -> None:
         self._fill = fill
         self._known: dict[Hashable, tuple[object, object, bytes]] = {}
 
     def of(self, key: Hashable, spec: JobSpec) -> tuple[object, object, bytes]:
-        """The `run_at` and `delay` of the first spec with this key, and its part, serialized."""
+        """Returns `run_at` and `delay` of the first spec with this key, and that spec's serialized part."""
         try:
             return self._known[key]
         except KeyError:
             is_key = True
         except TypeError:
-            # A list cannot be a key, and may have changed since the last spec.
+            # The key contains a list, which is unhashable and may have changed since the last spec, so skip the cache.
             is_key = False
         self._fill(job := job_pb2.Job(), spec)
         part = spec.run_at, spec.delay, job.SerializeToString()

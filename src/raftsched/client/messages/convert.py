@@ -1,4 +1,7 @@
-"""Client values to protobuf messages and back."""
+"""Converts the SDK's core values to protobuf messages and back.
+
+A `…_message` function builds a message and raises InvalidField for a bad argument. A `…_value` function decodes one.
+"""
 
 import json
 import uuid
@@ -34,7 +37,10 @@ _json_text = json.JSONEncoder(separators=(",", ":"), ensure_ascii=False, allow_n
 
 
 def job_message(spec: values.JobSpec, namespace: str, *, needs_schedule: bool = True) -> job_pb2.Job:
-    """The Job to register; `namespace` serves where the spec names none. Raises InvalidField."""
+    """Builds the Job message for a spec. Raises InvalidField.
+
+    `namespace` is used if the spec has none. With `needs_schedule`, a spec without a schedule runs once, now.
+    """
     job = job_pb2.Job()
     set_own_parts(job, spec)
     set_settings(job, spec, namespace)
@@ -57,7 +63,7 @@ def set_own_parts(job: job_pb2.Job, spec: values.JobSpec) -> None:
 
 
 def set_settings(job: job_pb2.Job, spec: values.JobSpec, namespace: str) -> None:
-    """Sets all but the schedule and the job's own parts. Raises InvalidField."""
+    """Sets every field except the schedule, payload, name and labels. Raises InvalidField."""
     assign(job, "namespace", spec.namespace or namespace)
     if spec.handler:
         assign(job, "handler", spec.handler)
@@ -75,9 +81,9 @@ def set_settings(job: job_pb2.Job, spec: values.JobSpec, namespace: str) -> None
 
 
 def request_id(given: str | None) -> str:
-    """The caller's, or a new one. Raises InvalidField for an empty one: it would protect nothing."""
+    """Returns the caller's request id, or a random one for None. Raises InvalidField for an empty id."""
     if given is not None and not (isinstance(given, str) and given):
-        raise InvalidField("must be a string that is not empty; leave it out to have one made", field="request_id")
+        raise InvalidField("must be a non-empty string; omit it to have one generated", field="request_id")
     return uuid.uuid4().hex if given is None else given
 
 
@@ -133,7 +139,7 @@ def job_value(job: job_pb2.Job, *, existed: bool = False) -> values.Job:
     )
 
 
-# Most jobs share a few policies, and decoding one costs a sixth of decoding the job.
+# Cached, because most jobs share a few policies, and decoding one is a sixth of the cost of decoding a job.
 @lru_cache(maxsize=256)
 def _retry_value(serialized: bytes) -> values.RetryPolicy:
     retry = job_pb2.RetryPolicy.FromString(serialized)
@@ -150,7 +156,7 @@ def _retry_value(serialized: bytes) -> values.RetryPolicy:
 
 
 def node_message(node: values.Node, namespace: str) -> workflow_pb2.WorkflowNode:
-    """Raises InvalidField."""
+    """Builds the message for one step of a workflow. Raises InvalidField."""
     message = workflow_pb2.WorkflowNode()
     assign(message, "name", node.name)
     with within("job"):
@@ -342,7 +348,7 @@ def worker_value(worker: cluster_pb2.Worker) -> cluster_values.WorkerStatus:
 def fill_limit(
     message: limit_pb2.Limit | limit_pb2.DeleteLimitRequest, scope: values.LimitScope, fields: Mapping[str, Any]
 ) -> None:
-    """Raises InvalidField."""
+    """Sets a limit's scope and the given fields. Raises InvalidField."""
     assign(message, "scope", f"LIMIT_SCOPE_{member_name(values.LimitScope, scope, 'scope')}")
     for field, value in fields.items():
         assign(message, field, value)
@@ -380,7 +386,7 @@ def _rule(rule: job_pb2.DependencyRule) -> values.DependencyRule:
 
 
 def _set_retention(message: job_pb2.Retention, retention: values.Retention) -> None:
-    # An empty message counts as none, and the cluster's defaults count.
+    # Send the message even if it stays empty. The cluster then applies its default retention.
     message.SetInParent()
     if retention.max_age is not None:
         set_duration(message.max_age, retention.max_age, "max_age")
@@ -389,7 +395,7 @@ def _set_retention(message: job_pb2.Retention, retention: values.Retention) -> N
 
 def _set_retry(message: job_pb2.RetryPolicy, retry: values.RetryPolicy) -> None:
     for field in ("max_attempts", "multiplier"):
-        # On the wire, a zero would stand for the default.
+        # On the wire, zero means the default.
         if getattr(retry, field) == 0:
             raise InvalidField("must be at least 1; leave it out for the default", field=field)
     assign(message, "max_attempts", retry.max_attempts)
@@ -406,7 +412,7 @@ def _set_retry(message: job_pb2.RetryPolicy, retry: values.RetryPolicy) -> None:
 
 
 def encode_payload(payload: Any) -> tuple[bytes, str]:
-    """The bytes, and the content type that follows from the value's form. Raises InvalidField."""
+    """Returns the payload's bytes, and the content type that its Python type implies. Raises InvalidField."""
     if payload is None:
         return b"", ""
     if isinstance(payload, bytes | bytearray | memoryview):

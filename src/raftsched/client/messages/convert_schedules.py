@@ -1,4 +1,4 @@
-"""Schedules and calendars to protobuf messages and back."""
+"""Converts job schedules and calendars to protobuf messages and back."""
 
 from collections.abc import Iterable, Sequence
 from datetime import date, datetime, timedelta
@@ -32,10 +32,10 @@ SCHEDULE_FIELDS = (*_KINDS, "depends_on", "rule", "time_zone", *_OF_CRON, *_BOUN
 
 
 def set_schedule(job: job_pb2.Job, spec: values.JobSpec, *, is_needed: bool) -> None:
-    """With `is_needed`, a job that names no schedule runs now. Raises InvalidField."""
+    """Sets the job's schedule. With `is_needed`, a spec without a schedule runs once, now. Raises InvalidField."""
     given = [name for name in _KINDS if getattr(spec, name) is not None]
     if len(given) + bool(spec.depends_on) > 1:
-        hint = "; to put off a series, give start a timedelta" if given[0] == "delay" and given[1:] else ""
+        hint = "; to delay a recurring job, pass a timedelta as start" if given[0] == "delay" and given[1:] else ""
         raise InvalidField(f"give at most one of run_at, delay, cron, every and depends_on{hint}", field="schedule")
     if spec.rule is not values.DependencyRule.UNSPECIFIED and not spec.depends_on:
         raise InvalidField("only a job with depends_on has a rule", field="rule")
@@ -43,10 +43,10 @@ def set_schedule(job: job_pb2.Job, spec: values.JobSpec, *, is_needed: bool) -> 
         raise InvalidField("only a cron schedule has a time zone", field="time_zone")
     for field in _OF_CRON:
         if getattr(spec, field) not in ((), [], "UNSPECIFIED") and spec.cron is None:
-            raise InvalidField("only a cron schedule has that", field=field)
+            raise InvalidField("applies only to a cron schedule", field=field)
     bounds = [bound for bound in _BOUNDS if getattr(spec, bound) is not None]
     if bounds and spec.every is None and spec.cron is None:
-        raise InvalidField("only a cron or interval schedule has that", field=bounds[0])
+        raise InvalidField("applies only to a cron or interval schedule", field=bounds[0])
     if spec.cron is not None:
         _set_cron(job.cron, spec)
     elif spec.depends_on:
@@ -61,13 +61,13 @@ def set_schedule(job: job_pb2.Job, spec: values.JobSpec, *, is_needed: bool) -> 
 
 
 def set_one_off(job: job_pb2.Job, spec: values.JobSpec) -> None:
-    """Sets or replaces the time of a job that runs once. Raises InvalidField."""
+    """Sets or replaces the time of a one-off job. Raises InvalidField."""
     if spec.run_at is not None:
         set_time(job.run_at, spec.run_at, "run_at")
     elif spec.delay is not None and (delay := as_span(spec.delay, "delay")):
         set_duration(job.delay, delay, "delay")
     else:
-        # A time in the past means now, and this one is the same in every repeat.
+        # A past time means now. The epoch is used because it is the same whenever the request is repeated.
         set_time(job.run_at, EPOCH, "run_at")
 
 
@@ -101,12 +101,12 @@ def _set_cron(cron: job_pb2.Cron, spec: values.JobSpec) -> None:
 
 
 def recurrence(job: job_pb2.Job) -> job_pb2.Cron | job_pb2.Interval:
-    """The job's schedule message, which has the start and the end."""
+    """Returns the job's Cron or Interval message, both of which have `start` and `end`."""
     return job.interval if job.WhichOneof("schedule") == "interval" else job.cron
 
 
 def calendar_message(calendar: Calendar, namespace: str) -> calendar_pb2.Calendar:
-    """`namespace` serves where the calendar names none. Raises InvalidField."""
+    """Builds the message for a calendar. `namespace` is used if the calendar has none. Raises InvalidField."""
     message = calendar_pb2.Calendar()
     assign(message, "namespace", calendar.namespace or namespace)
     assign(message, "name", calendar.name)

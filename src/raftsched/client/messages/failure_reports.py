@@ -1,4 +1,7 @@
-"""Turns a handler's exception into a report: its text and traceback in at most 4 KiB, and its effect on retries."""
+"""Converts a handler's exception into the failure report that the worker sends to the cluster.
+
+A report has the error text with a shortened traceback, in at most 4 KiB, and the fields that control the retry.
+"""
 
 import re
 import traceback
@@ -16,32 +19,36 @@ MAX_CLASSES = 16
 MAX_CLASS_LENGTH = 200
 RUN_TIMEOUT_CLASS = "raftsched.RunTimeout"
 _MAX_FRAMES = 10
-# A long traceback shows so many of its innermost frames, and of the application's innermost frames.
+# When a traceback is shortened, this many innermost frames, and innermost application frames, are preferred.
 _INNERMOST_FRAMES = 3
 _APPLICATION_FRAMES = 5
 _FRAME_BYTES = 600
-# A long message leaves the rest of the room to the frames.
+# The bytes reserved for the exception's type and message. A longer message is truncated to make space for the frames.
 _LEAST_HEADING_BYTES = 1024
 _LIBRARY_DIRECTORY = re.compile(r".*/(?:site|dist)-packages/[^/]+")
 _STANDARD_LIBRARY = (traceback.__file__.rpartition("/")[0] + "/", "<frozen ")
 _MAX_CAUSES = 3
 # Python replaces a StopIteration that leaves a coroutine with a RuntimeError of this text.
 REPLACED_STOP_ITERATION = "coroutine raised StopIteration"
-# A handler's process imports the worker's script under this name.
+# multiprocessing imports the worker's main script under this module name in a handler process.
 _SPAWNED_MAIN = "__mp_main__"
 _SPAWNED_PREFIX = f"{_SPAWNED_MAIN}."
-# The code that calls handlers.
+# The SDK directories whose frames are omitted from tracebacks.
 _OWN_DIRECTORIES = tuple(f"{__file__.rsplit('/', 3)[0]}/{name}/" for name in ("client", "testing"))
-# Python may add more than the message to these: a source line, or a suggestion.
+# For these classes, Python's formatting adds more than the message, such as a source line or a suggestion.
 _EMBELLISHED = (SyntaxError, NameError, AttributeError, ImportError)
 _MAX_REMEMBERED = 1_000
 
-# Formatted tracebacks, by each frame's code and instruction. An entry holds its code objects, so their ids stay taken.
+# A cache of formatted tracebacks, keyed by each frame's code object id and instruction offset. An entry keeps its code
+# objects alive, so that their ids cannot be reused.
 _tracebacks: dict[tuple[int, ...], tuple[str, list[CodeType]]] = {}
 
 
 class Report(NamedTuple):
-    """The end of a handler that did not return. `classes` names its error's class and bases; `snooze` is no failure."""
+    """The outcome of a handler that raised, with the fields of Failure in worker.proto.
+
+    `classes` names the exception's class and its bases. With `snooze` set, the report is not a failure.
+    """
 
     error: str
     permanent: bool = False
@@ -59,7 +66,7 @@ class PlainFailure(Exception):
 
 
 class ReportedFailure(PlainFailure):
-    """A failure that a handler's process has reported."""
+    """A failure whose Report is already built, for example by a handler process."""
 
     def __init__(self, report: Report) -> None:
         self.report = report
@@ -70,14 +77,14 @@ _OWN_CLASSES = (PlainFailure, Snooze, RetryAfter, PermanentError)
 
 
 def as_raised(error: BaseException) -> BaseException:
-    """Returns the exception that the handler raised, where Python has replaced it."""
+    """Returns the handler's original StopIteration if Python replaced it with a RuntimeError, and otherwise `error`."""
     if isinstance(error.__cause__, StopIteration) and error.args == (REPLACED_STOP_ITERATION,):
         return error.__cause__
     return error
 
 
 def report_of(error: BaseException) -> Report:
-    """Returns the report for a handler that raised `error`, however broken the exception is."""
+    """Returns the report for a handler that raised `error`. It works even if the exception's own methods raise."""
     try:
         return _report_of(error)
     except Exception as failure:  # noqa: BLE001 - of the error's own class: its `delay` or its text, say
@@ -96,16 +103,16 @@ def _report_of(error: BaseException) -> Report:
         return Report(cut(str(error)), retry_after_ms=_ms(error.delay), snooze=True)
     text = describe(error)
     if isinstance(error, RetryAfter):
-        # The cause names the real failure.
+        # Report the cause's class, because the cause is the real failure.
         return Report(text, classes=class_names(error.__cause__ or error), retry_after_ms=_ms(error.delay))
     permanent = isinstance(error, PermanentError) or (isinstance(error, PlainFailure) and error.permanent)
     return Report(text, permanent, class_names(error))
 
 
 def class_names(error: BaseException) -> tuple[str, ...]:
-    """The error's class and those that it derives from: "module.Class", and "ValueError" for a built-in class."""
+    """Returns the names of the error's class and its bases, as "module.Class", or "ValueError" for a built-in."""
     kind: type = type(error)
-    # A metaclass may make its classes unhashable.
+    # Bypass the cache for a custom metaclass, which may make its classes unhashable.
     return _class_names(kind) if type(kind) is type else _class_names.__wrapped__(kind)
 
 
@@ -120,12 +127,15 @@ def _class_names(error_class: type) -> tuple[str, ...]:
 
 
 def _ms(delay: timedelta | float) -> int:
-    """At least 1, since 0 would leave it to the job's policy. Checked again: a subclass may have set it by itself."""
+    """Returns the delay in milliseconds, at least 1 because 0 would mean the job's retry policy.
+
+    The delay is validated again, because a subclass may have set it without the constructor's check.
+    """
     return max(1, round(checked_delay(delay) / timedelta(milliseconds=1)))
 
 
 def describe(error: BaseException) -> str:
-    """The exception's type and message first, then its traceback without the worker's own frames, then its causes."""
+    """Formats the exception's type and message, then its traceback without the SDK's frames, then its causes."""
     if isinstance(error, PlainFailure):
         return cut(str(error))
     text = _with_frames(error)
@@ -135,7 +145,7 @@ def describe(error: BaseException) -> str:
 
 
 def causes_of(error: BaseException) -> Iterator[BaseException]:
-    """The first few errors behind this one."""
+    """Yields up to `_MAX_CAUSES` exceptions of the error's cause chain."""
     seen, cause = [id(error)], _cause(error)
     while cause is not None and id(cause) not in seen and len(seen) <= _MAX_CAUSES:
         yield cause
@@ -144,7 +154,7 @@ def causes_of(error: BaseException) -> Iterator[BaseException]:
 
 
 def is_own_file(filename: str) -> bool:
-    """Whether a file belongs to the SDK. Tracebacks leave out its frames."""
+    """Whether a file belongs to the SDK, whose frames are omitted from tracebacks."""
     return filename.startswith(_OWN_DIRECTORIES)
 
 
@@ -157,7 +167,7 @@ def _with_frames(error: BaseException) -> str:
 
 
 def _heading(error: BaseException) -> str:
-    """The text of `traceback.format_exception_only`. That function is slow, as it reads the frames of all causes."""
+    """A faster `traceback.format_exception_only`. The original reads the frames of all causes, which is slow."""
     try:
         message = str(error)
     except Exception:  # noqa: BLE001 - the traceback module has words for a broken __str__
@@ -173,14 +183,14 @@ def _heading(error: BaseException) -> str:
 
 def _cause(error: BaseException) -> BaseException | None:
     if isinstance(error, BaseExceptionGroup):
-        # A TaskGroup's own text only counts its errors; the first of them ended the group.
+        # An exception group's message only counts its errors. In a TaskGroup, the first error is the one that ended it.
         first: BaseException = error.exceptions[0]
         return first
     return error.__cause__ or (None if error.__suppress_context__ else error.__context__)
 
 
 def users_traceback(error: BaseException) -> TracebackType | None:
-    """Returns the traceback from the handler's own frame on."""
+    """Returns the traceback starting at the handler's own frame."""
     trace = error.__traceback__
     while trace is not None and is_own_file(trace.tb_frame.f_code.co_filename):
         trace = trace.tb_next
@@ -188,15 +198,15 @@ def users_traceback(error: BaseException) -> TracebackType | None:
 
 
 def cut(text: str, size_bytes: int = MAX_ERROR_BYTES) -> str:
-    """The text's first bytes in UTF-8."""
+    """Truncates the text to `size_bytes` of UTF-8."""
     if text.isascii():
         return text[:size_bytes]
-    # The text goes through bytes: a file name, say, may hold characters that UTF-8 cannot.
+    # Encoding also replaces characters that UTF-8 cannot represent, such as surrogates from a file name.
     return text.encode(errors="replace")[:size_bytes].decode(errors="ignore")
 
 
 def _frames(trace: TracebackType | None) -> str:
-    """The user's most telling frames. Formatting them parses their source, so the text is remembered."""
+    """Formats the most relevant frames outside the SDK. The text is cached, because formatting parses the source."""
     places: list[int] = []
     step = trace
     while step is not None:
@@ -213,7 +223,7 @@ def _frames(trace: TracebackType | None) -> str:
 
 
 def _formatted(frames: Sequence[traceback.FrameSummary]) -> str:
-    """Shows the most wanted frames that fit beside a message, in their order, and counts the others."""
+    """Formats the most relevant frames that fit, in call order. Each gap is replaced by a count of omitted frames."""
     shown: dict[int, str] = {}
     room_bytes = MAX_ERROR_BYTES - _LEAST_HEADING_BYTES - _MAX_FRAMES * len(_left_out(1_000))
     for place in _most_wanted(frames)[:_MAX_FRAMES]:
@@ -234,9 +244,10 @@ def _left_out(count: int) -> str:
 
 
 def _most_wanted(frames: Sequence[traceback.FrameSummary]) -> list[int]:
-    """The places of all frames: the handler's and the raising one first, then the application's, then inner ones.
+    """Returns the indexes of all frames, most relevant first.
 
-    The application is the handler's own package, and all code outside the installed libraries.
+    The handler's frame and the raising frame come first, then application frames, then the innermost frames. The
+    application is the handler's own package, plus all code outside installed libraries.
     """
     if not frames:
         return []
@@ -248,7 +259,7 @@ def _most_wanted(frames: Sequence[traceback.FrameSummary]) -> list[int]:
 
 
 def _library_of(filename: str) -> str:
-    """The directory of the installed package or standard library that holds a file; empty for any other file."""
+    """Returns the directory of the installed package or standard library that contains the file; empty for others."""
     if installed := _LIBRARY_DIRECTORY.match(filename):
         return installed[0]
     return _STANDARD_LIBRARY[0] if filename.startswith(_STANDARD_LIBRARY) else ""

@@ -1,4 +1,7 @@
-"""Fields of protobuf messages: filled from callers' values, and read as plain values."""
+"""Helpers that set protobuf fields from callers' values, and read them back as Python values.
+
+The setters turn protobuf's type errors into InvalidField errors that name the offending argument.
+"""
 
 import re
 import reprlib
@@ -20,28 +23,29 @@ E = TypeVar("E", bound=StrEnum)
 M = TypeVar("M", bound=Message)
 
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
-# Some subclasses of datetime subtract by rules of their own.
+# Use datetime's own subtraction, because some subclasses override it with different semantics.
 _subtract = datetime.__sub__
 _LONGEST_SPAN = timedelta(days=36_600)
+# A number this large is probably a Unix timestamp, and is not accepted as a duration by `is_span`.
 _LEAST_TIMESTAMP_S = 1_000_000_000
 
-# Found before, by wire number: a job has eight of them.
+# A cache of enum members by wire number. It pays off because decoding one job looks up eight of them.
 _members: dict[tuple[type[StrEnum], int], StrEnum] = {}
 
 
-# The values that each type of field takes, in words.
+# What each field type accepts, for error messages.
 _RIGHT = {
     FieldDescriptor.TYPE_STRING: "a string",
     FieldDescriptor.TYPE_BYTES: "bytes",
     FieldDescriptor.TYPE_BOOL: "True or False",
     FieldDescriptor.TYPE_DOUBLE: "a number",
     FieldDescriptor.TYPE_UINT32: "a whole number from 0 to 4,294,967,295",
-    FieldDescriptor.TYPE_UINT64: "a whole number from 0 on",
+    FieldDescriptor.TYPE_UINT64: "a non-negative whole number",
 }
 
 
 def build(kind: type[M], /, **fields: Any) -> M:
-    """A message with these fields. Raises InvalidField, which names the one that is at fault."""
+    """Builds a message with these fields. Raises InvalidField, naming the field whose value is invalid."""
     try:
         return kind(**fields)
     except (TypeError, ValueError):
@@ -53,7 +57,7 @@ def build(kind: type[M], /, **fields: Any) -> M:
 
 
 def assign(message: Message, field: str, value: Any, path: str = "") -> None:
-    """Raises InvalidField, which names the field, or `path`, where callers know it under another name."""
+    """Sets a scalar field. Raises InvalidField, which names `path` if given, for an argument with another name."""
     try:
         setattr(message, field, value)
     except (TypeError, ValueError, AttributeError) as error:
@@ -63,7 +67,7 @@ def assign(message: Message, field: str, value: Any, path: str = "") -> None:
 
 
 def extend(message: Message, field: str, items: Iterable[Any], path: str = "") -> None:
-    """Adds to a repeated field. Raises InvalidField, as assign."""
+    """Appends to a repeated field. Raises InvalidField, like `assign`."""
     path = path or field
     if isinstance(items, str | bytes) or not isinstance(items, Iterable):
         raise InvalidField(f"must be a sequence, not {reprlib.repr(items)}", field=path)
@@ -78,7 +82,10 @@ def extend(message: Message, field: str, items: Iterable[Any], path: str = "") -
 
 
 def _enum_number(message: Message, field: str, name: object) -> int | None:
-    """The number of that name in the field's enum, if any. The pure-Python protobuf takes names only in `build`."""
+    """Returns the number of `name` in the field's enum, or None.
+
+    Pure-Python protobuf accepts enum names only in constructors.
+    """
     enum = message.DESCRIPTOR.fields_by_name[field].enum_type
     if enum is None or not isinstance(name, str) or name not in enum.values_by_name:
         return None
@@ -86,7 +93,7 @@ def _enum_number(message: Message, field: str, name: object) -> int | None:
 
 
 def set_labels(message: Message, labels: Mapping[str, str]) -> None:
-    """Raises InvalidField."""
+    """Copies the labels into the message. Raises InvalidField unless they map strings to strings."""
     if type(labels) is not dict and not isinstance(labels, Mapping):
         raise InvalidField(f"must be a mapping of strings to strings, not {reprlib.repr(labels)}", field="labels")
     container = getattr(message, "labels")  # noqa: B009
@@ -100,14 +107,14 @@ def set_labels(message: Message, labels: Mapping[str, str]) -> None:
 
 
 def require(value: object, kind: type, field: str) -> None:
-    """Raises InvalidField for a value that is not of that class of the client's."""
+    """Raises InvalidField unless `value` is an instance of `kind`."""
     if not isinstance(value, kind):
         raise InvalidField(f"{reprlib.repr(value)} is not a {kind.__name__}", field=field)
 
 
 @contextmanager
 def within(path: str) -> Iterator[None]:
-    """Fields that are refused in here are parts of `path`."""
+    """Prefixes `path` to the field of any InvalidField that is raised in the `with` block."""
     try:
         yield
     except InvalidField as error:
@@ -117,7 +124,7 @@ def within(path: str) -> Iterator[None]:
 
 @contextmanager
 def counted_from(first: int) -> Iterator[None]:
-    """Shifts the positions in errors by `first`, so that `jobs[17].name` counts in the caller's whole list."""
+    """Adds `first` to the list index in an error's field, so that `jobs[17].name` refers to the caller's whole list."""
 
     def counted(text: str) -> str:
         return re.sub(r"^(\w+)\[(\d+)\]", lambda item: f"{item[1]}[{first + int(item[2])}]", text)
@@ -125,7 +132,7 @@ def counted_from(first: int) -> Iterator[None]:
     try:
         yield
     except RaftschedError as error:
-        # The message begins with the field.
+        # A node's message starts with the field path, so it needs the same correction.
         error.field, error.message = counted(error.field), counted(error.message)
         raise
 
@@ -139,6 +146,7 @@ def _not_right(message: Message, field: str, value: Any, path: str) -> InvalidFi
 
 
 def fill(action: Callable[[], object], field: str, message: str = "") -> None:
+    """Runs `action`, and converts its conversion errors to InvalidField for `field`."""
     try:
         action()
     except (TypeError, ValueError, AttributeError, OverflowError) as error:
@@ -157,7 +165,7 @@ def set_time(message: Timestamp, value: object, field: str) -> None:
 
 
 def set_duration(message: Duration, value: timedelta | float, field: str) -> None:
-    """Takes a timedelta or seconds. Raises InvalidField."""
+    """Sets a Duration from a timedelta or a number of seconds. Raises InvalidField."""
     if not isinstance(value, timedelta):
         value = as_span(value, field)
     message.SetInParent()
@@ -169,7 +177,7 @@ def set_duration(message: Duration, value: timedelta | float, field: str) -> Non
 
 
 def as_span(value: float | timedelta, field: str) -> timedelta:
-    """A timedelta or a number of seconds, rounded up to milliseconds. Raises InvalidField, also if it is negative."""
+    """Returns the value as a timedelta, rounded up to milliseconds. Raises InvalidField unless it is 0 to 100 years."""
     seconds = value.total_seconds() if isinstance(value, timedelta) else value
     if (
         isinstance(seconds, bool)
@@ -184,7 +192,7 @@ def as_span(value: float | timedelta, field: str) -> timedelta:
 
 
 def is_span(value: object) -> TypeGuard[float | timedelta]:
-    """Whether a value that may also be a datetime is a duration. Seconds since the epoch are neither."""
+    """Whether an argument that may be a datetime or a duration is a duration. A Unix timestamp counts as neither."""
     return isinstance(value, timedelta) or (isinstance(value, int | float) and value < _LEAST_TIMESTAMP_S)
 
 
@@ -209,7 +217,7 @@ def member_name(enum: type[E], value: E | str, field: str) -> str:
 
 
 def enum_value(enum: type[E], name: Callable[[Any], str], number: int, prefix: str) -> E:
-    """The member for a wire number; UNSPECIFIED for one that only a newer node knows."""
+    """Returns the enum member for a wire number, or UNSPECIFIED for a number from a newer release."""
     member = _members.get((enum, number))
     if member is None:
         try:

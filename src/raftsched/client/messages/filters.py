@@ -1,4 +1,4 @@
-"""The keyword arguments that choose jobs and executions, for lists and bulk actions."""
+"""The filter arguments of listings and bulk actions, and their conversion to protobuf filters."""
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from datetime import UTC, datetime, timedelta
@@ -18,57 +18,58 @@ States = ExecutionState | Iterable[ExecutionState]
 class _SharedFilter(TypedDict, total=False):
     handler: str
     queue: str
-    # Every pair must be on the job.
+    # The job must have all of these labels.
     labels: Mapping[str, str] | None
-    # A part of the job's name, in upper or lower case.
+    # A case-insensitive substring of the job's name.
     name_contains: str
-    # `name_contains` also looks at "workflow / step" of workflows' steps.
+    # Makes `name_contains` also match the text "workflow / step" of a workflow's steps.
     search_steps: bool
 
 
 class JobFilter(_SharedFilter, total=False):
-    """A job must match every argument that is given."""
+    """The keyword arguments that filter jobs. A job must match every argument that is given."""
 
-    # The client's namespace when empty; "*" stands for all.
+    # Empty means the client's namespace, and "*" means all namespaces.
     namespace: str
     state: JobState | None
-    # The state of the job's newest execution, or several to choose from.
+    # The state of the job's newest execution. If several states are given, any of them matches.
     last_outcome: States | None
-    # Only jobs with a cron or an interval, and jobs that follow them.
+    # Selects only cron and interval jobs, and their downstream jobs.
     recurring: bool
 
 
 class FailureConditions(_SharedFilter, total=False):
     """The arguments of DeadLetterFilter apart from the namespace."""
 
-    # An id or a name.
+    # A job's id or name.
     job: int | str | None
-    # Bounds on Execution.change_time; `until` is excluded. A timedelta, or seconds, count back from now.
+    # `since` and the exclusive `until` bound `Execution.change_time`. A timedelta or a number of seconds counts back
+    # from now.
     since: datetime | timedelta | float | None
     until: datetime | timedelta | float | None
-    # With or without its module.
+    # The exception's class name, with or without its module.
     error_class: str
     error_contains: str
     failure_group: str
 
 
 class DeadLetterFilter(FailureConditions, total=False):
-    """A dead letter must match every argument that is given."""
+    """The keyword arguments that filter dead letters. A dead letter must match every argument that is given."""
 
-    # The client's namespace when empty; "*" stands for all.
+    # Empty means the client's namespace, and "*" means all namespaces.
     namespace: str
 
 
 class ExecutionFilter(DeadLetterFilter, total=False):
-    """An execution must match every argument that is given."""
+    """The keyword arguments that filter executions. An execution must match every argument that is given."""
 
     state: States | None
-    # Leaves out dead letters that were replayed or discarded.
+    # Excludes dead letters that were replayed or discarded.
     unresolved: bool
 
 
 def job_filter(where: JobFilter, namespace: str = "default") -> job_pb2.JobFilter:
-    """`namespace` serves where the filter names none. Raises InvalidField."""
+    """Builds a job filter. `namespace` is used if `where` has none. Raises InvalidField."""
     message = job_pb2.JobFilter()
     for name, value in _given(where, JobFilter.__optional_keys__, namespace).items():
         if name == "state":
@@ -83,7 +84,7 @@ def job_filter(where: JobFilter, namespace: str = "default") -> job_pb2.JobFilte
 
 
 def execution_filter(where: DeadLetterFilter, namespace: str = "default") -> execution_pb2.ExecutionFilter:
-    """`namespace` serves where the filter names neither a namespace nor a job's id. Raises InvalidField."""
+    """Builds an execution filter. `namespace` is used unless `where` has one, or a job id. Raises InvalidField."""
     message = execution_pb2.ExecutionFilter()
     if isinstance(where.get("job"), int):
         namespace = ALL_NAMESPACES
@@ -105,20 +106,21 @@ def execution_filter(where: DeadLetterFilter, namespace: str = "default") -> exe
 
 
 def whole_filter(build: Callable[[Any, str], F], where: Mapping[str, Any], namespace: str, *, takes_all: bool) -> F:
-    """Builds the filter of a change with `job_filter` or `execution_filter`. Raises InvalidField.
+    """Builds the filter of a bulk action with `build`, and raises InvalidField for an argument with an empty value.
 
-    A message cannot tell an empty value from none, so an empty value would widen the change. None stands for no value.
+    Protobuf cannot distinguish an empty value from an unset one. `queue=""` would therefore silently widen the action
+    to all queues. None means that the argument is not given. `takes_all` is the action's `all` flag.
     """
     if not (namespace if where.get("namespace") is None else where["namespace"]):
         raise InvalidField(f"is empty; name one, or {ALL_NAMESPACES!r} for all", field="namespace")
     if where.get("recurring") is False:
         raise InvalidField("False does not choose the one-off jobs; leave it out to take both kinds", field="recurring")
-    # An iterator can be read only once.
+    # Materialize iterators, because each value is converted twice.
     where = {name: list(value) if isinstance(value, Iterator) else value for name, value in where.items()}
     message = build(where, namespace)
     given = [name for name, value in where.items() if name != "namespace" and value is not None and value is not False]
     empty = [name for name in given if not build({name: where[name]}, ALL_NAMESPACES).ListFields()]
-    # The cluster refuses a filter without any condition, and asks for `all`.
+    # If every condition is empty and `all` is not set, the cluster rejects the filter itself, and suggests `all`.
     if empty and (takes_all or empty != given):
         raise InvalidField("is empty; give a value, or leave the argument out", field=empty[0])
     return message

@@ -1,7 +1,7 @@
-"""Frozen dataclasses whose methods are compiled at their first use.
+"""A `frozen` decorator for the SDK's value classes: frozen dataclasses whose methods are compiled on first use.
 
-`dataclass` compiles six methods for each class, and a program uses few of the SDK's seventy classes. Compiling them
-all at import would take a sixth of a short command's time.
+`dataclass` compiles six methods per class, and a program uses few of the SDK's seventy classes. Compiling them all at
+import would take a sixth of a short command's run time.
 """
 
 from collections.abc import Callable
@@ -26,9 +26,12 @@ def frozen(*, kw_only: bool = False) -> Callable[[type[T]], type[T]]:
         made = dataclass(init=False, repr=False, eq=False, slots=True, kw_only=kw_only)(declared)
 
         def complete() -> None:
-            """Takes the methods from an ordinary dataclass with the same body. Threads may do so at the same time."""
+            """Copies the real methods from an ordinary dataclass with the same body.
+
+            Threads may run this concurrently.
+            """
             twin: type = dataclass(frozen=True, slots=True, kw_only=kw_only)(type(made.__name__, (), body))
-            # These two methods refer to their class, to tell its instances from those of subclasses.
+            # These two methods refer to their class through a closure, which must point to `made` instead of `twin`.
             for name in ("__setattr__", "__delattr__"):
                 for cell in vars(twin)[name].__closure__ or ():
                     if cell.cell_contents is twin:
@@ -45,7 +48,7 @@ def frozen(*, kw_only: bool = False) -> Callable[[type[T]], type[T]]:
 
 
 class _Deferred:
-    """Holds the place of an attribute until somebody reads it."""
+    """A placeholder for a generated attribute. Reading it compiles and installs the real ones."""
 
     def __init__(self, owner: type, name: str, complete: Callable[[], None]) -> None:
         self._owner, self._name, self._complete = owner, name, complete

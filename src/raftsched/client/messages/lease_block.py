@@ -1,4 +1,4 @@
-"""A block of executions that were leased in one step, as a handler's context reads it."""
+"""Read access to a block: the executions of one LeaseBatch message. Each handler's `Context` reads its fields here."""
 
 from collections.abc import Sequence
 from functools import cached_property
@@ -8,7 +8,12 @@ from raftsched.v1 import worker_pb2
 
 
 class Block:
-    """The columns of one LeaseBatch. Columns that few handlers read stay in the message until they are read."""
+    """The columns of one LeaseBatch, indexed by an execution's position in the block.
+
+    Columns that most handlers need are copied into lists up front, and the others on first use. `kinds` holds the
+    settings that executions share, and `kind_indexes` picks one for each execution. An empty `kind_indexes` means kind
+    0 for all, and an empty `payloads` means no payloads.
+    """
 
     def __init__(self, batch: worker_pb2.LeaseBatch, *, received_ms: int) -> None:
         self.batch = batch
@@ -18,7 +23,7 @@ class Block:
         self.kinds = batch.kinds[:]
         self.kind_indexes = batch.kind_indexes[:]
         self.payloads = batch.payloads[:]
-        # By the wall clock.
+        # When the block arrived, by the wall clock.
         self.received_ms = received_ms
         self.calls: Calls | None = None
         self._upstreams: dict[int, Sequence[worker_pb2.UpstreamExecution]] | None = None
@@ -34,11 +39,14 @@ class Block:
 
     @cached_property
     def attempts(self) -> list[int]:
-        """Empty if all are first attempts."""
+        """The attempt number of each execution; empty if all are first attempts."""
         return self.batch.attempts[:]
 
     def require_calls(self) -> Calls:
-        """Returns the handlers' way to the cluster. Raises RuntimeError for a block that no worker holds."""
+        """Returns the interface for calls to the cluster.
+
+        Raises RuntimeError if the block does not belong to a worker.
+        """
         if self.calls is None:
             raise RuntimeError("this execution belongs to no worker, so it cannot reach the cluster")
         return self.calls
@@ -47,7 +55,7 @@ class Block:
         return self.kinds[self.kind_indexes[index] if self.kind_indexes else 0]
 
     def trace(self, index: int) -> worker_pb2.TraceContext | None:
-        """The trace context of the call that led to this execution, without the others that share it."""
+        """Returns the trace context of the call that caused this execution, listing only this execution; or None."""
         if self._traces is None:
             self._traces = {number: found for found in self.batch.traces for number in found.execution_ids}
         if (found := self._traces.get(self.ids[index])) is None:
@@ -60,7 +68,7 @@ class Block:
         )
 
     def single(self, index: int) -> worker_pb2.LeaseBatch:
-        """A batch of that one execution, to hand to another process."""
+        """Returns a LeaseBatch with only this execution, for a handler process or a span."""
         batch = self.batch
         return worker_pb2.LeaseBatch(
             token=self.token,
@@ -76,7 +84,7 @@ class Block:
         )
 
     def upstreams(self, index: int) -> Sequence[worker_pb2.UpstreamExecution]:
-        """An execution's upstreams: first those with an execution, then the others."""
+        """Returns an execution's upstreams: first those that have an execution, then the others."""
         if self._upstreams is None:
             self._upstreams = {found.execution_id: [*found.executions, *found.others] for found in self.batch.upstreams}
         return self._upstreams.get(self.ids[index], ())

@@ -22,14 +22,14 @@ OfJob = TypeVar(
 
 
 def key_fields(key: int | str, namespace: str, prefix: str = "") -> dict[str, Any]:
-    """The field `id` or `name` of a request about a job or a workflow."""
+    """Returns the `id` or `name` field that identifies a job or workflow in a request, as keyword arguments."""
     if isinstance(key, str):
         return {f"{prefix}name": build(job_pb2.JobName, namespace=namespace, name=key)}
     return {f"{prefix}id": key}
 
 
 async def id_of(client: ClientPart, job: int | str, *, linearizable: bool, namespace: str = "") -> int:
-    """Raises JobNotFound for an unknown name."""
+    """Returns the job's id, looking it up if `job` is a name. Raises JobNotFound for an unknown name."""
     if not isinstance(job, str):
         return job
     key = key_fields(job, namespace or client.namespace)
@@ -45,7 +45,10 @@ async def change_job(
     request: Change,
     id_path: str = "id",
 ) -> Answer:
-    """Puts the job into the request and sends it. Below level 2, the client looks a name up itself."""
+    """Sets the job's id or name in a mutating request, and sends it. `id_path` locates the id field in the request.
+
+    Nodes of 0.1.0, and clusters still at level 1, do not accept names. The client then looks up the id itself.
+    """
     parent, _, id_field = id_path.rpartition(".")
     holder: Any = getattr(request, parent) if parent else request
     if not isinstance(job, str):
@@ -65,7 +68,7 @@ async def change_job(
 def _pages_of_job(
     client: ClientPart, job: int | str, method: Method[OfJob, Page], request: OfJob, linearizable: bool
 ) -> AsyncIterator[Page]:
-    """A name is looked up once, so that all pages are about one job."""
+    """Yields the pages of a listing for one job. A name is resolved once, so that all pages are about the same job."""
 
     async def by_name() -> AsyncIterator[Page]:
         request.job_id = await id_of(client, job, linearizable=linearizable)
@@ -81,12 +84,15 @@ def _pages_of_job(
 def pages_of_holders(
     client: ClientPart, job: int | str, method: Method[OfJob, Page], request: OfJob, linearizable: bool
 ) -> AsyncIterator[Page]:
-    """Works like _pages_of_job, but sends a name as it is, which then covers the jobs that have had it."""
+    """Yields the pages of a listing for a job id, or for a name including its replaced and pruned jobs.
+
+    If the node is too old to accept a name, the listing covers only the name's current job.
+    """
 
     async def by_name() -> AsyncIterator[Page]:
         named = copy.deepcopy(request)
         if isinstance(named, execution_pb2.ListExecutionsRequest):
-            # A filter has other errors for an unknown name.
+            # Look the name up first to raise JobNotFound, because a filter reports an unknown name differently.
             await id_of(client, job, linearizable=linearizable)
             named.filter.CopyFrom(build(execution_pb2.ExecutionFilter, namespace=client.namespace, job_name=job))
         else:

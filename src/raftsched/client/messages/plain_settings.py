@@ -1,6 +1,7 @@
-"""Job settings that are one number, text, duration or enum, and have the same name in JobSpec, Job and job.proto.
+"""Converts the job settings that are a single number, string, duration or enum.
 
-The tables are derived from the types in JobSpec, so a new setting of these kinds needs no conversion code.
+Such a setting has the same name in JobSpec, Job and job.proto. The tables are derived from JobSpec's types, so a new
+setting of these kinds needs no conversion code.
 """
 
 import dataclasses
@@ -16,7 +17,8 @@ from raftsched.client.values import JobSpec
 from raftsched.v1 import job_pb2
 
 _WIRE_FIELDS = job_pb2.Job.DESCRIPTOR.fields_by_name
-# These have no default, have one that depends on the client or the payload, or belong to the schedule.
+# These are converted elsewhere: they are required, or their default depends on the client or the payload, or they
+# belong to the schedule.
 _BY_HAND = ("handler", "namespace", "content_type", "delay")
 _FIELDS = [field for field in dataclasses.fields(JobSpec) if field.name in _WIRE_FIELDS and field.name not in _BY_HAND]
 
@@ -26,7 +28,7 @@ ENUMS = {field.name: type(field.default) for field in _FIELDS if isinstance(fiel
 
 
 def _wire_numbers(name: str) -> dict[str, int]:
-    """The number of each member of an enum setting. Wire names share the prefix of their UNSPECIFIED."""
+    """Returns the wire number of each member of an enum setting, by its name without the enum's common prefix."""
     enum = _WIRE_FIELDS[name].enum_type
     assert enum is not None
     prefix = enum.values[0].name.removesuffix("UNSPECIFIED")
@@ -41,7 +43,7 @@ _DEFAULTS = _values_of(JobSpec(""))
 
 
 def set_plain_settings(job: job_pb2.Job, spec: JobSpec) -> None:
-    """Copies the plain settings that the spec gives. Raises InvalidField."""
+    """Copies the spec's plain settings that differ from their defaults. Raises InvalidField."""
     given = _values_of(spec)
     if given == _DEFAULTS:
         return
@@ -57,12 +59,12 @@ def set_plain_settings(job: job_pb2.Job, spec: JobSpec) -> None:
 
 
 def plain_settings(job: Message) -> dict[str, Any]:
-    """The plain settings of an answer, as arguments for Job. An enum value of a newer release reads UNSPECIFIED."""
+    """Returns a Job message's plain settings as arguments for `Job`. An unknown enum value becomes UNSPECIFIED."""
     settings = {name: getattr(job, name) for name in SCALARS}
     for name in DURATIONS:
         settings[name] = span_value(getattr(job, name)) if job.HasField(name) else None
     for name, members in _MEMBERS.items():
         settings[name] = members.get(getattr(job, name), members[0])
-    # Job.jitter is zero where other durations are None.
+    # An unset `Job.jitter` is a zero timedelta, whereas other unset durations are None.
     settings["jitter"] = settings["jitter"] or timedelta()
     return settings

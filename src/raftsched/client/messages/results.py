@@ -1,4 +1,4 @@
-"""Encodes a handler's return value as the bytes that others read."""
+"""Encodes a handler's return value as the result bytes that the cluster stores."""
 
 import inspect
 import json
@@ -9,15 +9,15 @@ MAX_RESULT_BYTES = 64 * 1024
 
 _BYTES = (bytes, bytearray, memoryview)
 _PLAIN_VALUES = (dict, list, int, float, bool)
-# json.dumps would make an encoder for each result.
+# One shared encoder is faster, because `json.dumps` with options creates a new one for each call.
 _to_json = json.JSONEncoder(ensure_ascii=False, allow_nan=False).encode
 
 
 def encode_result(result: object, what: str = "the handler returned") -> bytes:
-    """bytes as they are, a str in UTF-8, anything else as JSON; None is no result. `what` begins the errors' texts.
+    """Encodes a result: bytes unchanged, a str as UTF-8, None as empty, and anything else as JSON.
 
-    Raises PlainFailure, which is not retried, for a result that is too large or cannot be encoded, and for one that has
-    yet to be run, which means that the handler's body never ran.
+    Raises a permanent PlainFailure, whose message starts with `what`, if the result is too large or cannot be encoded.
+    It also does so for a coroutine or generator, which means that the handler's body never ran.
     """
     if result is None:
         return b""
@@ -37,19 +37,19 @@ def encode_result(result: object, what: str = "the handler returned") -> bytes:
             ) from error
     if len(encoded) > MAX_RESULT_BYTES:
         raise PlainFailure(
-            f"{what} {len(encoded):,} bytes; a result has at most {MAX_RESULT_BYTES:,}: store it elsewhere, and keep"
-            " where it is",
+            f"{what} {len(encoded):,} bytes; a result has at most {MAX_RESULT_BYTES:,}: store it elsewhere, and return"
+            " its location",
             permanent=True,
         )
     return encoded
 
 
 def refuse_unrun(result: object, what: str) -> None:
-    """Raises PlainFailure for a coroutine or a generator."""
+    """Raises a permanent PlainFailure if the result is an awaitable or a generator."""
     if inspect.isawaitable(result) or inspect.isgenerator(result) or inspect.isasyncgen(result):
         if inspect.iscoroutine(result):
             result.close()
         raise PlainFailure(
-            f"{what} a {type(result).__name__}, which nobody runs: declare the handler with async def, and await it",
+            f"{what} a {type(result).__name__}, which never runs: declare the handler with async def, and await it",
             permanent=True,
         )

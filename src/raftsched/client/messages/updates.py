@@ -1,4 +1,7 @@
-"""Turns the arguments of `update` into a request whose mask names exactly the given settings."""
+"""Builds the request of `Client.update`, whose field mask names exactly the given settings.
+
+For nodes of 0.1.0, which cannot update part of a field, the module falls back to a read-modify-write.
+"""
 
 import dataclasses
 import time
@@ -28,14 +31,14 @@ _PATHS = {
     "rule": "dependencies",
 }
 _GROUPS = {"retry": RetryPolicy, "retention": Retention}
-# A job may change so often between a read and the update that is made from it.
+# The maximum number of read-modify-write attempts while other callers keep changing the job.
 ROUNDS = 10
-# No job has this etag.
+# An etag that matches no job.
 _NO_ETAG = "none"
 
 
 def job_changes(changes: Mapping[str, Any]) -> tuple[job_pb2.Job, list[str]]:
-    """A Job with the new values, and the paths of its update mask. Raises InvalidField."""
+    """Returns a Job message with the new values, and the paths of its update mask. Raises InvalidField."""
     _check_names(changes, JobSpec, "")
     kind = next((name for name in _KINDS if changes.get(name) is not None), None)
     given: dict[str, Any] = {"handler": "", **changes}
@@ -61,7 +64,10 @@ def job_changes(changes: Mapping[str, Any]) -> tuple[job_pb2.Job, list[str]]:
 
 
 def _belongs_to_another_schedule(name: str, kind: str) -> bool:
-    """Such a setting may be passed with its empty value; `job_message` refuses any other."""
+    """Whether the setting belongs to a schedule kind other than `kind`, such as `time_zone` with `every`.
+
+    Such a setting stays out of the mask. It may be passed with an empty value, and `job_message` rejects any other.
+    """
     if name in (*_KINDS, "depends_on", "rule"):
         return name != kind
     return name in _PATHS and kind != "cron"
@@ -75,7 +81,11 @@ def _check_names(values: Mapping[str, Any], kind: Any, prefix: str) -> None:
 
 
 async def update_on_any_release(client: ClientPart, request: job_pb2.UpdateJobRequest) -> job_pb2.Job:
-    """Nodes of 0.1.0 take whole fields only. The client then merges the parts itself, guarded by the job's etag."""
+    """Sends an update, and returns the updated job.
+
+    Nodes of 0.1.0 accept only whole fields, such as `retry` but not `retry.max_attempts`. The client then merges the
+    parts into the stored job itself, guarded by the job's etag.
+    """
     began_s = time.monotonic()
     try:
         return await _send(client, request)
@@ -84,7 +94,7 @@ async def update_on_any_release(client: ClientPart, request: job_pb2.UpdateJobRe
             raise
         request = with_times(request, datetime.now(UTC))
     except IdempotencyConflict:
-        # The first call with this request_id may have sent whole fields.
+        # The original call with this request_id may have used the fallback, and so sent a different request.
         async with rest_of_timeout(client, began_s, request.request_id):
             has_parts = any("." in path for path in request.update_mask.paths)
             if has_parts and request.job.id and (job := await _if_done(client, request)):
@@ -102,7 +112,7 @@ async def _update_whole_fields(client: ClientPart, request: job_pb2.UpdateJobReq
         try:
             return await _send(client, _merged(await stored_job(client, request.job.id), request))
         except IdempotencyConflict:
-            # The first call with this request_id carried another etag.
+            # The original call with this request_id carried another etag, so it may be the same update.
             if job := await _if_done(client, request):
                 return job
             raise
@@ -113,9 +123,10 @@ async def _update_whole_fields(client: ClientPart, request: job_pb2.UpdateJobReq
 
 
 async def _if_done(client: ClientPart, request: job_pb2.UpdateJobRequest) -> job_pb2.Job | None:
-    """The job, if it has the requested settings already. Changes nothing.
+    """Returns the job if it already has the requested settings, and otherwise None. It changes nothing.
 
-    The node compares, since it rewrites expressions. It checks the etag only of an update that would change something.
+    The node must do the comparison, because it normalizes cron expressions. So the client sends the update with an etag
+    that cannot match. The node checks the etag only if the update would change something.
     """
     probe = _merged(await stored_job(client, request.job.id), request)
     probe.etag = _NO_ETAG
@@ -132,6 +143,7 @@ async def _send(client: ClientPart, request: job_pb2.UpdateJobRequest) -> job_pb
 
 
 def _merged(stored: job_pb2.Job, request: job_pb2.UpdateJobRequest) -> job_pb2.UpdateJobRequest:
+    """Returns an equivalent request that names whole fields, with their other parts taken from `stored`."""
     whole = job_pb2.UpdateJobRequest(job=request.job, etag=request.etag or stored.etag, request_id=request.request_id)
     paths = request.update_mask.paths
     for field in dict.fromkeys(path.partition(".")[0] for path in paths):
@@ -149,6 +161,7 @@ def _merged(stored: job_pb2.Job, request: job_pb2.UpdateJobRequest) -> job_pb2.U
 
 
 def _merge_series(job: job_pb2.Job, stored: job_pb2.Job, given: Any, parts: set[str]) -> None:
+    """Sets the job's cron or interval schedule to the stored one, with `parts` taken from `given`."""
     if job.cron.expression.lstrip().lower().startswith("@every"):
         return
     if stored.HasField("interval") and parts <= set(_BOUNDS):

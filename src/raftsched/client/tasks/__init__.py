@@ -1,5 +1,8 @@
 """Tasks: functions with typed arguments that run as jobs. Start at `task.py`.
 
-* Arguments and results as JSON, and the refusal of wrong ones: `codec`. The call of the function in a worker: `body`.
-* The way to the cluster: `sending`. The schedules that tasks carry: `schedules`. The keywords: `settings`.
+* `app`: the `@app.task` decorator. `settings`: its keyword arguments.
+* `codec`: validates arguments and results, and converts them to and from JSON.
+* `body`: calls the task's function in a worker.
+* `sending`: delivers a task's jobs to the cluster.
+* `schedules`: registers the recurring jobs of tasks with `cron` or `every`.
 """

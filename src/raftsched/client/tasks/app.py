@@ -1,4 +1,4 @@
-"""The part of a Worker that holds tasks and sends their jobs. It works in processes that never serve."""
+"""The base class of Worker that defines tasks and sends their jobs. It also works in processes that never serve."""
 
 import copy
 import inspect
@@ -27,9 +27,10 @@ if TYPE_CHECKING:
 P = ParamSpec("P")
 R = TypeVar("R")
 
-# In a handler's process: its worker's settings, by the names of that worker's tasks.
+# Set only in a handler process: the parent worker's pickled Connection, by the name of each of that worker's tasks.
 _inherited: dict[str, bytes] = {}
-# At the first send, so that TLS files in the middle of a renewal cannot fail a handler that sends nothing.
+# The connection is unpickled at the first send, which reads the TLS files. So files that are being rotated cannot fail
+# a handler that sends nothing.
 _unpickled: Callable[[bytes], Connection] = cache(pickle.loads)
 
 
@@ -38,7 +39,7 @@ def _inherit(tasks: Iterable[str], connection: bytes) -> None:
 
 
 class TaskApp(Origin):
-    """A part of Worker."""
+    """The task methods of Worker."""
 
     def __init__(
         self, addresses: tuple[str, ...], namespace: str, credentials: grpc.ChannelCredentials | None, application: str
@@ -46,9 +47,9 @@ class TaskApp(Origin):
         super().__init__(addresses, namespace, credentials)
         self.application = application
         self._tasks: dict[str, Task[..., Any]] = {}
-        # The tasks by name, for the application to read.
+        # A read-only mapping of the tasks, by name.
         self.tasks: Mapping[str, Task[..., Any]] = MappingProxyType(self._tasks)
-        # The queue of tasks that name none.
+        # The queue of tasks that do not name one.
         self._task_queue = "default"
 
     @overload
@@ -69,19 +70,21 @@ class TaskApp(Origin):
         inline: bool = False,
         **settings: Any,
     ) -> Any:
-        """Makes the decorated function a task: a handler with typed arguments and its own settings.
+        """Makes the decorated function a task: a handler with typed arguments and its own job settings.
 
             @app.task(retry=RetryPolicy(max_attempts=10), run_timeout=30)
             def welcome(user: Signup) -> Receipt: ...
 
             welcome.send(Signup(...))
 
-        Args:
-            name: The handler's name in jobs. Default: "module.function".
-            process, inline: See `handler`.
-            settings: See JobSpec. With `cron` or `every`, a worker registers the schedule when it starts.
+        Arguments and the result are serialized as JSON, according to their type annotations. Raises InvalidField for an
+        invalid function or setting. See docs/tasks.md.
 
-        Arguments and the result travel as JSON, by their annotations. Raises InvalidField. See docs/tasks.md.
+        Args:
+            name: The handler name in the task's jobs. Default: "module.function".
+            process: Runs the task in a child process; see `handler`.
+            inline: Calls the task directly on the event loop; see `handler`.
+            settings: See JobSpec. With `cron` or `every`, a worker registers the schedule when it starts.
         """
 
         def register(function: Callable[..., Any]) -> Task[..., Any]:
@@ -100,9 +103,9 @@ class TaskApp(Origin):
     def send_many(
         self, calls: Iterable[TaskCall[R]], *, request_id: str | None = None, sender: Sender | None = None
     ) -> list[Sent[R]]:
-        """Sends many calls together: `app.send_many(welcome.prepare(user) for user in users)`.
+        """Sends many task calls in batches: `app.send_many(welcome.prepare(user) for user in users)`.
 
-        All arguments are checked before any job is sent. `request_id` and the errors are those of Client.create_many.
+        All arguments are checked before any job is sent. `request_id` and the errors work as in `Client.create_many`.
         """
         return send_calls(self, calls, request_id, sender)
 
@@ -113,7 +116,9 @@ class TaskApp(Origin):
         return await asend_calls(self, calls, request_id, sender)
 
     def register_schedules(self) -> list[Ensured]:
-        """Makes the cluster's schedules match those of the tasks, as a worker does at its start."""
+        """Creates, updates and removes recurring jobs to match the tasks' schedules, as a worker does when
+        it starts.
+        """
         blocking = self.client
         return blocking._run(self._register_schedules(blocking._client))
 
@@ -122,7 +127,7 @@ class TaskApp(Origin):
         return await self.client._run_async(self._register_schedules)
 
     async def _register_schedules(self, client: Client) -> list[Ensured]:
-        # A client that was assigned may have another namespace. The copy shares its connections.
+        # An assigned client may have another namespace, so use a shallow copy, which shares its connections.
         client = copy.copy(client)
         client.namespace = self.namespace
         return await register_schedules(client, dict(self._tasks), self.application)
@@ -135,7 +140,11 @@ class TaskApp(Origin):
         return Connection(addresses, credentials or own.credentials, token or own.token)
 
     def _connection_hook(self) -> Callable[[], None]:
-        """A handler's process imports the application anew, and would not know of `--node` or `--tls-authority`."""
+        """Returns a process hook that passes this worker's connection settings to its handler processes.
+
+        A handler process imports the application again, and would otherwise miss overrides such as `--node` and the TLS
+        options.
+        """
         connection = self._connection()
         if not isinstance(connection.credentials, TlsFiles) and connection.credentials is not NO_TLS:
             # gRPC's own credentials cannot be pickled.
@@ -148,7 +157,7 @@ class TaskApp(Origin):
 
 
 def _is_method(function: Callable[..., Any]) -> bool:
-    """A method in the body of its class. A bound method has its object, and works as a task."""
+    """Whether the function is being defined in a class body with `self` or `cls`. A bound method is a valid task."""
     owner = function.__qualname__.rpartition(".")[0]
     first = next(iter(inspect.signature(function).parameters), "")
     return bool(owner) and not owner.endswith("<locals>") and first in ("self", "cls")

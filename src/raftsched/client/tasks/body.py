@@ -1,4 +1,4 @@
-"""A task's function as a handler: it gets its arguments from the payload, and its result becomes JSON."""
+"""Adapts a task's function to the handler interface: decodes its arguments from the payload, and encodes its result."""
 
 import functools
 import importlib
@@ -15,7 +15,7 @@ _BY_NAME = (inspect.Parameter.POSITIONAL_OR_KEYWORD, inspect.Parameter.KEYWORD_O
 
 
 class Body:
-    """The function, and its name as a handler. `run` and `arun` take the arguments of any handler."""
+    """A task's function and its handler name. `run` and `arun` have the handler signature (context, payload)."""
 
     def __init__(self, function: Callable[..., Any], name: str) -> None:
         self.function = function
@@ -26,7 +26,9 @@ class Body:
 
     @functools.cached_property
     def codec(self) -> "Codec":
-        """Made at first use: annotations may name later classes, and importing Pydantic takes a tenth of a second."""
+        """The codec is built lazily, because annotations may name classes defined later, and importing Pydantic takes
+        0.1 s.
+        """
         from raftsched.client.tasks.codec import Codec
 
         return Codec(self.function, self.name)
@@ -40,7 +42,7 @@ class Body:
         return codec.encode_result(await self._call(**codec.decode_arguments(payload)))
 
     def __reduce__(self) -> tuple[Any, ...]:
-        """A handler's process imports the function. Pickle cannot, because the function's name belongs to its task."""
+        """Pickles the function by name. Plain pickling fails, because that name now refers to the Task object."""
         return _imported, (self.function.__module__, self.function.__qualname__, self.name)
 
     def _call_by_place(self, /, **arguments: Any) -> Any:
@@ -51,7 +53,10 @@ class Body:
 
 
 def _takes_names(function: Callable[..., Any], signature: inspect.Signature) -> bool:
-    """A decorator shows the signature of the function inside, but may name the parameters otherwise."""
+    """Whether the function accepts the signature's parameters as keywords.
+
+    A decorator's wrapper may name them differently from the signature that it advertises.
+    """
     try:
         inspect.signature(function, follow_wrapped=False).bind(**signature.parameters)
     except (TypeError, ValueError):
@@ -62,12 +67,12 @@ def _takes_names(function: Callable[..., Any], signature: inspect.Signature) -> 
 @functools.cache
 def _imported(module: str, qualified_name: str, name: str) -> Body:
     found: Any = functools.reduce(getattr, qualified_name.split("."), importlib.import_module(module))
-    # A task and the bare function take the same arguments.
+    # `found` is usually the Task object, which can be called like the bare function.
     return Body(found, name)
 
 
 def default_name(function: Callable[..., Any]) -> str:
-    """Returns "module.function". A script has the name by which a worker imports it."""
+    """Returns "module.function". For a script, the module is the name under which it would be imported."""
     module = getattr(function, "__module__", None) or ""
     if module in ("__main__", "__mp_main__"):
         main = sys.modules[module]

@@ -1,7 +1,7 @@
-"""Turns a task's arguments and result into JSON and back, by the function's annotations. Only this file uses Pydantic.
+"""Converts a task's arguments and result to and from JSON, by the function's annotations. Only this file uses Pydantic.
 
-A payload is one JSON object with the arguments under their parameters' names. `*args` is a list in it, and `**kwargs`
-an object.
+A payload is one JSON object that maps parameter names to arguments. `*args` is a list in that object, and `**kwargs` a
+nested object.
 """
 
 import dataclasses
@@ -37,7 +37,7 @@ _MASK = b'"**********"'
 
 
 class WrongArguments(PlainFailure):
-    """A job's payload does not fit the parameters of its task."""
+    """A job's payload does not match the parameters of its task."""
 
 
 class WrongResult(PlainFailure):
@@ -45,7 +45,7 @@ class WrongResult(PlainFailure):
 
 
 class Codec:
-    """Raises InvalidField for an annotation that cannot be resolved, or has no form in JSON."""
+    """The JSON codec of one task. Raises InvalidField for an annotation that cannot be resolved or serialized."""
 
     def __init__(self, function: Callable[..., Any], name: str) -> None:
         self._name = name
@@ -55,7 +55,8 @@ class Codec:
             parameter.name: (_type_of(parameter, hints.get(parameter.name, Any)), _is_required(parameter))
             for parameter in self._signature.parameters.values()
         }
-        # JSON does not tell the member of a union. Under Any, a change of type is expected.
+        # The parameters whose types contain a union. JSON does not record which member was sent, so `encode_arguments`
+        # checks that the type survives. Types that contain Any are exempt, because a change of type is expected there.
         self._with_unions: set[str] = set()
         for field, (annotation, _) in fields.items():
             if annotation is Context:
@@ -65,14 +66,16 @@ class Codec:
                 self._with_unions.add(field)
         self._result = self._adapter(hints.get("return", Any), "result")
         self._arguments = self._adapter(Annotated[Any, GetPydanticSchema(partial(_object_of, fields))], "arguments")
-        # The worker's path for every execution goes past the Python layer of TypeAdapter.
+        # These run for every execution, so they bypass the Python layer of TypeAdapter.
         self._read = self._arguments.validator.validate_json
         self._write = self._result.serializer.to_json
         self._read_result = self._result.validator.validate_json
         self._may_return_none = _accepts_none(self._result)
 
     def encode_arguments(self, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> bytes:
-        """Raises InvalidField for arguments that a type checker would refuse, or that the worker could not read."""
+        """Returns the payload. Raises InvalidField for arguments that fail strict validation, or cannot be
+        read back.
+        """
         try:
             given = self._signature.bind(*args, **kwargs).arguments
         except TypeError as error:
@@ -80,7 +83,8 @@ class Codec:
         try:
             checked = self._arguments.validate_python(given, strict=True)
             payload = self._arguments.dump_json(checked, by_alias=True, round_trip=True, warnings=False)
-            # Pydantic trusts the fields of an instance. Reading them as the worker will finds the wrong ones.
+            # Pydantic does not validate the fields of an existing instance. Decoding the payload, as the worker will,
+            # does.
             arrived = self._read(payload)
         except ValidationError as error:
             violations = _violations(error)
@@ -91,7 +95,7 @@ class Codec:
             raise InvalidField("a secret would arrive as asterisks; let the task look it up", field="arguments")
         for field in self._with_unions & checked.keys() & arrived.keys():
             if (mistaken := next(_mistaken(checked[field], arrived[field]), None)) is not None:
-                advice = "JSON cannot tell them apart in a union; use one type, or give each a Literal field"
+                advice = "JSON cannot distinguish them in a union; use one type, or give each a Literal field"
                 raise InvalidField(f"{mistaken}: {advice}", field=field)
         if len(payload) > MAX_PAYLOAD_BYTES:
             raise InvalidField(
@@ -101,7 +105,7 @@ class Codec:
         return payload
 
     def decode_arguments(self, payload: bytes) -> dict[str, Any]:
-        """Raises WrongArguments, which is not retried."""
+        """Returns the arguments by parameter name. Raises WrongArguments, which is not retried."""
         try:
             arguments: dict[str, Any] = self._read(payload or b"{}")
         except ValidationError as error:
@@ -111,7 +115,7 @@ class Codec:
         return arguments
 
     def encode_result(self, result: object) -> bytes | None:
-        """Raises WrongResult or another PlainFailure, which are not retried."""
+        """Returns the result as JSON, or None for no result. Raises a permanent PlainFailure, such as WrongResult."""
         if result is None and self._may_return_none:
             return None
         try:
@@ -123,7 +127,9 @@ class Codec:
         return encoded if len(encoded) <= MAX_RESULT_BYTES else encode_result(encoded, f"{self._name} returned")
 
     def decode_result(self, result: bytes) -> Any:
-        """Raises InvalidField for the result of another version of the task."""
+        """Decodes a result. Raises InvalidField if it has another type, for example from another version of
+        the task.
+        """
         try:
             return self._result.validate_json(result or b"null")
         except ValidationError as error:
@@ -131,9 +137,10 @@ class Codec:
             raise InvalidField(f"{told}; {self._name} has another result type here", field="result") from None
 
     def _plainly(self, result: object) -> bytes:
-        """The JSON of a result that reads back as itself; empty for any other.
+        """The fast path: returns the result's JSON if that decodes to an equal value, and otherwise empty bytes.
 
-        warnings="error" checks a result too, but gives up the GIL, which costs a thread more than all the rest.
+        Serializing with warnings="error" would check the result too. But that releases the GIL, which costs a handler
+        thread more than everything else here.
         """
         encoded = self._write(result, by_alias=True, round_trip=True, warnings=False)
         try:
@@ -142,7 +149,10 @@ class Codec:
             return b""
 
     def _converted(self, result: object) -> bytes:
-        """The work is done, so a result that can be converted counts: a dict for a dataclass, say."""
+        """Coerces a result to the annotated type, such as a dict to a dataclass.
+
+        The work is done, so this is lenient.
+        """
         refuse_unrun(result, f"{self._name} returned")
         try:
             converted = self._result.validate_python(result)
@@ -156,7 +166,7 @@ class Codec:
         if annotation in (NoReturn, typing.Never):
             annotation = None
         try:
-            # Pydantic takes no configuration for a bare model or dataclass.
+            # The annotation is wrapped because TypeAdapter accepts no config for a bare model or dataclass.
             wrapped: Any = Annotated[Any, GetPydanticSchema(lambda _, handler: handler.generate_schema(annotation))]
             adapter = TypeAdapter(wrapped, config=ConfigDict(**_LOSSLESS))  # type: ignore[typeddict-item]
             adapter.rebuild(raise_errors=True)
@@ -192,7 +202,7 @@ def _is_required(parameter: inspect.Parameter) -> bool:
 def _object_of(
     fields: Mapping[str, tuple[Any, bool]], _source: object, handler: GetCoreSchemaHandler
 ) -> core_schema.CoreSchema:
-    """An unknown argument is refused. Unknown fields within an argument are left to its own type."""
+    """Builds the payload's schema. It rejects unknown arguments; each argument's own type decides on unknown fields."""
     members = {
         name: core_schema.typed_dict_field(handler.generate_schema(annotation), required=is_required)
         for name, (annotation, is_required) in fields.items()
@@ -201,7 +211,7 @@ def _object_of(
 
 
 def _kinds_in(schema: object) -> Iterator[str]:
-    """The kinds of all parts of a Pydantic schema, such as "union" and "date"."""
+    """Yields the "type" of every node in a Pydantic core schema, such as "union" and "date"."""
     if isinstance(schema, dict):
         if isinstance(kind := schema.get("type"), str):
             yield kind
@@ -212,14 +222,14 @@ def _kinds_in(schema: object) -> Iterator[str]:
 
 
 def _mistaken(sent: Any, arrived: Any) -> Iterator[str]:
-    """Describes each part of a value that has arrived as an unrelated type."""
+    """Yields a description of each part of a value that was decoded as an unrelated type."""
     pairs: Any = ()
     if isinstance(sent, Mapping) and isinstance(arrived, Mapping):
         pairs = zip(sent.items(), arrived.items(), strict=False)
     elif isinstance(sent, list | tuple) and isinstance(arrived, list | tuple):
         pairs = zip(sent, arrived, strict=False)
     elif not isinstance(sent, type(arrived)):
-        # A model may keep an enum's value, and an int is a float to type checkers.
+        # Equal values are accepted: a model may store an enum's value, and an int is valid as a float.
         if sent != arrived:
             yield f"a {type(sent).__name__} would arrive as a {type(arrived).__name__}"
     elif isinstance(arrived, BaseModel):

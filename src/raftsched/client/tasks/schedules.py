@@ -1,4 +1,7 @@
-"""Registers the schedules that tasks carry, and removes those that they no longer carry."""
+"""Registers the recurring jobs of tasks that have `cron` or `every`, and removes those whose schedule is gone.
+
+It uses `Client.apply`, which records an owner for each job and can prune an owner's jobs that are no longer listed.
+"""
 
 import asyncio
 import contextlib
@@ -17,19 +20,19 @@ from raftsched.client.values import Job, JobSpec
 
 logger = logging.getLogger(__name__)
 
-# The owner of the schedules of all applications without a name. Named ones add theirs after a dot.
+# The owner of the schedules of all workers without an `application`. A named application uses "tasks.NAME".
 _OWNER = "tasks"
-# The owner of schedules that are about to be pruned.
+# A temporary owner for schedules that must be pruned while they are running; see `_remove`.
 _LEAVING = "tasks-leaving"
 _RETRY_AFTER_S = 5.0
 _ADVICE = "cancel its job, or give the Worker an application, which removes such schedules from then on"
 
 
 async def register_schedules(client: Client, tasks: Mapping[str, Task[..., Any]], application: str) -> list[Ensured]:
-    """Returns the effect on each schedule. Any number of processes may do this at once.
+    """Applies the tasks' schedules, and returns the effect on each. Any number of processes may do this at once.
 
-    An application without a name cannot tell a task that it has lost from another application's, so it removes only
-    the schedules of the tasks that it has.
+    Without an `application` name, a deleted task cannot be distinguished from another application's task. So a schedule
+    is then removed only if its task still exists here and no longer has a schedule.
     """
     specs = [task.schedule for task in tasks.values() if task.schedule is not None]
     try:
@@ -45,7 +48,7 @@ async def register_schedules(client: Client, tasks: Mapping[str, Task[..., Any]]
         is_related = left.outcome is EnsureOutcome.PRUNED and left.name.rpartition(".")[0] in modules
         # Another process may remove the job first.
         with contextlib.suppress(JobFinished, JobNotFound):
-            # A job that has ended still has its owner.
+            # A job that has already ended keeps its owner, so the dry run may list it.
             if not is_related or never_runs(job := await client.get(left.id, linearizable=True)):
                 continue
             if left.name in tasks:
@@ -53,13 +56,15 @@ async def register_schedules(client: Client, tasks: Mapping[str, Task[..., Any]]
                 effects.append(left)
             else:
                 logger.warning("the schedule %s has no task here: %s", left.name, _ADVICE)
-    # This also finishes the removal that another process has begun before it died.
+    # Pruning also finishes any removal that another process began before it crashed.
     await client.apply([], application=_LEAVING, prune=True)
     return effects
 
 
 async def _remove(client: Client, job: Job) -> None:
-    """Cancels the job. A running job refuses that, and passes to an owner whose prune lets the run finish."""
+    """Cancels the job. A running job cannot be cancelled, so it moves to `_RETIRING`, whose prune lets the
+    run finish.
+    """
     try:
         await client.cancel(job.id)
     except JobRunning:
@@ -68,7 +73,10 @@ async def _remove(client: Client, job: Job) -> None:
 
 
 async def register_for_worker(register: Callable[[], Awaitable[list[Ensured]]], *, is_needed: bool) -> None:
-    """Tries until the cluster answers. Raises InvalidField; other refusals must not keep a worker from its work."""
+    """Calls `register` until the cluster responds. `is_needed` says whether the worker has schedules to manage.
+
+    Only an invalid schedule raises InvalidField. Other errors are logged, because they must not stop the worker.
+    """
     while True:
         try:
             effects = await register()
@@ -88,7 +96,10 @@ async def register_for_worker(register: Callable[[], Awaitable[list[Ensured]]], 
 
 
 async def _may_edit(client: Client) -> bool:
-    """A worker without schedules needs no role beyond its own, and must not show up among the refused callers."""
+    """Whether the client's role allows `apply`.
+
+    Asking first keeps a plain worker out of the list of rejected callers.
+    """
     try:
         grant = (await client.who_am_i()).grant
     except NodeTooOld:
@@ -97,6 +108,7 @@ async def _may_edit(client: Client) -> bool:
 
 
 def _naming_the_task(error: InvalidField, names: list[str]) -> InvalidField:
+    """Replaces "jobs[i]" in the error with the name of that task."""
     for index, name in enumerate(names):
         if error.field.startswith(place := f"jobs[{index}]"):
             error.field, error.message = error.field.replace(place, name, 1), error.message.replace(place, name)

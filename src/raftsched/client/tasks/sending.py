@@ -1,4 +1,8 @@
-"""The way of a task's jobs to the cluster: the sender that every send passes, and the client behind it."""
+"""Delivers the jobs of tasks to the cluster.
+
+Every send builds an `Outgoing` and passes it to a `Sender`, which decides when to deliver it. `Origin` provides the
+client for the delivery.
+"""
 
 import contextlib
 import os
@@ -13,15 +17,18 @@ from raftsched.client.errors import RaftschedError
 from raftsched.client.sync import SyncClient
 from raftsched.client.values import JobSpec
 
-# The clients of `tasks_use`; the last one counts.
+# The stack of clients installed by `tasks_use`. The last one is in effect.
 _imposed: list[SyncClient] = []
 _own_clients: weakref.WeakSet[SyncClient] = weakref.WeakSet()
 
 
 def _disconnect_own_clients() -> None:
-    """A server that imports the application before it forks may have sent jobs. gRPC's connections cannot go along."""
+    """Closes idle connections before a fork.
+
+    A preforking server may have sent jobs, and gRPC connections break forks.
+    """
     for client in list(_own_clients):
-        # A client that cannot work here has nothing to prepare, and its next call tells why.
+        # A client that cannot work in this process has nothing to close, and its next call reports why.
         with contextlib.suppress(RaftschedError):
             client._disconnect()
 
@@ -30,15 +37,16 @@ os.register_at_fork(before=_disconnect_own_clients)
 
 
 class NotSentYet(RaftschedError):
-    """The job has no id yet: its sender holds it back, for example until a transaction commits."""
+    """The job has no id yet, because its sender has deferred it, for example until a transaction commits."""
 
     default_reason = "NOT_SENT_YET"
 
 
 class Outgoing:
-    """The jobs of one send. `job_ids` is None until they are delivered.
+    """The jobs of one send, as passed to a Sender. `job_ids` is None until they are delivered.
 
-    Each spec has its namespace, and its payload as bytes. Delivering them again with `request_id` adds no job.
+    Each spec has its namespace set and its payload encoded as bytes. Delivering them again with `request_id` creates no
+    duplicates.
     """
 
     def __init__(self, specs: Sequence[JobSpec], request_id: str, origin: "Origin") -> None:
@@ -48,7 +56,7 @@ class Outgoing:
         self.origin = origin
 
     def deliver(self) -> None:
-        """Registers the jobs through their application's client."""
+        """Registers the jobs with their application's client, and sets `job_ids`."""
         client = self.origin.client
         self.job_ids = client._run(self._create(client._client))
 
@@ -63,7 +71,7 @@ class Outgoing:
 
 
 class Sender(Protocol):
-    """Decides when and how jobs reach the cluster: at once, after a commit, or through an outbox."""
+    """Decides when and how jobs reach the cluster: immediately, after a commit, or through a transactional outbox."""
 
     def send(self, outgoing: Outgoing) -> None: ...
 
@@ -71,7 +79,7 @@ class Sender(Protocol):
 
 
 class DirectSender:
-    """Delivers at once."""
+    """The default Sender, which delivers immediately."""
 
     def send(self, outgoing: Outgoing) -> None:
         outgoing.deliver()
@@ -81,7 +89,7 @@ class DirectSender:
 
 
 class Connection(NamedTuple):
-    """The settings by which an application reaches its cluster."""
+    """The settings with which an application connects to its cluster."""
 
     addresses: tuple[str, ...]
     credentials: grpc.ChannelCredentials | None
@@ -89,7 +97,7 @@ class Connection(NamedTuple):
 
 
 class Origin:
-    """An application as the source of jobs: its cluster, its namespace, its client and its sender."""
+    """The base class of Worker that holds what a send needs: the connection settings, namespace, client and sender."""
 
     def __init__(self, addresses: tuple[str, ...], namespace: str, credentials: grpc.ChannelCredentials | None) -> None:
         self.addresses = addresses
@@ -98,14 +106,15 @@ class Origin:
         self.token: str | None = None
         self.sender: Sender = DirectSender()
         self._given_client: SyncClient | None = None
-        # The application's own client, and the settings that it was made with.
+        # The default client, and the settings that it was created with. It is replaced when the settings change.
         self._own_client: tuple[SyncClient, object] | None = None
 
     @property
     def client(self) -> SyncClient:
-        """The client of this application's tasks. Assign another client, or None for the application's own.
+        """The client that sends this application's tasks. Assign a client to override it, or None to use the default.
 
-        The own client connects at its first call and needs no closing. A new one follows if it is closed all the same.
+        The default client connects on its first call and needs no closing. If it is closed anyway, a new one is
+        created.
         """
         if _imposed:
             return _imposed[-1]
@@ -114,7 +123,7 @@ class Origin:
         addresses, credentials, token = connection = self._connection()
         own, settings = self._own_client, (connection, self.namespace)
         if own is None or own[1] != settings or own[0]._closed:
-            # Without a lock: a client that loses a race ends with its last call.
+            # No lock is needed. If two threads race, the client that is overwritten is finalized after its last call.
             client = SyncClient(addresses, self.namespace, credentials=credentials, token=token)
             _own_clients.add(client)
             own = self._own_client = client, settings
@@ -130,7 +139,10 @@ class Origin:
 
 @contextlib.contextmanager
 def tasks_use(client: SyncClient) -> Iterator[None]:
-    """Makes the tasks of all applications in this process use the client, for tests."""
+    """Makes the tasks of all applications in this process use `client` within the `with` block.
+
+    It is meant for tests.
+    """
     _imposed.append(client)
     try:
         yield

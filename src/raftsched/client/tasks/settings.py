@@ -1,4 +1,4 @@
-"""The keywords of `Worker.task` and `Task.using`. JobSpec explains them."""
+"""The keyword arguments of `Worker.task` and `Task.using`. JobSpec explains each of them."""
 
 from collections.abc import Mapping, Sequence
 from datetime import datetime, timedelta
@@ -10,7 +10,7 @@ from raftsched.client.schedules import CalendarUse, FoldPolicy, GapPolicy
 
 
 class SharedSettings(TypedDict, total=False):
-    """Settings that a task gives all its jobs, and that a single job may change."""
+    """Settings that a task applies to all its jobs, and that `Task.using` can override for one send."""
 
     queue: str
     priority: int
@@ -25,7 +25,7 @@ class SharedSettings(TypedDict, total=False):
 
 
 class TaskSettings(SharedSettings, total=False):
-    """The shared settings, and the task's schedule."""
+    """The keyword arguments of `Worker.task`: the shared settings, plus the task's schedule."""
 
     cron: str | None
     every: timedelta | float | None
@@ -50,7 +50,7 @@ class TaskSettings(SharedSettings, total=False):
 
 
 class SendSettings(SharedSettings, total=False):
-    """The shared settings, and the time of a job that is sent."""
+    """The keyword arguments of `Task.using`: the shared settings, plus when the job runs."""
 
     run_at: datetime | None
     delay: timedelta | float | None
@@ -59,6 +59,8 @@ class SendSettings(SharedSettings, total=False):
 
 
 def require_known(settings: Mapping[str, Any], known: frozenset[str]) -> None:
-    """Raises InvalidField for any other keyword."""
+    """Raises InvalidField for any keyword that is not in `known`."""
     if unknown := settings.keys() - known:
-        raise InvalidField(f"is no setting here; the settings are {', '.join(sorted(known))}", field=min(unknown))
+        raise InvalidField(
+            f"is not a valid setting here; the settings are {', '.join(sorted(known))}", field=min(unknown)
+        )

@@ -1,4 +1,4 @@
-"""A task, a call of it that is ready to be sent, and the handle of a call that was sent."""
+"""`Task`, a function that runs as a job; `TaskCall`, a call that is ready to send; and `Sent`, a sent job's handle."""
 
 import copy
 import functools
@@ -22,7 +22,7 @@ _JSON = "application/json"
 
 
 class Task(Generic[P, R_co]):
-    """A function that runs as a job; `Worker.task` makes one. Calling the task runs the function here and now."""
+    """A function that runs as a job, created by `Worker.task`. Calling it directly runs the function in the caller."""
 
     def __init__(self, origin: Origin, body: Body, settings: Mapping[str, Any]) -> None:
         require_known(settings, TaskSettings.__optional_keys__)
@@ -33,7 +33,7 @@ class Task(Generic[P, R_co]):
         self._settings = {name: value for name, value in settings.items() if name in SharedSettings.__optional_keys__}
         self._request_id: str | None = None
         self._sender: Sender | None = None
-        # The recurring job that the task carries; its name is the task's.
+        # The spec of the task's recurring job, which has the task's name; None without `cron` or `every`.
         self.schedule = _schedule(body, settings)
 
     def __call__(self, /, *args: P.args, **kwargs: P.kwargs) -> R_co:
@@ -43,9 +43,9 @@ class Task(Generic[P, R_co]):
         return f"<Task {self.name}>"
 
     def send(self, /, *args: P.args, **kwargs: P.kwargs) -> "Sent[R_co]":
-        """Registers a job that calls the function with these arguments.
+        """Registers a job that calls the function with these arguments, and returns the job's handle.
 
-        Raises InvalidField for an argument that does not fit its annotation, and the errors of Client.create.
+        Raises InvalidField for an argument that does not match its annotation, and the errors of `Client.create`.
         """
         return send_calls(self._origin, [self.prepare(*args, **kwargs)], self._request_id, self._sender)[0]
 
@@ -68,15 +68,15 @@ class Task(Generic[P, R_co]):
         sender: Sender | None = None,
         **settings: Unpack[SendSettings],
     ) -> Self:
-        """Returns the task with other settings for its jobs: `welcome.using(delay=60).send(user)`.
+        """Returns a copy of the task with other settings for its jobs: `welcome.using(delay=60).send(user)`.
+
+        Raises InvalidField for an invalid setting.
 
         Args:
-            request_id: Makes a send safe to repeat: the same id with the same arguments gives the same job.
+            request_id: Makes a send safe to repeat: the same id with the same arguments returns the same job.
             job_name: A name that is unique among the namespace's unfinished jobs.
-            sender: Takes the place of the application's sender.
-            settings: See JobSpec. Labels are added to the task's own.
-
-        Raises InvalidField.
+            sender: Overrides the application's sender.
+            settings: See JobSpec. Labels are merged with the task's own labels.
         """
         require_known(settings, SendSettings.__optional_keys__)
         given: dict[str, Any] = {**settings} if job_name is None else {**settings, "name": job_name}
@@ -92,34 +92,41 @@ class Task(Generic[P, R_co]):
         return other
 
     def check(self) -> None:
-        """Raises InvalidField if an annotation cannot travel as JSON. A worker checks its tasks at its start."""
+        """Raises InvalidField if an annotation cannot be serialized as JSON. A worker checks all tasks when
+        it starts.
+        """
         _ = self._body.codec
 
     def sent(self, job_id: int) -> "Sent[R_co]":
-        """The handle of a job that was sent earlier, perhaps by another process."""
+        """Returns the handle of a job that was sent earlier, possibly by another process."""
         outgoing = Outgoing((), "", self._origin)
         outgoing.job_ids = [job_id]
         return Sent(self, outgoing, 0)
 
     def arguments(self, payload: bytes) -> dict[str, Any]:
-        """The arguments in the payload of one of this task's jobs, by their parameters' names."""
+        """Decodes the payload of one of this task's jobs, and returns the arguments by parameter name."""
         return self._body.codec.decode_arguments(payload)
 
     def decode_result(self, result: bytes) -> R_co:
-        """The value in the result of one of this task's jobs. Raises InvalidField."""
+        """Decodes the result of one of this task's jobs.
+
+        Raises InvalidField if it does not match the return annotation.
+        """
         return cast("R_co", self._body.codec.decode_result(result))
 
 
 if TYPE_CHECKING:
 
     class AsyncTask(Task[P, R_co]):
-        """For type checkers: calling the task of an `async def` gives a coroutine, but its job gives the value."""
+        """For type checkers only: calling an async task returns a coroutine, but its job's result is the
+        awaited value.
+        """
 
         def __call__(self, /, *args: P.args, **kwargs: P.kwargs) -> Coroutine[Any, Any, R_co]: ...  # type: ignore[override]
 
 
 class TaskDecorator(Protocol):
-    """The answer of `Worker.task(...)`."""
+    """The type of the decorator that `Worker.task(...)` returns."""
 
     @overload
     def __call__(self, function: Callable[P, Coroutine[Any, Any, R]], /) -> "AsyncTask[P, R]": ...
@@ -129,14 +136,14 @@ class TaskDecorator(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class TaskCall(Generic[R_co]):
-    """A task with its arguments, as the job `spec`."""
+    """A task call that `Task.prepare` has encoded but not sent. `spec` is the job that makes the call."""
 
     task: Task[..., R_co]
     spec: JobSpec
 
 
 class Sent(Generic[R_co]):
-    """The job of a call that was sent."""
+    """The handle of a sent task's job, with which the caller can wait for the result."""
 
     __slots__ = ("_index", "_outgoing", "_task")
 
@@ -146,17 +153,20 @@ class Sent(Generic[R_co]):
         self._index = index
 
     def __repr__(self) -> str:
-        return f"<Sent {self._task.name} {'held back' if self._outgoing.job_ids is None else f'job={self.job_id}'}>"
+        return f"<Sent {self._task.name} {'deferred' if self._outgoing.job_ids is None else f'job={self.job_id}'}>"
 
     @property
     def job_id(self) -> int:
-        """Raises NotSentYet while a sender holds the job back."""
+        """The job's id. Raises NotSentYet while the sender has deferred the job, for example until a commit."""
         if self._outgoing.job_ids is None:
             raise NotSentYet
         return self._outgoing.job_ids[self._index]
 
     def result(self, timeout: float | timedelta | None = None) -> R_co:
-        """Waits for the function's value, through all retries. Raises JobFailed, WaitTimeout and NotSentYet."""
+        """Waits through all retries for the function's return value. `timeout` is in seconds, and None means no limit.
+
+        Raises JobFailed if the job ends without a result, WaitTimeout after `timeout`, and NotSentYet like `job_id`.
+        """
         return self._task.decode_result(self._outgoing.origin.client.wait_result(self.job_id, timeout))
 
     async def aresult(self, timeout: float | timedelta | None = None) -> R_co:  # noqa: ASYNC109
@@ -168,7 +178,7 @@ class Sent(Generic[R_co]):
 def send_calls(
     origin: Origin, calls: Iterable[TaskCall[R]], request_id: str | None, sender: Sender | None
 ) -> list[Sent[R]]:
-    """Hands the calls to the sender, or else to the application's."""
+    """Passes the calls to `sender`, or to the application's sender if that is None. Returns their handles."""
     outgoing, sent = _outgoing(origin, calls, request_id, sender)
     if sent:
         (origin.sender if sender is None else sender).send(outgoing)
@@ -192,7 +202,7 @@ def _outgoing(
     for index, call in enumerate(calls):
         if not isinstance(call, TaskCall):
             raise InvalidField(f"is a {type(call).__name__}; give task.prepare(...)", field=f"calls[{index}]")
-        # Ignoring them would double jobs, or send them past an outbox.
+        # Silently ignoring a call's own request_id or sender could duplicate jobs, or bypass an outbox.
         if call.task._request_id not in (None, request_id) or call.task._sender not in (None, sender):
             raise InvalidField("give request_id and sender to send_many, for all calls", field=f"calls[{index}]")
     outgoing = Outgoing([call.spec for call in calls], convert.request_id(request_id), origin)
@@ -205,7 +215,7 @@ def _schedule(body: Body, settings: Mapping[str, Any]) -> JobSpec | None:
     convert.job_message(spec, "")
     if spec.cron is None and spec.every is None:
         if unused := settings.keys() - SharedSettings.__optional_keys__ - {"cron", "every"}:
-            raise InvalidField("only a task with cron or every has that", field=min(unused))
+            raise InvalidField("applies only to a task with cron or every", field=min(unused))
         return None
     try:
         body.signature.bind()

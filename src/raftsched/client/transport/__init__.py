@@ -1,4 +1,4 @@
-"""The way to the nodes: addresses, connections, retries, event loops, and nodes of earlier releases.
+"""The client's transport: addresses, connections, retries, event loop threads, and compatibility with older nodes.
 
-`tls.py` and `token.py` find a program's credentials, and follow their files while it runs.
+Start at `channels.py`. `tls.py` and `token.py` load a program's credentials, and reload them when their files change.
 """

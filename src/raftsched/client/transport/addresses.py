@@ -1,4 +1,4 @@
-"""Finds the nodes for a client or worker that was given no addresses."""
+"""Chooses the node addresses of a client or worker: its argument, RAFTSCHED_NODES, or the local default."""
 
 import contextlib
 import os
@@ -13,7 +13,7 @@ DEFAULT_NODES = ("127.0.0.1:7101", "127.0.0.1:7102", "127.0.0.1:7103")
 
 
 def split_addresses(text: str) -> list[str]:
-    """Splits a list of addresses at blanks and commas."""
+    """Splits a list of addresses at whitespace and commas."""
     return text.replace(",", " ").split()
 
 
@@ -23,8 +23,9 @@ def chosen_addresses(addresses: Sequence[str] | None) -> tuple[str, ...]:
         return checked_addresses(addresses)
     text = os.environ.get(NODES_VARIABLE, "")
     named = split_addresses(text)
-    # gRPC would look up quotes and semicolons as part of a host name, and report only that the node is unavailable.
+    # Reject stray quotes and semicolons here. gRPC would treat them as part of a host name, and report only that the
+    # node is unavailable.
     if not any(stray in text for stray in "\"';"):
         with contextlib.suppress(InvalidField):
             return checked_addresses(named or DEFAULT_NODES)
-    raise InvalidField(f'{text!r} is not a list of "host:port" separated by blanks or commas', field=NODES_VARIABLE)
+    raise InvalidField(f'{text!r} is not a list of "host:port" separated by spaces or commas', field=NODES_VARIABLE)

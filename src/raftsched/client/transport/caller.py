@@ -1,4 +1,4 @@
-"""The name that a client states for the audit trail."""
+"""The self-declared caller name that a client sends with each call, for the audit trail."""
 
 import getpass
 import os
@@ -12,7 +12,7 @@ NAME_MAX_BYTES = 256
 
 
 def caller_metadata(caller: str | None) -> tuple[tuple[str, str], ...]:
-    """The metadata of each call. None stands for RAFTSCHED_CALLER, or else user@host. Raises InvalidField."""
+    """Returns the gRPC metadata with the name. None means RAFTSCHED_CALLER, or else user@host. Raises InvalidField."""
     name = os.environ.get("RAFTSCHED_CALLER") if caller is None else caller
     if name is None:
         name = f"{_user()}@{socket.gethostname()}"
@@ -26,5 +26,5 @@ def _user() -> str:
     try:
         return getpass.getuser()
     except (KeyError, OSError, ImportError):
-        # Containers often run under a number that has no name, and getpass cannot import while Python exits.
+        # Containers often run under a uid without a user name, and getpass cannot import modules while Python exits.
         return str(os.getuid())

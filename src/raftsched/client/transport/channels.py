@@ -1,7 +1,7 @@
-"""One channel to each given node, and unary calls over them that outlive any single node.
+"""The client's connection pool: one gRPC channel per node, and unary calls that fail over between nodes.
 
-Every node accepts every call, so a call goes round-robin over the nodes that answered last time and moves on to the
-next when one does not. The client never needs to know the leader.
+Every node accepts every call, so the client never needs to know the leader. Calls go round-robin over the healthy
+nodes, and a failed attempt is retried on the next node until the call's timeout.
 """
 
 import asyncio
@@ -40,28 +40,29 @@ logger = logging.getLogger("raftsched.client.channels")
 
 _FIRST_BACKOFF_S = 0.05
 _LONGEST_BACKOFF_S = 1.0
-# One attempt's share of a call's time, doubled by each attempt that got no answer: a node that hangs must not use up
-# the whole time, and a cluster that is only slow must not be asked faster than it can answer.
+# The timeout of a call's first attempt. It doubles after each attempt that times out. A hung node must not use up the
+# whole call timeout, and a cluster that is merely slow must not be flooded with retries.
 _FIRST_ATTEMPT_S = 3.0
+# When an attempt is stretched to the end of the call's timeout, this much is reserved for one more attempt.
 _LAST_ATTEMPT_S = 1.0
-# How long a node that just failed is asked only when all the others have failed too: doubled for one that goes on
-# not answering at all, and which is then given little time to prove that it is back.
+# After a failure, a node is used only as a last resort for this cooldown. The cooldown doubles with each consecutive
+# timeout. When it is over, a node that timed out first gets a short probe attempt of `_PROBE_S`.
 _SIT_OUT_S = 1.0
 _LONGEST_SIT_OUT_S = 30.0
 _PROBE_S = 0.5
-# Silences are counted up to this number: many calls at once soon make thousands, and 2.0**1024 is no number.
+# The cap on the count of consecutive timeouts. Concurrent calls can produce thousands, and 2.0**1024 overflows.
 _MOST_SILENCES = 10
-# A connection that has answered no call for so long is replaced when a call on it times out.
+# A connection is replaced when a call on it times out and its calls have had no response for this long.
 _SUSPECT_AFTER_S = 1.0
-# A call that gets no connection says so in the log after this time. It keeps trying, since the nodes may be restarting.
+# A call that cannot connect logs a warning after this time. It keeps trying, because the nodes may be restarting.
 _WARN_AFTER_S = 1.0
-# Ranks the errors of several nodes. A request that may have been carried out matters most, and a node that does not
-# answer least. Any other reason counts 1.
+# Ranks the errors of a call's attempts by how informative they are. An unknown outcome ranks highest, because the
+# change may have been applied, and an unreachable node lowest. Any other reason has rank 1.
 _TELLS = {"UNAVAILABLE": 0, "NO_QUORUM": 2, "OUTCOME_UNKNOWN": 3}
 
 
 def more_telling(newest: RaftschedError, before: RaftschedError | None, *, mutates: bool = False) -> RaftschedError:
-    """The more informative of two attempts' errors. `mutates`: the request changes something."""
+    """Returns the more informative of two attempts' errors, or `newest` on a tie. `mutates` is set for a write."""
     if before is None or _tells(newest, mutates) >= _tells(before, mutates):
         return newest
     return before
@@ -69,18 +70,18 @@ def more_telling(newest: RaftschedError, before: RaftschedError | None, *, mutat
 
 def _tells(error: RaftschedError, mutates: bool) -> int:
     if mutates and error.reason == DeadlineExceeded.default_reason:
-        # That node may carry it out yet.
+        # The node that timed out may still apply the change.
         return _TELLS[OutcomeUnknown.default_reason]
     return _TELLS.get(error.reason, 1)
 
 
 def _may_have_arrived(error: RaftschedError) -> bool:
-    """Whether the connection broke after there was one: the node may have died between the change and its answer."""
+    """Whether an established connection broke. The node may then have applied the change and died before responding."""
     return error.reason == Unavailable.default_reason and not was_never_sent(error)
 
 
 def error_of(failure: grpc.aio.AioRpcError | RaftschedError, *, mutates: bool) -> RaftschedError:
-    """The typed error of one attempt."""
+    """Returns the exception for one failed attempt. A write whose connection broke becomes OutcomeUnknown."""
     error = failure if isinstance(failure, RaftschedError) else explained(from_rpc(failure))
     if mutates and _may_have_arrived(error):
         return OutcomeUnknown(f"{OutcomeUnknown.__doc__} {error.message}", code=error.code)
@@ -88,8 +89,11 @@ def error_of(failure: grpc.aio.AioRpcError | RaftschedError, *, mutates: bool) -
 
 
 def final(error: RaftschedError, before: RaftschedError | None, *, mutates: bool) -> RaftschedError:
-    """The error to raise when the newest attempt was refused for good. A refusal for full disks proves nothing about
-    an earlier attempt, which may still be carried out."""
+    """Returns the error to raise when the latest attempt failed with the non-retryable `error`.
+
+    That is normally `error` itself. But DisksNearlyFull says nothing about an earlier attempt with an unknown outcome
+    (`before`), which may still be applied. In that case the result is OutcomeUnknown.
+    """
     if before is None or not isinstance(error, DisksNearlyFull):
         return error
     if _tells(before, mutates) < _TELLS[OutcomeUnknown.default_reason]:
@@ -98,7 +102,7 @@ def final(error: RaftschedError, before: RaftschedError | None, *, mutates: bool
 
 
 def open_channel(address: str, credentials: grpc.ChannelCredentials | None) -> grpc.aio.Channel:
-    """A channel to one node; encrypted when there are credentials. Raises ForkedWhileOpen."""
+    """Opens a channel to one node, with TLS if there are credentials. Raises ForkedWhileOpen."""
     check_host()
     if stand_in.current is not None:
         return stand_in.current.open_channel()
@@ -111,16 +115,17 @@ def open_channel(address: str, credentials: grpc.ChannelCredentials | None) -> g
 
 
 class _Connection:
-    """A channel, and the evidence on whether it still leads to a node."""
+    """A gRPC channel, with the timestamps that show whether its connection is still alive."""
 
     __slots__ = ("answered_s", "calls", "stubs", "unanswered_since_s")
 
     def __init__(self, channel: grpc.aio.Channel) -> None:
         self.stubs = Stubs(channel)
-        # Calls under way.
+        # The number of calls in flight. A replaced connection is closed when this reaches 0.
         self.calls = 0
+        # When a call last ended other than by a timeout; initially, when the channel was opened.
         self.answered_s = time.monotonic()
-        # The start of the first call that timed out since the last answer.
+        # The start of the first call that timed out since then; None if no call has.
         self.unanswered_since_s: float | None = None
 
     def answered(self) -> None:
@@ -128,18 +133,21 @@ class _Connection:
         self.unanswered_since_s = None
 
     def is_silent_since(self, since_s: float) -> bool:
-        """False while it still connects: gRPC has a timeout of its own for that."""
+        """Whether the channel is connected but has had no response since then. gRPC times out connecting by itself."""
         return self.answered_s <= since_s and self.stubs.channel.get_state() is grpc.ChannelConnectivity.READY
 
 
 class _Node:
+    """One node's address, current connection and failure history. `connection` is None until a call needs it."""
+
     __slots__ = ("address", "connection", "silences", "sits_out_until_s")
 
     def __init__(self, address: str) -> None:
         self.address = address
         self.connection: _Connection | None = None
+        # Until this monotonic time, the node is picked only if all other nodes are cooling down too.
         self.sits_out_until_s = 0.0
-        # Attempts in a row that it did not answer, up to _MOST_SILENCES.
+        # The number of consecutive attempts that timed out, up to _MAX_TIMEOUTS.
         self.silences = 0
 
     def open(self, credentials: grpc.ChannelCredentials | None) -> _Connection:
@@ -153,7 +161,13 @@ class _Node:
 
 
 class ChannelPool:
-    """Channels to the nodes at `addresses` ("host:port"), opened when first used, on the running event loop."""
+    """Channels to the nodes at `addresses` ("host:port"), each opened on first use.
+
+    The pool belongs to one event loop at a time (see `enter_loop`), and only that loop changes it.
+
+    Invariant: each connection is either the current one of its node or in `_replaced`. Replacing a connection never
+    interrupts its calls in flight; only `close` does that.
+    """
 
     def __init__(
         self,
@@ -163,20 +177,23 @@ class ChannelPool:
         token: str | None = None,
     ) -> None:
         self._credentials = chosen_credentials(credentials)
+        # Set if the credentials come from files. `_credentials` then follows their current content.
         self._files = self._credentials if isinstance(self._credentials, TlsFiles) else None
         self._metadata = caller_metadata(caller)
         self._token = TokenSource(token)
         self._nodes = [_Node(address) for address in checked_addresses(addresses)]
-        # Processes that start together should not all begin with the same node.
+        # The round-robin cursor. It starts at random, so that processes that start together do not all pick the same
+        # node.
         self._next = random.randrange(len(self._nodes))
         self._loop: asyncio.AbstractEventLoop | None = None
+        # The in-process test cluster that the open channels lead to; None for real nodes.
         self._stand_in = stand_in.current
         self._closed = False
-        # Connections that were replaced; each is closed after its last call.
+        # Connections that take no new calls. Each is closed after its last call.
         self._replaced: set[_Connection] = set()
-        # The duration of recent slow answers. It lengthens attempts on a slow line.
+        # A decaying maximum of recent response times. Attempts get at least twice this, which helps on slow networks.
         self._answer_s = 0.0
-        # Whether the log tells of the present outage.
+        # Whether the current outage has been logged.
         self._has_warned = False
 
     @property
@@ -184,8 +201,12 @@ class ChannelPool:
         return tuple(node.address for node in self._nodes)
 
     def enter_loop(self) -> None:
-        """Before each call: channels serve only the event loop that they were opened on. When that has ended, as with
-        each asyncio.run, others are opened. Raises OtherEventLoop, ForkedWhileOpen, ClientClosed."""
+        """Binds the pool to the running event loop. It is called before each call.
+
+        A channel works only on the loop that opened it. If that loop has ended, as after each `asyncio.run`, the
+        channels are dropped and opened again. Raises OtherEventLoop if it is still running, and ForkedWhileOpen or
+        ClientClosed.
+        """
         if self._closed:
             raise ClientClosed
         check_host()
@@ -214,12 +235,18 @@ class ChannelPool:
         before: RaftschedError | None = None,
         work_s: float = 0.0,
     ) -> Answer:
-        """The answer of `method` to `request`, from any node that gives one within `timeout_s`.
+        """Calls `method` on one node after another, and returns the first response within `timeout_s`.
 
-        A mutation must carry a request_id, since it is repeated whenever its outcome is unknown. With an `address`,
-        only that node is asked. Raises the error of the attempt that tells most, `before` being that of earlier ones.
-        A RaftschedError that `method` raises by itself counts as the node's. `mutates` is for a request
-        without a request_id of its own that holds some. `work_s` lengthens the attempts of a large request.
+        A write must carry a request_id, because it is repeated whenever its outcome is unknown. A RaftschedError that
+        `method` itself raises is treated like the node's error. When the time is up, the most informative error of all
+        attempts is raised.
+
+        Args:
+            address: Use only this node.
+            mutates: Treat the request as a write although it has no request_id, as with a bulk request whose parts have
+                their own.
+            before: The error of earlier attempts at the same request, made outside this call.
+            work_s: Extra time for each attempt, for a large request.
         """
         self.enter_loop()
         began_s = time.monotonic()
@@ -232,7 +259,8 @@ class ChannelPool:
         while True:
             node = self._pick() if address is None else self._named(address)
             asked_s = time.monotonic()
-            # A node that was silent gets little time, unless it is the only hope.
+            # A node that timed out before gets only a short probe. If it is picked during its cooldown, it is the last
+            # resort and gets the full time.
             is_probe = node.silences and node.sits_out_until_s <= asked_s
             patience_s = max(_PROBE_S, 2 * self._answer_s) if is_probe else attempt_s
             within_s = max(min(deadline_s - asked_s, patience_s), 0.001)
@@ -253,7 +281,7 @@ class ChannelPool:
             attempts += 1
             now_s = time.monotonic()
             wait_s = 0.0
-            # The other nodes are asked at once; only when all have failed is there a reason to wait.
+            # Fail over to the next node immediately, and back off only after a whole round has failed.
             if address is not None or attempts % len(self._nodes) == 0:
                 wait_s = backoff_s * random.uniform(0.5, 1.0)
                 backoff_s = min(backoff_s * 2, _LONGEST_BACKOFF_S)
@@ -268,7 +296,7 @@ class ChannelPool:
             await asyncio.sleep(wait_s)
 
     async def close(self) -> None:
-        """Closes every channel; calls that are under way fail with ClientClosed."""
+        """Closes every channel. Calls in flight fail with ClientClosed."""
         with contextlib.suppress(RaftschedError):
             self.enter_loop()
         self._closed = True
@@ -278,7 +306,7 @@ class ChannelPool:
             await self._replaced.pop().stubs.channel.close(None)
 
     async def disconnect(self) -> None:
-        """Closes each channel after its last call. The next call connects anew."""
+        """Closes each channel after its last call. The next call reconnects."""
         for node in self._nodes:
             self._replace(node)
         await self._close_unused()
@@ -291,7 +319,7 @@ class ChannelPool:
 
     def _warn(self, left_s: float) -> None:
         self._has_warned = True
-        logger.warning("no node answers at %s; trying for another %.0f s", ", ".join(self.addresses), left_s)
+        logger.warning("no node responds at %s; trying for another %.0f s", ", ".join(self.addresses), left_s)
 
     async def _attempt(
         self, node: _Node, method: Method[Request, Answer], request: Request, timeout_s: float
@@ -315,7 +343,7 @@ class ChannelPool:
             raise
         except asyncio.CancelledError:
             task = asyncio.current_task()
-            # Closing a channel cancels its calls; only a cancelled task may end in CancelledError.
+            # Closing a channel cancels its calls. CancelledError may propagate only if this task itself was cancelled.
             if self._closed and (task is None or not task.cancelling()):
                 raise ClientClosed from None
             raise
@@ -327,14 +355,19 @@ class ChannelPool:
             await self._close_unused()
 
     def _follow_files(self, files: TlsFiles) -> None:
-        """Replaces the channels after a renewal: gRPC would connect again with their old credentials."""
+        """Replaces the channels after the TLS files have changed, because gRPC would reconnect with the old
+        credentials.
+        """
         if (current := files.current()) is not self._credentials:
             self._credentials = current
             for node in self._nodes:
                 self._replace(node)
 
     def _timed_out(self, connection: _Connection, asked_s: float) -> None:
-        """Replaces a silent connection. Idle ones go with it: a firewall that forgot one has forgotten them all."""
+        """Replaces a connection that has stopped responding, together with all others that have been silent as long.
+
+        A firewall that dropped one idle connection has probably dropped them all.
+        """
         if not connection.is_silent_since(asked_s):
             return
         if connection.unanswered_since_s is None:
@@ -356,7 +389,7 @@ class ChannelPool:
             await connection.stubs.channel.close(None)
 
     def _pick(self) -> _Node:
-        """The next node in turn that has not just failed; if all have, the one that failed first."""
+        """Returns the next node, round-robin, that is not cooling down. If all are, returns the first to finish."""
         now_s = time.monotonic()
         nodes = self._nodes
         for offset in range(len(nodes)):
@@ -374,13 +407,16 @@ class ChannelPool:
 
 
 def _longer(attempt_s: float, left_s: float) -> float:
-    """The time for the attempt after a silent one: twice as much, or nearly all that is left if only a shorter attempt
-    could follow. On a slow line one long attempt gets through where two short ones fail."""
+    """Returns the timeout for the attempt after one that timed out.
+
+    It is twice as long. If only a shorter attempt could follow that, it is nearly all the remaining time instead,
+    because on a slow network one long attempt succeeds where two short ones fail.
+    """
     return 2 * attempt_s if left_s >= 4 * attempt_s else max(2 * attempt_s, left_s - _LAST_ATTEMPT_S)
 
 
 def checked_addresses(addresses: Sequence[str]) -> tuple[str, ...]:
-    """The addresses without repeats. Raises InvalidField if there is none, or one that is not "host:port"."""
+    """Returns the addresses without duplicates. Raises InvalidField if there is none, or one is not "host:port"."""
     if isinstance(addresses, str) or not addresses:
         raise InvalidField('must be a sequence of at least one "host:port"', field="addresses")
     for number, address in enumerate(addresses):
@@ -391,7 +427,7 @@ def checked_addresses(addresses: Sequence[str]) -> tuple[str, ...]:
 
 
 def checked_timeout(timeout_s: float) -> float:
-    """Raises InvalidField for a setting that would make every call fail or, like nan, wait without end."""
+    """Returns the timeout. Raises InvalidField if it is negative, not a number, or NaN, which would never expire."""
     if not isinstance(timeout_s, int | float) or not timeout_s >= 0:
         raise InvalidField(f"must be a number of seconds such as 30.0, not {timeout_s!r}", field="timeout_s")
     return timeout_s

@@ -1,7 +1,7 @@
 """Lets this client talk to nodes of an earlier release.
 
-A node refuses a request with a field that it does not know, so nothing is accepted and then ignored. The client then
-asks again without the field if the call still makes sense. Otherwise the error names the release that is needed.
+A node rejects a request that has a field it does not know, so nothing is silently ignored. The client then retries
+without the field if the call still makes sense. Otherwise it raises NodeTooOld, which names the required release.
 """
 
 import copy
@@ -21,7 +21,7 @@ from raftsched.v1.job_pb2_comments import COMMENTS
 
 @dataclass(frozen=True, slots=True)
 class NewField:
-    """A request field that the first release lacks."""
+    """A request field that was added after release 0.1.0."""
 
     # The first release that knows the field.
     release: str
@@ -31,7 +31,7 @@ class NewField:
 
 # By the field's full name, such as "raftsched.v1.Job.name". A test keeps the table complete.
 NEW_FIELDS: dict[str, NewField] = {
-    # A job setting names its release at the end of its comment in job.proto.
+    # The comment of a job setting in job.proto ends with its release, as in "Since 0.2.0."
     **{name: NewField(since[1]) for name, text in COMMENTS.items() if (since := re.search(r"Since ([\d.]+)\.$", text))},
     "raftsched.v1.Job.wait_reason": NewField("0.2.0", is_droppable=True),
     "raftsched.v1.Job.awaits_replay": NewField("0.3.0", is_droppable=True),
@@ -54,7 +54,7 @@ NEW_FIELDS: dict[str, NewField] = {
     "raftsched.v1.AddNodeRequest.request_id": NewField("0.2.0", is_droppable=True),
     "raftsched.v1.RemoveNodeRequest.request_id": NewField("0.2.0", is_droppable=True),
     "raftsched.v1.TransferLeadershipRequest.request_id": NewField("0.2.0", is_droppable=True),
-    # delays.py turns these into times, all of a request from the same instant.
+    # For older nodes, delays.py converts these delays to absolute times, all counted from one instant.
     "raftsched.v1.Job.delay": NewField("0.2.0"),
     "raftsched.v1.Job.start_delay": NewField("0.2.0"),
     "raftsched.v1.Job.end_delay": NewField("0.2.0"),
@@ -81,7 +81,7 @@ NEW_FIELDS: dict[str, NewField] = {
 
 
 async def ask_any_release(method: Callable[..., Awaitable[Answer]], request: object, timeout_s: float) -> Answer:
-    """Calls a stub's method, and again without each field that the node does not know. Raises NodeTooOld too."""
+    """Calls a stub's method, and retries without each field that the node does not know. May raise NodeTooOld."""
     deadline_s = time.monotonic() + timeout_s
     while True:
         try:
@@ -95,14 +95,14 @@ async def ask_any_release(method: Callable[..., Awaitable[Answer]], request: obj
 
 
 def is_unknown_field(error: RaftschedError) -> bool:
-    """Whether a node refused a request for a field that its release lacks."""
+    """Whether a node rejected a request because of a field that its release lacks."""
     return isinstance(error, InvalidField) and "number" in error.metadata and "is not known" in error.message
 
 
 def for_older_node(request: Message, refusal: RaftschedError) -> Message:
-    """A copy of the request without the field that the node refused.
+    """Returns a copy of the request without the field that the node rejected.
 
-    Raises NodeTooOld if the call needs that field, and the refusal if no release is known to have it.
+    Raises NodeTooOld if the call needs that field, and `refusal` itself if the field is not in NEW_FIELDS.
     """
     older = copy.deepcopy(request)
     uses = list(_new_fields(older, int(refusal.metadata["number"]), ""))
@@ -121,7 +121,9 @@ def for_older_node(request: Message, refusal: RaftschedError) -> Message:
 
 
 def _new_fields(message: Message, number: int, prefix: str) -> Iterator[tuple[Message, str, NewField]]:
-    """Each new field of this number that is set, at any depth: the message that holds it, its path and its entry."""
+    """Yields (containing message, path, NEW_FIELDS entry) for each new field with this number that is set, at any
+    depth.
+    """
     for field, value in message.ListFields():
         path = prefix + field.name
         if field.number == number and field.full_name in NEW_FIELDS:

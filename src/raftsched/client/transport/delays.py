@@ -1,7 +1,8 @@
-"""Sends jobs with delays to nodes of 0.1.0, which take absolute times only.
+"""Sends jobs with relative delays to nodes of release 0.1.0, which accept only absolute times.
 
-The client then counts from its own clock. A repeat must carry the same times as the first request, so it reads them
-from the job that the request_id created.
+The client converts each delay with its own clock. A repeated request must carry the same times as the original, or the
+node reports an idempotency conflict. The client therefore recovers the original times from the job that the request_id
+created.
 """
 
 import asyncio
@@ -20,7 +21,7 @@ from raftsched.client.transport.stubs import Answer
 from raftsched.v1 import job_pb2, workflow_pb2
 
 _DELAYS = ("delay", "start_delay", "end_delay")
-# The longest time between a client's look at its clock and the job's creation, the clocks' difference included.
+# The maximum plausible gap between the client reading its clock and the node creating the job, including clock skew.
 _LONGEST_WAY = timedelta(minutes=1)
 
 _Create = job_pb2.CreateJobRequest | job_pb2.BatchCreateJobsRequest | workflow_pb2.CreateWorkflowRequest
@@ -32,7 +33,7 @@ WithJobs = TypeVar("WithJobs", bound=_WithJobs)
 async def create_on_any_release(
     client: ClientPart, send: Callable[[Create], Awaitable[Answer]], request: Create
 ) -> Answer:
-    """The answer to a request that creates a job, a batch or a workflow."""
+    """Sends a request that creates a job, a batch or a workflow. If the node rejects delays, retries with times."""
     began_s = time.monotonic()
     try:
         return await send(request)
@@ -45,7 +46,7 @@ async def create_on_any_release(
 
 @contextlib.asynccontextmanager
 async def rest_of_timeout(client: ClientPart, began_s: float, request_id: str) -> AsyncIterator[None]:
-    """Keeps the further requests of one call within that call's timeout. Raises DeadlineExceeded."""
+    """Limits a call's follow-up requests to the rest of its timeout. Raises DeadlineExceeded."""
     try:
         async with asyncio.timeout(began_s + client._timeout_s - time.monotonic()):
             yield
@@ -67,8 +68,9 @@ async def _create_with_times(
     try:
         return await send(with_times(request, then))
     except IdempotencyConflict as conflict:
-        # The first request went to a newer node, or its time had passed on arrival. The node names any other difference
-        # of jobs, but none of workflows.
+        # The original request may have gone to a newer node, or its time may have passed before it arrived. For jobs,
+        # the node sets "differs" if anything else differs, so without it this is a true repeat. For workflows the node
+        # gives no such hint.
         if "differs" in conflict.metadata or isinstance(request, workflow_pb2.CreateWorkflowRequest):
             raise
         first = int(conflict.metadata["first_job_id"])
@@ -79,20 +81,20 @@ async def _create_with_times(
 
 
 async def stored_job(client: ClientPart, job_id: int) -> job_pb2.Job:
-    """The job as it is now. Raises JobNotFound."""
+    """Reads the job linearizably. Raises JobNotFound."""
     request = job_pb2.GetJobRequest(id=job_id, read=client._read(True))
     answer = await client._call(lambda stubs: stubs.jobs.GetJob, request)
     return answer.job
 
 
 def with_times(request: WithJobs, now: datetime) -> WithJobs:
-    """A copy of the request with each delay turned into its time."""
+    """Returns a copy of the request with each delay converted to an absolute time, counted from `now`."""
     timed = copy.deepcopy(request)
     for job in _jobs(timed):
         if job.HasField("delay"):
             set_time(job.run_at, now + span_value(job.delay), "delay")
         if job.HasField("interval") and not span_value(job.start_delay):
-            # An interval counts from now by default, by the node's clock.
+            # A zero delay needs no time, because an interval starts now by default, by the node's clock.
             job.ClearField("start_delay")
         for bound, field in (("start", "start_delay"), ("end", "end_delay")):
             if job.HasField(field):
@@ -108,13 +110,13 @@ def _jobs(request: _WithJobs) -> Sequence[job_pb2.Job]:
 
 
 def _counts_from_client(job: job_pb2.Job) -> bool:
-    """Whether `with_times` gives the job a time."""
+    """Whether `with_times` gives the job a time that depends on the client's clock."""
     has_start = bool(span_value(job.start_delay)) if job.HasField("interval") else job.HasField("start_delay")
     return has_start or job.HasField("delay") or job.HasField("end_delay")
 
 
 async def _first_asked(client: ClientPart, request: _WithJobs, first_job_id: int) -> datetime | None:
-    """The time that the first request counted from; None if its jobs do not fit this request."""
+    """Recovers the `now` from which the original request counted its delays; None if the stored job does not match."""
     counting = (pair for pair in enumerate(_jobs(request), first_job_id) if _counts_from_client(pair[1]))
     job_id, job = next(counting, (0, None))
     if job is None:
@@ -128,7 +130,7 @@ async def _first_asked(client: ClientPart, request: _WithJobs, first_job_id: int
     field = next(filter(job.HasField, times))
     then, created = time_value(times[field]) - span_value(getattr(job, field)), time_value(stored.create_time)
     if field == "start_delay" and stored.HasField("interval"):
-        # Only the next tick is stored.
+        # An interval job stores only its next tick, so step back by the whole intervals that have passed.
         every = span_value(stored.interval.every)
         then -= max(0, round((then - created) / every)) * every
     return then if abs(then - created) <= _LONGEST_WAY else None

@@ -1,4 +1,4 @@
-"""Lets gRPC and an event loop run where gevent has replaced threads with greenlets. gevent is never imported here."""
+"""Lets gRPC and an asyncio event loop run under gevent's monkey patching. This module never imports gevent itself."""
 
 import asyncio
 import selectors
@@ -25,7 +25,7 @@ def _original(module: str, name: str) -> Any:
 
 
 class NativeThread:
-    """A daemon thread of the operating system, with the part of threading.Thread that gRPC uses."""
+    """A real OS daemon thread, with the subset of the threading.Thread interface that gRPC uses."""
 
     def __init__(self, target: Callable[[], None]) -> None:
         self._target = target
@@ -47,7 +47,7 @@ class NativeThread:
 
 
 class _ThreadingForGrpc:
-    """Stands in for the module `threading` inside gRPC. Only the poller of grpc.aio is treated differently."""
+    """Replaces the `threading` module inside gRPC. It differs only in giving grpc.aio's poller a NativeThread."""
 
     def __getattr__(self, name: str) -> Any:
         return getattr(threading, name)
@@ -59,9 +59,10 @@ class _ThreadingForGrpc:
 
 
 def give_grpc_a_native_thread() -> None:
-    """The poller of grpc.aio blocks in C for ever. In a greenlet it would stop all others, timers included.
+    """Patches gRPC to run the poller of grpc.aio in a real thread.
 
-    gRPC has no setting for this; see PollerCompletionQueue in its completion_queue.pyx.pxi.
+    The poller blocks in C indefinitely, so as a greenlet it would stop all other greenlets and timers. gRPC has no
+    setting for this; see PollerCompletionQueue in its completion_queue.pyx.pxi.
     """
     names = vars(sys.modules[_CYGRPC])
     if names.get("threading") is threading:

@@ -1,4 +1,8 @@
-"""Checks that gRPC can work in this process. gRPC itself would hang, whatever a call's timeout says."""
+"""Fork safety for gRPC, and checks that gRPC can work in this process at all.
+
+After a fork with an open channel, during interpreter shutdown or under eventlet, a gRPC call would hang regardless of
+its timeout. The client raises an error instead.
+"""
 
 import gc
 import os
@@ -11,33 +15,37 @@ import grpc.aio
 from raftsched.client.errors import CannotCallHere, ForkedWhileOpen
 from raftsched.client.transport import greenlets
 
-# Each living channel and the process that opened it. While there is any, gRPC relies on a thread that a fork lacks.
+# Each live channel, with the id of the process that opened it. While any exists, gRPC depends on a background thread,
+# which a forked child lacks.
 _channels: weakref.WeakKeyDictionary[grpc.aio.Channel, int] = weakref.WeakKeyDictionary()
-# Inherited channels are kept for ever: finalizing the last one would wait for that thread.
+# Channels inherited from the parent are kept forever, because finalizing the last one would wait for that thread.
 _inherited: list[grpc.aio.Channel] = []
 _pid = os.getpid()
-# Whether a fork waits for the end of gRPC's threads. None until the first channel, False while other code keeps them.
+# Whether a fork should wait for gRPC's threads to exit. It is None before the first channel, and False after a wait has
+# timed out because other code keeps the threads alive.
 _awaits_threads: bool | None = None
 
-# The threads of gRPC's core, by their names in Linux.
+# The Linux names of the threads of gRPC's C core.
 _GRPC_THREADS = frozenset({b"event_engine", b"lifeguard", b"grpc_global_tim", b"grpc_shutdown"})
-# They end within milliseconds. The limit is for a busy machine, and is reached only if other code uses gRPC too.
+# The threads normally exit within milliseconds. This limit allows for a busy machine, and is reached only if other code
+# uses gRPC too.
 _THREADS_END_S = 2.0
 _LOOK_EVERY_S = 0.002
 
 
 def _let_grpc_end() -> None:
-    """gRPC shuts down in threads of its own, after the last channel is gone, and offers no way to wait for that.
+    """Runs before a fork, and polls until gRPC's threads have exited if no channel is left.
 
-    A fork in the meantime gets gRPC's locks and queues without the threads, and hangs or crashes in its first call.
-    gRPC's own fork handlers are off in a worker, and in every program that a worker starts.
+    gRPC shuts down in background threads after its last channel is gone, and has no API to wait for that. A child that
+    is forked meanwhile inherits gRPC's locks and queues without the threads, and hangs or crashes in its first call.
+    gRPC's own fork handlers do not help: they are disabled in a worker and in every program that a worker starts.
     """
     global _awaits_threads
     _notice_fork()
     if _awaits_threads is None or _inherited:
         return
     if _channels and all(channel.get_state() is grpc.ChannelConnectivity.SHUTDOWN for channel in list(_channels)):
-        # The traceback of a refused call holds its channel, in a cycle.
+        # A closed channel may be kept alive only by a reference cycle through the traceback of a failed call.
         gc.collect()
     for _ in range(round(_THREADS_END_S / _LOOK_EVERY_S) if _awaits_threads else 0):
         if _channels or not _grpc_has_threads():
@@ -50,12 +58,12 @@ def _grpc_has_threads() -> bool:
     try:
         threads = os.listdir("/proc/self/task")
     except OSError:
-        # Only Linux lists them.
+        # Only Linux lists threads in /proc.
         return False
     try:
         return any(_name_of(thread) in _GRPC_THREADS for thread in threads)
     except (FileNotFoundError, ProcessLookupError):
-        # A thread that has just ended may have started another.
+        # A thread exited during the scan, and may have started another one first, so scan again.
         return _grpc_has_threads()
 
 
@@ -75,10 +83,10 @@ os.register_at_fork(before=_let_grpc_end, after_in_child=_notice_fork)
 
 
 def check_host() -> None:
-    """Raises ForkedWhileOpen or CannotCallHere if no call would be answered."""
+    """Raises ForkedWhileOpen or CannotCallHere if a gRPC call would hang here. Also patches gRPC under gevent."""
     if sys.is_finalizing():
         raise CannotCallHere("the interpreter is shutting down and has stopped its threads: make the call earlier")
-    # uWSGI forks in C, without running Python's hooks.
+    # Check again here, because uWSGI forks in C without running Python's fork hooks.
     _notice_fork()
     if _inherited:
         raise ForkedWhileOpen
@@ -89,7 +97,7 @@ def check_host() -> None:
 
 
 def note_channel(channel: grpc.aio.Channel) -> None:
-    """Remembers a channel for as long as it lives."""
+    """Records a new channel, by weak reference, so that a fork can detect it."""
     global _awaits_threads
     _channels[channel] = os.getpid()
     if _awaits_threads is None:

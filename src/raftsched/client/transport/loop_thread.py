@@ -1,4 +1,7 @@
-"""Runs a blocking client's coroutines on an event loop in another thread. No caller waits for a loop that is stuck."""
+"""Runs the coroutines of `SyncClient` on an event loop in a background thread.
+
+A waiting caller pings the loop, so it gets an error instead of hanging if the loop is stuck.
+"""
 
 import asyncio
 import contextlib
@@ -14,15 +17,19 @@ from raftsched.client.transport import greenlets
 
 T = TypeVar("T")
 
-# A waiting caller checks this often that the loop still turns.
+# The interval at which a waiting caller pings the event loop.
 _LOOK_EVERY_S = 0.1
-# A busy machine may keep a healthy loop waiting for this long.
+# The loop never counts as stuck before this time, because a busy machine may delay a healthy loop.
 _LEAST_PATIENCE_S = 1.0
 _JOIN_TIMEOUT_S = 5.0
 
 
 class Call(Generic[T]):
-    """A coroutine that was handed to the loop."""
+    """A coroutine that was submitted to the loop thread, like a future.
+
+    The loop's thread sets `_task`, and sets `_done` when the task finishes. The caller reads `_task` only after that.
+    The caller increments `_missed_pings`, and the loop resets it to 0.
+    """
 
     def __init__(
         self, loop: asyncio.AbstractEventLoop, coroutine: Coroutine[Any, Any, T], tasks: set[asyncio.Task[Any]]
@@ -34,35 +41,36 @@ class Call(Generic[T]):
         loop.call_soon_threadsafe(self._begin, coroutine, tasks)
 
     def result(self, patience_s: float, timeout_s: float = math.inf) -> T:
-        """Waits for the coroutine, which keeps its own deadlines.
+        """Blocks until the coroutine finishes, and returns its result. The coroutine enforces its own deadlines.
 
-        Raises DeadlineExceeded when the loop stands still for `patience_s`, or for a second once the call's `timeout_s`
-        is over. Raises ClientClosed when the loop is closed.
+        Raises DeadlineExceeded if the loop is unresponsive for `stall_timeout_s`, or for one second once `timeout_s`
+        has passed. Raises ClientClosed if the loop was closed.
         """
         with self._cancelled_with_caller():
             while not self._done.wait(_LOOK_EVERY_S):
-                # Counted, not timed: a process that was frozen as a whole has not tried the loop.
+                # Count pings instead of measuring time, so that a freeze of the whole process is not blamed on the
+                # loop.
                 self._unanswered_looks += 1
                 timeout_s -= _LOOK_EVERY_S
                 still_s = self._unanswered_looks * _LOOK_EVERY_S
                 if still_s >= _LEAST_PATIENCE_S and (still_s >= patience_s or timeout_s <= 0):
-                    raise DeadlineExceeded("the client's thread does not run; a mutation may still be carried out")
+                    raise DeadlineExceeded("the client's thread is stuck; a requested change may still be applied")
                 self._soon(self._answer_look)
         return self._outcome()
 
     async def awaited(self) -> T:
-        """Waits for the coroutine on another event loop, and cancels it with the caller. Raises ClientClosed."""
+        """Awaits the result from another event loop. Cancelling the caller cancels the call. May raise ClientClosed."""
         loop, done = asyncio.get_running_loop(), asyncio.Event()
 
         def tell(_task: object) -> None:
-            # A closed loop has no caller left.
+            # If the caller's loop is closed, nobody is waiting any more.
             with contextlib.suppress(RuntimeError):
                 loop.call_soon_threadsafe(done.set)
 
         try:
             self._loop.call_soon_threadsafe(lambda: self._task.add_done_callback(tell))
         except RuntimeError:
-            # A closed loop has ended all its tasks.
+            # The loop is closed, so all its tasks have already finished.
             done.set()
         with self._cancelled_with_caller():
             await done.wait()
@@ -73,7 +81,7 @@ class Call(Generic[T]):
         try:
             yield
         except BaseException:
-            # Ctrl-C, above all: the call must not go on when nobody waits for it.
+            # The caller was interrupted, usually by Ctrl-C. The call must not continue without it.
             self._soon(lambda: self._task.cancel())
             raise
 
@@ -92,13 +100,17 @@ class Call(Generic[T]):
         self._unanswered_looks = 0
 
     def _soon(self, callback: Callable[[], object]) -> None:
-        # A closed loop has ended all its tasks.
+        # If the loop is closed, all its tasks have already finished.
         with contextlib.suppress(RuntimeError):
             self._loop.call_soon_threadsafe(callback)
 
 
 class LoopThread:
-    """An event loop that runs until `close`. Raises CannotCallHere if no thread can be started."""
+    """An event loop in a background thread, which runs until `close`. Raises CannotCallHere if no thread can start.
+
+    `_tasks` holds the unfinished calls, and only the loop changes it. Under gevent, all instances share one loop that
+    never stops, and `_thread` is None.
+    """
 
     def __init__(self) -> None:
         self._pid = os.getpid()
@@ -108,7 +120,7 @@ class LoopThread:
             self._loop = _shared_loop(self._pid)
             return
         self._loop = asyncio.new_event_loop()
-        # A daemon: a script that forgets to close its client must still be able to end.
+        # The thread is a daemon, so that a script that never closes its client can still exit.
         self._thread = threading.Thread(target=_serve, args=(self._loop,), name="raftsched-client", daemon=True)
         try:
             self._thread.start()
@@ -118,22 +130,28 @@ class LoopThread:
 
     @property
     def is_inherited(self) -> bool:
-        """True after a fork, which copies no threads."""
+        """Whether this is a forked child, in which the loop's thread does not exist."""
         return self._pid != os.getpid()
 
     @property
     def is_current(self) -> bool:
-        """True in the loop's own thread, where the garbage collector and logging may run the application's code."""
+        """Whether the caller is on the loop's own thread.
+
+        Finalizers and log handlers can run application code there.
+        """
         return asyncio._get_running_loop() is self._loop
 
     def submit(self, coroutine: Coroutine[Any, Any, T]) -> Call[T]:
-        """Raises CannotCallHere in the loop's own thread."""
+        """Starts the coroutine on the loop.
+
+        Raises CannotCallHere on the loop's own thread, where waiting would deadlock.
+        """
         if self.is_current:
             raise CannotCallHere("a finalizer or log handler in the client's own thread cannot wait for the client")
         return Call(self._loop, coroutine, self._tasks)
 
     def close(self, last: Callable[[], Coroutine[Any, Any, None]], patience_s: float | None) -> None:
-        """Awaits `last`, cancels the calls that remain and ends the thread. Does not wait if `patience_s` is None."""
+        """Runs `last`, cancels the remaining calls and stops the thread. Does not wait if `stall_timeout_s` is None."""
         if self.is_inherited:
             return
         call = Call(self._loop, self._end(last), self._tasks)
@@ -154,9 +172,11 @@ class LoopThread:
 
 @functools.cache
 def _shared_loop(_pid: int) -> asyncio.AbstractEventLoop:
-    """Under gevent a process keeps one loop: gRPC's sockets belong to the hub of the thread that first used them.
+    """Returns the process's single loop under gevent. gRPC's sockets belong to the hub of the thread that first used
+    them.
 
-    The loop cannot be a greenlet, because every other greenlet would then seem to be inside a running event loop.
+    The loop needs a real thread. In a greenlet, it would make every other greenlet appear to be inside a running event
+    loop.
     """
     loop = greenlets.native_event_loop()
     greenlets.NativeThread(functools.partial(_serve, loop)).start()

@@ -1,4 +1,7 @@
-"""The place where a cluster in this process takes over from all addresses; see raftsched.testing."""
+"""The hook through which `raftsched.testing` redirects all clients to an in-process test cluster.
+
+While `current` is set, every new channel leads to that cluster, whatever its address.
+"""
 
 import contextlib
 from collections.abc import Callable, Iterator
@@ -9,8 +12,10 @@ import grpc.aio
 
 @dataclass(frozen=True, slots=True)
 class StandIn:
+    """An in-process test cluster that stands in for the real nodes."""
+
     open_channel: Callable[[], grpc.aio.Channel]
-    # The timeout of a wait for a result that has none, and the advice when a wait has timed out.
+    # The default timeout of `wait_result`, and the advice to append to its error when it times out.
     longest_wait_s: float
     wait_advice: str
 
@@ -20,7 +25,7 @@ current: StandIn | None = None
 
 @contextlib.contextmanager
 def serving(cluster: StandIn) -> Iterator[None]:
-    """Leads the calls of every client in this process to that cluster."""
+    """Redirects the calls of every client in this process to `cluster`, within the `with` block."""
     global current
     current = cluster
     try:

@@ -1,4 +1,4 @@
-"""The typed stubs of one node, and the types that tie a method to its request and its answer."""
+"""The gRPC stubs of one node, and the generic types that tie a method to its request and response."""
 
 from collections.abc import Awaitable, Callable
 from typing import Protocol, TypeAlias, TypeVar
@@ -31,7 +31,7 @@ Metadata = tuple[tuple[str, str], ...]
 
 
 class Stubs:
-    """The unary services of one node."""
+    """The stubs of all client-facing services, on one channel."""
 
     def __init__(self, channel: grpc.aio.Channel) -> None:
         self.channel = channel
@@ -60,5 +60,5 @@ class Rpc(Protocol[Request_contra, Answer_co]):
     def __call__(self, request: Request_contra, /, *, timeout: float, metadata: Metadata) -> Awaitable[Answer_co]: ...
 
 
-# Picks the method from the stubs of whichever node is asked: `lambda stubs: stubs.jobs.GetJob`.
+# Selects a method from the stubs of whichever node an attempt uses: `lambda stubs: stubs.jobs.GetJob`.
 Method: TypeAlias = Callable[[Stubs], Rpc[Request, Answer]]

@@ -1,4 +1,4 @@
-"""TLS credentials that follow their files, and their choice by the variables RAFTSCHED_TLS_*."""
+"""TLS credentials that reload their files when they change, and their defaults from the RAFTSCHED_TLS_* variables."""
 
 import logging
 import os
@@ -19,13 +19,15 @@ _PARTS = ("authority", "certificate", "key")
 
 
 class TlsFiles(grpc.ChannelCredentials):
-    """Credentials from PEM files. Clients and workers take renewed files without a restart.
+    """TLS credentials from PEM files. Clients and workers pick up rotated files without a restart.
+
+    Raises InvalidField if a file is missing or invalid. If a file becomes invalid later, the last valid content stays
+    in use.
 
     Args:
-        authority: The authority that signed the nodes' certificates, or a bundle of several.
-        certificate, key: This program's own, for nodes that require a client certificate.
-
-    Raises InvalidField if a file is missing or unfit. If that happens later, the earlier content stays in use.
+        authority: The certificate authority (CA) certificate that signed the nodes' certificates, or a bundle of them.
+        certificate: This program's client certificate, for nodes that require mutual TLS.
+        key: The unencrypted private key of `certificate`.
     """
 
     def __init__(
@@ -38,24 +40,26 @@ class TlsFiles(grpc.ChannelCredentials):
             raise InvalidField("and key belong together; give both or neither", field="certificate")
         given = zip(_PARTS, (authority, certificate, key), strict=True)
         self._paths = {part: Path(path).absolute() for part, path in given if path is not None}
+        # The last valid content of the files, from which `_current` was built.
         self._contents: dict[str, bytes] = {}
+        # The last reload error, so that each error is logged once; empty after a successful reload.
         self._problem = ""
         self._look_at_s = time.monotonic() + LOOK_EVERY_S
         self._load()
 
     def __reduce__(self) -> tuple[Any, ...]:
-        """Another process reads the files itself."""
+        """Pickles only the paths. The other process reads the files itself."""
         return type(self), tuple(self._paths.values())
 
     def current(self) -> grpc.ChannelCredentials:
-        """The credentials for a new connection: the same object, until the files change."""
+        """Returns the credentials for a new connection. It returns the same object until the files change."""
         if (now_s := time.monotonic()) >= self._look_at_s:
             self._look_at_s = now_s + LOOK_EVERY_S
             self.reload()
         return self._current
 
     def reload(self) -> None:
-        """Reads the files now, instead of within a second."""
+        """Rereads the files now. Otherwise `current` rereads them at most once a second."""
         try:
             self._load()
         except InvalidField as error:
@@ -73,7 +77,7 @@ class TlsFiles(grpc.ChannelCredentials):
     def _load(self) -> None:
         while (contents := self._read()) != self._contents:
             self._check()
-            # The check reads the files too, and a renewal may have come in between.
+            # `_check` reads the files again, so make sure that they were not rotated in between.
             if self._read() == contents:
                 own = contents.get("key"), contents.get("certificate")
                 self._current = grpc.ssl_channel_credentials(contents["authority"], *own)
@@ -89,13 +93,13 @@ class TlsFiles(grpc.ChannelCredentials):
         return contents
 
     def _check(self) -> None:
-        """gRPC would report unfit files only as a node that does not answer."""
+        """Raises InvalidField for invalid files. gRPC would report them only as an unreachable node."""
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         authority, certificate, key = map(self._paths.get, _PARTS)
         try:
             context.load_verify_locations(authority)
         except OSError:
-            raise InvalidField(f"{authority} is not the certificate of an authority", field="authority") from None
+            raise InvalidField(f"{authority} is not a CA certificate", field="authority") from None
         if certificate is not None:
             try:
                 context.load_cert_chain(certificate, key, password="")
@@ -106,7 +110,7 @@ class TlsFiles(grpc.ChannelCredentials):
 
 class _NoTls(grpc.ChannelCredentials):
     def __init__(self) -> None:
-        """Holds nothing."""
+        """Skips the base class's constructor, because this sentinel wraps no credentials."""
 
     def __repr__(self) -> str:
         return "NO_TLS"
@@ -115,7 +119,7 @@ class _NoTls(grpc.ChannelCredentials):
         return "NO_TLS"
 
 
-# Credentials for connections that are not encrypted, whatever the variables say.
+# Pass this as `credentials` for unencrypted connections, even if the RAFTSCHED_TLS_* variables are set.
 NO_TLS: grpc.ChannelCredentials = _NoTls()
 
 
@@ -124,7 +128,7 @@ def chosen_credentials(credentials: grpc.ChannelCredentials | None) -> grpc.Chan
     if credentials is not None:
         return credentials
     paths = {part: _path(text) for part in _PARTS if (text := os.environ.get(_variable(part)))}
-    # A test's cluster needs no files, though the application's variables may name some.
+    # An in-process test cluster needs no TLS files, even if the application's variables name some.
     if not paths or stand_in.current is not None:
         return NO_TLS
     if len(paths) < len(_PARTS) and list(paths) != ["authority"]:
@@ -141,5 +145,5 @@ def _variable(part: str) -> str:
 
 
 def _path(text: str) -> str:
-    """Expands ~ and $VARIABLE, as commands do."""
+    """Expands ~ and $VARIABLE, as the command line does, unless the literal path exists."""
     return text if os.path.exists(text) else os.path.expanduser(os.path.expandvars(text))

@@ -1,4 +1,4 @@
-"""The token that a client or a worker shows to the nodes."""
+"""Loads the bearer token with which a client or a worker authenticates to the nodes."""
 
 import os
 import re
@@ -12,9 +12,10 @@ _FILE_MAX_BYTES = 1 << 16
 
 
 class TokenSource:
-    """None stands for RAFTSCHED_TOKEN, or else for the file RAFTSCHED_TOKEN_FILE. Raises InvalidField.
+    """Provides the token for each call. Raises InvalidField for a malformed token or an unreadable file.
 
-    The file is read again while the program runs, so a token can be exchanged without a restart.
+    If `token` is None, the token comes from RAFTSCHED_TOKEN, or else from the file RAFTSCHED_TOKEN_FILE. The file is
+    reread at most once a second, so the token can be rotated without a restart.
     """
 
     def __init__(self, token: str | None = None) -> None:
@@ -29,13 +30,13 @@ class TokenSource:
             self._metadata = self._read() if self._path else ()
 
     def metadata(self) -> tuple[tuple[str, str], ...]:
-        """The metadata of a call; empty without a token."""
+        """Returns the gRPC metadata for a call; empty if there is no token."""
         if self._path and time.monotonic() - self._read_s >= _READ_EVERY_S:
             self._read_s = time.monotonic()
             try:
                 self._metadata = self._read()
             except InvalidField:
-                # The file is being replaced. The last token serves until the next look.
+                # The file is probably being replaced. Keep using the last token until the next read.
                 return self._metadata
         return self._metadata
 
@@ -45,7 +46,7 @@ class TokenSource:
             with Path(self._path).expanduser().open(encoding="utf-8-sig", errors="replace") as file:
                 lines = [line.split() for line in file.read(_FILE_MAX_BYTES).splitlines()]
         except OSError as error:
-            # The path is left out, because it may be a token in the wrong variable.
+            # The message omits the path, because it may really be a token that was put into the wrong variable.
             raise InvalidField(f"names a file that cannot be read: {error.strerror}", field=field) from None
         words = [word for line in lines if line[:1] != ["#"] for word in line]
         if len(words) != 1:
@@ -55,5 +56,5 @@ class TokenSource:
 
 def _metadata(token: str, field: str) -> tuple[tuple[str, str], ...]:
     if not isinstance(token, str) or not re.fullmatch(r"[!-~]{0,4096}", token := token.strip()):
-        raise InvalidField("must hold a token: ASCII characters without blanks", field=field)
+        raise InvalidField("must hold a token: ASCII characters without spaces", field=field)
     return (("authorization", f"Bearer {token}"),) if token else ()

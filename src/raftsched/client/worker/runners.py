@@ -283,7 +283,7 @@ class RunnerPool:
         """Starts runners for the waiting executions, and reschedules itself while work waits and slots are free."""
         self._spawn_soon = False
         free = self._concurrency - len(self._runners)
-        resumable = len(self._awaiting_process) if self._processes.free else 0
+        resumable = len(self._awaiting_process) if self._processes.has_capacity else 0
         if not self._waiting and not resumable:
             self._burst = 1
             return
@@ -328,7 +328,7 @@ class RunnerPool:
         cancelling, copy_context, time_ns = task.cancelling, contextvars.copy_context, time.time_ns
         started_ms = slice_began_ms = time_ns() // 1_000_000
         while True:
-            if awaiting_process and processes.free:
+            if awaiting_process and processes.has_capacity:
                 block, index = awaiting_process.popleft()
             elif waiting:
                 block = waiting[0]
@@ -342,7 +342,7 @@ class RunnerPool:
                 continue
             handler = block.handlers[block.kind_indexes[index] if block.kind_indexes else 0]
             mode = handler.mode
-            if mode is PROCESS and not processes.free:
+            if mode is PROCESS and not processes.has_capacity:
                 awaiting_process.append((block, index))
                 continue
             context = Context(block, index, started_ms)

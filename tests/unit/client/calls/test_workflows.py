@@ -207,7 +207,7 @@ async def test_a_handler_is_told_which_upstreams_there_are(node: str) -> None:
         dead = await ended(client, alone.id)
         assert dead.last_execution_id is not None
         execution = await client.get_execution(dead.last_execution_id)
-        assert "'extract' is no upstream of this execution; it has: none" in execution.error
+        assert "'extract' is not an upstream of this execution; it has: none" in execution.error
 
 
 async def test_a_rule_says_what_a_failure_means(node: str) -> None:

@@ -103,11 +103,11 @@ async def test_a_refused_connection_is_reported_once_while_calls_go_on(caplog: p
         address = f"127.0.0.1:{refusing.getsockname()[1]}"
         async with Client([address]) as client:
             calls = asyncio.gather(client.status(), client.status())
-            await eventually(lambda: f"no node answers at {address}; trying" in caplog.text)
+            await eventually(lambda: f"no node responds at {address}; trying" in caplog.text)
             refusing.close()
             async with JobsNode(address):
                 await calls
-    assert caplog.text.count("no node answers") == 1
+    assert caplog.text.count("no node responds") == 1
 
 
 async def test_the_error_without_any_node_says_what_to_check() -> None:
@@ -115,7 +115,7 @@ async def test_the_error_without_any_node_says_what_to_check() -> None:
         refusing.bind(("127.0.0.1", 0))
         address = f"127.0.0.1:{refusing.getsockname()[1]}"
         async with Client([address], timeout_s=0.5) as client:
-            with pytest.raises(Unavailable, match=f"no node answers at {address}: check the addresses"):
+            with pytest.raises(Unavailable, match=f"no node responds at {address}: check the addresses"):
                 await client.status()
 
 

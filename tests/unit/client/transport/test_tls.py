@@ -54,7 +54,7 @@ def test_a_tests_cluster_ignores_the_variables(monkeypatch: pytest.MonkeyPatch, 
         ({"CERTIFICATE": "me.pem", "KEY": "me.key"}, "AUTHORITY", "must be set too"),
         ({"AUTHORITY": "authority.pem", "KEY": "me.key"}, "CERTIFICATE", "must be set too"),
         ({"AUTHORITY": "none.pem"}, "AUTHORITY", "none.pem: No such file"),
-        ({"AUTHORITY": "me.key"}, "AUTHORITY", "not the certificate of an authority"),
+        ({"AUTHORITY": "me.key"}, "AUTHORITY", "not a CA certificate"),
         ({"AUTHORITY": "authority.pem", "CERTIFICATE": "me.pem", "KEY": "authority.key"}, "CERTIFICATE", "its unenc"),
     ],
 )

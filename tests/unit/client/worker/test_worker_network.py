@@ -121,5 +121,5 @@ async def test_a_worker_says_that_its_connection_is_refused(caplog: pytest.LogCa
     async with ScriptedCluster() as cluster:
         await cluster.nodes[0].stop()
         async with serving(worker_at(cluster.addresses[0], [])):
-            await cluster.until(lambda: "no node answers" in caplog.text)
+            await cluster.until(lambda: "no node responds" in caplog.text)
         assert "refused" in caplog.text
