@@ -55,7 +55,7 @@ _PATH = HomePath(path_type=Path)
     "--listen",
     type=ADDRESS,
     metavar="HOST:PORT",
-    help="gRPC address for clients and workers. Other nodes connect to this port plus 10,000. Required.",
+    help="Address of the gRPC API for clients and workers. Other nodes connect to this port plus 10,000. Required.",
 )
 @click.option(
     "--peer",
