@@ -35,7 +35,11 @@ class Core(Protocol):
         """
 
     async def submit(
-        self, command: command_pb2.Command, ops: int = 1, timeout_s: float = 10.0, look: ResultReader | None = None
+        self,
+        command: command_pb2.Command,
+        ops: int = 1,
+        timeout_s: float = 10.0,
+        on_applied: ResultReader | None = None,
     ) -> Result:
         """Replicates `command`, and returns its result once this node has applied it.
 
@@ -47,7 +51,7 @@ class Core(Protocol):
         """
 
     async def submit_many(
-        self, commands: Sequence[command_pb2.Command], timeout_s: float, look: Callable[[View, Result], T]
+        self, commands: Sequence[command_pb2.Command], timeout_s: float, on_applied: Callable[[View, Result], T]
     ) -> Sequence[tuple[Result, T | None]]:
         """Like `submit` for each command.
 

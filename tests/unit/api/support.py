@@ -65,7 +65,11 @@ class LocalCore:
         self._changed = asyncio.Condition()
 
     async def submit(
-        self, command: command_pb2.Command, ops: int = 1, timeout_s: float = 10.0, look: ResultReader | None = None
+        self,
+        command: command_pb2.Command,
+        ops: int = 1,
+        timeout_s: float = 10.0,
+        on_applied: ResultReader | None = None,
     ) -> Result:
         assert ops >= 1
         assert timeout_s >= 0
@@ -73,20 +77,20 @@ class LocalCore:
             raise NoQuorum()
         self.submitted += 1
         result = self.apply(command)
-        if look is not None and not isinstance(result, Rejected):
-            look(self.machine.view(), result)
+        if on_applied is not None and not isinstance(result, Rejected):
+            on_applied(self.machine.view(), result)
         await self._notify_waiters()
         return result
 
     async def submit_many(
-        self, commands: Sequence[command_pb2.Command], timeout_s: float, look: Callable[[View, Result], R]
+        self, commands: Sequence[command_pb2.Command], timeout_s: float, on_applied: Callable[[View, Result], R]
     ) -> Sequence[tuple[Result, R | None]]:
         assert timeout_s >= 0
         answers: list[tuple[Result, R | None]] = []
         for command in commands:
             result = self.apply(command) if self.has_quorum else Rejected(NoQuorum())
             refused = isinstance(result, Rejected)
-            answers.append((result, None if refused else look(self.machine.view(), result)))
+            answers.append((result, None if refused else on_applied(self.machine.view(), result)))
         self.submitted += len(commands)
         await self._notify_waiters()
         return answers

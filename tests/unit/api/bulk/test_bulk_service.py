@@ -124,14 +124,14 @@ async def test_a_leased_execution_is_skipped_or_asked_to_stop_and_its_job_is_ref
     action = await client.create_bulk_action(BulkKind.CANCEL_EXECUTIONS, state=ExecutionState.PENDING)
     leader = Leader(api)
     leader.search()
-    (held,) = api.core.lease(api.core.open_session(), limit=1).executions
+    (leased,) = api.core.lease(api.core.open_session(), limit=1).executions
     leader.step()
     assert (await finish(api, client, action)).changed == 2
-    assert not (await client.get_execution(held)).cancel_requested
+    assert not (await client.get_execution(leased)).cancel_requested
     action = await finish(api, client, await client.create_bulk_action(BulkKind.CANCEL_JOBS, all=True))
     assert (action.changed, [one.reason for one in action.refusals]) == (0, ["JOB_RUNNING"])
     await finish(api, client, await client.create_bulk_action(BulkKind.CANCEL_EXECUTIONS, all=True))
-    assert (await client.get_execution(held)).cancel_requested
+    assert (await client.get_execution(leased)).cancel_requested
 
 
 async def test_actions_run_round_robin_and_a_cancel_voids_the_step_in_flight(api: Api, client: Client) -> None:

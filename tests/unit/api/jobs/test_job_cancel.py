@@ -86,9 +86,9 @@ async def test_the_worker_is_asked_about_each_of_many_leased_executions(api: Api
             leased.append(api.core.lease(session))
     api.core.worker_response = True
     assert (await cancel(api, job)).state == job_pb2.JOB_STATE_CANCELLED
-    held = [(session, execution, block.token) for block in leased for execution in block.executions]
-    assert len(held) == 6
-    assert sorted(api.core.asked) == sorted(held)
+    leases = [(session, execution, block.token) for block in leased for execution in block.executions]
+    assert len(leases) == 6
+    assert sorted(api.core.asked) == sorted(leases)
 
 
 async def test_a_leased_execution_that_has_started_prevents_the_cancel(api: Api) -> None:
