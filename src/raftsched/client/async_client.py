@@ -19,7 +19,7 @@ from raftsched.client.calls.event_calls import EventCalls
 from raftsched.client.calls.execution_calls import ExecutionCalls
 from raftsched.client.calls.explain_calls import ExplainCalls
 from raftsched.client.calls.forecast_calls import ForecastCalls
-from raftsched.client.calls.gathered import GatheredCreates, GatheredKeys
+from raftsched.client.calls.gathered import CreateCoalescer, KeyCoalescer
 from raftsched.client.calls.job_calls import JobCalls
 from raftsched.client.calls.key_calls import KeyCalls
 from raftsched.client.calls.limit_calls import LimitCalls
@@ -93,8 +93,8 @@ class Client(
         self._pool = ChannelPool(chosen_addresses(addresses), credentials, caller, token)
         self.namespace = namespace
         self._timeout_s = checked_timeout(timeout_s)
-        self._creates = GatheredCreates(self._pool, timeout_s)
-        self._keys = GatheredKeys(self._pool, timeout_s)
+        self._creates = CreateCoalescer(self._pool, timeout_s)
+        self._keys = KeyCoalescer(self._pool, timeout_s)
 
     @property
     def addresses(self) -> tuple[str, ...]:

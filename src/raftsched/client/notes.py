@@ -7,7 +7,7 @@ from raftsched.v1 import worker_pb2
 # See Note in worker.proto.
 MAX_OUTPUT_BYTES = 8 * 1024
 PROGRESS_EVERY_S = 1.0
-_CUT_MARK = "[earlier output truncated]\n"
+_TRUNCATION_NOTICE = "[earlier output truncated]\n"
 
 
 class Notes:
@@ -53,7 +53,7 @@ class Notes:
         """
         progress, tail, output = self.progress, self._tail, ""
         if with_output and tail is not self._taken_tail:
-            self._taken_tail, output = tail, _fitted(tail)
+            self._taken_tail, output = tail, _truncated(tail)
         if progress is None and not output:
             return None
         note = worker_pb2.Note(output=output, progress=progress)
@@ -65,11 +65,11 @@ class Notes:
         return note
 
 
-def _fitted(tail: str) -> str:
+def _truncated(tail: str) -> str:
     """Returns the output if it fits the limit, or else a truncation notice followed by its last whole lines."""
     encoded = tail.encode(errors="replace")
     if len(encoded) <= MAX_OUTPUT_BYTES:
         return encoded.decode()
-    end = encoded[len(_CUT_MARK) - MAX_OUTPUT_BYTES :].decode(errors="ignore")
+    end = encoded[len(_TRUNCATION_NOTICE) - MAX_OUTPUT_BYTES :].decode(errors="ignore")
     # Cut at a line break only if that loses at most an eighth of the text.
-    return _CUT_MARK + end[end.find("\n", 0, len(end) // 8) + 1 :]
+    return _TRUNCATION_NOTICE + end[end.find("\n", 0, len(end) // 8) + 1 :]

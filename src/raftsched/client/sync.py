@@ -16,7 +16,7 @@ from typing import Any, Concatenate, ParamSpec, Self, TypeVar, get_args
 import grpc
 
 from raftsched.client.async_client import Client
-from raftsched.client.calls.create_calls import ManyCreated
+from raftsched.client.calls.create_calls import BatchSender
 from raftsched.client.calls.part import Page
 from raftsched.client.calls.waiting import timeout_seconds
 from raftsched.client.errors import ClientClosed, RaftschedError
@@ -96,12 +96,12 @@ async def _next(pages: AsyncIterator[Any]) -> Any:
 _clients: "weakref.WeakSet[SyncClient]" = weakref.WeakSet()
 
 
-def _renew_locks() -> None:
+def _replace_locks() -> None:
     for client in _clients:
         client._lock = threading.RLock()
 
 
-os.register_at_fork(after_in_child=_renew_locks)
+os.register_at_fork(after_in_child=_replace_locks)
 
 
 class SyncClient:
@@ -237,16 +237,16 @@ class SyncClient:
     def create_many(self, specs: Iterable[JobSpec], *, request_id: str | None = None) -> Sequence[int]:
         """Works like Client.create_many. `specs` is read in the calling thread, so it may use this client."""
         batcher = Batcher(self.namespace)
-        with ManyCreated(self._client, request_id) as many:
+        with BatchSender(self._client, request_id) as sender:
             try:
                 for spec in specs:
                     if full := batcher.add(spec):
-                        self._run(many.send(full))
+                        self._run(sender.send(full))
             except Exception:
-                self._run(many.wait())
+                self._run(sender.wait())
                 raise
-            self._run(many.send(batcher.batch))
-            return self._run(many.wait())
+            self._run(sender.send(batcher.batch))
+            return self._run(sender.wait())
 
     def wait_result(self, job: Job | Triggered | int | str, timeout: float | timedelta | None = None) -> bytes:
         timeout_s = timeout_seconds(timeout)

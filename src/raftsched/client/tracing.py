@@ -35,10 +35,10 @@ def trace_headers() -> dict[str, str]:
 
 def hand_over() -> Callable[[], None] | None:
     """Returns a picklable function with which a child process joins the current span; None while tracing is off."""
-    return partial(_take_over, spans.headers(), export=spans.exports) if spans is not None else None
+    return partial(_join_trace, spans.headers(), export=spans.exports) if spans is not None else None
 
 
-def _take_over(headers: dict[str, str], *, export: bool) -> None:
+def _join_trace(headers: dict[str, str], *, export: bool) -> None:
     enable_tracing(export=export)
     assert spans is not None
     spans.adopt(headers)

@@ -14,7 +14,7 @@ from functools import partial
 from raftsched.api.calls.validate import check_hello
 from raftsched.client.context import Context
 from raftsched.client.dedup import HandlerCalls
-from raftsched.client.messages.failure_reports import users_traceback
+from raftsched.client.messages.failure_reports import user_traceback
 from raftsched.client.worker.ack_buffer import ResultCounts
 from raftsched.client.worker.app import Worker
 from raftsched.client.worker.handlers import Handler, HandlerRegistry, Mode
@@ -122,7 +122,7 @@ class Shift:
             time=EPOCH + timedelta(milliseconds=self._node.now_ms),
             payload=context.payload,
             result=self._result,
-            error=error and error.with_traceback(users_traceback(error)),
+            error=error and error.with_traceback(user_traceback(error)),
             snoozed=failure is not None and failure.snooze,
         )
 

@@ -137,7 +137,7 @@ def test_closing_ends_a_call_that_waits_to_ask_again(monkeypatch: pytest.MonkeyP
     client = SyncClient(["127.0.0.1:1"], timeout_s=100 * DEADLINE_S)
     with ThreadPoolExecutor(1) as pool:
         waiting = pool.submit(client.get, 1)
-        until(lambda: client._client._pool._nodes[0].sits_out_until_s)
+        until(lambda: client._client._pool._nodes[0].cooldown_until_s)
         assert not waiting.done()
         client.close()
         with pytest.raises(ClientClosed):

@@ -7,7 +7,7 @@ from typing import TypeVar, cast
 import grpc
 
 from raftsched.client.errors import RaftschedError, Unavailable, from_rpc
-from raftsched.client.transport.channels import more_telling
+from raftsched.client.transport.channels import more_informative
 from raftsched.client.transport.network import CHANNEL_OPTIONS
 from raftsched.client.transport.token import TokenSource
 from raftsched.v1.cluster_pb2_grpc import ClusterServiceStub
@@ -27,7 +27,7 @@ def first_response(addresses: Sequence[str], ask: Callable[[str], T]) -> T:
             return ask(address)
         except Unavailable as error:
             if best_error is None or isinstance(best_error, Unavailable):
-                best_error = more_telling(error, best_error)
+                best_error = more_informative(error, best_error)
         except RaftschedError as error:
             # The error may be local to this node, such as a full disk, so the next node may still succeed.
             best_error = error

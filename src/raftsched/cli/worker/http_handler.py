@@ -12,7 +12,7 @@ from urllib.parse import quote
 import aiohttp
 
 from raftsched.client import Context
-from raftsched.client.messages.failure_reports import Report, ReportedFailure, cut
+from raftsched.client.messages.failure_reports import Report, ReportedFailure, truncate
 from raftsched.client.messages.results import MAX_RESULT_BYTES
 from raftsched.model.http_answers import HEADER_MAX_BYTES, HEADERS_MAX, NOT_NOW, retry_after_ms
 from raftsched.version import VERSION
@@ -64,7 +64,9 @@ class HttpHandler:
             async with asyncio.timeout(None if context.deadline else self._timeout_s), request as response:
                 body = await _start_of_body(response)
         except aiohttp.ClientError as error:
-            raise ReportedFailure(Report(cut(f"no response: {_cause(error)}"), classes=(NO_RESPONSE_CLASS,))) from None
+            raise ReportedFailure(
+                Report(truncate(f"no response: {_cause(error)}"), classes=(NO_RESPONSE_CLASS,))
+            ) from None
         except TimeoutError as error:
             report = Report(f"no response within {self._timeout_s:g} s", classes=(NO_RESPONSE_CLASS,))
             raise ReportedFailure(report) from error
@@ -128,7 +130,7 @@ def _report_of(response: aiohttp.ClientResponse, body: bytes) -> Report:
     heading = f"HTTP {status} {response.reason or ''}".rstrip()
     is_retryable = status >= HTTPStatus.INTERNAL_SERVER_ERROR or status in NOT_NOW or "Retry-After" in response.headers
     return Report(
-        cut(f"{heading}: {detail}" if detail else heading),
+        truncate(f"{heading}: {detail}" if detail else heading),
         permanent=not is_retryable,
         classes=(f"http.Status{status}", f"http.Status{status // 100}xx"),
         retry_after_ms=delay_ms,

@@ -51,8 +51,8 @@ class AccessCalls(ClientPart):
         settings = {"name": name, "namespace": namespace, "note": note, "calls_per_s": calls_per_s, "streams": streams}
         request = _request(GrantKind.TOKEN, role, queues, expires_in, settings)
         request.token_sha256 = hashlib.sha256(token.encode()).hexdigest()
-        answer = await self._mutate(lambda stubs: stubs.access.CreateGrant, request)
-        return NewToken(token=token, grant=access.grant_value(answer.grant))
+        response = await self._mutate(lambda stubs: stubs.access.CreateGrant, request)
+        return NewToken(token=token, grant=access.grant_value(response.grant))
 
     async def grant_role(
         self,
@@ -108,13 +108,13 @@ class AccessCalls(ClientPart):
         Args:
             address: The node to ask, which must be one of the client's addresses. Default: any node.
         """
-        answer = await self._pool.call(
+        response = await self._pool.call(
             lambda stubs: stubs.access.ListRefusals,
             access_pb2.ListRefusalsRequest(),
             timeout_s=self._timeout_s,
             address=address,
         )
-        return [access.refusal_value(answer.node, one) for one in answer.refusals]
+        return [access.refusal_value(response.node, one) for one in response.refusals]
 
 
 def _request(

@@ -25,7 +25,7 @@ from raftsched.client.messages.fields import as_span, assign, build, extend, mem
 from raftsched.client.values import SkipReason
 from raftsched.v1 import alert_pb2
 
-_LOOK_EVERY_S = 0.25
+_POLL_INTERVAL_S = 0.25
 # A node waits this long for the response of a channel's receiver.
 _ATTEMPT_S = 15.0
 
@@ -177,7 +177,7 @@ class AlertCalls(ClientPart):
         queued = await self._mutate(lambda stubs: stubs.alerts.TestAlertChannel, request)
         deadline_s = time.monotonic() + _ATTEMPT_S + self._timeout_s
         while time.monotonic() < deadline_s:
-            await asyncio.sleep(_LOOK_EVERY_S)
+            await asyncio.sleep(_POLL_INTERVAL_S)
             listing = alert_pb2.ListAlertDeliveriesRequest(channel=name, page_size=1_000, read=self._read(False))
             for found in (await self._call(lambda stubs: stubs.alerts.ListAlertDeliveries, listing)).deliveries:
                 if found.message_id == queued.message_id and found.state != alert_pb2.DELIVERY_STATE_PENDING:

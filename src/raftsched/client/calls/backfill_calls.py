@@ -8,7 +8,7 @@ from raftsched.client.backfills import Backfill, BackfillPreview, backfill_value
 from raftsched.client.calls.part import ClientPart
 from raftsched.client.messages import convert
 from raftsched.client.messages.fields import assign, build, set_duration, set_time
-from raftsched.client.messages.names import change_job, id_of, pages_of_holders
+from raftsched.client.messages.names import change_job, id_of, pages_with_predecessors
 from raftsched.v1 import backfill_pb2
 
 
@@ -27,8 +27,8 @@ class BackfillCalls(ClientPart):
         request = build(backfill_pb2.PreviewBackfillRequest, job_id=job_id, read=self._read(linearizable))
         set_time(request.start, start, "start")
         set_time(request.end, end, "end")
-        answer = await self._call(lambda stubs: stubs.backfills.PreviewBackfill, request)
-        return BackfillPreview(total=answer.total, passed_over=answer.passed_over)
+        response = await self._call(lambda stubs: stubs.backfills.PreviewBackfill, request)
+        return BackfillPreview(total=response.total, passed_over=response.passed_over)
 
     async def create_backfill(
         self,
@@ -58,19 +58,21 @@ class BackfillCalls(ClientPart):
     async def get_backfill(self, backfill_id: int, *, linearizable: bool = False) -> Backfill:
         """Returns the backfill with this id. Raises BackfillNotFound."""
         request = build(backfill_pb2.GetBackfillRequest, id=backfill_id, read=self._read(linearizable))
-        answer = await self._call(lambda stubs: stubs.backfills.GetBackfill, request)
-        return backfill_value(answer.backfill)
+        response = await self._call(lambda stubs: stubs.backfills.GetBackfill, request)
+        return backfill_value(response.backfill)
 
     def backfills(
         self, job_id: int | str, *, page_size: int = 0, linearizable: bool = False
     ) -> AsyncIterator[Backfill]:
         """Lists a job's backfills, newest first. A name also covers the replaced and pruned jobs of that name."""
         request = build(backfill_pb2.ListBackfillsRequest, page_size=page_size)
-        pages = pages_of_holders(self, job_id, lambda stubs: stubs.backfills.ListBackfills, request, linearizable)
+        pages = pages_with_predecessors(
+            self, job_id, lambda stubs: stubs.backfills.ListBackfills, request, linearizable
+        )
         return self._items(pages, lambda page: map(backfill_value, page.backfills))
 
     async def cancel_backfill(self, backfill_id: int, *, request_id: str | None = None) -> Backfill:
         """Stops a backfill. Executions that have already fired continue. Safe to repeat. Raises BackfillNotFound."""
         request = build(backfill_pb2.CancelBackfillRequest, id=backfill_id, request_id=convert.request_id(request_id))
-        answer = await self._mutate(lambda stubs: stubs.backfills.CancelBackfill, request)
-        return backfill_value(answer.backfill)
+        response = await self._mutate(lambda stubs: stubs.backfills.CancelBackfill, request)
+        return backfill_value(response.backfill)

@@ -10,13 +10,13 @@ from raftsched.client.bulk_actions import BulkAction, BulkKind, BulkPreview, Bul
 from raftsched.client.calls.part import ClientPart
 from raftsched.client.messages import convert
 from raftsched.client.messages.fields import build, member_name, require
-from raftsched.client.messages.filters import execution_filter, job_filter, whole_filter
+from raftsched.client.messages.filters import bulk_filter, execution_filter, job_filter
 from raftsched.client.transport.channels import checked_timeout
 from raftsched.v1 import bulk_pb2
 
 _EXAMPLES = 10
 _FIRST_POLL_S = 0.02
-_LONGEST_POLL_S = 1.0
+_MAX_POLL_S = 1.0
 
 
 class BulkCalls(ClientPart):
@@ -82,7 +82,7 @@ class BulkCalls(ClientPart):
             if action.state is not BulkState.RUNNING or left_s <= 0:
                 return action
             await asyncio.sleep(min(poll_s, left_s))
-            poll_s = min(2 * poll_s, _LONGEST_POLL_S)
+            poll_s = min(2 * poll_s, _MAX_POLL_S)
 
     def bulk_actions(self, *, page_size: int = 0, linearizable: bool = False) -> AsyncIterator[BulkAction]:
         """Lists the last 1,000 bulk actions, newest first."""
@@ -98,7 +98,7 @@ class BulkCalls(ClientPart):
     def _bulk_action(self, kind: BulkKind, where: Any, **fields: Any) -> bulk_pb2.BulkAction:
         name = member_name(BulkKind, kind, "kind")
         if name.endswith("_JOBS"):
-            fields["jobs"] = whole_filter(job_filter, where, self.namespace, takes_all=fields["all"])
+            fields["jobs"] = bulk_filter(job_filter, where, self.namespace, takes_all=fields["all"])
         else:
-            fields["executions"] = whole_filter(execution_filter, where, self.namespace, takes_all=fields["all"])
+            fields["executions"] = bulk_filter(execution_filter, where, self.namespace, takes_all=fields["all"])
         return build(bulk_pb2.BulkAction, kind=f"BULK_KIND_{name}", **fields)

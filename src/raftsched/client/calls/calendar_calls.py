@@ -20,8 +20,8 @@ class CalendarCalls(ClientPart):
             calendar=calendar_message(calendar, self.namespace),
             request_id=convert.request_id(request_id),
         )
-        answer = await self._mutate(lambda stubs: stubs.calendars.PutCalendar, request)
-        return calendar_value(answer.calendar)
+        response = await self._mutate(lambda stubs: stubs.calendars.PutCalendar, request)
+        return calendar_value(response.calendar)
 
     async def get_calendar(self, name: str, *, namespace: str = "", linearizable: bool = False) -> Calendar:
         """Returns the calendar with this name. Raises CalendarNotFound."""
@@ -31,8 +31,8 @@ class CalendarCalls(ClientPart):
             name=name,
             read=self._read(linearizable),
         )
-        answer = await self._call(lambda stubs: stubs.calendars.GetCalendar, request)
-        return calendar_value(answer.calendar)
+        response = await self._call(lambda stubs: stubs.calendars.GetCalendar, request)
+        return calendar_value(response.calendar)
 
     def calendars(
         self, *, namespace: str = "", page_size: int = 0, linearizable: bool = False

@@ -17,18 +17,18 @@ class ClusterCalls(ClientPart):
         """Returns one node's view of the cluster. `address` picks one of the client's nodes; by default any node."""
         # Omit min_index, so that a lagging node reports its lag instead of making the operator wait.
         request = build(cluster_pb2.GetStatusRequest, read=job_pb2.ReadOptions(linearizable=linearizable))
-        answer = await self._pool.call(
+        response = await self._pool.call(
             lambda stubs: stubs.cluster.GetStatus, request, timeout_s=self._timeout_s, address=address
         )
-        return convert.status_value(answer)
+        return convert.status_value(response)
 
     async def health(self, address: str | None = None, *, linearizable: bool = False) -> ClusterHealth:
         """Checks the nodes and the jobs, and returns each problem with a next step. `address` works as in `status`."""
         request = build(cluster_pb2.GetHealthRequest, read=job_pb2.ReadOptions(linearizable=linearizable))
-        answer = await self._pool.call(
+        response = await self._pool.call(
             lambda stubs: stubs.cluster.GetHealth, request, timeout_s=self._timeout_s, address=address
         )
-        return health_value(answer)
+        return health_value(response)
 
     async def add_node(self, node_id: int, address: str, *, request_id: str | None = None) -> Sequence[NodeStatus]:
         """Adds a node to the cluster, and returns all members. The new node is a learner until it has caught up.
@@ -39,8 +39,8 @@ class ClusterCalls(ClientPart):
         request = build(
             cluster_pb2.AddNodeRequest, id=node_id, address=address, request_id=convert.request_id(request_id)
         )
-        answer = await self._mutate(lambda stubs: stubs.cluster.AddNode, request)
-        return convert.node_values(answer.nodes)
+        response = await self._mutate(lambda stubs: stubs.cluster.AddNode, request)
+        return convert.node_values(response.nodes)
 
     async def remove_node(self, node_id: int, *, request_id: str | None = None) -> Sequence[NodeStatus]:
         """Removes a node from the cluster, and returns the remaining members. Safe to repeat.
@@ -48,19 +48,19 @@ class ClusterCalls(ClientPart):
         An error's `reason` may be one of those of `add_node`, QUORUM_AT_RISK, or CANNOT_LEAD if the node is the leader
         and no other node can take over.
         """
-        answer = await self._mutate(
+        response = await self._mutate(
             lambda stubs: stubs.cluster.RemoveNode,
             build(cluster_pb2.RemoveNodeRequest, id=node_id, request_id=convert.request_id(request_id)),
         )
-        return convert.node_values(answer.nodes)
+        return convert.node_values(response.nodes)
 
     async def transfer_leadership(self, to: int | None = None, *, request_id: str | None = None) -> int:
         """Transfers leadership to node `to`, or by default to any other node. Returns the new leader's id.
 
         An error's `reason` may be NODE_NOT_FOUND or CANNOT_LEAD.
         """
-        answer = await self._mutate(
+        response = await self._mutate(
             lambda stubs: stubs.cluster.TransferLeadership,
             build(cluster_pb2.TransferLeadershipRequest, to=to or 0, request_id=convert.request_id(request_id)),
         )
-        return answer.leader
+        return response.leader

@@ -29,7 +29,7 @@ from raftsched.client.values import (
 from raftsched.v1 import job_pb2
 
 # While `create_many` reads specs, it yields to the event loop at this interval.
-_TURN_S = 0.001
+_YIELD_INTERVAL_S = 0.001
 
 
 class CreateCalls(ClientPart):
@@ -99,8 +99,8 @@ class CreateCalls(ClientPart):
         with within("job"):
             job = convert.job_message(spec, self.namespace)
         request = job_pb2.CreateJobRequest(job=job, request_id=convert.request_id(request_id))
-        answer = await create_on_any_release(self, self._create, request)
-        return convert.job_value(answer.job, existed=answer.existed)
+        response = await create_on_any_release(self, self._create, request)
+        return convert.job_value(response.job, existed=response.existed)
 
     async def create_many(self, specs: Iterable[JobSpec], *, request_id: str | None = None) -> Sequence[int]:
         """Registers many jobs, and returns their ids in the same order.
@@ -112,20 +112,20 @@ class CreateCalls(ClientPart):
         holds the jobs of the earlier batches. Repeat the call with the same specs and `request_id` to register only the
         missing jobs.
         """
-        batcher, turn_s = Batcher(self.namespace), 0.0
-        with ManyCreated(self, request_id) as many:
+        batcher, yield_at_s = Batcher(self.namespace), 0.0
+        with BatchSender(self, request_id) as sender:
             try:
                 for spec in specs:
                     if full := batcher.add(spec):
-                        await many.send(full)
-                    if monotonic() > turn_s:
+                        await sender.send(full)
+                    if monotonic() > yield_at_s:
                         await asyncio.sleep(0)
-                        turn_s = monotonic() + _TURN_S
+                        yield_at_s = monotonic() + _YIELD_INTERVAL_S
             except Exception:
-                await many.wait()
+                await sender.wait()
                 raise
-            await many.send(batcher.batch)
-            return await many.wait()
+            await sender.send(batcher.batch)
+            return await sender.wait()
 
 
 class _Sent(NamedTuple):
@@ -134,7 +134,7 @@ class _Sent(NamedTuple):
     time_s: float
 
 
-class ManyCreated:
+class BatchSender:
     """Sends the batches of one `create_many` call.
 
     Only one batch is in flight, so none is sent after a rejected one.
@@ -145,7 +145,7 @@ class ManyCreated:
         self._key = convert.request_id(request_id)
         self._ids: list[int] = []
         self._batches = 0
-        self._under_way: _Sent | None = None
+        self._in_flight: _Sent | None = None
 
     def __enter__(self) -> Self:
         return self
@@ -160,7 +160,7 @@ class ManyCreated:
         if isinstance(error, RaftschedError):
             error.created_ids = tuple(self._ids)
             error.request_id = self._key
-        if (sent := self._under_way) is not None:
+        if (sent := self._in_flight) is not None:
             # If the loop is closed, all its tasks have already finished.
             with suppress(RuntimeError):
                 sent.call.get_loop().call_soon_threadsafe(sent.call.cancel)
@@ -171,19 +171,19 @@ class ManyCreated:
         if batch.jobs:
             batch.request_id = f"{self._key}/{self._batches}"
             self._batches += 1
-            self._under_way = _Sent(batch, asyncio.create_task(self._create(batch)), monotonic())
+            self._in_flight = _Sent(batch, asyncio.create_task(self._create(batch)), monotonic())
 
     async def wait(self) -> list[int]:
         """Waits for the batch in flight, and returns the ids of all jobs so far. Raises that batch's error."""
-        sent, self._under_way = self._under_way, None
+        sent, self._in_flight = self._in_flight, None
         if sent is not None:
             # A slow `specs` iterator may have blocked the event loop until the call timed out. That is not the
             # cluster's fault, so the batch gets one more try.
-            was_held_up = monotonic() - sent.time_s > self._client._timeout_s / 2
+            was_blocked = monotonic() - sent.time_s > self._client._timeout_s / 2
             try:
                 await sent.call
             except RaftschedError as error:
-                if not (was_held_up and error.retryable):
+                if not (was_blocked and error.retryable):
                     raise
                 await self._create(sent.batch)
         return self._ids

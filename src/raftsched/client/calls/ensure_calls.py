@@ -35,8 +35,8 @@ class EnsureCalls(ClientPart):
         with within("job"):
             job = convert.job_message(spec, self.namespace)
         request = build(apply_pb2.EnsureJobRequest, job=job, dry_run=dry_run, request_id=convert.request_id(request_id))
-        answer = await self._mutate(lambda stubs: stubs.apply.EnsureJob, request)
-        return _value(answer.result, convert.job_value(answer.job) if answer.HasField("job") else None)
+        response = await self._mutate(lambda stubs: stubs.apply.EnsureJob, request)
+        return _value(response.result, convert.job_value(response.job) if response.HasField("job") else None)
 
     async def ensure_workflow(
         self, spec: WorkflowSpec, *, dry_run: bool = False, request_id: str | None = None
@@ -55,8 +55,8 @@ class EnsureCalls(ClientPart):
             dry_run=dry_run,
             request_id=convert.request_id(request_id),
         )
-        answer = await self._mutate(lambda stubs: stubs.apply.EnsureWorkflow, request, _JOB_S * len(workflow.nodes))
-        return _value(answer.result)
+        response = await self._mutate(lambda stubs: stubs.apply.EnsureWorkflow, request, _JOB_S * len(workflow.nodes))
+        return _value(response.result)
 
     async def ensure_calendar(
         self, calendar: Calendar, *, dry_run: bool = False, request_id: str | None = None
@@ -106,13 +106,13 @@ class EnsureCalls(ClientPart):
             progress: Called with the number of changes made and the total, when more than 500 resources are applied in
                 chunks.
         """
-        terms = {
+        common_fields = {
             "namespace": self.namespace,
             "application": application,
             "take_over": take_over,
             "request_id": convert.request_id(request_id),
         }
-        whole = build(apply_pb2.ApplyRequest, dry_run=dry_run, prune=prune, **terms)
+        whole = build(apply_pb2.ApplyRequest, dry_run=dry_run, prune=prune, **common_fields)
         for resource in resources:
             _add(whole, resource)
         places = [(name, number) for name in _LISTS for number in range(len(getattr(whole, name)))]
@@ -127,7 +127,9 @@ class EnsureCalls(ClientPart):
         made: dict[int, Ensured] = {}
         for start in range(0, len(changing), SLICE):
             some = changing[start : start + SLICE]
-            made.update(zip(some, await self._apply_part(whole, [places[at] for at in some], terms), strict=True))
+            made.update(
+                zip(some, await self._apply_part(whole, [places[at] for at in some], common_fields), strict=True)
+            )
             if progress is not None:
                 progress(len(made), len(changing))
         # The final call with the whole request prunes, and corrects anything that others have changed meanwhile.
@@ -135,9 +137,9 @@ class EnsureCalls(ClientPart):
         return [made.get(at, one) for at, one in enumerate(await self._apply(whole))]
 
     async def _apply_part(
-        self, whole: apply_pb2.ApplyRequest, places: Sequence[tuple[str, int]], terms: dict[str, Any]
+        self, whole: apply_pb2.ApplyRequest, places: Sequence[tuple[str, int]], common_fields: dict[str, Any]
     ) -> Sequence[Ensured]:
-        part, paths = apply_pb2.ApplyRequest(**terms), {}
+        part, paths = apply_pb2.ApplyRequest(**common_fields), {}
         for name, number in places:
             paths[f"{name}[{len(getattr(part, name))}]"] = f"{name}[{number}]"
             getattr(part, name).append(getattr(whole, name)[number])
@@ -152,8 +154,8 @@ class EnsureCalls(ClientPart):
         jobs = len(request.jobs) + sum(len(workflow.nodes) for workflow in request.workflows)
         # The client cannot know how much a prune removes, so it doubles the timeout.
         work_s = _JOB_S * jobs + (self._timeout_s if request.prune else 0.0)
-        answer = await self._mutate(lambda stubs: stubs.apply.Apply, request, work_s)
-        return [_value(result) for result in answer.results]
+        response = await self._mutate(lambda stubs: stubs.apply.Apply, request, work_s)
+        return [_value(result) for result in response.results]
 
 
 def _ends_jobs(result: Ensured) -> bool:

@@ -7,7 +7,7 @@ from datetime import datetime
 from raftsched.client.calls.part import ClientPart
 from raftsched.client.messages import convert
 from raftsched.client.messages.fields import build, counted_from, extend, set_time
-from raftsched.client.messages.names import key_fields, pages_of_holders
+from raftsched.client.messages.names import key_fields, pages_with_predecessors
 from raftsched.client.values import (
     Execution,
     Occurrence,
@@ -25,9 +25,9 @@ class ExecutionCalls(ClientPart):
     async def get_execution(self, execution_id: int, *, linearizable: bool = False) -> Execution:
         """Returns the execution with this id, including its attempts and progress. Raises ExecutionNotFound."""
         request = build(execution_pb2.GetExecutionRequest, id=execution_id, read=self._read(linearizable))
-        answer = await self._call(lambda stubs: stubs.executions.GetExecution, request)
-        payload = answer.payload if answer.HasField("payload") else None
-        return replace(convert.execution_value(answer.execution), payload=payload)
+        response = await self._call(lambda stubs: stubs.executions.GetExecution, request)
+        payload = response.payload if response.HasField("payload") else None
+        return replace(convert.execution_value(response.execution), payload=payload)
 
     async def cancel_execution(self, execution_id: int, *, request_id: str | None = None) -> Execution:
         """Cancels one execution and returns it.
@@ -38,8 +38,8 @@ class ExecutionCalls(ClientPart):
         request = build(
             execution_pb2.CancelExecutionRequest, id=execution_id, request_id=convert.request_id(request_id)
         )
-        answer = await self._mutate(lambda stubs: stubs.executions.CancelExecution, request)
-        return convert.execution_value(answer.execution)
+        response = await self._mutate(lambda stubs: stubs.executions.CancelExecution, request)
+        return convert.execution_value(response.execution)
 
     async def retry_execution(self, execution_id: int, *, request_id: str | None = None) -> Execution:
         """Retries a FAILED or SNOOZED execution now instead of after its delay, and returns the execution.
@@ -48,8 +48,8 @@ class ExecutionCalls(ClientPart):
         state, and ExecutionNotFound.
         """
         request = build(execution_pb2.RetryExecutionRequest, id=execution_id, request_id=convert.request_id(request_id))
-        answer = await self._mutate(lambda stubs: stubs.executions.RetryExecution, request)
-        return convert.execution_value(answer.execution)
+        response = await self._mutate(lambda stubs: stubs.executions.RetryExecution, request)
+        return convert.execution_value(response.execution)
 
     async def retry(self, job_id: int | str, *, request_id: str | None = None) -> Sequence[int]:
         """Calls `retry_execution` for the waiting executions of the job with this id or name, and returns their ids.
@@ -58,15 +58,17 @@ class ExecutionCalls(ClientPart):
         """
         job = key_fields(job_id, self.namespace, "job_")
         request = build(execution_pb2.RetryJobRequest, **job, request_id=convert.request_id(request_id))
-        answer = await self._mutate(lambda stubs: stubs.executions.RetryJob, request)
-        return answer.execution_ids[:]
+        response = await self._mutate(lambda stubs: stubs.executions.RetryJob, request)
+        return response.execution_ids[:]
 
     def executions(
         self, job_id: int | str, *, page_size: int = 0, linearizable: bool = False
     ) -> AsyncIterator[Execution]:
         """Lists a job's executions, newest first. A name also covers the replaced and pruned jobs of that name."""
         request = build(execution_pb2.ListExecutionsRequest, page_size=page_size)
-        pages = pages_of_holders(self, job_id, lambda stubs: stubs.executions.ListExecutions, request, linearizable)
+        pages = pages_with_predecessors(
+            self, job_id, lambda stubs: stubs.executions.ListExecutions, request, linearizable
+        )
         return self._items(pages, lambda page: map(convert.execution_value, page.executions))
 
     def skipped(
@@ -74,7 +76,7 @@ class ExecutionCalls(ClientPart):
     ) -> AsyncIterator[SkippedOccurrence]:
         """Lists the occurrences of a job that did not run, with the reason, oldest first."""
         request = build(execution_pb2.ListSkippedOccurrencesRequest, page_size=page_size)
-        pages = pages_of_holders(
+        pages = pages_with_predecessors(
             self, job_id, lambda stubs: stubs.executions.ListSkippedOccurrences, request, linearizable
         )
         return self._items(pages, lambda page: map(convert.skipped_value, page.occurrences))
@@ -94,7 +96,9 @@ class ExecutionCalls(ClientPart):
             set_time(request.start, start, "start")
         if end is not None:
             set_time(request.end, end, "end")
-        pages = pages_of_holders(self, job_id, lambda stubs: stubs.executions.ListOccurrences, request, linearizable)
+        pages = pages_with_predecessors(
+            self, job_id, lambda stubs: stubs.executions.ListOccurrences, request, linearizable
+        )
         return self._items(pages, lambda page: map(convert.occurrence_value, page.occurrences))
 
     async def replay(self, execution_ids: Iterable[int], *, request_id: str | None = None) -> Sequence[int]:
@@ -110,8 +114,8 @@ class ExecutionCalls(ClientPart):
             request = build(execution_pb2.ReplayDeadLettersRequest, request_id=f"{key}/{first // BATCH_REPLAYS}")
             with counted_from(first):
                 extend(request, "execution_ids", old[first : first + BATCH_REPLAYS])
-                answer = await self._mutate(lambda stubs: stubs.executions.ReplayDeadLetters, request)
-            new.extend(answer.new_execution_ids)
+                response = await self._mutate(lambda stubs: stubs.executions.ReplayDeadLetters, request)
+            new.extend(response.new_execution_ids)
         return new
 
     async def discard(self, execution_ids: Iterable[int], *, request_id: str | None = None) -> None:

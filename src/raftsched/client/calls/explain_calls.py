@@ -51,5 +51,5 @@ class ExplainCalls(ClientPart):
     async def _explain(self, request: explain_pb2.ExplainRequest, time_zone: str, linearizable: bool) -> Explanation:
         assign(request, "time_zone", time_zone)
         request.read.CopyFrom(self._read(linearizable))
-        answer = await self._call(lambda stubs: stubs.explain.Explain, request)
-        return explanation_value(answer.explanation, tuple(map(explanation_value, answer.also)))
+        response = await self._call(lambda stubs: stubs.explain.Explain, request)
+        return explanation_value(response.explanation, tuple(map(explanation_value, response.also)))

@@ -55,30 +55,30 @@ class ForecastCalls(ClientPart):
         request = build(forecast_pb2.CompareSchedulesRequest, new_job=new_job, count=count, **subject)
         if after is not None:
             set_time(request.after, after, "after")
-        answer = await self._call(lambda stubs: stubs.forecast.CompareSchedules, request)
+        response = await self._call(lambda stubs: stubs.forecast.CompareSchedules, request)
         ticks = tuple(
             forecasts.ComparedTick(time=time_value(tick.time), in_old=tick.in_old, in_new=tick.in_new)
-            for tick in answer.ticks
+            for tick in response.ticks
         )
         return forecasts.ScheduleComparison(
-            ticks=ticks, old=_preview(answer.old_preview), new=_preview(answer.new_preview)
+            ticks=ticks, old=_preview(response.old_preview), new=_preview(response.new_preview)
         )
 
     async def load(self, *, minutes: int = 60, linearizable: bool = False) -> forecasts.Load:
         """Returns the current backlog, and the number of runs due in each of the next `minutes`, up to 1,440."""
         request = build(forecast_pb2.GetLoadRequest, minutes=minutes, read=self._read(linearizable))
-        answer = await self._call(lambda stubs: stubs.forecast.GetLoad, request)
+        response = await self._call(lambda stubs: stubs.forecast.GetLoad, request)
         return forecasts.Load(
-            count_time=time_value(answer.count_time),
+            count_time=time_value(response.count_time),
             minutes=tuple(
-                forecasts.LoadMinute(start_time=time_value(one.start_time), due=one.due) for one in answer.minutes
+                forecasts.LoadMinute(start_time=time_value(one.start_time), due=one.due) for one in response.minutes
             ),
-            overdue=answer.overdue,
-            oldest_overdue_time=optional_time(answer, "oldest_overdue_time"),
-            estimated=answer.estimated,
-            ready=answer.ready,
-            running=answer.running,
-            rates=rates_value(answer.rates),
+            overdue=response.overdue,
+            oldest_overdue_time=optional_time(response, "oldest_overdue_time"),
+            estimated=response.estimated,
+            ready=response.ready,
+            running=response.running,
+            rates=rates_value(response.rates),
         )
 
     async def clock_changes(
@@ -98,12 +98,12 @@ class ForecastCalls(ClientPart):
             request.page_token = page.next_page_token
 
 
-def _preview(answer: job_pb2.PreviewScheduleResponse) -> forecasts.SchedulePreview:
+def _preview(response: job_pb2.PreviewScheduleResponse) -> forecasts.SchedulePreview:
     return forecasts.SchedulePreview(
-        description=answer.description,
-        ticks=tuple(map(time_value, answer.ticks)),
-        marks=tuple(map(_mark, answer.marks)),
-        marks_incomplete=answer.marks_incomplete or not answer.description,
+        description=response.description,
+        ticks=tuple(map(time_value, response.ticks)),
+        marks=tuple(map(_mark, response.marks)),
+        marks_incomplete=response.marks_incomplete or not response.description,
     )
 
 

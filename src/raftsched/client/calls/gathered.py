@@ -17,9 +17,9 @@ import grpc
 from google.protobuf.message import Message
 
 from raftsched.client.errors import ClientClosed, RaftschedError, from_refusal
-from raftsched.client.transport.channels import ChannelPool, error_of, final, more_telling
+from raftsched.client.transport.channels import ChannelPool, error_of, final_error, more_informative
 from raftsched.client.transport.compatibility import is_unknown_field
-from raftsched.client.transport.stubs import Answer, Method, Stubs
+from raftsched.client.transport.stubs import Method, Response, Stubs
 from raftsched.v1 import dedup_pb2, job_pb2
 
 # The limits of job.proto and dedup.proto. The byte limit leaves a margin for the requests' tags and lengths.
@@ -28,19 +28,19 @@ BULK_KEYS = 250
 BULK_BYTES = 1_000_000
 # The maximum number of create calls in flight; further creates queue up. More calls would mean smaller messages, and
 # each call costs as much as dozens of creates.
-MOST_CALLS = 2
+MAX_CALLS = 2
 # A call in flight delays queued requests for at most this long, because its node may hang while the others work.
-PATIENCE_S = 0.25
+MAX_WAIT_S = 0.25
 # After a node turns out to lack the bulk call, requests are sent singly for this long. It may be upgraded meanwhile.
 SINGLY_S = 60.0
 
 Sent = TypeVar("Sent", bound=Message)
 
 
-class _Asked:
+class _Queued:
     """One caller's request, with the future that the caller awaits."""
 
-    __slots__ = ("answer", "deadline_s", "error", "request", "size")
+    __slots__ = ("deadline_s", "error", "request", "response", "size")
 
     def __init__(self, request: Any, deadline_s: float, loop: asyncio.AbstractEventLoop) -> None:
         self.request = request
@@ -49,13 +49,13 @@ class _Asked:
         # The retryable error of a bulk call that carried this request. The request may have been applied anyway.
         self.error: RaftschedError | None = None
         # A result of None means that the caller must send the request by itself.
-        self.answer: asyncio.Future[Any] = loop.create_future()
+        self.response: asyncio.Future[Any] = loop.create_future()
 
 
-_Outcomes = Iterable[tuple[_Asked, job_pb2.CreateOutcome | dedup_pb2.KeyOutcome]]
+_Outcomes = Iterable[tuple[_Queued, job_pb2.CreateOutcome | dedup_pb2.KeyOutcome]]
 
 
-class _Gathered(ABC):
+class _Coalescer(ABC):
     """Queues the requests for one bulk RPC, and sends them together. Each request may take `timeout_s` in total.
 
     A request waits in `_waiting` until `_capacity` allows another call. It then travels in a bulk call, or its caller
@@ -69,23 +69,23 @@ class _Gathered(ABC):
     def __init__(self, pool: ChannelPool, timeout_s: float) -> None:
         self._pool = pool
         self._timeout_s = timeout_s
-        self._waiting: deque[_Asked] = deque()
+        self._waiting: deque[_Queued] = deque()
         # The calls that queued requests are waiting behind, single or bulk, each with the timer that ends that wait.
-        self._under_way: dict[object, asyncio.TimerHandle] = {}
+        self._in_flight: dict[object, asyncio.TimerHandle] = {}
         # The task of each unfinished bulk call, with its requests, so that `close` can fail them.
-        self._messages: dict[asyncio.Task[None], list[_Asked]] = {}
+        self._messages: dict[asyncio.Task[None], list[_Queued]] = {}
         self._singly_until_s = 0.0
         self._loop: asyncio.AbstractEventLoop | None = None
 
     @abstractmethod
-    def _room(self) -> int:
+    def _capacity(self) -> int:
         """Returns how many requests a new call may take now; 0 if they should wait for a call in flight."""
 
     @abstractmethod
-    async def _bulk(self, stubs: Stubs, together: Sequence[_Asked], **options: Any) -> _Outcomes:
+    async def _bulk(self, stubs: Stubs, together: Sequence[_Queued], **options: Any) -> _Outcomes:
         """Makes the bulk call, and pairs each request with its outcome."""
 
-    async def call(self, method: Method[Sent, Answer], request: Sent) -> Answer:
+    async def call(self, method: Method[Sent, Response], request: Sent) -> Response:
         """Sends the request, with the same response and errors as `ChannelPool.call` would give for it alone."""
         loop = asyncio.get_running_loop()
         if loop is not self._loop or not self._waiting:
@@ -93,19 +93,19 @@ class _Gathered(ABC):
         if loop is not self._loop:
             # The requests of the previous event loop ended with that loop.
             self._loop = loop
-            self._waiting, self._under_way, self._messages = deque(), {}, {}
+            self._waiting, self._in_flight, self._messages = deque(), {}, {}
         now_s = loop.time()
         deadline_s = now_s + self._timeout_s
         before: RaftschedError | None = None
         if self._singly_until_s <= now_s:
-            asked = _Asked(request, deadline_s, loop)
-            self._waiting.append(asked)
+            queued = _Queued(request, deadline_s, loop)
+            self._waiting.append(queued)
             if len(self._waiting) == 1:
                 self._send_soon()
-            answer: Answer | None = await asked.answer
-            if answer is not None:
-                return answer
-            before = asked.error
+            response: Response | None = await queued.response
+            if response is not None:
+                return response
+            before = queued.error
         call = self._begin()
         try:
             return await self._pool.call(method, request, timeout_s=deadline_s - loop.time(), before=before)
@@ -114,9 +114,9 @@ class _Gathered(ABC):
 
     def close(self) -> None:
         """Fails queued and bulk requests with ClientClosed. Single calls fail when the pool closes."""
-        for asked in (*self._waiting, *chain.from_iterable(self._messages.values())):
-            if not asked.answer.done():
-                asked.answer.set_exception(ClientClosed())
+        for queued in (*self._waiting, *chain.from_iterable(self._messages.values())):
+            if not queued.response.done():
+                queued.response.set_exception(ClientClosed())
         self._waiting.clear()
         for task in self._messages:
             task.cancel()
@@ -130,43 +130,43 @@ class _Gathered(ABC):
             self._loop.call_soon(self._send, context=contextvars.Context())
 
     def _send(self) -> None:
-        while self._waiting and (room := self._room()):
-            together = self._take(room)
+        while self._waiting and (capacity := self._capacity()):
+            together = self._take(capacity)
             if len(together) == 1:
-                together[0].answer.set_result(None)
+                together[0].response.set_result(None)
             elif together:
-                task = asyncio.create_task(self._carry(together, self._begin()))
+                task = asyncio.create_task(self._send_bulk(together, self._begin()))
                 self._messages[task] = together
                 task.add_done_callback(self._messages.pop)
 
-    def _take(self, room: int) -> list[_Asked]:
+    def _take(self, capacity: int) -> list[_Queued]:
         """Dequeues the oldest requests that are still awaited, as many as fit into one message."""
-        taken: list[_Asked] = []
+        taken: list[_Queued] = []
         size = 0
-        while self._waiting and len(taken) < room:
-            asked = self._waiting[0]
-            if not asked.answer.done():
-                size += asked.size
+        while self._waiting and len(taken) < capacity:
+            queued = self._waiting[0]
+            if not queued.response.done():
+                size += queued.size
                 if taken and size > BULK_BYTES:
                     break
-                taken.append(asked)
+                taken.append(queued)
             self._waiting.popleft()
         return taken
 
     def _begin(self) -> object:
         call = object()
-        self._under_way[call] = asyncio.get_running_loop().call_later(PATIENCE_S, self._end, call)
+        self._in_flight[call] = asyncio.get_running_loop().call_later(MAX_WAIT_S, self._end, call)
         return call
 
     def _end(self, call: object) -> None:
         """Stops a call from delaying the queue, because it has finished or `MAX_WAIT_S` has passed."""
-        timer = self._under_way.pop(call, None)
+        timer = self._in_flight.pop(call, None)
         if timer is not None:
             timer.cancel()
             if self._waiting:
                 self._send_soon()
 
-    async def _carry(self, together: list[_Asked], call: object) -> None:
+    async def _send_bulk(self, together: list[_Queued], call: object) -> None:
         """Sends the requests as one bulk call, with failover.
 
         If that fails, each request with time left is sent singly.
@@ -176,7 +176,7 @@ class _Gathered(ABC):
         try:
             # The first request is the oldest, so it has the earliest deadline.
             await self._pool.call(
-                lambda stubs: partial(self._ask, stubs),
+                lambda stubs: partial(self._attempt, stubs),
                 together,
                 timeout_s=together[0].deadline_s - now_s(),
                 mutates=True,
@@ -186,73 +186,73 @@ class _Gathered(ABC):
             if error.code is grpc.StatusCode.UNIMPLEMENTED:
                 self._singly_until_s = now_s() + SINGLY_S
         finally:
-            for asked in together:
-                if asked.answer.done():
+            for queued in together:
+                if queued.response.done():
                     continue
-                if error is not None and asked.deadline_s - now_s() < PATIENCE_S:
+                if error is not None and queued.deadline_s - now_s() < MAX_WAIT_S:
                     # Each caller gets a copy, because each error has its own request_id and traceback.
-                    asked.answer.set_exception(copy.copy(error))
+                    queued.response.set_exception(copy.copy(error))
                 else:
                     if error is not None and error.retryable:
-                        asked.error = copy.copy(error)
-                    asked.answer.set_result(None)
+                        queued.error = copy.copy(error)
+                    queued.response.set_result(None)
             self._end(call)
 
-    async def _ask(self, stubs: Stubs, together: list[_Asked], **options: Any) -> None:
+    async def _attempt(self, stubs: Stubs, together: list[_Queued], **options: Any) -> None:
         """Makes one attempt on one node with the unresolved requests. Raises a retryable error if some need a retry."""
-        left = [asked for asked in together if not asked.answer.done()]
+        left = [queued for queued in together if not queued.response.done()]
         if not left:
             return
         try:
             outcomes = await self._bulk(stubs, left, **options)
         except grpc.aio.AioRpcError as failure:
             if (broken := error_of(failure, mutates=True)).retryable:
-                for asked in left:
-                    asked.error = more_telling(copy.copy(broken), asked.error, mutates=True)
+                for queued in left:
+                    queued.error = more_informative(copy.copy(broken), queued.error, mutates=True)
             raise
         again: RaftschedError | None = None
-        for asked, outcome in outcomes:
-            if asked.answer.done():
+        for queued, outcome in outcomes:
+            if queued.response.done():
                 continue
             if (kind := outcome.WhichOneof("outcome")) not in ("error", None):
-                asked.answer.set_result(getattr(outcome, kind))
+                queued.response.set_result(getattr(outcome, kind))
                 continue
             error = from_refusal(outcome.error)
             if error.retryable:
-                again = more_telling(error, again, mutates=True)
-                asked.error = more_telling(error, asked.error, mutates=True)
+                again = more_informative(error, again, mutates=True)
+                queued.error = more_informative(error, queued.error, mutates=True)
             elif is_unknown_field(error):
                 # Send it singly, because only a single call can adapt the request to an older node.
-                asked.answer.set_result(None)
+                queued.response.set_result(None)
             else:
-                asked.answer.set_exception(final(error, asked.error, mutates=True))
+                queued.response.set_exception(final_error(error, queued.error, mutates=True))
         if again is not None:
             raise again
 
 
-class GatheredCreates(_Gathered):
+class CreateCoalescer(_Coalescer):
     """Coalesces CreateJob requests into BulkCreateJobs."""
 
-    def _room(self) -> int:
-        return BULK_REQUESTS if len(self._under_way) < MOST_CALLS else 0
+    def _capacity(self) -> int:
+        return BULK_REQUESTS if len(self._in_flight) < MAX_CALLS else 0
 
-    async def _bulk(self, stubs: Stubs, together: Sequence[_Asked], **options: Any) -> _Outcomes:
-        request = job_pb2.BulkCreateJobsRequest(requests=[asked.request for asked in together])
+    async def _bulk(self, stubs: Stubs, together: Sequence[_Queued], **options: Any) -> _Outcomes:
+        request = job_pb2.BulkCreateJobsRequest(requests=[queued.request for queued in together])
         return zip(together, (await stubs.jobs.BulkCreateJobs(request, **options)).outcomes, strict=True)
 
 
-class GatheredKeys(_Gathered):
+class KeyCoalescer(_Coalescer):
     """Coalesces the Claim and Complete requests of dedup keys into BulkChangeKeys."""
 
-    def _room(self) -> int:
+    def _capacity(self) -> int:
         # Prefer one call in flight. A worker has at most one request per handler slot, so a second call would halve the
         # size of both.
-        return BULK_KEYS if not self._under_way or len(self._waiting) >= BULK_KEYS else 0
+        return BULK_KEYS if not self._in_flight or len(self._waiting) >= BULK_KEYS else 0
 
-    async def _bulk(self, stubs: Stubs, together: Sequence[_Asked], **options: Any) -> _Outcomes:
-        completions = [asked for asked in together if type(asked.request) is dedup_pb2.CompleteRequest]
-        claims = [asked for asked in together if type(asked.request) is dedup_pb2.ClaimRequest]
+    async def _bulk(self, stubs: Stubs, together: Sequence[_Queued], **options: Any) -> _Outcomes:
+        completions = [queued for queued in together if type(queued.request) is dedup_pb2.CompleteRequest]
+        claims = [queued for queued in together if type(queued.request) is dedup_pb2.ClaimRequest]
         request = dedup_pb2.BulkChangeKeysRequest(
-            completions=[asked.request for asked in completions], claims=[asked.request for asked in claims]
+            completions=[queued.request for queued in completions], claims=[queued.request for queued in claims]
         )
         return zip(completions + claims, (await stubs.dedup.BulkChangeKeys(request, **options)).outcomes, strict=True)

@@ -9,7 +9,7 @@ from raftsched.client.messages import convert
 from raftsched.client.messages.fields import build, set_time, within
 from raftsched.client.messages.names import change_job, key_fields
 from raftsched.client.messages.updates import job_changes, update_on_any_release
-from raftsched.client.transport.stubs import Answer, Method
+from raftsched.client.transport.stubs import Method, Response
 from raftsched.client.values import Job, Triggered
 from raftsched.v1 import job_pb2
 
@@ -20,8 +20,8 @@ class JobCalls(ClientPart):
     async def get(self, job_id: int | str, *, linearizable: bool = False) -> Job:
         """Returns the job with this id or name. Raises JobNotFound."""
         request = build(job_pb2.GetJobRequest, **key_fields(job_id, self.namespace), read=self._read(linearizable))
-        answer = await self._call(lambda stubs: stubs.jobs.GetJob, request)
-        return convert.job_value(answer.job)
+        response = await self._call(lambda stubs: stubs.jobs.GetJob, request)
+        return convert.job_value(response.job)
 
     async def get_by_name(self, name: str, *, namespace: str = "", linearizable: bool = False) -> Job:
         """Returns the newest job with this name. Raises JobNotFound."""
@@ -30,8 +30,8 @@ class JobCalls(ClientPart):
             name=build(job_pb2.JobName, namespace=namespace or self.namespace, name=name),
             read=self._read(linearizable),
         )
-        answer = await self._call(lambda stubs: stubs.jobs.GetJob, request)
-        return convert.job_value(answer.job)
+        response = await self._call(lambda stubs: stubs.jobs.GetJob, request)
+        return convert.job_value(response.job)
 
     async def cancel(self, job_id: int | str, *, request_id: str | None = None) -> Job:
         """Cancels the job and returns it. Safe to repeat.
@@ -40,8 +40,8 @@ class JobCalls(ClientPart):
         JobNotFound.
         """
         request = build(job_pb2.CancelJobRequest, request_id=convert.request_id(request_id))
-        answer = await self._change_job(job_id, lambda stubs: stubs.jobs.CancelJob, request)
-        return convert.job_value(answer.job)
+        response = await self._change_job(job_id, lambda stubs: stubs.jobs.CancelJob, request)
+        return convert.job_value(response.job)
 
     async def pause(self, job_id: int | str, note: str = "", *, request_id: str | None = None) -> Job:
         """Stops the job from firing until it is resumed. Executions in progress continue.
@@ -50,8 +50,8 @@ class JobCalls(ClientPart):
         JobNotFound.
         """
         request = build(job_pb2.PauseJobRequest, note=note, request_id=convert.request_id(request_id))
-        answer = await self._change_job(job_id, lambda stubs: stubs.jobs.PauseJob, request)
-        return convert.job_value(answer.job)
+        response = await self._change_job(job_id, lambda stubs: stubs.jobs.PauseJob, request)
+        return convert.job_value(response.job)
 
     async def resume(self, job_id: int | str, *, request_id: str | None = None) -> Job:
         """Resumes a paused job. Its catch-up policy decides which missed occurrences run.
@@ -59,8 +59,8 @@ class JobCalls(ClientPart):
         A job that is not paused stays as it is. Raises JobStateForbids if the job will not run again, and JobNotFound.
         """
         request = build(job_pb2.ResumeJobRequest, request_id=convert.request_id(request_id))
-        answer = await self._change_job(job_id, lambda stubs: stubs.jobs.ResumeJob, request)
-        return convert.job_value(answer.job)
+        response = await self._change_job(job_id, lambda stubs: stubs.jobs.ResumeJob, request)
+        return convert.job_value(response.job)
 
     async def delete(self, job_id: int | str, *, request_id: str | None = None) -> None:
         """Deletes the job with its history, and frees its name immediately. Safe to repeat.
@@ -95,8 +95,8 @@ class JobCalls(ClientPart):
         """Moves a one-off job that has not fired yet to another time. Raises JobStateForbids and JobNotFound."""
         request = build(job_pb2.RescheduleJobRequest, request_id=convert.request_id(request_id))
         set_time(request.run_at, run_at, "run_at")
-        answer = await self._change_job(job_id, lambda stubs: stubs.jobs.RescheduleJob, request)
-        return convert.job_value(answer.job)
+        response = await self._change_job(job_id, lambda stubs: stubs.jobs.RescheduleJob, request)
+        return convert.job_value(response.job)
 
     async def trigger(
         self,
@@ -130,8 +130,8 @@ class JobCalls(ClientPart):
         )
         if payload is not None:
             request.payload, request.derived_content_type = convert.encode_payload(payload)
-        answer = await self._change_job(job_id, lambda stubs: stubs.jobs.TriggerJob, request)
-        return convert.triggered_value(answer)
+        response = await self._change_job(job_id, lambda stubs: stubs.jobs.TriggerJob, request)
+        return convert.triggered_value(response)
 
-    async def _change_job(self, job: int | str, method: Method[Change, Answer], request: Change) -> Answer:
+    async def _change_job(self, job: int | str, method: Method[Change, Response], request: Change) -> Response:
         return await change_job(self, job, partial(self._mutate, method), request)

@@ -31,9 +31,9 @@ class KeyCalls(ClientPart):
         )
         if keep is not None:
             set_duration(request.keep, keep, "keep")
-        answer = await self._keys.call(lambda stubs: stubs.dedup.Claim, request)
-        self._index = max(self._index, answer.index)
-        return _claim_value(answer.SerializeToString())
+        response = await self._keys.call(lambda stubs: stubs.dedup.Claim, request)
+        self._index = max(self._index, response.index)
+        return _claim_value(response.SerializeToString())
 
     async def complete_key(self, key: str, *, token: int, result: bytes = b"", namespace: str = "") -> None:
         """Records a claimed key as completed. Later claims receive `result`, which may have up to 64 KiB.
@@ -43,11 +43,11 @@ class KeyCalls(ClientPart):
         request = build(
             dedup_pb2.CompleteRequest, namespace=namespace or self.namespace, key=key, token=token, result=result
         )
-        answer = await self._keys.call(lambda stubs: stubs.dedup.Complete, request)
-        self._index = max(self._index, answer.index)
+        response = await self._keys.call(lambda stubs: stubs.dedup.Complete, request)
+        self._index = max(self._index, response.index)
 
 
 @lru_cache(maxsize=4)
-def _claim_value(answer: bytes) -> KeyClaim:
+def _claim_value(response: bytes) -> KeyClaim:
     """Decodes a ClaimResponse. It is cached because the claims of one bulk call usually get identical responses."""
-    return convert.claim_value(dedup_pb2.ClaimResponse.FromString(answer))
+    return convert.claim_value(dedup_pb2.ClaimResponse.FromString(response))

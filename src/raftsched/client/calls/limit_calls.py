@@ -43,8 +43,8 @@ class LimitCalls(ClientPart):
             scope,
             {"name": name, "concurrency": concurrency, "rate_per_s": rate_per_s, "burst": burst, "weight": weight},
         )
-        answer = await self._mutate(lambda stubs: stubs.limits.PutLimit, request)
-        return convert.limit_value(answer.limit)
+        response = await self._mutate(lambda stubs: stubs.limits.PutLimit, request)
+        return convert.limit_value(response.limit)
 
     def limits(self, *, page_size: int = 0, linearizable: bool = False) -> AsyncIterator[Limit]:
         """Lists all limits by scope and name, each with its number of currently leased executions."""

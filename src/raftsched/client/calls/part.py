@@ -9,11 +9,11 @@ from contextlib import nullcontext
 from typing import Protocol, TypeVar
 
 from raftsched.client import tracing
-from raftsched.client.calls.gathered import GatheredCreates, GatheredKeys
+from raftsched.client.calls.gathered import CreateCoalescer, KeyCoalescer
 from raftsched.client.errors import RaftschedError
 from raftsched.client.transport import stand_in
 from raftsched.client.transport.channels import ChannelPool
-from raftsched.client.transport.stubs import Answer, Method, Request
+from raftsched.client.transport.stubs import Method, Request, Response
 from raftsched.v1 import job_pb2
 
 
@@ -44,8 +44,8 @@ class ClientPart:
     namespace: str
     _pool: ChannelPool
     _timeout_s: float
-    _creates: GatheredCreates
-    _keys: GatheredKeys
+    _creates: CreateCoalescer
+    _keys: KeyCoalescer
     _highest_index = 0
 
     @property
@@ -65,12 +65,12 @@ class ClientPart:
     def _read(self, linearizable: bool) -> job_pb2.ReadOptions:
         return job_pb2.ReadOptions(linearizable=linearizable, min_index=self._index)
 
-    async def _call(self, method: Method[Request, Answer], request: Request, work_s: float = 0.0) -> Answer:
-        answer = await self._pool.call(method, request, timeout_s=self._timeout_s + work_s, work_s=work_s)
-        self._index = max(self._index, getattr(answer, "index", 0))
-        return answer
+    async def _call(self, method: Method[Request, Response], request: Request, work_s: float = 0.0) -> Response:
+        response = await self._pool.call(method, request, timeout_s=self._timeout_s + work_s, work_s=work_s)
+        self._index = max(self._index, getattr(response, "index", 0))
+        return response
 
-    async def _mutate(self, method: Method[Change, Answer], request: Change, work_s: float = 0.0) -> Answer:
+    async def _mutate(self, method: Method[Change, Response], request: Change, work_s: float = 0.0) -> Response:
         try:
             with tracing.spans.call(request) if tracing.spans else nullcontext():
                 return await self._call(method, request, work_s)
@@ -83,12 +83,12 @@ class ClientPart:
             # A call carries only one trace context, so traced creates are not coalesced.
             return await self._mutate(lambda stubs: stubs.jobs.CreateJob, request)
         try:
-            answer = await self._creates.call(lambda stubs: stubs.jobs.CreateJob, request)
+            response = await self._creates.call(lambda stubs: stubs.jobs.CreateJob, request)
         except RaftschedError as error:
             self._refused(error, request.request_id)
             raise
-        self._index = max(self._index, answer.index)
-        return answer
+        self._index = max(self._index, response.index)
+        return response
 
     def _refused(self, error: RaftschedError, request_id: str) -> None:
         """Adds the request id to an error, and notes its index.

@@ -13,11 +13,11 @@ from raftsched.client.transport import stand_in
 from raftsched.client.values import Execution, ExecutionState, Job, JobState, Triggered
 
 # The poll interval is this fraction of the time waited so far. Short jobs return quickly, and long ones cost little.
-_PAUSE_SHARE = 0.2
-_SHORTEST_PAUSE_S = 0.002
-_LONGEST_PAUSE_S = 1.0
+_PAUSE_FRACTION = 0.2
+_MIN_PAUSE_S = 0.002
+_MAX_PAUSE_S = 1.0
 # The last poll may exceed the timeout by this much, so that a timeout of 0 still returns an existing result.
-LAST_LOOK_S = 1.0
+LAST_POLL_S = 1.0
 
 _ENDED = (JobState.CANCELLED, JobState.COMPLETED, JobState.UPSTREAM_FAILED)
 
@@ -55,8 +55,8 @@ class WaitCalls(ClientPart):
         now_s = asyncio.get_running_loop().time
         began_s = now_s()
         try:
-            async with asyncio.timeout(None if timeout_s == math.inf else timeout_s + LAST_LOOK_S):
-                while (result := await watch.look()) is None:
+            async with asyncio.timeout(None if timeout_s == math.inf else timeout_s + LAST_POLL_S):
+                while (result := await watch.poll()) is None:
                     waited_s = now_s() - began_s
                     if waited_s >= timeout_s:
                         raise TimeoutError
@@ -72,7 +72,7 @@ def never_runs(job: Job) -> bool:
 
 
 def pause_after_s(waited_s: float) -> float:
-    return min(max(_SHORTEST_PAUSE_S, waited_s * _PAUSE_SHARE), _LONGEST_PAUSE_S)
+    return min(max(_MIN_PAUSE_S, waited_s * _PAUSE_FRACTION), _MAX_PAUSE_S)
 
 
 def timeout_seconds(timeout: float | timedelta | None) -> float:
@@ -99,7 +99,7 @@ class _Watch:
         else:
             self._execution_id = job.execution_id
 
-    async def look(self) -> bytes | None:
+    async def poll(self) -> bytes | None:
         """Polls once. Returns the result, or None if there may still be one later. Raises JobFailed."""
         if self._execution_id is None:
             job = await self._client.get(self._job_id, linearizable=True)
@@ -127,7 +127,7 @@ class _Watch:
             return await self._client.get_result(execution.id)
         if execution.replayed_as is not None:
             self._execution_id = execution.replayed_as
-            return await self.look()
+            return await self.poll()
         if execution.state in (ExecutionState.DEAD_LETTER, ExecutionState.CANCELLED):
             raise JobFailed(
                 f"{self.seen}: {execution.error}" if execution.error else self.seen,

@@ -41,11 +41,11 @@ class WorkflowCalls(ClientPart):
             nodes=[_node(number, node, self.namespace) for number, node in enumerate(nodes)],
             request_id=convert.request_id(request_id),
         )
-        answer = await create_on_any_release(
+        response = await create_on_any_release(
             self, partial(self._mutate, lambda stubs: stubs.workflows.CreateWorkflow), request
         )
-        jobs = dict(zip((node.name for node in request.nodes), answer.job_ids, strict=True))
-        return Workflow(id=answer.workflow_id, job_ids=jobs, existed=answer.existed)
+        jobs = dict(zip((node.name for node in request.nodes), response.job_ids, strict=True))
+        return Workflow(id=response.workflow_id, job_ids=jobs, existed=response.existed)
 
     def workflow(
         self, workflow_id: int | str, *, page_size: int = 0, linearizable: bool = False
@@ -123,22 +123,22 @@ class WorkflowCalls(ClientPart):
         """Pauses every step that can still run. Executions in progress continue."""
         key = key_fields(workflow, self.namespace)
         request = build(workflow_pb2.PauseWorkflowRequest, **key, note=note, request_id=convert.request_id(request_id))
-        answer = await self._mutate(lambda stubs: stubs.workflows.PauseWorkflow, request)
-        return workflow_value(answer.workflow)
+        response = await self._mutate(lambda stubs: stubs.workflows.PauseWorkflow, request)
+        return workflow_value(response.workflow)
 
     async def resume_workflow(self, workflow: int | str, *, request_id: str | None = None) -> WorkflowInfo:
         """Resumes every paused step. The catch-up policy of the root steps decides which missed ticks run."""
         key = key_fields(workflow, self.namespace)
         request = build(workflow_pb2.ResumeWorkflowRequest, **key, request_id=convert.request_id(request_id))
-        answer = await self._mutate(lambda stubs: stubs.workflows.ResumeWorkflow, request)
-        return workflow_value(answer.workflow)
+        response = await self._mutate(lambda stubs: stubs.workflows.ResumeWorkflow, request)
+        return workflow_value(response.workflow)
 
     async def cancel_workflow(self, workflow: int | str, *, request_id: str | None = None) -> WorkflowInfo:
         """Cancels every step and its unfinished executions. Running handlers are asked to stop."""
         key = key_fields(workflow, self.namespace)
         request = build(workflow_pb2.CancelWorkflowRequest, **key, request_id=convert.request_id(request_id))
-        answer = await self._mutate(lambda stubs: stubs.workflows.CancelWorkflow, request)
-        return workflow_value(answer.workflow)
+        response = await self._mutate(lambda stubs: stubs.workflows.CancelWorkflow, request)
+        return workflow_value(response.workflow)
 
     async def delete_workflow(self, workflow: int | str, *, request_id: str | None = None) -> None:
         """Cancels a workflow, and removes its jobs with their history."""
@@ -161,8 +161,8 @@ class WorkflowCalls(ClientPart):
             ignore_overlap=ignore_overlap,
             request_id=convert.request_id(request_id),
         )
-        answer = await self._mutate(lambda stubs: stubs.workflows.TriggerWorkflow, request)
-        return time_value(answer.scheduled_for)
+        response = await self._mutate(lambda stubs: stubs.workflows.TriggerWorkflow, request)
+        return time_value(response.scheduled_for)
 
     async def get_result(self, execution_id: int, *, linearizable: bool = False) -> bytes:
         """Returns the result of an execution's handler, as bytes; empty if the handler returned nothing.
@@ -170,5 +170,5 @@ class WorkflowCalls(ClientPart):
         Raises ExecutionNotFound, and NoResult unless the execution has succeeded.
         """
         request = build(execution_pb2.GetResultRequest, execution_id=execution_id, read=self._read(linearizable))
-        answer = await self._call(lambda stubs: stubs.executions.GetResult, request)
-        return answer.result
+        response = await self._call(lambda stubs: stubs.executions.GetResult, request)
+        return response.result

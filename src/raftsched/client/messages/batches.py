@@ -22,11 +22,11 @@ BATCH_JOBS = 10_000
 BATCH_BYTES = 3 * 1024 * 1024
 # The allowance for each job's protobuf tag and length prefix.
 _FRAME_BYTES = 8
-_MOST_PARTS = 50_000
+_MAX_CACHED_PARTS = 50_000
 
 # These settings often differ from job to job, so they are set individually instead of being part of the cache key.
-_OWNERS = ("tenant", "concurrency_key")
-_NO_SETTINGS = ("name", "payload", "labels", *_OWNERS, *SCHEDULE_FIELDS)
+_PER_JOB_SETTINGS = ("tenant", "concurrency_key")
+_NO_SETTINGS = ("name", "payload", "labels", *_PER_JOB_SETTINGS, *SCHEDULE_FIELDS)
 _setting_values = attrgetter(*(field.name for field in dataclasses.fields(JobSpec) if field.name not in _NO_SETTINGS))
 _schedule_values = attrgetter(*(name for name in SCHEDULE_FIELDS if name not in ("run_at", "delay")))
 
@@ -43,8 +43,8 @@ class Batcher:
         self._jobs = self.batch.jobs
         self._size_bytes = 0
         self._specs = 0
-        self._settings = _Parts(partial(_set_common_settings, namespace=namespace))
-        self._schedules = _Parts(partial(set_schedule, is_needed=True))
+        self._settings = _PartCache(partial(_set_common_settings, namespace=namespace))
+        self._schedules = _PartCache(partial(set_schedule, is_needed=True))
 
     def add(self, spec: JobSpec) -> job_pb2.BatchCreateJobsRequest | None:
         """Adds a spec. If it starts a new batch, returns the previous, full batch. Raises InvalidField."""
@@ -77,16 +77,16 @@ class Batcher:
             assign(job, "tenant", spec.tenant)
         if spec.concurrency_key:
             assign(job, "concurrency_key", spec.concurrency_key)
-        convert.set_own_parts(job, spec)
+        convert.set_payload_name_and_labels(job, spec)
 
 
 def _set_common_settings(job: job_pb2.Job, spec: JobSpec, namespace: str) -> None:
     convert.set_settings(job, spec, namespace)
-    for name in _OWNERS:
+    for name in _PER_JOB_SETTINGS:
         job.ClearField(name)
 
 
-class _Parts:
+class _PartCache:
     """A cache of serialized partial Job messages. `fill` sets the fields that belong to the part."""
 
     def __init__(self, fill: Callable[[job_pb2.Job, JobSpec], None]) -> None:
@@ -105,7 +105,7 @@ class _Parts:
         self._fill(job := job_pb2.Job(), spec)
         part = spec.run_at, spec.delay, job.SerializeToString()
         if is_key:
-            if len(self._known) == _MOST_PARTS:
+            if len(self._known) == _MAX_CACHED_PARTS:
                 self._known.clear()
             self._known[key] = part
         return part

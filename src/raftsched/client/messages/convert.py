@@ -42,13 +42,13 @@ def job_message(spec: values.JobSpec, namespace: str, *, needs_schedule: bool = 
     `namespace` is used if the spec has none. With `needs_schedule`, a spec without a schedule runs once, now.
     """
     job = job_pb2.Job()
-    set_own_parts(job, spec)
+    set_payload_name_and_labels(job, spec)
     set_settings(job, spec, namespace)
     set_schedule(job, spec, is_needed=needs_schedule)
     return job
 
 
-def set_own_parts(job: job_pb2.Job, spec: values.JobSpec) -> None:
+def set_payload_name_and_labels(job: job_pb2.Job, spec: values.JobSpec) -> None:
     """Sets the payload, name and labels. Raises InvalidField."""
     if spec.payload is not None:
         job.payload, content_type = encode_payload(spec.payload)
@@ -232,9 +232,11 @@ def _attempt(attempt: execution_pb2.Attempt) -> values.Attempt:
     )
 
 
-def triggered_value(answer: job_pb2.TriggerJobResponse) -> values.Triggered:
+def triggered_value(response: job_pb2.TriggerJobResponse) -> values.Triggered:
     return values.Triggered(
-        execution_id=answer.execution_id or None, scheduled_for=time_value(answer.scheduled_for), skipped=answer.skipped
+        execution_id=response.execution_id or None,
+        scheduled_for=time_value(response.scheduled_for),
+        skipped=response.skipped,
     )
 
 
@@ -262,13 +264,13 @@ def occurrence_value(occurrence: execution_pb2.Occurrence) -> values.Occurrence:
     )
 
 
-def claim_value(answer: dedup_pb2.ClaimResponse) -> values.KeyClaim:
+def claim_value(response: dedup_pb2.ClaimResponse) -> values.KeyClaim:
     return values.KeyClaim(
-        claimed=answer.claimed,
-        completed=answer.completed,
-        result=answer.result,
-        owner_token=answer.owner_token,
-        expire_time=optional_time(answer, "expire_time"),
+        claimed=response.claimed,
+        completed=response.completed,
+        result=response.result,
+        owner_token=response.owner_token,
+        expire_time=optional_time(response, "expire_time"),
     )
 
 

@@ -25,10 +25,10 @@ from raftsched.client.schedules import Calendar, CalendarRule, CalendarUse, Fold
 from raftsched.v1 import calendar_pb2, job_pb2
 
 _KINDS = ("run_at", "delay", "cron", "every")
-_OF_CRON = ("more_crons", "exclude", "gap", "fold", "calendars")
+_CRON_ONLY = ("more_crons", "exclude", "gap", "fold", "calendars")
 _BOUNDS = ("start", "end")
 # The fields of a JobSpec that `set_schedule` reads.
-SCHEDULE_FIELDS = (*_KINDS, "depends_on", "rule", "time_zone", *_OF_CRON, *_BOUNDS)
+SCHEDULE_FIELDS = (*_KINDS, "depends_on", "rule", "time_zone", *_CRON_ONLY, *_BOUNDS)
 
 
 def set_schedule(job: job_pb2.Job, spec: values.JobSpec, *, is_needed: bool) -> None:
@@ -41,7 +41,7 @@ def set_schedule(job: job_pb2.Job, spec: values.JobSpec, *, is_needed: bool) -> 
         raise InvalidField("only a job with depends_on has a rule", field="rule")
     if spec.time_zone and spec.cron is None:
         raise InvalidField("only a cron schedule has a time zone", field="time_zone")
-    for field in _OF_CRON:
+    for field in _CRON_ONLY:
         if getattr(spec, field) not in ((), [], "UNSPECIFIED") and spec.cron is None:
             raise InvalidField("applies only to a cron schedule", field=field)
     bounds = [bound for bound in _BOUNDS if getattr(spec, bound) is not None]

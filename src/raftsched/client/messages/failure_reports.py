@@ -24,7 +24,7 @@ _INNERMOST_FRAMES = 3
 _APPLICATION_FRAMES = 5
 _FRAME_BYTES = 600
 # The bytes reserved for the exception's type and message. A longer message is truncated to make space for the frames.
-_LEAST_HEADING_BYTES = 1024
+_MIN_HEADING_BYTES = 1024
 _LIBRARY_DIRECTORY = re.compile(r".*/(?:site|dist)-packages/[^/]+")
 _STANDARD_LIBRARY = (traceback.__file__.rpartition("/")[0] + "/", "<frozen ")
 _MAX_CAUSES = 3
@@ -36,8 +36,8 @@ _SPAWNED_PREFIX = f"{_SPAWNED_MAIN}."
 # The SDK directories whose frames are omitted from tracebacks.
 _OWN_DIRECTORIES = tuple(f"{__file__.rsplit('/', 3)[0]}/{name}/" for name in ("client", "testing"))
 # For these classes, Python's formatting adds more than the message, such as a source line or a suggestion.
-_EMBELLISHED = (SyntaxError, NameError, AttributeError, ImportError)
-_MAX_REMEMBERED = 1_000
+_SPECIALLY_FORMATTED = (SyntaxError, NameError, AttributeError, ImportError)
+_MAX_CACHED = 1_000
 
 # A cache of formatted tracebacks, keyed by each frame's code object id and instruction offset. An entry keeps its code
 # objects alive, so that their ids cannot be reused.
@@ -91,7 +91,7 @@ def report_of(error: BaseException) -> Report:
         why = "".join(traceback.format_exception_only(failure)).rstrip()
         classes = class_names(error)
         permanent = isinstance(error, PermanentError)
-        return Report(cut(f"{classes[0]}, which cannot be reported: {why}"), permanent=permanent, classes=classes)
+        return Report(truncate(f"{classes[0]}, which cannot be reported: {why}"), permanent=permanent, classes=classes)
 
 
 def _report_of(error: BaseException) -> Report:
@@ -100,7 +100,7 @@ def _report_of(error: BaseException) -> Report:
     if isinstance(error, ReportedFailure):
         return error.report
     if isinstance(error, Snooze):
-        return Report(cut(str(error)), retry_after_ms=_ms(error.delay), snooze=True)
+        return Report(truncate(str(error)), retry_after_ms=_ms(error.delay), snooze=True)
     text = describe(error)
     if isinstance(error, RetryAfter):
         # Report the cause's class, because the cause is the real failure.
@@ -116,7 +116,7 @@ def class_names(error: BaseException) -> tuple[str, ...]:
     return _class_names(kind) if type(kind) is type else _class_names.__wrapped__(kind)
 
 
-@lru_cache(maxsize=_MAX_REMEMBERED)
+@lru_cache(maxsize=_MAX_CACHED)
 def _class_names(error_class: type) -> tuple[str, ...]:
     names = []
     for kind in error_class.__mro__[:-1][:MAX_CLASSES]:
@@ -137,11 +137,11 @@ def _ms(delay: timedelta | float) -> int:
 def describe(error: BaseException) -> str:
     """Formats the exception's type and message, then its traceback without the SDK's frames, then its causes."""
     if isinstance(error, PlainFailure):
-        return cut(str(error))
+        return truncate(str(error))
     text = _with_frames(error)
     for cause in causes_of(error):
         text = f"{text}\ncaused by: {_with_frames(cause)}"
-    return cut(text)
+    return truncate(text)
 
 
 def causes_of(error: BaseException) -> Iterator[BaseException]:
@@ -162,8 +162,8 @@ def _with_frames(error: BaseException) -> str:
     lines, frames = _heading(error).rstrip().removeprefix(_SPAWNED_PREFIX), _frames(error.__traceback__)
     if not frames:
         return lines
-    room_bytes = max(MAX_ERROR_BYTES - len(frames.encode(errors="replace")) - 1, _LEAST_HEADING_BYTES)
-    return f"{cut(lines, room_bytes)}\n{frames}"
+    free_bytes = max(MAX_ERROR_BYTES - len(frames.encode(errors="replace")) - 1, _MIN_HEADING_BYTES)
+    return f"{truncate(lines, free_bytes)}\n{frames}"
 
 
 def _heading(error: BaseException) -> str:
@@ -172,7 +172,7 @@ def _heading(error: BaseException) -> str:
         message = str(error)
     except Exception:  # noqa: BLE001 - the traceback module has words for a broken __str__
         message = None
-    if message is None or isinstance(error, _EMBELLISHED) or hasattr(error, "__notes__"):
+    if message is None or isinstance(error, _SPECIALLY_FORMATTED) or hasattr(error, "__notes__"):
         return "".join(traceback.format_exception_only(error))
     kind = type(error)
     name = kind.__qualname__
@@ -189,7 +189,7 @@ def _cause(error: BaseException) -> BaseException | None:
     return error.__cause__ or (None if error.__suppress_context__ else error.__context__)
 
 
-def users_traceback(error: BaseException) -> TracebackType | None:
+def user_traceback(error: BaseException) -> TracebackType | None:
     """Returns the traceback starting at the handler's own frame."""
     trace = error.__traceback__
     while trace is not None and is_own_file(trace.tb_frame.f_code.co_filename):
@@ -197,7 +197,7 @@ def users_traceback(error: BaseException) -> TracebackType | None:
     return trace
 
 
-def cut(text: str, size_bytes: int = MAX_ERROR_BYTES) -> str:
+def truncate(text: str, size_bytes: int = MAX_ERROR_BYTES) -> str:
     """Truncates the text to `size_bytes` of UTF-8."""
     if text.isascii():
         return text[:size_bytes]
@@ -207,43 +207,43 @@ def cut(text: str, size_bytes: int = MAX_ERROR_BYTES) -> str:
 
 def _frames(trace: TracebackType | None) -> str:
     """Formats the most relevant frames outside the SDK. The text is cached, because formatting parses the source."""
-    places: list[int] = []
+    cache_key: list[int] = []
     step = trace
     while step is not None:
-        places += id(step.tb_frame.f_code), step.tb_lasti
+        cache_key += id(step.tb_frame.f_code), step.tb_lasti
         step = step.tb_next
-    known = _tracebacks.get(tuple(places))
+    known = _tracebacks.get(tuple(cache_key))
     if known is None:
-        if len(_tracebacks) >= _MAX_REMEMBERED:
+        if len(_tracebacks) >= _MAX_CACHED:
             _tracebacks.clear()
         frames = [frame for frame in traceback.extract_tb(trace) if not is_own_file(frame.filename)]
         text = _formatted(frames)
-        known = _tracebacks[tuple(places)] = text, [frame.f_code for frame, _ in traceback.walk_tb(trace)]
+        known = _tracebacks[tuple(cache_key)] = text, [frame.f_code for frame, _ in traceback.walk_tb(trace)]
     return known[0]
 
 
 def _formatted(frames: Sequence[traceback.FrameSummary]) -> str:
     """Formats the most relevant frames that fit, in call order. Each gap is replaced by a count of omitted frames."""
     shown: dict[int, str] = {}
-    room_bytes = MAX_ERROR_BYTES - _LEAST_HEADING_BYTES - _MAX_FRAMES * len(_left_out(1_000))
-    for place in _most_wanted(frames)[:_MAX_FRAMES]:
-        text = cut("".join(traceback.format_list([frames[place]])), _FRAME_BYTES).rstrip() + "\n"
-        if len(text.encode()) <= room_bytes:
-            shown[place] = text
-            room_bytes -= len(text.encode())
+    free_bytes = MAX_ERROR_BYTES - _MIN_HEADING_BYTES - _MAX_FRAMES * len(_omitted_frames_line(1_000))
+    for index in _by_relevance(frames)[:_MAX_FRAMES]:
+        text = truncate("".join(traceback.format_list([frames[index]])), _FRAME_BYTES).rstrip() + "\n"
+        if len(text.encode()) <= free_bytes:
+            shown[index] = text
+            free_bytes -= len(text.encode())
     lines: list[str] = []
     following = 0
-    for place in (*sorted(shown), len(frames)):
-        lines += _left_out(place - following), shown.get(place, "")
-        following = place + 1
+    for index in (*sorted(shown), len(frames)):
+        lines += _omitted_frames_line(index - following), shown.get(index, "")
+        following = index + 1
     return "".join(lines).rstrip()
 
 
-def _left_out(count: int) -> str:
+def _omitted_frames_line(count: int) -> str:
     return f"  [{count} more {'frame' if count == 1 else 'frames'}]\n" if count else ""
 
 
-def _most_wanted(frames: Sequence[traceback.FrameSummary]) -> list[int]:
+def _by_relevance(frames: Sequence[traceback.FrameSummary]) -> list[int]:
     """Returns the indexes of all frames, most relevant first.
 
     The handler's frame and the raising frame come first, then application frames, then the innermost frames. The
@@ -253,7 +253,7 @@ def _most_wanted(frames: Sequence[traceback.FrameSummary]) -> list[int]:
         return []
     inside_out = range(len(frames) - 1, -1, -1)
     own_libraries = ("", _library_of(frames[0].filename))
-    own = [place for place in inside_out if _library_of(frames[place].filename) in own_libraries]
+    own = [index for index in inside_out if _library_of(frames[index].filename) in own_libraries]
     wanted = (0, inside_out[0], *own[:_APPLICATION_FRAMES], *inside_out[:_INNERMOST_FRAMES], *own[-2:], *inside_out)
     return list(dict.fromkeys(wanted))
 

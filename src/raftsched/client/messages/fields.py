@@ -25,16 +25,16 @@ M = TypeVar("M", bound=Message)
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 # Use datetime's own subtraction, because some subclasses override it with different semantics.
 _subtract = datetime.__sub__
-_LONGEST_SPAN = timedelta(days=36_600)
+_MAX_SPAN = timedelta(days=36_600)
 # A number this large is probably a Unix timestamp, and is not accepted as a duration by `is_span`.
-_LEAST_TIMESTAMP_S = 1_000_000_000
+_MIN_TIMESTAMP_S = 1_000_000_000
 
 # A cache of enum members by wire number. It pays off because decoding one job looks up eight of them.
 _members: dict[tuple[type[StrEnum], int], StrEnum] = {}
 
 
 # What each field type accepts, for error messages.
-_RIGHT = {
+_EXPECTED = {
     FieldDescriptor.TYPE_STRING: "a string",
     FieldDescriptor.TYPE_BYTES: "bytes",
     FieldDescriptor.TYPE_BOOL: "True or False",
@@ -62,7 +62,7 @@ def assign(message: Message, field: str, value: Any, path: str = "") -> None:
         setattr(message, field, value)
     except (TypeError, ValueError, AttributeError) as error:
         if (number := _enum_number(message, field, value)) is None:
-            raise _not_right(message, field, value, path or field) from error
+            raise _wrong_value_error(message, field, value, path or field) from error
         setattr(message, field, number)
 
 
@@ -77,7 +77,7 @@ def extend(message: Message, field: str, items: Iterable[Any], path: str = "") -
             container.append(item)
         except (TypeError, ValueError) as error:
             if (number := _enum_number(message, field, item)) is None:
-                raise _not_right(message, field, item, f"{path}[{position}]") from error
+                raise _wrong_value_error(message, field, item, f"{path}[{position}]") from error
             container.append(number)
 
 
@@ -137,12 +137,12 @@ def counted_from(first: int) -> Iterator[None]:
         raise
 
 
-def _not_right(message: Message, field: str, value: Any, path: str) -> InvalidField:
+def _wrong_value_error(message: Message, field: str, value: Any, path: str) -> InvalidField:
     kind = message.DESCRIPTOR.fields_by_name[field].type
     if kind == FieldDescriptor.TYPE_STRING and isinstance(value, str):
         return InvalidField("has characters that are not Unicode", field=path)
-    right = _RIGHT.get(kind, "a value of this field")
-    return InvalidField(f"{reprlib.repr(value)} is not {right}", field=path)
+    expected = _EXPECTED.get(kind, "a value of this field")
+    return InvalidField(f"{reprlib.repr(value)} is not {expected}", field=path)
 
 
 def fill(action: Callable[[], object], field: str, message: str = "") -> None:
@@ -182,7 +182,7 @@ def as_span(value: float | timedelta, field: str) -> timedelta:
     if (
         isinstance(seconds, bool)
         or not isinstance(seconds, int | float)
-        or not 0 <= seconds <= _LONGEST_SPAN.total_seconds()
+        or not 0 <= seconds <= _MAX_SPAN.total_seconds()
     ):
         raise InvalidField(
             f"{reprlib.repr(value)} is not a timedelta or a number of seconds, from 0 to 100 years", field=field
@@ -193,7 +193,7 @@ def as_span(value: float | timedelta, field: str) -> timedelta:
 
 def is_span(value: object) -> TypeGuard[float | timedelta]:
     """Whether an argument that may be a datetime or a duration is a duration. A Unix timestamp counts as neither."""
-    return isinstance(value, timedelta) or (isinstance(value, int | float) and value < _LEAST_TIMESTAMP_S)
+    return isinstance(value, timedelta) or (isinstance(value, int | float) and value < _MIN_TIMESTAMP_S)
 
 
 def time_value(message: Timestamp) -> datetime:

@@ -105,7 +105,7 @@ def execution_filter(where: DeadLetterFilter, namespace: str = "default") -> exe
     return message
 
 
-def whole_filter(build: Callable[[Any, str], F], where: Mapping[str, Any], namespace: str, *, takes_all: bool) -> F:
+def bulk_filter(build: Callable[[Any, str], F], where: Mapping[str, Any], namespace: str, *, takes_all: bool) -> F:
     """Builds the filter of a bulk action with `build`, and raises InvalidField for an argument with an empty value.
 
     Protobuf cannot distinguish an empty value from an unset one. `queue=""` would therefore silently widen the action

@@ -9,7 +9,7 @@ from raftsched.client.calls.part import Change, ClientPart, Page
 from raftsched.client.errors import NodeTooOld
 from raftsched.client.messages.fields import assign, build
 from raftsched.client.transport.delays import rest_of_timeout
-from raftsched.client.transport.stubs import Answer, Method
+from raftsched.client.transport.stubs import Method, Response
 from raftsched.v1 import backfill_pb2, execution_pb2, job_pb2
 
 OfJob = TypeVar(
@@ -34,25 +34,25 @@ async def id_of(client: ClientPart, job: int | str, *, linearizable: bool, names
         return job
     key = key_fields(job, namespace or client.namespace)
     request = build(job_pb2.GetJobRequest, **key, read=client._read(linearizable))
-    answer = await client._call(lambda stubs: stubs.jobs.GetJob, request)
-    return answer.job.id
+    response = await client._call(lambda stubs: stubs.jobs.GetJob, request)
+    return response.job.id
 
 
 async def change_job(
     client: ClientPart,
     job: int | str,
-    send: Callable[[Change], Awaitable[Answer]],
+    send: Callable[[Change], Awaitable[Response]],
     request: Change,
     id_path: str = "id",
-) -> Answer:
+) -> Response:
     """Sets the job's id or name in a mutating request, and sends it. `id_path` locates the id field in the request.
 
     Nodes of 0.1.0, and clusters still at level 1, do not accept names. The client then looks up the id itself.
     """
     parent, _, id_field = id_path.rpartition(".")
-    holder: Any = getattr(request, parent) if parent else request
+    id_message: Any = getattr(request, parent) if parent else request
     if not isinstance(job, str):
-        assign(holder, id_field, job, id_path)
+        assign(id_message, id_field, job, id_path)
         return await send(request)
     began_s, name_field = time.monotonic(), "job_name" if parent else "name"
     getattr(request, name_field).CopyFrom(build(job_pb2.JobName, namespace=client.namespace, name=job))
@@ -61,7 +61,7 @@ async def change_job(
     except NodeTooOld:
         request.ClearField(name_field)
     async with rest_of_timeout(client, began_s, request.request_id):
-        setattr(holder, id_field, await id_of(client, job, linearizable=True))
+        setattr(id_message, id_field, await id_of(client, job, linearizable=True))
         return await send(request)
 
 
@@ -81,7 +81,7 @@ def _pages_of_job(
     return client._pages(method, request, linearizable)
 
 
-def pages_of_holders(
+def pages_with_predecessors(
     client: ClientPart, job: int | str, method: Method[OfJob, Page], request: OfJob, linearizable: bool
 ) -> AsyncIterator[Page]:
     """Yields the pages of a listing for a job id, or for a name including its replaced and pruned jobs.

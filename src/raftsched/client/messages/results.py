@@ -27,7 +27,7 @@ def encode_result(result: object, what: str = "the handler returned") -> bytes:
         encoded = result.encode(errors="replace")
     else:
         if type(result) not in _PLAIN_VALUES:
-            refuse_unrun(result, what)
+            reject_unevaluated(result, what)
         try:
             encoded = _to_json(result).encode(errors="replace")
         except (TypeError, ValueError, RecursionError) as error:
@@ -44,7 +44,7 @@ def encode_result(result: object, what: str = "the handler returned") -> bytes:
     return encoded
 
 
-def refuse_unrun(result: object, what: str) -> None:
+def reject_unevaluated(result: object, what: str) -> None:
     """Raises a permanent PlainFailure if the result is an awaitable or a generator."""
     if inspect.isawaitable(result) or inspect.isgenerator(result) or inspect.isasyncgen(result):
         if inspect.iscoroutine(result):

@@ -97,7 +97,7 @@ async def update_on_any_release(client: ClientPart, request: job_pb2.UpdateJobRe
         # The original call with this request_id may have used the fallback, and so sent a different request.
         async with rest_of_timeout(client, began_s, request.request_id):
             has_parts = any("." in path for path in request.update_mask.paths)
-            if has_parts and request.job.id and (job := await _if_done(client, request)):
+            if has_parts and request.job.id and (job := await _job_if_already_updated(client, request)):
                 return job
         raise
     except InvalidField as refusal:
@@ -113,7 +113,7 @@ async def _update_whole_fields(client: ClientPart, request: job_pb2.UpdateJobReq
             return await _send(client, _merged(await stored_job(client, request.job.id), request))
         except IdempotencyConflict:
             # The original call with this request_id carried another etag, so it may be the same update.
-            if job := await _if_done(client, request):
+            if job := await _job_if_already_updated(client, request):
                 return job
             raise
         except EtagMismatch:
@@ -122,7 +122,7 @@ async def _update_whole_fields(client: ClientPart, request: job_pb2.UpdateJobReq
     raise EtagMismatch("Others keep changing the job; try again.")
 
 
-async def _if_done(client: ClientPart, request: job_pb2.UpdateJobRequest) -> job_pb2.Job | None:
+async def _job_if_already_updated(client: ClientPart, request: job_pb2.UpdateJobRequest) -> job_pb2.Job | None:
     """Returns the job if it already has the requested settings, and otherwise None. It changes nothing.
 
     The node must do the comparison, because it normalizes cron expressions. So the client sends the update with an etag
@@ -138,8 +138,8 @@ async def _if_done(client: ClientPart, request: job_pb2.UpdateJobRequest) -> job
 
 
 async def _send(client: ClientPart, request: job_pb2.UpdateJobRequest) -> job_pb2.Job:
-    answer = await client._mutate(lambda stubs: stubs.jobs.UpdateJob, request)
-    return answer.job
+    response = await client._mutate(lambda stubs: stubs.jobs.UpdateJob, request)
+    return response.job
 
 
 def _merged(stored: job_pb2.Job, request: job_pb2.UpdateJobRequest) -> job_pb2.UpdateJobRequest:
@@ -155,12 +155,12 @@ def _merged(stored: job_pb2.Job, request: job_pb2.UpdateJobRequest) -> job_pb2.U
                 merged.ClearField("multiplier")
             FieldMask(paths=parts).MergeMessage(given, merged, True, True)
         elif parts:
-            _merge_series(whole.job, stored, recurrence(request.job), parts)
+            _merge_schedule(whole.job, stored, recurrence(request.job), parts)
         whole.update_mask.paths.append(str(whole.job.WhichOneof("schedule")) if field == "cron" else field)
     return whole
 
 
-def _merge_series(job: job_pb2.Job, stored: job_pb2.Job, given: Any, parts: set[str]) -> None:
+def _merge_schedule(job: job_pb2.Job, stored: job_pb2.Job, given: Any, parts: set[str]) -> None:
     """Sets the job's cron or interval schedule to the stored one, with `parts` taken from `given`."""
     if job.cron.expression.lstrip().lower().startswith("@every"):
         return

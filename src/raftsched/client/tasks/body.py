@@ -22,7 +22,7 @@ class Body:
         self.name = name
         self.signature = inspect.signature(function)
         by_name = all(parameter.kind in _BY_NAME for parameter in self.signature.parameters.values())
-        self._call = function if by_name and _takes_names(function, self.signature) else self._call_by_place
+        self._call = function if by_name and _takes_names(function, self.signature) else self._call_positionally
 
     @functools.cached_property
     def codec(self) -> "Codec":
@@ -45,7 +45,7 @@ class Body:
         """Pickles the function by name. Plain pickling fails, because that name now refers to the Task object."""
         return _imported, (self.function.__module__, self.function.__qualname__, self.name)
 
-    def _call_by_place(self, /, **arguments: Any) -> Any:
+    def _call_positionally(self, /, **arguments: Any) -> Any:
         bound = self.signature.bind_partial()
         bound.arguments.update(arguments)
         bound.apply_defaults()

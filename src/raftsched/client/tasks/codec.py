@@ -25,11 +25,11 @@ from pydantic_core import PydanticSerializationError, core_schema
 from raftsched.client.context import Context
 from raftsched.client.errors import FieldViolation, InvalidField
 from raftsched.client.messages.failure_reports import PlainFailure
-from raftsched.client.messages.results import MAX_RESULT_BYTES, encode_result, refuse_unrun
+from raftsched.client.messages.results import MAX_RESULT_BYTES, encode_result, reject_unevaluated
 
 # The cluster's limit; see job.proto.
 MAX_PAYLOAD_BYTES = 256 * 1024
-_MOST_SHOWN = 5
+_MAX_SHOWN = 5
 # By default Pydantic refuses bytes that are not UTF-8, and writes null for an infinite number.
 _LOSSLESS: Any = {"ser_json_bytes": "base64", "val_json_bytes": "base64", "ser_json_inf_nan": "strings"}
 # Pydantic writes this in place of a SecretStr.
@@ -88,15 +88,15 @@ class Codec:
             arrived = self._read(payload)
         except ValidationError as error:
             violations = _violations(error)
-            raise InvalidField(_told(violations), field=violations[0].field, violations=violations) from None
+            raise InvalidField(_describe(violations), field=violations[0].field, violations=violations) from None
         except (PydanticSerializationError, UnicodeError) as error:
             raise InvalidField(f"cannot be written as JSON: {error}", field="arguments") from None
         if _MASK in payload and arrived != checked:
             raise InvalidField("a secret would arrive as asterisks; let the task look it up", field="arguments")
         for field in self._with_unions & checked.keys() & arrived.keys():
-            if (mistaken := next(_mistaken(checked[field], arrived[field]), None)) is not None:
+            if (change := next(_type_changes(checked[field], arrived[field]), None)) is not None:
                 advice = "JSON cannot distinguish them in a union; use one type, or give each a Literal field"
-                raise InvalidField(f"{mistaken}: {advice}", field=field)
+                raise InvalidField(f"{change}: {advice}", field=field)
         if len(payload) > MAX_PAYLOAD_BYTES:
             raise InvalidField(
                 f"have {len(payload):,} bytes as JSON, and a job holds {MAX_PAYLOAD_BYTES:,}: send an id instead",
@@ -110,7 +110,8 @@ class Codec:
             arguments: dict[str, Any] = self._read(payload or b"{}")
         except ValidationError as error:
             raise WrongArguments(
-                f"the payload does not fit {self._name}{self._signature}: {_told(_violations(error))}", permanent=True
+                f"the payload does not fit {self._name}{self._signature}: {_describe(_violations(error))}",
+                permanent=True,
             ) from None
         return arguments
 
@@ -119,11 +120,13 @@ class Codec:
         if result is None and self._may_return_none:
             return None
         try:
-            encoded = self._plainly(result) or self._write(result, by_alias=True, round_trip=True, warnings="error")
+            encoded = self._encode_if_round_trips(result) or self._write(
+                result, by_alias=True, round_trip=True, warnings="error"
+            )
         except (PydanticSerializationError, UnicodeError):
             encoded = b""
         if not encoded or result is None:
-            encoded = self._converted(result)
+            encoded = self._encode_coerced(result)
         return encoded if len(encoded) <= MAX_RESULT_BYTES else encode_result(encoded, f"{self._name} returned")
 
     def decode_result(self, result: bytes) -> Any:
@@ -133,10 +136,10 @@ class Codec:
         try:
             return self._result.validate_json(result or b"null")
         except ValidationError as error:
-            told = _told(_violations(error, "result"))
-            raise InvalidField(f"{told}; {self._name} has another result type here", field="result") from None
+            description = _describe(_violations(error, "result"))
+            raise InvalidField(f"{description}; {self._name} has another result type here", field="result") from None
 
-    def _plainly(self, result: object) -> bytes:
+    def _encode_if_round_trips(self, result: object) -> bytes:
         """The fast path: returns the result's JSON if that decodes to an equal value, and otherwise empty bytes.
 
         Serializing with warnings="error" would check the result too. But that releases the GIL, which costs a handler
@@ -148,17 +151,17 @@ class Codec:
         except Exception:  # noqa: BLE001 - the type's own validators and comparison may raise anything
             return b""
 
-    def _converted(self, result: object) -> bytes:
+    def _encode_coerced(self, result: object) -> bytes:
         """Coerces a result to the annotated type, such as a dict to a dataclass.
 
         The work is done, so this is lenient.
         """
-        refuse_unrun(result, f"{self._name} returned")
+        reject_unevaluated(result, f"{self._name} returned")
         try:
             converted = self._result.validate_python(result)
             return self._result.dump_json(converted, by_alias=True, round_trip=True, warnings="error")
         except (ValidationError, PydanticSerializationError, UnicodeError) as error:
-            why = _told(_violations(error, "result")) if isinstance(error, ValidationError) else error
+            why = _describe(_violations(error, "result")) if isinstance(error, ValidationError) else error
             message = f"{self._name} returned a {type(result).__name__} that does not fit its annotation: {why}"
             raise WrongResult(message, permanent=True) from None
 
@@ -221,7 +224,7 @@ def _kinds_in(schema: object) -> Iterator[str]:
             yield from _kinds_in(part)
 
 
-def _mistaken(sent: Any, arrived: Any) -> Iterator[str]:
+def _type_changes(sent: Any, arrived: Any) -> Iterator[str]:
     """Yields a description of each part of a value that was decoded as an unrelated type."""
     pairs: Any = ()
     if isinstance(sent, Mapping) and isinstance(arrived, Mapping):
@@ -239,7 +242,7 @@ def _mistaken(sent: Any, arrived: Any) -> Iterator[str]:
         names = (field.name for field in dataclasses.fields(arrived) if field.init)
         pairs = ((getattr(sent, name), getattr(arrived, name)) for name in names)
     for pair in pairs:
-        yield from _mistaken(*pair)
+        yield from _type_changes(*pair)
 
 
 def _accepts_none(adapter: TypeAdapter[Any]) -> bool:
@@ -260,6 +263,6 @@ def _violations(error: ValidationError, root: str = "") -> list[FieldViolation]:
     ]
 
 
-def _told(violations: list[FieldViolation]) -> str:
-    shown = [f"{one.field}: {one.description}" for one in violations[:_MOST_SHOWN]]
-    return "; ".join(shown) + (f"; {len(violations) - _MOST_SHOWN} more" if len(violations) > _MOST_SHOWN else "")
+def _describe(violations: list[FieldViolation]) -> str:
+    shown = [f"{one.field}: {one.description}" for one in violations[:_MAX_SHOWN]]
+    return "; ".join(shown) + (f"; {len(violations) - _MAX_SHOWN} more" if len(violations) > _MAX_SHOWN else "")

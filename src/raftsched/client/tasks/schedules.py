@@ -23,7 +23,7 @@ logger = logging.getLogger(__name__)
 # The owner of the schedules of all workers without an `application`. A named application uses "tasks.NAME".
 _OWNER = "tasks"
 # A temporary owner for schedules that must be pruned while they are running; see `_remove`.
-_LEAVING = "tasks-leaving"
+_RETIRING = "tasks-leaving"
 _RETRY_AFTER_S = 5.0
 _ADVICE = "cancel its job, or give the Worker an application, which removes such schedules from then on"
 
@@ -40,24 +40,24 @@ async def register_schedules(client: Client, tasks: Mapping[str, Task[..., Any]]
             return [*await client.apply(specs, application=f"{_OWNER}.{application}", prune=True, take_over=True)]
         effects = [*await client.apply(specs, application=_OWNER, take_over=True)] if specs else []
     except InvalidField as error:
-        raise _naming_the_task(error, [spec.handler for spec in specs]) from None
+        raise _with_task_name(error, [spec.handler for spec in specs]) from None
     if not specs and not await _may_edit(client):
         return []
     modules = {name.rpartition(".")[0] for name in tasks}
-    for left in await client.apply(specs, application=_OWNER, take_over=True, prune=True, dry_run=True):
-        is_related = left.outcome is EnsureOutcome.PRUNED and left.name.rpartition(".")[0] in modules
+    for planned in await client.apply(specs, application=_OWNER, take_over=True, prune=True, dry_run=True):
+        is_related = planned.outcome is EnsureOutcome.PRUNED and planned.name.rpartition(".")[0] in modules
         # Another process may remove the job first.
         with contextlib.suppress(JobFinished, JobNotFound):
             # A job that has already ended keeps its owner, so the dry run may list it.
-            if not is_related or never_runs(job := await client.get(left.id, linearizable=True)):
+            if not is_related or never_runs(job := await client.get(planned.id, linearizable=True)):
                 continue
-            if left.name in tasks:
+            if planned.name in tasks:
                 await _remove(client, job)
-                effects.append(left)
+                effects.append(planned)
             else:
-                logger.warning("the schedule %s has no task here: %s", left.name, _ADVICE)
+                logger.warning("the schedule %s has no task here: %s", planned.name, _ADVICE)
     # Pruning also finishes any removal that another process began before it crashed.
-    await client.apply([], application=_LEAVING, prune=True)
+    await client.apply([], application=_RETIRING, prune=True)
     return effects
 
 
@@ -69,7 +69,7 @@ async def _remove(client: Client, job: Job) -> None:
         await client.cancel(job.id)
     except JobRunning:
         spec = JobSpec(**{one.name: getattr(job, one.name) for one in fields(JobSpec) if hasattr(job, one.name)})
-        await client.apply([spec], application=_LEAVING, take_over=True)
+        await client.apply([spec], application=_RETIRING, take_over=True)
 
 
 async def register_for_worker(register: Callable[[], Awaitable[list[Ensured]]], *, is_needed: bool) -> None:
@@ -107,7 +107,7 @@ async def _may_edit(client: Client) -> bool:
     return grant is None or grant.role in (Role.EDITOR, Role.ADMIN)
 
 
-def _naming_the_task(error: InvalidField, names: list[str]) -> InvalidField:
+def _with_task_name(error: InvalidField, names: list[str]) -> InvalidField:
     """Replaces "jobs[i]" in the error with the name of that task."""
     for index, name in enumerate(names):
         if error.field.startswith(place := f"jobs[{index}]"):

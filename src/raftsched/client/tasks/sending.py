@@ -18,7 +18,7 @@ from raftsched.client.sync import SyncClient
 from raftsched.client.values import JobSpec
 
 # The stack of clients installed by `tasks_use`. The last one is in effect.
-_imposed: list[SyncClient] = []
+_overrides: list[SyncClient] = []
 _own_clients: weakref.WeakSet[SyncClient] = weakref.WeakSet()
 
 
@@ -116,8 +116,8 @@ class Origin:
         The default client connects on its first call and needs no closing. If it is closed anyway, a new one is
         created.
         """
-        if _imposed:
-            return _imposed[-1]
+        if _overrides:
+            return _overrides[-1]
         if self._given_client is not None:
             return self._given_client
         addresses, credentials, token = connection = self._connection()
@@ -143,8 +143,8 @@ def tasks_use(client: SyncClient) -> Iterator[None]:
 
     It is meant for tests.
     """
-    _imposed.append(client)
+    _overrides.append(client)
     try:
         yield
     finally:
-        _imposed.remove(client)
+        _overrides.remove(client)

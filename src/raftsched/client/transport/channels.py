@@ -29,17 +29,23 @@ from raftsched.client.errors import (
 )
 from raftsched.client.transport import stand_in
 from raftsched.client.transport.caller import caller_metadata
-from raftsched.client.transport.compatibility import ask_any_release
+from raftsched.client.transport.compatibility import call_any_release
 from raftsched.client.transport.host import check_host, note_channel
-from raftsched.client.transport.network import CHANNEL_OPTIONS, explained, in_time, no_node_answers, was_never_sent
-from raftsched.client.transport.stubs import Answer, Method, Request, Stubs
+from raftsched.client.transport.network import (
+    CHANNEL_OPTIONS,
+    enforce_timeout,
+    translate_proxy_error,
+    unreachable_error,
+    was_never_sent,
+)
+from raftsched.client.transport.stubs import Method, Request, Response, Stubs
 from raftsched.client.transport.tls import NO_TLS, TlsFiles, chosen_credentials
 from raftsched.client.transport.token import TokenSource
 
 logger = logging.getLogger("raftsched.client.channels")
 
 _FIRST_BACKOFF_S = 0.05
-_LONGEST_BACKOFF_S = 1.0
+_MAX_BACKOFF_S = 1.0
 # The timeout of a call's first attempt. It doubles after each attempt that times out. A hung node must not use up the
 # whole call timeout, and a cluster that is merely slow must not be flooded with retries.
 _FIRST_ATTEMPT_S = 3.0
@@ -47,32 +53,32 @@ _FIRST_ATTEMPT_S = 3.0
 _LAST_ATTEMPT_S = 1.0
 # After a failure, a node is used only as a last resort for this cooldown. The cooldown doubles with each consecutive
 # timeout. When it is over, a node that timed out first gets a short probe attempt of `_PROBE_S`.
-_SIT_OUT_S = 1.0
-_LONGEST_SIT_OUT_S = 30.0
+_COOLDOWN_S = 1.0
+_MAX_COOLDOWN_S = 30.0
 _PROBE_S = 0.5
 # The cap on the count of consecutive timeouts. Concurrent calls can produce thousands, and 2.0**1024 overflows.
-_MOST_SILENCES = 10
+_MAX_TIMEOUTS = 10
 # A connection is replaced when a call on it times out and its calls have had no response for this long.
-_SUSPECT_AFTER_S = 1.0
+_REPLACE_AFTER_S = 1.0
 # A call that cannot connect logs a warning after this time. It keeps trying, because the nodes may be restarting.
 _WARN_AFTER_S = 1.0
 # Ranks the errors of a call's attempts by how informative they are. An unknown outcome ranks highest, because the
 # change may have been applied, and an unreachable node lowest. Any other reason has rank 1.
-_TELLS = {"UNAVAILABLE": 0, "NO_QUORUM": 2, "OUTCOME_UNKNOWN": 3}
+_RANKS = {"UNAVAILABLE": 0, "NO_QUORUM": 2, "OUTCOME_UNKNOWN": 3}
 
 
-def more_telling(newest: RaftschedError, before: RaftschedError | None, *, mutates: bool = False) -> RaftschedError:
+def more_informative(newest: RaftschedError, before: RaftschedError | None, *, mutates: bool = False) -> RaftschedError:
     """Returns the more informative of two attempts' errors, or `newest` on a tie. `mutates` is set for a write."""
-    if before is None or _tells(newest, mutates) >= _tells(before, mutates):
+    if before is None or _rank(newest, mutates) >= _rank(before, mutates):
         return newest
     return before
 
 
-def _tells(error: RaftschedError, mutates: bool) -> int:
+def _rank(error: RaftschedError, mutates: bool) -> int:
     if mutates and error.reason == DeadlineExceeded.default_reason:
         # The node that timed out may still apply the change.
-        return _TELLS[OutcomeUnknown.default_reason]
-    return _TELLS.get(error.reason, 1)
+        return _RANKS[OutcomeUnknown.default_reason]
+    return _RANKS.get(error.reason, 1)
 
 
 def _may_have_arrived(error: RaftschedError) -> bool:
@@ -82,13 +88,13 @@ def _may_have_arrived(error: RaftschedError) -> bool:
 
 def error_of(failure: grpc.aio.AioRpcError | RaftschedError, *, mutates: bool) -> RaftschedError:
     """Returns the exception for one failed attempt. A write whose connection broke becomes OutcomeUnknown."""
-    error = failure if isinstance(failure, RaftschedError) else explained(from_rpc(failure))
+    error = failure if isinstance(failure, RaftschedError) else translate_proxy_error(from_rpc(failure))
     if mutates and _may_have_arrived(error):
         return OutcomeUnknown(f"{OutcomeUnknown.__doc__} {error.message}", code=error.code)
     return error
 
 
-def final(error: RaftschedError, before: RaftschedError | None, *, mutates: bool) -> RaftschedError:
+def final_error(error: RaftschedError, before: RaftschedError | None, *, mutates: bool) -> RaftschedError:
     """Returns the error to raise when the latest attempt failed with the non-retryable `error`.
 
     That is normally `error` itself. But DisksNearlyFull says nothing about an earlier attempt with an unknown outcome
@@ -96,7 +102,7 @@ def final(error: RaftschedError, before: RaftschedError | None, *, mutates: bool
     """
     if before is None or not isinstance(error, DisksNearlyFull):
         return error
-    if _tells(before, mutates) < _TELLS[OutcomeUnknown.default_reason]:
+    if _rank(before, mutates) < _RANKS[OutcomeUnknown.default_reason]:
         return error
     return OutcomeUnknown(f"{before.message} {error.message}", code=before.code)
 
@@ -117,47 +123,47 @@ def open_channel(address: str, credentials: grpc.ChannelCredentials | None) -> g
 class _Connection:
     """A gRPC channel, with the timestamps that show whether its connection is still alive."""
 
-    __slots__ = ("answered_s", "calls", "stubs", "unanswered_since_s")
+    __slots__ = ("calls", "last_response_s", "stubs", "timing_out_since_s")
 
     def __init__(self, channel: grpc.aio.Channel) -> None:
         self.stubs = Stubs(channel)
         # The number of calls in flight. A replaced connection is closed when this reaches 0.
         self.calls = 0
         # When a call last ended other than by a timeout; initially, when the channel was opened.
-        self.answered_s = time.monotonic()
+        self.last_response_s = time.monotonic()
         # The start of the first call that timed out since then; None if no call has.
-        self.unanswered_since_s: float | None = None
+        self.timing_out_since_s: float | None = None
 
-    def answered(self) -> None:
-        self.answered_s = time.monotonic()
-        self.unanswered_since_s = None
+    def note_response(self) -> None:
+        self.last_response_s = time.monotonic()
+        self.timing_out_since_s = None
 
     def is_silent_since(self, since_s: float) -> bool:
         """Whether the channel is connected but has had no response since then. gRPC times out connecting by itself."""
-        return self.answered_s <= since_s and self.stubs.channel.get_state() is grpc.ChannelConnectivity.READY
+        return self.last_response_s <= since_s and self.stubs.channel.get_state() is grpc.ChannelConnectivity.READY
 
 
 class _Node:
     """One node's address, current connection and failure history. `connection` is None until a call needs it."""
 
-    __slots__ = ("address", "connection", "silences", "sits_out_until_s")
+    __slots__ = ("address", "connection", "cooldown_until_s", "timeouts")
 
     def __init__(self, address: str) -> None:
         self.address = address
         self.connection: _Connection | None = None
         # Until this monotonic time, the node is picked only if all other nodes are cooling down too.
-        self.sits_out_until_s = 0.0
+        self.cooldown_until_s = 0.0
         # The number of consecutive attempts that timed out, up to _MAX_TIMEOUTS.
-        self.silences = 0
+        self.timeouts = 0
 
     def open(self, credentials: grpc.ChannelCredentials | None) -> _Connection:
         if self.connection is None:
             self.connection = _Connection(open_channel(self.address, credentials))
         return self.connection
 
-    def failed(self, *, silent: bool) -> None:
-        self.silences = min(self.silences + 1, _MOST_SILENCES) if silent else 0
-        self.sits_out_until_s = time.monotonic() + min(_SIT_OUT_S * 2**self.silences, _LONGEST_SIT_OUT_S)
+    def failed(self, *, timed_out: bool) -> None:
+        self.timeouts = min(self.timeouts + 1, _MAX_TIMEOUTS) if timed_out else 0
+        self.cooldown_until_s = time.monotonic() + min(_COOLDOWN_S * 2**self.timeouts, _MAX_COOLDOWN_S)
 
 
 class ChannelPool:
@@ -192,7 +198,7 @@ class ChannelPool:
         # Connections that take no new calls. Each is closed after its last call.
         self._replaced: set[_Connection] = set()
         # A decaying maximum of recent response times. Attempts get at least twice this, which helps on slow networks.
-        self._answer_s = 0.0
+        self._response_time_s = 0.0
         # Whether the current outage has been logged.
         self._has_warned = False
 
@@ -226,7 +232,7 @@ class ChannelPool:
 
     async def call(
         self,
-        method: Method[Request, Answer],
+        method: Method[Request, Response],
         request: Request,
         *,
         timeout_s: float,
@@ -234,7 +240,7 @@ class ChannelPool:
         mutates: bool = False,
         before: RaftschedError | None = None,
         work_s: float = 0.0,
-    ) -> Answer:
+    ) -> Response:
         """Calls `method` on one node after another, and returns the first response within `timeout_s`.
 
         A write must carry a request_id, because it is repeated whenever its outcome is unknown. A RaftschedError that
@@ -251,44 +257,44 @@ class ChannelPool:
         self.enter_loop()
         began_s = time.monotonic()
         deadline_s = began_s + timeout_s
-        attempt_s = max(_FIRST_ATTEMPT_S + work_s, 2 * self._answer_s)
+        attempt_s = max(_FIRST_ATTEMPT_S + work_s, 2 * self._response_time_s)
         backoff_s = _FIRST_BACKOFF_S
         attempts = 0
         mutates = mutates or bool(getattr(request, "request_id", ""))
-        telling = before
+        best_error = before
         while True:
             node = self._pick() if address is None else self._named(address)
-            asked_s = time.monotonic()
+            sent_s = time.monotonic()
             # A node that timed out before gets only a short probe. If it is picked during its cooldown, it is the last
             # resort and gets the full time.
-            is_probe = node.silences and node.sits_out_until_s <= asked_s
-            patience_s = max(_PROBE_S, 2 * self._answer_s) if is_probe else attempt_s
-            within_s = max(min(deadline_s - asked_s, patience_s), 0.001)
+            is_probe = node.timeouts and node.cooldown_until_s <= sent_s
+            limit_s = max(_PROBE_S, 2 * self._response_time_s) if is_probe else attempt_s
+            within_s = max(min(deadline_s - sent_s, limit_s), 0.001)
             try:
-                answer = await self._attempt(node, method, request, within_s)
+                response = await self._attempt(node, method, request, within_s)
             except (grpc.aio.AioRpcError, RaftschedError) as failure:
                 error = error_of(failure, mutates=mutates)
                 if not error.retryable:
-                    raise final(error, telling, mutates=mutates) from None
-                telling = more_telling(error, telling, mutates=mutates)
-                silent = error.code is grpc.StatusCode.DEADLINE_EXCEEDED
-                if silent and not is_probe:
-                    attempt_s = _longer(attempt_s, deadline_s - time.monotonic())
-                node.failed(silent=silent)
+                    raise final_error(error, best_error, mutates=mutates) from None
+                best_error = more_informative(error, best_error, mutates=mutates)
+                timed_out = error.code is grpc.StatusCode.DEADLINE_EXCEEDED
+                if timed_out and not is_probe:
+                    attempt_s = _next_attempt_timeout_s(attempt_s, deadline_s - time.monotonic())
+                node.failed(timed_out=timed_out)
             else:
-                self._answered(node, time.monotonic() - asked_s)
-                return answer
+                self._note_success(node, time.monotonic() - sent_s)
+                return response
             attempts += 1
             now_s = time.monotonic()
             wait_s = 0.0
             # Fail over to the next node immediately, and back off only after a whole round has failed.
             if address is not None or attempts % len(self._nodes) == 0:
                 wait_s = backoff_s * random.uniform(0.5, 1.0)
-                backoff_s = min(backoff_s * 2, _LONGEST_BACKOFF_S)
+                backoff_s = min(backoff_s * 2, _MAX_BACKOFF_S)
             if now_s + wait_s >= deadline_s:
-                asked = self.addresses if address is None else (address,)
-                raise no_node_answers(asked, telling) if was_never_sent(telling) else telling
-            if wait_s and address is None and not self._has_warned and was_never_sent(telling):
+                tried = self.addresses if address is None else (address,)
+                raise unreachable_error(tried, best_error) if was_never_sent(best_error) else best_error
+            if wait_s and address is None and not self._has_warned and was_never_sent(best_error):
                 if now_s < began_s + _WARN_AFTER_S:
                     wait_s = min(wait_s, began_s + _WARN_AFTER_S - now_s)
                 else:
@@ -311,10 +317,10 @@ class ChannelPool:
             self._replace(node)
         await self._close_unused()
 
-    def _answered(self, node: _Node, took_s: float) -> None:
-        node.silences = 0
-        node.sits_out_until_s = 0.0
-        self._answer_s = max(took_s, self._answer_s / 2)
+    def _note_success(self, node: _Node, took_s: float) -> None:
+        node.timeouts = 0
+        node.cooldown_until_s = 0.0
+        self._response_time_s = max(took_s, self._response_time_s / 2)
         self._has_warned = False
 
     def _warn(self, left_s: float) -> None:
@@ -322,24 +328,24 @@ class ChannelPool:
         logger.warning("no node responds at %s; trying for another %.0f s", ", ".join(self.addresses), left_s)
 
     async def _attempt(
-        self, node: _Node, method: Method[Request, Answer], request: Request, timeout_s: float
-    ) -> Answer:
+        self, node: _Node, method: Method[Request, Response], request: Request, timeout_s: float
+    ) -> Response:
         if self._closed:
             raise ClientClosed
         if self._files is not None:
-            self._follow_files(self._files)
+            self._reload_credentials(self._files)
         connection = node.open(self._credentials)
         connection.calls += 1
-        asked_s = time.monotonic()
+        sent_s = time.monotonic()
         metadata = (*self._metadata, *self._token.metadata(), *tracing.trace_headers().items())
         rpc = partial(method(connection.stubs), metadata=metadata)
         try:
-            answer = await in_time(ask_any_release(rpc, request, timeout_s), timeout_s)
+            response = await enforce_timeout(call_any_release(rpc, request, timeout_s), timeout_s)
         except grpc.aio.AioRpcError as failure:
             if failure.code() is not grpc.StatusCode.DEADLINE_EXCEEDED:
-                connection.answered()
+                connection.note_response()
             elif connection is node.connection:
-                self._timed_out(connection, asked_s)
+                self._timed_out(connection, sent_s)
             raise
         except asyncio.CancelledError:
             task = asyncio.current_task()
@@ -348,13 +354,13 @@ class ChannelPool:
                 raise ClientClosed from None
             raise
         else:
-            connection.answered()
-            return answer
+            connection.note_response()
+            return response
         finally:
             connection.calls -= 1
             await self._close_unused()
 
-    def _follow_files(self, files: TlsFiles) -> None:
+    def _reload_credentials(self, files: TlsFiles) -> None:
         """Replaces the channels after the TLS files have changed, because gRPC would reconnect with the old
         credentials.
         """
@@ -363,17 +369,17 @@ class ChannelPool:
             for node in self._nodes:
                 self._replace(node)
 
-    def _timed_out(self, connection: _Connection, asked_s: float) -> None:
+    def _timed_out(self, connection: _Connection, sent_s: float) -> None:
         """Replaces a connection that has stopped responding, together with all others that have been silent as long.
 
         A firewall that dropped one idle connection has probably dropped them all.
         """
-        if not connection.is_silent_since(asked_s):
+        if not connection.is_silent_since(sent_s):
             return
-        if connection.unanswered_since_s is None:
-            connection.unanswered_since_s = asked_s
-        since_s = connection.unanswered_since_s
-        if time.monotonic() - since_s >= _SUSPECT_AFTER_S:
+        if connection.timing_out_since_s is None:
+            connection.timing_out_since_s = sent_s
+        since_s = connection.timing_out_since_s
+        if time.monotonic() - since_s >= _REPLACE_AFTER_S:
             for node in self._nodes:
                 if node.connection is not None and node.connection.is_silent_since(since_s):
                     self._replace(node)
@@ -394,10 +400,10 @@ class ChannelPool:
         nodes = self._nodes
         for offset in range(len(nodes)):
             index = (self._next + offset) % len(nodes)
-            if nodes[index].sits_out_until_s <= now_s:
+            if nodes[index].cooldown_until_s <= now_s:
                 self._next = index + 1
                 return nodes[index]
-        return min(nodes, key=lambda node: node.sits_out_until_s)
+        return min(nodes, key=lambda node: node.cooldown_until_s)
 
     def _named(self, address: str) -> _Node:
         for node in self._nodes:
@@ -406,7 +412,7 @@ class ChannelPool:
         raise ValueError(f"{address} is not one of {', '.join(self.addresses)}")
 
 
-def _longer(attempt_s: float, left_s: float) -> float:
+def _next_attempt_timeout_s(attempt_s: float, left_s: float) -> float:
     """Returns the timeout for the attempt after one that timed out.
 
     It is twice as long. If only a shorter attempt could follow that, it is nearly all the remaining time instead,

@@ -14,7 +14,7 @@ import grpc.aio
 from google.protobuf.message import Message
 
 from raftsched.client.errors import InvalidField, NodeTooOld, RaftschedError, from_rpc
-from raftsched.client.transport.stubs import Answer
+from raftsched.client.transport.stubs import Response
 from raftsched.descriptors import is_list
 from raftsched.v1.job_pb2_comments import COMMENTS
 
@@ -80,7 +80,7 @@ NEW_FIELDS: dict[str, NewField] = {
 }
 
 
-async def ask_any_release(method: Callable[..., Awaitable[Answer]], request: object, timeout_s: float) -> Answer:
+async def call_any_release(method: Callable[..., Awaitable[Response]], request: object, timeout_s: float) -> Response:
     """Calls a stub's method, and retries without each field that the node does not know. May raise NodeTooOld."""
     deadline_s = time.monotonic() + timeout_s
     while True:
@@ -108,7 +108,7 @@ def for_older_node(request: Message, refusal: RaftschedError) -> Message:
     uses = list(_new_fields(older, int(refusal.metadata["number"]), ""))
     if not uses:
         raise refusal
-    for holder, path, field in uses:
+    for parent_message, path, field in uses:
         if not field.is_droppable:
             raise NodeTooOld(
                 f"needs raftsched {field.release} or later on the nodes",
@@ -116,7 +116,7 @@ def for_older_node(request: Message, refusal: RaftschedError) -> Message:
                 metadata={"release": field.release},
                 code=refusal.code,
             )
-        holder.ClearField(path.rpartition(".")[2])
+        parent_message.ClearField(path.rpartition(".")[2])
     return older
 
 

@@ -17,12 +17,12 @@ from raftsched.client.calls.part import ClientPart
 from raftsched.client.errors import DeadlineExceeded, IdempotencyConflict, JobNotFound, NodeTooOld
 from raftsched.client.messages.convert_schedules import recurrence
 from raftsched.client.messages.fields import set_time, span_value, time_value
-from raftsched.client.transport.stubs import Answer
+from raftsched.client.transport.stubs import Response
 from raftsched.v1 import job_pb2, workflow_pb2
 
 _DELAYS = ("delay", "start_delay", "end_delay")
 # The maximum plausible gap between the client reading its clock and the node creating the job, including clock skew.
-_LONGEST_WAY = timedelta(minutes=1)
+_MAX_CREATE_LAG = timedelta(minutes=1)
 
 _Create = job_pb2.CreateJobRequest | job_pb2.BatchCreateJobsRequest | workflow_pb2.CreateWorkflowRequest
 _WithJobs = _Create | job_pb2.UpdateJobRequest | job_pb2.PreviewScheduleRequest
@@ -31,8 +31,8 @@ WithJobs = TypeVar("WithJobs", bound=_WithJobs)
 
 
 async def create_on_any_release(
-    client: ClientPart, send: Callable[[Create], Awaitable[Answer]], request: Create
-) -> Answer:
+    client: ClientPart, send: Callable[[Create], Awaitable[Response]], request: Create
+) -> Response:
     """Sends a request that creates a job, a batch or a workflow. If the node rejects delays, retries with times."""
     began_s = time.monotonic()
     try:
@@ -57,12 +57,12 @@ async def rest_of_timeout(client: ClientPart, began_s: float, request_id: str) -
 
 
 async def _create_with_times(
-    client: ClientPart, send: Callable[[Create], Awaitable[Answer]], request: Create
-) -> Answer:
+    client: ClientPart, send: Callable[[Create], Awaitable[Response]], request: Create
+) -> Response:
     try:
         return await send(with_times(request, datetime.now(UTC)))
     except IdempotencyConflict as conflict:
-        then = await _first_asked(client, request, int(conflict.metadata["first_job_id"]))
+        then = await _original_now(client, request, int(conflict.metadata["first_job_id"]))
         if then is None:
             raise
     try:
@@ -83,8 +83,8 @@ async def _create_with_times(
 async def stored_job(client: ClientPart, job_id: int) -> job_pb2.Job:
     """Reads the job linearizably. Raises JobNotFound."""
     request = job_pb2.GetJobRequest(id=job_id, read=client._read(True))
-    answer = await client._call(lambda stubs: stubs.jobs.GetJob, request)
-    return answer.job
+    response = await client._call(lambda stubs: stubs.jobs.GetJob, request)
+    return response.job
 
 
 def with_times(request: WithJobs, now: datetime) -> WithJobs:
@@ -115,7 +115,7 @@ def _counts_from_client(job: job_pb2.Job) -> bool:
     return has_start or job.HasField("delay") or job.HasField("end_delay")
 
 
-async def _first_asked(client: ClientPart, request: _WithJobs, first_job_id: int) -> datetime | None:
+async def _original_now(client: ClientPart, request: _WithJobs, first_job_id: int) -> datetime | None:
     """Recovers the `now` from which the original request counted its delays; None if the stored job does not match."""
     counting = (pair for pair in enumerate(_jobs(request), first_job_id) if _counts_from_client(pair[1]))
     job_id, job = next(counting, (0, None))
@@ -133,4 +133,4 @@ async def _first_asked(client: ClientPart, request: _WithJobs, first_job_id: int
         # An interval job stores only its next tick, so step back by the whole intervals that have passed.
         every = span_value(stored.interval.every)
         then -= max(0, round((then - created) / every)) * every
-    return then if abs(then - created) <= _LONGEST_WAY else None
+    return then if abs(then - created) <= _MAX_CREATE_LAG else None

@@ -30,10 +30,10 @@ _GRPC_THREADS = frozenset({b"event_engine", b"lifeguard", b"grpc_global_tim", b"
 # The threads normally exit within milliseconds. This limit allows for a busy machine, and is reached only if other code
 # uses gRPC too.
 _THREADS_END_S = 2.0
-_LOOK_EVERY_S = 0.002
+_POLL_INTERVAL_S = 0.002
 
 
-def _let_grpc_end() -> None:
+def _wait_for_grpc_threads() -> None:
     """Runs before a fork, and polls until gRPC's threads have exited if no channel is left.
 
     gRPC shuts down in background threads after its last channel is gone, and has no API to wait for that. A child that
@@ -47,10 +47,10 @@ def _let_grpc_end() -> None:
     if _channels and all(channel.get_state() is grpc.ChannelConnectivity.SHUTDOWN for channel in list(_channels)):
         # A closed channel may be kept alive only by a reference cycle through the traceback of a failed call.
         gc.collect()
-    for _ in range(round(_THREADS_END_S / _LOOK_EVERY_S) if _awaits_threads else 0):
+    for _ in range(round(_THREADS_END_S / _POLL_INTERVAL_S) if _awaits_threads else 0):
         if _channels or not _grpc_has_threads():
             return
-        time.sleep(_LOOK_EVERY_S)
+        time.sleep(_POLL_INTERVAL_S)
     _awaits_threads = not _grpc_has_threads()
 
 
@@ -79,7 +79,7 @@ def _notice_fork() -> None:
         _pid = os.getpid()
 
 
-os.register_at_fork(before=_let_grpc_end, after_in_child=_notice_fork)
+os.register_at_fork(before=_wait_for_grpc_threads, after_in_child=_notice_fork)
 
 
 def check_host() -> None:

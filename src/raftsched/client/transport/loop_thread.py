@@ -18,9 +18,9 @@ from raftsched.client.transport import greenlets
 T = TypeVar("T")
 
 # The interval at which a waiting caller pings the event loop.
-_LOOK_EVERY_S = 0.1
+_PING_INTERVAL_S = 0.1
 # The loop never counts as stuck before this time, because a busy machine may delay a healthy loop.
-_LEAST_PATIENCE_S = 1.0
+_MIN_STALL_TIMEOUT_S = 1.0
 _JOIN_TIMEOUT_S = 5.0
 
 
@@ -37,38 +37,38 @@ class Call(Generic[T]):
         self._loop = loop
         self._done = greenlets.GreenletEvent() if greenlets.under_gevent() else threading.Event()
         self._task: asyncio.Task[T]
-        self._unanswered_looks = 0
+        self._missed_pings = 0
         loop.call_soon_threadsafe(self._begin, coroutine, tasks)
 
-    def result(self, patience_s: float, timeout_s: float = math.inf) -> T:
+    def result(self, stall_timeout_s: float, timeout_s: float = math.inf) -> T:
         """Blocks until the coroutine finishes, and returns its result. The coroutine enforces its own deadlines.
 
         Raises DeadlineExceeded if the loop is unresponsive for `stall_timeout_s`, or for one second once `timeout_s`
         has passed. Raises ClientClosed if the loop was closed.
         """
         with self._cancelled_with_caller():
-            while not self._done.wait(_LOOK_EVERY_S):
+            while not self._done.wait(_PING_INTERVAL_S):
                 # Count pings instead of measuring time, so that a freeze of the whole process is not blamed on the
                 # loop.
-                self._unanswered_looks += 1
-                timeout_s -= _LOOK_EVERY_S
-                still_s = self._unanswered_looks * _LOOK_EVERY_S
-                if still_s >= _LEAST_PATIENCE_S and (still_s >= patience_s or timeout_s <= 0):
+                self._missed_pings += 1
+                timeout_s -= _PING_INTERVAL_S
+                stalled_s = self._missed_pings * _PING_INTERVAL_S
+                if stalled_s >= _MIN_STALL_TIMEOUT_S and (stalled_s >= stall_timeout_s or timeout_s <= 0):
                     raise DeadlineExceeded("the client's thread is stuck; a requested change may still be applied")
-                self._soon(self._answer_look)
+                self._soon(self._on_ping)
         return self._outcome()
 
     async def awaited(self) -> T:
         """Awaits the result from another event loop. Cancelling the caller cancels the call. May raise ClientClosed."""
         loop, done = asyncio.get_running_loop(), asyncio.Event()
 
-        def tell(_task: object) -> None:
+        def notify_caller(_task: object) -> None:
             # If the caller's loop is closed, nobody is waiting any more.
             with contextlib.suppress(RuntimeError):
                 loop.call_soon_threadsafe(done.set)
 
         try:
-            self._loop.call_soon_threadsafe(lambda: self._task.add_done_callback(tell))
+            self._loop.call_soon_threadsafe(lambda: self._task.add_done_callback(notify_caller))
         except RuntimeError:
             # The loop is closed, so all its tasks have already finished.
             done.set()
@@ -96,8 +96,8 @@ class Call(Generic[T]):
         self._task.add_done_callback(tasks.discard)
         self._task.add_done_callback(lambda _task: self._done.set())
 
-    def _answer_look(self) -> None:
-        self._unanswered_looks = 0
+    def _on_ping(self) -> None:
+        self._missed_pings = 0
 
     def _soon(self, callback: Callable[[], object]) -> None:
         # If the loop is closed, all its tasks have already finished.
@@ -150,13 +150,13 @@ class LoopThread:
             raise CannotCallHere("a finalizer or log handler in the client's own thread cannot wait for the client")
         return Call(self._loop, coroutine, self._tasks)
 
-    def close(self, last: Callable[[], Coroutine[Any, Any, None]], patience_s: float | None) -> None:
+    def close(self, last: Callable[[], Coroutine[Any, Any, None]], stall_timeout_s: float | None) -> None:
         """Runs `last`, cancels the remaining calls and stops the thread. Does not wait if `stall_timeout_s` is None."""
         if self.is_inherited:
             return
         call = Call(self._loop, self._end(last), self._tasks)
-        if patience_s is not None and not self.is_current:
-            call.result(patience_s)
+        if stall_timeout_s is not None and not self.is_current:
+            call.result(stall_timeout_s)
             if self._thread is not None:
                 self._thread.join(_JOIN_TIMEOUT_S)
 

@@ -8,13 +8,13 @@ import grpc
 import grpc.aio
 
 from raftsched.client.errors import RaftschedError, Unavailable
-from raftsched.client.transport.stubs import Answer
+from raftsched.client.transport.stubs import Response
 
 # A page of jobs with payloads can exceed gRPC's default limit of 4 MiB.
 MAX_MESSAGE_BYTES = 64 * 1024 * 1024
 # This covers TCP, TLS and the first HTTP/2 frame together, which take three round trips.
 CONNECT_TIMEOUT_MS = 5_000
-# How long after a call's deadline `in_time` waits for gRPC to end the call itself.
+# How long after a call's deadline `enforce_timeout` waits for gRPC to end the call itself.
 _GRACE_S = 0.5
 
 CHANNEL_OPTIONS: tuple[tuple[str, Any], ...] = (
@@ -57,7 +57,7 @@ def was_never_sent(error: RaftschedError) -> bool:
     return error.reason == Unavailable.default_reason and error.message.startswith(_NEVER_SENT)
 
 
-def no_node_answers(addresses: Sequence[str], cause: RaftschedError) -> Unavailable:
+def unreachable_error(addresses: Sequence[str], cause: RaftschedError) -> Unavailable:
     """Returns the error for a call that could not connect to any node. `metadata["cause"]` holds gRPC's message."""
     return Unavailable(
         f"no node responds at {', '.join(addresses)}: {NO_NODE_ADVICE} ({cause.message})",
@@ -66,7 +66,7 @@ def no_node_answers(addresses: Sequence[str], cause: RaftschedError) -> Unavaila
     )
 
 
-def explained(error: RaftschedError) -> RaftschedError:
+def translate_proxy_error(error: RaftschedError) -> RaftschedError:
     """Translates the error of a call that a proxy rejected or cut off. Returns any other error unchanged."""
     if error.code not in (grpc.StatusCode.INTERNAL, grpc.StatusCode.UNKNOWN):
         return error
@@ -82,7 +82,7 @@ def explained(error: RaftschedError) -> RaftschedError:
     return error
 
 
-async def in_time(call: Awaitable[Answer], timeout_s: float) -> Answer:
+async def enforce_timeout(call: Awaitable[Response], timeout_s: float) -> Response:
     """Awaits a gRPC call, and enforces its timeout if gRPC fails to. gRPC's own timers depend on its
     threads running.
     """

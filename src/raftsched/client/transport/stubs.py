@@ -24,9 +24,9 @@ from raftsched.v1.queue_pb2_grpc import QueueServiceStub
 from raftsched.v1.workflow_pb2_grpc import WorkflowServiceStub
 
 Request = TypeVar("Request")
-Answer = TypeVar("Answer")
+Response = TypeVar("Answer")
 Request_contra = TypeVar("Request_contra", contravariant=True)
-Answer_co = TypeVar("Answer_co", covariant=True)
+Response_co = TypeVar("Answer_co", covariant=True)
 Metadata = tuple[tuple[str, str], ...]
 
 
@@ -54,11 +54,11 @@ class Stubs:
         self.backfills = BackfillServiceStub(channel)
 
 
-class Rpc(Protocol[Request_contra, Answer_co]):
+class Rpc(Protocol[Request_contra, Response_co]):
     """A unary method of a stub, or a function that is called like one."""
 
-    def __call__(self, request: Request_contra, /, *, timeout: float, metadata: Metadata) -> Awaitable[Answer_co]: ...
+    def __call__(self, request: Request_contra, /, *, timeout: float, metadata: Metadata) -> Awaitable[Response_co]: ...
 
 
 # Selects a method from the stubs of whichever node an attempt uses: `lambda stubs: stubs.jobs.GetJob`.
-Method: TypeAlias = Callable[[Stubs], Rpc[Request, Answer]]
+Method: TypeAlias = Callable[[Stubs], Rpc[Request, Response]]

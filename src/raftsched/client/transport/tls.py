@@ -14,7 +14,7 @@ from raftsched.client.transport import stand_in
 
 logger = logging.getLogger("raftsched.client.tls")
 
-LOOK_EVERY_S = 1.0
+RELOAD_INTERVAL_S = 1.0
 _PARTS = ("authority", "certificate", "key")
 
 
@@ -44,7 +44,7 @@ class TlsFiles(grpc.ChannelCredentials):
         self._contents: dict[str, bytes] = {}
         # The last reload error, so that each error is logged once; empty after a successful reload.
         self._problem = ""
-        self._look_at_s = time.monotonic() + LOOK_EVERY_S
+        self._reload_at_s = time.monotonic() + RELOAD_INTERVAL_S
         self._load()
 
     def __reduce__(self) -> tuple[Any, ...]:
@@ -53,8 +53,8 @@ class TlsFiles(grpc.ChannelCredentials):
 
     def current(self) -> grpc.ChannelCredentials:
         """Returns the credentials for a new connection. It returns the same object until the files change."""
-        if (now_s := time.monotonic()) >= self._look_at_s:
-            self._look_at_s = now_s + LOOK_EVERY_S
+        if (now_s := time.monotonic()) >= self._reload_at_s:
+            self._reload_at_s = now_s + RELOAD_INTERVAL_S
             self.reload()
         return self._current
 

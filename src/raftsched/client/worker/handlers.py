@@ -10,7 +10,7 @@ from enum import Enum, auto
 from typing import Any
 
 from raftsched.client.errors import InvalidField
-from raftsched.client.messages.failure_reports import Report, ReportedFailure, cut
+from raftsched.client.messages.failure_reports import Report, ReportedFailure, truncate
 from raftsched.client.tasks.body import Body
 from raftsched.client.worker.hooks import Hook
 from raftsched.client.worker.middleware import Middleware, check_middleware, wrap_in_middleware
@@ -152,7 +152,7 @@ class HandlerRegistry:
         known = ", ".join(self.names) or "none"
 
         def snooze(_context: object, _payload: bytes) -> None:
-            reason = cut(f"worker has no handler {name!r}; it has: {known}")
+            reason = truncate(f"worker has no handler {name!r}; it has: {known}")
             raise ReportedFailure(Report(reason, retry_after_ms=_MISSING_SNOOZE_MS, snooze=True))
 
         return Handler(name, snooze, Mode.INLINE)

@@ -11,7 +11,7 @@ from functools import partial
 
 from raftsched.client.context import Context, log_fields
 from raftsched.client.context import current_execution as current_execution
-from raftsched.client.messages.failure_reports import PlainFailure, Report, users_traceback
+from raftsched.client.messages.failure_reports import PlainFailure, Report, user_traceback
 from raftsched.client.worker.log_limiter import LogRateLimiter
 
 # Failures are logged under the name of the module that runs handlers, which users filter by.
@@ -75,7 +75,7 @@ def _log_failure(log: Callable[..., None], context: Context, error: BaseExceptio
     elif isinstance(error, PlainFailure) or not _is_printable(error):
         log("handler failed: %s", report.error, extra=fields)
     else:
-        exc_info = (type(error), error, users_traceback(error))
+        exc_info = (type(error), error, user_traceback(error))
         log("handler failed: %s: %s", type(error).__name__, error, exc_info=exc_info, extra=fields)
 
 

@@ -7,7 +7,7 @@ import sys
 from typing import Any
 
 from raftsched.client.context import Context
-from raftsched.client.messages.failure_reports import users_traceback
+from raftsched.client.messages.failure_reports import user_traceback
 from raftsched.client.worker.logs import dead_letter_logger
 from raftsched.client.worker.stacks import Frame, Raised, TracedFailure
 
@@ -42,7 +42,7 @@ def capture(context: Context, error: BaseException) -> None:
                 event["fingerprint"] = ["{{ default }}", context.handler]
             sdk.capture_event(event, **scope)
         else:
-            sdk.capture_exception((type(error), error, users_traceback(error) or error.__traceback__), **scope)
+            sdk.capture_exception((type(error), error, user_traceback(error) or error.__traceback__), **scope)
     except Exception:
         logger.exception("a dead letter could not be sent to Sentry")
 

@@ -9,7 +9,14 @@ from collections.abc import Iterable, Iterator
 from types import FrameType
 from typing import NamedTuple
 
-from raftsched.client.messages.failure_reports import Report, ReportedFailure, causes_of, class_names, cut, is_own_file
+from raftsched.client.messages.failure_reports import (
+    Report,
+    ReportedFailure,
+    causes_of,
+    class_names,
+    is_own_file,
+    truncate,
+)
 
 # At most this many innermost frames are kept per exception.
 _MAX_FRAMES = 100
@@ -68,6 +75,6 @@ def awaiting_frames(task: asyncio.Task[None]) -> Iterator[tuple[FrameType, int]]
 
 def _message(error: BaseException) -> str:
     try:
-        return cut(str(error))
+        return truncate(str(error))
     except Exception:  # noqa: BLE001 - the error's own __str__ may raise anything
         return "<the error has no readable text>"

@@ -18,7 +18,7 @@ import grpc.aio
 from raftsched.client.errors import InvalidField, PermissionDenied, RaftschedError, Unauthenticated, from_rpc
 from raftsched.client.transport.caller import caller_metadata
 from raftsched.client.transport.channels import open_channel
-from raftsched.client.transport.network import explained, no_node_answers, was_never_sent
+from raftsched.client.transport.network import translate_proxy_error, unreachable_error, was_never_sent
 from raftsched.client.transport.token import TokenSource
 from raftsched.client.worker.credit import StreamCredit
 from raftsched.client.worker.session import Session
@@ -206,9 +206,9 @@ class NodeStream:
         except TimeoutError:
             self._log_outage("%s accepted the connection, but the handshake timed out", self.address, extra=fields)
         except grpc.aio.AioRpcError as failure:
-            error = explained(from_rpc(failure))
+            error = translate_proxy_error(from_rpc(failure))
             if was_never_sent(error):
-                error = no_node_answers([self.address], error)
+                error = unreachable_error([self.address], error)
             self._log_outage("stream to %s: %s", self.address, error, extra={**fields, "reason": error.reason})
             # An authentication error is fatal only at startup. Later the worker keeps retrying, because its token file
             # may be replaced.

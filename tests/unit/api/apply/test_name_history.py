@@ -127,11 +127,11 @@ async def test_the_audit_trail_of_a_steps_name_covers_its_earlier_steps(api: Api
 async def test_a_wait_by_name_continues_with_the_successor(api: Api, sdk: Client) -> None:
     await outcomes(sdk, singles(0))
     watch = _Watch(sdk, "b")
-    assert await watch.look() is None
+    assert await watch.poll() is None
     await outcomes(sdk, singles(1))
-    assert await watch.look() is None
+    assert await watch.poll() is None
     run_all(api, 60)
-    assert await watch.look() == b""
+    assert await watch.poll() == b""
 
 
 async def test_a_name_excludes_a_step_that_had_another_name(api: Api, sdk: Client) -> None:

@@ -76,8 +76,8 @@ async def test_those_that_are_asked_for_at_once_go_together_and_each_gets_its_ow
 
 
 async def test_what_is_asked_for_meanwhile_goes_when_a_call_ends(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(gathered, "PATIENCE_S", 60.0)
-    monkeypatch.setattr(gathered, "MOST_CALLS", 1)
+    monkeypatch.setattr(gathered, "MAX_WAIT_S", 60.0)
+    monkeypatch.setattr(gathered, "MAX_CALLS", 1)
     async with JobsNode() as node, Client([node.address]) as client:
         held = Held()
         node.script.append(held)
@@ -92,9 +92,9 @@ async def test_what_is_asked_for_meanwhile_goes_when_a_call_ends(monkeypatch: py
 
 
 async def test_a_call_that_hangs_holds_up_others_for_a_moment_only(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(gathered, "PATIENCE_S", 0.05)
+    monkeypatch.setattr(gathered, "MAX_WAIT_S", 0.05)
     async with JobsNode() as node, Client([node.address]) as client:
-        held = [Held() for _ in range(gathered.MOST_CALLS)]
+        held = [Held() for _ in range(gathered.MAX_CALLS)]
         node.script.extend(held)
         hanging = []
         for step in held:
@@ -147,7 +147,7 @@ async def test_what_may_still_be_carried_out_is_not_said_to_be_impossible(
     patience_s: float, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     # With it each is asked for singly once more at the end, or not.
-    monkeypatch.setattr(gathered, "PATIENCE_S", patience_s)
+    monkeypatch.setattr(gathered, "MAX_WAIT_S", patience_s)
     monkeypatch.setattr(channels, "_FIRST_ATTEMPT_S", 0.05)
     async with JobsNode() as node, Client([node.address], timeout_s=0.6) as client:
         node.script.extend([hang, *[refusal(UNAVAILABLE, "NO_QUORUM")] * 50])
@@ -180,7 +180,7 @@ async def test_what_was_perhaps_accepted_before_the_disks_were_full_is_not_said_
 
 async def test_when_the_time_is_over_each_has_an_error_of_its_own(monkeypatch: pytest.MonkeyPatch) -> None:
     # None is asked for singly at the end.
-    monkeypatch.setattr(gathered, "PATIENCE_S", 60.0)
+    monkeypatch.setattr(gathered, "MAX_WAIT_S", 60.0)
     async with JobsNode() as node:
         refuse = refusal(UNAVAILABLE, "NO_QUORUM", message="no leader")
         node.script.extend([refuse, refuse, last(refuse, monkeypatch)])
@@ -195,8 +195,8 @@ async def test_when_the_time_is_over_each_has_an_error_of_its_own(monkeypatch: p
 
 
 async def test_one_who_gives_up_does_the_others_no_harm(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(gathered, "PATIENCE_S", 60.0)
-    monkeypatch.setattr(gathered, "MOST_CALLS", 1)
+    monkeypatch.setattr(gathered, "MAX_WAIT_S", 60.0)
+    monkeypatch.setattr(gathered, "MAX_CALLS", 1)
     async with JobsNode() as node, Client([node.address]) as client:
         held = Held()
         node.script.append(held)
@@ -234,8 +234,8 @@ async def test_a_message_refused_as_a_whole_leaves_each_its_own_call() -> None:
 
 
 async def test_closing_ends_those_under_way_and_those_that_wait(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(gathered, "PATIENCE_S", 60.0)
-    monkeypatch.setattr(gathered, "MOST_CALLS", 1)
+    monkeypatch.setattr(gathered, "MAX_WAIT_S", 60.0)
+    monkeypatch.setattr(gathered, "MAX_CALLS", 1)
     async with JobsNode() as node:
         held = Held()
         node.script.append(held)

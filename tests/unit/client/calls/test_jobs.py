@@ -188,7 +188,7 @@ async def test_a_node_that_hangs_costs_one_attempt_not_the_whole_time(monkeypatc
 
 async def test_a_node_that_goes_on_hanging_is_asked_ever_more_rarely(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(channels, "_FIRST_ATTEMPT_S", ATTEMPT_S)
-    monkeypatch.setattr(channels, "_SIT_OUT_S", channels._LONGEST_SIT_OUT_S)
+    monkeypatch.setattr(channels, "_COOLDOWN_S", channels._MAX_COOLDOWN_S)
     async with JobsNode() as hanging, JobsNode() as well:
         hanging.script.extend([hang] * 100)
         async with Client([hanging.address, well.address]) as client:

@@ -67,7 +67,7 @@ async def test_no_batch_follows_a_refused_one_and_its_error_comes_first(monkeypa
 
 async def test_a_source_that_blocks_beyond_the_timeout_fails_no_batch(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(batches, "BATCH_JOBS", 10)
-    monkeypatch.setattr(create_calls, "_TURN_S", -1)
+    monkeypatch.setattr(create_calls, "_YIELD_INTERVAL_S", -1)
 
     def slow() -> Iterator[JobSpec]:
         yield from [JobSpec("h")] * 11

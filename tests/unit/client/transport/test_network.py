@@ -20,7 +20,7 @@ from tests.waiting import DEADLINE_S, eventually
 @pytest.fixture
 def _hasty(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(channels, "_FIRST_ATTEMPT_S", 0.3)
-    monkeypatch.setattr(channels, "_SUSPECT_AFTER_S", 0.1)
+    monkeypatch.setattr(channels, "_REPLACE_AFTER_S", 0.1)
 
 
 @pytest.mark.parametrize("variable", ["http_proxy", "https_proxy", "grpc_proxy"])

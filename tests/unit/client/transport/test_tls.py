@@ -18,7 +18,7 @@ from tests.unit.api.support import LocalCore
 async def test_a_client_follows_the_files_in_the_variables(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    monkeypatch.setattr(tls, "LOOK_EVERY_S", 0)
+    monkeypatch.setattr(tls, "RELOAD_INTERVAL_S", 0)
     certs = Certs(tmp_path / "certs")
     own, renewed = certs.issue("before"), certs.issue("after")
     for name, value in variables_of(own).items():
