@@ -349,7 +349,7 @@ def _wait(profile: Profile, schedule: Schedule, step: _Step, jobs: DueJobs, batc
     """Adds the jobs to the due index at their next tick, or to the jobs awaiting ticks if that tick is unknown."""
     if step.next_ms is None:
         schedule_key = keys.pack_small_id(schedule.id)
-        batch.starved_keys += [schedule_key + job_key for job_key in jobs.keys]
+        batch.awaiting_ticks_keys += [schedule_key + job_key for job_key in jobs.keys]
     else:
         _wait_until(profile, [step.next_ms] * len(jobs), jobs, batch)
 
@@ -383,5 +383,5 @@ def _write(context: ApplyContext, batch: Batch) -> None:
         due_jobs, times_ms = sorted(due_jobs), dict(zip(due_jobs, due_ms, strict=True))
         due_ms = [times_ms[job] for job in due_jobs]
     due.put_jobs(context, due_jobs, due_ms, rows.DUE_TICK)
-    if batch.starved_keys:
-        writer.put_same(tables.awaiting_ticks, batch.starved_keys, b"")
+    if batch.awaiting_ticks_keys:
+        writer.put_same(tables.awaiting_ticks, batch.awaiting_ticks_keys, b"")

@@ -19,8 +19,8 @@ def test_a_block_names_each_trace_once_and_a_deleted_job_leaves_none(node: Node)
     traced(node, command_pb2.TriggerJob(job=1, ignore_overlap=True), "trigger")
     leased = node.lease(node.open_session())
     job_of = dict(zip(leased.executions, leased.jobs, strict=True))
-    told = [(one.traceparent, one.tracestate, sorted(map(job_of.get, one.execution_ids))) for one in leased.traces]
-    assert told == [("batch", "a=b", [1, 2]), ("trigger", "", [1])]
+    contexts = [(one.traceparent, one.tracestate, sorted(map(job_of.get, one.execution_ids))) for one in leased.traces]
+    assert contexts == [("batch", "a=b", [1, 2]), ("trigger", "", [1])]
     node.ack(leased.token, leased.executions)
     node.batch(command_pb2.DeleteJob(job=1), command_pb2.DeleteJob(job=2))
     node.tick()

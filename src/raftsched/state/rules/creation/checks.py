@@ -181,11 +181,11 @@ def _refuse_taken(
     for (namespace, name), number in wanted:
         if (namespace, name) in seen:
             raise NameTaken(f"Another job of this request has the name {name!r}.", field=f"jobs[{number}].name")
-        if (holder := current_job_of_name(context, namespace, name)) and holder not in replaced:
+        if (current := current_job_of_name(context, namespace, name)) and current not in replaced:
             raise NameTaken(
-                f"Job {holder} of this namespace has the name {name!r}.",
+                f"Job {current} of this namespace has the name {name!r}.",
                 field=f"jobs[{number}].name",
-                job_id=str(holder),
+                job_id=str(current),
             )
         seen.add((namespace, name))
 
@@ -210,14 +210,14 @@ def _interval_end_ms(new: command_pb2.NewSchedule) -> int:
 
 def current_job_of_name(context: ApplyContext, namespace: str, name: str) -> int | None:
     """Returns the id of the name's current job, or None if that job is cancelled, finished, replaced or pruned."""
-    holder = job_names.current_job(context.writer, namespace, name)
-    if holder is None or retirement_flags.is_retired(context.writer, holder):
+    current = job_names.current_job(context.writer, namespace, name)
+    if current is None or retirement_flags.is_retired(context.writer, current):
         return None
-    job = rows.JobRow.unpack(context.writer.get_all(context.tables.jobs, [holder])[0])
+    job = rows.JobRow.unpack(context.writer.get_all(context.tables.jobs, [current])[0])
     if job.state in (rows.JOB_CANCELLED, rows.JOB_COMPLETED):
         return None
     if job.state == rows.JOB_FIRED:
         last = context.executions.get_all([keys.pack_id(job.last_execution)])[0]
         if last[rows.EXECUTION_STATUS] in IS_TERMINAL:
             return None
-    return keys.unpack_id(holder)
+    return keys.unpack_id(current)

@@ -56,7 +56,7 @@ class ExclusionSearch:
         self._context = context
         self._instance_ms = instance_ms
         self._known: dict[bytes, bool] = {}
-        self.looked_at = 0
+        self.jobs_read = 0
 
     def among(self, wait: Wait) -> list[bytes]:
         """Returns the excluded upstreams of a dependent job.
@@ -77,7 +77,7 @@ class ExclusionSearch:
         while job_key not in known:
             job = path[-1]
             if job not in known and job not in waiting:
-                self.looked_at += 1
+                self.jobs_read += 1
                 if (wait := self._wait(job)) is None:
                     known[job] = self._has_skipped(job)
                 elif self._has_instance(job):
@@ -114,7 +114,7 @@ class ExclusionSearch:
         found = self._recurring(wait)
         seen = set(found)
         while found:
-            self.looked_at += 1
+            self.jobs_read += 1
             job_key = found.pop()
             if (above := self._wait(job_key)) is None:
                 yield job_key

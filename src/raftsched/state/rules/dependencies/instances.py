@@ -163,7 +163,7 @@ def _count_excluded(context: ApplyContext, job: DependentJob, instance_ms: int) 
         counts.count(Ended.EXCLUDED, len(new))
         save(context, job, instance_ms, counts)
         _evaluate_instance(context, job, instance_ms)
-    return search.looked_at
+    return search.jobs_read
 
 
 def upstream_gone(context: ApplyContext, downstream: bytes, work: Work) -> Progress:

@@ -196,8 +196,8 @@ def advance(context: ApplyContext, commands: Mapping[int, Callable[[ApplyContext
         work = batch[0]
         left -= 1
         if len(batch) > 1:
-            tell = recurring_successes.notify if work.instance else one_off_successes.notify
-            rest, edges = (tell if work.kind == WorkKind.NOTIFY else recurring_successes.close)(context, batch)
+            notify = recurring_successes.notify if work.instance else one_off_successes.notify
+            rest, edges = (notify if work.kind == WorkKind.NOTIFY else recurring_successes.close)(context, batch)
             context.graph.split(key, rest)
             left -= edges // _EDGES_PER_STEP
         elif work.kind in (WorkKind.NOTIFY, WorkKind.GONE, WorkKind.EXCLUDED, WorkKind.RELEASE):

@@ -90,7 +90,7 @@ class Batch:
     # The recurring jobs that return to the due index, and their new due times.
     due_jobs: list[int] = field(default_factory=list)
     due_ms: list[int] = field(default_factory=list)
-    starved_keys: list[bytes] = field(default_factory=list)
+    awaiting_ticks_keys: list[bytes] = field(default_factory=list)
     # The lane of each new execution.
     lanes: list[bytes] = field(default_factory=list)
     # The jobs to pass to fire_singly.py after the batch is written, as (due key prefix, job key, job row).

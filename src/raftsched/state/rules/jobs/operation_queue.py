@@ -16,31 +16,31 @@ def begin(context: ApplyContext, action: command_pb2.WalkAction, first: int, cou
     start(context, command_pb2.Walk(action=action, first=first, count=count, note=note, token=context.token))
 
 
-def start(context: ApplyContext, walk: command_pb2.Walk) -> None:
+def start(context: ApplyContext, operation: command_pb2.Walk) -> None:
     """Stores and queues the operation, unless it exists.
 
     Unlike `begin`, this works outside a command, which has no token.
     """
-    if context.writer.get(context.tables.declared, key_of(walk)) is None:
-        save(context, walk)
-        enqueue(context, walk)
+    if context.writer.get(context.tables.declared, key_of(operation)) is None:
+        save(context, operation)
+        enqueue(context, operation)
 
 
-def enqueue(context: ApplyContext, walk: command_pb2.Walk) -> None:
+def enqueue(context: ApplyContext, operation: command_pb2.Walk) -> None:
     """Appends an item to the work queue that continues the stored operation."""
-    context.graph.add(Work(WorkKind.WORKFLOW_OPERATION, walk.first, execution=walk.token))
+    context.graph.add(Work(WorkKind.WORKFLOW_OPERATION, operation.first, execution=operation.token))
 
 
-def key_of(walk: command_pb2.Walk) -> bytes:
-    return declared_keys.operation(walk.first, walk.token)
+def key_of(operation: command_pb2.Walk) -> bytes:
+    return declared_keys.operation(operation.first, operation.token)
 
 
 def load(context: ApplyContext, key: bytes) -> command_pb2.Walk:
     return command_pb2.Walk.FromString(context.writer.get_all(context.tables.declared, [key])[0])
 
 
-def save(context: ApplyContext, walk: command_pb2.Walk) -> None:
-    context.writer.put(context.tables.declared, key_of(walk), walk.SerializeToString(deterministic=True))
+def save(context: ApplyContext, operation: command_pb2.Walk) -> None:
+    context.writer.put(context.tables.declared, key_of(operation), operation.SerializeToString(deterministic=True))
 
 
 def wake_retirement(context: ApplyContext, job_key: bytes) -> None:

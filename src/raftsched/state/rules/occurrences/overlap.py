@@ -136,9 +136,9 @@ def start_next_queued(context: ApplyContext, job_key: bytes) -> None:
 
 def resume_completed(context: ApplyContext, job_key: bytes) -> bool:
     """Resumes a paused COMPLETED job and its overlap queue. Returns whether the job was paused."""
-    if was_held := completed_pause.resume(context, job_key):
+    if was_paused := completed_pause.resume(context, job_key):
         start_next_queued(context, job_key)
-    return was_held
+    return was_paused
 
 
 def skip_queued(context: ApplyContext, job_key: bytes, job_row: bytes, reason: int) -> None:

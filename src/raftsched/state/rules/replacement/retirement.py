@@ -42,7 +42,7 @@ def start_retirement(context: ApplyContext, declared: command_pb2.Declaration, *
 
     With `drops_unbegun`, the retirement does not wait for the roots' unstarted executions. From level 3 on.
     """
-    walk = command_pb2.Walk(
+    operation = command_pb2.Walk(
         action=command_pb2.WALK_ACTION_DRAIN,
         first=declared.id,
         count=declared.count,
@@ -50,10 +50,10 @@ def start_retirement(context: ApplyContext, declared: command_pb2.Declaration, *
         declaration=declared_keys.key_of(declared),
         drops_unbegun=drops_unbegun,
     )
-    context.writer.put(context.tables.declared, retiring_key(walk), b"")
-    declarations.index_retired_steps(context, declared, retiring_key(walk))
-    operation_queue.save(context, walk)
-    operation_queue.enqueue(context, walk)
+    context.writer.put(context.tables.declared, retiring_key(operation), b"")
+    declarations.index_retired_steps(context, declared, retiring_key(operation))
+    operation_queue.save(context, operation)
+    operation_queue.enqueue(context, operation)
 
 
 def on_executions_ended(context: ApplyContext, ended: EndedExecutions, _status: ExecutionState) -> None:
@@ -76,14 +76,14 @@ def on_executions_ended(context: ApplyContext, ended: EndedExecutions, _status: 
         operation_queue.enqueue(context, operation_queue.load(context, key))
 
 
-def suspend_if_busy(context: ApplyContext, walk: command_pb2.Walk, job_key: bytes, job_row: bytes) -> bool:
+def suspend_if_busy(context: ApplyContext, operation: command_pb2.Walk, job_key: bytes, job_row: bytes) -> bool:
     """Suspends the retirement if the job has an unfinished execution or pending runs.
 
     Returns whether the retirement must leave the work queue. `on_executions_ended` or `wake_retirement` queues it
     again.
     """
     executions, _ = unfinished.in_flight(context, job_key, job_row)
-    if walk.drops_unbegun and not context.catalog.profile(job_row[rows.JOB_PROFILE]).depends:
+    if operation.drops_unbegun and not context.catalog.profile(job_row[rows.JOB_PROFILE]).depends:
         # The prune has already handled earlier replays. This replay was requested since, so the retirement waits for
         # it.
         executions = [
@@ -94,11 +94,11 @@ def suspend_if_busy(context: ApplyContext, walk: command_pb2.Walk, job_key: byte
     place = _awaited_key(executions[0][1]) if executions else declared_keys.awaited_job(job_key)
     if context.writer.get(context.tables.declared, place) is not None:
         # An earlier retirement of the same jobs is suspended here and will cancel them, so this one is redundant.
-        context.writer.delete(context.tables.declared, operation_queue.key_of(walk))
+        context.writer.delete(context.tables.declared, operation_queue.key_of(operation))
         return True
-    walk.has_waited = True
-    operation_queue.save(context, walk)
-    context.writer.put(context.tables.declared, place, operation_queue.key_of(walk))
+    operation.has_waited = True
+    operation_queue.save(context, operation)
+    context.writer.put(context.tables.declared, place, operation_queue.key_of(operation))
     return True
 
 
@@ -119,38 +119,38 @@ def _has_pending_runs(context: ApplyContext, job_key: bytes, job_row: bytes) -> 
     return job_row[rows.JOB_STATE] != rows.JOB_CANCELLED and bool(running_backfills(context.writer, job_key))
 
 
-def unblock_successors(context: ApplyContext, walk: command_pb2.Walk, job_key: bytes) -> None:
+def unblock_successors(context: ApplyContext, operation: command_pb2.Walk, job_key: bytes) -> None:
     """Starts the successors' occurrences that were queued behind this job, which has no unfinished execution left.
 
     In the final pass, which cancels the job, the links to the successors are removed too.
     """
     for successor in predecessor_runs.linked_successors(context, job_key):
-        if walk.action != command_pb2.WALK_ACTION_DRAIN:
+        if operation.action != command_pb2.WALK_ACTION_DRAIN:
             overlap_links.unlink(context, job_key, successor)
         overlap.start_next_queued(context, successor)
 
 
-def end_pass(context: ApplyContext, walk: command_pb2.Walk, work_key: bytes) -> int:
+def end_pass(context: ApplyContext, operation: command_pb2.Walk, work_key: bytes) -> int:
     """Ends one pass of a retirement over its jobs, and returns the steps taken.
 
     If the pass never waited and no queued work concerns these jobs, the retirement turns into a cancel. Otherwise it is
     queued for another pass.
     """
-    is_quiet, scanned, others = not walk.has_waited, 0, 0
-    for work in queued_dependency_work(context.writer) if is_quiet and walk.count > 1 else ():
+    is_quiet, scanned, others = not operation.has_waited, 0, 0
+    for work in queued_dependency_work(context.writer) if is_quiet and operation.count > 1 else ():
         scanned += 1
         if work.kind != WorkKind.WORKFLOW_OPERATION:
             others += 1
-            if others > _MAX_WORK_SCANNED or walk.first <= work.job < walk.first + walk.count:
+            if others > _MAX_WORK_SCANNED or operation.first <= work.job < operation.first + operation.count:
                 is_quiet = False
                 break
-    walk.position, walk.has_waited = 0, False
+    operation.position, operation.has_waited = 0, False
     if is_quiet:
-        walk.action = command_pb2.WALK_ACTION_CANCEL
+        operation.action = command_pb2.WALK_ACTION_CANCEL
     else:
         context.graph.done(work_key)
-        operation_queue.enqueue(context, walk)
-    operation_queue.save(context, walk)
+        operation_queue.enqueue(context, operation)
+    operation_queue.save(context, operation)
     return scanned // _READS_PER_STEP
 
 
@@ -158,8 +158,8 @@ def _awaited_key(execution_row: bytes) -> bytes:
     return declared_keys.AWAITED_EXECUTIONS + execution_row[rows.EXECUTION_PROFILE] + execution_row[rows.EXECUTION_JOB]
 
 
-def retiring_key(walk: command_pb2.Walk) -> bytes:
-    return declared_keys.RETIRING + walk.declaration + keys.pack_id(walk.first)
+def retiring_key(operation: command_pb2.Walk) -> bytes:
+    return declared_keys.RETIRING + operation.declaration + keys.pack_id(operation.first)
 
 
 def jobs_in_range(context: ApplyContext, first: int, count: int) -> dict[bytes, bytes]:

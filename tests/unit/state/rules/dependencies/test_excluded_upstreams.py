@@ -69,7 +69,7 @@ def test_a_join_waits_for_the_step_that_a_skip_below_a_missed_deadline_starts(no
     assert [world.fired(job) for job in (busy, step, join)] == [1, 1, 0]
 
 
-def test_a_missed_deadline_counts_as_a_skip_for_a_later_follower(node: Node) -> None:
+def test_a_missed_deadline_counts_as_a_skip_for_a_later_downstream(node: Node) -> None:
     world = Graph(node)
     (late,) = node.create(every_ms=MINUTE_MS, start_deadline_ms=1_000)
     node.fire()

@@ -36,7 +36,7 @@ def replay(*executions: int) -> command_pb2.ReplayDeadLetters:
     return command_pb2.ReplayDeadLetters(executions=id_columns.pack_ids(executions))
 
 
-def test_a_job_waits_for_the_success_of_all_it_depends_on(world: Graph) -> None:
+def test_a_job_waits_for_all_its_upstreams_to_succeed(world: Graph) -> None:
     first, second = world.node.create(2)
     (join,) = world.create([[]], outside={0: [first, second]})
     assert world.state(join) == BLOCKED
@@ -62,13 +62,13 @@ def test_a_chain_of_one_command_runs_in_order(world: Graph) -> None:
     world.node.check()
 
 
-def test_jobs_of_one_command_may_stand_before_those_they_depend_on(world: Graph) -> None:
+def test_a_command_may_list_a_job_before_its_upstreams(world: Graph) -> None:
     last, first = world.create([[1], []])
     world.finish(first)
     world.finish(last)
 
 
-def test_what_ended_before_counts_at_once(world: Graph) -> None:
+def test_upstreams_that_have_already_finished_count_at_once(world: Graph) -> None:
     done, dead = world.node.create(2, max_attempts=1)
     world.finish(done)
     world.finish(dead, fail=True)
@@ -97,7 +97,7 @@ def test_a_cancelled_upstream_counts_as_skipped(world: Graph, rule: int, state: 
     world.node.check()
 
 
-def test_a_failure_runs_down_the_graph_and_a_replay_that_succeeds_revives_it(world: Graph) -> None:
+def test_a_failure_propagates_and_a_successful_replay_revives_the_downstreams(world: Graph) -> None:
     top, left, right, bottom, free = world.create([[], [0], [0], [1, 2], [1]], rules={4: ALL_DONE})
     dead = world.finish(top, fail=True)
     assert [world.state(job) for job in (left, right, bottom)] == [UPSTREAM_FAILED] * 3
@@ -126,7 +126,7 @@ def test_a_replay_that_fails_changes_nothing(world: Graph) -> None:
 
 
 @pytest.mark.parametrize("every_ms", [0, 60_000])
-def test_a_cancelled_replay_leaves_the_failure_standing(world: Graph, every_ms: int) -> None:
+def test_a_cancelled_replay_does_not_clear_the_failure(world: Graph, every_ms: int) -> None:
     top, follower = world.create([[], [0]], rules={1: NONE_FAILED}, every_ms=every_ms)
     world.node.do(replay(world.finish(top, fail=True)))
     world.node.want(JobCancelled, cancel(top))
@@ -134,7 +134,7 @@ def test_a_cancelled_replay_leaves_the_failure_standing(world: Graph, every_ms: 
     assert (world.state(follower), world.fired(follower)) == (UPSTREAM_FAILED, 0)
 
 
-def test_of_two_failures_both_have_to_be_made_good(world: Graph) -> None:
+def test_two_failed_upstreams_must_both_be_replayed(world: Graph) -> None:
     first, second, join, below = world.create([[], [], [0, 1], [2]])
     dead = [world.finish(first, fail=True), world.finish(second, fail=True)]
     world.node.do(replay(*dead))
@@ -144,7 +144,7 @@ def test_of_two_failures_both_have_to_be_made_good(world: Graph) -> None:
     assert [world.state(job) for job in (join, below)] == [FIRED, BLOCKED]
 
 
-def test_an_end_that_a_job_began_with_is_not_told_to_it_again(world: Graph, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_new_job_does_not_count_a_known_outcome_twice(world: Graph, monkeypatch: pytest.MonkeyPatch) -> None:
     """It is created while the others that wait for that end are still being told."""
     monkeypatch.setattr(work_queue, "MAX_STEPS", 10)
     (other,) = world.node.create(due_ms=world.node.now_ms + 60_000)
@@ -160,9 +160,7 @@ def test_an_end_that_a_job_began_with_is_not_told_to_it_again(world: Graph, monk
     assert world.fired(join) == 1
 
 
-def test_an_older_end_that_is_still_to_be_told_does_not_undo_a_newer_one(
-    world: Graph, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_queued_older_outcome_does_not_override_a_newer_one(world: Graph, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(work_queue, "MAX_STEPS", 5)
     top, *_ = world.create([[], *([[0]] * 200)])
     dead = world.finish(top, fail=True)
@@ -174,7 +172,7 @@ def test_an_older_end_that_is_still_to_be_told_does_not_undo_a_newer_one(
     assert [world.fired(job) for job in (join, below)] == [1, 0]
 
 
-def test_a_repeated_end_counts_once(world: Graph) -> None:
+def test_a_duplicate_outcome_counts_once(world: Graph) -> None:
     first, second, join = world.create([[], [], [0, 1]])
     by_job = world.take()
     (execution,) = by_job[first]
@@ -198,7 +196,7 @@ def test_any_success_runs_once_whatever_the_others_do(world: Graph) -> None:
     assert (world.state(join), world.fired(join)) == (FIRED, 1)
 
 
-def test_a_waiting_job_can_be_cancelled_and_those_below_are_told(world: Graph) -> None:
+def test_cancelling_a_blocked_job_notifies_its_downstreams(world: Graph) -> None:
     top, middle, after, strict = world.create([[], [0], [1], [1]], rules={2: NONE_FAILED})
     world.node.do(cancel(middle))
     assert [world.state(job) for job in (middle, after, strict)] == [rows.JOB_CANCELLED, FIRED, UPSTREAM_FAILED]
@@ -210,7 +208,7 @@ def test_a_waiting_job_can_be_cancelled_and_those_below_are_told(world: Graph) -
 
 
 @pytest.mark.parametrize("cancel_first", [True, False])
-def test_of_a_completion_and_a_cancel_in_one_entry_the_first_wins(world: Graph, cancel_first: bool) -> None:
+def test_the_first_of_a_completion_and_a_cancel_in_one_entry_wins(world: Graph, cancel_first: bool) -> None:
     top, join = world.create([[], [0]], rules={1: NONE_FAILED})
     strict = world.create([[]], outside={0: [top]})[0]
     (execution,) = world.take()[top]
@@ -254,7 +252,7 @@ def test_a_join_of_500_with_ten_failures_runs_once(node: Node) -> None:
     node.check()
 
 
-def test_a_fan_out_is_told_in_bounded_steps(world: Graph, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_fan_out_is_notified_in_bounded_steps(world: Graph, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(work_queue, "MAX_STEPS", 100)
     top, *below = world.create([[], *([[0]] * 1_500)])
     world.finish(top)
@@ -302,7 +300,7 @@ def test_a_store_without_edges_is_not_touched(node: Node) -> None:
     assert node.table("waits") == node.table("edges") == []
 
 
-def test_what_is_deleted_leaves_nothing_behind(world: Graph) -> None:
+def test_deleted_jobs_leave_no_dependency_rows(world: Graph) -> None:
     top, middle, bottom = world.create([[], [0], [1]], rules={2: NONE_FAILED}, names=["a", "b", "c"])
     world.node.do(command_pb2.DeleteJob(job=middle))
     # It was told that the one above it had been skipped.
@@ -319,7 +317,7 @@ def test_what_is_deleted_leaves_nothing_behind(world: Graph) -> None:
     assert world.node.machine.digest == before
 
 
-def test_what_is_remembered_follows_from_the_store(world: Graph, tmp_path_factory: pytest.TempPathFactory) -> None:
+def test_replicas_agree_after_deletions_and_restarts(world: Graph, tmp_path_factory: pytest.TempPathFactory) -> None:
     """Deletions, too, leave every replica with the same rows, wherever it has been opened again."""
     for _ in range(2):
         jobs = world.create([[], [0]], names=["a", "b"])
@@ -363,7 +361,7 @@ def test_a_cycle_is_refused_with_its_path(world: Graph) -> None:
     world.node.refused(DependencyCycle, graph_command([[0]]))
 
 
-def test_what_makes_no_graph_is_refused(world: Graph) -> None:
+def test_invalid_dependencies_are_refused(world: Graph) -> None:
     (job,) = world.node.create()
     node = world.node
     error = node.refused(JobNotFound, graph_command([[]], outside={0: [job, 77]}))
@@ -402,40 +400,40 @@ def test_a_graph_is_created_once_under_its_key(world: Graph) -> None:
     assert world.node.dump() == before
 
 
-def follows(leased: Leased) -> dict[int, list[tuple[str, int, int]]]:
+def upstreams_in(leased: Leased) -> dict[int, list[tuple[str, int, int]]]:
     return {
         execution: [(upstream.node, upstream.job, upstream.execution) for upstream in found]
         for execution, found in leased.upstreams
     }
 
 
-def test_a_lease_names_the_executions_that_an_execution_follows(world: Graph) -> None:
+def test_a_lease_lists_the_upstream_executions(world: Graph) -> None:
     node = world.node
     top, left, right, join = world.create([[], [0], [0], [2, 1]], names=["top", "left", "right", "join"])
     node.fire()
     first = node.lease(world.session)
-    assert follows(first) == {}
+    assert upstreams_in(first) == {}
     node.ack(first.token, first.executions)
     sides = node.lease(world.session)
     of_left, of_right = sides.executions
-    assert follows(sides) == {of_left: [("top", top, 1)], of_right: [("top", top, 1)]}
+    assert upstreams_in(sides) == {of_left: [("top", top, 1)], of_right: [("top", top, 1)]}
     node.ack(sides.token, sides.executions)
     last = node.lease(world.session)
-    assert follows(last) == {last.executions[0]: [("right", right, of_right), ("left", left, of_left)]}
+    assert upstreams_in(last) == {last.executions[0]: [("right", right, of_right), ("left", left, of_left)]}
     # As often as it is leased.
     node.release(last.token, last.executions)
     last = node.lease(world.session)
-    assert follows(last) == {last.executions[0]: [("right", right, of_right), ("left", left, of_left)]}
+    assert upstreams_in(last) == {last.executions[0]: [("right", right, of_right), ("left", left, of_left)]}
     # And outside of a workflow, without names; those that never had an execution are left out.
     (waiting,) = node.create(due_ms=node.now_ms + 1_000)
     node.do(cancel(waiting))
     world.create([[]], outside={0: [waiting, left]}, rules={0: ALL_DONE})
     outside = node.lease(world.session)
-    assert follows(outside) == {outside.executions[0]: [("", join + 1, 0), ("", left, of_left)]}
+    assert upstreams_in(outside) == {outside.executions[0]: [("", join + 1, 0), ("", left, of_left)]}
     assert join == last.jobs[0]
 
 
-def test_a_lease_holds_no_more_upstreams_than_fit(world: Graph) -> None:
+def test_a_lease_lists_a_bounded_number_of_upstreams(world: Graph) -> None:
     upstreams = world.node.create(100)
     world.create([[]] * 20, outside=dict.fromkeys(range(20), upstreams))
     world.take()
@@ -449,7 +447,7 @@ def test_a_lease_holds_no_more_upstreams_than_fit(world: Graph) -> None:
     world.node.check()
 
 
-def test_a_node_that_starts_while_a_graph_is_removed_goes_on_as_the_others(
+def test_a_node_that_restarts_while_a_graph_is_deleted_agrees_with_the_others(
     world: Graph, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Whether jobs depend on others is known in memory: it has to be what the store says at every entry."""

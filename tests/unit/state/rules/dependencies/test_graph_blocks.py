@@ -118,7 +118,7 @@ def test_a_restart_amid_split_blocks_changes_nothing(
 
 
 @pytest.mark.parametrize(("every_ms", "most_rows"), [(0, 4.0), (MINUTE_MS, 7.7)])
-def test_a_node_of_a_workflow_costs_no_more_than_it_did(
+def test_the_cost_of_a_workflow_step_is_bounded(
     node: Node, monkeypatch: pytest.MonkeyPatch, every_ms: int, most_rows: float
 ) -> None:
     graphs = Graph(node)

@@ -61,7 +61,7 @@ def skipped_minutes(world: Graph, job: int) -> list[int]:
 
 @pytest.mark.parametrize("delete", [True, False])
 @pytest.mark.parametrize(("rule", "runs"), [(ALL_SUCCESS, 0), (NONE_FAILED, 1), (ALL_DONE, 1), (ANY_SUCCESS, 1)])
-def test_one_of_several_that_is_gone_counts_as_skipped_at_each_tick(
+def test_a_cancelled_upstream_among_several_counts_as_skipped_at_each_tick(
     world: Graph, rule: Rule, runs: int, delete: bool
 ) -> None:
     stays, goes = recurring(world), recurring(world)
@@ -82,7 +82,7 @@ def test_one_of_several_that_is_gone_counts_as_skipped_at_each_tick(
     assert world.state(join) == BLOCKED
 
 
-def test_a_failure_of_those_that_are_left_counts_as_before(world: Graph) -> None:
+def test_a_failure_of_a_remaining_upstream_still_counts(world: Graph) -> None:
     stays, goes = recurring(world), recurring(world)
     (join,) = world.create([[]], outside={0: [stays, goes]}, rules={0: NONE_FAILED})
     end(world, goes, delete=True)
@@ -97,7 +97,7 @@ def test_a_failure_of_those_that_are_left_counts_as_before(world: Graph) -> None
 
 
 @pytest.mark.parametrize("delete", [True, False])
-def test_without_any_that_recurs_a_job_will_not_run_and_says_so_down_the_graph(world: Graph, delete: bool) -> None:
+def test_losing_the_last_recurring_upstream_fails_the_job_and_its_downstreams(world: Graph, delete: bool) -> None:
     first, second, other = recurring(world), recurring(world), recurring(world)
     (gate,) = world.node.create(due_ms=world.node.now_ms + 10_000 * MINUTE_MS)
     (middle,) = world.create([[]], outside={0: [first, second, gate]})
@@ -155,7 +155,7 @@ def test_a_job_in_the_middle_that_is_cancelled_later_is_not_waited_for(world: Gr
     assert world.times(below) == [tick]
 
 
-def test_what_is_created_below_one_that_is_cancelled_knows(world: Graph) -> None:
+def test_a_job_created_below_a_cancelled_upstream_counts_it_as_gone(world: Graph) -> None:
     goes, stays = recurring(world), recurring(world)
     end(world, goes, delete=False)
     (alone,) = world.create([[]], outside={0: [goes]})
@@ -171,7 +171,7 @@ def test_what_is_created_below_one_that_is_cancelled_knows(world: Graph) -> None
     assert world.times(both) == [tick]
 
 
-def test_one_that_is_through_counts_once_it_is_deleted(world: Graph) -> None:
+def test_a_completed_upstream_counts_as_gone_once_it_is_deleted(world: Graph) -> None:
     goes, stays = recurring(world, max_runs=1), recurring(world)
     (join,) = world.create([[]], outside={0: [goes, stays]}, rules={0: ALL_DONE})
     one = next_minute(world)
@@ -186,7 +186,7 @@ def test_one_that_is_through_counts_once_it_is_deleted(world: Graph) -> None:
     assert world.times(join) == [one, two]
 
 
-def test_many_are_told_in_bounded_steps_and_alike_on_every_replica(
+def test_many_downstreams_are_notified_in_bounded_steps_on_every_replica(
     world: Graph, monkeypatch: pytest.MonkeyPatch, tmp_path_factory: pytest.TempPathFactory
 ) -> None:
     monkeypatch.setattr(work_queue, "MAX_STEPS", 4)
@@ -204,7 +204,7 @@ def test_many_are_told_in_bounded_steps_and_alike_on_every_replica(
     assert other.machine.digest == world.node.machine.digest
 
 
-def test_nothing_is_left_of_a_graph_whose_upstreams_went_first(world: Graph) -> None:
+def test_no_rows_remain_of_a_graph_whose_upstreams_were_deleted_first(world: Graph) -> None:
     first, second = recurring(world), recurring(world)
     (join,) = world.create([[]], outside={0: [first, second]})
     (below,) = world.create([[]], outside={0: [join]})

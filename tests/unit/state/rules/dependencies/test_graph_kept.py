@@ -22,7 +22,7 @@ def world(node: Node) -> Graph:
 
 
 @pytest.mark.parametrize("rule", [ANY_SUCCESS, ALL_SUCCESS])
-def test_what_was_dropped_does_not_begin_anew_because_an_upstream_was_late(
+def test_a_late_upstream_does_not_recreate_a_dropped_instance(
     world: Graph, monkeypatch: pytest.MonkeyPatch, rule: Rule
 ) -> None:
     monkeypatch.setattr(kept_instances, "KEPT_INSTANCES_MAX", 5)
@@ -44,9 +44,7 @@ def test_what_was_dropped_does_not_begin_anew_because_an_upstream_was_late(
     world.node.check()
 
 
-def test_what_ran_and_was_dropped_does_not_run_again_when_an_upstream_catches_up(
-    world: Graph, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_an_upstreams_catch_up_does_not_rerun_a_dropped_instance(world: Graph, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(kept_instances, "KEPT_INSTANCES_MAX", 3)
     ticks = recurring(world)
     (late,) = world.node.create(
@@ -67,7 +65,7 @@ def test_what_ran_and_was_dropped_does_not_run_again_when_an_upstream_catches_up
     world.node.check()
 
 
-def test_a_long_pause_keeps_the_latest_though_older_ones_are_under_way(
+def test_a_long_pause_keeps_the_latest_instances_while_older_ones_are_in_flight(
     world: Graph, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(kept_instances, "KEPT_INSTANCES_MAX", 10)
@@ -84,7 +82,9 @@ def test_a_long_pause_keeps_the_latest_though_older_ones_are_under_way(
     assert world.times(below) == minutes[:70] + minutes[120:]
 
 
-def test_what_a_pause_drops_is_told_to_those_below(world: Graph, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_downstreams_are_notified_of_instances_that_a_pause_drops(
+    world: Graph, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(kept_instances, "KEPT_INSTANCES_MAX", 3)
     ticks = recurring(world)
     (below,) = world.create([[]], outside={0: [ticks]})
@@ -98,7 +98,7 @@ def test_what_a_pause_drops_is_told_to_those_below(world: Graph, monkeypatch: py
     assert world.times(after) == minutes
 
 
-def test_a_tick_that_ends_when_later_ones_have_been_dropped_is_on_record(
+def test_a_tick_that_finishes_after_later_ones_were_dropped_is_recorded(
     world: Graph, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(kept_instances, "KEPT_INSTANCES_MAX", 3)
@@ -116,7 +116,7 @@ def test_a_tick_that_ends_when_later_ones_have_been_dropped_is_on_record(
     assert world.times(below) == minutes[2:]
 
 
-def test_a_resume_starts_many_in_bounded_steps(world: Graph) -> None:
+def test_a_resume_starts_many_instances_in_bounded_steps(world: Graph) -> None:
     ticks = recurring(world)
     (below,) = world.create([[]], outside={0: [ticks]})
     pause(world, below)
@@ -127,7 +127,7 @@ def test_a_resume_starts_many_in_bounded_steps(world: Graph) -> None:
     assert world.times(below) == minutes
 
 
-def test_a_queue_whose_upstreams_are_gone_can_be_paused(world: Graph) -> None:
+def test_a_job_with_an_overlap_queue_can_be_paused_after_its_upstreams_are_gone(world: Graph) -> None:
     ticks = recurring(world)
     (below,) = world.create([[]], outside={0: [ticks]}, overlap=QUEUE, pause_after_failures=1)
     minutes = [tick(world, ticks) for _ in range(3)]

@@ -22,7 +22,7 @@ def world(node: Node) -> Graph:
 # --- overlap ---
 
 
-def test_skip_lets_one_run_at_a_time_and_tells_those_below(world: Graph) -> None:
+def test_skip_allows_one_run_at_a_time_and_notifies_the_downstreams(world: Graph) -> None:
     ticks = recurring(world)
     (below,) = world.create([[]], outside={0: [ticks]}, overlap=job_pb2.OVERLAP_POLICY_SKIP)
     (after,) = world.create([[]], outside={0: [below]}, rules={0: ALL_DONE})
@@ -39,7 +39,7 @@ def test_skip_lets_one_run_at_a_time_and_tells_those_below(world: Graph) -> None
     world.node.check()
 
 
-def test_a_queue_is_worked_off_in_order_and_each_knows_its_upstreams(world: Graph) -> None:
+def test_queued_instances_run_in_order_with_the_upstreams_of_their_ticks(world: Graph) -> None:
     ticks = recurring(world)
     (below,) = world.create([[]], outside={0: [ticks]}, overlap=job_pb2.OVERLAP_POLICY_QUEUE)
     (after,) = world.create([[]], outside={0: [below]})
@@ -62,7 +62,7 @@ def test_a_queue_is_worked_off_in_order_and_each_knows_its_upstreams(world: Grap
     world.node.check()
 
 
-def test_what_is_dropped_from_a_queue_counts_as_skipped(world: Graph) -> None:
+def test_an_instance_dropped_from_the_overlap_queue_counts_as_skipped(world: Graph) -> None:
     ticks = recurring(world)
     (below,) = world.create([[]], outside={0: [ticks]}, overlap=job_pb2.OVERLAP_POLICY_QUEUE)
     (after,) = world.create([[]], outside={0: [below]}, rules={0: ALL_DONE})
@@ -91,7 +91,7 @@ def test_a_dead_letter_of_a_queue_does_not_keep_its_instance_from_being_dropped(
     assert kept(world, below) == 0
 
 
-def test_replace_cancels_the_one_before(world: Graph) -> None:
+def test_replace_cancels_the_previous_execution(world: Graph) -> None:
     ticks = recurring(world)
     (below,) = world.create([[]], outside={0: [ticks]}, overlap=job_pb2.OVERLAP_POLICY_REPLACE)
     first, second = tick(world, ticks), tick(world, ticks)
@@ -104,7 +104,7 @@ def test_replace_cancels_the_one_before(world: Graph) -> None:
 # --- pause ---
 
 
-def test_what_its_upstreams_have_ended_runs_once_it_is_resumed(world: Graph) -> None:
+def test_instances_met_during_a_pause_run_after_the_resume(world: Graph) -> None:
     ticks = recurring(world)
     (below,) = world.create([[]], outside={0: [ticks]})
     first = tick(world, ticks)
@@ -127,7 +127,7 @@ def test_what_its_upstreams_have_ended_runs_once_it_is_resumed(world: Graph) -> 
 
 
 @pytest.mark.parametrize("fails", [False, True])
-def test_one_that_runs_once_can_be_paused_too(world: Graph, fails: bool) -> None:
+def test_a_one_off_dependent_job_can_be_paused(world: Graph, fails: bool) -> None:
     (once,) = world.node.create(due_ms=world.node.now_ms, max_attempts=1)
     (below,) = world.create([[]], outside={0: [once]})
     pause(world, below)
@@ -138,7 +138,7 @@ def test_one_that_runs_once_can_be_paused_too(world: Graph, fails: bool) -> None
     assert (world.state(below), world.fired(below)) == ((UPSTREAM_FAILED, 0) if fails else (FIRED, 1))
 
 
-def test_upstreams_that_went_in_a_pause_are_noticed_after_it(world: Graph) -> None:
+def test_upstreams_cancelled_during_a_pause_are_noticed_after_the_resume(world: Graph) -> None:
     ticks = recurring(world)
     (below,) = world.create([[]], outside={0: [ticks]})
     (after,) = world.create([[]], outside={0: [below]})
@@ -154,7 +154,7 @@ def test_upstreams_that_went_in_a_pause_are_noticed_after_it(world: Graph) -> No
     assert world.times(below) == world.times(after) == [minute]
 
 
-def test_a_queue_stands_still_in_a_pause(world: Graph) -> None:
+def test_the_overlap_queue_starts_nothing_during_a_pause(world: Graph) -> None:
     ticks = recurring(world)
     (below,) = world.create([[]], outside={0: [ticks]}, overlap=job_pb2.OVERLAP_POLICY_QUEUE)
     minutes = [tick(world, ticks) for _ in range(2)]
@@ -166,7 +166,7 @@ def test_a_queue_stands_still_in_a_pause(world: Graph) -> None:
     assert world.times(below) == minutes
 
 
-def test_failures_in_a_row_pause_it(world: Graph) -> None:
+def test_consecutive_failures_pause_a_dependent_job(world: Graph) -> None:
     ticks = recurring(world)
     (below,) = world.create([[]], outside={0: [ticks]}, pause_after_failures=2)
     for _ in range(2):
@@ -180,7 +180,7 @@ def test_failures_in_a_row_pause_it(world: Graph) -> None:
     assert world.fired(below) == 3
 
 
-def test_a_paused_one_has_no_schedule_either(world: Graph) -> None:
+def test_a_paused_dependent_job_cannot_be_given_a_schedule(world: Graph) -> None:
     (below,) = world.create([[]], outside={0: [recurring(world)]})
     pause(world, below)
     for command in (

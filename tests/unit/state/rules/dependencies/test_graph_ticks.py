@@ -34,7 +34,7 @@ def instance_rows(world: Graph, job: int) -> int:
     )
 
 
-def test_a_dependent_runs_once_for_each_successful_tick(world: Graph) -> None:
+def test_a_downstream_runs_once_for_each_successful_tick(world: Graph) -> None:
     ticks = recurring(world)
     (below,) = world.create([[]], outside={0: [ticks]})
     expected = []
@@ -81,7 +81,7 @@ def test_a_replay_of_a_tick_revives_its_instance_alone(world: Graph) -> None:
     world.node.check()
 
 
-def test_what_has_run_and_is_forgotten_does_not_run_again_for_a_replay(world: Graph) -> None:
+def test_a_replay_does_not_rerun_a_closed_instance(world: Graph) -> None:
     ticks = recurring(world)
     (anyhow,) = world.create([[]], outside={0: [ticks]}, rules={0: ALL_DONE})
     next_minute(world)
@@ -93,7 +93,7 @@ def test_what_has_run_and_is_forgotten_does_not_run_again_for_a_replay(world: Gr
     assert (world.fired(anyhow), kept(world, anyhow)) == (1, 0)
 
 
-def test_what_has_run_and_is_forgotten_does_not_run_again_for_what_was_revived(world: Graph) -> None:
+def test_a_revived_upstream_does_not_rerun_a_closed_instance(world: Graph) -> None:
     first, second = recurring(world), recurring(world)
     middle, anyhow = world.create([[], [0]], outside={0: [first, second]}, rules={1: ALL_DONE})
     next_minute(world)
@@ -112,7 +112,7 @@ def test_what_has_run_and_is_forgotten_does_not_run_again_for_what_was_revived(w
     assert (world.fired(middle), world.fired(anyhow), kept(world, anyhow)) == (1, 1, 0)
 
 
-def test_several_recurring_upstreams_meet_at_equal_times(world: Graph) -> None:
+def test_recurring_upstreams_are_matched_by_scheduled_time(world: Graph) -> None:
     first, second = recurring(world), recurring(world)
     (join,) = world.create([[]], outside={0: [first, second]})
     one = next_minute(world)
@@ -128,7 +128,7 @@ def test_several_recurring_upstreams_meet_at_equal_times(world: Graph) -> None:
     assert world.times(join) == [two, one]
 
 
-def test_what_runs_once_counts_in_every_instance(world: Graph) -> None:
+def test_a_one_off_upstream_counts_in_every_instance(world: Graph) -> None:
     ticks = recurring(world)
     (gate,) = world.node.create(due_ms=world.node.now_ms, max_attempts=1)
     (join,) = world.create([[]], outside={0: [gate, ticks]})
@@ -147,7 +147,7 @@ def test_what_runs_once_counts_in_every_instance(world: Graph) -> None:
     assert instance_rows(world, join) == 0
 
 
-def test_a_recurring_graph_hands_its_time_down(world: Graph) -> None:
+def test_downstreams_inherit_the_scheduled_time(world: Graph) -> None:
     left, right, join, last = world.create([[], [], [0, 1], [2]], every_ms=MINUTE_MS, names=["l", "r", "j", "z"])
     world.node.advance(MINUTE_MS)
     expected = []
@@ -171,7 +171,7 @@ def test_a_cancelled_execution_counts_as_skipped_in_its_instance(world: Graph, r
     assert len(world.node.skipped(below)) == 1 - runs
 
 
-def test_what_is_kept_of_instances_is_bounded(world: Graph, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_number_of_kept_instances_is_bounded(world: Graph, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(kept_instances, "KEPT_INSTANCES_MAX", 10)
     first, second = recurring(world), recurring(world)
     (join,) = world.create([[]], outside={0: [first, second]})
@@ -208,7 +208,7 @@ def test_an_instance_that_was_dropped_does_not_run_twice(world: Graph, monkeypat
         assert world.fired(either) == 8
 
 
-def test_instances_whose_execution_is_under_way_are_not_dropped(world: Graph, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_instances_with_an_execution_in_flight_are_not_dropped(world: Graph, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(kept_instances, "KEPT_INSTANCES_MAX", 3)
     ticks = recurring(world)
     (below,) = world.create([[]], outside={0: [ticks]})
@@ -220,7 +220,7 @@ def test_instances_whose_execution_is_under_way_are_not_dropped(world: Graph, mo
     assert kept(world, below) == 0
 
 
-def test_a_failed_dependent_is_kept_for_its_replay(world: Graph) -> None:
+def test_a_failed_instance_is_kept_for_its_replay(world: Graph) -> None:
     ticks = recurring(world)
     (below,) = world.create([[]], outside={0: [ticks]})
     next_minute(world)
@@ -232,7 +232,7 @@ def test_a_failed_dependent_is_kept_for_its_replay(world: Graph) -> None:
     assert kept(world, below) == 0
 
 
-def test_a_job_in_the_middle_of_two_series_is_recurring(world: Graph) -> None:
+def test_a_job_with_a_recurring_upstream_is_recurring_for_its_downstreams(world: Graph) -> None:
     """Also where it is named only later, and whatever its own row says."""
     ticks = recurring(world)
     (middle,) = world.create([[]], outside={0: [ticks]})
@@ -244,7 +244,7 @@ def test_a_job_in_the_middle_of_two_series_is_recurring(world: Graph) -> None:
     assert all(row.status == SUCCEEDED for row in world.node.executions_of(last))
 
 
-def test_ticks_that_ended_before_do_not_count(world: Graph) -> None:
+def test_ticks_that_finished_before_the_downstream_was_created_do_not_count(world: Graph) -> None:
     ticks = recurring(world)
     next_minute(world)
     world.finish(ticks)
@@ -255,7 +255,7 @@ def test_ticks_that_ended_before_do_not_count(world: Graph) -> None:
     assert world.times(below) == [minute]
 
 
-def test_graphs_of_a_store_that_is_opened_again_go_on(world: Graph) -> None:
+def test_graphs_continue_after_a_restart(world: Graph) -> None:
     ticks = recurring(world)
     (below,) = world.create([[]], outside={0: [ticks]})
     world.node.machine.commit()

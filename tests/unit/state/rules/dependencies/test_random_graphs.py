@@ -45,7 +45,7 @@ class Model:
             return self.ended.get(number)
         return F if self.memo[number] is Verdict.NEVER else None
 
-    def settle(self) -> None:
+    def evaluate(self) -> None:
         """Upstreams come first in the numbering, so one pass in order is enough."""
         self.memo: dict[int, Verdict] = {}
         for number in range(len(self.upstreams)):
@@ -85,7 +85,7 @@ def test_a_graph_does_what_its_rules_say(seed: int, count: int, shape: str) -> N
     rng = random.Random(seed)
     upstreams, rules = random_graph(rng, count, shape)
     model = Model(upstreams, rules)
-    model.settle()
+    model.evaluate()
     with tempfile.TemporaryDirectory() as directory:
         world = Graph(Node(Path(directory)))
         jobs = world.create(upstreams, rules=rules)
@@ -93,7 +93,7 @@ def test_a_graph_does_what_its_rules_say(seed: int, count: int, shape: str) -> N
         for _ in range(3 * count):
             _act(rng, world, model, jobs)
             world.drain()
-            model.settle()
+            model.evaluate()
             assert [world.state(job) for job in jobs] == [model.state(number) for number in range(count)]
         for number, job in enumerate(jobs):
             runs = world.node.executions_of(job)
@@ -190,7 +190,7 @@ class TickModel:
         self.unmet: set[tuple[int, int]] = set()
         self.paused: set[int] = set()
 
-    def settle(self, ticks: list[int]) -> None:
+    def evaluate(self, ticks: list[int]) -> None:
         """Upstreams come first, so one pass over the jobs is enough."""
         for number, of_node in enumerate(self.upstreams):
             if not of_node:
@@ -259,17 +259,17 @@ def test_a_graph_under_recurring_jobs_does_what_its_rules_say_for_each_tick(seed
                 else:
                     _end_one(rng, world, model, jobs)
                 world.drain()
-                model.settle(ticks)
+                model.evaluate(ticks)
                 _compare(world, model, jobs, roots)
         for number in list(model.paused):
             _pause_or_resume(world, model, jobs, number)
         world.drain()
-        model.settle(ticks)
+        model.evaluate(ticks)
         # What has come to its end is not kept.
         while world.take():
             _end_one(rng, world, model, jobs)
             world.drain()
-            model.settle(ticks)
+            model.evaluate(ticks)
         _compare(world, model, jobs, roots)
         node.check()
         node.store.close()

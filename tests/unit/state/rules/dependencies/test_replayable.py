@@ -126,7 +126,7 @@ def _delete_job(world: Graph, dead: Sequence[int]) -> None:
 
 @pytest.mark.parametrize("failing", [0, 1])
 @pytest.mark.parametrize("give_up", [discard, _cancel_replays, _cancel_job, _delete_job])
-def test_old_instances_go_once_no_replay_can_come(
+def test_old_instances_are_dropped_once_no_replay_is_possible(
     world: Graph, give_up: Callable[[Graph, Sequence[int]], None], failing: int
 ) -> None:
     jobs = chain(world, 4)
@@ -152,7 +152,7 @@ def test_an_instance_stays_for_the_last_of_its_dead_letters(world: Graph) -> Non
     assert aside(world, join) == TICKS - BOUND - 1
 
 
-def test_dead_letters_take_no_room_from_waiting_instances(world: Graph) -> None:
+def test_dead_letters_do_not_count_towards_the_bound(world: Graph) -> None:
     first, second = recurring(world), recurring(world)
     (join,) = world.create([[]], outside={0: [first, second]})
     outage(world, [first], second)
@@ -196,7 +196,7 @@ def test_ticks_that_come_late_among_old_instances_are_bounded(world: Graph) -> N
     assert kept(world, join) == TICKS + 1
 
 
-def test_a_handover_finds_old_unstarted_instances_without_reading_the_others(world: Graph) -> None:
+def test_a_replacement_finds_old_unstarted_instances_without_reading_the_others(world: Graph) -> None:
     root, _, last = chain(world, 3)
     dead = outage(world, [], root)
     replay(world, dead[:1])
@@ -215,7 +215,7 @@ def _small_steps(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.usefixtures("_small_steps")
 @pytest.mark.parametrize("news", ["ended", "gone", "left out"])
-def test_news_for_all_instances_goes_in_steps(world: Graph, tmp_path: Path, news: str) -> None:
+def test_an_event_for_all_instances_is_applied_in_steps(world: Graph, tmp_path: Path, news: str) -> None:
     node, root = world.node, recurring(world)
     every_ms = 0 if news == "ended" else MINUTE_MS
     (other,) = node.create(every_ms=every_ms, due_ms=node.now_ms + MINUTE_MS, catch_up=job_pb2.CATCH_UP_POLICY_NONE)
@@ -256,7 +256,7 @@ def test_results_stay_while_the_replay_of_a_one_off_reaches_the_instances(world:
     assert set(results) <= set(retention.kept(world.node))
 
 
-def test_instances_that_level_2_has_passed_are_placed(tmp_path: Path) -> None:
+def test_instances_from_level_2_get_their_places(tmp_path: Path) -> None:
     world = Graph(Node(tmp_path, level=levels.LEVEL_2))
     with closing(world.node.machine):
         root, below = chain(world, 2)

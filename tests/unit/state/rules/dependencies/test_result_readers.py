@@ -28,7 +28,7 @@ def replay(world: Graph, execution: int) -> None:
     world.node.do(command_pb2.ReplayDeadLetters(executions=keys.pack_id(execution)))
 
 
-def test_a_result_stays_while_its_follower_waits_runs_or_can_be_replayed(world: Graph) -> None:
+def test_a_result_stays_while_its_downstream_waits_runs_or_can_be_replayed(world: Graph) -> None:
     quick, slow, join = world.create([[], [], [0, 1]])
     result = world.finish(quick)
     assert result in reclaimed(world)
@@ -42,7 +42,7 @@ def test_a_result_stays_while_its_follower_waits_runs_or_can_be_replayed(world: 
     assert reclaimed(world) == []
 
 
-def test_a_result_stays_while_a_replay_far_upstream_can_bring_its_follower_back(world: Graph) -> None:
+def test_a_result_stays_while_a_replay_far_upstream_can_revive_its_downstream(world: Graph) -> None:
     good, bad, _, _ = world.create([[], [], [1], [0, 2]])
     result, dead = world.finish(good), world.finish(bad, fail=True)
     assert reclaimed(world) == [result, dead]
@@ -50,7 +50,7 @@ def test_a_result_stays_while_a_replay_far_upstream_can_bring_its_follower_back(
     assert reclaimed(world) == []
 
 
-def test_a_result_goes_when_the_last_of_many_followers_is_cancelled(world: Graph) -> None:
+def test_a_result_is_deleted_when_the_last_of_many_downstreams_is_cancelled(world: Graph) -> None:
     root, _, *followers = world.create([[], [], *[[0, 1]] * 9])
     result = world.finish(root)
     for follower in followers[:-1]:
@@ -60,7 +60,7 @@ def test_a_result_goes_when_the_last_of_many_followers_is_cancelled(world: Graph
     assert result not in reclaimed(world, limit=2)
 
 
-def test_later_ticks_go_while_the_result_of_a_failed_run_stays(world: Graph) -> None:
+def test_later_ticks_are_deleted_while_the_result_for_a_failed_run_stays(world: Graph) -> None:
     root, follower = world.create([[], [0]], every_ms=MINUTE_MS)
     runs = []
     for minute in range(5):
@@ -72,7 +72,7 @@ def test_later_ticks_go_while_the_result_of_a_failed_run_stays(world: Graph) -> 
     assert [one for one in reclaimed(world) if one in runs] == runs[4:6]
 
 
-def test_a_result_stays_until_its_followers_are_told(world: Graph) -> None:
+def test_a_result_stays_until_its_downstreams_are_notified(world: Graph) -> None:
     root, _ = world.create([[], [0]])
     (result,) = world.take()[root]
     world.node.advance(10)

@@ -17,7 +17,7 @@ from raftsched.store.executions.columns import Segment, within_chunks
 from tests.unit.state.support.machines import ALL_SHARDS, START_MS, Node
 
 ADJACENT_IDS = keys.ADJACENT_IDS
-MOST_JOBS = 4 * ADJACENT_IDS
+MAX_JOBS = 4 * ADJACENT_IDS
 SHARDS = range(7)
 
 
@@ -31,7 +31,7 @@ def stored(node: Node) -> dict[bytes, bytes]:
     return dict(context.writer.cursor(context.tables.due))
 
 
-def test_neighbours_that_wait_for_the_same_time_share_a_row(node: Node) -> None:
+def test_consecutive_jobs_with_the_same_due_time_share_a_row(node: Node) -> None:
     node.create(3 * ADJACENT_IDS, due_ms=START_MS)
     # From job 1 on, so the first chunk lacks one.
     assert stored(node) == {
@@ -42,7 +42,7 @@ def test_neighbours_that_wait_for_the_same_time_share_a_row(node: Node) -> None:
     }
 
 
-def test_one_that_is_cancelled_leaves_the_others_where_they_are(node: Node) -> None:
+def test_cancelling_one_job_of_a_shared_row_leaves_the_others_due(node: Node) -> None:
     node.create(10, due_ms=START_MS)
     node.do(command_pb2.CancelJob(job=4))
     assert stored(node) == {
@@ -55,7 +55,7 @@ def test_one_that_is_cancelled_leaves_the_others_where_they_are(node: Node) -> N
 
 
 @pytest.mark.parametrize("job", [1, 30, 63], ids=["the first", "one between", "the last"])
-def test_to_take_one_out_costs_three_rows_at_most(node: Node, job: int) -> None:
+def test_removing_one_job_writes_at_most_three_rows(node: Node, job: int) -> None:
     node.create(ADJACENT_IDS - 1, due_ms=START_MS + 1)
     context = node.machine._context
     before = context.writer.written_rows
@@ -65,7 +65,7 @@ def test_to_take_one_out_costs_three_rows_at_most(node: Node, job: int) -> None:
 
 
 @pytest.mark.parametrize("limit", [1, 5, 63, 64, 65, 100])
-def test_a_command_fires_as_many_as_it_is_asked_for_though_a_row_stands_for_more(node: Node, limit: int) -> None:
+def test_fire_respects_its_limit_within_a_shared_row(node: Node, limit: int) -> None:
     node.create(100, due_ms=START_MS)
     counts = []
     while node.table("due"):
@@ -101,7 +101,7 @@ class DueIndex(RuleBasedStateMachine):
         return {keys.unpack_id(key[keys.DUE_JOB]) for key in self.kinds if key[keys.DUE_EXECUTION] == bytes(8)}
 
     @rule(
-        first=st.integers(1, MOST_JOBS),
+        first=st.integers(1, MAX_JOBS),
         count=st.integers(1, 150),
         times=st.lists(st.integers(-3, 3), min_size=1, max_size=3),
         kind=st.sampled_from((rows.DUE_FIRST, rows.DUE_TICK)),
@@ -113,13 +113,13 @@ class DueIndex(RuleBasedStateMachine):
         due.put_jobs(self.context, jobs, times_ms, kind)
         self.kinds.update((keys.due(job, time_ms), kind) for job, time_ms in zip(jobs, times_ms, strict=True))
 
-    @rule(job=st.integers(1, MOST_JOBS), execution=st.integers(1, 3), time=st.integers(-3, 3))
+    @rule(job=st.integers(1, MAX_JOBS), execution=st.integers(1, 3), time=st.integers(-3, 3))
     def put_retry(self, job: int, execution: int, time: int) -> None:
         key = keys.due(job, START_MS + 500 * time, execution)
         due.put(self.context, key, rows.DUE_RETRY)
         self.kinds[key] = rows.DUE_RETRY
 
-    @rule(first=st.integers(1, MOST_JOBS), count=st.integers(1, 150), step=st.integers(1, 2), time=st.integers(-3, 3))
+    @rule(first=st.integers(1, MAX_JOBS), count=st.integers(1, 150), step=st.integers(1, 2), time=st.integers(-3, 3))
     def put_retries(self, first: int, count: int, step: int, time: int) -> None:
         jobs, due_ms = range(first, first + count, step), START_MS + 500 * time
         extra = rows.EXECUTION_EXTRA.pack(due_ms, 0, 0)
@@ -133,7 +133,7 @@ class DueIndex(RuleBasedStateMachine):
         there = sorted(self.kinds)
         at = data.draw(st.integers(0, max(0, len(there) - 1)))
         named = there[at : at + data.draw(st.integers(0, 90)) : data.draw(st.integers(1, 3))]
-        absent = [keys.due(job, START_MS + 250) for job in data.draw(st.lists(st.integers(1, MOST_JOBS), max_size=3))]
+        absent = [keys.due(job, START_MS + 250) for job in data.draw(st.lists(st.integers(1, MAX_JOBS), max_size=3))]
         assert due.remove_named(self.context, [*absent, *named]) == {key: self.kinds.pop(key) for key in named}
 
     @rule(shards=st.sets(st.sampled_from(SHARDS)), limit=st.integers(1, 200), level=st.sampled_from((1, 2)))
@@ -182,7 +182,7 @@ class DueIndex(RuleBasedStateMachine):
 
     @rule(
         shard=st.sampled_from(SHARDS),
-        start=st.integers(1, MOST_JOBS),
+        start=st.integers(1, MAX_JOBS),
         time=st.integers(-3, 3),
         limit=st.integers(0, 99),
     )

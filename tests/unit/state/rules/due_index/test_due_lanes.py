@@ -15,7 +15,7 @@ def fire_ahead(node: Node, *due_keys: bytes) -> Fired:
     return node.want(Fired, command_pb2.Fire(ahead=b"".join(due_keys)))
 
 
-def test_what_is_named_fires_although_older_rows_are_due(node: Node) -> None:
+def test_requested_rows_fire_ahead_of_older_due_rows(node: Node) -> None:
     older = node.create(3, due_ms=START_MS)
     newer = node.create(3, due_ms=START_MS + 1_000)
     node.advance(1_000)
@@ -26,7 +26,7 @@ def test_what_is_named_fires_although_older_rows_are_due(node: Node) -> None:
     ]
 
 
-def test_what_is_not_there_or_not_due_is_passed_over(node: Node) -> None:
+def test_requested_rows_that_are_missing_or_not_due_are_ignored(node: Node) -> None:
     (due,) = node.create(due_ms=START_MS)
     (later,) = node.create(due_ms=START_MS + 1)
     named = [keys.due(due, START_MS), keys.due(later, START_MS + 1), keys.due(later + 1, START_MS)]
@@ -37,7 +37,7 @@ def test_what_is_not_there_or_not_due_is_passed_over(node: Node) -> None:
     assert node.dump() == before
 
 
-def test_a_recurring_job_and_a_retry_may_be_named_too(node: Node) -> None:
+def test_recurring_jobs_and_retries_can_fire_ahead_too(node: Node) -> None:
     (job,) = node.create(every_ms=MINUTE_MS, due_ms=START_MS)
     node.fire()
     held = node.lease(node.open_session(ttl_ms=3_600_000))
@@ -54,11 +54,11 @@ def test_a_recurring_job_and_a_retry_may_be_named_too(node: Node) -> None:
 
 
 @pytest.mark.parametrize("column", [bytes(25), bytes(27), bytes(26 * 10_001)])
-def test_a_column_that_is_none_is_refused(node: Node, column: bytes) -> None:
+def test_a_malformed_column_is_refused(node: Node, column: bytes) -> None:
     assert node.refused(InvalidField, command_pb2.Fire(ahead=column)).field == "ahead"
 
 
-def test_a_look_tells_the_lanes_of_one_shard_in_order(node: Node) -> None:
+def test_a_scan_reports_the_lanes_of_one_shard_in_order(node: Node) -> None:
     first = node.create(3, due_ms=START_MS, tenant="a")
     second = node.create(2, due_ms=START_MS + 10, tenant="b")
     node.create(1, due_ms=START_MS + 20, tenant="b")
@@ -81,7 +81,7 @@ def test_a_look_tells_the_lanes_of_one_shard_in_order(node: Node) -> None:
     node.fire()
 
 
-def test_a_lane_is_full_while_very_many_of_it_are_ready(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_lane_is_full_while_it_has_very_many_ready_executions(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(lanes, "FULL", 20)
     node.create(19, due_ms=START_MS, tenant="a")
     node.create(5, due_ms=START_MS, tenant="b")

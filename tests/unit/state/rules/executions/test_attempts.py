@@ -12,7 +12,7 @@ LOST = execution_pb2.ATTEMPT_OUTCOME_LEASE_LOST
 SNOOZED = execution_pb2.ATTEMPT_OUTCOME_SNOOZED
 SUCCEEDED = execution_pb2.ATTEMPT_OUTCOME_SUCCEEDED
 TIMED_OUT = execution_pb2.ATTEMPT_OUTCOME_TIMED_OUT
-UNDER_WAY = execution_pb2.ATTEMPT_OUTCOME_UNSPECIFIED
+IN_FLIGHT = execution_pb2.ATTEMPT_OUTCOME_UNSPECIFIED
 
 
 def attempts(node: Node, execution: int = 1) -> list[attempt_rows.AttemptRow]:
@@ -25,7 +25,7 @@ def attempts(node: Node, execution: int = 1) -> list[attempt_rows.AttemptRow]:
 
 def test_an_execution_that_succeeds_at_once_has_one_attempt_and_costs_no_row(node: Node) -> None:
     leased = node.run(node.open_session(worker="w-1"))
-    assert attempts(node) == [attempt_rows.AttemptRow(1, UNDER_WAY, START_MS, 0, 0, "w-1", "", "", leased.token)]
+    assert attempts(node) == [attempt_rows.AttemptRow(1, IN_FLIGHT, START_MS, 0, 0, "w-1", "", "", leased.token)]
     node.advance(10)
     node.ack(leased.token, [1], START_MS + 5, START_MS + 6)
     assert attempts(node) == [
@@ -34,7 +34,7 @@ def test_an_execution_that_succeeds_at_once_has_one_attempt_and_costs_no_row(nod
     assert node.table("attempts") == []
 
 
-def test_every_way_to_end_is_kept_with_worker_times_and_error(node: Node) -> None:
+def test_every_outcome_is_recorded_with_worker_times_and_error(node: Node) -> None:
     node.create(due_ms=START_MS, max_attempts=5, run_timeout_ms=5_000)
     node.fire()
     # Lost.
@@ -89,7 +89,7 @@ def test_every_way_to_end_is_kept_with_worker_times_and_error(node: Node) -> Non
     assert found[3].error_class == "raftsched.RunTimeout"
 
 
-def test_the_newest_ten_are_kept_however_many_there_were(node: Node) -> None:
+def test_only_the_newest_ten_attempts_are_kept(node: Node) -> None:
     session = node.open_session(ttl_ms=80_000_000)
     node.create(2, due_ms=START_MS, max_attempts=100, max_backoff_ms=1_000)
     for number in range(1, 26):

@@ -100,7 +100,7 @@ def test_blocks_end_as_single_failures_do(node: Node, tmp_path: Path, seed: int)
         assert not singly.table("shared_attempts")
 
 
-def test_shared_attempts_show_the_newest_ten_and_go_with_their_executions(node: Node) -> None:
+def test_shared_attempts_show_the_newest_ten_and_are_deleted_with_their_executions(node: Node) -> None:
     session = node.open_session(ttl_ms=3_600_000)
     leased = node.run(session, 20, max_attempts=20)
     for _ in range(12):
@@ -120,7 +120,7 @@ def test_shared_attempts_show_the_newest_ten_and_go_with_their_executions(node: 
     assert not node.table("shared_attempts")
 
 
-def test_errors_that_have_nothing_in_common_get_rows_of_their_own(node: Node) -> None:
+def test_unrelated_errors_get_separate_rows(node: Node) -> None:
     leased = node.run(node.open_session(), 20)
     message = report(node, leased.token, leased.executions)
     for failure in message.failures:
@@ -157,7 +157,7 @@ def test_level_1_ignores_blocks_as_the_first_release_does(tmp_path: Path) -> Non
         assert node.state_of(1) == LEASED
 
 
-def test_a_failure_and_its_retry_cost_no_more_than_they_did(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_cost_of_a_failure_and_its_retry_is_bounded(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     jobs, session = 4_000, node.open_session()
     blocks = [node.run(session, 1_000) for _ in range(4)]
     node.machine.commit()
@@ -201,7 +201,7 @@ def share_a_retry_row(node: Node) -> int:
     return session
 
 
-def test_a_cancel_amid_a_shared_retry_row_leaves_the_neighbours(node: Node) -> None:
+def test_a_cancel_within_a_shared_retry_row_leaves_the_other_retries(node: Node) -> None:
     session = share_a_retry_row(node)
     node.batch(command_pb2.CancelExecution(execution=20), command_pb2.CancelJob(job=1), command_pb2.CancelJob(job=40))
     node.check()

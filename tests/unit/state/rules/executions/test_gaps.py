@@ -89,7 +89,7 @@ def delete_all(node: Node, job: int = 1) -> None:
 
 @pytest.mark.parametrize("ends", ["dss", "sdssdsss", "ddsstssdts", "tststs"])
 @pytest.mark.parametrize("step", [1, 2, 500])
-def test_a_deletion_goes_on_behind_every_gap(
+def test_a_deletion_continues_behind_every_gap(
     node: Node, session: int, monkeypatch: pytest.MonkeyPatch, ends: str, step: int
 ) -> None:
     monkeypatch.setattr(deleting, "STEP", step)
@@ -133,7 +133,7 @@ def test_a_gap_grows_and_closes_without_leaving_rows(node: Node, session: int) -
     assert 1 not in kept(node)
 
 
-def test_dead_letters_that_go_in_any_order_leave_no_gap_open(node: Node, session: int) -> None:
+def test_dead_letters_deleted_in_any_order_leave_no_gap_rows(node: Node, session: int) -> None:
     rng = random.Random(7)
     node.create(ticks_ms=TICKS, max_attempts=1, overlap=ALLOW)
     run(node, session, "dsss" * 12)
@@ -166,9 +166,7 @@ def test_a_cancelled_job_stays_as_long_as_a_dead_letter_behind_a_gap(node: Node,
 
 
 @pytest.mark.parametrize("ends", ["dss", "ddsss", "dsdss"])
-def test_a_job_that_is_cancelled_when_only_dead_letters_are_left_goes_with_the_newest(
-    node: Node, session: int, ends: str
-) -> None:
+def test_a_cancelled_job_with_only_dead_letters_is_deleted_with_the_newest(node: Node, session: int, ends: str) -> None:
     node.create(ticks_ms=TICKS, max_attempts=1, names=["n"], payloads=[b"p"])
     run(node, session, ends)
     node.do(command_pb2.PauseJob(job=1))
@@ -189,7 +187,7 @@ def test_a_job_that_is_cancelled_when_only_dead_letters_are_left_goes_with_the_n
     assert node.machine.counters.jobs_cancelled == 0
 
 
-def test_removal_leaves_what_is_being_deleted_to_its_deletion(
+def test_retention_ignores_a_job_that_is_being_deleted(
     node: Node, session: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Else it would make a gap before the deletion gets there."""
@@ -204,7 +202,7 @@ def test_removal_leaves_what_is_being_deleted_to_its_deletion(
     assert left(node) == set()
 
 
-def test_what_is_under_way_behind_many_dead_letters_makes_what_came_after_wait(
+def test_an_unfinished_execution_behind_many_dead_letters_keeps_newer_executions(
     node: Node, session: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Else it would run on when its job is cancelled, which looks for it no further than to a gap."""
@@ -222,7 +220,7 @@ def test_what_is_under_way_behind_many_dead_letters_makes_what_came_after_wait(
     assert node.state_of(1) == CANCELLED
 
 
-def test_many_dead_letters_hold_what_came_after_up_for_some_passes_only(
+def test_many_dead_letters_delay_the_deletion_of_newer_executions_by_a_few_passes(
     node: Node, session: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(retention, "_PASS_AT_MOST", 3)

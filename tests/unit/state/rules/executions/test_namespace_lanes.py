@@ -53,7 +53,7 @@ def test_two_namespaces_share_a_queue_and_a_handler(node: Node, count: int, sett
 
 
 @pytest.mark.parametrize("count", [6, 60])
-def test_a_backlog_from_before_the_first_such_session_moves_in_steps(node: Node, count: int) -> None:
+def test_an_existing_backlog_moves_to_its_namespace_lanes_in_steps(node: Node, count: int) -> None:
     fire_alternating(node, count)
     shop = session_of(node, "shop")
     assert not node.lease(shop).executions
@@ -113,6 +113,6 @@ def test_a_report_about_another_sessions_lease_is_stale(node: Node) -> None:
     assert node.state_of(execution) == SUCCEEDED
 
 
-def test_a_session_takes_its_namespace_along_when_it_ends(node: Node) -> None:
+def test_a_sessions_namespace_is_removed_when_the_session_ends(node: Node) -> None:
     node.do(command_pb2.CloseSession(session=session_of(node, "shop")))
     assert not [key for key, _ in node.table("meta") if key.startswith(b"session_namespace")]

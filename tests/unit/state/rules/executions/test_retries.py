@@ -33,7 +33,7 @@ def end(node: Node, token: int, execution: int = 1, **says: Any) -> list[int]:
     return list(node.want(Acknowledged, command).stale)
 
 
-def test_a_fixed_backoff_stays_and_a_linear_one_grows_by_its_first(node: Node) -> None:
+def test_a_fixed_backoff_is_constant_and_a_linear_one_grows_by_the_initial_backoff(node: Node) -> None:
     session = node.open_session(ttl_ms=80_000_000)
     waits: dict[int, list[int]] = {}
     for backoff in (job_pb2.BACKOFF_FIXED, job_pb2.BACKOFF_LINEAR):
@@ -69,7 +69,7 @@ def test_no_attempt_begins_later_than_max_elapsed_after_the_first(node: Node) ->
     assert node.execution(1).failures == 4
 
 
-def test_an_execution_that_waited_too_long_for_a_worker_becomes_a_dead_letter_when_its_turn_comes(node: Node) -> None:
+def test_an_execution_past_max_elapsed_becomes_a_dead_letter_instead_of_being_leased(node: Node) -> None:
     session = node.open_session(ttl_ms=80_000_000)
     node.create(due_ms=START_MS, max_elapsed_ms=60_000)
     node.create(due_ms=START_MS, max_attempts=9)
@@ -85,7 +85,7 @@ def test_an_execution_that_waited_too_long_for_a_worker_becomes_a_dead_letter_wh
     assert node.execution(1).failures == 1
 
 
-def test_what_was_lost_counts_as_begun(node: Node) -> None:
+def test_a_lost_lease_starts_the_max_elapsed_clock(node: Node) -> None:
     session = node.open_session()
     node.run(session, max_elapsed_ms=30_000)
     node.advance(10_001)
@@ -98,7 +98,7 @@ def test_what_was_lost_counts_as_begun(node: Node) -> None:
     assert node.state_of(1) == DEAD_LETTER
 
 
-def test_nothing_elapses_before_the_first_attempt(node: Node) -> None:
+def test_max_elapsed_does_not_count_before_the_first_attempt(node: Node) -> None:
     node.create(due_ms=START_MS, max_elapsed_ms=1_000)
     node.fire()
     node.advance(LONG_MS)
@@ -106,7 +106,7 @@ def test_nothing_elapses_before_the_first_attempt(node: Node) -> None:
 
 
 @pytest.mark.parametrize("classes", [["app.Declined", "ValueError"], ["app.Special", "app.Declined"], ["KeyError"]])
-def test_an_error_whose_class_or_base_is_not_retried_is_given_up(node: Node, classes: list[str]) -> None:
+def test_an_error_with_a_non_retryable_class_or_base_class_is_not_retried(node: Node, classes: list[str]) -> None:
     leased = node.run(node.open_session(), non_retryable_errors=["app.Declined", "KeyError"])
     end(node, leased.token, error_classes=classes, error="declined")
     assert (node.state_of(1), node.execution(1).error) == (DEAD_LETTER, "declined")
@@ -118,7 +118,7 @@ def test_other_errors_are_retried(node: Node) -> None:
     assert node.state_of(1) == FAILED
 
 
-def test_a_run_timeout_is_an_error_of_a_class_too(node: Node) -> None:
+def test_a_run_timeout_has_an_error_class_too(node: Node) -> None:
     node.run(node.open_session(ttl_ms=80_000), run_timeout_ms=2_000, non_retryable_errors=["raftsched.RunTimeout"])
     node.advance(2_000)
     node.renew(node.execution(1).session, node.execution(1).token)
@@ -126,7 +126,7 @@ def test_a_run_timeout_is_an_error_of_a_class_too(node: Node) -> None:
     assert node.state_of(1) == DEAD_LETTER
 
 
-def test_the_handler_says_when_to_try_again(node: Node) -> None:
+def test_the_handler_can_choose_the_retry_delay(node: Node) -> None:
     leased = node.run(node.open_session())
     end(node, leased.token, retry_after_ms=77_000)
     row = node.execution(1)
@@ -196,14 +196,14 @@ def test_a_snooze_keeps_failures_and_the_time_of_the_first_attempt(node: Node) -
     assert node.execution(1).error.startswith("not tried again: max_elapsed of 60000 ms is over")
 
 
-def test_a_job_is_cancelled_while_its_execution_is_put_off(node: Node) -> None:
+def test_a_job_can_be_cancelled_while_its_execution_is_snoozed(node: Node) -> None:
     leased = node.run(node.open_session())
     end(node, leased.token, snooze=True, retry_after_ms=5_000)
     node.do(command_pb2.CancelJob(job=1))
     assert (node.state_of(1), node.table("due")) == (CANCELLED, [])
 
 
-def test_what_waits_or_backs_off_never_times_out(node: Node) -> None:
+def test_a_pending_or_failed_execution_never_times_out(node: Node) -> None:
     """Whatever the run timeout says: it counts from a lease on."""
     session = node.open_session(ttl_ms=80_000_000)
     leased = node.run(session, 3, run_timeout_ms=1_000)
@@ -241,7 +241,7 @@ def test_attempt_ten_thousand_waits_the_longest_backoff_and_the_job_is_still_the
     assert node.job(1).last_execution == 1
 
 
-def test_lost_leases_are_bounded_whatever_is_put_off(node: Node) -> None:
+def test_snoozes_do_not_reset_the_limit_on_lost_leases(node: Node) -> None:
     node.create(due_ms=START_MS)
     node.fire()
     for _ in range(MAX_LOST_LEASES):
@@ -267,7 +267,7 @@ def test_lost_leases_are_bounded_whatever_is_put_off(node: Node) -> None:
         ({"error_classes": ["x" * 201]}, "failures[0].error_classes"),
     ],
 )
-def test_what_a_worker_cannot_say_is_refused(node: Node, says: dict[str, Any], field: str) -> None:
+def test_a_malformed_failure_report_is_refused(node: Node, says: dict[str, Any], field: str) -> None:
     leased = node.run(node.open_session())
     command = command_pb2.Fail()
     command.failures.add(token=leased.token, execution=1, **says)

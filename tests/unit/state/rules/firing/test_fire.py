@@ -86,7 +86,7 @@ def test_the_oldest_second_goes_first_whichever_shard_it_is_in(node: Node) -> No
     assert len(fired & set(early)) >= 63
 
 
-def test_a_shard_has_its_turn_again_in_a_later_second(node: Node) -> None:
+def test_a_shard_is_served_again_in_a_later_second(node: Node) -> None:
     node.create(due_ms=START_MS + 1_000)
     node.create(due_ms=START_MS + 3_000)
     node.create(62, due_ms=START_MS + 99_000)
@@ -99,7 +99,7 @@ def test_a_shard_has_its_turn_again_in_a_later_second(node: Node) -> None:
     assert node.fire(limit=3) == Fired(2, more=False)
 
 
-def test_a_limit_leaves_the_rest_for_the_next(node: Node) -> None:
+def test_a_limit_leaves_the_remaining_jobs_for_the_next_command(node: Node) -> None:
     node.create(500)
     assert node.fire(limit=300) == Fired(300, more=True)
     assert node.fire(limit=300) == Fired(200, more=False)
@@ -107,7 +107,7 @@ def test_a_limit_leaves_the_rest_for_the_next(node: Node) -> None:
 
 
 @on_usual_path
-def test_executions_of_one_command_are_one_run(node: Node) -> None:
+def test_executions_of_one_command_form_one_range(node: Node) -> None:
     node.create(300)
     node.fire()
     assert len(node.table("ready")) == 1
@@ -115,7 +115,7 @@ def test_executions_of_one_command_are_one_run(node: Node) -> None:
 
 
 @on_usual_path
-def test_a_mixed_batch_becomes_one_run_for_each_lane(node: Node) -> None:
+def test_a_mixed_batch_forms_one_range_for_each_lane(node: Node) -> None:
     for number in range(12):
         node.create(queue=f"q{number % 3}")
     node.fire()
@@ -152,7 +152,7 @@ def test_jitter_delays_every_occurrence_alike_and_leaves_the_ticks(node: Node) -
         assert keys.due(job, minute(2) + jitter_ms) in dict(node.table("due"))
 
 
-def test_the_history_of_a_job_is_a_chain(node: Node) -> None:
+def test_the_history_of_a_job_is_a_linked_list(node: Node) -> None:
     (job,) = node.create(ticks_ms=minutely(10), overlap=ALLOW)
     for number in range(1, 4):
         node.now_ms = minute(number)
@@ -209,7 +209,7 @@ def test_a_tick_whose_jitter_is_not_over_is_not_the_latest(node: Node) -> None:
 # --- overlap ---
 
 
-def test_an_occurrence_is_skipped_while_the_one_before_is_not_finished(node: Node) -> None:
+def test_an_occurrence_is_skipped_while_the_previous_execution_is_unfinished(node: Node) -> None:
     (job,) = node.create(ticks_ms=minutely(10))
     node.now_ms = minute(1)
     node.fire()
@@ -220,7 +220,7 @@ def test_an_occurrence_is_skipped_while_the_one_before_is_not_finished(node: Nod
     assert len(node.executions_of(job)) == 1
 
 
-def test_neighbouring_skipped_occurrences_are_one_range(node: Node) -> None:
+def test_consecutive_skipped_occurrences_are_one_range(node: Node) -> None:
     (job,) = node.create(ticks_ms=minutely(10))
     for number in range(1, 5):
         node.now_ms = minute(number)
@@ -235,7 +235,7 @@ def test_neighbouring_skipped_occurrences_are_one_range(node: Node) -> None:
     assert node.skipped(job) == [(minute(2), minute(4), 3, OVERLAP), (minute(6), minute(6), 1, OVERLAP)]
 
 
-def test_a_finished_execution_does_not_hold_up_the_next(node: Node) -> None:
+def test_a_finished_execution_does_not_block_the_next_tick(node: Node) -> None:
     (job,) = node.create(ticks_ms=minutely(10))
     session = node.open_session()
     for number in range(1, 4):
@@ -260,7 +260,7 @@ def test_a_backoff_still_counts_as_not_finished(node: Node) -> None:
     assert node.skipped(job) == [(minute(2), minute(2), 1, OVERLAP)]
 
 
-def test_allow_fires_while_the_one_before_still_runs(node: Node) -> None:
+def test_allow_fires_while_the_previous_execution_runs(node: Node) -> None:
     (job,) = node.create(ticks_ms=minutely(10), overlap=ALLOW)
     for number in (1, 2):
         node.now_ms = minute(number)
@@ -268,7 +268,7 @@ def test_allow_fires_while_the_one_before_still_runs(node: Node) -> None:
     assert [row.status for row in node.executions_of(job)] == [PENDING, PENDING]
 
 
-def test_missed_ticks_and_an_overlap_are_recorded_apart(node: Node) -> None:
+def test_missed_ticks_and_an_overlap_are_recorded_separately(node: Node) -> None:
     (job,) = node.create(ticks_ms=minutely(10))
     node.now_ms = minute(1)
     node.fire()
@@ -280,7 +280,7 @@ def test_missed_ticks_and_an_overlap_are_recorded_apart(node: Node) -> None:
     ]
 
 
-def test_busy_and_free_jobs_of_one_batch_go_their_own_ways(node: Node) -> None:
+def test_one_batch_skips_busy_jobs_and_fires_idle_ones(node: Node) -> None:
     busy = node.create(3, ticks_ms=minutely(10))
     node.now_ms = minute(1)
     node.fire()

@@ -62,7 +62,7 @@ def test_malformed_timings_write_nothing(node: Node) -> None:
     assert node.table("queue_history") == []
 
 
-def test_steps_go_after_a_day(node: Node) -> None:
+def test_time_steps_are_deleted_after_a_day(node: Node) -> None:
     steps = DAY_MS // STEP_MS + 1
     for batch in range(2 * steps):
         node.advance(STEP_MS)
@@ -71,7 +71,7 @@ def test_steps_go_after_a_day(node: Node) -> None:
     assert len(node.table("queue_history")) == 2 * steps
 
 
-def test_a_full_table_gives_up_its_oldest_steps(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_full_table_evicts_its_oldest_time_steps(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(history_rows, "MAX_ROWS", 30)
     for batch in range(6):
         node.advance(STEP_MS)
@@ -79,7 +79,7 @@ def test_a_full_table_gives_up_its_oldest_steps(node: Node, monkeypatch: pytest.
     assert (len(node.table("queue_history")), history(node)) == (30, [WAITED] * 3)
 
 
-def test_steps_in_the_future_go_after_a_rewind(node: Node) -> None:
+def test_future_time_steps_are_deleted_after_a_rewind(node: Node) -> None:
     node.advance(DAY_MS)
     node.want(Done, timings(node, 1))
     node.rewind(DAY_MS)

@@ -93,7 +93,7 @@ def test_all_with_a_limit_runs_the_latest_ones(node: Node, *, cron: bool) -> Non
 
 
 @pytest.mark.parametrize("cron", [False, True])
-def test_none_runs_only_what_is_a_little_late(node: Node, *, cron: bool) -> None:
+def test_none_runs_only_slightly_late_ticks(node: Node, *, cron: bool) -> None:
     job = make(node, cron=cron, catch_up=NONE, overlap=ALLOW, catch_up_window_ms=10_000)
     node.now_ms = minute(3) + 10_001
     fire_all(node)
@@ -133,9 +133,7 @@ def test_missed_ticks_fire_at_a_pace(node: Node, *, cron: bool) -> None:
 
 
 @pytest.mark.parametrize("cron", [False, True])
-def test_a_paced_run_that_takes_too_long_costs_only_the_ticks_whose_turn_comes_meanwhile(
-    node: Node, *, cron: bool
-) -> None:
+def test_a_slow_paced_run_skips_only_the_ticks_that_fire_while_it_runs(node: Node, *, cron: bool) -> None:
     job = make(node, cron=cron, catch_up=ALL, catch_up_interval_ms=10_000)
     session = node.open_session(ttl_ms=HOUR_MS)
     node.now_ms = minute(8)
@@ -148,7 +146,7 @@ def test_a_paced_run_that_takes_too_long_costs_only_the_ticks_whose_turn_comes_m
     assert (ran(node, job), skips(node, job)) == ([1, 2, 5, 6, 7, 8], [(3, 4, 2, OVERLAP)])
 
 
-def test_a_paced_job_whose_tick_is_only_just_not_late_waits_for_its_next_one(node: Node) -> None:
+def test_a_paced_job_whose_tick_is_barely_on_time_waits_for_its_next_tick(node: Node) -> None:
     """It fires as one that was never late, though the pace has moved it: nothing of that may be left."""
     settings = {"overlap": ALLOW, "catch_up": ALL, "catch_up_interval_ms": 1_000}
     (job,) = node.create(every_ms=2_000, due_ms=START_MS + 2_000, **settings)
@@ -178,7 +176,7 @@ def test_a_paced_job_is_on_time_again_once_it_has_caught_up(node: Node) -> None:
     assert node.table("extras") == []
 
 
-def test_a_skip_job_that_is_busy_passes_all_missed_ticks_at_once(node: Node) -> None:
+def test_a_busy_skip_job_skips_all_missed_ticks_at_once(node: Node) -> None:
     job = make(node, cron=False, catch_up=ALL)
     node.now_ms = minute(1)
     node.fire()
@@ -187,7 +185,7 @@ def test_a_skip_job_that_is_busy_passes_all_missed_ticks_at_once(node: Node) -> 
     assert (ran(node, job), skips(node, job)) == ([1], [(2, 5_000, 4_999, OVERLAP)])
 
 
-def test_a_table_that_ends_too_early_fires_nothing_before_it_goes_on(node: Node) -> None:
+def test_an_exhausted_tick_table_fires_nothing_until_it_is_extended(node: Node) -> None:
     """An outage of a day, after a table of an hour: one run, of the latest tick, and one range."""
     job = make(node, cron=True, ticks=60)
     (all_job,) = node.create(ticks_ms=minutely(60), catch_up=ALL, overlap=ALLOW, catch_up_limit=3)
@@ -234,7 +232,7 @@ def test_all_catches_up_with_a_bounded_number_after_ten_years(node: Node) -> Non
     assert ran(node, job) == [first]
 
 
-def test_a_pause_while_the_table_goes_on_is_counted_exactly(node: Node) -> None:
+def test_ticks_are_counted_exactly_if_the_table_is_extended_during_a_pause(node: Node) -> None:
     job = make(node, cron=True, ticks=100)
     node.create(ticks_ms=minutely(100))
     node.do(command_pb2.PauseJob(job=job))
@@ -328,7 +326,7 @@ def test_a_job_is_completed_after_its_last_run_and_its_name_is_free(node: Node) 
     node.check()
 
 
-def test_what_waits_when_a_job_is_completed_still_runs(node: Node) -> None:
+def test_queued_occurrences_still_run_after_the_job_is_completed(node: Node) -> None:
     job = make(node, cron=False, max_runs=2, overlap=job_pb2.OVERLAP_POLICY_QUEUE)
     node.now_ms = minute(1)
     node.fire()
@@ -340,7 +338,7 @@ def test_what_waits_when_a_job_is_completed_still_runs(node: Node) -> None:
     assert ran(node, job) == [1, 2]
 
 
-def test_jobs_of_one_schedule_catch_up_with_their_own_share(node: Node) -> None:
+def test_jobs_of_one_schedule_catch_up_by_their_individual_limits(node: Node) -> None:
     """They are fired in one command, from one look at the table."""
     wide = make(node, cron=True, catch_up=ALL, overlap=ALLOW, catch_up_limit=3)
     narrow = make(node, cron=True, catch_up=ALL, overlap=ALLOW, catch_up_limit=1)
@@ -355,7 +353,7 @@ def test_jobs_of_one_schedule_catch_up_with_their_own_share(node: Node) -> None:
 
 
 @pytest.mark.parametrize("policy", [NONE, LATEST, ALL])
-def test_ticks_that_the_table_leaves_out_after_an_outage_are_recorded_too(node: Node, policy: int) -> None:
+def test_ticks_that_the_table_omits_after_an_outage_are_recorded_too(node: Node, policy: int) -> None:
     """The job fires before the table goes on, as far as it reaches; the leader counts what it leaves out."""
     window_ms = 70 * MINUTE_MS if policy == ALL else 0
     job = make(node, cron=True, ticks=64, catch_up=policy, overlap=ALLOW, catch_up_window_ms=window_ms)
@@ -373,7 +371,7 @@ def test_ticks_that_the_table_leaves_out_after_an_outage_are_recorded_too(node: 
     assert node.job(job).scheduled_for_ms == minute(minutes + 1)
 
 
-def test_a_tick_before_those_that_are_left_out_is_not_among_the_latest(node: Node) -> None:
+def test_a_tick_before_the_omitted_ticks_is_not_among_the_latest(node: Node) -> None:
     """The leader keeps as many as run at most up to now; jobs with a jitter are some minutes behind that."""
     job = make(node, cron=True, ticks=64, catch_up=ALL, jitter_ms=30 * MINUTE_MS)
     # It skips what overlaps, all of it.
@@ -391,7 +389,7 @@ def test_a_tick_before_those_that_are_left_out_is_not_among_the_latest(node: Nod
     ]
 
 
-def test_what_a_pause_has_made_the_table_forget_is_recorded_as_paused(node: Node) -> None:
+def test_ticks_trimmed_during_a_pause_are_recorded_as_paused(node: Node) -> None:
     """Also when the first of it was due a moment before the pause."""
     job = make(node, cron=True, ticks=60)
     node.create(ticks_ms=minutely(60))
@@ -421,7 +419,7 @@ def test_a_trigger_that_was_skipped_is_no_part_of_a_range_of_ticks(node: Node) -
 
 
 @pytest.mark.parametrize("settings", [{}, {"max_runs": 1_000}], ids=["in a batch", "one by one"])
-def test_a_tick_whose_jitter_is_not_over_does_not_run_for_those_that_a_pause_forgot(
+def test_a_tick_that_is_not_yet_due_does_not_run_in_place_of_trimmed_ticks(
     node: Node, settings: dict[str, int]
 ) -> None:
     hours = [START_MS + 6 * HOUR_MS * number for number in range(7)]

@@ -40,14 +40,14 @@ def run_until(node: Node, until_ms: int) -> None:
 
 @pytest.mark.parametrize("settings", [{"ticks_ms": minutes(range(10, 70, 10))}, {"every_ms": 10 * MINUTE_MS}])
 @pytest.mark.parametrize("policy", [LATEST, ALL, NONE])
-def test_each_tick_is_due_within_the_window_by_the_same_share_in_order(
+def test_each_tick_is_due_within_the_window_at_the_same_offset(
     node: Node, settings: dict[str, Any], policy: int
 ) -> None:
     many = node.create(40, due_ms=minute(10), overlap=ALLOW, catch_up=policy, **AROUND, **settings)
-    share = {job: offset_ms(node, job) for job in many}
-    assert min(share.values()) < -WINDOW_MS // 2
-    assert max(share.values()) > WINDOW_MS // 2
-    assert all(-WINDOW_MS <= value <= WINDOW_MS for value in share.values())
+    offset = {job: offset_ms(node, job) for job in many}
+    assert min(offset.values()) < -WINDOW_MS // 2
+    assert max(offset.values()) > WINDOW_MS // 2
+    assert all(-WINDOW_MS <= value <= WINDOW_MS for value in offset.values())
     fired: dict[int, list[int]] = {job: [] for job in many}
     while (next_ms := node.machine.next_due_ms(ALL_SHARDS)) is not None and next_ms < minute(60) - WINDOW_MS:
         node.now_ms = next_ms
@@ -56,13 +56,13 @@ def test_each_tick_is_due_within_the_window_by_the_same_share_in_order(
             ran = times(node, job)
             if len(ran) > len(fired[job]):
                 fired[job].append(ran[-1])
-                assert node.now_ms == ran[-1] + share[job]
+                assert node.now_ms == ran[-1] + offset[job]
         node.check()
     assert all(ran == minutes(range(10, 60, 10)) for ran in fired.values())
     assert all(node.skipped(job) == [] for job in many)
 
 
-def test_what_was_due_before_the_job_was_there_is_due_at_once(node: Node) -> None:
+def test_a_tick_that_was_due_before_the_jobs_creation_fires_at_once(node: Node) -> None:
     many = node.create(JOBS, ticks_ms=each_ten_from(2), **AROUND)
     node.fire()
     for job in many:
@@ -79,10 +79,10 @@ def each_ten_from(first: int) -> list[int]:
 
 def test_a_one_off_runs_within_the_window_once(node: Node) -> None:
     many = node.create(JOBS, due_ms=minute(10), **AROUND)
-    share = {job: offset_ms(node, job) for job in many}
-    assert min(share.values()) < 0 < max(share.values())
+    offset = {job: offset_ms(node, job) for job in many}
+    assert min(offset.values()) < 0 < max(offset.values())
     run_until(node, minute(10) - 1)
-    assert {job for job in many if times(node, job)} == {job for job in many if share[job] < 0}
+    assert {job for job in many if times(node, job)} == {job for job in many if offset[job] < 0}
     run_until(node, minute(30))
     assert all(times(node, job) == minutes([10]) for job in many)
     early = node.create(JOBS, due_ms=5, **AROUND)
@@ -91,7 +91,7 @@ def test_a_one_off_runs_within_the_window_once(node: Node) -> None:
     node.check()
 
 
-def test_the_mode_goes_with_a_jitter(node: Node) -> None:
+def test_jitter_around_requires_a_jitter(node: Node) -> None:
     command = command_pb2.CreateJobs(jobs=[command_pb2.NewJob()])
     command.profiles.append(profile(jitter_around=True).SerializeToString())
     error = node.refused(InvalidField, command)
@@ -138,9 +138,9 @@ def test_an_update_at_any_moment_neither_skips_nor_repeats(
         around = change["jitter_around"] and change["jitter_ms"] > 0
         chosen = {**common, "jitter_ms": change["jitter_ms"], "jitter_around": around}
         for job in many:
-            share = offset_ms(node, job)
+            offset = offset_ms(node, job)
             # A tick that has come runs with a change of the schedule, at the latest.
-            early = min(share, 0) if change["phase"] is not None else share
+            early = min(offset, 0) if change["phase"] is not None else offset
             has_come = [tick + early <= now_ms for tick in coming[job]]
             expected[job] += [tick for tick, had in zip(coming[job], has_come, strict=True) if had]
             coming[job] = coming[job][sum(has_come) :]
@@ -160,9 +160,9 @@ def test_an_update_at_any_moment_neither_skips_nor_repeats(
     run_until(node, minute(70))
     node.check()
     for job in many:
-        share = offset_ms(node, job)
+        offset = offset_ms(node, job)
         queued = [keys.unpack_id(value[:8]) for key, value in node.table("extras") if is_waiting(key, job)]
-        wanted = expected[job] + [tick for tick in coming[job] if tick + share <= minute(70)]
+        wanted = expected[job] + [tick for tick in coming[job] if tick + offset <= minute(70)]
         assert sorted(times(node, job) + queued) == wanted
         assert node.skipped(job) == []
     other = replayed(node, tmp_path_factory.mktemp("replayed"), commit_after=range(0, len(node.entries), 3))
@@ -178,7 +178,7 @@ def is_waiting(key: bytes, job: int) -> bool:
 @pytest.mark.parametrize("overlap", [ALLOW, QUEUE])
 @pytest.mark.parametrize("before", [{"ticks_ms": each_ten_from(10)}, {"ticks_ms": (), "every_ms": 10 * MINUTE_MS}])
 @pytest.mark.parametrize("after", [{"ticks_ms": minutes(range(1, 200))}, {"every_ms": MINUTE_MS}])
-def test_the_new_schedule_goes_on_after_what_has_run_early(
+def test_a_new_schedule_starts_after_a_tick_that_ran_early(
     node: Node, overlap: int, before: dict[str, Any], after: dict[str, Any]
 ) -> None:
     """Also if it waits for the run before it to end."""
@@ -198,9 +198,7 @@ def test_the_new_schedule_goes_on_after_what_has_run_early(
     node.check()
 
 
-def test_what_has_run_early_is_known_however_much_ran_beside_it_since(
-    node: Node, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_an_early_tick_is_found_behind_many_unscheduled_executions(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(processed_ticks, "_MAX_EXECUTIONS", 1)
     job = early_job(node)
     run_until(node, minute(8))
@@ -209,7 +207,7 @@ def test_what_has_run_early_is_known_however_much_ran_beside_it_since(
     assert node.job(job).scheduled_for_ms == minute(11)
 
 
-def test_what_is_due_and_has_not_fired_runs_with_the_update(node: Node) -> None:
+def test_an_update_fires_the_due_ticks(node: Node) -> None:
     job = early_job(node)
     node.now_ms = minute(9)
     node.do(update(node, job, reschedule=True, ticks_ms=minutes(range(10, 200)), expression="1 * * * *", **AROUND))
@@ -220,7 +218,7 @@ def test_what_is_due_and_has_not_fired_runs_with_the_update(node: Node) -> None:
     node.check()
 
 
-def test_another_mode_alone_moves_what_is_due(node: Node) -> None:
+def test_changing_only_jitter_around_moves_the_due_time(node: Node) -> None:
     job = early_job(node)
     node.do(update(node, job, overlap=ALLOW, jitter_ms=WINDOW_MS))
     node.check()
@@ -230,7 +228,7 @@ def test_another_mode_alone_moves_what_is_due(node: Node) -> None:
     assert times(node, job) == minutes([10])
 
 
-def test_of_two_that_are_due_the_latest_runs_though_one_has_yet_to_come(node: Node) -> None:
+def test_the_latest_of_two_due_ticks_runs_even_if_it_is_in_the_future(node: Node) -> None:
     job = early_job(node)
     node.now_ms = minute(20) + offset_ms(node, job)
     node.fire()
@@ -253,7 +251,7 @@ def test_two_updates_between_an_early_run_and_its_tick_do_not_repeat_it(node: No
     node.check()
 
 
-def test_a_job_that_is_not_yet_due_has_not_had_what_its_interval_might_have(node: Node) -> None:
+def test_an_interval_has_no_processed_ticks_before_its_first(node: Node) -> None:
     """Its first tick is far away: there is none before it, though the window reaches there."""
     job = early_job(node, ticks_ms=(), every_ms=10 * MINUTE_MS, due_ms=minute(14))
     node.now_ms = minute(2)
@@ -286,7 +284,7 @@ def test_a_pause_between_an_early_run_and_its_tick_changes_nothing(node: Node, p
 
 
 @pytest.mark.parametrize(("policy", "runs"), [(LATEST, True), (ALL, True), (NONE, False)])
-def test_what_was_due_in_a_pause_that_ends_before_its_tick_was_missed_in_it(
+def test_a_tick_that_was_due_in_a_pause_is_missed_even_if_the_pause_ends_before_its_time(
     node: Node, policy: int, runs: bool
 ) -> None:
     job = early_job(node, catch_up=policy, catch_up_window_ms=10 * MINUTE_MS)
@@ -308,18 +306,18 @@ def test_after_an_outage_the_catch_up_policy_counts_from_when_each_was_due(
     node: Node, policy: int, ran: list[int]
 ) -> None:
     job = early_job(node, catch_up=policy)
-    share = offset_ms(node, job)
+    offset = offset_ms(node, job)
     # The thirtieth minute's has been due for more than a minute, and has yet to come.
-    node.now_ms = minute(30) + share + MINUTE_MS + 1
+    node.now_ms = minute(30) + offset + MINUTE_MS + 1
     assert node.now_ms < minute(30)
     run_until(node, node.now_ms)
     assert times(node, job) == minutes(ran)
-    run_until(node, minute(40) + share)
+    run_until(node, minute(40) + offset)
     assert times(node, job) == minutes([*ran, 40])
     node.check()
 
 
-def test_what_was_due_and_did_not_fire_is_recorded_when_the_job_is_cancelled(node: Node) -> None:
+def test_a_cancel_records_due_ticks_that_have_not_fired(node: Node) -> None:
     job = early_job(node)
     node.now_ms = minute(9)
     node.do(command_pb2.CancelJob(job=job))
@@ -327,7 +325,7 @@ def test_what_was_due_and_did_not_fire_is_recorded_when_the_job_is_cancelled(nod
     node.check()
 
 
-def test_tables_reach_as_far_ahead_as_jobs_are_early(node: Node) -> None:
+def test_tick_tables_reach_ahead_by_the_earliest_jitter(node: Node) -> None:
     ticks = minutes(range(10, 101, 10))
     (job,) = node.create(ticks_ms=ticks)
     needed_ms = min(ticks[-1] - EXTEND_BEFORE_MS, ticks[-2])
@@ -382,6 +380,6 @@ def test_ticks_that_change_are_neither_lost_nor_repeated(
     after = max(boundary, at + WINDOW_MS // MINUTE_MS)
     expected = [number for number in old if number <= after] + [number for number in new if number > after]
     for job in many:
-        share = offset_ms(node, job)
-        assert times(node, job) == [tick for tick in minutes(expected) if tick + share <= minute(70)]
+        offset = offset_ms(node, job)
+        assert times(node, job) == [tick for tick in minutes(expected) if tick + offset <= minute(70)]
     node.machine.close()

@@ -77,7 +77,7 @@ def test_allow_starts_as_many_as_the_limit_and_records_the_others(node: Node) ->
     node.check()
 
 
-def test_queue_starts_the_oldest_waiting_one_in_the_entry_that_ends_the_one_before(node: Node) -> None:
+def test_queue_starts_the_oldest_occurrence_in_the_entry_that_finishes_the_previous_execution(node: Node) -> None:
     job = minutely_job(node, overlap=QUEUE, overlap_limit=2)
     for _ in range(4):
         next_minute(node)
@@ -94,7 +94,7 @@ def test_queue_starts_the_oldest_waiting_one_in_the_entry_that_ends_the_one_befo
     node.check()
 
 
-def test_a_queue_goes_on_after_a_dead_letter_and_after_a_restart(node: Node, tmp_path: Path) -> None:
+def test_a_queue_continues_after_a_dead_letter_and_after_a_restart(node: Node, tmp_path: Path) -> None:
     job = minutely_job(node, overlap=QUEUE, max_attempts=1)
     for _ in range(3):
         next_minute(node)
@@ -113,7 +113,7 @@ def test_a_queue_goes_on_after_a_dead_letter_and_after_a_restart(node: Node, tmp
     assert replayed(node, tmp_path / "other", commit_after=range(0, 30, 4)).machine.digest == node.machine.digest
 
 
-def test_a_full_queue_of_a_hundred_by_default(node: Node) -> None:
+def test_a_queue_is_limited_to_a_hundred_occurrences_by_default(node: Node) -> None:
     job = minutely_job(node, overlap=QUEUE, catch_up=job_pb2.CATCH_UP_POLICY_ALL)
     node.fire()
     node.advance(150 * MINUTE_MS)
@@ -124,7 +124,7 @@ def test_a_full_queue_of_a_hundred_by_default(node: Node) -> None:
     assert node.job(job).scheduled_for_ms == START_MS + 151 * MINUTE_MS
 
 
-def test_replace_takes_the_lease_of_a_running_one_and_tells_its_worker(node: Node) -> None:
+def test_replace_revokes_a_running_execution_and_notifies_its_worker(node: Node) -> None:
     job = minutely_job(node, overlap=REPLACE)
     node.fire()
     session = node.open_session(ttl_ms=3_600_000)
@@ -142,7 +142,7 @@ def test_replace_takes_the_lease_of_a_running_one_and_tells_its_worker(node: Nod
 
 
 @pytest.mark.parametrize("left_as", [PENDING, "backing off", LEASED])
-def test_replace_cancels_what_waits_leases_or_backs_off(node: Node, left_as: object) -> None:
+def test_replace_cancels_pending_leased_and_failed_executions(node: Node, left_as: object) -> None:
     job = minutely_job(node, overlap=REPLACE, initial_backoff_ms=10 * MINUTE_MS, max_backoff_ms=10 * MINUTE_MS)
     node.fire()
     if left_as != PENDING:
@@ -175,7 +175,7 @@ def test_a_trigger_of_a_running_skip_job_is_recorded_as_skipped(node: Node) -> N
     assert statuses(node, job) == [PENDING]
 
 
-def test_skip_holds_when_an_older_one_outlives_one_that_ignored_it(node: Node) -> None:
+def test_skip_still_applies_when_an_older_execution_outlives_one_that_ignored_the_policy(node: Node) -> None:
     job = minutely_job(node)
     node.fire()
     session = node.open_session(ttl_ms=3_600_000)
@@ -224,7 +224,7 @@ def test_a_backfill_obeys_the_limit_and_the_queue_of_its_job(node: Node) -> None
     assert ask(node, queueing, BACKFILL).queued
 
 
-def test_an_own_payload_waits_with_its_occurrence(node: Node) -> None:
+def test_a_queued_occurrence_keeps_its_payload(node: Node) -> None:
     job = minutely_job(node, overlap=QUEUE, payloads=[b"of the job"])
     ask(node, job)
     assert ask(node, job, payload=b"own").queued
@@ -236,7 +236,7 @@ def test_an_own_payload_waits_with_its_occurrence(node: Node) -> None:
     assert node.execution(newest).payload_bytes == 3
 
 
-def test_what_waits_is_recorded_as_cancelled_with_its_job(node: Node) -> None:
+def test_a_cancel_records_queued_occurrences_as_cancelled(node: Node) -> None:
     job = minutely_job(node, overlap=QUEUE)
     for _ in range(3):
         next_minute(node)
@@ -276,7 +276,7 @@ def give_profile_of(node: Node, job: int, other: int) -> None:
     overlap.policy_changed(context, key, row, changed)
 
 
-def test_a_job_that_no_longer_queues_skips_while_what_it_had_started_runs(node: Node) -> None:
+def test_a_job_changed_from_queue_to_skip_counts_its_running_execution(node: Node) -> None:
     job = minutely_job(node, overlap=QUEUE)
     for _ in range(3):
         next_minute(node)
@@ -293,7 +293,7 @@ def test_a_job_that_no_longer_queues_skips_while_what_it_had_started_runs(node: 
     node.check()
 
 
-def test_what_waits_long_has_its_whole_run_timeout(node: Node) -> None:
+def test_a_long_queued_occurrence_gets_its_whole_run_timeout(node: Node) -> None:
     job = minutely_job(node, overlap=QUEUE, overlap_limit=1, run_timeout_ms=30_000)
     session = node.open_session(ttl_ms=86_400_000)
     node.fire()
@@ -311,7 +311,7 @@ def test_what_waits_long_has_its_whole_run_timeout(node: Node) -> None:
     assert node.ack(second.token, second.executions) == []
 
 
-def test_a_changed_policy_counts_what_is_under_way_already(node: Node) -> None:
+def test_a_changed_policy_counts_executions_already_in_flight(node: Node) -> None:
     job = minutely_job(node, overlap=ALLOW)
     for _ in range(2):
         next_minute(node)

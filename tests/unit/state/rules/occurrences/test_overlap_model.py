@@ -150,7 +150,7 @@ class Run:
 
 
 @pytest.mark.parametrize("seed", range(8))
-def test_every_history_goes_as_the_model_says(node: Node, seed: int, tmp_path: Path) -> None:
+def test_every_history_matches_the_model(node: Node, seed: int, tmp_path: Path) -> None:
     run = Run(node, seed)
     for _ in range(150):
         run.step()

@@ -12,7 +12,7 @@ DEADLINE = execution_pb2.SKIP_REASON_START_DEADLINE
 LATE = 10_000
 
 
-def test_an_execution_that_nobody_takes_is_recorded_without_a_worker(node: Node) -> None:
+def test_an_execution_that_no_worker_leases_is_recorded_as_skipped(node: Node) -> None:
     (job,) = node.create(every_ms=MINUTE_MS, due_ms=START_MS, start_deadline_ms=LATE)
     node.fire()
     assert node.machine.next_deadline_ms() == START_MS + LATE
@@ -38,7 +38,7 @@ def test_a_lease_that_comes_too_late_gets_nothing(node: Node) -> None:
     node.check()
 
 
-def test_what_has_started_is_never_too_late(node: Node) -> None:
+def test_a_started_execution_has_no_start_deadline(node: Node) -> None:
     (job,) = node.create(due_ms=START_MS, start_deadline_ms=LATE, initial_backoff_ms=1_000)
     node.fire()
     session = node.open_session(ttl_ms=1_000_000)
@@ -61,7 +61,7 @@ def test_what_has_started_is_never_too_late(node: Node) -> None:
     assert node.executions_of(job)[0].status == SUCCEEDED
 
 
-def test_what_a_worker_gave_back_unbegun_has_not_started(node: Node) -> None:
+def test_an_execution_released_unstarted_still_has_its_deadline(node: Node) -> None:
     (job,) = node.create(every_ms=MINUTE_MS, due_ms=START_MS, start_deadline_ms=LATE)
     node.fire()
     leased = node.lease(node.open_session(ttl_ms=1_000_000))
@@ -75,7 +75,7 @@ def test_what_a_worker_gave_back_unbegun_has_not_started(node: Node) -> None:
     node.check()
 
 
-def test_what_had_started_before_a_worker_gave_it_back_is_never_too_late(node: Node) -> None:
+def test_a_released_execution_with_an_earlier_attempt_has_no_deadline(node: Node) -> None:
     (job,) = node.create(due_ms=START_MS, start_deadline_ms=LATE, initial_backoff_ms=1_000)
     node.fire()
     session = node.open_session(ttl_ms=1_000_000)

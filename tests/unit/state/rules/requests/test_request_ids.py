@@ -30,7 +30,7 @@ def calendar(*dates: str) -> command_pb2.PutCalendar:
 PAUSE, RESUME = command_pb2.PauseJob(job=1), command_pb2.ResumeJob(job=1)
 
 
-def test_a_late_copy_of_a_pause_does_not_pause_again(node: Node) -> None:
+def test_a_late_duplicate_of_a_pause_does_not_pause_again(node: Node) -> None:
     node.create(every_ms=MINUTE_MS)
     assert node.do(once(PAUSE)) == JobChanged(1)
     node.do(once(RESUME, key="other"))
@@ -60,7 +60,7 @@ def test_a_late_copy_of_a_pause_does_not_pause_again(node: Node) -> None:
     ],
     ids=lambda value: type(value).__name__,
 )
-def test_what_came_between_stays(node: Node, operation: Any, undo: Any) -> None:
+def test_a_duplicate_does_not_undo_later_changes(node: Node, operation: Any, undo: Any) -> None:
     node.create(due_ms=START_MS + MINUTE_MS)
     node.do(once(operation))
     if undo is not None:
@@ -79,7 +79,7 @@ def test_another_request_with_the_same_key_is_refused_and_changes_nothing(node: 
     assert node.do(once(command_pb2.PauseJob(job=2), about="job/2", asks=b"b" * 16)) == JobChanged(2)
 
 
-def test_what_was_refused_may_be_tried_again(node: Node) -> None:
+def test_a_refused_request_can_be_retried(node: Node) -> None:
     node.create(every_ms=MINUTE_MS)
     node.fire()
     node.lease(node.open_session())
@@ -89,7 +89,7 @@ def test_what_was_refused_may_be_tried_again(node: Node) -> None:
     assert node.do(once(command_pb2.DeleteJob(job=1))) == JobChanged(1)
 
 
-def test_a_cancel_that_needs_its_worker_is_not_carried_out_yet(node: Node) -> None:
+def test_a_cancel_that_needs_its_worker_is_not_yet_recorded_as_applied(node: Node) -> None:
     leased = node.run(node.open_session())
     cancel = command_pb2.CancelExecution(execution=1)
     assert isinstance(node.do(once(cancel)), CancelNeedsWorker)
@@ -99,7 +99,7 @@ def test_a_cancel_that_needs_its_worker_is_not_carried_out_yet(node: Node) -> No
     assert node.do(once(cancel)) == Repeated()
 
 
-def test_an_update_to_what_is_there_is_noted_too(node: Node) -> None:
+def test_an_update_that_changes_nothing_is_recorded_too(node: Node) -> None:
     node.create(every_ms=MINUTE_MS)
     update = command_pb2.UpdateJob(job=1)
     node.machine.commit()
@@ -117,7 +117,7 @@ def etag(node: Node) -> str:
     return etag_of(node.table("jobs")[0][1], b"", MINUTE_MS)
 
 
-def test_it_is_remembered_as_long_as_idempotency_keys_and_on_every_replica(node: Node, tmp_path_factory: Any) -> None:
+def test_a_request_id_is_kept_as_long_as_idempotency_keys_on_every_replica(node: Node, tmp_path_factory: Any) -> None:
     node.create(every_ms=MINUTE_MS)
     node.do(once(PAUSE))
     assert len(node.table("idempotency")) == 2
@@ -151,6 +151,6 @@ def test_without_a_key_nothing_is_remembered(node: Node) -> None:
         ({"asks": b"short"}, "fingerprint"),
     ],
 )
-def test_what_cannot_be_is_refused(node: Node, broken: dict[str, Any], field: str) -> None:
+def test_a_malformed_request_id_is_refused(node: Node, broken: dict[str, Any], field: str) -> None:
     node.create(every_ms=MINUTE_MS)
     assert node.refused(InvalidField, once(PAUSE, **broken)).field == field

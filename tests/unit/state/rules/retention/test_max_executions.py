@@ -6,7 +6,7 @@ from tests.unit.state.support.retention import LONG_MS, TICKS, kept, run_minutes
 from tests.unit.state.support.updates import update
 
 
-def test_the_newest_by_number_are_found_in_time_of_very_many_jobs(node: Node) -> None:
+def test_cutoffs_keep_up_with_very_many_jobs(node: Node) -> None:
     """Their executions have ids far apart, and each removal looks at hundreds of jobs."""
     session, jobs, number = node.open_session(ttl_ms=LONG_MS), 100, 40
     node.create(jobs, ticks_ms=TICKS, retention_executions=number)
@@ -18,7 +18,7 @@ def test_the_newest_by_number_are_found_in_time_of_very_many_jobs(node: Node) ->
     assert len(kept(node)) < 2 * jobs * number
 
 
-def test_a_lower_number_counts_at_once(node: Node) -> None:
+def test_a_lower_max_executions_applies_at_once(node: Node) -> None:
     session = node.open_session(ttl_ms=LONG_MS)
     (job,) = node.create(ticks_ms=TICKS, retention_executions=40)
     run_minutes(node, session, 50)

@@ -49,9 +49,7 @@ def kept_of(node: Node, job: int) -> list[int]:
 # --- one-offs ---
 
 
-def test_a_one_off_is_removed_with_all_that_is_its_own_once_its_execution_is_past_its_age(
-    node: Node, session: int
-) -> None:
+def test_a_one_off_is_deleted_with_all_its_rows_once_its_execution_expires(node: Node, session: int) -> None:
     create = create_command(
         1, due_ms=START_MS, names=["mine"], payloads=[b"payload"], key="k", labels={"a": "b"}, max_attempts=5
     )
@@ -73,7 +71,7 @@ def test_a_one_off_is_removed_with_all_that_is_its_own_once_its_execution_is_pas
     assert node.create(names=["mine"]) == [2]
 
 
-def test_what_is_unfinished_or_waits_stays_however_old(node: Node, session: int) -> None:
+def test_unfinished_executions_and_waiting_jobs_stay_however_old(node: Node, session: int) -> None:
     node.create(4, due_ms=START_MS, max_attempts=9, max_backoff_ms=30 * DAY_MS, initial_backoff_ms=30 * DAY_MS)
     node.create(due_ms=START_MS + YEAR_MS)
     node.fire()
@@ -98,7 +96,7 @@ def test_a_job_that_took_the_name_since_keeps_it(node: Node, session: int) -> No
     assert keys.unpack_id(holder) == second
 
 
-def test_a_job_goes_with_the_last_of_its_executions_only(node: Node, session: int) -> None:
+def test_a_job_is_deleted_only_with_its_last_execution(node: Node, session: int) -> None:
     node.create(due_ms=START_MS)
     node.fire()
     node.fail(node.lease(session).token, [1], permanent=True)
@@ -129,7 +127,7 @@ def test_a_dead_letter_stays_with_its_job_until_it_is_replayed(node: Node, sessi
     node.refused(ExecutionNotFound, command_pb2.ReplayDeadLetters(executions=id_columns.pack_ids([1])))
 
 
-def test_a_cancelled_one_off_goes_as_one_that_ran(node: Node) -> None:
+def test_a_cancelled_one_off_expires_like_one_that_ran(node: Node) -> None:
     node.create(due_ms=START_MS)
     node.fire()
     node.want(JobCancelled, command_pb2.CancelJob(job=1))
@@ -139,7 +137,7 @@ def test_a_cancelled_one_off_goes_as_one_that_ran(node: Node) -> None:
     assert node.machine.counters.jobs_cancelled == 0
 
 
-def test_a_job_that_is_over_stays_as_long_as_a_dead_letter_of_it(node: Node, session: int) -> None:
+def test_a_finished_job_stays_as_long_as_its_dead_letter(node: Node, session: int) -> None:
     node.create(ticks_ms=TICKS, names=["n"])
     node.advance(MINUTE_MS)
     node.fire()
@@ -156,7 +154,7 @@ def test_a_job_that_is_over_stays_as_long_as_a_dead_letter_of_it(node: Node, ses
 # --- recurring jobs ---
 
 
-def test_a_recurring_job_keeps_what_is_young_and_goes_on(node: Node, session: int) -> None:
+def test_a_recurring_job_keeps_its_recent_executions_and_continues(node: Node, session: int) -> None:
     (job,) = node.create(ticks_ms=TICKS)
     run_minutes(node, session, 50)
     node.reclaim_all(age_ms=20 * MINUTE_MS)
@@ -188,7 +186,7 @@ def test_a_job_without_any_execution_left_fires_and_is_cancelled_as_before(
     node.want(JobCancelled, command_pb2.CancelJob(job=1))
 
 
-def test_a_jobs_own_age_and_number_count_before_the_defaults(node: Node, session: int) -> None:
+def test_a_jobs_retention_settings_override_the_defaults(node: Node, session: int) -> None:
     short, long, few, default = (
         node.create(ticks_ms=TICKS, **settings)[0]
         for settings in (
@@ -207,7 +205,7 @@ def test_a_jobs_own_age_and_number_count_before_the_defaults(node: Node, session
     assert len(kept_of(node, default)) == 8
 
 
-def test_the_newest_by_number_stay_whatever_the_steps(node: Node, session: int) -> None:
+def test_max_executions_is_exact_for_any_step_size(node: Node, session: int) -> None:
     node.create(ticks_ms=TICKS, retention_executions=40)
     node.create(ticks_ms=TICKS, retention_executions=3)
     run_minutes(node, session, 100)
@@ -224,7 +222,7 @@ def test_the_newest_by_number_stay_whatever_the_steps(node: Node, session: int) 
         assert len(kept_of(node, 2)) == 3
 
 
-def test_dead_letters_between_do_not_hold_up_the_others_of_a_recurring_job(node: Node, session: int) -> None:
+def test_dead_letters_do_not_block_the_deletion_of_newer_executions(node: Node, session: int) -> None:
     node.create(ticks_ms=TICKS, max_attempts=1, retention_executions=2)
     run_minutes(node, session, 2)
     node.advance(MINUTE_MS)
@@ -244,7 +242,7 @@ def test_dead_letters_between_do_not_hold_up_the_others_of_a_recurring_job(node:
     assert (kept(node), node.table("dead_letters")) == ([], [])
 
 
-def test_what_began_after_an_execution_that_is_under_way_stays_as_long(node: Node, session: int) -> None:
+def test_executions_stay_as_long_as_an_older_one_is_in_flight(node: Node, session: int) -> None:
     """Else it would be found no more from the newest one, and run after its job was cancelled."""
     allow = {"overlap": job_pb2.OVERLAP_POLICY_ALLOW, "initial_backoff_ms": DAY_MS, "max_backoff_ms": DAY_MS}
     (job,) = node.create(ticks_ms=TICKS, **allow)
@@ -261,7 +259,7 @@ def test_what_began_after_an_execution_that_is_under_way_stays_as_long(node: Nod
     assert kept(node) == [10, 11]
 
 
-def test_a_worker_whose_clock_is_wrong_neither_hastens_nor_delays_it(node: Node, session: int) -> None:
+def test_a_workers_wrong_clock_neither_hastens_nor_delays_retention(node: Node, session: int) -> None:
     node.create(2, due_ms=START_MS)
     node.fire()
     leased = node.lease(session)
@@ -278,7 +276,7 @@ def test_a_worker_whose_clock_is_wrong_neither_hastens_nor_delays_it(node: Node,
 # --- all the rest ---
 
 
-def test_sessions_go_some_time_after_they_have_ended(node: Node, session: int) -> None:
+def test_sessions_are_deleted_some_time_after_they_end(node: Node, session: int) -> None:
     closed = node.open_session()
     node.do(command_pb2.CloseSession(session=closed))
     node.advance(DAY_MS)
@@ -288,7 +286,7 @@ def test_sessions_go_some_time_after_they_have_ended(node: Node, session: int) -
     assert [keys.unpack_id(key) for key, _ in node.table("sessions")] == [session]
 
 
-def test_idempotency_keys_go_by_age_and_then_name_another_request(node: Node) -> None:
+def test_idempotency_keys_expire_and_can_then_be_reused(node: Node) -> None:
     create = create_command(1, due_ms=START_MS + YEAR_MS, key="once")
     assert not node.want(JobsCreated, create).existed
     for number in range(25):
@@ -303,7 +301,7 @@ def test_idempotency_keys_go_by_age_and_then_name_another_request(node: Node) ->
     assert not node.want(JobsCreated, create).existed
 
 
-def test_keys_of_handlers_go_when_their_time_is_over(node: Node, session: int) -> None:
+def test_dedup_keys_are_deleted_when_they_expire(node: Node, session: int) -> None:
     leased = node.run(session)
     claim = command_pb2.ClaimKey(namespace="n", key="k", execution=1, token=leased.token, keep_ms=DAY_MS)
     node.do(claim)
@@ -329,7 +327,7 @@ def test_without_any_bound_nothing_is_removed(node: Node, session: int) -> None:
 # --- steps ---
 
 
-def test_a_step_looks_at_no_more_than_its_limit_and_goes_on_where_the_last_one_ended(node: Node, session: int) -> None:
+def test_a_step_scans_no_more_than_its_limit_and_resumes_where_the_last_ended(node: Node, session: int) -> None:
     node.create(100, due_ms=START_MS)
     succeed_all(node, session)
     node.advance(DAY_MS)
@@ -347,7 +345,7 @@ def test_a_step_looks_at_no_more_than_its_limit_and_goes_on_where_the_last_one_e
     assert node.table("jobs") == []
 
 
-def test_a_walk_passes_what_stays_without_stopping_at_it(node: Node, session: int) -> None:
+def test_a_scan_continues_past_executions_that_stay(node: Node, session: int) -> None:
     node.create(50, due_ms=START_MS, retention_age_ms=YEAR_MS)
     node.create(50, due_ms=START_MS)
     succeed_all(node, session)
@@ -356,7 +354,7 @@ def test_a_walk_passes_what_stays_without_stopping_at_it(node: Node, session: in
     assert kept(node) == list(range(1, 51))
 
 
-def test_a_pass_is_due_when_something_old_is_there_or_one_is_under_way(node: Node, session: int) -> None:
+def test_a_pass_is_due_when_something_has_expired_or_a_pass_is_in_progress(node: Node, session: int) -> None:
     def due(**settings: int) -> bool:
         return node.machine.reclaim_is_due(RetentionSettings(**settings), node.now_ms)
 
@@ -379,7 +377,7 @@ def test_a_pass_is_due_when_something_old_is_there_or_one_is_under_way(node: Nod
 
 
 @pytest.mark.parametrize("field", ["age_ms", "request_id_age_ms"])
-def test_an_age_that_cannot_be_is_refused(node: Node, field: str) -> None:
+def test_an_invalid_age_is_refused(node: Node, field: str) -> None:
     for value in (-1, 11 * YEAR_MS):
         settings: dict[str, Any] = {field: value}
         assert node.refused(InvalidField, command_pb2.Reclaim(limit=1, **settings)).field == field
@@ -444,7 +442,7 @@ def test_fifty_thousand_dead_letters_stay_and_are_all_replayed_in_batches(many: 
     assert (node.table("executions"), node.table("jobs")) == ([], [])
 
 
-def test_what_is_old_goes_however_much_is_looked_at_for_a_job_with_an_age_of_its_own(node: Node) -> None:
+def test_old_executions_are_deleted_even_if_the_scan_for_per_job_ages_never_ends(node: Node) -> None:
     """A step looks at no more than is fired until the next one, as in a busy cluster: the pass never ends."""
     session = node.open_session(ttl_ms=LONG_MS)
     node.create(due_ms=START_MS, retention_age_ms=1_000)

@@ -81,7 +81,7 @@ def step(node: Node, rng: random.Random, session: int) -> None:
 
 
 @pytest.mark.parametrize("seed", range(6))
-def test_removal_leaves_every_index_true(tmp_path: Path, seed: int) -> None:
+def test_retention_keeps_every_index_consistent(tmp_path: Path, seed: int) -> None:
     rng = random.Random(seed)
     node = Node(tmp_path / "state")
     session = node.open_session(ttl_ms=80_000_000)

@@ -20,7 +20,7 @@ def of_jobs(node: Node) -> set[str]:
     return {table for table in tables if node.table(table)}
 
 
-def test_a_job_that_was_cancelled_before_it_ran_goes_when_that_is_past(node: Node) -> None:
+def test_a_job_cancelled_before_it_ran_expires_by_its_cancel_time(node: Node) -> None:
     node.create(due_ms=START_MS + YEAR_MS, names=["n"], payloads=[b"p"], labels={"a": "b"})
     node.create(ticks_ms=TICKS, names=["series"])
     node.do(command_pb2.PauseJob(job=2, note="why"))
@@ -41,7 +41,7 @@ def test_a_job_that_was_cancelled_before_it_ran_goes_when_that_is_past(node: Nod
     assert not node.machine.reclaim_is_due(RetentionSettings(), node.now_ms)
 
 
-def test_a_series_that_is_cancelled_after_its_executions_were_removed_goes_too(node: Node) -> None:
+def test_a_recurring_job_cancelled_after_its_executions_were_deleted_expires_too(node: Node) -> None:
     session = node.open_session(ttl_ms=80_000_000)
     node.create(ticks_ms=TICKS)
     for _ in range(3):
@@ -61,7 +61,7 @@ def test_a_series_that_is_cancelled_after_its_executions_were_removed_goes_too(n
     assert node.table("jobs") == []
 
 
-def test_how_long_a_cancelled_job_stays_it_may_say_itself(node: Node) -> None:
+def test_a_cancelled_job_uses_its_retention_setting(node: Node) -> None:
     for age_ms in (0, DAY_MS, 100 * DAY_MS):
         (job,) = node.create(due_ms=START_MS + YEAR_MS, retention_age_ms=age_ms)
         node.want(JobCancelled, command_pb2.CancelJob(job=job))
@@ -78,7 +78,7 @@ def test_how_long_a_cancelled_job_stays_it_may_say_itself(node: Node) -> None:
     assert node.table("jobs") == []
 
 
-def test_a_cancelled_job_that_is_deleted_leaves_nothing_to_go_later(node: Node) -> None:
+def test_deleting_a_cancelled_job_removes_its_expiry_timer(node: Node) -> None:
     node.create(due_ms=START_MS + YEAR_MS)
     node.want(JobCancelled, command_pb2.CancelJob(job=1))
     node.do(command_pb2.DeleteJob(job=1))
@@ -86,7 +86,7 @@ def test_a_cancelled_job_that_is_deleted_leaves_nothing_to_go_later(node: Node) 
     assert of_jobs(node) == set()
 
 
-def test_many_cancelled_jobs_go_in_bounded_steps(node: Node) -> None:
+def test_many_cancelled_jobs_are_deleted_in_bounded_steps(node: Node) -> None:
     jobs = node.create(25, due_ms=START_MS + YEAR_MS)
     (stays,) = node.create(due_ms=START_MS + YEAR_MS, retention_age_ms=YEAR_MS)
     node.batch(*[command_pb2.CancelJob(job=job) for job in (*jobs, stays)])
@@ -101,7 +101,9 @@ def test_many_cancelled_jobs_go_in_bounded_steps(node: Node) -> None:
     assert node.reclaim_all(limit=10, **AGE) == 0
 
 
-def test_a_cancelled_job_leaves_none_of_many_backfills(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_expired_cancelled_job_leaves_none_of_its_many_backfills(
+    node: Node, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr("raftsched.state.rules.retention.removal.BACKFILLS_AT_ONCE", 2)
     (job,) = node.create(ticks_ms=TICKS)
     for number in range(1, 6):
@@ -117,7 +119,7 @@ def test_a_cancelled_job_leaves_none_of_many_backfills(node: Node, monkeypatch: 
 
 
 @pytest.mark.parametrize("limit", [20, 30])
-def test_cancelled_jobs_and_sessions_go_though_executions_are_looked_at_without_end(node: Node, limit: int) -> None:
+def test_cancelled_jobs_and_sessions_expire_even_if_the_execution_scan_never_ends(node: Node, limit: int) -> None:
     """For one job with an age of its own, where more is fired meanwhile than a step looks at, or as it removes."""
     session = node.open_session(ttl_ms=80_000_000)
     node.create(due_ms=START_MS, retention_age_ms=1_000)

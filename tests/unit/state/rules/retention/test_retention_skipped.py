@@ -12,7 +12,7 @@ def session(node: Node) -> int:
     return node.open_session(ttl_ms=LONG_MS)
 
 
-def test_skipped_ranges_go_by_age(node: Node, session: int) -> None:
+def test_skipped_ranges_expire_by_age(node: Node, session: int) -> None:
     (job,) = node.create(ticks_ms=TICKS)
     node.create(ticks_ms=TICKS, retention_age_ms=YEAR_MS)
     for _ in range(3):
@@ -25,7 +25,7 @@ def test_skipped_ranges_go_by_age(node: Node, session: int) -> None:
     assert node.skipped(job + 1) == before[job + 1]
 
 
-def test_skipped_ranges_reach_as_far_back_as_executions_that_are_kept_by_number(node: Node, session: int) -> None:
+def test_skipped_ranges_reach_as_far_back_as_the_executions_kept_by_count(node: Node, session: int) -> None:
     (job,) = node.create(ticks_ms=TICKS, retention_executions=2)
     node.create(ticks_ms=TICKS)
     for _ in range(5):
