@@ -13,13 +13,13 @@ from raftsched.client.calls.backfill_calls import BackfillCalls
 from raftsched.client.calls.bulk_calls import BulkCalls
 from raftsched.client.calls.calendar_calls import CalendarCalls
 from raftsched.client.calls.cluster_calls import ClusterCalls
+from raftsched.client.calls.coalescing import CreateCoalescer, KeyCoalescer
 from raftsched.client.calls.create_calls import CreateCalls
 from raftsched.client.calls.ensure_calls import EnsureCalls
 from raftsched.client.calls.event_calls import EventCalls
 from raftsched.client.calls.execution_calls import ExecutionCalls
 from raftsched.client.calls.explain_calls import ExplainCalls
 from raftsched.client.calls.forecast_calls import ForecastCalls
-from raftsched.client.calls.gathered import CreateCoalescer, KeyCoalescer
 from raftsched.client.calls.job_calls import JobCalls
 from raftsched.client.calls.key_calls import KeyCalls
 from raftsched.client.calls.limit_calls import LimitCalls

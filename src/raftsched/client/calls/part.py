@@ -9,7 +9,7 @@ from contextlib import nullcontext
 from typing import Protocol, TypeVar
 
 from raftsched.client import tracing
-from raftsched.client.calls.gathered import CreateCoalescer, KeyCoalescer
+from raftsched.client.calls.coalescing import CreateCoalescer, KeyCoalescer
 from raftsched.client.errors import RaftschedError
 from raftsched.client.transport import stand_in
 from raftsched.client.transport.channels import ChannelPool

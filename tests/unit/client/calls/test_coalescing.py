@@ -18,7 +18,7 @@ from raftsched.client import (
     OutcomeUnknown,
     RaftschedError,
 )
-from raftsched.client.calls import gathered
+from raftsched.client.calls import coalescing
 from raftsched.client.transport import channels
 from raftsched.v1 import job_pb2
 from tests.unit.client.scripted_jobs import JobsNode, create_error, hang, last, refusal
@@ -76,8 +76,8 @@ async def test_those_that_are_asked_for_at_once_go_together_and_each_gets_its_ow
 
 
 async def test_what_is_asked_for_meanwhile_goes_when_a_call_ends(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(gathered, "MAX_WAIT_S", 60.0)
-    monkeypatch.setattr(gathered, "MAX_CALLS", 1)
+    monkeypatch.setattr(coalescing, "MAX_WAIT_S", 60.0)
+    monkeypatch.setattr(coalescing, "MAX_CALLS", 1)
     async with JobsNode() as node, Client([node.address]) as client:
         held = Held()
         node.script.append(held)
@@ -92,9 +92,9 @@ async def test_what_is_asked_for_meanwhile_goes_when_a_call_ends(monkeypatch: py
 
 
 async def test_a_call_that_hangs_holds_up_others_for_a_moment_only(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(gathered, "MAX_WAIT_S", 0.05)
+    monkeypatch.setattr(coalescing, "MAX_WAIT_S", 0.05)
     async with JobsNode() as node, Client([node.address]) as client:
-        held = [Held() for _ in range(gathered.MAX_CALLS)]
+        held = [Held() for _ in range(coalescing.MAX_CALLS)]
         node.script.extend(held)
         hanging = []
         for step in held:
@@ -147,7 +147,7 @@ async def test_what_may_still_be_carried_out_is_not_said_to_be_impossible(
     patience_s: float, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     # With it each is asked for singly once more at the end, or not.
-    monkeypatch.setattr(gathered, "MAX_WAIT_S", patience_s)
+    monkeypatch.setattr(coalescing, "MAX_WAIT_S", patience_s)
     monkeypatch.setattr(channels, "_FIRST_ATTEMPT_S", 0.05)
     async with JobsNode() as node, Client([node.address], timeout_s=0.6) as client:
         node.script.extend([hang, *[refusal(UNAVAILABLE, "NO_QUORUM")] * 50])
@@ -180,7 +180,7 @@ async def test_what_was_perhaps_accepted_before_the_disks_were_full_is_not_said_
 
 async def test_when_the_time_is_over_each_has_an_error_of_its_own(monkeypatch: pytest.MonkeyPatch) -> None:
     # None is asked for singly at the end.
-    monkeypatch.setattr(gathered, "MAX_WAIT_S", 60.0)
+    monkeypatch.setattr(coalescing, "MAX_WAIT_S", 60.0)
     async with JobsNode() as node:
         refuse = refusal(UNAVAILABLE, "NO_QUORUM", message="no leader")
         node.script.extend([refuse, refuse, last(refuse, monkeypatch)])
@@ -195,8 +195,8 @@ async def test_when_the_time_is_over_each_has_an_error_of_its_own(monkeypatch: p
 
 
 async def test_one_who_gives_up_does_the_others_no_harm(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(gathered, "MAX_WAIT_S", 60.0)
-    monkeypatch.setattr(gathered, "MAX_CALLS", 1)
+    monkeypatch.setattr(coalescing, "MAX_WAIT_S", 60.0)
+    monkeypatch.setattr(coalescing, "MAX_CALLS", 1)
     async with JobsNode() as node, Client([node.address]) as client:
         held = Held()
         node.script.append(held)
@@ -234,8 +234,8 @@ async def test_a_message_refused_as_a_whole_leaves_each_its_own_call() -> None:
 
 
 async def test_closing_ends_those_under_way_and_those_that_wait(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(gathered, "MAX_WAIT_S", 60.0)
-    monkeypatch.setattr(gathered, "MAX_CALLS", 1)
+    monkeypatch.setattr(coalescing, "MAX_WAIT_S", 60.0)
+    monkeypatch.setattr(coalescing, "MAX_CALLS", 1)
     async with JobsNode() as node:
         held = Held()
         node.script.append(held)
@@ -254,8 +254,8 @@ async def test_closing_ends_those_under_way_and_those_that_wait(monkeypatch: pyt
 
 
 async def test_a_message_is_bounded_by_number_and_bytes(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(gathered, "BULK_REQUESTS", 10)
-    monkeypatch.setattr(gathered, "BULK_BYTES", 5_000)
+    monkeypatch.setattr(coalescing, "BULK_REQUESTS", 10)
+    monkeypatch.setattr(coalescing, "BULK_BYTES", 5_000)
     async with JobsNode() as node, Client([node.address]) as client:
         small = [client.create("h", run_at=NOW) for _ in range(25)]
         large = [client.create("h", run_at=NOW, payload=b"x" * 2_000) for _ in range(5)]
