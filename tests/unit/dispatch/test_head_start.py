@@ -9,7 +9,7 @@ from raftsched.node.engine import Engine
 from raftsched.state.queries.jobs import JobRecord
 from raftsched.state.results import Leased, SessionOpened
 from raftsched.v1 import job_pb2, limit_pb2
-from tests.unit.node.engines import answer_to, open_engine, run_until
+from tests.unit.node.engines import open_engine, result_of, run_until
 from tests.unit.state.support.machines import QUEUE, create_command
 
 
@@ -24,7 +24,7 @@ def engine(tmp_path: Path) -> Iterator[Engine]:
 @pytest.fixture
 def granted(engine: Engine) -> list[Leased]:
     session = command_pb2.OpenSession(worker="w", queues=[QUEUE], ttl_ms=60_000)
-    opened = answer_to(engine, command_pb2.Command(open_session=session))
+    opened = result_of(engine, command_pb2.Command(open_session=session))
     assert isinstance(opened, SessionOpened)
     leases: list[Leased] = []
     engine.lease_loop.open(1, opened.session, [QUEUE], leases.append)
@@ -71,7 +71,7 @@ def test_the_lease_goes_to_a_worker_of_the_jobs_namespace(engine: Engine) -> Non
     leases: dict[str, list[Leased]] = {"bank": [], "shop": []}
     for stream, (namespace, granted) in enumerate(leases.items()):
         session = command_pb2.OpenSession(worker="w", queues=[QUEUE], ttl_ms=60_000, namespace=namespace)
-        opened = answer_to(engine, command_pb2.Command(open_session=session))
+        opened = result_of(engine, command_pb2.Command(open_session=session))
         assert isinstance(opened, SessionOpened)
         engine.lease_loop.open(stream, opened.session, [QUEUE], granted.append)
         engine.lease_loop.credit(stream, 10)
@@ -83,7 +83,7 @@ def test_the_lease_goes_to_a_worker_of_the_jobs_namespace(engine: Engine) -> Non
 def test_a_limit_still_applies_and_the_loops_start_the_job_later(engine: Engine, granted: list[Leased]) -> None:
     def put_limit(concurrency: int) -> None:
         limit = command_pb2.PutLimit(scope=limit_pb2.LIMIT_SCOPE_TENANT, name="t", concurrency=concurrency)
-        answer_to(engine, command_pb2.Command(put_limit=limit))
+        result_of(engine, command_pb2.Command(put_limit=limit))
 
     put_limit(1)
     create(engine, tenant="t")

@@ -39,7 +39,7 @@ async def started(directory: Path) -> tuple[Core, LoopCallbacks]:
         listen=config.listen,
         deliver=lambda call: core.post(call),
     )
-    side = LoopCallbacks()
-    core = Core(config, peers, asyncio.get_running_loop(), side)
+    callbacks = LoopCallbacks()
+    core = Core(config, peers, asyncio.get_running_loop(), callbacks)
     await core.start()
-    return core, side
+    return core, callbacks

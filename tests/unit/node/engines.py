@@ -5,14 +5,15 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-from raftsched.internal.v1 import command_pb2
 from raftsched.node.clock import SystemClock
+
+from raftsched.internal.v1 import command_pb2
 from raftsched.node.config import NodeConfig
 from raftsched.node.engine import Engine
 from raftsched.node.environment import EngineEnvironment
 from raftsched.raft.background import InlineBackground
 from raftsched.state.results import Result
-from tests.unit.node.listeners import Deaf
+from tests.unit.node.listeners import NullListener
 from tests.unit.raft.support import MemoryTransport
 
 
@@ -29,12 +30,12 @@ def open_engine(
             transport=MemoryTransport(),
             log_background=InlineBackground(),
             snapshot_background=InlineBackground(),
-            listener=Deaf(),
+            listener=NullListener(),
         ),
     )
 
 
-def answer_to(engine: Engine, command: command_pb2.Command) -> Result:
+def result_of(engine: Engine, command: command_pb2.Command) -> Result:
     results: list[Result] = []
     engine.submit(command, 1, results.append)
     run_until(engine, lambda: bool(results))

@@ -3,7 +3,7 @@
 from raftsched.state.results import LeaseEnded
 
 
-class Deaf:
+class NullListener:
     """A listener that nobody stands behind."""
 
     def lease_ended(self, ended: LeaseEnded) -> None:

@@ -47,7 +47,7 @@ def test_a_node_that_stays_away_raises_one_alarm_under_any_leader(node: Node) ->
     assert watch_for(node, LEADER, 10) == []
 
 
-def test_a_follower_answers_for_its_disk_until_it_is_removed(node: Node) -> None:
+def test_a_follower_is_responsible_for_its_disk_alarm_until_it_is_removed(node: Node) -> None:
     assert watch_for(node, replace(LEADER, node_id=3, full_disk=DiskView(1, 2)), 1) == ["1 DISK_FULL 3"]
     assert watch_for(node, LEADER, 10) == ["1 DISK_FULL 3"]
     assert watch_for(node, replace(LEADER, peers=PEERS[:2]), 10) == []
@@ -76,9 +76,9 @@ def test_the_documented_settings_are_read(tmp_path: Path) -> None:
     settings = settings_of(tmp_path, re.findall(r"```toml\n(.*?)```", page, re.DOTALL)[-1])
     smtp = SmtpSettings("mail.example.com:587", "raftsched@example.com", "starttls", "raftsched", "sesame")
     emails = ("ann@example.org", "@example.com")
-    authority, proxy = tmp_path / "company-ca.pem", "http://proxy.example.com:3128"
+    ca_file, proxy = tmp_path / "company-ca.pem", "http://proxy.example.com:3128"
     assert settings == AlertSettings(
-        ("https://example.com/hooks",), emails, smtp, authority, proxy=proxy, secrets_dir=secrets
+        ("https://example.com/hooks",), emails, smtp, ca_file, proxy=proxy, secrets_dir=secrets
     )
     assert "sesame" not in repr(settings)
 

@@ -16,14 +16,14 @@ class Node:
         self.true_ms = 10_000_000
         self.clock = ClusterClock(self.machine, members=peers + 1)
         self.peers = peers
-        self.hear()
+        self.receive_reports()
 
     def pass_time(self, milliseconds: int) -> None:
         self.true_ms += milliseconds
         self.machine.wall += milliseconds
         self.machine.now_s += milliseconds / 1000
 
-    def hear(self, *, late_ms: int = 0) -> None:
+    def receive_reports(self, *, late_ms: int = 0) -> None:
         for peer in range(2, 2 + self.peers):
             self.clock.reported(peer, self.true_ms - late_ms)
 
@@ -54,24 +54,24 @@ def test_a_slewing_clock_is_followed(node: Node) -> None:
 
 
 @pytest.mark.parametrize("jump_ms", [HOUR_MS, -8 * HOUR_MS])
-def test_a_jump_is_not_believed_before_the_others_speak_nor_after_they_deny_it(node: Node, jump_ms: int) -> None:
+def test_a_jump_is_ignored_before_the_peers_report_and_after_they_contradict_it(node: Node, jump_ms: int) -> None:
     node.jump(jump_ms)
     assert node.error_ms() == 0
     node.pass_time(400)
     assert node.error_ms() == 0
-    node.hear()
+    node.receive_reports()
     assert not node.clock.is_trusted
     for _ in range(20):
         node.pass_time(500)
-        node.hear()
+        node.receive_reports()
         assert abs(node.error_ms()) <= 1
 
 
 def test_a_clock_that_is_set_right_is_believed_again(node: Node) -> None:
     node.jump(HOUR_MS)
-    node.hear()
+    node.receive_reports()
     node.jump(-HOUR_MS)
-    node.hear()
+    node.receive_reports()
     assert node.clock.is_trusted
     assert node.error_ms() == 0
 
@@ -81,7 +81,7 @@ def test_a_jump_that_all_clocks_make_is_followed(node: Node) -> None:
     node.jump(HOUR_MS)
     node.true_ms += HOUR_MS
     assert node.error_ms() == -HOUR_MS
-    node.hear()
+    node.receive_reports()
     assert node.clock.is_trusted
     assert node.error_ms() == 0
 
@@ -91,7 +91,7 @@ def test_a_node_that_starts_with_a_wrong_clock_learns_the_time_from_the_others()
     node.peers = 2
     node.clock = ClusterClock(node.machine, members=3)
     node.jump(HOUR_MS)
-    node.hear()
+    node.receive_reports()
     assert not node.clock.is_trusted
     assert not node.clock.may_lead
     assert abs(node.error_ms()) <= 1
@@ -104,7 +104,7 @@ def test_a_node_does_not_lead_before_it_knows_a_majority_of_clocks() -> None:
     assert clock.may_lead
 
 
-def test_a_node_alone_goes_by_its_own_clock() -> None:
+def test_a_single_node_uses_its_own_clock() -> None:
     machine = ManualClock()
     clock = ClusterClock(machine, members=1)
     machine.wall += HOUR_MS
@@ -118,7 +118,7 @@ def test_one_wrong_peer_does_not_matter(node: Node) -> None:
     assert node.error_ms() == 0
 
 
-def test_a_peer_that_was_put_right_is_right_at_once(node: Node) -> None:
+def test_a_peers_corrected_clock_replaces_its_earlier_reports(node: Node) -> None:
     node.clock.reported(2, node.true_ms + HOUR_MS)
     node.pass_time(500)
     node.clock.reported(2, node.true_ms)
@@ -128,14 +128,14 @@ def test_a_peer_that_was_put_right_is_right_at_once(node: Node) -> None:
     assert node.error_ms() == 0
 
 
-def test_reports_that_were_held_up_do_not_condemn_a_clock(node: Node) -> None:
+def test_delayed_reports_do_not_make_a_clock_untrusted(node: Node) -> None:
     for _ in range(3):
         node.pass_time(500)
-        node.hear(late_ms=2 * BOUND_MS)
+        node.receive_reports(late_ms=2 * BOUND_MS)
     assert node.clock.is_trusted
 
 
-def test_of_two_clocks_that_differ_neither_is_condemned() -> None:
+def test_one_differing_peer_does_not_make_a_steady_clock_untrusted() -> None:
     node = Node()
     node.pass_time(int(REPORT_LIFE_S * 1000) + 1)
     node.clock.reported(2, node.true_ms + HOUR_MS)
@@ -155,7 +155,7 @@ def test_a_wrong_clock_is_not_believed_for_reports_that_waited_while_the_node_wa
     """They differ from the truth by more than that clock does."""
     node = Node(peers=4)
     node.jump(10_000)
-    node.hear()
+    node.receive_reports()
     node.pass_time(30_000)
     for peer, late_ms in ((3, 13_000), (4, 22_000)):
         node.clock.reported(peer, node.true_ms - late_ms)
@@ -171,11 +171,11 @@ def test_of_two_clocks_that_never_agreed_neither_leads() -> None:
     assert clock.may_lead
 
 
-def test_who_may_not_lead_since_clocks_differ_says_so_once_and_rarely_again(caplog: pytest.LogCaptureFixture) -> None:
+def test_a_disagreement_of_clocks_is_logged_once_and_then_rarely(caplog: pytest.LogCaptureFixture) -> None:
     machine = ManualClock(now_s=100.0, wall=10_000_000)
     clock = ClusterClock(machine, members=3)
 
-    def hear_for(seconds: float) -> int:
+    def receive_reports_for(seconds: float) -> int:
         """How often the log has said it by then."""
         until_s = machine.now_s + seconds
         while machine.now_s < until_s:
@@ -184,16 +184,16 @@ def test_who_may_not_lead_since_clocks_differ_says_so_once_and_rarely_again(capl
             clock.reported(2, machine.wall + HOUR_MS)
         return len(caplog.records)
 
-    assert hear_for(REPORT_LIFE_S) == 0, "the third node may be about to decide it"
-    assert hear_for(LOG_UNDECIDED_EVERY_S / 2) == 1
+    assert receive_reports_for(REPORT_LIFE_S) == 0, "the third node may be about to decide it"
+    assert receive_reports_for(LOG_UNDECIDED_EVERY_S / 2) == 1
     assert vars(caplog.records[0])["others_ahead_ms"] == {2: HOUR_MS}
-    assert hear_for(LOG_UNDECIDED_EVERY_S) == 2
+    assert receive_reports_for(LOG_UNDECIDED_EVERY_S) == 2
     clock.reported(3, machine.wall)
     assert clock.may_lead
-    assert hear_for(LOG_UNDECIDED_EVERY_S) == 2
+    assert receive_reports_for(LOG_UNDECIDED_EVERY_S) == 2
 
 
-def test_old_reports_prove_nothing(node: Node) -> None:
+def test_expired_reports_are_ignored(node: Node) -> None:
     node.pass_time(int(REPORT_LIFE_S * 1000) + 1)
     assert node.clock.offset_ms() is None
 
@@ -201,13 +201,13 @@ def test_old_reports_prove_nothing(node: Node) -> None:
 def test_clocks_of_nodes_that_left_do_not_count_and_those_of_new_ones_do() -> None:
     node = Node(peers=2)
     node.jump(HOUR_MS)
-    node.hear()
+    node.receive_reports()
     assert not node.clock.is_trusted
     node.clock.sync_members(1, [])
     assert node.clock.may_lead, "alone"
     node.clock.sync_members(3, [2, 3])
     assert node.clock.offset_ms() is None, "they have to be heard anew"
-    node.hear()
+    node.receive_reports()
     assert node.clock.offset_ms() == -HOUR_MS
 
 

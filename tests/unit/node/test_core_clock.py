@@ -20,7 +20,7 @@ def core_of(*, wall_ms: int, replicated_ms: int, members: int = 3) -> tuple[Core
     return core, clock
 
 
-def test_a_clock_far_ahead_that_nobody_has_judged_dates_no_request() -> None:
+def test_an_unchecked_clock_that_is_far_ahead_gives_no_time_for_requests() -> None:
     core, clock = core_of(wall_ms=NOW_MS + HOUR_MS, replicated_ms=NOW_MS)
     with pytest.raises(ClockUnsure):
         core.wall_ms()
@@ -29,16 +29,16 @@ def test_a_clock_far_ahead_that_nobody_has_judged_dates_no_request() -> None:
     assert core.wall_ms() == NOW_MS
 
 
-def test_a_clock_that_agrees_with_the_replicated_one_need_not_be_judged() -> None:
+def test_an_unchecked_clock_that_agrees_with_the_replicated_clock_is_used() -> None:
     core, _ = core_of(wall_ms=NOW_MS + 1_000, replicated_ms=NOW_MS)
     assert core.wall_ms() == NOW_MS + 1_000
 
 
-def test_no_request_is_dated_before_what_the_cluster_has_agreed_upon() -> None:
+def test_the_time_for_requests_is_never_behind_the_replicated_clock() -> None:
     core, _ = core_of(wall_ms=NOW_MS - HOUR_MS, replicated_ms=NOW_MS)
     assert core.wall_ms() == NOW_MS
 
 
-def test_a_node_alone_dates_requests_by_its_own_clock() -> None:
+def test_a_single_node_uses_its_own_clock_for_requests() -> None:
     core, _ = core_of(wall_ms=NOW_MS + HOUR_MS, replicated_ms=NOW_MS, members=1)
     assert core.wall_ms() == NOW_MS + HOUR_MS

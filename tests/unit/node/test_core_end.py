@@ -11,17 +11,17 @@ from tests.waiting import DEADLINE_S
 
 
 async def test_a_core_that_is_stopped_says_so(tmp_path: Path) -> None:
-    core, side = await started(tmp_path)
+    core, callbacks = await started(tmp_path)
     await core.stop()
     async with asyncio.timeout(DEADLINE_S):
-        assert await side.stopped is None
+        assert await callbacks.stopped is None
 
 
-async def test_a_state_that_cannot_be_committed_at_the_end_is_told(
+async def test_a_failed_final_commit_is_reported_to_the_event_loop(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Else a node on a full disk would end as if all were well, or never."""
-    core, side = await started(tmp_path)
+    core, callbacks = await started(tmp_path)
     close_without_commit = core._engine.close
 
     def close(*, commit: bool) -> None:
@@ -32,4 +32,4 @@ async def test_a_state_that_cannot_be_committed_at_the_end_is_told(
     monkeypatch.setattr(core._engine, "close", close)
     await core.stop()
     async with asyncio.timeout(DEADLINE_S):
-        assert isinstance(await side.stopped, lmdb.DiskError)
+        assert isinstance(await callbacks.stopped, lmdb.DiskError)

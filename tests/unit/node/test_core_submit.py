@@ -28,13 +28,13 @@ def creation(name: str, number: int) -> command_pb2.Command:
     return create_jobs_command([job(name=name)], f"key-{number}", NOW_MS, batch=False)
 
 
-async def test_each_has_its_own_result_in_the_order_they_were_given(tmp_path: Path) -> None:
+async def test_each_command_has_its_own_result_in_submission_order(tmp_path: Path) -> None:
     core, _ = await started(tmp_path)
     try:
         commands = [creation(name, number) for number, name in enumerate(("a", "b", "a", "c"))]
-        answers = await core.submit_many(commands, 10, name_of)
-        assert [found for _, found in answers] == ["a", "b", None, "c"]
-        refused = answers[2][0]
+        results = await core.submit_many(commands, 10, name_of)
+        assert [found for _, found in results] == ["a", "b", None, "c"]
+        refused = results[2][0]
         assert isinstance(refused, Rejected)
         assert isinstance(refused.error, NameTaken)
         assert await core.submit_many([], 10, name_of) == []
@@ -42,7 +42,7 @@ async def test_each_has_its_own_result_in_the_order_they_were_given(tmp_path: Pa
         await core.stop()
 
 
-async def test_what_a_command_made_may_be_gone_when_its_entry_has_been_applied(tmp_path: Path) -> None:
+async def test_a_later_command_of_the_same_entry_may_have_deleted_a_commands_rows(tmp_path: Path) -> None:
     core, _ = await started(tmp_path)
     try:
         now_ms = core.wall_ms()
@@ -63,19 +63,19 @@ async def test_what_a_command_made_may_be_gone_when_its_entry_has_been_applied(t
             key="k",
         )
 
-        def look(view: View, result: Result) -> tuple[str, object]:
+        def on_applied(view: View, result: Result) -> tuple[str, object]:
             row = get_backfill(view, result.backfill) if isinstance(result, BackfillChanged) else None
             return type(result).__name__, row
 
         # Handed over together, so that one entry has both.
         delete = command_pb2.Command(delete_job=command_pb2.DeleteJob(job=job))
-        answers = await core.submit_many([command_pb2.Command(create_backfill=backfill), delete], 10, look)
-        assert [found for _, found in answers] == [("BackfillChanged", None), ("JobChanged", None)]
+        results = await core.submit_many([command_pb2.Command(create_backfill=backfill), delete], 10, on_applied)
+        assert [found for _, found in results] == [("BackfillChanged", None), ("JobChanged", None)]
     finally:
         await core.stop()
 
 
-async def test_a_reader_who_is_ahead_of_this_node_waits_for_the_entry_and_no_longer(tmp_path: Path) -> None:
+async def test_a_reader_of_a_future_index_waits_only_until_that_entry_is_applied(tmp_path: Path) -> None:
     core, _ = await started(tmp_path)
     try:
         # Only a reader has anything committed.

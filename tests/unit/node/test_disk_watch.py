@@ -18,10 +18,10 @@ LITTLE, ENOUGH = 90 * MIB, 500 * MIB
 class FakeDisk:
     total: int = 1_000 * MIB
     free: int = ENOUGH
-    looks: int = 0
+    measurements: int = 0
 
     def measure(self, _path: Path) -> "FakeDisk":
-        self.looks += 1
+        self.measurements += 1
         return self
 
 
@@ -72,7 +72,7 @@ def test_new_work_is_refused_when_full_disks_could_take_the_majority(
         assert all(f"node {node} does not answer" in refusal.message for node in silent)
 
 
-def test_nodes_that_have_not_been_heard_yet_are_not_taken_for_lost(store: Store) -> None:
+def test_peers_that_have_not_reported_yet_count_as_healthy_at_first(store: Store) -> None:
     watch = watch_of(store, FakeDisk(free=LITTLE))
     watch.step((1, 2, 3), 0.0)
     assert watch.refusal() is None
@@ -93,13 +93,13 @@ def test_a_disk_that_is_nearly_full_is_told_of_before_its_reserve_is_touched(
         assert watch.full_disk.room >> 20 == free_mib
 
 
-def test_the_others_are_told_of_each_change_and_the_disk_is_asked_once_a_second(store: Store) -> None:
+def test_peers_are_notified_of_each_change_and_the_disk_is_measured_once_a_second(store: Store) -> None:
     disk = FakeDisk()
     watch = watch_of(store, disk)
     assert not watch.step((1,), 0.0)
     disk.free = LITTLE
     assert not watch.step((1,), MEASURE_EVERY_S / 2)
-    assert disk.looks == 1
+    assert disk.measurements == 1
     assert watch.step((1,), MEASURE_EVERY_S)
     assert watch.refusal() is not None
     assert not watch.step((1,), 2 * MEASURE_EVERY_S)
@@ -119,7 +119,7 @@ def test_a_store_that_cannot_be_read_changes_nothing(tmp_path: Path) -> None:
     assert watch.refusal() is not None
 
 
-def test_what_was_deleted_counts_as_room_though_the_file_does_not_shrink(store: Store) -> None:
+def test_deleted_rows_count_as_free_space_although_the_file_does_not_shrink(store: Store) -> None:
     keys = [number.to_bytes(8) for number in range(200)]
     for key in keys:
         store.write.put(key, bytes(256 << 10), db=store.tables.payloads)

@@ -33,7 +33,7 @@ def test_a_node_that_agrees_with_a_majority_is_right_about_the_third() -> None:
     assert not nodes.is_diverged(leader=2)
 
 
-def test_of_two_nodes_that_differ_the_follower_gives_way() -> None:
+def test_of_two_nodes_that_differ_the_follower_is_the_diverged_one() -> None:
     nodes = watch()
     nodes.reported(2, 10, BAD)
     assert nodes.is_diverged(leader=2)
@@ -65,7 +65,7 @@ def test_a_snapshot_ends_old_comparisons() -> None:
     assert not nodes.is_diverged(leader=2)
 
 
-def test_who_is_no_member_any_more_has_no_say() -> None:
+def test_digests_of_removed_members_are_ignored() -> None:
     watched = watch(3)
     watched.applied(1, b"own")
     watched.reported(2, 1, b"other")

@@ -2,16 +2,16 @@ import time
 from pathlib import Path
 
 import pytest
+from raftsched.node.clock import SystemClock
 
 from raftsched.internal.v1 import command_pb2, peer_pb2, report_pb2
-from raftsched.node.clock import SystemClock
 from raftsched.node.engine import Engine
 from raftsched.raft.log_records import checksum
 from raftsched.state.machine import Machine
 from raftsched.state.results import Leased, SessionOpened
 from raftsched.store.id_columns import pack_ids
 from raftsched.v1 import cluster_pb2, limit_pb2
-from tests.unit.node.engines import answer_to, open_engine, run_until
+from tests.unit.node.engines import open_engine, result_of, run_until
 from tests.unit.state.support.machines import QUEUE, create_command
 
 
@@ -43,19 +43,19 @@ class ClockAhead(SystemClock):
 
 
 @pytest.mark.parametrize("clock_before", [SystemClock, ClockAhead])
-def test_what_was_leased_before_a_crash_is_not_taken_back_when_the_log_is_applied_again(
+def test_leases_from_before_a_crash_are_not_released_when_the_log_is_replayed(
     tmp_path: Path, clock_before: type[SystemClock]
 ) -> None:
     engine = open_engine(tmp_path, CrashingEngine, clock_type=clock_before)
     run_until(engine, lambda: engine.replica.is_leader)
-    opened = answer_to(
+    opened = result_of(
         engine, command_pb2.Command(open_session=command_pb2.OpenSession(worker="w", queues=[QUEUE], ttl_ms=60_000))
     )
     assert isinstance(opened, SessionOpened)
     granted: list[Leased] = []
     engine.lease_loop.open(1, opened.session, [QUEUE], granted.append)
     engine.lease_loop.credit(1, 10)
-    answer_to(engine, command_pb2.Command(create_jobs=create_command(3, due_ms=engine.clock.wall_ms())))
+    result_of(engine, command_pb2.Command(create_jobs=create_command(3, due_ms=engine.clock.wall_ms())))
     run_until(engine, lambda: sum(len(leased.executions) for leased in granted) == 3)
     last = engine.machine.applied_index
     engine.close(commit=False)
@@ -63,26 +63,26 @@ def test_what_was_leased_before_a_crash_is_not_taken_back_when_the_log_is_applie
     again = open_engine(tmp_path)
     assert again.machine.applied_index == 0
     run_until(again, lambda: again.replica.is_leader and again.machine.applied_index > last)
-    answer_to(again, command_pb2.Command(tick=command_pb2.Tick(limit=1)))
+    result_of(again, command_pb2.Command(tick=command_pb2.Tick(limit=1)))
     assert opened.session in again.machine.sessions
     assert not any(again.machine.ready_by_queue.values())
     again.close(commit=True)
 
 
-def test_a_backlog_that_a_limit_holds_back_is_left_alone_until_there_is_room(tmp_path: Path) -> None:
+def test_a_throttled_backlog_causes_no_lease_commands_until_the_limit_has_capacity(tmp_path: Path) -> None:
     engine = open_engine(tmp_path)
     run_until(engine, lambda: engine.replica.is_leader)
-    opened = answer_to(
+    opened = result_of(
         engine, command_pb2.Command(open_session=command_pb2.OpenSession(worker="w", queues=[QUEUE], ttl_ms=60_000))
     )
     assert isinstance(opened, SessionOpened)
     limit = command_pb2.PutLimit(scope=limit_pb2.LIMIT_SCOPE_TENANT, name="t", concurrency=1)
-    answer_to(engine, command_pb2.Command(put_limit=limit))
+    result_of(engine, command_pb2.Command(put_limit=limit))
     granted: list[Leased] = []
     engine.lease_loop.open(1, opened.session, [QUEUE], granted.append)
     engine.lease_loop.credit(1, 10)
     create = create_command(50, due_ms=engine.clock.wall_ms(), tenant="t")
-    answer_to(engine, command_pb2.Command(create_jobs=create))
+    result_of(engine, command_pb2.Command(create_jobs=create))
     for number in range(1, 4):
         run_until(engine, lambda number=number: len(granted) == number)  # type: ignore[misc]
         run_until(engine, lambda: not engine.machine.leasable(QUEUE))
@@ -96,11 +96,11 @@ def test_a_backlog_that_a_limit_holds_back_is_left_alone_until_there_is_room(tmp
         assert len(granted[-1].executions) == 1
         release = command_pb2.Release()
         release.blocks.add(token=granted[-1].token, executions=pack_ids(granted[-1].executions))
-        answer_to(engine, command_pb2.Command(release=release))
+        result_of(engine, command_pb2.Command(release=release))
     engine.close(commit=True)
 
 
-def test_a_node_that_drains_does_not_count_for_dispatch_though_workers_go_on_giving_credit(tmp_path: Path) -> None:
+def test_a_draining_node_reports_no_credit_although_its_workers_send_some(tmp_path: Path) -> None:
     engine = open_engine(tmp_path)
     engine._reports.sync_members([1, 2])
     engine.lease_loop.open(1, 7, [QUEUE], lambda _leased: None)
@@ -113,7 +113,7 @@ def test_a_node_that_drains_does_not_count_for_dispatch_though_workers_go_on_giv
     engine.close(commit=True)
 
 
-def test_a_node_that_has_found_damage_keeps_nothing_of_what_others_go_on_telling_it(tmp_path: Path) -> None:
+def test_a_corrupt_node_ignores_raft_messages(tmp_path: Path) -> None:
     engine = open_engine(tmp_path)
     engine.store.damage = "a page is damaged"
     engine.step()
@@ -151,7 +151,7 @@ def test_a_node_whose_state_is_far_behind_does_not_dispatch_until_it_has_caught_
     engine.close(commit=False)
 
 
-def test_a_node_whose_clock_is_off_leads_only_to_hand_over_and_only_if_it_knows_the_time(tmp_path: Path) -> None:
+def test_a_node_with_a_wrong_clock_may_lead_only_as_a_last_resort_with_the_peers_time(tmp_path: Path) -> None:
     engine = open_engine(tmp_path, nodes=3, clock_type=ClockAhead)
     assert not engine.replica.may_lead_as_last_resort
     for peer in (2, 3):
@@ -184,7 +184,7 @@ def test_an_emptied_node_is_joining_until_it_knows_the_term_and_holds_all_that_w
     engine.close(commit=False)
 
 
-def test_a_node_that_was_away_waits_for_a_leader_before_it_goes_by_what_it_knows(
+def test_a_restarted_node_is_cut_off_only_after_the_leaderless_timeout(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     engine = open_engine(tmp_path)
@@ -208,7 +208,7 @@ def test_a_node_that_was_away_waits_for_a_leader_before_it_goes_by_what_it_knows
 def test_a_job_that_is_due_is_fired_and_leased_without_waiting_for_a_timer(tmp_path: Path) -> None:
     engine = open_engine(tmp_path)
     run_until(engine, lambda: all(engine.machine.shard_owners))
-    opened = answer_to(
+    opened = result_of(
         engine, command_pb2.Command(open_session=command_pb2.OpenSession(worker="w", queues=[QUEUE], ttl_ms=60_000))
     )
     assert isinstance(opened, SessionOpened)

@@ -79,7 +79,7 @@ def test_a_node_is_behind_while_its_entries_come_late_though_steadily(nodes: Nod
     assert nodes.becomes(nodes.follower, SERVING, within_s=7)
 
 
-def test_a_node_stays_ready_over_a_line_with_a_round_trip_of_two_seconds(nodes: Nodes) -> None:
+def test_a_node_stays_ready_with_a_round_trip_of_two_seconds(nodes: Nodes) -> None:
     pair = (nodes.leader.number, nodes.follower.number)
     nodes.network.slow_down([pair, pair[::-1]], (SECOND_US, SECOND_US))
     nodes.within(8, lambda: False)
@@ -96,12 +96,12 @@ def test_a_node_that_was_stopped_is_ready_only_once_it_has_caught_up(nodes: Node
     assert nodes.follower.live.machine.committed_index >= missed
 
 
-def test_a_leader_whose_disk_is_too_slow_for_its_reads_hands_over(nodes: Nodes) -> None:
+def test_a_leader_whose_disk_is_too_slow_for_its_probes_transfers_leadership(nodes: Nodes) -> None:
     nodes.leader.disk.latency_us = (2_800_000, 2_900_000)
     assert nodes.within(15, lambda: nodes.simulation.leader() not in (None, nodes.leader))
 
 
-def test_a_leader_whose_disk_hangs_hands_over_and_is_not_ready(nodes: Nodes) -> None:
+def test_a_leader_whose_disk_hangs_transfers_leadership_and_is_not_ready(nodes: Nodes) -> None:
     nodes.leader.disk.hangs = True
     assert nodes.becomes(nodes.leader, STALLED, within_s=4)
     assert nodes.within(1, lambda: nodes.simulation.leader() not in (None, nodes.leader))
@@ -138,17 +138,17 @@ async def test_a_core_thread_that_hangs_is_stalled_also_in_its_status(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     core, _ = await started(tmp_path)
-    goes_on = threading.Event()
+    resume = threading.Event()
     try:
-        core.post(goes_on.wait)
+        core.post(resume.wait)
         with monkeypatch.context() as impatient:
             impatient.setattr(core_module, "STALLED_AFTER_S", 0.0)
             status = await asyncio.wait_for(core.status(), DEADLINE_S)
             with pytest.raises(NodeNotReady):
                 await core.vitals()
             assert (status.node_id, status.health, status.has_quorum, core.health) == (1, STALLED, False, STALLED)
-        goes_on.set()
+        resume.set()
         assert (await core.status()).health != STALLED
     finally:
-        goes_on.set()
+        resume.set()
         await core.stop()

@@ -35,15 +35,15 @@ def data_dir(tmp_path: Path) -> Path:
     return tmp_path
 
 
-def damage(file: Path, text: bytes) -> None:
+def corrupt(file: Path, text: bytes) -> None:
     file.write_bytes(file.read_bytes().replace(text, text[:-1] + b"!"))
 
 
-def test_nothing_is_found_in_whole_files(data_dir: Path) -> None:
+def test_intact_files_have_no_findings(data_dir: Path) -> None:
     assert examine(data_dir) == Findings("", "")
 
 
-def test_to_examine_them_leaves_no_file_that_the_nodes_own_user_could_not_open(data_dir: Path) -> None:
+def test_examining_leaves_no_lock_file_behind(data_dir: Path) -> None:
     for lock in data_dir.rglob("lock.mdb"):
         lock.unlink()
     before = sorted(data_dir.rglob("*"))
@@ -51,7 +51,7 @@ def test_to_examine_them_leaves_no_file_that_the_nodes_own_user_could_not_open(d
     assert sorted(data_dir.rglob("*")) == before
 
 
-def test_a_whole_log_stays_and_the_state_goes(data_dir: Path) -> None:
+def test_an_intact_log_stays_and_the_state_is_moved(data_dir: Path) -> None:
     repaired = set_aside(data_dir, everything=False)
     assert repaired.directory is not None
     assert repaired.moved == ("snapshots", "state")
@@ -63,8 +63,8 @@ def test_a_whole_log_stays_and_the_state_goes(data_dir: Path) -> None:
     log.close()
 
 
-def test_a_damaged_log_goes_too(data_dir: Path) -> None:
-    damage(data_dir / "log" / "data.mdb", b"entry 7" * 30)
+def test_a_corrupt_log_is_moved_too(data_dir: Path) -> None:
+    corrupt(data_dir / "log" / "data.mdb", b"entry 7" * 30)
     assert "log entry 7 is damaged" in examine(data_dir).log_problem
     repaired = set_aside(data_dir, everything=False)
     assert repaired.moved == ("snapshots", "state", "log")
@@ -72,7 +72,7 @@ def test_a_damaged_log_goes_too(data_dir: Path) -> None:
     assert not (data_dir / "log").exists()
 
 
-def test_a_whole_log_goes_when_everything_is_to(data_dir: Path) -> None:
+def test_an_intact_log_is_moved_if_everything_is_requested(data_dir: Path) -> None:
     assert set_aside(data_dir, everything=True).moved == ("snapshots", "state", "log")
 
 
@@ -83,7 +83,7 @@ def test_two_repairs_in_one_second_keep_both_directories(data_dir: Path, monkeyp
     assert len(directories) == 2
 
 
-def test_damage_in_the_structure_of_the_state_is_found(data_dir: Path) -> None:
+def test_corruption_in_the_structure_of_the_state_is_found(data_dir: Path) -> None:
     state = data_dir / "state" / "data.mdb"
     data = bytearray(state.read_bytes())
     for page in range(2 * 4_096, len(data), 4_096):
@@ -123,11 +123,11 @@ def test_an_empty_directory_is_left_alone(tmp_path: Path) -> None:
         (log_records, "FORMAT", "log", "has format 2, this version reads 0"),
     ],
 )
-def test_files_of_another_version_are_no_damage_and_stay(
-    module: ModuleType, constant: str, name: str, told: str, data_dir: Path, monkeypatch: pytest.MonkeyPatch
+def test_files_of_another_version_are_not_corrupt_and_stay(
+    module: ModuleType, constant: str, name: str, message: str, data_dir: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(module, constant, 0)
-    with pytest.raises(OtherFormat, match=f"{name}.* {told}"):
+    with pytest.raises(OtherFormat, match=f"{name}.* {message}"):
         set_aside(data_dir, everything=True)
     assert (data_dir / name).exists()
     (data_dir / name / "data.mdb").write_bytes(b"damaged" * 10_000)
@@ -135,7 +135,7 @@ def test_files_of_another_version_are_no_damage_and_stay(
 
 
 @pytest.mark.parametrize("name", ["state", "log"])
-def test_files_that_the_system_does_not_let_it_open_are_no_damage_and_stay(name: str, data_dir: Path) -> None:
+def test_files_that_cannot_be_opened_are_not_corrupt_and_stay(name: str, data_dir: Path) -> None:
     (data_dir / name / "lock.mdb").unlink()
     unlimited = resource.getrlimit(resource.RLIMIT_FSIZE)
     # LMDB needs a lock file, and may not write one: as on a full disk.

@@ -67,7 +67,7 @@ def test_a_restored_state_is_the_old_one_without_the_old_nodes(backup: Path, dat
     machine.close()
 
 
-def test_a_reader_of_the_old_feed_is_told_that_its_position_is_lost(backup: Path, data_dir: Path) -> None:
+def test_a_position_in_the_old_change_feed_is_reported_as_lost(backup: Path, data_dir: Path) -> None:
     header = restore(backup, data_dir, OWNER)
     machine = Machine(Store(data_dir / "state"), node_id=1)
     check_position(machine.view(), machine.applied_index)
@@ -76,7 +76,7 @@ def test_a_reader_of_the_old_feed_is_told_that_its_position_is_lost(backup: Path
     machine.close()
 
 
-def test_indexes_go_on_beyond_what_the_old_cluster_told_after_the_backup(
+def test_indexes_continue_beyond_those_that_the_old_cluster_wrote_after_the_backup(
     backup: Path, data_dir: Path, tmp_path: Path
 ) -> None:
     old = Machine(Store(tmp_path / "old"), node_id=1)
@@ -90,7 +90,7 @@ def test_indexes_go_on_beyond_what_the_old_cluster_told_after_the_backup(
     new.close()
 
 
-def test_indexes_go_on_beyond_those_of_a_cluster_restored_before_from_the_same_backup(
+def test_indexes_continue_beyond_those_of_an_earlier_restore_of_the_same_backup(
     backup: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def restored(name: str, now_s: float) -> int:
@@ -124,7 +124,7 @@ def test_what_an_interrupted_restore_left_is_replaced(backup: Path, data_dir: Pa
     assert {path.name for path in data_dir.iterdir()} == {NAME, "state"}
 
 
-def test_a_damaged_backup_leaves_the_directory_as_it_was(backup: Path, data_dir: Path) -> None:
+def test_a_corrupt_backup_leaves_the_directory_unchanged(backup: Path, data_dir: Path) -> None:
     data = bytearray(backup.read_bytes())
     data[len(data) // 2] ^= 1
     backup.write_bytes(data)
@@ -133,7 +133,7 @@ def test_a_damaged_backup_leaves_the_directory_as_it_was(backup: Path, data_dir:
     assert list(data_dir.iterdir()) == []
 
 
-def test_a_header_that_tells_of_another_state_is_refused(backup: Path, data_dir: Path) -> None:
+def test_a_header_that_does_not_match_the_state_is_refused(backup: Path, data_dir: Path) -> None:
     with pytest.raises(StoreCorrupt, match="not the one that its header tells of"):
         restore(backup.with_name("other"), data_dir, OWNER)
     assert list(data_dir.iterdir()) == []

@@ -32,6 +32,6 @@ def test_tls_without_clients_certificates_is_warned_of_until_roles_are_enforced(
     assert not warnings_of(node, is_open=False)
 
 
-def test_a_verification_that_was_given_up_is_warned_of() -> None:
+def test_an_aborted_verification_causes_a_warning() -> None:
     given_up = VerificationView(7, cluster_pb2.VERIFICATION_STATE_CANCELLED, "", 0, 0, 5, "no room", (), ())
     assert warnings_of(config("localhost"), given_up) == ("node 2 could not finish its last verification: no room",)

@@ -24,7 +24,7 @@ RUNNING = cluster_pb2.VERIFICATION_STATE_RUNNING
 ALONE = cluster_pb2.VERIFICATION_STATE_ALONE
 SAME = cluster_pb2.VERIFICATION_STATE_SAME
 DIFFERS = cluster_pb2.VERIFICATION_STATE_DIFFERS
-DAMAGED = cluster_pb2.VERIFICATION_STATE_DAMAGED
+CORRUPT = cluster_pb2.VERIFICATION_STATE_DAMAGED
 CANCELLED = cluster_pb2.VERIFICATION_STATE_CANCELLED
 
 
@@ -36,7 +36,7 @@ class StillClock:
         return 1.0
 
 
-class HeldBackground:
+class ManualBackground:
     """Runs nothing before it is told to."""
 
     def __init__(self) -> None:
@@ -64,7 +64,7 @@ class Node:
         self.machine = Machine(self.store, node_id=1)
         self.log = RaftLog(directory / "log")
         self.log.set_term(1, 1)
-        self.background: Any = HeldBackground()
+        self.background: Any = ManualBackground()
         self.members = range(1, members + 1)
         self.directory = directory
         self.create(JOBS)
@@ -96,13 +96,13 @@ class Node:
         self.verifications.start()
         self.background.run_all()
 
-    def hear(self, peer: int, content_hash: str, index: int | None = None) -> None:
+    def receive_hash(self, peer: int, content_hash: str, index: int | None = None) -> None:
         verified = report_pb2.Verified(
             index=self.machine.applied_index if index is None else index, content_hash=bytes.fromhex(content_hash)
         )
         self.verifications.reported(peer, verified)
 
-    def damage(self, name: str, text: bytes) -> None:
+    def corrupt(self, name: str, text: bytes) -> None:
         """Under the open file: LMDB maps it, so it is seen at once."""
         with (self.directory / name / "data.mdb").open("r+b") as file:
             data = file.read()
@@ -138,13 +138,13 @@ def node(tmp_path: Path) -> Iterator[Node]:
     made.close()
 
 
-def test_before_the_first_one_there_is_nothing_to_tell(node: Node) -> None:
+def test_there_is_no_report_before_the_first_verification(node: Node) -> None:
     assert node.verifications.view() is None
     assert node.verifications.report() is None
     assert node.verifications.problem == ""
 
 
-def test_it_reads_every_row_and_every_entry(node: Node) -> None:
+def test_a_verification_reads_every_row_and_every_entry(node: Node) -> None:
     node.verify()
     view = node.verifications.view()
     assert view is not None
@@ -155,7 +155,7 @@ def test_it_reads_every_row_and_every_entry(node: Node) -> None:
     assert view.state_rows > JOBS
 
 
-def test_what_is_read_is_the_state_as_of_the_entry(node: Node) -> None:
+def test_the_scan_sees_the_state_as_of_the_verify_entry(node: Node) -> None:
     node.verify()
     expected = node.hash
     node.verifications.start()
@@ -167,12 +167,12 @@ def test_what_is_read_is_the_state_as_of_the_entry(node: Node) -> None:
     assert node.hash != expected
 
 
-def test_a_majority_with_the_same_content_settles_it(node: Node) -> None:
+def test_a_majority_with_the_same_hash_decides_the_verdict(node: Node) -> None:
     node.verify()
     assert node.state == ALONE
-    node.hear(3, node.hash)
+    node.receive_hash(3, node.hash)
     assert node.state == SAME
-    node.hear(2, OTHER)
+    node.receive_hash(2, OTHER)
     assert (node.state, node.verifications.problem) == (SAME, "")
 
 
@@ -180,8 +180,8 @@ def test_peers_may_be_faster(node: Node) -> None:
     node.verify()
     own = node.hash
     node.verifications.start()
-    node.hear(2, own)
-    node.hear(3, own)
+    node.receive_hash(2, own)
+    node.receive_hash(3, own)
     assert node.state == RUNNING
     node.background.run_all()
     assert node.state == SAME
@@ -190,35 +190,35 @@ def test_peers_may_be_faster(node: Node) -> None:
     assert (view.same, view.other) == ((1, 2, 3), ())
 
 
-def test_a_majority_with_another_content_makes_this_node_the_damaged_one(node: Node) -> None:
+def test_a_majority_with_another_hash_makes_this_node_corrupt(node: Node) -> None:
     node.verify()
-    node.hear(2, OTHER)
+    node.receive_hash(2, OTHER)
     assert (node.state, node.verifications.problem) == (ALONE, "")
-    node.hear(3, OTHER)
+    node.receive_hash(3, OTHER)
     assert node.state == DIFFERS
     assert str(node.store.path / "data.mdb") in node.verifications.problem
 
 
 def test_three_nodes_of_which_no_two_agree_decide_nothing(node: Node) -> None:
     node.verify()
-    node.hear(2, OTHER)
-    node.hear(3, "cd" * 32)
+    node.receive_hash(2, OTHER)
+    node.receive_hash(3, "cd" * 32)
     assert node.state == ALONE
 
 
-def test_what_was_decided_stays_when_peers_go_on(node: Node) -> None:
+def test_a_verdict_stays_when_peers_report_a_newer_verification(node: Node) -> None:
     node.verify()
-    node.hear(2, OTHER)
-    node.hear(3, OTHER)
-    node.hear(2, node.hash, node.machine.applied_index + 5)
+    node.receive_hash(2, OTHER)
+    node.receive_hash(3, OTHER)
+    node.receive_hash(2, node.hash, node.machine.applied_index + 5)
     assert node.state == DIFFERS
 
 
 def test_results_of_another_index_and_of_strangers_do_not_count(node: Node) -> None:
     node.verify()
-    node.hear(2, OTHER, node.machine.applied_index - 1)
-    node.hear(7, OTHER)
-    node.hear(8, OTHER)
+    node.receive_hash(2, OTHER, node.machine.applied_index - 1)
+    node.receive_hash(7, OTHER)
+    node.receive_hash(8, OTHER)
     assert node.state == ALONE
 
 
@@ -233,24 +233,24 @@ def test_a_node_without_a_vote_goes_by_those_that_have_one(node: Node) -> None:
     node.members = range(2, 5)
     node.verify()
     assert node.state == ALONE
-    node.hear(2, node.hash)
+    node.receive_hash(2, node.hash)
     assert node.state == ALONE
-    node.hear(3, node.hash)
+    node.receive_hash(3, node.hash)
     assert node.state == SAME
 
 
 def test_a_flipped_bit_in_a_value_changes_the_hash(node: Node) -> None:
     node.verify()
     before = node.hash
-    node.damage("state", b"00001234")
+    node.corrupt("state", b"00001234")
     node.verify()
     assert node.hash != before
 
 
 def test_a_damaged_entry_of_the_log_is_named(node: Node) -> None:
-    node.damage("log", b"00001234")
+    node.corrupt("log", b"00001234")
     node.verify()
-    assert node.state == DAMAGED
+    assert node.state == CORRUPT
     assert "log entry 1 is damaged" in node.verifications.problem
     assert node.verifications.report() is None
 
@@ -264,10 +264,10 @@ def test_a_page_of_another_kind_is_not_taken_for_whole(node: Node) -> None:
         file.seek(at + 10)
         file.write(b"\x20\x00")
     node.verify()
-    assert node.state == DAMAGED or node.hash != before
+    assert node.state == CORRUPT or node.hash != before
 
 
-def test_a_newer_one_replaces_the_one_under_way(node: Node) -> None:
+def test_a_newer_verification_cancels_the_running_one(node: Node) -> None:
     node.verifications.start()
     first = node.machine.applied_index
     node.create(1)
@@ -279,7 +279,7 @@ def test_a_newer_one_replaces_the_one_under_way(node: Node) -> None:
     assert view.state == ALONE
 
 
-def test_closing_lets_go_of_views_that_were_never_read(node: Node) -> None:
+def test_closing_releases_views_that_were_never_scanned(node: Node) -> None:
     node.verifications.start()
     node.verifications.start()
     # The fixture closes: the store would wait for its readers for ever.
@@ -293,17 +293,17 @@ def test_an_unexpected_error_stops_the_node(node: Node) -> None:
         done(None, ImpossibleState("a bug"))
 
 
-def test_a_state_that_is_to_be_replaced_is_not_held_up(node: Node, tmp_path: Path) -> None:
+def test_installing_a_snapshot_aborts_the_scan(node: Node, tmp_path: Path) -> None:
     node.verify()
     copy = tmp_path / "copy"
     node.machine.snapshot_to(copy)
-    reading, going_on = threading.Event(), threading.Event()
+    reading, resume = threading.Event(), threading.Event()
 
     class Slow(ThreadBackground):
         def submit(self, work: Callable[[], Any], done: Callable[[Any, Exception | None], None]) -> None:
             def slowly() -> Any:
                 reading.set()
-                assert going_on.wait(DEADLINE_S)
+                assert resume.wait(DEADLINE_S)
                 return work()
 
             super().submit(slowly, done)
@@ -315,7 +315,7 @@ def test_a_state_that_is_to_be_replaced_is_not_held_up(node: Node, tmp_path: Pat
     node.verifications.start()
     assert reading.wait(DEADLINE_S)
     # The store waits for its reader, which sees that it is in the way.
-    threading.Timer(0.05, going_on.set).start()
+    threading.Timer(0.05, resume.set).start()
     node.machine.install_snapshot(copy)
     assert ended.wait(DEADLINE_S)
     node.verifications.poll()
@@ -323,7 +323,7 @@ def test_a_state_that_is_to_be_replaced_is_not_held_up(node: Node, tmp_path: Pat
 
 
 @pytest.mark.parametrize(("left_mib", "state", "problem"), [(50, ALONE, ""), (49, CANCELLED, "49 MiB are left")])
-def test_a_reading_that_would_fill_the_disk_is_given_up_and_the_node_goes_on(
+def test_a_scan_that_would_fill_the_disk_is_aborted_and_the_node_keeps_serving(
     node: Node, monkeypatch: pytest.MonkeyPatch, left_mib: int, state: int, problem: str
 ) -> None:
     """Pages that become free while the state is read are not used again until its end."""
@@ -337,7 +337,7 @@ def test_a_reading_that_would_fill_the_disk_is_given_up_and_the_node_goes_on(
     assert node.verifications.problem == ""
 
 
-def test_resting_does_not_change_what_is_found(node: Node) -> None:
+def test_throttling_does_not_change_the_hash(node: Node) -> None:
     node.verify()
     expected = node.hash
     node.verifications.close()

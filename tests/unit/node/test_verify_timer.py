@@ -15,7 +15,7 @@ from raftsched.node.environment import EngineEnvironment
 from raftsched.raft.background import InlineBackground
 from raftsched.v1 import cluster_pb2
 from tests.unit.dispatch.support import ManualClock
-from tests.unit.node.listeners import Deaf
+from tests.unit.node.listeners import NullListener
 from tests.unit.raft.support import MemoryTransport
 from tests.unit.state.support.machines import START_MS
 
@@ -23,10 +23,10 @@ from tests.unit.state.support.machines import START_MS
 @contextmanager
 def running(directory: Path, clock: ManualClock, **settings: Any) -> Iterator[Engine]:
     config = NodeConfig(node_id=1, data_dir=directory, listen="127.0.0.1:7100", peers={1: "127.0.0.1:7100"}, **settings)
-    outside = EngineEnvironment(
-        clock, random.Random(1), MemoryTransport(), InlineBackground(), InlineBackground(), Deaf()
+    environment = EngineEnvironment(
+        clock, random.Random(1), MemoryTransport(), InlineBackground(), InlineBackground(), NullListener()
     )
-    engine = Engine(config, outside)
+    engine = Engine(config, environment)
     try:
         yield engine
     finally:
@@ -54,7 +54,7 @@ def test_the_interval_is_kept(tmp_path: Path, is_at_level_1: bool, every_ms: int
         assert verifications_within(220, engine, clock) == count
 
 
-def test_restarts_neither_put_it_off_nor_bring_it_forward(tmp_path: Path) -> None:
+def test_restarts_do_not_shift_the_interval(tmp_path: Path) -> None:
     clock, counts = ManualClock(wall=START_MS), []
     for _ in range(4):
         with running(tmp_path, clock, verify_every_ms=60_000) as engine:
@@ -62,7 +62,7 @@ def test_restarts_neither_put_it_off_nor_bring_it_forward(tmp_path: Path) -> Non
     assert counts == [0, 1, 0, 1]
 
 
-def test_a_verification_by_hand_begins_the_interval_anew(tmp_path: Path) -> None:
+def test_a_manual_verification_restarts_the_interval(tmp_path: Path) -> None:
     clock = ManualClock(wall=START_MS)
     with running(tmp_path, clock, verify_every_ms=60_000) as engine:
         assert verifications_within(40, engine, clock) == 0

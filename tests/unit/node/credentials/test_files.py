@@ -26,11 +26,11 @@ def days_left(credentials: Credentials) -> dict[str, int]:
     return {one.use: round((one.expires_ms / 1000 - time.time()) / 86_400) for one in credentials.status().expiries}
 
 
-def test_only_the_authority_that_signed_the_node_counts(tmp_path: Path) -> None:
-    authorities = [make_certificate(tmp_path / f"for-{days}", "DNS:ca", days=days) for days in (1, 40, 900)]
-    node = make_certificate(tmp_path / "node", "DNS:node", authorities[1], days=5)
+def test_only_the_expiry_of_the_issuing_ca_is_reported(tmp_path: Path) -> None:
+    ca_directories = [make_certificate(tmp_path / f"for-{days}", "DNS:ca", days=days) for days in (1, 40, 900)]
+    node = make_certificate(tmp_path / "node", "DNS:node", ca_directories[1], days=5)
     bundle = tmp_path / "bundle.pem"
-    bundle.write_bytes(b"".join((directory / "certificate.pem").read_bytes() for directory in authorities))
+    bundle.write_bytes(b"".join((directory / "certificate.pem").read_bytes() for directory in ca_directories))
     tls = TlsFiles(node / "certificate.pem", node / "key.pem", bundle)
     assert days_left(credentials_of(tls=tls)) == {"node": 5, "authority": 40}
 
@@ -40,7 +40,7 @@ def test_a_file_without_a_readable_certificate_is_named(caplog: pytest.LogCaptur
     assert "odd.pem" in caplog.text
 
 
-def test_a_renewal_counts_once_its_files_fit_together(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+def test_rotated_files_are_used_once_they_fit_together(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     certs = Certs(tmp_path)
     own, new = certs.node("own", "--days=5"), certs.node("new", "--days=90")
     credentials = credentials_of(tls=own)
@@ -63,7 +63,7 @@ def test_a_renewal_counts_once_its_files_fit_together(tmp_path: Path, caplog: py
     assert credentials.peer_auth_methods() != auth_methods
 
 
-def test_the_line_none_stands_for_the_proof_without_a_secret(tmp_path: Path) -> None:
+def test_the_line_none_admits_peers_without_a_secret(tmp_path: Path) -> None:
     file, tls = tmp_path / "secret", Certs(tmp_path).node()
     file.write_bytes(f"\ufeff# since May\r\nnone\r\n\r\n {SECRET}\r\n".encode())
     assert credentials_of(cluster_secret_file=file).peer_auth_methods() == (secret_auth(SECRET), NO_AUTH)
@@ -77,7 +77,7 @@ def test_the_line_none_stands_for_the_proof_without_a_secret(tmp_path: Path) -> 
 
 
 @pytest.mark.parametrize("content", ["", "# nothing\n", "s3cret", f"{SECRET} {SECRET}", f"none\n{SECRET}ü"])
-def test_a_spoilt_file_opens_nothing_and_is_not_quoted(
+def test_an_invalid_secret_file_is_neither_used_nor_quoted(
     tmp_path: Path, content: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     file = tmp_path / "file"
