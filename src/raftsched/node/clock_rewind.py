@@ -102,8 +102,8 @@ class ClockRewinder:
         if rewind.phase or (rewind.epoch and wall_ms < rewind.to_ms + ALARM_MS):
             progress = "jobs are being moved to" if rewind.phase else "jobs follow"
             alarms.append(
-                f"the nodes' clocks were {_duration(rewind.by_ms)} ahead and have been set back; {progress} the corrected "
-                "time: check for jobs that ran early"
+                f"the nodes' clocks were {_duration(rewind.by_ms)} ahead and have been set back; {progress} the "
+                "corrected time: check for jobs that ran early"
             )
         return ClockView(ahead_ms if ahead_ms > BOUND_MS else 0, rewind.to_ms, rewind.by_ms, tuple(alarms))
 

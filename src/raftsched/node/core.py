@@ -10,6 +10,7 @@ import logging
 import queue
 import random
 import threading
+import time
 from collections.abc import Callable, Sequence
 from concurrent.futures import Future
 from dataclasses import replace
@@ -23,7 +24,6 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.errors import NodeNotReady, NoQuorum, RaftschedError, TooManyRequests
 from raftsched.model.meters import DISK_BOUNDS_S, Series
-from raftsched.node.clock import SystemClock
 from raftsched.node.clock_rewind import time_for_requests_ms
 from raftsched.node.config import NodeConfig
 from raftsched.node.credentials.files import CredentialStatus
@@ -51,6 +51,16 @@ VIEW_EVERY_S = 1.0
 STALL_CHECK_EVERY_S = 0.25
 T = TypeVar("T")
 OnChanged = Callable[[RaftschedError | None], None]
+
+
+class SystemClock:
+    """The real clocks of this machine, as a `raft.ports.Clock`. The simulator supplies its own instead."""
+
+    def wall_ms(self) -> int:
+        return time.time_ns() // 1_000_000
+
+    def monotonic(self) -> float:
+        return time.monotonic()
 
 
 class LoopCallbacks(Protocol):
@@ -119,7 +129,7 @@ class Core:
         # Resolved by the core thread once it has opened the engine, or failed to.
         self._opened: Future[None] = Future()
 
-    # --- called on the event loop -------------------------------------------------------------------------------
+    # --- called on the event loop -------------------------------------------------------------------------------------
 
     async def start(self) -> None:
         """Starts the thread, and waits until it has opened the log and the state.
@@ -359,7 +369,7 @@ class Core:
         """Begins a graceful stop: this node fires and leases nothing more, while work in flight continues."""
         self.post(lambda: self._engine.drain())
 
-    # --- on the core thread -------------------------------------------------------------------------------------
+    # --- on the core thread -------------------------------------------------------------------------------------------
 
     def call_on_loop(self, call: Callable[[], None]) -> None:
         """Runs `call` on the event loop after this round, in order with the other such calls."""

@@ -308,7 +308,7 @@ class Engine:
         self._log.close()
         self.machine.close()
 
-    # --- the effects of applied entries ---
+    # --- the effects of applied entries -------------------------------------------------------------------------------
 
     def _on_effects(self, effects: Effects) -> None:
         self._watched_index = self.machine.applied_index
@@ -376,7 +376,7 @@ class Engine:
                 logger.info("following leader", extra={"leader": leader, "term": self.replica.term})
                 self._pending.propose_all_again(self.clock.monotonic())
 
-    # --- reports between the nodes ---------------------------------------------------------------------------------
+    # --- reports between the nodes ------------------------------------------------------------------------------------
 
     def _report_for(self, node_id: int) -> bytes:
         """Returns the serialized report to attach to the next message to a member, or b"" if none is due."""
@@ -450,7 +450,7 @@ class Engine:
         """
         return 0 if self._draining else self.lease_loop.capacity
 
-    # --- status -----------------------------------------------------------------------------------------------------
+    # --- status -------------------------------------------------------------------------------------------------------
 
     def view(self) -> ClusterView:
         """Returns this node's current view of the cluster."""

@@ -129,7 +129,7 @@ class Consensus(SyncObj):  # type: ignore[misc]
                 -math.inf,
             )
 
-    # --- replication ---
+    # --- replication --------------------------------------------------------------------------------------------------
 
     def append(self, command: bytes) -> None:
         """Appends an entry to the leader's log. The library assigns its index and term."""
@@ -201,7 +201,7 @@ class Consensus(SyncObj):  # type: ignore[misc]
             return self._SyncObj__raftElectionDeadline + _INSTANT_S
         return -math.inf if self._is_heartbeat_due else self._SyncObj__newAppendEntriesTime + _INSTANT_S
 
-    # --- elections --------------------------------------------------------------------------------------------------
+    # --- elections ----------------------------------------------------------------------------------------------------
 
     def campaign(self) -> peer_pb2.VoteRequest | None:
         """Starts an election. Returns the vote request for the other voters, or None if there are no other voters.
@@ -258,7 +258,7 @@ class Consensus(SyncObj):  # type: ignore[misc]
         """Makes the election timer expire no later than the monotonic time `latest_s`."""
         self._SyncObj__raftElectionDeadline = min(self._SyncObj__raftElectionDeadline, latest_s)
 
-    # --- calling the library ---
+    # --- calling the library ------------------------------------------------------------------------------------------
 
     def _call(self, function: Callable[..., Any], *args: Any, horizon: int = sys.maxsize) -> Any:
         """Calls the library with this node's clock and random generator, and with the log cut off at `horizon`."""
@@ -292,7 +292,7 @@ class Consensus(SyncObj):  # type: ignore[misc]
             self.restart_election_timer()
         self.on_role_changed(was_leader)
 
-    # --- overrides that restrict the library ---
+    # --- overrides that restrict the library --------------------------------------------------------------------------
 
     def _SyncObj__connectedToAnyone(self) -> bool:
         """Stops the library from starting an election by itself, so that the pre-vote can run first.
@@ -332,7 +332,7 @@ class Consensus(SyncObj):  # type: ignore[misc]
         """
         return self._journal.heads(first, count or 2) if size is None else self._journal.batch(first, self._horizon)
 
-    # --- overrides of the parts that use pickle ---
+    # --- overrides of the parts that use pickle -----------------------------------------------------------------------
 
     def _SyncObj__applyLogEntries(self) -> bool:
         """Does nothing: `Replica` applies the entries, one per tick."""

@@ -54,7 +54,7 @@ class Elections:
         # The monotonic times of the last message from a leader, and of the last loss of the connection to a leader.
         self.leader_contact_s = self._leader_lost_s = -math.inf
 
-    # --- contact with the leader ---
+    # --- contact with the leader --------------------------------------------------------------------------------------
 
     def on_leader_contact(self, peer: int, term: int) -> None:
         """Records a message from `peer`, the leader of `term`, before the library receives it.
@@ -90,7 +90,7 @@ class Elections:
         is_recent = self.leader_contact_s > max(alive_since_s, self._leader_lost_s)
         return self._consensus.is_leader or (self._consensus.leader_id is not None and is_recent)
 
-    # --- the candidate ----------------------------------------------------------------------------------------------
+    # --- the candidate ------------------------------------------------------------------------------------------------
 
     def on_timeout(self) -> None:
         """Handles an election timeout: starts a pre-vote if this node may become the leader."""
@@ -180,7 +180,7 @@ class Elections:
         elif self._consensus.is_candidate and reply.for_term == term:
             self._count_vote(peer, reply.joined)
 
-    # --- the voter --------------------------------------------------------------------------------------------------
+    # --- the voter ----------------------------------------------------------------------------------------------------
 
     def on_vote_request(self, peer: int, request: peer_pb2.VoteRequest) -> None:
         """Responds to a pre-vote or vote request.

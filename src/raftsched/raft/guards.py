@@ -52,7 +52,7 @@ def trusted_votes(has_joined: Mapping[int, bool], everyone: Set[int]) -> Set[int
     return {node for node, joined in has_joined.items() if joined}
 
 
-# --- recovery from a lost disk ---
+# --- recovery from a lost disk ----------------------------------------------------------------------------------------
 
 
 def missing_responses(everyone: frozenset[int], responded: Set[int], *, has_barrier: bool) -> frozenset[int]:
@@ -134,7 +134,7 @@ def conflict_hint(hint: int, commit_index: int) -> int:
     return min(hint, commit_index)
 
 
-# --- responses ---
+# --- responses --------------------------------------------------------------------------------------------------------
 
 
 def is_current_response(response_term: int, term: int) -> bool:

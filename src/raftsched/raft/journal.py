@@ -73,7 +73,7 @@ class LogJournal(Journal):  # type: ignore[misc]
         entries = self.log.entries(first, self._config.append_max_bytes, last)
         return [(command, index, term, checksum) for index, (term, command, checksum) in enumerate(entries, first)]
 
-    # --- called by the library --------------------------------------------------------------------------------------
+    # --- called by the library ----------------------------------------------------------------------------------------
 
     def __len__(self) -> int:
         return len(self.log) + 1

@@ -163,7 +163,7 @@ class RaftLog:
         self._durable = self._last_index
         self._durable_term = self._state.term
 
-    # --- contents -----------------------------------------------------------------------------------------------
+    # --- contents -----------------------------------------------------------------------------------------------------
 
     @property
     def term(self) -> int:
@@ -292,7 +292,7 @@ class RaftLog:
             end += 1
         return self._state.base_index + end
 
-    # --- changes ------------------------------------------------------------------------------------------------
+    # --- changes ------------------------------------------------------------------------------------------------------
 
     def append(self, index: int, term: int, command: bytes, checksum: int | None = None) -> None:
         if index != self._last_index + 1 or term < self.last_term or term > self._state.term:
@@ -403,7 +403,7 @@ class RaftLog:
         self._bytes += size
         self._last_index = index
 
-    # --- durability ---------------------------------------------------------------------------------------------
+    # --- durability ---------------------------------------------------------------------------------------------------
 
     @property
     def durable_index(self) -> int:

@@ -58,7 +58,7 @@ class MembershipChanges:
         # the function that responds once that entry is committed. It is cleared when leadership is lost.
         self._on_committed: dict[tuple[int, int], tuple[int, Callable[[int], None]]] = {}
 
-    # --- requests to this node -----------------------------------------------------------------------------------
+    # --- requests to this node ----------------------------------------------------------------------------------------
 
     def request(self, request: peer_pb2.ChangeRequest, done: Done, timeout_s: float) -> None:
         deadline_s = self._clock.monotonic() + timeout_s
@@ -108,7 +108,7 @@ class MembershipChanges:
         else:
             self.requests.on_refused(reply.id, error_from_reply(reply.reason, reply.message), self._clock.monotonic())
 
-    # --- the leader -----------------------------------------------------------------------------------------------
+    # --- the leader ---------------------------------------------------------------------------------------------------
 
     def on_request(self, peer: int, request: peer_pb2.ChangeRequest) -> None:
         """Handles a peer's request. A node that is not the leader ignores it, and the peer resends it to the leader."""

@@ -105,7 +105,7 @@ class PeerConnection:
     def close(self) -> None:
         self._socket.close()
 
-    # --- blocking I/O, during the handshake ---
+    # --- blocking I/O, during the handshake ---------------------------------------------------------------------------
 
     def send_blocking(self, message: peer_pb2.PeerMessage) -> None:
         self._socket.settimeout(self._time_left_s())
@@ -138,7 +138,7 @@ class PeerConnection:
         """Ends the handshake phase, so that the core thread can use the connection."""
         self._socket.setblocking(False)
 
-    # --- non-blocking I/O, on the core thread ---
+    # --- non-blocking I/O, on the core thread -------------------------------------------------------------------------
 
     @property
     def unsent_bytes(self) -> int:

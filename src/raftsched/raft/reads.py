@@ -74,7 +74,7 @@ class ReadBarriers:
             raise TooManyRequests()
         self._new.append(Read(done, now_s + self._timeout_s, is_remote))
 
-    # --- on the leader ---
+    # --- on the leader ------------------------------------------------------------------------------------------------
 
     def begin_round(self, number: int, commit_index: int) -> None:
         """Assigns all reads that have no index yet to round `number`. Their read index will be `commit_index`."""
@@ -102,7 +102,7 @@ class ReadBarriers:
         for read in remote:
             read.done(None)
 
-    # --- on a follower ---
+    # --- on a follower ------------------------------------------------------------------------------------------------
 
     def on_request_sent(self, request_number: int, now_s: float) -> None:
         """Records that a ReadRequest with this number was sent for all new reads."""
@@ -124,7 +124,7 @@ class ReadBarriers:
         while self._requested and not self._requested[oldest := next(iter(self._requested))]:
             del self._requested[oldest]
 
-    # --- on both ---
+    # --- on both ------------------------------------------------------------------------------------------------------
 
     def _wait_until_applied(self, index: int, reads: list[Read]) -> None:
         for read in reads:

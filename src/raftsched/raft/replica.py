@@ -114,7 +114,7 @@ class Replica:
         transport.on_refused = self._on_refused
         self._roster.load(machine, log)
 
-    # --- commands -------------------------------------------------------------------------------------------------
+    # --- commands -----------------------------------------------------------------------------------------------------
 
     def propose(self, command: bytes, ops: int) -> None:
         """Queues a serialized internal.v1.Command, which costs `ops` operations to apply. A follower forwards it.
@@ -159,7 +159,7 @@ class Replica:
         if self.leader_id is not None and not self.is_leader:
             self._wire.post_body(self.leader_id, forward=peer_pb2.Forward())
 
-    # --- members and leadership --------------------------------------------------------------------------------------
+    # --- members and leadership ---------------------------------------------------------------------------------------
 
     def add_node(self, node_id: int, address: str, done: Done, *, timeout_s: float) -> None:
         """Adds a learner, which is promoted once it has caught up.
@@ -212,7 +212,7 @@ class Replica:
     def may_lead_as_last_resort(self, may: bool) -> None:
         self._elections.may_lead_as_last_resort = may
 
-    # --- status ---
+    # --- status -------------------------------------------------------------------------------------------------------
 
     @property
     def term(self) -> int:
@@ -306,7 +306,7 @@ class Replica:
             and progress.mode is not Mode.SNAPSHOT
         )
 
-    # --- messages ---------------------------------------------------------------------------------------------------
+    # --- messages -----------------------------------------------------------------------------------------------------
 
     def receive(self, peer: int, message: peer_pb2.PeerMessage) -> None:
         """Handles a message from another node. Responses are sent by the next `tick`. Raises fatal errors.
@@ -370,7 +370,7 @@ class Replica:
         else:
             self._replication.on_append(peer, term, message.append)
 
-    # --- the tick ---
+    # --- the tick -----------------------------------------------------------------------------------------------------
 
     def tick(self) -> float:
         """Does all work that is due, but applies at most one entry. Raises fatal errors.
@@ -480,7 +480,7 @@ class Replica:
             due_s = min(due_s, now_s + self._config.heartbeat_ms / 1000)
         return max(0.0, due_s - now_s)
 
-    # --- events that concern several parts ---
+    # --- events that concern several parts ----------------------------------------------------------------------------
 
     def _on_role_changed(self, was_leader: bool) -> None:
         self._replication.sync_members()

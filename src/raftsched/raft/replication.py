@@ -59,7 +59,7 @@ class Replication:
             self.round, self.notice_at_s = 0, math.inf
         return gone
 
-    # --- 1. the leader sends ----------------------------------------------------------------------------------------
+    # --- 1. the leader sends ------------------------------------------------------------------------------------------
 
     def send(self, now_s: float) -> None:
         """Sends each connected follower what is due: entries, a heartbeat, a new ReadIndex round or a commit notice."""
@@ -116,7 +116,7 @@ class Replication:
             match = self._match[peer]
             self._next[peer] = match + 1 if match else max(self._log.first_index, self._log.last_index)
 
-    # --- 2. a follower replies ---
+    # --- 2. a follower replies ----------------------------------------------------------------------------------------
 
     def on_append(self, peer: int, term: int, append: peer_pb2.AppendEntries) -> None:
         """Passes an AppendEntries of the current or a later term to the library, and posts the reply."""
@@ -176,7 +176,7 @@ class Replication:
         reply.round = guards.counted_round(reply, append.round)
         self._wire.post_when_durable(peer, response)
 
-    # --- 3. the leader handles the reply, and its next tick commits ---
+    # --- 3. the leader handles the reply, and its next tick commits ---------------------------------------------------
 
     def on_append_reply(self, peer: int, reply: peer_pb2.AppendReply) -> None:
         progress = self.progress[peer]
@@ -236,7 +236,7 @@ class Replication:
         self._log.set_joined()
         self.notice_at_s = min(self.notice_at_s, now_s + self._config.commit_notice_ms / 1000)
 
-    # --- the leader's view of its followers -------------------------------------------------------------------------
+    # --- the leader's view of its followers ---------------------------------------------------------------------------
 
     def in_contact(self, nodes: Collection[int]) -> int:
         """Counts those of `nodes` that have responded recently and can acknowledge entries.

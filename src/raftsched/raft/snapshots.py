@@ -76,7 +76,7 @@ class Snapshots:
         # The next chunk by peer id. `_send_chunk` stores it, and the library fetches it within the same call.
         self._ready: dict[int, peer_pb2.SnapshotChunk] = {}
 
-    # --- the leader -------------------------------------------------------------------------------------------------
+    # --- the leader ---------------------------------------------------------------------------------------------------
 
     def getTransmissionData(self, node: PeerNode) -> tuple[peer_pb2.SnapshotChunk, bool, bool] | None:
         progress = self._replication.progress[node]
@@ -117,7 +117,7 @@ class Snapshots:
             self._replication.on_installed(peer, installed)
             self._replication.progress[peer].catch_up = CatchUp(self._log.last_index - installed, now_s)
 
-    # --- the follower -----------------------------------------------------------------------------------------------
+    # --- the follower -------------------------------------------------------------------------------------------------
 
     def setTransmissionData(self, data: tuple[int, peer_pb2.SnapshotChunk]) -> bool:
         leader, chunk = data
@@ -155,7 +155,7 @@ class Snapshots:
             logger.info("installed snapshot", extra={"index": index, "term": term, "leader": leader})
         self._reply(leader, peer_pb2.SnapshotReply(transfer=transfer, installed_index=index))
 
-    # --- both -------------------------------------------------------------------------------------------------------
+    # --- both ---------------------------------------------------------------------------------------------------------
 
     def compact_log(self) -> None:
         """Compacts a log that exceeds its limits, but keeps the entries that a snapshot's receiver still needs."""

@@ -148,7 +148,7 @@ class TcpPeers(PeerTransport):
         self._arriving: set[PeerConnection] = set()
         self._is_closed = False
 
-    # --- any thread -------------------------------------------------------------------------------------------------
+    # --- any thread ---------------------------------------------------------------------------------------------------
 
     def start(self) -> None:
         """Starts listening, and dials the peers, now and after every lost connection.
@@ -189,7 +189,7 @@ class TcpPeers(PeerTransport):
         if self._is_closed:
             connection.close()
 
-    # --- the core thread --------------------------------------------------------------------------------------------
+    # --- the core thread ----------------------------------------------------------------------------------------------
 
     def wait(self, at_most_s: float) -> None:
         """Waits up to `at_most_s` for socket events or a `wake`, and delivers the messages that have arrived."""
@@ -301,7 +301,7 @@ class TcpPeers(PeerTransport):
                     logger.error("cannot reach peer", extra={"peer": number, "error": str(error)})
                 self._lacks_dialer = True
 
-    # --- outbound connections ---
+    # --- outbound connections -----------------------------------------------------------------------------------------
 
     def _start_dialing(self, to: int, address: tuple[str, int]) -> _Outbound:
         """Starts dialing a peer. Raises RuntimeError if the dialer's thread cannot be started."""
@@ -403,7 +403,7 @@ class TcpPeers(PeerTransport):
         outbound.connection, outbound.is_blocked = None, False
         self._lost.append(outbound.to)
 
-    # --- inbound connections ---
+    # --- inbound connections ------------------------------------------------------------------------------------------
 
     def _admit(self, connection: PeerConnection, first: peer_pb2.PeerMessage) -> None:
         """Finishes an inbound handshake: admits the peer with Welcome, or sends a Refusal and closes the connection."""
@@ -445,7 +445,8 @@ class TcpPeers(PeerTransport):
         elif not connection.certifies(host):
             problem = f"the certificate of node {hello.node} does not name {host[:_MAX_SHOWN_CHARS]}"
         elif hello.cluster != self._cluster_id:
-            problem = f"node {hello.node} is of cluster {hello.cluster[:_MAX_SHOWN_CHARS]!r}, this one of {self._cluster_id!r}"
+            cluster = hello.cluster[:_MAX_SHOWN_CHARS]
+            problem = f"node {hello.node} is of cluster {cluster!r}, this one of {self._cluster_id!r}"
         elif hello.to != self._node_id:
             problem = f"node {hello.node} wanted to reach node {hello.to}, this is {self._node_id}"
         elif hello.node == self._node_id or not self._is_member_or_guest(hello):

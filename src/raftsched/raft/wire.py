@@ -122,7 +122,7 @@ class Wire(Transport):  # type: ignore[misc]
         self._unflushed: list[tuple[int, peer_pb2.PeerMessage]] = []
         self._awaiting_flush: deque[tuple[int, list[tuple[int, peer_pb2.PeerMessage]]]] = deque()
 
-    # --- towards the library ----------------------------------------------------------------------------------------
+    # --- towards the library ------------------------------------------------------------------------------------------
 
     def connect_for_one_message(self, peer: int) -> None:
         """Shows a peer to the library as connected, until `send` is called for it.
@@ -140,7 +140,7 @@ class Wire(Transport):  # type: ignore[misc]
         drafts, self._drafts = self._drafts, []
         return drafts
 
-    # --- towards the peers ------------------------------------------------------------------------------------------
+    # --- towards the peers --------------------------------------------------------------------------------------------
 
     def has_capacity(self, to: int) -> bool:
         return self._peers.has_capacity(self.nodes[to])

@@ -1,4 +1,4 @@
-"""Starts a core for a test, and stands in for its event loop."""
+"""Starts a single-node core for a test, with a stub for the API layer."""
 
 import asyncio
 from pathlib import Path
@@ -11,7 +11,7 @@ from raftsched.state.results import LeaseEnded
 
 
 class LoopCallbacks:
-    """What the core tells."""
+    """A stub of the core's callbacks, which records only that the core has stopped."""
 
     def __init__(self) -> None:
         self.stopped: asyncio.Future[BaseException | None] = asyncio.get_running_loop().create_future()

@@ -5,10 +5,9 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-from raftsched.node.clock import SystemClock
-
 from raftsched.internal.v1 import command_pb2
 from raftsched.node.config import NodeConfig
+from raftsched.node.core import SystemClock
 from raftsched.node.engine import Engine
 from raftsched.node.environment import EngineEnvironment
 from raftsched.raft.background import InlineBackground

@@ -1,4 +1,4 @@
-"""Ends a change of files at each of its steps: by a kill, by a loss of power, by a disk that refuses."""
+"""Interrupts a sequence of file operations at any one step, with a kill, a power loss or a disk error."""
 
 import errno
 import io
@@ -15,24 +15,29 @@ _STEPS = ("mkdir", "rename", "replace", "unlink", "rmdir", "fsync")
 
 
 class Killed(BaseException):
-    """Not an Exception: nothing may catch it. Whoever cleans up on its way meets it again, as a dead process does."""
+    """A simulated kill. It is not an Exception, and every later file operation raises it again, so no
+    cleanup can run.
+    """
 
 
 class Disk:
-    """A directory in which names last once their directory has been synced. What files contain is taken to last."""
+    """Models a directory tree under power loss: a name survives only if its directory was synced.
+
+    File contents always survive.
+    """
 
     def __init__(self, root: Path, aside: Path) -> None:
-        """`aside`: a directory to make on the same file system."""
+        """`aside` is a scratch directory, which this creates. It must be on the same file system as `root`."""
         self.root = root
         self._aside = aside
         aside.mkdir()
-        # By a directory's inode: its names when it was last synced, and their inodes.
+        # By a directory's inode: its entries at its last sync, as a map from name to inode.
         self._names: dict[int, dict[str, int]] = {}
         for directory, _, _ in os.walk(root):
             self.synced(directory)
 
     def synced(self, directory: str | int) -> None:
-        """Takes note of what survives; nothing when it is no directory."""
+        """Records a directory's entries as durable. Does nothing if the path or descriptor is not a directory."""
         if not os.path.isdir(directory):
             return
         path = Path(directory if isinstance(directory, str) else f"/proc/self/fd/{directory}").resolve()
@@ -41,15 +46,15 @@ class Disk:
             names[child.name] = child.stat().st_ino
             kept = self._aside / str(child.stat().st_ino)
             if child.is_file() and not kept.exists():
-                # Whatever becomes of its names, the file is there.
+                # The hard link keeps the file, even if its other names are removed.
                 kept.hardlink_to(child)
 
     def made(self, directory: Path) -> None:
-        """It may have got the inode of one that is gone."""
+        """Records a new, empty directory, which may have reused the inode of a deleted one."""
         self._names[directory.stat().st_ino] = {}
 
     def lose_power(self) -> None:
-        """Takes the directory back to what was synced."""
+        """Resets the tree to its synced state."""
         root = self.root.stat().st_ino
         shutil.rmtree(self.root)
         self._build(root, self.root)
@@ -64,10 +69,13 @@ class Disk:
 
 
 class Interruption:
-    """Counts the steps that change directories or sync, and has the one numbered `at` be the last that is not done."""
+    """Counts the operations that create, rename, delete or sync, and makes operation number `at` fail."""
 
     def __init__(self, at: int, disk: Disk, refusal: int = 0) -> None:
-        """`refusal`: an errno to fail with, that step alone when it is ENOSPC, else all that follow too; 0 kills."""
+        """`refusal` is the errno to fail with, or 0 for a kill.
+
+        ENOSPC fails one operation; any other errno fails all later ones too.
+        """
         self._at = at
         self._disk = disk
         self._refusal = refusal
@@ -100,7 +108,7 @@ class Interruption:
 
     @contextmanager
     def watching(self) -> Iterator[None]:
-        """Steps count inside of the block; a kill ends it."""
+        """Intercepts the file operations inside the block. A kill ends the block without an error."""
         open_file = io.open
 
         def opened(file: Any, mode: str = "r", *arguments: Any, **options: Any) -> Any:

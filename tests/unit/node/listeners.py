@@ -4,7 +4,7 @@ from raftsched.state.results import LeaseEnded
 
 
 class NullListener:
-    """A listener that nobody stands behind."""
+    """A listener that ignores all notifications."""
 
     def lease_ended(self, ended: LeaseEnded) -> None:
         pass

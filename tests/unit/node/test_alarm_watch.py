@@ -1,4 +1,4 @@
-"""The cluster's alarms: the node that answers for each, its patience, and the settings."""
+"""Cluster alarms: which node is responsible for each, the delays before raising and resolving, and the settings."""
 
 import re
 from collections.abc import Iterator
@@ -28,7 +28,7 @@ def node(tmp_path: Path) -> Iterator[Node]:
 
 
 def watch_for(node: Node, view: ClusterView, seconds: int) -> list[str]:
-    """The open alarms after a new term's watch has seen the view for so long."""
+    """Runs a new term's watch on `view` for `seconds`, and returns the open alarms."""
     watch = AlarmWatch(node.machine, AlertSettings(), tuple)
     for passed_s in (0, seconds):
         node.advance(passed_s * 1000)
@@ -85,7 +85,13 @@ def test_the_documented_settings_are_read(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize(
     "line",
-    ['allow_webhooks = ["hooks"]', 'allow_emails = ["@example.test"]', 'authority = "no.pem"', "smtp = {}", "x = 1"],
+    [
+        'allow_webhooks = ["hooks"]',
+        'allow_emails = ["@example.test"]',
+        'authority = "no.pem"',  # released name
+        "smtp = {}",
+        "x = 1",
+    ],
 )
 def test_a_wrong_setting_is_named(tmp_path: Path, line: str) -> None:
     with pytest.raises(SettingsError, match=rf"[.']{line.split(maxsplit=1)[0]}"):

@@ -1,4 +1,4 @@
-"""A busy node spaces out its chores, and wakes up for those that it has put off."""
+"""A busy node rate-limits its chores, and wakes up in time for the deferred ones."""
 
 from unittest.mock import Mock
 

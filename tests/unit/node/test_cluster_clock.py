@@ -1,4 +1,4 @@
-"""Which time a node believes."""
+"""Which time a node believes when its own clock and its peers' clocks differ."""
 
 import pytest
 
@@ -9,7 +9,7 @@ HOUR_MS = 3_600_000
 
 
 class Node:
-    """A node whose true time and own clock a test moves apart."""
+    """A node whose machine clock a test can move away from the true time, which its peers report."""
 
     def __init__(self, *, peers: int = 2) -> None:
         self.machine = ManualClock(now_s=100.0, wall=10_000_000)
@@ -122,7 +122,7 @@ def test_a_peers_corrected_clock_replaces_its_earlier_reports(node: Node) -> Non
     node.clock.reported(2, node.true_ms + HOUR_MS)
     node.pass_time(500)
     node.clock.reported(2, node.true_ms)
-    # With what node 2 said before this would be a majority.
+    # If node 2's earlier report still counted, the wrong clocks would now be a majority.
     node.clock.reported(3, node.true_ms + HOUR_MS)
     assert node.clock.is_trusted
     assert node.error_ms() == 0
@@ -152,7 +152,7 @@ def test_of_two_clocks_that_differ_the_one_that_jumped_is_not_believed() -> None
 
 
 def test_a_wrong_clock_is_not_believed_for_reports_that_waited_while_the_node_was_paused() -> None:
-    """They differ from the truth by more than that clock does."""
+    """The stale reports are further from the true time than the wrong clock is."""
     node = Node(peers=4)
     node.jump(10_000)
     node.receive_reports()
@@ -176,7 +176,7 @@ def test_a_disagreement_of_clocks_is_logged_once_and_then_rarely(caplog: pytest.
     clock = ClusterClock(machine, members=3)
 
     def receive_reports_for(seconds: float) -> int:
-        """How often the log has said it by then."""
+        """Receives reports for `seconds`, and returns the number of log records so far."""
         until_s = machine.now_s + seconds
         while machine.now_s < until_s:
             machine.now_s += 1
@@ -206,7 +206,7 @@ def test_clocks_of_nodes_that_left_do_not_count_and_those_of_new_ones_do() -> No
     node.clock.sync_members(1, [])
     assert node.clock.may_lead, "alone"
     node.clock.sync_members(3, [2, 3])
-    assert node.clock.offset_ms() is None, "they have to be heard anew"
+    assert node.clock.offset_ms() is None, "the peers must report again"
     node.receive_reports()
     assert node.clock.offset_ms() == -HOUR_MS
 
@@ -215,7 +215,7 @@ def test_while_others_are_away_two_wrong_clocks_of_five_are_not_believed() -> No
     node = Node(peers=4)
     for _ in range(20):
         node.pass_time(500)
-        # Nodes 4 and 5 say nothing any more.
+        # Nodes 4 and 5 have stopped reporting.
         for peer in (2, 3):
             node.clock.reported(peer, node.true_ms + HOUR_MS)
     assert node.error_ms() == 0

@@ -1,4 +1,4 @@
-"""Which time a node's callers are answered by."""
+"""The time that "now" means in a request, and when a node refuses to give one."""
 
 from types import SimpleNamespace
 

@@ -1,4 +1,4 @@
-"""How a core's thread ends, and that the event loop hears of it whatever happens."""
+"""The event loop is notified when the core thread ends, with or without an error."""
 
 import asyncio
 from pathlib import Path
@@ -20,7 +20,7 @@ async def test_a_core_that_is_stopped_says_so(tmp_path: Path) -> None:
 async def test_a_failed_final_commit_is_reported_to_the_event_loop(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Else a node on a full disk would end as if all were well, or never."""
+    """Otherwise a node on a full disk would exit as if all were well, or never exit."""
     core, callbacks = await started(tmp_path)
     close_without_commit = core._engine.close
 

@@ -1,4 +1,4 @@
-"""Commands that are handed to the core thread together."""
+"""Submitting several commands to the core thread together, and waiting for a state commit."""
 
 import asyncio
 from pathlib import Path
@@ -67,7 +67,7 @@ async def test_a_later_command_of_the_same_entry_may_have_deleted_a_commands_row
             row = get_backfill(view, result.backfill) if isinstance(result, BackfillChanged) else None
             return type(result).__name__, row
 
-        # Handed over together, so that one entry has both.
+        # The commands are submitted together, so that they share one entry.
         delete = command_pb2.Command(delete_job=command_pb2.DeleteJob(job=job))
         results = await core.submit_many([command_pb2.Command(create_backfill=backfill), delete], 10, on_applied)
         assert [found for _, found in results] == [("BackfillChanged", None), ("JobChanged", None)]
@@ -78,7 +78,7 @@ async def test_a_later_command_of_the_same_entry_may_have_deleted_a_commands_row
 async def test_a_reader_of_a_future_index_waits_only_until_that_entry_is_applied(tmp_path: Path) -> None:
     core, _ = await started(tmp_path)
     try:
-        # Only a reader has anything committed.
+        # With this interval, the state is committed only when a reader asks for it.
         core._engine.replica._commits._interval_s = 1e9
         await core.submit(creation("a", 1))
         index = core.machine.applied_index + 1

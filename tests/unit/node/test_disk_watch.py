@@ -1,4 +1,4 @@
-"""Whose full disk is a reason to refuse new work."""
+"""Which combinations of low disks make the cluster refuse new work."""
 
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -33,7 +33,7 @@ def store(tmp_path: Path) -> Iterator[Store]:
 
 
 def watch_of(store: Store, disk: FakeDisk, reserve: int | None = RESERVE) -> DiskWatch:
-    """Node 1's, begun at second 0."""
+    """Returns the watch of node 1, started at second 0."""
     return DiskWatch(node_id=1, store=store, reserve=reserve, measure=disk.measure, now_s=0.0)
 
 
@@ -42,7 +42,7 @@ def watch_of(store: Store, disk: FakeDisk, reserve: int | None = RESERVE) -> Dis
     [
         (1, {1}, set(), True),
         (3, set(), set(), False),
-        # One full disk ends one node, and the others go on.
+        # One full disk stops only one node, and the others keep a majority.
         (3, {1}, set(), False),
         (3, {2}, set(), False),
         (3, {2, 3}, set(), True),
@@ -50,7 +50,7 @@ def watch_of(store: Store, disk: FakeDisk, reserve: int | None = RESERVE) -> Dis
         (3, {1, 2, 3}, set(), True),
         (5, {1, 2}, set(), False),
         (5, {1, 2, 3}, set(), True),
-        # The one that has ended, perhaps of its full disk, is not there to go on with.
+        # A silent node may be down, perhaps because of a full disk, so it does not count towards the majority.
         (3, {1}, {3}, True),
         (3, set(), {3}, False),
         (3, {3}, {3}, False),
@@ -69,7 +69,7 @@ def test_new_work_is_refused_when_full_disks_could_take_the_majority(
     if refusal is not None:
         assert refusal.metadata["nodes"] == ",".join(map(str, sorted(short)))
         assert all(f"node {node} has room for 90 MiB" in refusal.message for node in short)
-        assert all(f"node {node} does not answer" in refusal.message for node in silent)
+        assert all(f"node {node} does not respond" in refusal.message for node in silent)
 
 
 def test_peers_that_have_not_reported_yet_count_as_healthy_at_first(store: Store) -> None:
@@ -79,16 +79,16 @@ def test_peers_that_have_not_reported_yet_count_as_healthy_at_first(store: Store
 
 
 @pytest.mark.parametrize(
-    ("total_gib", "free_mib", "is_told"),
+    ("total_gib", "free_mib", "is_warned"),
     [(20, 2_100, False), (20, 2_000, True), (4_000, 11_000, False), (4_000, 9_000, True)],
 )
-def test_a_disk_that_is_nearly_full_is_told_of_before_its_reserve_is_touched(
-    store: Store, total_gib: int, free_mib: int, is_told: bool
+def test_a_disk_that_is_nearly_full_is_warned_of_before_its_reserve_is_touched(
+    store: Store, total_gib: int, free_mib: int, is_warned: bool
 ) -> None:
     watch = watch_of(store, FakeDisk(total=total_gib << 30, free=free_mib << 20), reserve=None)
     watch.step((1,), 0.0)
     assert watch.low_space_bytes is None
-    assert (watch.full_disk is not None) == is_told
+    assert (watch.full_disk is not None) == is_warned
     if watch.full_disk is not None:
         assert watch.full_disk.room >> 20 == free_mib
 

@@ -1,4 +1,4 @@
-"""Which of two nodes that differ is the wrong one."""
+"""When nodes' digests differ, which node considers itself diverged."""
 
 from raftsched.node.divergence import HISTORY, DivergenceWatch
 

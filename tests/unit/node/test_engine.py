@@ -1,10 +1,12 @@
+"""The engine as a whole, driven step by step: replay after a crash, dispatching, clocks, corruption and health."""
+
 import time
 from pathlib import Path
 
 import pytest
-from raftsched.node.clock import SystemClock
 
 from raftsched.internal.v1 import command_pb2, peer_pb2, report_pb2
+from raftsched.node.core import SystemClock
 from raftsched.node.engine import Engine
 from raftsched.raft.log_records import checksum
 from raftsched.state.machine import Machine
@@ -16,7 +18,7 @@ from tests.unit.state.support.machines import QUEUE, create_command
 
 
 class UncommittedMachine(Machine):
-    """Loses in a crash all that was applied."""
+    """A state machine that never commits, so that a restart replays the whole log."""
 
     def commit(self) -> None:
         pass
@@ -27,7 +29,7 @@ class CrashingEngine(Engine):
 
 
 class ClockToSet(SystemClock):
-    """Its time since the start goes on by `later_s` more."""
+    """A clock whose monotonic time a test can advance by setting `later_s`."""
 
     later_s = 0.0
 
@@ -36,7 +38,7 @@ class ClockToSet(SystemClock):
 
 
 class ClockAhead(SystemClock):
-    """By an hour, until somebody corrects it."""
+    """A wall clock that is one hour ahead."""
 
     def wall_ms(self) -> int:
         return super().wall_ms() + 3_600_000
@@ -90,7 +92,8 @@ def test_a_throttled_backlog_causes_no_lease_commands_until_the_limit_has_capaci
         deadline_s = time.monotonic() + 0.1
         while time.monotonic() < deadline_s:
             engine.step()
-        # What was under way, and an entry of the leader's own; not a lease after the other.
+        # The margin allows for commands in flight and an entry of the leader's own, but not for repeated Lease
+        # commands.
         assert engine.machine.applied_index <= index + 3
         assert len(granted) == number
         assert len(granted[-1].executions) == 1
@@ -115,7 +118,7 @@ def test_a_draining_node_reports_no_credit_although_its_workers_send_some(tmp_pa
 
 def test_a_corrupt_node_ignores_raft_messages(tmp_path: Path) -> None:
     engine = open_engine(tmp_path)
-    engine.store.damage = "a page is damaged"
+    engine.store.corruption = "a page is corrupt"
     engine.step()
     for _ in range(10):
         engine.replica.receive(2, peer_pb2.PeerMessage(term=9, append=peer_pb2.AppendEntries()))
@@ -189,7 +192,7 @@ def test_a_restarted_node_is_cut_off_only_after_the_leaderless_timeout(
 ) -> None:
     engine = open_engine(tmp_path)
     run_until(engine, lambda: engine.machine.applied_index > 0)
-    # Writes down that it has all that was committed.
+    # This step flushes the log's `joined` flag.
     engine.step()
     engine.close(commit=True)
 
@@ -198,7 +201,7 @@ def test_a_restarted_node_is_cut_off_only_after_the_leaderless_timeout(
     monkeypatch.setattr(ClockToSet, "later_s", 10.0)
     assert again.view().is_cut_off
     again.close(commit=False)
-    # An emptied one knows nothing to go by.
+    # A node with an empty disk is never cut off, because it has no state to fall back on.
     emptied = open_engine(tmp_path / "emptied", nodes=3, clock_type=ClockToSet)
     monkeypatch.setattr(ClockToSet, "later_s", 20.0)
     assert not emptied.view().is_cut_off
@@ -218,7 +221,7 @@ def test_a_job_that_is_due_is_fired_and_leased_without_waiting_for_a_timer(tmp_p
     engine.submit(
         command_pb2.Command(create_jobs=create_command(due_ms=engine.machine.now_ms)), 1, lambda _result: None
     )
-    # The leader's own commits would ask for the next step anyway; a follower's never do.
+    # A leader's own commits would make the next step due anyway. This patch imitates a follower, where they do not.
     tick = engine.replica.tick
     engine.replica.tick = lambda: max(tick(), 1.0)  # type: ignore[method-assign]
     while not granted:

@@ -1,4 +1,4 @@
-"""What a process logs."""
+"""The format and content of a process's log events."""
 
 import io
 import json

@@ -21,7 +21,7 @@ from tests.waiting import DEADLINE_S
 
 
 class Nodes:
-    """Three nodes that are ready, with an entry to commit five times a second."""
+    """Three ready nodes, whose leader commits five entries per second."""
 
     def __init__(self, simulation: Simulation) -> None:
         self.simulation, self.network = simulation, simulation.network
@@ -69,7 +69,9 @@ def test_a_node_that_returns_is_ready_only_with_all_that_it_has_missed(nodes: No
 
 
 def test_a_node_is_behind_while_its_entries_come_late_though_steadily(nodes: Nodes) -> None:
-    """Every message fits the log and names a commit index that the node has, so only the delay tells."""
+    """Every message matches the log and has a commit index that the node has reached, so only the probe's delay reveals
+    the lag.
+    """
     for seconds in range(1, 6):
         nodes.network.slow_down([(nodes.leader.number, nodes.follower.number)], (seconds * 700_000, seconds * 700_000))
         nodes.within(1, lambda: False)
@@ -122,7 +124,7 @@ def test_a_follower_whose_disk_hangs_is_not_ready(nodes: Nodes) -> None:
 
 
 def test_a_rolling_restart_that_waits_for_readiness_keeps_the_quorum(nodes: Nodes) -> None:
-    """Filling a node takes longer here than a leader stays without a majority."""
+    """Here a restarted node needs longer to catch up than a leader stays in office without a majority."""
     for node in (nodes.follower, nodes.other, nodes.leader):
         node.stop()
         before = nodes.simulation.witness.applied_index

@@ -1,3 +1,5 @@
+"""`raftsched repair` detects corrupt files of a stopped node, and moves only the right ones aside."""
+
 import resource
 from pathlib import Path
 from types import ModuleType
@@ -18,7 +20,7 @@ ENTRIES = 20
 
 @pytest.fixture
 def data_dir(tmp_path: Path) -> Path:
-    """A stopped node's directory."""
+    """The data directory of a stopped node, with an intact log and state."""
     log = RaftLog(tmp_path / "log")
     log.set_term(3, 1)
     for index in range(1, ENTRIES + 1):
@@ -65,10 +67,10 @@ def test_an_intact_log_stays_and_the_state_is_moved(data_dir: Path) -> None:
 
 def test_a_corrupt_log_is_moved_too(data_dir: Path) -> None:
     corrupt(data_dir / "log" / "data.mdb", b"entry 7" * 30)
-    assert "log entry 7 is damaged" in examine(data_dir).log_problem
+    assert "log entry 7 is corrupt" in examine(data_dir).log_problem
     repaired = set_aside(data_dir, everything=False)
     assert repaired.moved == ("snapshots", "state", "log")
-    assert "log entry 7 is damaged" in repaired.findings.log_problem
+    assert "log entry 7 is corrupt" in repaired.findings.log_problem
     assert not (data_dir / "log").exists()
 
 
@@ -79,7 +81,7 @@ def test_an_intact_log_is_moved_if_everything_is_requested(data_dir: Path) -> No
 def test_two_repairs_in_one_second_keep_both_directories(data_dir: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("time.gmtime", lambda: (2030, 1, 1, 0, 0, 0, 1, 1, 0))
     directories = {set_aside(data_dir, everything=everything).directory for everything in (False, True)}
-    assert directories == set(data_dir.glob("damaged-20300101T000000Z*"))
+    assert directories == set(data_dir.glob("damaged-20300101T000000Z*"))  # released name
     assert len(directories) == 2
 
 
@@ -117,7 +119,7 @@ def test_an_empty_directory_is_left_alone(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("module", "constant", "name", "told"),
+    ("module", "constant", "name", "message"),
     [
         (levels, "HIGHEST", "state", "is at level 1"),
         (log_records, "FORMAT", "log", "has format 2, this version reads 0"),
@@ -130,7 +132,7 @@ def test_files_of_another_version_are_not_corrupt_and_stay(
     with pytest.raises(OtherFormat, match=f"{name}.* {message}"):
         set_aside(data_dir, everything=True)
     assert (data_dir / name).exists()
-    (data_dir / name / "data.mdb").write_bytes(b"damaged" * 10_000)
+    (data_dir / name / "data.mdb").write_bytes(b"corrupt" * 10_000)
     assert name in set_aside(data_dir, everything=False).moved
 
 
@@ -138,7 +140,7 @@ def test_files_of_another_version_are_not_corrupt_and_stay(
 def test_files_that_cannot_be_opened_are_not_corrupt_and_stay(name: str, data_dir: Path) -> None:
     (data_dir / name / "lock.mdb").unlink()
     unlimited = resource.getrlimit(resource.RLIMIT_FSIZE)
-    # LMDB needs a lock file, and may not write one: as on a full disk.
+    # LMDB needs a lock file, and this limit keeps it from writing one, like a full disk.
     resource.setrlimit(resource.RLIMIT_FSIZE, (0, unlimited[1]))
     try:
         with pytest.raises(OSError, match="cannot be used"):

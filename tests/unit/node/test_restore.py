@@ -1,3 +1,5 @@
+"""Restoring a backup as the state of a new cluster's node, and what a failed restore leaves behind."""
+
 import dataclasses
 from pathlib import Path
 
@@ -19,7 +21,7 @@ NODES = [command_pb2.Member(node=number, address=f"old:{number}", voter=True) fo
 
 
 def applied(path: Path) -> Machine:
-    """A state with members, owners of shards and a session."""
+    """Returns a committed state with members, shard assignments and a worker session."""
     machine = Machine(Store(path), node_id=1)
     members = command_pb2.Entry(now_ms=5, membership=command_pb2.Membership(members=NODES).SerializeToString())
     machine.apply_entry(1, 1, members.SerializeToString())
@@ -84,7 +86,7 @@ def test_indexes_continue_beyond_those_that_the_old_cluster_wrote_after_the_back
         old.apply_entry(index, 4, b"")
     restore(backup, data_dir, OWNER)
     new = Machine(Store(data_dir / "state"), node_id=1)
-    # Callers read at or after the index they know, and fencing tokens ascend with it.
+    # Clients read at or after the last index that they saw, and fencing tokens grow with the index.
     assert new.applied_index > old.applied_index
     old.close()
     new.close()
@@ -104,9 +106,9 @@ def test_indexes_continue_beyond_those_of_an_earlier_restore_of_the_same_backup(
 
     now_s = 1_790_000_000
     first, second = restored("first", now_s), restored("second", now_s + 600)
-    # What the first one may have written in these ten minutes, at a thousand entries a second.
+    # The margin covers ten minutes of writes by the first cluster, at a thousand entries per second.
     assert second > first + 600_000
-    # A clock that is not set.
+    # The index also jumps if the clock is not set.
     assert restored("third", 0) > 1_000_000
 
 
@@ -134,7 +136,7 @@ def test_a_corrupt_backup_leaves_the_directory_unchanged(backup: Path, data_dir:
 
 
 def test_a_header_that_does_not_match_the_state_is_refused(backup: Path, data_dir: Path) -> None:
-    with pytest.raises(StoreCorrupt, match="not the one that its header tells of"):
+    with pytest.raises(StoreCorrupt, match="does not match its header"):
         restore(backup.with_name("other"), data_dir, OWNER)
     assert list(data_dir.iterdir()) == []
 

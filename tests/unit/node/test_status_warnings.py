@@ -1,4 +1,4 @@
-"""A node warns of an open port, and of a verification that it gave up."""
+"""A node's status warns of an unprotected port, and of an aborted verification."""
 
 from pathlib import Path
 

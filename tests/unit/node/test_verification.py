@@ -1,3 +1,5 @@
+"""A node's verification: scanning its state and log, comparing hashes with its peers, and aborting a scan."""
+
 import itertools
 import shutil
 import threading
@@ -37,7 +39,7 @@ class StillClock:
 
 
 class ManualBackground:
-    """Runs nothing before it is told to."""
+    """A Background whose work runs only when the test calls `run_all`."""
 
     def __init__(self) -> None:
         self.work: list[tuple[Callable[[], Any], Callable[[Any, Exception | None], None]]] = []
@@ -50,14 +52,14 @@ class ManualBackground:
             InlineBackground().submit(*self.work.pop(0))
 
     def poll(self) -> None:
-        """Done by run_all."""
+        """Does nothing: `run_all` calls the callbacks."""
 
     def close(self) -> None:
         self.work.clear()
 
 
 class Node:
-    """Node 1 of three: a state and a log, without anything around them."""
+    """The state and the log of node 1, without Raft or an engine."""
 
     def __init__(self, directory: Path, *, members: int = 3) -> None:
         self.store = Store(directory / "state")
@@ -103,7 +105,7 @@ class Node:
         self.verifications.reported(peer, verified)
 
     def corrupt(self, name: str, text: bytes) -> None:
-        """Under the open file: LMDB maps it, so it is seen at once."""
+        """Overwrites `text` in an open database file. LMDB maps the file, so it sees the change at once."""
         with (self.directory / name / "data.mdb").open("r+b") as file:
             data = file.read()
             assert text in data
@@ -229,7 +231,7 @@ def test_a_single_node_is_its_own_majority(tmp_path: Path) -> None:
     node.close()
 
 
-def test_a_node_without_a_vote_goes_by_those_that_have_one(node: Node) -> None:
+def test_a_learner_compares_its_hash_with_the_voters(node: Node) -> None:
     node.members = range(2, 5)
     node.verify()
     assert node.state == ALONE
@@ -247,18 +249,18 @@ def test_a_flipped_bit_in_a_value_changes_the_hash(node: Node) -> None:
     assert node.hash != before
 
 
-def test_a_damaged_entry_of_the_log_is_named(node: Node) -> None:
+def test_a_corrupt_log_entry_is_named(node: Node) -> None:
     node.corrupt("log", b"00001234")
     node.verify()
     assert node.state == CORRUPT
-    assert "log entry 1 is damaged" in node.verifications.problem
+    assert "log entry 1 is corrupt" in node.verifications.problem
     assert node.verifications.report() is None
 
 
-def test_a_page_of_another_kind_is_not_taken_for_whole(node: Node) -> None:
+def test_a_page_of_another_kind_does_not_pass_as_intact(node: Node) -> None:
     node.verify()
     before = node.hash
-    # A page of the table of payloads becomes one of another kind.
+    # This changes the type flags of a page in the payloads table.
     with (node.directory / "state" / "data.mdb").open("r+b") as file:
         at = file.read().index(b"00002900") // 4_096 * 4_096
         file.seek(at + 10)
@@ -282,7 +284,7 @@ def test_a_newer_verification_cancels_the_running_one(node: Node) -> None:
 def test_closing_releases_views_that_were_never_scanned(node: Node) -> None:
     node.verifications.start()
     node.verifications.start()
-    # The fixture closes: the store would wait for its readers for ever.
+    # The fixture now closes the node. If a view stayed open, the store would wait for it forever.
     assert node.state == RUNNING
 
 
@@ -314,7 +316,7 @@ def test_installing_a_snapshot_aborts_the_scan(node: Node, tmp_path: Path) -> No
     node.verifications = node.make(cpu_fraction=1.0)
     node.verifications.start()
     assert reading.wait(DEADLINE_S)
-    # The store waits for its reader, which sees that it is in the way.
+    # The installation waits for the scan, which notices that it blocks the store, and aborts.
     threading.Timer(0.05, resume.set).start()
     node.machine.install_snapshot(copy)
     assert ended.wait(DEADLINE_S)
@@ -326,7 +328,7 @@ def test_installing_a_snapshot_aborts_the_scan(node: Node, tmp_path: Path) -> No
 def test_a_scan_that_would_fill_the_disk_is_aborted_and_the_node_keeps_serving(
     node: Node, monkeypatch: pytest.MonkeyPatch, left_mib: int, state: int, problem: str
 ) -> None:
-    """Pages that become free while the state is read are not used again until its end."""
+    """While the state is being read, LMDB does not reuse freed pages, so the file grows."""
     free_mib = itertools.chain([100, 90], itertools.repeat(left_mib))
     monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(free=next(free_mib) << 20))
     node.verify()

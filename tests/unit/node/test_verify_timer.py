@@ -34,7 +34,7 @@ def running(directory: Path, clock: ManualClock, **settings: Any) -> Iterator[En
 
 
 def verifications_within(seconds: int, engine: Engine, clock: ManualClock) -> int:
-    """Lets that time pass, and counts the verifications that begin and find the node whole."""
+    """Lets `seconds` pass, and returns the number of verifications that began. Each must find the node intact."""
     before, found = engine.machine.applied_index, set()
     for _ in range(4 * seconds):
         clock.now_s += 0.25

@@ -1,10 +1,10 @@
-"""An object that shows whether anything has unpickled it."""
+"""A pickle payload that reveals whether any code has unpickled it."""
 
 from pathlib import Path
 
 
 class Bomb:
-    """Makes a directory on the machine that unpickles it."""
+    """Creates the directory `path` when it is unpickled."""
 
     def __init__(self, path: Path) -> None:
         self.path = path

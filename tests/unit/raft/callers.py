@@ -1,4 +1,4 @@
-"""Who calls replicas that run as in production: clients, other nodes, strangers; and their certificates."""
+"""Helpers for tests of live replicas: free addresses, raw peer connections, certificates and proposals."""
 
 import asyncio
 import socket
@@ -18,12 +18,15 @@ from tests.waiting import DEADLINE_S
 
 
 def free_addresses(count: int) -> dict[int, str]:
-    """Where nothing of these tests is bound but the port for nodes, which no connection gets while its node is away."""
+    """Returns loopback client addresses by node id.
+
+    Only their peer ports are bound, and no outgoing connection can take such a port while its node is down.
+    """
     return {number: f"127.0.0.1:{port}" for number, port in enumerate(free_ports(count), 1)}
 
 
 def call(address: str, first: peer_pb2.PeerMessage) -> PeerConnection:
-    """A connection to the node there, which begins with this message: of the oldest release, unless it names one."""
+    """Connects to a node's peer port and sends `first`. A Hello without a version claims the oldest release."""
     if first.HasField("hello") and not first.hello.version:
         first.hello.version = levels.RELEASE_OF_LEVEL[levels.LOWEST]
     connection = PeerConnection(socket.create_connection(peer_address(address)))
@@ -32,7 +35,10 @@ def call(address: str, first: peer_pb2.PeerMessage) -> PeerConnection:
 
 
 def is_closed_by_peer(connected: socket.socket) -> bool:
-    """Waits for the other end to do it; whatever it had not read resets the connection."""
+    """Waits for the next byte, and returns whether the other end closed instead.
+
+    A close with unread data is a reset.
+    """
     try:
         return connected.recv(1) == b""
     except ConnectionResetError:
@@ -40,7 +46,10 @@ def is_closed_by_peer(connected: socket.socket) -> bool:
 
 
 def make_certificate(directory: Path, names: str, signed_by: Path | None = None, *, days: int = 2) -> Path:
-    """In a new directory, for these subject alternative names; signed by that directory's, else by itself."""
+    """Writes a key and a certificate for the subject alternative `names` into a new directory.
+
+    The certificate in the directory `signed_by` signs it; without one it is self-signed.
+    """
     directory.mkdir()
     command = ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes"]
     command += ["-subj", f"/CN={directory.name}", "-addext", f"subjectAltName={names}", "-days", str(days)]
@@ -57,7 +66,7 @@ def tls_of(directory: Path, ca: Path) -> PeerAuth:
 
 
 def make_tls(directory: Path) -> PeerAuth:
-    """A certificate for 127.0.0.1 that is its own authority."""
+    """Returns the authentication for a self-signed certificate for 127.0.0.1, which is also its own CA."""
     made = make_certificate(directory, "IP:127.0.0.1")
     return tls_of(made, made)
 

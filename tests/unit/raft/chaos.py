@@ -4,18 +4,18 @@ from tests.unit.raft.support import SimCluster
 
 
 class Chaos:
-    """Proposes all the time while links fail, nodes crash, lose power, lose their disks, and come back."""
+    """Keeps proposing while links fail, and nodes crash, lose power, lose their disks and restart."""
 
     def __init__(self, cluster: SimCluster, faults: tuple[str, ...]) -> None:
         self.cluster = cluster
         self.faults = faults
         self.rng = cluster.rng
         self.proposed = 0
-        # Everything some node has applied, by content: it must be there in the end.
+        # The commands that any node has applied. None of them may be lost.
         self.confirmed: set[bytes] = set()
 
     def run(self, steps: int) -> None:
-        """Waits for a leader, takes so many steps, then heals the cluster and checks it."""
+        """Waits for a leader, injects `steps` faults, and then heals the cluster and checks it."""
         assert self.cluster.run_until(lambda: self.cluster.leader() is not None, 10)
         self.cluster.run(0.5)
         for _ in range(steps):
@@ -31,13 +31,13 @@ class Chaos:
             case "crash" if len(down) < len(numbers):
                 self.crash(rng.choice([number for number in numbers if number not in down]))
             case "power":
-                # All at once: what was confirmed must be on the disks.
+                # All nodes lose power at once, so every acknowledged entry must be on disk.
                 for number in numbers:
                     self.crash(number, loses_power=True)
                 for number in numbers:
                     cluster.start(number)
             case "wipe" if not down and tolerated and self.is_calm():
-                # One disk at a time, and only what a quorum of disks survives without it.
+                # Only one disk is lost at a time, and only while the other disks have all its entries.
                 number = rng.choice(numbers)
                 self.crash(number)
                 cluster.wipe(number)
@@ -63,7 +63,7 @@ class Chaos:
         for node in cluster.nodes.values():
             node.clock.skew_ms = rng.choice((0, 0, 0, 3_600_000, -3_600_000))
         if rng.random() < 0.7:
-            # The next fault meets a cluster at work.
+            # The next fault should usually hit a working cluster.
             cluster.run_until(lambda: cluster.leader() is not None, 3)
         for _ in range(rng.randint(1, 20)):
             self.propose()
@@ -71,7 +71,7 @@ class Chaos:
         self.collect()
 
     def is_calm(self) -> bool:
-        """Every node has everything: then any one disk may go."""
+        """Whether every node has all entries, so that any one disk can be lost."""
         return not self.cluster.network.blocked and self.cluster.all_applied_the_same()
 
     def crash(self, number: int, *, loses_power: bool = False) -> None:

@@ -1,4 +1,4 @@
-"""A SimCluster whose nodes come and go, and what its operator asks of it."""
+"""A SimCluster with membership changes, and helpers to request them."""
 
 from pathlib import Path
 from typing import Any
@@ -8,14 +8,14 @@ from tests.unit.raft.support import SimCluster, SimNode, timed_config
 
 
 class ChangeOutcome:
-    """A change that was asked for: how it ended, once it has."""
+    """The callback of a requested change, which records the outcome."""
 
     def __init__(self) -> None:
         self.is_over = False
         self.error: RaftschedError | None = None
 
     def __call__(self, error: RaftschedError | None) -> None:
-        assert not self.is_over, "told twice"
+        assert not self.is_over, "called twice"
         self.is_over, self.error = True, error
 
     @property
@@ -24,7 +24,7 @@ class ChangeOutcome:
 
 
 class GrowingCluster(SimCluster):
-    """`join` starts a node that was not there before; `add` and `remove` ask a node for a change."""
+    """A cluster in which `join` starts a new node, and `add` and `remove` request membership changes."""
 
     def __init__(self, directory: Path, *, nodes: int, seed: int, **settings: Any) -> None:
         self._directory = directory
@@ -39,7 +39,7 @@ class GrowingCluster(SimCluster):
         self.start(number)
 
     def take_away(self, number: int) -> None:
-        """The machine of a node that is no member is used for something else."""
+        """Stops a node that is not a member, and forgets it."""
         if self.nodes[number].is_up:
             self.crash(number)
         del self.nodes[number]
@@ -62,12 +62,12 @@ class GrowingCluster(SimCluster):
         assert asked.error is None, repr(asked.error)
 
     def voters(self) -> set[int]:
-        """As the leader has it."""
+        """Returns the voters according to the leader."""
         leader = self.leader()
         return set() if leader is None else set(leader.live.membership.voters)
 
     def members_applied_the_same(self) -> bool:
-        """As all_applied_the_same, of those that belong to the cluster; who does not is not looked at."""
+        """Like `all_applied_the_same`, but ignores nodes that are not members."""
         leader = self.leader()
         if leader is None or leader.live.membership.learners or leader.live.last_log_index > leader.live.commit_index:
             return False

@@ -1,4 +1,6 @@
-"""Replicas as a node runs them: a core thread each, logs on disk with their own flushing threads, TCP on loopback."""
+"""Replicas that run as in production: each with a core thread, a log on disk with a flush thread, and TCP
+on loopback.
+"""
 
 import asyncio
 import queue
@@ -32,7 +34,7 @@ class WallClock:
 
 
 class EchoMachine(ChainMachine):
-    """Answers, on the node that asked, each command that it applies."""
+    """A state machine that returns a result for each applied command, on the node that proposed it."""
 
     def __init__(self, path: Path, node_id: int) -> None:
         super().__init__(path)
@@ -50,7 +52,7 @@ class EchoMachine(ChainMachine):
 
 
 class LiveNode:
-    """`call` runs something on the core thread; `propose` returns a future of a command being applied here."""
+    """One replica on its own thread. `call` runs a function on that thread."""
 
     def __init__(
         self,
@@ -70,7 +72,7 @@ class LiveNode:
         self._settings = settings
         self._inbox: queue.SimpleQueue[Callable[[], Any]] = queue.SimpleQueue()
         self._waiting: dict[int, Future[None]] = {}
-        # Never one of an earlier life.
+        # Request numbers start at the time, so that they differ from those of an earlier process.
         self._requests = time.time_ns()
         self._is_stopping = False
         self.peers = TcpPeers(
@@ -130,7 +132,7 @@ class LiveNode:
                 except queue.Empty:
                     pass
                 wait_s = self.replica.tick()
-        except Exception as error:  # noqa: BLE001  the test looks at it
+        except Exception as error:  # noqa: BLE001  the test checks it
             self.error = error
         self.peers.close()
         self.replica.destroy()
@@ -138,7 +140,7 @@ class LiveNode:
 
     def _on_effects(self, effects: Effects) -> None:
         for request, _ in effects.results:
-            # A restarted node applies again what it had asked for before.
+            # A restarted node replays requests of its earlier process, for which nothing waits.
             if (future := self._waiting.pop(request, None)) is not None and future.set_running_or_notify_cancel():
                 future.set_result(None)
 
@@ -148,7 +150,7 @@ class LiveNode:
         return future
 
     def propose(self, payload: str = "") -> "Future[None]":
-        """Any thread."""
+        """Proposes a command, from any thread. The future completes when this node has applied it."""
         future: Future[None] = Future()
 
         def propose() -> None:

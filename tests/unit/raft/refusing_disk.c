@@ -1,4 +1,4 @@
-/* Preloaded into a process: makes one of the calls fail by which LMDB writes and syncs. */
+/* Preloaded into a process: makes one of LMDB's write or sync calls fail with EIO. */
 #define _GNU_SOURCE
 #include <errno.h>
 #include <sys/syscall.h>

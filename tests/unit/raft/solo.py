@@ -1,4 +1,4 @@
-"""One replica of this project, driven by hand: its peers are the test."""
+"""A single replica that a test drives by hand. The test plays all its peers."""
 
 import random
 from pathlib import Path
@@ -14,12 +14,15 @@ from tests.unit.raft.support import ChainMachine, ManualBackground, MemoryTransp
 
 
 def entry(*commands: bytes, now_ms: int = 1) -> bytes:
-    """A log entry's command."""
+    """Returns the bytes of a regular log entry with these commands."""
     return b"\x00" + command_pb2.Entry(now_ms=now_ms, commands=commands).SerializeToString()
 
 
 class Solo:
-    """Node 1; the others, 2 and up, are connected. Disk work is done at once unless `is_slow`."""
+    """Node 1, connected to the peers 2 to `nodes`.
+
+    Disk work finishes at once, unless `is_slow` leaves that to the test.
+    """
 
     def __init__(
         self,
@@ -72,7 +75,7 @@ class Solo:
         commit: int = 0,
         tick: bool = True,
     ) -> None:
-        """As a leader would: entries are (term, command)."""
+        """Delivers an AppendEntries from the leader `source`. `entries` are (term, command) pairs."""
         made = [
             peer_pb2.LogEntry(term=of_term, command=command, checksum=checksum(index, of_term, command))
             for index, (of_term, command) in enumerate(entries, prev + 1)
@@ -86,7 +89,7 @@ class Solo:
             self.tick()
 
     def accept(self, source: int, match: int, *, term: int | None = None, **fields: Any) -> None:
-        """A follower's success reply."""
+        """Delivers a follower's successful AppendReply."""
         self.receive(
             source,
             term=term,
@@ -111,7 +114,7 @@ class Solo:
         )
 
     def report_terms(self, *sources: int, term: int | None = None) -> None:
-        """These peers answer the question of a node with a new disk."""
+        """Makes these peers respond to the term query of a node with a new disk."""
         self.tick(after_s=QUERY_EVERY_S)
         for source in sources:
             asked = self.transport.take(to=source, body="vote_request")[-1].vote_request
@@ -122,15 +125,15 @@ class Solo:
         return self.replica.tick()
 
     def run_until_idle(self) -> None:
-        """Ticks until there is nothing left to do at once, with a reader who waits for what is applied."""
+        """Requests a state commit, and ticks until the replica has no immediate work left."""
         self.replica.request_commit()
         for _ in range(1_000):
             if self.tick() > 0:
                 return
-        raise AssertionError("the replica never comes to rest")
+        raise AssertionError("the replica never becomes idle")
 
     def sync(self) -> None:
-        """Lets a slow disk finish, and the replica see it."""
+        """Finishes the pending writes of a slow disk, and ticks once."""
         self.disk.run_all()
         self.tick()
 
@@ -148,7 +151,7 @@ class Solo:
         self.tick()
 
     def lead_with_quorum(self) -> None:
-        """Leads, and its first entry is committed everywhere."""
+        """Becomes leader, and commits the term's first entry with all peers."""
         self.become_leader()
         for number in self.peers:
             self.accept(number, self.log.last_index)

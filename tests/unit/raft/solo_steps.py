@@ -1,4 +1,4 @@
-"""Steps that tests of one replica share: snapshots and changes of membership."""
+"""Steps that several tests of a single replica share: snapshot transfers and membership changes."""
 
 from pathlib import Path
 from typing import Any
@@ -10,7 +10,7 @@ from tests.unit.raft.solo import Solo
 
 
 def chunks_from(leader: Solo, to: int = 2) -> list[peer_pb2.PeerMessage]:
-    """All chunks of a snapshot for a follower that has nothing, each confirmed as it comes."""
+    """Requests a snapshot as an empty follower, acknowledges each chunk, and returns all chunks."""
     leader.receive(
         to, append_reply=peer_pb2.AppendReply(success=False, hint_index=0, last_index=0, needs_snapshot=True)
     )

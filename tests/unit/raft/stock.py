@@ -1,4 +1,4 @@
-"""pysyncobj's own SyncObj, driven by hand: made-up messages in, sent messages out, a clock that a test moves."""
+"""The unmodified ("stock") pysyncobj, driven by hand, for tests that show its hazards."""
 
 from typing import Any
 
@@ -22,7 +22,7 @@ class StockClock:
 
 
 class Stock(SyncObj):  # type: ignore[misc]
-    """Node "a" of a cluster, nothing changed; only with names for what the tests look at."""
+    """An unmodified SyncObj as node "a", with accessors for the private state that tests check."""
 
     def __init__(self, *, others: str = "bc", journal: str | None = None, **settings: Any) -> None:
         self.transport = StockTransport()
@@ -36,7 +36,7 @@ class Stock(SyncObj):  # type: ignore[misc]
         self.transport._onMessageReceived(self.nodes[source], message)
 
     def take(self, kind: str) -> list[dict[str, Any]]:
-        """Sent messages of one type; everything sent is forgotten."""
+        """Returns the sent messages of one type, and forgets all sent messages."""
         found = [message for _, message in self.transport.sent if message["type"] == kind]
         self.transport.sent.clear()
         return found

@@ -1,4 +1,4 @@
-"""A cluster in one process under one seed: its clocks, disks, network and crashes are all this file's."""
+"""A deterministic Raft cluster in one process, with simulated clocks, disks, network and crashes."""
 
 import hashlib
 import heapq
@@ -28,13 +28,13 @@ WALL_START_MS = 1_700_000_000_000
 
 
 def timed_config(**settings: Any) -> RaftConfig:
-    """With the times that these tests count by, whatever the defaults are."""
+    """Returns a RaftConfig with the fixed timeouts that these tests assume, regardless of the defaults."""
     times = {"heartbeat_ms": 250, "election_timeout_min_ms": 800, "election_timeout_max_ms": 1_500}
     return RaftConfig(**(times | settings))
 
 
 class SimClock:
-    """One node's clocks; `skew_ms` moves its wall clock alone."""
+    """One node's simulated clocks. `skew_ms` shifts only its wall clock."""
 
     def __init__(self) -> None:
         self.now_s = 100.0
@@ -48,7 +48,7 @@ class SimClock:
 
 
 class ManualBackground:
-    """Work waits until a test lets it run; what has not run when the process dies never happened."""
+    """A Background whose work runs only when the test runs it. Work that has not run at a crash is lost."""
 
     def __init__(self, *, is_automatic: bool = False) -> None:
         self.is_automatic = is_automatic
@@ -68,7 +68,7 @@ class ManualBackground:
             work, done = self.waiting.popleft()
             try:
                 self.ended.append((done, work(), None))
-            except Exception as error:  # noqa: BLE001  handed over, as a thread does
+            except Exception as error:  # noqa: BLE001  passed to `done`, as ThreadBackground does
                 self.ended.append((done, None, error))
 
     def run_all(self) -> None:
@@ -86,9 +86,9 @@ class ManualBackground:
 
 
 class ChainMachine:
-    """A state machine that is one hash over everything applied, kept in a file that `commit` replaces.
+    """A state machine whose state is a hash chain over all applied entries, in a file that `commit` replaces.
 
-    Like the real one, a crash may undo the latest commit, never the one before.
+    As with the real one, a power loss can undo the last commit, but never the one before.
     """
 
     def __init__(self, path: Path) -> None:
@@ -154,12 +154,12 @@ class ChainMachine:
         os.replace(new, self.path)
 
     def lose_last_commit(self) -> None:
-        """What a power loss may do."""
+        """Undoes the last commit, as a power loss may."""
         with suppress(FileNotFoundError):
             os.replace(self.path.with_suffix(".before"), self.path)
 
     def snapshot_to(self, path: Path) -> tuple[int, int, bytes]:
-        # Padded, so that it takes several chunks.
+        # The file is padded, so that it needs several chunks.
         text = self.path.read_text() if self.path.exists() else "{}"
         path.write_text(text + " " * 3_000)
         state = json.loads(text)
@@ -178,7 +178,7 @@ class ChainMachine:
 
 
 class MemoryTransport(PeerTransport):
-    """One node's end of a MemoryNetwork, or of nothing: then it only keeps what was sent."""
+    """One node's end of a MemoryNetwork. Without a network, it only records the sent messages."""
 
     def __init__(self, network: "MemoryNetwork | None" = None, number: int = 0) -> None:
         super().__init__()
@@ -205,7 +205,7 @@ class MemoryTransport(PeerTransport):
         self._onNodeDisconnected(PeerNode(number))
 
     def take(self, *, to: int | None = None, body: str | None = None) -> list[peer_pb2.PeerMessage]:
-        """Sent messages, forgotten by this: those to one node, of one kind."""
+        """Removes and returns the sent messages, optionally only those to one node or with one kind of body."""
         found, kept = [], []
         for node, message in self.sent:
             is_wanted = to in (None, node) and body in (None, message.WhichOneof("body"))
@@ -215,7 +215,7 @@ class MemoryTransport(PeerTransport):
 
 
 class StockTransport(PeerTransport):
-    """For stock SyncObj: keeps the dicts it sends."""
+    """A transport for the stock SyncObj, which records the dicts that it sends."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -227,7 +227,7 @@ class StockTransport(PeerTransport):
 
 
 class MemoryNetwork:
-    """Delivers in order for each direction, after a random time, or not at all."""
+    """A network that delays or drops messages at random, but keeps their order in each direction."""
 
     def __init__(self, rng: random.Random, at: Callable[[float, Callable[[], None]], None]) -> None:
         self.rng = rng
@@ -254,7 +254,7 @@ class MemoryNetwork:
 
 @dataclass
 class SimNode:
-    """One node over its crashes: its directory stays, the rest is made anew."""
+    """One node across crashes. Its directory persists, and each start creates the other parts again."""
 
     number: int
     directory: Path
@@ -279,11 +279,11 @@ class SimNode:
 
 
 class Violation(AssertionError):
-    """A promise of Raft was broken."""
+    """A safety property of Raft was violated."""
 
 
 class SimCluster:
-    """Runs nodes under one seed and checks what Raft promises at every step."""
+    """Runs nodes from one seed, and checks Raft's safety properties after every tick."""
 
     def __init__(self, directory: Path, *, nodes: int, seed: int, **settings: Any) -> None:
         self.rng = random.Random(seed)
@@ -295,7 +295,7 @@ class SimCluster:
         self.network.deliver = self._deliver
         self.flush_s = (0.0002, 0.003)
         self.leaders: dict[int, int] = {}
-        # What any node has applied, by index: the same everywhere or a promise is broken.
+        # The term and digest of every entry that any node has applied, by index. All nodes must agree on them.
         self.applied: dict[int, tuple[int, bytes]] = {}
         self.chains: dict[int, str] = {}
         self.acknowledged: set[bytes] = set()
@@ -316,7 +316,7 @@ class SimCluster:
     def _at(self, time_s: float, call: Callable[[], None]) -> None:
         heapq.heappush(self._events, (time_s, next(self._sequence), call))
 
-    # --- nodes --------------------------------------------------------------------------------------------------
+    # --- nodes --------------------------------------------------------------------------------------------------------
 
     def start(self, number: int) -> None:
         node = self.nodes[number]
@@ -351,14 +351,17 @@ class SimCluster:
         self._at(self.now_s, lambda: self._tick(node, life))
 
     def crash(self, number: int, *, loses_power: bool = False) -> None:
-        """What was not synced is lost: flushes that did not run, and with the power perhaps the latest commit."""
+        """Kills a node, which loses its pending flushes.
+
+        With `loses_power`, the state's last commit may be lost too.
+        """
         node = self.nodes[number]
         assert node.log is not None
         assert node.machine is not None
         node.log.close()
         incoming = node.live._snapshots.receiver._incoming
         if incoming is not None and incoming.file is not None:
-            # The file stays, as after a crash; only the descriptor goes.
+            # The file stays on disk, as after a real crash. Only its descriptor is closed.
             incoming.file.close()
         if loses_power and self.rng.random() < 0.5:
             node.machine.lose_last_commit()
@@ -384,7 +387,7 @@ class SimCluster:
         return (node for node in self.nodes.values() if node.is_up)
 
     def leader(self) -> SimNode | None:
-        """The leader of the highest term, if any."""
+        """Returns the running node that leads the highest term, or None."""
         leading = [node for node in self.up() if node.live.is_leader]
         return max(leading, key=lambda node: node.live.term, default=None)
 
@@ -394,13 +397,13 @@ class SimCluster:
             node.live.destroy()
             node.log.close()
 
-    # --- time ---------------------------------------------------------------------------------------------------
+    # --- time ---------------------------------------------------------------------------------------------------------
 
     def run(self, seconds: float) -> None:
         self.run_until(lambda: False, seconds)
 
     def run_until(self, condition: Callable[[], bool], seconds: float) -> bool:
-        """Whether the condition came true within simulated seconds."""
+        """Runs for up to `seconds` of simulated time, and returns whether the condition became true."""
         end_s = self.now_s + seconds
         while self._events and self._events[0][0] <= end_s:
             time_s, _, call = heapq.heappop(self._events)
@@ -431,10 +434,10 @@ class SimCluster:
         before = len(node.machine.history)
         wait_s = node.live.tick()
         self._check(node, before)
-        # A thread takes a while for everything.
+        # Every tick takes some time, as it would on a real thread.
         self._at(self.now_s + max(wait_s, 0.0001), lambda: self._tick(node, life))
 
-    # --- promises -----------------------------------------------------------------------------------------------
+    # --- safety checks ------------------------------------------------------------------------------------------------
 
     def _check(self, node: SimNode, before: int) -> None:
         replica, log, machine = node.live, node.log, node.machine
@@ -456,7 +459,7 @@ class SimCluster:
             raise Violation(f"node {node.number} has another state at {machine.applied_index}")
 
     def check_logs_match(self) -> None:
-        """Where two logs have an entry of one index and term, all before it is the same."""
+        """Checks the log matching property: entries with the same index and term are identical on all nodes."""
         contents: dict[tuple[int, int], bytes] = {}
         for node in self.up():
             assert node.log is not None

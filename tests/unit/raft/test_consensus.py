@@ -1,4 +1,4 @@
-"""pysyncobj does the work, and one file knows its private names. A version that moves them must fail here."""
+"""Consensus really runs on pysyncobj, and only one file uses its private names. A changed library must fail here."""
 
 import hashlib
 import inspect
@@ -22,7 +22,7 @@ from tests.unit.raft.solo import Solo, entry
 from tests.unit.raft.stock import Stock
 from tests.unit.raft.support import SimCluster
 
-# When the library's source differs, read it against docs/consensus.md before changing this.
+# If the library's source has changed, review it against docs/consensus.md before updating this digest.
 SOURCE_DIGEST = "e8bdf06797085d73"
 AT_EVERY_ENTRY = ("_onTick", "_SyncObj__onMessageReceived", "_SyncObj__sendAppendEntries")
 WORKERS = (*AT_EVERY_ENTRY, "_SyncObj__onBecomeLeader")
@@ -30,7 +30,7 @@ WORKERS = (*AT_EVERY_ENTRY, "_SyncObj__onBecomeLeader")
 
 def commits_more(cluster: SimCluster) -> bool:
     before = max(node.live.commit_index for node in cluster.up())
-    # A node stops when the library owes it a message. Without the library's timers it would spin.
+    # A node fails when the library does not produce an expected message. Without the library's timers, it would spin.
     with suppress(ImpossibleState), mock.patch.object(Replica, "_seconds_to_wait", return_value=0.2):
         for _ in range(8):
             cluster.nodes[1].live.propose(b"x", 1)

@@ -1,4 +1,4 @@
-"""Crashes at every step of append, truncate, compact, commit and snapshot install: the node always goes on."""
+"""A node recovers from a crash at every step of append, truncation, compaction, commit and snapshot installation."""
 
 from collections.abc import Callable
 from dataclasses import dataclass, field
@@ -15,7 +15,7 @@ from tests.unit.raft.support import ChainMachine, ManualBackground
 
 
 class Crash(BaseException):
-    """Not an Exception: nothing may catch it."""
+    """A simulated crash. It is not an Exception, so that the code under test cannot catch it."""
 
 
 @dataclass
@@ -40,7 +40,7 @@ class Failpoints:
         return wrapped
 
     def watch(self, solo: Solo) -> None:
-        """Every step that changes a disk becomes a place to crash before and after."""
+        """Adds a crash point before and after every operation that writes to disk."""
         solo.machine.commit = self.around("state commit", solo.machine.commit)  # type: ignore[method-assign]
         solo.machine.install_snapshot = self.around(  # type: ignore[method-assign]
             "snapshot install", solo.machine.install_snapshot
@@ -57,12 +57,12 @@ class Failpoints:
         background.submit = submit_watched  # type: ignore[method-assign]
 
 
-# What a node goes through: (name, what its leader sends). Each may be sent again, as a leader does.
+# One step of a scenario, in which a leader sends messages to the node. Like a real leader, a test may repeat it.
 Step = Callable[[Solo], None]
 
 
 def make_scenario(directory: Path) -> tuple[list[Step], str]:
-    """The steps of one follower's life, and the state it must end with."""
+    """Returns the steps of a follower's scenario, and the hash chain that it must end with."""
     leader = leader_with_state(directory / "leader", commands=30)
     for _ in range(3):
         leader.replica.step_down()
@@ -115,7 +115,7 @@ def make_scenario(directory: Path) -> tuple[list[Step], str]:
 
 
 def die(solo: Solo) -> None:
-    """As a killed process: files stay as they are."""
+    """Closes the node's files as they are, like a killed process."""
     incoming = solo.replica._snapshots.receiver._incoming
     if incoming is not None and incoming.file is not None:
         incoming.file.close()
@@ -179,13 +179,13 @@ def test_a_log_that_lags_an_installed_snapshot_is_reset_at_start(tmp_path: Path)
     log.close()
     solo = Solo(tmp_path)
     assert (solo.log.base_index, solo.log.base_term, solo.log.last_index) == (7, 4, 7)
-    assert (solo.replica.term, solo.log.vote) == (5, 3), "what was promised to candidates stays"
+    assert (solo.replica.term, solo.log.vote) == (5, 3), "term and vote are kept"
     assert solo.replica.commit_index == 7
     solo.close()
 
 
 def test_a_state_that_was_lost_comes_back_from_the_leader_and_the_log_stays(tmp_path: Path) -> None:
-    """The store was damaged and removed, the log not: the node waits for a snapshot and never leads before."""
+    """The state was corrupt and removed, but the log is intact. The node does not campaign until it has a snapshot."""
     leader = leader_with_state(tmp_path / "leader", commands=30)
     follower = Solo(tmp_path / "follower", log_keep_entries=3)
     for index in range(1, leader.log.last_index + 1):

@@ -1,4 +1,4 @@
-"""Hazards: an entry that cannot be applied is applied for ever, callbacks that never come."""
+"""Hazards of pysyncobj in applying entries: it retries a failing entry forever, and may never call a callback."""
 
 from pathlib import Path
 from typing import Any
@@ -25,7 +25,7 @@ class StockCounter(Stock):
         raise ZeroDivisionError
 
 
-# 7: an exception in apply
+# --- an exception while applying --------------------------------------------------------------------------------------
 
 
 def test_stock_node_applies_a_failing_entry_again_and_again_and_loses_its_callback(stock_clock: StockClock) -> None:
@@ -88,7 +88,7 @@ def test_an_entry_is_not_applied_before_it_is_on_the_local_disk(tmp_path: Path) 
     solo.close()
 
 
-# 15: whoever waits
+# --- callers that wait ------------------------------------------------------------------------------------------------
 
 
 def test_stock_callback_of_a_leader_without_a_majority_never_comes(stock_clock: StockClock) -> None:

@@ -1,4 +1,6 @@
-"""Hazards: a journal that nothing syncs or checks, answers before the disk, commit beyond the log's end."""
+"""Hazards of pysyncobj's journal: no syncs, no checksums, replies before the write, and a commit index
+beyond the log.
+"""
 
 import os
 import shutil
@@ -15,20 +17,20 @@ from tests.unit.raft.solo import Solo, entry
 from tests.unit.raft.stock import REGULAR, Stock, StockClock
 from tests.unit.raft.support import SimCluster
 
-# pysyncobj leaves the file of its journal's meta data to the garbage collector.
+# pysyncobj never closes its journal's metadata file, which causes a warning on garbage collection.
 stock_leaves_files_open = pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
 
 A, B = entry(b"a"), entry(b"b")
 
 
 def corrupt_file(path: Path, content: bytes, other: bytes) -> None:
-    """Replaces what a file holds, as a failing disk might."""
+    """Replaces `content` in a file with `other`, as a failing disk might."""
     data = path.read_bytes()
     assert content in data
     path.write_bytes(data.replace(content, other))
 
 
-# 5: the log
+# --- the log on disk --------------------------------------------------------------------------------------------------
 
 
 def test_stock_journal_syncs_nothing_before_the_reply(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -81,7 +83,7 @@ def test_a_corrupt_entry_is_named_and_the_log_is_not_opened(tmp_path: Path) -> N
     log.flush()
     log.close()
     corrupt_file(tmp_path / "log" / "data.mdb", b"pay 100", b"pay 900")
-    with pytest.raises(StoreCorrupt, match="log entry 2 is damaged"):
+    with pytest.raises(StoreCorrupt, match="log entry 2 is corrupt"):
         RaftLog(tmp_path / "log")
 
 
@@ -96,7 +98,7 @@ def test_memory_holds_only_the_newest_entries_and_the_rest_is_read_and_checked(t
     log.close()
 
 
-# 6: nothing leaves before the disk has it
+# --- no reply before the flush ----------------------------------------------------------------------------------------
 
 
 @stock_leaves_files_open
@@ -105,7 +107,7 @@ def test_stock_follower_replies_before_its_entries_are_durable(tmp_path: Path) -
     shutil.copy(tmp_path / "journal", tmp_path / "as the disk has it")
     stock.append(prev=1, prev_term=0, entries=[(REGULAR, 2, 1), (REGULAR, 3, 1)])
     assert stock.take("next_node_idx")[0]["next_node_idx"] == 4
-    # A power loss: what was written but never synced is gone, and with it what was acknowledged.
+    # This simulates a power loss: the unsynced writes are gone, including the acknowledged entries.
     stock.destroy()
     shutil.copy(tmp_path / "as the disk has it", tmp_path / "journal")
     again = Stock(journal=str(tmp_path / "journal"))
@@ -208,7 +210,7 @@ def test_a_disk_failure_stops_the_node_before_it_sends_anything_more(tmp_path: P
     solo.close()
 
 
-# 14: after a crash
+# --- after a crash ----------------------------------------------------------------------------------------------------
 
 
 @stock_leaves_files_open
@@ -223,7 +225,7 @@ def test_stock_node_commits_beyond_its_log_after_a_crash(tmp_path: Path) -> None
     shutil.copy(tmp_path / "as the disk has it", path)
     again = Stock(journal=str(path))
     assert (again.raftCommitIndex, again.last_index) == (10, 3)
-    # What a new leader has not committed counts as committed here.
+    # An entry that the new leader has not committed now counts as committed here.
     again.append(term=2, prev=3, prev_term=1, entries=[(REGULAR, 4, 2)], commit=3)
     assert again.raftCommitIndex == 4
     again.destroy()
@@ -279,13 +281,13 @@ def test_applied_entries_survive_a_power_loss_of_all_nodes_and_a_staggered_start
     cluster.run(1)
     cluster.start(3)
     assert cluster.run_until(cluster.all_applied_the_same, 10)
-    # Violations of what was applied before, by content, are found by the cluster itself.
+    # SimCluster itself checks that the contents of previously applied entries are unchanged.
     assert all(node.machine.count >= count + 1 for node in cluster.up())  # type: ignore[union-attr]
     cluster.close()
 
 
 def test_stock_restart_forgets_what_it_had_applied(stock_clock: StockClock) -> None:
-    """Without a journal file, its default, a restart of all nodes together loses everything."""
+    """By default the library has no journal file, so a restart of all nodes loses everything."""
     stock = Stock()
     stock.become_leader(stock_clock)
     assert stock.last_index == 2

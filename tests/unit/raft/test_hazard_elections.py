@@ -1,4 +1,6 @@
-"""Hazards: counted votes, no pre-vote, a leader that goes on when nobody hears it, no safe reads."""
+"""Hazards of pysyncobj in elections: duplicate votes count, no pre-vote, an isolated leader stays, and no
+safe reads.
+"""
 
 from pathlib import Path
 
@@ -14,7 +16,7 @@ from tests.unit.raft.support import SimCluster
 A = entry(b"a")
 
 
-# 4: votes belong to voters
+# --- counting votes ---------------------------------------------------------------------------------------------------
 
 
 def test_stock_candidate_wins_with_one_vote_that_arrives_twice(stock_clock: StockClock) -> None:
@@ -57,7 +59,7 @@ def test_stock_node_that_was_cut_off_deposes_the_leader_when_it_returns(stock_cl
     for _ in range(5):
         stock_clock.now_s += 10
         away.doTick()
-    assert away.raftCurrentTerm == 5, "every election that nobody heard has raised its term"
+    assert away.raftCurrentTerm == 5, "every failed election has raised its term"
     leader = Stock()
     leader.become_leader(stock_clock)
     leader.receive("c", type="request_vote", term=6, last_log_index=1, last_log_term=0)
@@ -120,12 +122,12 @@ def test_only_a_log_that_is_at_least_as_new_gets_a_vote(
     solo.tick()
     (message,) = solo.transport.take(to=3, body="vote_reply")
     assert message.vote_reply.granted is granted
-    assert message.term == 2, "the term is told in either case"
+    assert message.term == 2, "the reply carries the term in either case"
     solo.close()
 
 
 def test_a_node_that_may_not_lead_campaigns_when_a_candidate_lacks_its_entries(tmp_path: Path) -> None:
-    """Of three nodes the leader has died, and only this one has its last entry."""
+    """The leader of three nodes has died, and only this node has its last entry."""
     solo = Solo(tmp_path)
     solo.append(prev=0, prev_term=0, entries=[(1, A), (1, A)], commit=1)
     solo.replica.may_lead = False
@@ -244,11 +246,11 @@ def test_two_emptied_disks_begin_no_new_history_without_the_third_node(tmp_path:
     assert cluster.leader() is None
     cluster.start(3)
     has_resumed = cluster.run_until(lambda: max(cluster.applied) > kept and cluster.all_applied_the_same(), 10)
-    assert has_resumed, "with the third node its history does"
+    assert has_resumed, "with the third node, the old history continues"
     cluster.close()
 
 
-# 10: leadership ends when nobody hears it, and reads know
+# --- an isolated leader, and linearizable reads -----------------------------------------------------------------------
 
 
 def test_stock_leader_stays_for_half_a_minute_without_followers(stock_clock: StockClock) -> None:
@@ -299,7 +301,7 @@ def test_a_read_waits_for_a_majority_to_acknowledge_a_later_round(tmp_path: Path
     (asked,) = solo.transport.take(to=2, body="append")
     solo.accept(2, 1, round=asked.append.round - 1)
     solo.tick()
-    assert responses == [], "that was an answer to an earlier message"
+    assert responses == [], "that reply was for an earlier round"
     solo.accept(3, 1, round=asked.append.round)
     solo.tick()
     assert responses == [1]

@@ -1,4 +1,6 @@
-"""Hazards: a follower that truncates what matches, a leader that resends, answers without a term."""
+"""Hazards of pysyncobj in replication: it truncates matching entries, resends needlessly, and has no term
+in replies.
+"""
 
 from pathlib import Path
 
@@ -12,7 +14,7 @@ from tests.unit.raft.stock import NO_OP, REGULAR, Stock, StockClock
 A, B, C, D = (entry(name) for name in (b"a", b"b", b"c", b"d"))
 
 
-# 1: what already matches stays
+# --- matching entries are kept ----------------------------------------------------------------------------------------
 
 
 def test_stock_follower_truncates_entries_that_match() -> None:
@@ -20,7 +22,7 @@ def test_stock_follower_truncates_entries_that_match() -> None:
     entries = [(REGULAR, index, 1) for index in range(2, 6)]
     stock.append(prev=1, prev_term=0, entries=entries)
     assert stock.last_index == 5
-    # The same leader sends the first of them once more, as it does whenever an answer crosses its next message.
+    # The same leader resends the first entry, as it does whenever a reply crosses its next message.
     stock.append(prev=1, prev_term=0, entries=entries[:1])
     assert stock.last_index == 2, "acknowledged entries 3 to 5 are gone"
 
@@ -34,7 +36,7 @@ def test_overlapping_entries_leave_the_matching_log_as_it_is(tmp_path: Path) -> 
     assert [command for command, _, _ in solo.log[:]] == [A, B, C, D]
     assert solo.log.flushed_ticket == written + 1, "only the new entry went to disk"
     replies = [message.append_reply for message in solo.transport.take(body="append_reply")]
-    assert [reply.match_index for reply in replies] == [3, 1, 4], "each tells of what its message has shown"
+    assert [reply.match_index for reply in replies] == [3, 1, 4], "each reply covers only its own message"
     solo.close()
 
 
@@ -48,7 +50,7 @@ def test_a_differing_entry_and_what_follows_it_are_replaced(tmp_path: Path) -> N
 
 def test_the_commit_index_does_not_pass_the_entries_that_the_message_verified(tmp_path: Path) -> None:
     solo = Solo(tmp_path)
-    # Entries of an earlier leadership that the leader of term 2 does not have.
+    # These entries are from an earlier leader, and the leader of term 2 lacks them.
     solo.append(prev=0, prev_term=0, entries=[(1, A), (1, B), (1, C)])
     solo.append(source=3, term=2, prev=1, prev_term=1, entries=[], commit=3)
     assert solo.replica.commit_index == 1
@@ -58,7 +60,7 @@ def test_the_commit_index_does_not_pass_the_entries_that_the_message_verified(tm
 def test_stock_follower_commits_unverified_entries() -> None:
     stock = Stock()
     stock.append(prev=1, prev_term=0, entries=[(REGULAR, index, 1) for index in range(2, 6)])
-    # A chunk of a snapshot by the leader of a later term, which knows nothing about this node's entries.
+    # This is a snapshot chunk from the leader of a later term, which knows nothing about this node's entries.
     stock.receive("c", type="append_entries", term=2, commit_index=5, serialized=(b"", False, False))
     assert stock.raftCommitIndex == 5
 
@@ -94,7 +96,7 @@ def test_an_entry_corrupted_in_transit_is_ignored(tmp_path: Path) -> None:
     solo.close()
 
 
-# 2: the next entry to send never moves back on success
+# --- a success never lowers the next index ----------------------------------------------------------------------------
 
 
 def test_stock_leader_resends_entries_in_flight(stock_clock: StockClock) -> None:
@@ -106,7 +108,7 @@ def test_stock_leader_resends_entries_in_flight(stock_clock: StockClock) -> None
     stock_clock.now_s += 1
     stock.doTick()
     assert stock.next_index["b"] == 6
-    # The answer to the first of the messages under way.
+    # This is the reply to the first message in flight.
     stock.receive("b", type="next_node_idx", next_node_idx=3, reset=False, success=True)
     assert stock.next_index["b"] == 3, "entries 3 to 5 will be sent twice"
 
@@ -141,13 +143,13 @@ def test_a_lost_message_is_sent_again_once_the_follower_refuses_the_next(tmp_pat
     solo.close()
 
 
-# 3: answers of another leadership count for nothing
+# --- replies from an earlier term are ignored -------------------------------------------------------------------------
 
 
 def test_stock_leader_counts_a_reply_from_an_earlier_term(stock_clock: StockClock) -> None:
     stock = Stock()
     stock.become_leader(stock_clock)
-    # Sent to this node when it led an earlier term and the follower had entries that were replaced since.
+    # This reply is from an earlier term of the same leader, when the follower had entries that were since overwritten.
     stock.receive("b", type="next_node_idx", next_node_idx=3, reset=False, success=True)
     assert stock.match_index["b"] == 2
     stock.doTick()

@@ -1,4 +1,4 @@
-"""Hazards: changes of the membership that are made together, and nodes that disagree on it after a restart."""
+"""Hazards of pysyncobj in membership: concurrent changes, and a membership that is forgotten in a restart."""
 
 import pickle
 from pathlib import Path
@@ -34,7 +34,7 @@ def test_stock_makes_a_second_change_before_the_first_is_committed(stock_clock: 
         stock.addNodeToCluster(Node(name))
         stock.doTick()
     assert stock.raftCommitIndex == committed
-    # Six nodes, where four may know of three only: b and c can elect one of them, a, d, e and f another.
+    # There are now two majorities: b and c know only three members, while a, d, e and f are four of six.
     assert members(stock) == set("bcdef")
     stock._destroy()
 
@@ -51,7 +51,7 @@ def test_a_second_change_is_refused_until_the_first_is_committed(tmp_path: Path)
     solo.close()
 
 
-# pysyncobj leaves the file of its journal's meta data to the garbage collector.
+# pysyncobj never closes its journal's metadata file, which causes a warning on garbage collection.
 @pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
 def test_stock_node_forgets_the_membership_in_a_restart(tmp_path: Path) -> None:
     journal = str(tmp_path / "journal")
@@ -81,7 +81,7 @@ def test_the_membership_survives_a_restart(tmp_path: Path) -> None:
 
 
 def test_the_membership_survives_log_compaction(tmp_path: Path) -> None:
-    """Restarted together after the entries were compacted away, and one filled from a snapshot."""
+    """All nodes restart after the membership entries were compacted, and one of them needs a snapshot."""
     cluster = GrowingCluster(
         tmp_path, nodes=3, seed=3, log_keep_entries=5, compact_max_entries=5, snapshot_chunk_bytes=1_000
     )

@@ -1,4 +1,4 @@
-"""Hazards: snapshots that load unchecked or not at all, entries cut to pieces, forks."""
+"""Hazards of pysyncobj in snapshots: unchecked or failed loads, large entries that are split wrongly, and forks."""
 
 import os
 from pathlib import Path
@@ -17,14 +17,14 @@ from tests.unit.raft.stock import REGULAR, Stock, StockClock
 A = entry(b"a")
 
 
-# 12: snapshots are whole, checked, and installed or not at all
+# --- snapshots are verified, and installed completely or not at all ---------------------------------------------------
 
 
 def test_stock_follower_says_that_it_installed_a_snapshot_it_could_not_load(stock_clock: StockClock) -> None:
     stock = Stock()
     stock.append(prev=1, prev_term=0, entries=[(REGULAR, 2, 1)])
     stock.take("next_node_idx")
-    for part in ((b"damaged", True, False), (b"", False, True)):
+    for part in ((b"corrupt", True, False), (b"", False, True)):
         stock.receive("b", type="append_entries", term=1, commit_index=9, serialized=part)
     (response,) = stock.take("next_node_idx")
     assert response["success"]
@@ -146,7 +146,7 @@ def test_memory_and_network_hold_one_window_of_chunks(tmp_path: Path) -> None:
     leader.close()
 
 
-# 13: no forks; the state is durable on its own, so compaction only moves the log's start
+# --- compaction needs no fork, because the state is durable by itself -------------------------------------------------
 
 
 def test_stock_node_forks_to_compact_its_log(
@@ -219,7 +219,7 @@ def test_a_snapshot_in_progress_pins_the_entries_after_it(tmp_path: Path) -> Non
 
 
 def load(leader: Solo, entries: int, size: int = 1) -> None:
-    """Commits these with node 3; node 2 has nothing of them."""
+    """Commits `entries` entries of `size` bytes with node 3. Node 2 acknowledges none of them."""
     for _ in range(entries):
         leader.replica.propose(bytes(size), 1)
         leader.tick()
@@ -228,7 +228,7 @@ def load(leader: Solo, entries: int, size: int = 1) -> None:
 
 
 def wait(leader: Solo, seconds: int, *, entries: int = 0, responding: tuple[int, ...] = (3,)) -> None:
-    """So many entries a second are committed meanwhile."""
+    """Lets time pass while the `responding` peers reply, and commits `entries` entries per second."""
     for _ in range(seconds):
         leader.tick(after_s=1)
         for number in responding:
@@ -243,7 +243,7 @@ def test_a_snapshot_that_is_slow_to_make_pins_the_entries_after_it(tmp_path: Pat
     leader.receive(2, append_reply=peer_pb2.AppendReply(needs_snapshot=True))
     leader.tick()
     leader.files.run_all()
-    # It has been made, and is not yet known to be.
+    # The copy is finished, but the core thread has not been notified yet.
     made = leader.files.ended.copy()
     leader.files.ended.clear()
     load(leader, 40)
@@ -294,12 +294,12 @@ def test_compaction_does_not_wait_for_a_connected_follower_that_never_responds(t
     leader.transport.take()
     leader.receive(2, append_reply=peer_pb2.AppendReply(needs_snapshot=True))
     leader.tick()
-    assert leader.transport.take(to=2, body="snapshot_chunk"), "now it answers"
+    assert leader.transport.take(to=2, body="snapshot_chunk"), "the follower responds again"
     leader.close()
 
 
 def test_an_unused_snapshot_is_deleted_in_the_background(tmp_path: Path) -> None:
-    """To delete a large file takes longer than followers wait for a heartbeat."""
+    """Deleting a large file takes longer than followers wait for a heartbeat."""
     leader = leader_with_state(tmp_path)
     last = chunks_from(leader)[-1].snapshot_chunk
     (copy,) = (tmp_path / "snapshots").iterdir()
@@ -338,7 +338,7 @@ def test_a_follower_catches_up_although_large_entries_keep_the_log_short(tmp_pat
     leader.receive(2, snapshot_reply=peer_pb2.SnapshotReply(transfer=last.transfer, installed_index=last.index))
     match = last.index
     while match < leader.log.last_index:
-        # Twice as fast as what comes.
+        # The follower acknowledges twice as fast as new entries arrive.
         match += 2
         leader.accept(2, match)
         leader.tick(after_s=1)
@@ -367,7 +367,7 @@ def test_the_log_does_not_wait_for_a_follower_that_always_fails_in_the_middle_of
 
 
 def test_a_follower_that_missed_the_election_catches_up_from_the_log(tmp_path: Path) -> None:
-    """As the leader before, which was killed and comes back."""
+    """An example is the previous leader, which was killed and restarts."""
     leader = leader_with_state(tmp_path, commands=30, log_keep_entries=10)
     leader.replica.step_down()
     leader.transport.disconnect(2)

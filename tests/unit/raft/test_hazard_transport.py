@@ -1,4 +1,4 @@
-"""Hazards: commands that wait for a timer, and bytes from the network that run as code."""
+"""Hazards of pysyncobj's transport: commands wait for a timer, and bytes from the network are unpickled."""
 
 import ast
 import pickle
@@ -18,7 +18,7 @@ from tests.unit.raft.bomb import Bomb
 from tests.unit.raft.solo import Solo
 from tests.unit.raft.stock import Stock, StockClock
 
-# 8: latency by default
+# --- latency ----------------------------------------------------------------------------------------------------------
 
 
 def test_stock_leader_lets_a_command_wait_for_its_timer(stock_clock: StockClock) -> None:
@@ -184,7 +184,7 @@ def test_the_replicated_clock_never_goes_back_not_even_with_a_leader_whose_clock
     solo.close()
 
 
-# 9: no code from the network or the disk
+# --- nothing from the network or the disk is unpickled ----------------------------------------------------------------
 
 
 def test_stock_connection_runs_what_it_receives(tmp_path: Path) -> None:

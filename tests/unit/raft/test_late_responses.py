@@ -1,4 +1,4 @@
-"""An answer counts only for the question that it answers, whatever has happened since that was asked."""
+"""A late response counts only for the request that it belongs to, even after a term change or a restart."""
 
 import random
 from collections.abc import Iterator

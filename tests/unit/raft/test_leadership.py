@@ -1,4 +1,4 @@
-"""Leadership that is handed over, given up, lost, and what the others see of it."""
+"""Leadership transfers, stepping down, and the loss of a leader."""
 
 import logging
 from pathlib import Path
@@ -53,7 +53,7 @@ def test_a_transfer_that_nobody_takes_ends_after_an_election_timeout(tmp_path: P
         solo.accept(2, 1)
         solo.tick(after_s=0.1)
     assert solo.replica.is_leader
-    assert solo.log.last_index == 2, "it goes on"
+    assert solo.log.last_index == 2, "the leader appends again"
     solo.close()
 
 
@@ -144,7 +144,7 @@ def test_changes_of_state_are_logged_once_with_their_facts(tmp_path: Path, caplo
     solo.append(source=3, term=2, prev=1, prev_term=1, entries=[])
     records = [(record.message, getattr(record, "term", None)) for record in caplog.records]
     assert records == [("asking for votes", 1), ("became leader", 1), ("stepped down", 2)]
-    assert caplog.records[-1].__dict__["reason"] == "heard from the leader"
+    assert caplog.records[-1].__dict__["reason"] == "message from the leader"
     solo.close()
 
 

@@ -1,4 +1,4 @@
-"""Replicas as they run in production: own threads, logs on disk, TCP on loopback."""
+"""Replicas as they run in production, with threads, logs on disk, and TCP on loopback."""
 
 import asyncio
 import logging
@@ -31,7 +31,7 @@ class LiveCluster:
         await self.nodes.pop(number).stop()
 
     async def leader(self) -> LiveNode:
-        """Once all nodes follow one."""
+        """Waits until all nodes agree on a leader, and returns it."""
 
         def agree() -> bool:
             leaders = {node.replica.leader_id for node in self.nodes.values()}
@@ -44,7 +44,7 @@ class LiveCluster:
         return next(number for number in self.nodes if number != node.number)
 
     async def agreed(self) -> None:
-        """Once all nodes have the same state."""
+        """Waits until all nodes have the same state."""
         await eventually(lambda: len({node.machine.chain for node in self.nodes.values()}) == 1)
 
 
@@ -91,7 +91,7 @@ async def test_reports_reach_the_other_nodes_core_threads(tmp_path: Path) -> Non
             waiting = list(reports)
             leader.peers.report_for = lambda peer: waiting.pop(0) if peer == follower.number and waiting else b""
 
-        # With what Raft sends, in order.
+        # The reports are piggybacked on Raft messages, in order.
         await result(leader.call(lambda: queue_reports(b"one", b"two")))
         await eventually(lambda: follower.reports == [(leader.number, b"one"), (leader.number, b"two")])
         await result(leader.call(lambda: queue_reports(b"three")))

@@ -1,4 +1,4 @@
-"""Nodes come and go: who is let in, who is told that it is no member, whom a node that was away believes."""
+"""Membership changes over real connections: which nodes are admitted or refused, and how a lagging node catches up."""
 
 import asyncio
 import shutil
@@ -14,7 +14,7 @@ from tests.unit.raft.callers import call, free_addresses, propose
 from tests.unit.raft.live import LiveNode
 from tests.waiting import DEADLINE_S, eventually
 
-# An operator would wait for these to pass as well: after an election a leader has yet to hear of the others.
+# These errors are temporary, and an operator would retry too. After an election, the leader has had no replies yet.
 NOT_NOW = (MembershipChangeInProgress, LeaderNotReady, QuorumAtRisk)
 
 
@@ -27,7 +27,7 @@ class Nodes:
         self.nodes: dict[int, LiveNode] = {}
 
     async def start(self, number: int) -> LiveNode:
-        """It knows of the first three and itself."""
+        """Starts a node whose settings name the first three nodes and itself."""
         known = {other: address for other, address in self.addresses.items() if other <= 3 or other == number}
         node = self.nodes[number] = LiveNode(
             number, self.directory / f"n{number}", known, log_keep_entries=10, snapshot_chunk_bytes=1_000
@@ -42,7 +42,7 @@ class Nodes:
         found: list[LiveNode] = []
 
         def has_leader() -> bool:
-            # A former leader may take itself for one for a while, but not for one with a quorum.
+            # A deposed leader may believe for a while that it leads, but not that it has a quorum.
             found[:] = [node for node in self.nodes.values() if node.replica.is_leader and node.replica.has_quorum]
             return bool(found)
 
@@ -50,7 +50,7 @@ class Nodes:
         return found[0]
 
     async def change(self, ask: Callable[[LiveNode, Callable[[RaftschedError | None], None]], None]) -> None:
-        """Asks the leader until nothing is in the way: the change before may still wait for a slow disk."""
+        """Retries a change on the leader until it is accepted. The previous change may still wait for a slow disk."""
 
         async def is_accepted() -> bool:
             future: Future[RaftschedError | None] = Future()

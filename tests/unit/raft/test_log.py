@@ -1,4 +1,4 @@
-"""The Raft log: what it answers at once, what is durable after a flush, what a damaged one says."""
+"""The Raft log: its contents, their durability after a flush, and the errors for a corrupt log."""
 
 from collections import deque
 from collections.abc import Callable
@@ -178,7 +178,7 @@ def test_entries_are_read_from_memory_and_disk_alike(tmp_path: Path) -> None:
 
 
 def test_reading_the_middle_of_the_log_does_not_traverse_the_deque_of_sizes(tmp_path: Path) -> None:
-    """In a log that waits for a node to get a large state there may be millions, and each is sent to it."""
+    """While a follower receives a large snapshot, the log may grow to millions of entries, which are then all sent."""
     steps = []
 
     class Sizes(deque[int]):
@@ -216,7 +216,7 @@ def test_an_entry_is_not_dropped_from_memory_before_it_is_on_disk(tmp_path: Path
         (lambda txn, log: txn.put(b"odd", b"", db=log._entries_db), "a key that is no index"),
         (
             lambda txn, log: txn.put(b"state", b"x" * len(LogState().pack()), db=log._state_db),
-            "state record .* damaged",
+            "state record .* corrupt",
         ),
         (lambda txn, log: txn.put(b"state", b"x", db=log._state_db), "state record is cut short"),
         (lambda txn, log: txn.delete(b"state", db=log._state_db), "state record .* is missing"),
@@ -247,7 +247,7 @@ def test_corruption_in_older_entries_is_found_when_they_are_read(tmp_path: Path)
     log.close()
     again = RaftLog(tmp_path, verify_bytes=100, cache_bytes=100)
     assert again.entries(4, 100)
-    with pytest.raises(StoreCorrupt, match="log entry 3 is damaged"):
+    with pytest.raises(StoreCorrupt, match="log entry 3 is corrupt"):
         again.entries(1, 1_000)
     again.close()
 
@@ -258,7 +258,7 @@ def test_an_entry_at_the_wrong_index_is_corruption(tmp_path: Path) -> None:
         first = txn.get((1).to_bytes(8, "big"), db=log._entries_db)
         txn.put((2).to_bytes(8, "big"), first, db=log._entries_db)  # type: ignore[arg-type]
     log.close()
-    with pytest.raises(StoreCorrupt, match="log entry 2 is damaged"):
+    with pytest.raises(StoreCorrupt, match="log entry 2 is corrupt"):
         RaftLog(tmp_path)
 
 
@@ -268,7 +268,7 @@ def test_a_truncated_file_is_reported_as_corrupt_without_a_crash(tmp_path: Path,
     with (tmp_path / "data.mdb").open("r+b") as file:
         file.truncate(size)
     if size == 0:
-        # To LMDB that is a new environment; the state machine's index is what tells.
+        # LMDB treats an empty file as a new database. Only the state machine's index can reveal the loss.
         RaftLog(tmp_path).close()
         return
     with pytest.raises(StoreCorrupt):

@@ -1,3 +1,5 @@
+"""Any flipped bit in a Raft log's file is either detected or harmless, also while the log is open and changing."""
+
 import random
 import shutil
 from collections.abc import Callable
@@ -10,13 +12,13 @@ from raftsched.raft.log import RaftLog
 from raftsched.raft.log_check import SLICE_ENTRIES
 
 PAGE = 4_096
-# In a root page: the number of the transaction that it belongs to.
+# The offset of the transaction id in a root page.
 TRANSACTION = 144
 FLIPS = 300
 
 
 def written(directory: Path, count: int = 60, *, flush_every: int = 1) -> RaftLog:
-    """A log with a compacted beginning, entries of several pages, and many flushes."""
+    """Returns a log with a compacted start, some entries that span several pages, and many flushes."""
     log = RaftLog(directory)
     log.set_term(1, 1)
     for index in range(1, count + 1):
@@ -31,7 +33,7 @@ def written(directory: Path, count: int = 60, *, flush_every: int = 1) -> RaftLo
 
 
 def content(log: RaftLog) -> object:
-    """All that a node may have told others of."""
+    """Returns everything in the log that the node may have promised to its peers."""
     entries = [log.entry(index) for index in range(log.first_index, log.last_index + 1)]
     return log.term, log.vote, log.base_index, log.base_term, log.joined, entries
 
@@ -53,7 +55,7 @@ def flipped(whole: Path, directory: Path, position: int, bit: int) -> Path:
 
 
 def content_unless_corrupt(directory: Path) -> object:
-    """None when the damage is found."""
+    """Returns the log's content, or None if it is detected as corrupt."""
     try:
         log = RaftLog(directory)
     except StoreCorrupt:
@@ -113,7 +115,7 @@ def test_a_log_may_change_while_it_is_checked(tmp_path: Path) -> None:
             log.set_term(log.term + 1, 0)
             log.flush()
 
-    # A slice, then what compaction has left, then the entry that came meanwhile.
+    # The count is one slice, the entries that the compaction has left, and the entry that was appended meanwhile.
     assert log.check(change) == SLICE_ENTRIES + 2 * SLICE_ENTRIES + 1
     assert not changes
     log.close()
@@ -128,11 +130,11 @@ def test_an_empty_log_passes_the_check(tmp_path: Path) -> None:
 def test_corruption_under_an_open_log_is_named(tmp_path: Path) -> None:
     log = written(tmp_path)
     file = tmp_path / "data.mdb"
-    # LMDB maps the file: what is written to it is seen at once.
+    # LMDB maps the file into memory, so the open log sees this write at once.
     with file.open("r+b") as opened:
         data = opened.read().replace(b"45" * 40, b"45" * 39 + b"44")
         opened.seek(0)
         opened.write(data)
-    with pytest.raises(StoreCorrupt, match=f"{tmp_path}: log entry 45 is damaged"):
+    with pytest.raises(StoreCorrupt, match=f"{tmp_path}: log entry 45 is corrupt"):
         log.check()
     log.close()

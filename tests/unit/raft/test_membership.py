@@ -1,4 +1,4 @@
-"""Memberships as values, and which one of a log's counts."""
+"""Membership values, and which membership of a log is in effect."""
 
 import pytest
 

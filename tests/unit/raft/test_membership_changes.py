@@ -1,4 +1,4 @@
-"""What a leader makes of a change of the cluster, and what it refuses; how followers take it."""
+"""Membership changes: what a leader accepts and refuses, and how followers request and apply them."""
 
 import itertools
 from pathlib import Path
@@ -45,7 +45,7 @@ def remove(solo: Solo, node_id: int) -> ChangeOutcome:
 
 
 def grow(solo: Solo) -> None:
-    """Node 4 is a learner, on record."""
+    """Adds node 4 as a learner, and commits that."""
     add(solo)
     accept_all(solo, 2, 3)
     solo.transport.connect(4)
@@ -234,7 +234,7 @@ def test_a_leader_that_is_to_be_removed_transfers_leadership_first(leader: Solo)
     leader.append(source=2, term=2, prev=1, prev_term=1, entries=[(2, b"\x01")])
     (sent,) = leader.transport.take(to=2, body="change_request")
     assert sent.change_request.remove == 1
-    # The next leader does not send the entry to the one that it removes.
+    # The next leader does not send the removal's entry to the removed node.
     leader.receive(2, change_reply=peer_pb2.ChangeReply(id=sent.change_request.id, index=3))
     assert asked.is_done
     leader.close()
@@ -378,7 +378,7 @@ def test_a_learner_gives_its_vote_and_asks_for_none(tmp_path: Path) -> None:
     for _ in range(5):
         solo.tick(after_s=2)
     assert not solo.transport.take(body="vote_request")
-    # It may have been made a voter by an entry that it does not have.
+    # It may have been promoted by an entry that it lacks.
     solo.receive(3, term=2, vote_request=peer_pb2.VoteRequest(for_term=2, last_index=1, last_term=1))
     solo.tick()
     assert solo.transport.take(to=3, body="vote_reply")[0].vote_reply.granted
@@ -443,7 +443,7 @@ def test_a_removed_node_asks_for_no_votes(tmp_path: Path) -> None:
 
 
 def test_a_node_follows_a_leader_that_it_does_not_know_as_a_member(tmp_path: Path) -> None:
-    """It was elected by members that came while this node was away."""
+    """The leader was added and elected while this node was down."""
     solo = Solo(tmp_path)
     solo.append(prev=0, prev_term=0, entries=[(1, membership_entry(THREE))], commit=1)
     solo.transport.connect(9)
@@ -456,7 +456,7 @@ def test_a_node_follows_a_leader_that_it_does_not_know_as_a_member(tmp_path: Pat
 
 
 def test_a_node_that_stops_reports_the_outcome_of_a_sent_change_as_unknown() -> None:
-    """The leader that it asked may make it yet."""
+    """The leader that received the request may still carry it out."""
     requests = ChangeRequests(itertools.count(1), node_id=1, resend_after_s=1.0, not_ready_s=1.0)
     outcomes: list[RaftschedError | None] = []
     requests.add(peer_pb2.ChangeRequest(remove=3), outcomes.append, leader=2, deadline_s=5.0)

@@ -31,7 +31,7 @@ AGREES = {"granted": True, "joined": True}
 
 
 @pytest.mark.parametrize(
-    ("answers", "is_elected"),
+    ("responses", "is_elected"),
     [
         pytest.param({2: AGREES}, True, id="a majority of voters needs no learner"),
         pytest.param({3: AGREES}, False, id="a learner makes no majority"),

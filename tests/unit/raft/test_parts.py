@@ -1,4 +1,4 @@
-"""The small parts of a replica, each by itself: command queue, reads, state commits, background work."""
+"""The small parts of a replica in isolation: command queue, reads, state commits, progress and background work."""
 
 import threading
 from pathlib import Path
@@ -146,7 +146,7 @@ def test_progress_allows_one_probe_and_then_a_window() -> None:
     progress = Progress(responded_s=0.0)
     assert progress.may_send(100)
     progress.on_entries_sent(12, 50)
-    assert not progress.may_send(100), "a probe waits for its answer"
+    assert not progress.may_send(100), "a probe waits for its reply"
     progress.on_accepted(9)
     assert progress.mode is Mode.REPLICATE
     progress.on_entries_sent(12, 60)

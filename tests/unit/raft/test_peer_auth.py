@@ -1,4 +1,4 @@
-"""Nodes prove themselves by a secret or a certificate, and whoever cannot do so reads and changes nothing."""
+"""Nodes authenticate with a secret or a certificate. A peer that fails to authenticate can read and change nothing."""
 
 import asyncio
 import queue
@@ -56,20 +56,20 @@ def calling(address: str, auth: PeerAuth, first: PeerMessage = HELLO) -> Iterato
 
 
 def response_to(address: str, auth: PeerAuth, first: PeerMessage = HELLO) -> str | None:
-    """The kind of the node's answer; None if it hangs up without one."""
+    """Returns the kind of the node's response, or None if it closes the connection without one."""
     with suppress(OSError), calling(address, auth, first) as connection:
         return connection.receive_blocking().WhichOneof("body")
     return None
 
 
 def without_checks(auth: PeerAuth, preamble: bytes = b"") -> PeerAuth:
-    """A caller that takes any node's certificate, so that the node alone decides."""
+    """Returns a client that accepts any server certificate, so that only the node's checks decide."""
     auth.tls.client.check_hostname, auth.tls.client.verify_mode = False, 0
     return PeerAuth(preamble, tls=auth.tls)
 
 
 def auth_methods_in_use(node: LiveNode) -> list[PeerAuth]:
-    """On the core thread."""
+    """Returns the authentication method of each open connection. Must run on the core thread."""
     ends = (*node.peers._outbound.values(), *node.peers._inbound.values())
     return [end.connection.auth for end in ends if end.connection is not None]
 
@@ -101,7 +101,7 @@ async def test_a_connection_is_closed_when_its_authentication_method_is_withdraw
 
 async def test_a_node_with_a_secret_admits_only_peers_with_that_secret(tmp_path: Path) -> None:
     addresses, certified = free_addresses(2), watch_tls(Certs(tmp_path / "certs").node()).value.auth
-    # The id of a secret crosses the network as it is.
+    # The id of a secret is sent in the clear, so an eavesdropper can know it.
     knows_the_id = without_checks(secret_auth("another" * 5), OLD.preamble)
     async with running(tmp_path, addresses, OLD) as (node,):
         for auth in (NO_AUTH, NEW, without_checks(certified), knows_the_id):
@@ -113,13 +113,13 @@ async def test_a_node_with_a_secret_admits_only_peers_with_that_secret(tmp_path:
 async def test_a_client_certificate_gets_no_response_even_as_a_guest_on_a_nodes_host(tmp_path: Path) -> None:
     certs, addresses = Certs(tmp_path / "certs"), free_addresses(3)
     own, client, named = certs.node(), certs.issue("client"), certs.issue("named")
-    # Other authorities put host names into clients' certificates too.
+    # Other CAs put host names into client certificates too.
     holder = signing.request_of(directory._read(named.certificate)[0])
     holder = signing.CertificateRequest(
         holder.subject, holder.public_key, [signing.host_name("127.0.0.1")], is_node=False
     )
     directory._write_certificates(
-        named.certificate, [directory.CertificateDirectory(certs.directory)._authority().sign(holder, 1)]
+        named.certificate, [directory.CertificateDirectory(certs.directory)._current_ca().sign(holder, 1)]
     )
     guest = PeerMessage(
         hello=Hello(node=7, cluster="test", to=1, version="0.1.0", address=addresses.pop(3), membership_index=9)
@@ -184,7 +184,7 @@ PREAMBLES = st.sampled_from([b"", SECRET_PREFIX, OLD.preamble]) | corrupt(OLD.pr
 
 
 def exchange(address: str, data: bytes) -> bytes:
-    """All that the door sends for these bytes, until it hangs up."""
+    """Sends `data` to the listener, and returns all that it sends before it closes the connection."""
     received = b""
     with socket.create_connection(peer_address(address), DEADLINE_S) as connected:
         connected.sendall(data)

@@ -1,4 +1,4 @@
-"""Whole clusters under seeded faults: every promise of Raft is checked at every step, whatever happens."""
+"""Whole clusters under seeded random faults. Raft's safety properties are checked after every tick."""
 
 import ast
 from pathlib import Path
@@ -13,7 +13,7 @@ FAULTS = {
     "everything": (
         "crash", "crash", "power", "wipe", "start", "start", "split", "heal", "lossy", "slow", "disks", "leader",
     ),
-    # Slow disks and the loss of what has not reached them.
+    # These faults combine slow disks with the loss of unflushed writes.
     "disks": ("power", "power", "power", "disks", "crash", "start"),
     "network": ("split", "split", "heal", "heal", "lossy", "slow", "leader"),
 }  # fmt: skip
@@ -44,7 +44,7 @@ def test_one_seed_is_one_history(tmp_path: Path) -> None:
     assert len(histories[0][2]) > 10
 
 
-# Real threads and connections: a simulation has its own in their place.
+# These modules use real threads and sockets, and the simulator replaces them.
 NOT_SIMULATED = {"background.py", "peer_connection.py", "peer_handshake.py", "peer_auth.py"}
 
 

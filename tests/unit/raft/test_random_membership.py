@@ -1,4 +1,4 @@
-"""Nodes come and go under seeded faults: every promise of Raft is checked at every step, whoever the members are."""
+"""Membership changes under seeded random faults. Raft's safety properties are checked after every tick."""
 
 from pathlib import Path
 
@@ -20,7 +20,7 @@ LONGEST_WAIT_S = 5.0
 
 
 class MembershipChaos(Chaos):
-    """Beside its faults: any node, also one that was removed and does not know, is asked for any change."""
+    """Adds random membership changes to the faults. They are requested at any node, even at one that was removed."""
 
     def __init__(self, cluster: GrowingCluster, faults: tuple[str, ...]) -> None:
         super().__init__(cluster, faults)
@@ -46,15 +46,17 @@ class MembershipChaos(Chaos):
             self.asked.append(cluster.remove(number, at=at, timeout_s=rng.choice((0.5, LONGEST_WAIT_S))))
 
     def is_calm(self) -> bool:
-        """No disk is lost here: which of them matter changes all the time."""
+        """Always false, so no disk is wiped: the changing membership makes it unclear which disk could be
+        lost safely.
+        """
         return False
 
     def finish(self) -> None:
         cluster = self.growing
         self.end_faults()
-        # The last request is done or over by then.
+        # The last request has finished or timed out by then.
         cluster.run(LONGEST_WAIT_S + 1)
-        # Members that are no more still run, and must not keep the others from agreeing.
+        # Removed nodes are still running, and must not keep the members from agreeing.
         assert cluster.run_until(cluster.members_applied_the_same, 30), "the members do not agree after all faults"
         leader = cluster.leader()
         assert leader is not None

@@ -1,4 +1,4 @@
-"""A node with a new disk counts for nothing until it knows the term and holds all that is committed."""
+"""A node with a new disk counts towards no quorum until it knows the current term and has all committed entries."""
 
 from collections.abc import Iterator
 from contextlib import closing
@@ -49,11 +49,11 @@ def replace_disk(cluster: SimCluster, number: int) -> SimNode:
     return cluster.nodes[number]
 
 
-# --- the node that recovers -------------------------------------------------------------------------------------------
+# --- the recovering node ----------------------------------------------------------------------------------------------
 
 
 def test_a_recovering_node_acknowledges_only_old_entries_and_no_round_until_it_knows_the_term(emptied: Solo) -> None:
-    """A leader of any release then has nothing to count."""
+    """The node withholds the replies itself, so this is safe with a leader of any release."""
     emptied.append(prev=0, prev_term=0, entries=[(1, A)], commit=20)
     assert [(one.match_index, one.recovery) for one in responses(emptied)] == [(1, ASKING)]
     assert [one.round for one in heartbeat(emptied, index=1, commit=20)] == [0]
@@ -83,7 +83,9 @@ def test_a_recovering_node_refuses_a_leader_from_before_the_term_that_it_has_lea
 
 
 def test_a_deposed_leaders_entries_do_not_hide_its_loss_from_the_next_leader(emptied: Solo) -> None:
-    """That leader believes the old disk's confirmation of entry 2, and ignores refusals unless the log is shorter."""
+    """The next leader relies on the old disk's acknowledgement of entry 2, and ignores refusals unless the log is
+    shorter.
+    """
     emptied.append(prev=0, prev_term=0, entries=[(1, A), (1, A)], commit=1)
     emptied.append(source=3, term=2, prev=2, prev_term=2, entries=[])
     assert [(one.success, one.last_index) for one in responses(emptied, to=3)] == [(False, 1)]
@@ -98,7 +100,7 @@ def test_term_replies_for_an_earlier_process_do_not_count(emptied: Solo) -> None
 
 
 def test_terms_of_a_majority_are_not_enough_without_the_barrier(tmp_path: Path) -> None:
-    """Node 5 may be a candidate that holds the old disk's vote, and has yet to ask the others."""
+    """Node 5 may be a candidate that has the old disk's vote, and has yet to ask the other nodes."""
     with closing(Solo(tmp_path, nodes=5, joined=False)) as solo:
         solo.append(prev=0, prev_term=0, entries=[(1, A)], commit=1)
         solo.report_terms(2, 3, 4)
@@ -126,7 +128,7 @@ def test_a_recovering_node_does_not_lead_with_a_partial_log_in_which_it_was_the_
     assert (emptied.replica.is_leader, emptied.replica.term) == (False, 1)
 
 
-# --- its leader -------------------------------------------------------------------------------------------------------
+# --- the leader of a recovering node ----------------------------------------------------------------------------------
 
 
 @pytest.barrier.parametrize(("stage", "stays"), [(ASKING, False), (FILLING, True)])
@@ -142,7 +144,7 @@ def test_a_leader_that_needs_a_recovering_node_stays_only_if_that_node_knows_the
 
 
 def test_a_leader_in_contact_with_all_members_stays_and_reports_that_it_lacks_a_quorum(tmp_path: Path) -> None:
-    """The node's settings may name a member that is gone, and only the log or the snapshot says so."""
+    """The node's settings may name a removed member, which it learns only from the leader's log or snapshot."""
     with closing(Solo(tmp_path / "leader", nodes=2)) as leader, closing(Solo(tmp_path / "follower")) as follower:
         leader.lead_with_quorum()
         for _ in range(6):
@@ -220,7 +222,7 @@ def test_a_learner_joins_while_the_node_that_it_replaces_is_dead(tmp_path: Path)
 
 
 def test_a_voter_whose_removal_is_not_committed_is_asked_for_its_vote(tmp_path: Path) -> None:
-    """The new disk's vote counts only if everyone agrees, and that voter may still belong to everyone."""
+    """The new disk's vote counts only in a unanimous election, and the removed node may still be a voter."""
     with closing(GrowingCluster(tmp_path, nodes=3, seed=1)) as cluster:
         leader = wait_for_agreement(cluster)
         removed, number = sorted(cluster.nodes.keys() - {leader.number})

@@ -1,4 +1,4 @@
-"""A disk refuses one write or sync, each in turn, and then works again: the log opens with all that it confirmed."""
+"""The disk fails one write or sync, and then works again. Whichever call fails, the log keeps all flushed entries."""
 
 import ctypes
 import itertools
@@ -19,7 +19,7 @@ ENTRIES = 8
 
 
 def command(index: int) -> bytes:
-    """Some commits lengthen the file, and some do not."""
+    """Returns commands of varying size, so that only some commits grow the file."""
     return bytes([index]) * (20_000 if index % 3 == 0 else 10)
 
 
@@ -30,7 +30,10 @@ def append(log: RaftLog) -> None:
 
 
 def write_logs(directory: Path) -> None:
-    """Runs with refusing_disk.c. Prints each log's name and how many entries it confirmed before the refusal."""
+    """Runs with refusing_disk.c preloaded.
+
+    Prints each log's name, and how many entries it flushed before the failure.
+    """
     countdown = ctypes.c_int.in_dll(ctypes.CDLL(None), "calls_until_refusal")
     for call in itertools.count(1):
         countdown.value, confirmed = call, 0

@@ -1,4 +1,4 @@
-"""The leader's side of replication: what counts as committed, how much is on its way, how a follower is found again."""
+"""The leader's side of replication: committing, flow control, and finding where a follower's log matches."""
 
 from pathlib import Path
 
@@ -11,7 +11,7 @@ A = entry(b"a", now_ms=5)
 
 
 def sent_entries(solo: Solo, to: int) -> list[tuple[int, int]]:
-    """(index before the first, how many) of each message of entries to a node."""
+    """Returns (prev_index, number of entries) for each sent AppendEntries with entries for that node."""
     return [
         (message.append.prev_index, len(message.append.entries))
         for message in solo.transport.take(to=to, body="append")
@@ -119,7 +119,7 @@ def test_unacknowledged_entries_are_resent_after_a_reconnect(tmp_path: Path) -> 
 
 
 def test_several_refusals_of_one_place_have_the_entries_sent_once(tmp_path: Path) -> None:
-    """As when a node that was stopped answers all the heartbeats that had gathered."""
+    """This happens when a suspended node resumes, and replies to all the heartbeats that have queued up."""
     solo = Solo(tmp_path, entries_in_flight=5)
     solo.lead_with_quorum()
     for _ in range(3):
@@ -154,7 +154,7 @@ def test_heartbeats_go_to_those_that_are_connected_and_no_more_often_than_due(tm
 
 
 def test_a_follower_with_conflicting_entries_is_repaired_from_its_commit_index(tmp_path: Path) -> None:
-    """The whole conversation, with a real follower that has entries of a leadership nobody else saw."""
+    """The follower is a real replica, with uncommitted entries of an earlier leader that no other node has."""
     leader, follower = Solo(tmp_path / "leader"), Solo(tmp_path / "follower")
     follower.append(prev=0, prev_term=0, entries=[(1, A)], commit=1)
     follower.append(prev=1, prev_term=1, entries=[(1, entry(b"only here %d" % number)) for number in range(4)])

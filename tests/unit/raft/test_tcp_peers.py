@@ -1,4 +1,4 @@
-"""Connections between nodes: who is let in, what strangers can do, what happens to large messages and slow peers."""
+"""Connections between nodes: admission, invalid input, large messages and slow peers."""
 
 import asyncio
 import pickle
@@ -43,8 +43,8 @@ def tls(request: pytest.FixtureRequest, tmp_path: Path) -> PeerAuth:
     [
         (peer_pb2.PeerMessage(report=b"no hello"), "did not begin with Hello"),
         (peer_pb2.PeerMessage(hello=peer_pb2.Hello(node=2, cluster="test", to=1, version="9.9")), "runs raftsched 9.9"),
-        (peer_pb2.PeerMessage(hello=peer_pb2.Hello(node=9, cluster="test", to=1)), "no other member"),
-        (peer_pb2.PeerMessage(hello=peer_pb2.Hello(node=1, cluster="test", to=1)), "no other member"),
+        (peer_pb2.PeerMessage(hello=peer_pb2.Hello(node=9, cluster="test", to=1)), "not another member"),
+        (peer_pb2.PeerMessage(hello=peer_pb2.Hello(node=1, cluster="test", to=1)), "not another member"),
         (peer_pb2.PeerMessage(hello=peer_pb2.Hello(node=2, cluster="test", to=3)), "wanted to reach node 3"),
     ],
 )
@@ -81,7 +81,7 @@ async def test_bytes_that_are_no_message_end_the_connection_and_run_nothing(tmp_
 
 @pytest.mark.parametrize("address", ["", "h", "h:", "h:x", "h:0", "h:70000", "h:²", "\0:1", "a" * 1_000 + ":1", ".:1"])
 async def test_any_address_in_a_hello_is_harmless(tmp_path: Path, address: str) -> None:
-    # A sole member would stop when it hears of a later membership.
+    # There are two nodes, because a sole member would stop when a Hello names a newer membership.
     addresses = free_addresses(2)
     node, other = (LiveNode(number, tmp_path / str(number), addresses) for number in addresses)
     await asyncio.gather(node.start(), other.start())
@@ -118,7 +118,7 @@ async def test_a_newer_connection_of_a_node_replaces_the_older_one(tmp_path: Pat
 
 
 async def test_of_two_processes_with_one_node_id_the_first_stays_and_the_other_is_refused(tmp_path: Path) -> None:
-    """As when a machine was cloned. A node that was restarted is let in at once."""
+    """This happens when a machine is cloned. A restarted node is admitted at once."""
     addresses = free_addresses(2)
     node = LiveNode(1, tmp_path, addresses)
     await node.start()
@@ -126,7 +126,7 @@ async def test_of_two_processes_with_one_node_id_the_first_stays_and_the_other_i
     calls: list[PeerConnection] = []
 
     def call_as(run: int) -> str:
-        """What it is refused for, if it is."""
+        """Connects as process `run`, and returns the reason of the refusal, or ""."""
         hello = peer_pb2.Hello(node=2, cluster="test", to=1, run=run)
         calls.append(call(addresses[1], peer_pb2.PeerMessage(hello=hello)))
         return calls[-1].receive_blocking().refusal.problem
@@ -134,11 +134,11 @@ async def test_of_two_processes_with_one_node_id_the_first_stays_and_the_other_i
     try:
         assert [call_as(run) for run in (5, 6, 7, 6)] == [""] * 4
         assert "another process runs as node 2" in call_as(7)
-        assert not call_as(6), "its connection was lost, and made anew"
+        assert not call_as(6), "its connection was lost, and it reconnected"
         assert "another process runs as node 2" in call_as(7)
         for connection in calls:
             connection.close()
-        # Nobody else runs as that node any more.
+        # Once the other process has disconnected, this one is admitted.
         await eventually(lambda: not call_as(7))
     finally:
         for connection in calls:
@@ -168,7 +168,7 @@ async def test_the_process_at_the_nodes_address_stays_though_a_copy_of_it_was_th
 
 @pytest.mark.parametrize("size", [1, 100_000, 10_000_000])
 async def test_messages_of_any_size_arrive_whole_and_in_order(tmp_path: Path, size: int, tls: PeerAuth) -> None:
-    """Large ones do not fit into what the network takes at once."""
+    """Large messages need several writes to the socket."""
     addresses = free_addresses(2)
     nodes = [LiveNode(number, tmp_path / f"{number}", addresses, auth=tls) for number in addresses]
     reports = [bytes([number]) * size for number in range(3)]
@@ -201,7 +201,7 @@ async def test_a_peer_that_does_not_keep_up_is_reconnected_and_raft_is_notified(
     with socket.create_server(peer_address(addresses[2])) as server:
 
         def welcome() -> None:
-            """And read nothing from then on."""
+            """Accepts two connections with Welcome, and reads nothing more from them."""
             for _ in range(2):
                 connection = PeerConnection(server.accept()[0])
                 welcomed.append((connection, connection.receive_blocking()))
@@ -215,13 +215,13 @@ async def test_a_peer_that_does_not_keep_up_is_reconnected_and_raft_is_notified(
             await eventually(lambda: events == ["up 2"])
             node.peers.report_for = lambda _peer: b"x" * 500_000
 
-            def send_blocking() -> None:
+            def send_report() -> None:
                 node.peers.send_report(2)
                 node.peers.flush()
 
             async with asyncio.timeout(DEADLINE_S):
                 while "down 2" not in events:
-                    await result(node.call(send_blocking))
+                    await result(node.call(send_report))
             node.peers.report_for = lambda _peer: b""
             await eventually(lambda: events == ["up 2", "down 2", "up 2"])
             await listening
@@ -258,7 +258,7 @@ async def test_nodes_find_each_other_once_there_are_threads_again(
     start = threading.Thread.start
 
     def start_if_possible(thread: threading.Thread) -> None:
-        if not has_threads and thread.name.startswith(("dial-", "peer-caller")):
+        if not has_threads and thread.name.startswith(("dial-", "peer-handshake")):
             raise RuntimeError("can't start new thread")
         start(thread)
 
@@ -274,7 +274,7 @@ async def test_nodes_find_each_other_once_there_are_threads_again(
         with pytest.raises(ConnectionError):
             connection.receive_blocking()
         connection.close()
-        await eventually(lambda: "cannot take a connection" in caplog.text and "cannot reach peer" in caplog.text)
+        await eventually(lambda: "cannot accept a connection" in caplog.text and "cannot reach peer" in caplog.text)
         has_threads = True
         await propose(nodes[0])
         assert [node.error for node in nodes] == [None, None]
@@ -304,7 +304,7 @@ async def test_the_number_of_guests_is_limited(tmp_path: Path, monkeypatch: pyte
 
 
 async def test_a_member_with_a_newer_membership_is_dialed_at_its_new_address(tmp_path: Path) -> None:
-    """And the loss of the old connection is told before the new one, however busy the core thread is."""
+    """The loss of the old connection is reported before the new one, even if the core thread is busy."""
     addresses = free_addresses(3)
     node = LiveNode(1, tmp_path, {number: addresses[number] for number in (1, 2)})
     has_responded = threading.Event()
@@ -316,7 +316,7 @@ async def test_a_member_with_a_newer_membership_is_dialed_at_its_new_address(tmp
         connections[-1].send_blocking(peer_pb2.PeerMessage(welcome=peer_pb2.Welcome(node=2)))
 
     def be_busy() -> None:
-        """Until the new connection is there to be taken over."""
+        """Blocks the core thread until the new connection is waiting for it."""
         assert has_responded.wait(DEADLINE_S)
         until(lambda: node.peers._arriving, every_s=0.001)
 
@@ -329,7 +329,7 @@ async def test_a_member_with_a_newer_membership_is_dialed_at_its_new_address(tmp
             await asyncio.to_thread(respond, old)
             await eventually(lambda: node.replica.connected_ids == {2})
             hello = peer_pb2.Hello(node=2, cluster="test", to=1, address=addresses[3], membership_index=1_000)
-            # Both are done in the same round of the core thread.
+            # The core thread handles the loss and the new connection in the same round.
             connections.append(call(addresses[1], peer_pb2.PeerMessage(hello=hello)))
             assert connections[-1].receive_blocking().HasField("welcome")
             node.call(be_busy)
@@ -347,7 +347,7 @@ async def test_a_member_with_a_newer_membership_is_dialed_at_its_new_address(tmp
 async def test_a_guest_needs_only_a_newer_membership_than_the_applied_one(tmp_path: Path) -> None:
     addresses = free_addresses(3)
     guest_address = addresses.pop(3)
-    # Its peer is away, so Raft has nothing to say of members. A lone leader would stop at the guest's call.
+    # The peer is down, so Raft does not change the members. A sole leader would stop at the guest's Hello.
     node = LiveNode(1, tmp_path, addresses)
     await node.start()
     try:
@@ -389,7 +389,7 @@ async def test_only_nodes_with_a_certificate_of_the_same_ca_are_admitted(tmp_pat
 
 
 async def test_a_clients_certificate_does_not_make_a_node(tmp_path: Path) -> None:
-    ca = make_certificate(tmp_path / "authority", "DNS:authority")
+    ca = make_certificate(tmp_path / "ca", "DNS:ca")
     node_tls, client_tls = (
         tls_of(make_certificate(tmp_path / name, names, ca), ca)
         for name, names in (("node", "IP:127.0.0.1"), ("client", "DNS:me"))
@@ -419,7 +419,7 @@ async def test_evicting_a_connection_during_its_admission_is_harmless(
 
     def on_inbound(connection: PeerConnection, _first: peer_pb2.PeerMessage) -> None:
         with socket.create_connection(peer_address(address), 5) as another:
-            # It is taken after the one before has been shown out.
+            # Accepting this second connection evicts the first one.
             assert is_closed_by_peer(caller)
             another.shutdown(socket.SHUT_RDWR)
         certified.put(connection.certifies("127.0.0.1"))
@@ -482,5 +482,5 @@ def test_files_that_do_not_fit_together_are_named(tmp_path: Path) -> None:
     certificate, key = one / "certificate.pem", other / "key.pem"
     with pytest.raises(OSError, match=f"{certificate} and {key} are not a certificate and its unencrypted key: KEY"):
         watch_tls(TlsFiles(certificate, key, certificate))
-    with pytest.raises(OSError, match=f"{key} is not the certificate of an authority"):
+    with pytest.raises(OSError, match=f"{key} is not a CA certificate"):
         watch_tls(TlsFiles(certificate, one / "key.pem", key))

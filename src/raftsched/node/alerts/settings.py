@@ -27,9 +27,8 @@ def parse_url(text: str, field_name: str) -> URL:
         raise wrong
     try:
         url = URL(text)
-        if (
-            url.scheme not in ("http", "https") or not url.host or not url.port or "@" in url.raw_authority
-        ):  # released name
+        has_user = "@" in url.raw_authority  # released name
+        if url.scheme not in ("http", "https") or not url.host or not url.port or has_user:
             raise wrong
     except ValueError:
         raise wrong from None
