@@ -56,7 +56,7 @@ def by_people(node: Node, chance: random.Random) -> Iterator[Any]:
     choices = [
         *(kind(job=job) for kind in (commands.PauseJob, commands.ResumeJob, commands.CancelJob, commands.DeleteJob)),
         commands.TriggerJob(job=job),
-        commands.ChangeWorkflow(workflow=workflow, action=chance.choice(commands.WalkAction.values())),
+        commands.ChangeWorkflow(workflow=workflow, action=chance.choice(commands.WorkflowAction.values())),
         commands.TriggerWorkflow(workflow=workflow, key=key, ignore_overlap=chance.random() < 0.5),
         commands.CreateBulkAction(action=action.SerializeToString(), key=key, fingerprint=bytes(16)),
         chance.choice((commands.PauseQueue, *[commands.ResumeQueue] * 4))(queue=QUEUE),

@@ -97,8 +97,8 @@ class Rollout:
         if downstreams:
             await self._raise_if_refused(steps)
         for start in range(0, len(downstreams), HOLD_MAX_JOBS):
-            suppress = command_pb2.HoldJobs(jobs=downstreams[start : start + HOLD_MAX_JOBS])
-            await self._gate.submit(command_pb2.Command(hold_jobs=suppress), self._context)
+            suppress = command_pb2.SuppressJobs(jobs=downstreams[start : start + HOLD_MAX_JOBS])
+            await self._gate.submit(command_pb2.Command(suppress_jobs=suppress), self._context)
 
     async def _raise_if_refused(self, steps: list[Step]) -> None:
         for refusal in await self._gate.refusals([plan.command for _, plan in steps], self._context):

@@ -53,28 +53,28 @@ class WorkflowLifecycle:
         self, request: workflow_pb2.PauseWorkflowRequest, context: RpcContext
     ) -> workflow_pb2.PauseWorkflowResponse:
         validate.check_text(request.note, limits.PAUSE_NOTE_MAX_LENGTH, "note")
-        await self._change(request, command_pb2.WALK_ACTION_PAUSE, context, request.note)
+        await self._change(request, command_pb2.WORKFLOW_ACTION_PAUSE, context, request.note)
         workflow = await self._summary(request, context)
         return workflow_pb2.PauseWorkflowResponse(workflow=workflow, index=self._gate.response_index)
 
     async def ResumeWorkflow(
         self, request: workflow_pb2.ResumeWorkflowRequest, context: RpcContext
     ) -> workflow_pb2.ResumeWorkflowResponse:
-        await self._change(request, command_pb2.WALK_ACTION_RESUME, context)
+        await self._change(request, command_pb2.WORKFLOW_ACTION_RESUME, context)
         workflow = await self._summary(request, context)
         return workflow_pb2.ResumeWorkflowResponse(workflow=workflow, index=self._gate.response_index)
 
     async def CancelWorkflow(
         self, request: workflow_pb2.CancelWorkflowRequest, context: RpcContext
     ) -> workflow_pb2.CancelWorkflowResponse:
-        await self._change(request, command_pb2.WALK_ACTION_CANCEL, context)
+        await self._change(request, command_pb2.WORKFLOW_ACTION_CANCEL, context)
         workflow = await self._summary(request, context)
         return workflow_pb2.CancelWorkflowResponse(workflow=workflow, index=self._gate.response_index)
 
     async def DeleteWorkflow(
         self, request: workflow_pb2.DeleteWorkflowRequest, context: RpcContext
     ) -> workflow_pb2.DeleteWorkflowResponse:
-        await self._change(request, command_pb2.WALK_ACTION_DELETE, context)
+        await self._change(request, command_pb2.WORKFLOW_ACTION_DELETE, context)
         return workflow_pb2.DeleteWorkflowResponse(index=self._gate.response_index)
 
     async def TriggerWorkflow(
@@ -91,7 +91,9 @@ class WorkflowLifecycle:
             id=started.workflow, scheduled_for=timestamp(started.scheduled_for_ms), index=self._gate.response_index
         )
 
-    async def _change(self, request: Any, action: command_pb2.WalkAction, context: RpcContext, note: str = "") -> None:
+    async def _change(
+        self, request: Any, action: command_pb2.WorkflowAction, context: RpcContext, note: str = ""
+    ) -> None:
         """Starts an operation on every step of the workflow, and waits for it to finish.
 
         A large workflow takes several commands. The cluster completes the operation even if the client disconnects.

@@ -95,7 +95,7 @@ def apply_bulk_step(context: ApplyContext, command: command_pb2.BulkStep) -> Don
     if stored.passed >= action.newest_id and action.HasField("due_jobs"):
         return _step_over_due_jobs(context, command, stored, action, budget)
     changed: list[int] = []
-    ends_jobs, workflow = action.kind in ENDS_JOBS and context.level >= levels.LEVEL_3, stored.held_workflow
+    ends_jobs, workflow = action.kind in ENDS_JOBS and context.level >= levels.LEVEL_3, stored.suppressed_workflow
     namespaces: set[str] = set()
     for count, item in enumerate(command.items):
         if budget.is_spent or count == STEP_ITEMS:
@@ -165,11 +165,11 @@ def _suppress_workflow(context: ApplyContext, stored: command_pb2.StoredBulkActi
     The steps of that workflow are suppressed: cancelling one step must not start a downstream step that the action is
     about to cancel too.
     """
-    if (before := stored.held_workflow) not in (0, workflow):
+    if (before := stored.suppressed_workflow) not in (0, workflow):
         operation_queue.begin(
-            context, command_pb2.WALK_ACTION_RELEASE, before, workflow_size(context.writer, before) or 0
+            context, command_pb2.WORKFLOW_ACTION_RELEASE, before, workflow_size(context.writer, before) or 0
         )
-    stored.held_workflow = workflow
+    stored.suppressed_workflow = workflow
 
 
 def _change(context: ApplyContext, action: bulk_pb2.BulkAction, status: bulk_pb2.BulkAction, item: int) -> bool:

@@ -1,4 +1,4 @@
-"""Applies the commands behind `apply` and the `ensure_*` calls: Ensure and HoldJobs.
+"""Applies the commands behind `apply` and the `ensure_*` calls: Ensure and SuppressJobs.
 
 Ensure creates, updates, replaces or prunes one named resource. The API (api/apply/) plans the change from a read of the
 state, and sends a digest of that state as a guard. If the state has changed since, the command fails and the API plans
@@ -173,7 +173,7 @@ def _state(context: ApplyContext, job: int) -> int:
     return job_lookup.find(context, job)[1][rows.JOB_STATE]
 
 
-def apply_hold_jobs(context: ApplyContext, command: command_pb2.HoldJobs) -> Done:
+def apply_suppress_jobs(context: ApplyContext, command: command_pb2.SuppressJobs) -> Done:
     """Suppresses the jobs that an apply is about to replace or prune; see rules/dependencies/suppression.py.
 
     Ignores missing jobs, and jobs that already have a retirement flag. Raises InvalidField.

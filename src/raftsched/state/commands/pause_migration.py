@@ -41,7 +41,8 @@ def advance(context: ApplyContext, work_key: bytes, work: Work, limit: int) -> i
         )
         if is_idle and workflows.has_only_paused_steps(context, workflow):
             operation_queue.start(
-                context, command_pb2.Walk(action=command_pb2.WALK_ACTION_PAUSE, first=workflow, count=size)
+                context,
+                command_pb2.WorkflowOperation(action=command_pb2.WORKFLOW_ACTION_PAUSE, first=workflow, count=size),
             )
     context.graph.add(Work(WorkKind.EARLIER_PAUSES, 0, resume_after=workflow))
     return steps

@@ -134,7 +134,7 @@ _APPLY_FROM_LEVEL: dict[int, dict[str, _Apply]] = {
         "ensure": ensure.apply_ensure,
         "retry_now": apply_retry_now,
         "keep_notes": apply_keep_notes,
-        "hold_jobs": ensure.apply_hold_jobs,
+        "hold_jobs": ensure.apply_suppress_jobs,
         "record_timings": apply_record_timings,
         "put_grant": grants.apply_put_grant,
         "revoke_grant": grants.apply_revoke_grant,

@@ -41,7 +41,7 @@ def advance(context: ApplyContext, work_key: bytes, work: Work, limit: int) -> i
         job_row = writer.get(context.tables.jobs, job_key)
         if job_row is not None:
             steps += _history_steps(context, operation, job_key)
-            if operation.action != command_pb2.WALK_ACTION_DRAIN:
+            if operation.action != command_pb2.WORKFLOW_ACTION_RETIRE:
                 _apply_action(context, operation, job_key, job_row)
             elif retirement.suspend_if_busy(context, operation, job_key, job_row):
                 context.graph.done(work_key)
@@ -50,7 +50,7 @@ def advance(context: ApplyContext, work_key: bytes, work: Work, limit: int) -> i
             retirement.unblock_successors(context, operation, job_key)
         operation.position += 1
         steps += 1 + writer.written_rows - written_rows
-    if operation.action == command_pb2.WALK_ACTION_DRAIN:
+    if operation.action == command_pb2.WORKFLOW_ACTION_RETIRE:
         return steps + retirement.end_pass(context, operation, work_key)
     writer.delete(context.tables.declared, operation_queue.key_of(operation))
     if operation.declaration:
@@ -59,25 +59,27 @@ def advance(context: ApplyContext, work_key: bytes, work: Work, limit: int) -> i
     return steps
 
 
-def _apply_action(context: ApplyContext, operation: command_pb2.Walk, job_key: bytes, job_row: bytes) -> None:
+def _apply_action(
+    context: ApplyContext, operation: command_pb2.WorkflowOperation, job_key: bytes, job_row: bytes
+) -> None:
     job, state = keys.unpack_id(job_key), job_row[rows.JOB_STATE]
-    if operation.action == command_pb2.WALK_ACTION_PAUSE:
+    if operation.action == command_pb2.WORKFLOW_ACTION_PAUSE:
         completed_pause.pause_if_work_pending(context, job_key, job_row)
         if pausing.is_pausable(context, job_row) or state in rows.PAUSED_STATES:
             pausing.pause_job(context, command_pb2.PauseJob(job=job, note=operation.note))
-    elif operation.action == command_pb2.WALK_ACTION_RESUME:
+    elif operation.action == command_pb2.WORKFLOW_ACTION_RESUME:
         if state == rows.JOB_BLOCKED_PAUSED or (
             state == rows.JOB_PAUSED and not retirement_flags.is_retired(context.writer, job_key)
         ):
             pause.resume_job(context, command_pb2.ResumeJob(job=job))
         overlap.resume_completed(context, job_key)
-    elif operation.action == command_pb2.WALK_ACTION_RELEASE:
+    elif operation.action == command_pb2.WORKFLOW_ACTION_RELEASE:
         if state in retirement.WAITING_STATES:
             context.graph.add(Work(WorkKind.EVALUATE, job))
         operation_queue.wake_retirement(context, job_key)
     else:
         _cancel(context, job_key, job_row)
-        if operation.action == command_pb2.WALK_ACTION_DELETE:
+        if operation.action == command_pb2.WORKFLOW_ACTION_DELETE:
             delete.remove_job(context, job_key, context.writer.get_all(context.tables.jobs, [job_key])[0])
 
 
@@ -96,12 +98,12 @@ def _cancel(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
         cancellation.set_cancelled(context, job_key, job_row)
 
 
-def _history_steps(context: ApplyContext, operation: command_pb2.Walk, job_key: bytes) -> int:
+def _history_steps(context: ApplyContext, operation: command_pb2.WorkflowOperation, job_key: bytes) -> int:
     """Returns the cost, in steps, of searching a dependent job's history for unfinished executions."""
     if operation.action in (
-        command_pb2.WALK_ACTION_PAUSE,
-        command_pb2.WALK_ACTION_RESUME,
-        command_pb2.WALK_ACTION_RELEASE,
+        command_pb2.WORKFLOW_ACTION_PAUSE,
+        command_pb2.WORKFLOW_ACTION_RESUME,
+        command_pb2.WORKFLOW_ACTION_RELEASE,
     ):
         return 0
     history = with_prefix(context.writer, context.tables.extras, keys.extra(job_key, keys.EXTRA_OUT_OF_ORDER))

@@ -23,10 +23,10 @@ from raftsched.v1 import execution_pb2
 from raftsched.v1.apply_pb2 import RESOURCE_KIND_WORKFLOW
 
 _ACTIONS = (
-    command_pb2.WALK_ACTION_PAUSE,
-    command_pb2.WALK_ACTION_RESUME,
-    command_pb2.WALK_ACTION_CANCEL,
-    command_pb2.WALK_ACTION_DELETE,
+    command_pb2.WORKFLOW_ACTION_PAUSE,
+    command_pb2.WORKFLOW_ACTION_RESUME,
+    command_pb2.WORKFLOW_ACTION_CANCEL,
+    command_pb2.WORKFLOW_ACTION_DELETE,
 )
 _OVER = (rows.JOB_CANCELLED, rows.JOB_FIRED, rows.JOB_UPSTREAM_FAILED)
 
@@ -42,11 +42,14 @@ def apply_change_workflow(context: ApplyContext, command: command_pb2.ChangeWork
     name = declared_keys.declaration(RESOURCE_KIND_WORKFLOW, command.workflow.namespace, command.workflow.name)
     # A name also refers to the replaced workflows of that name that still have runs in progress.
     earlier = [first for first in retiring_ids(context.writer, name) if first != workflow]
-    if not command.workflow.name and command.action in (command_pb2.WALK_ACTION_PAUSE, command_pb2.WALK_ACTION_RESUME):
+    if not command.workflow.name and command.action in (
+        command_pb2.WORKFLOW_ACTION_PAUSE,
+        command_pb2.WORKFLOW_ACTION_RESUME,
+    ):
         # A pause carries over from a replaced workflow to its successor, so pausing or resuming the successor by id
         # also affects its predecessors.
         earlier = predecessors.of_workflow(context.writer, workflow)
-    if command.action == command_pb2.WALK_ACTION_DELETE:
+    if command.action == command_pb2.WORKFLOW_ACTION_DELETE:
         # Retention may have removed all steps of a one-off workflow, leaving only the declaration under its name.
         if command.workflow.name:
             declarations.forget(context, name)
@@ -57,7 +60,7 @@ def apply_change_workflow(context: ApplyContext, command: command_pb2.ChangeWork
             job_row[rows.JOB_STATE] in _OVER and not pausing.is_pausable(context, job_row)
             for job_row in _jobs(context, workflow).values()
         )
-        if is_over and not earlier and command.action != command_pb2.WALK_ACTION_CANCEL:
+        if is_over and not earlier and command.action != command_pb2.WORKFLOW_ACTION_CANCEL:
             raise JobStateForbids("no step of the workflow is left to run", workflow_id=str(workflow))
     for first in earlier:
         operation_queue.begin(context, command.action, first, workflow_size(context.writer, first) or 0, command.note)

@@ -51,5 +51,5 @@ def _retire(context: ApplyContext, declared: command_pb2.Declaration) -> int:
         else:
             retirement.stop_one_off(context, declared, job_key, job_row)
     if jobs:
-        operation_queue.begin(context, command_pb2.WALK_ACTION_DRAIN, declared.id, declared.count)
+        operation_queue.begin(context, command_pb2.WORKFLOW_ACTION_RETIRE, declared.id, declared.count)
     return processed_ms

@@ -17,8 +17,8 @@ def begin_level(context: ApplyContext) -> None:
     """Records the name of each retirement in progress. There are few, so one command migrates them all."""
     writer, table = context.writer, context.tables.declared
     for operation_key, value in list(with_prefix(writer, table, declared_keys.OPERATIONS)):
-        operation = command_pb2.Walk.FromString(value)
-        if operation.action != command_pb2.WALK_ACTION_DRAIN:
+        operation = command_pb2.WorkflowOperation.FromString(value)
+        if operation.action != command_pb2.WORKFLOW_ACTION_RETIRE:
             continue
         if (named := get_declaration(writer, declared_keys.workflow_name(operation.first))) is not None:
             operation.declaration = declared_keys.key_of(named)
@@ -34,7 +34,7 @@ def begin_level(context: ApplyContext) -> None:
         writer.put(table, declared_keys.RETIRING + operation.declaration + keys.pack_id(operation.first), b"")
 
 
-def _retire_steps(context: ApplyContext, operation: command_pb2.Walk) -> None:
+def _retire_steps(context: ApplyContext, operation: command_pb2.WorkflowOperation) -> None:
     """Flags a retiring workflow's steps, which keeps a resume by name from restarting a root that the apply has
     stopped.
     """

@@ -90,13 +90,13 @@ def guard(reader: View | Writer, declared: command_pb2.Declaration) -> bytes:
 
 def has_operation_in_progress(reader: View | Writer, workflow: int) -> bool:
     """Whether a workflow operation other than a retirement, such as a pause, has yet to reach some steps."""
-    return any(action != command_pb2.WALK_ACTION_DRAIN for action in operation_actions(reader, workflow))
+    return any(action != command_pb2.WORKFLOW_ACTION_RETIRE for action in operation_actions(reader, workflow))
 
 
 def operation_actions(reader: View | Writer, workflow: int) -> Iterator[int]:
     """Yields the action of each unfinished operation on the workflow."""
     found = with_prefix(reader, reader.tables.declared, declared_keys.operations_of(workflow))
-    return (command_pb2.Walk.FromString(value).action for _, value in found)
+    return (command_pb2.WorkflowOperation.FromString(value).action for _, value in found)
 
 
 def queued_dependency_work(reader: View | Writer) -> Iterator[Work]:

@@ -66,7 +66,7 @@ async def test_an_apply_lifts_the_suppression_that_an_interrupted_apply_left(
     suppressed = downstream("b", "a", rule=ALL_DONE, priority=0)
     await outcomes(sdk, [upstream, suppressed])
     await sdk.create("outside", depends_on=["b"])
-    api.core.apply(command_pb2.Command(hold_jobs=command_pb2.HoldJobs(jobs=[2])))
+    api.core.apply(command_pb2.Command(suppress_jobs=command_pb2.SuppressJobs(jobs=[2])))
     assert run_all(api, 60, failing={"a"}) == [("a", 60)]
     assert (await outcomes(sdk, [upstream, replace(suppressed, priority=priority)]))["b"] == outcome
     assert run_all(api) == [("b", 60), ("outside", 60)]

@@ -99,7 +99,7 @@ async def test_the_downstream_of_a_named_step_gets_the_last_run_of_the_replaced_
 
 async def test_why_names_the_apply_that_suppresses_a_job(api: Api, sdk: Client) -> None:
     await outcomes(sdk, [root("a"), downstream("b", "a", rule=DependencyRule.ALL_DONE)])
-    api.core.apply(command_pb2.Command(hold_jobs=command_pb2.HoldJobs(jobs=[2])))
+    api.core.apply(command_pb2.Command(suppress_jobs=command_pb2.SuppressJobs(jobs=[2])))
     assert run_all(api, 60, failing={"a"}) == [("a", 60)]
     assert "an apply that has not finished" in (await sdk.explain("b")).summary
 

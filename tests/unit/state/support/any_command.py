@@ -91,7 +91,7 @@ class AnyCommand(AnyOrder):
     @precondition(lambda self: self.node.machine.level > 1)
     @rule(jobs=st.lists(st.integers(0, 12), max_size=3))
     def suppress_jobs(self, jobs: list[int]) -> None:
-        self.node.want(Done, command_pb2.HoldJobs(jobs=jobs))
+        self.node.want(Done, command_pb2.SuppressJobs(jobs=jobs))
 
     @precondition(lambda self: self.node.machine.level > 2)
     @rule(batch=st.integers(1, 3), steps_ago=st.sampled_from([-1, 0, 1, 200]), queue=st.sampled_from(QUEUES))
@@ -125,7 +125,7 @@ class AnyCommand(AnyOrder):
                 self.node.do(plan.change)
 
     @precondition(lambda self: self.node.table("workflows"))
-    @rule(data=st.data(), action=st.sampled_from(command_pb2.WalkAction.values()))
+    @rule(data=st.data(), action=st.sampled_from(command_pb2.WorkflowAction.values()))
     def change_workflow(self, data: st.DataObject, action: int) -> None:
         row_key, _ = data.draw(st.sampled_from(self.node.table("workflows")))
         key = command_pb2.WorkflowKey(id=keys.unpack_id(row_key[: keys.ID_BYTES]))

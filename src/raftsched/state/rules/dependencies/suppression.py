@@ -34,5 +34,5 @@ def is_suppressed_by_bulk_action(context: ApplyContext, job_key: bytes) -> bool:
     running = bulk_actions.running(context.writer.view())
     workflow = workflows.workflow_of(context, job_key) if running else 0
     return bool(workflow) and any(
-        bulk_actions.get_action(context.writer, number).held_workflow == workflow for number in running
+        bulk_actions.get_action(context.writer, number).suppressed_workflow == workflow for number in running
     )

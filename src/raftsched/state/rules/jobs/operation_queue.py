@@ -11,12 +11,14 @@ from raftsched.store.jobs import declared_keys
 from raftsched.store.jobs.dependency_rows import Work, WorkKind
 
 
-def begin(context: ApplyContext, action: command_pb2.WalkAction, first: int, count: int, note: str = "") -> None:
+def begin(context: ApplyContext, action: command_pb2.WorkflowAction, first: int, count: int, note: str = "") -> None:
     """Starts an operation on the `count` jobs from the id `first` on, identified by the current command's token."""
-    start(context, command_pb2.Walk(action=action, first=first, count=count, note=note, token=context.token))
+    start(
+        context, command_pb2.WorkflowOperation(action=action, first=first, count=count, note=note, token=context.token)
+    )
 
 
-def start(context: ApplyContext, operation: command_pb2.Walk) -> None:
+def start(context: ApplyContext, operation: command_pb2.WorkflowOperation) -> None:
     """Stores and queues the operation, unless it exists.
 
     Unlike `begin`, this works outside a command, which has no token.
@@ -26,20 +28,20 @@ def start(context: ApplyContext, operation: command_pb2.Walk) -> None:
         enqueue(context, operation)
 
 
-def enqueue(context: ApplyContext, operation: command_pb2.Walk) -> None:
+def enqueue(context: ApplyContext, operation: command_pb2.WorkflowOperation) -> None:
     """Appends an item to the work queue that continues the stored operation."""
     context.graph.add(Work(WorkKind.WORKFLOW_OPERATION, operation.first, execution=operation.token))
 
 
-def key_of(operation: command_pb2.Walk) -> bytes:
+def key_of(operation: command_pb2.WorkflowOperation) -> bytes:
     return declared_keys.operation(operation.first, operation.token)
 
 
-def load(context: ApplyContext, key: bytes) -> command_pb2.Walk:
-    return command_pb2.Walk.FromString(context.writer.get_all(context.tables.declared, [key])[0])
+def load(context: ApplyContext, key: bytes) -> command_pb2.WorkflowOperation:
+    return command_pb2.WorkflowOperation.FromString(context.writer.get_all(context.tables.declared, [key])[0])
 
 
-def save(context: ApplyContext, operation: command_pb2.Walk) -> None:
+def save(context: ApplyContext, operation: command_pb2.WorkflowOperation) -> None:
     context.writer.put(context.tables.declared, key_of(operation), operation.SerializeToString(deterministic=True))
 
 

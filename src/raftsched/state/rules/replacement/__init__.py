@@ -6,7 +6,7 @@ A retiring job finishes the work that it has begun, and is then cancelled. These
 
 The capitals are the values of a job's retirement flag, which is stored separately from the job's state:
 
-                              HoldJobs: an apply will end this downstream
+                              SuppressJobs: an apply will end this downstream
           +-----------+ -------------------------------------------------> +------------+
           |  no flag  |                                                    | SUPPRESSED |
           +-----------+ <------------------------------------------------- +------------+

@@ -32,7 +32,7 @@ _MAX_WORK_SCANNED = 1_000
 _READS_PER_STEP = 4
 # The states in which a job may have instances to start. That includes a job whose upstreams are all cancelled.
 WAITING_STATES = (rows.JOB_BLOCKED, rows.JOB_UPSTREAM_FAILED)
-_STOPPING = {command_pb2.WALK_ACTION_PAUSE, command_pb2.WALK_ACTION_CANCEL, command_pb2.WALK_ACTION_DELETE}
+_STOPPING = {command_pb2.WORKFLOW_ACTION_PAUSE, command_pb2.WORKFLOW_ACTION_CANCEL, command_pb2.WORKFLOW_ACTION_DELETE}
 _REPLAY = execution_pb2.EXECUTION_CAUSE_REPLAY
 _NOTE = "replaced or pruned"
 
@@ -42,8 +42,8 @@ def start_retirement(context: ApplyContext, declared: command_pb2.Declaration, *
 
     With `drops_unbegun`, the retirement does not wait for the roots' unstarted executions. From level 3 on.
     """
-    operation = command_pb2.Walk(
-        action=command_pb2.WALK_ACTION_DRAIN,
+    operation = command_pb2.WorkflowOperation(
+        action=command_pb2.WORKFLOW_ACTION_RETIRE,
         first=declared.id,
         count=declared.count,
         token=context.token,
@@ -76,7 +76,9 @@ def on_executions_ended(context: ApplyContext, ended: EndedExecutions, _status: 
         operation_queue.enqueue(context, operation_queue.load(context, key))
 
 
-def suspend_if_busy(context: ApplyContext, operation: command_pb2.Walk, job_key: bytes, job_row: bytes) -> bool:
+def suspend_if_busy(
+    context: ApplyContext, operation: command_pb2.WorkflowOperation, job_key: bytes, job_row: bytes
+) -> bool:
     """Suspends the retirement if the job has an unfinished execution or pending runs.
 
     Returns whether the retirement must leave the work queue. `on_executions_ended` or `wake_retirement` queues it
@@ -119,18 +121,18 @@ def _has_pending_runs(context: ApplyContext, job_key: bytes, job_row: bytes) -> 
     return job_row[rows.JOB_STATE] != rows.JOB_CANCELLED and bool(running_backfills(context.writer, job_key))
 
 
-def unblock_successors(context: ApplyContext, operation: command_pb2.Walk, job_key: bytes) -> None:
+def unblock_successors(context: ApplyContext, operation: command_pb2.WorkflowOperation, job_key: bytes) -> None:
     """Starts the successors' occurrences that were queued behind this job, which has no unfinished execution left.
 
     In the final pass, which cancels the job, the links to the successors are removed too.
     """
     for successor in predecessor_runs.linked_successors(context, job_key):
-        if operation.action != command_pb2.WALK_ACTION_DRAIN:
+        if operation.action != command_pb2.WORKFLOW_ACTION_RETIRE:
             overlap_links.unlink(context, job_key, successor)
         overlap.start_next_queued(context, successor)
 
 
-def end_pass(context: ApplyContext, operation: command_pb2.Walk, work_key: bytes) -> int:
+def end_pass(context: ApplyContext, operation: command_pb2.WorkflowOperation, work_key: bytes) -> int:
     """Ends one pass of a retirement over its jobs, and returns the steps taken.
 
     If the pass never waited and no queued work concerns these jobs, the retirement turns into a cancel. Otherwise it is
@@ -146,7 +148,7 @@ def end_pass(context: ApplyContext, operation: command_pb2.Walk, work_key: bytes
                 break
     operation.position, operation.has_waited = 0, False
     if is_quiet:
-        operation.action = command_pb2.WALK_ACTION_CANCEL
+        operation.action = command_pb2.WORKFLOW_ACTION_CANCEL
     else:
         context.graph.done(work_key)
         operation_queue.enqueue(context, operation)
@@ -158,7 +160,7 @@ def _awaited_key(execution_row: bytes) -> bytes:
     return declared_keys.AWAITED_EXECUTIONS + execution_row[rows.EXECUTION_PROFILE] + execution_row[rows.EXECUTION_JOB]
 
 
-def retiring_key(operation: command_pb2.Walk) -> bytes:
+def retiring_key(operation: command_pb2.WorkflowOperation) -> bytes:
     return declared_keys.RETIRING + operation.declaration + keys.pack_id(operation.first)
 
 
