@@ -186,7 +186,7 @@ def check_column(column: bytes, field: str, *, count: int | None = None) -> None
     if len(column) % keys.ID_BYTES:
         raise InvalidField("is not a column of 8-byte numbers", field=field)
     if count is not None and len(column) != count * keys.ID_BYTES:
-        raise InvalidField(f"has {len(column) // keys.ID_BYTES} numbers where {count} belong", field=field)
+        raise InvalidField(f"has {len(column) // keys.ID_BYTES} numbers; expected {count}", field=field)
 
 
 def check_time_column(column: bytes, field: str, count: int) -> None:

@@ -211,7 +211,7 @@ class Machine:
         try:
             if name is None or (apply := function_of(name, context.level)) is None:
                 context.state.unintelligible += 1
-                raise InvalidField("names no operation of this level", field="op")
+                raise InvalidField("names no operation that exists at this cluster level", field="op")
             if name in TIMESTAMPED and command.clock_epoch < context.rewind.epoch:
                 raise ClockUnsure("The cluster's clock was set back while the request was on its way; try again.")
             if command.audit.action and context.level >= levels.LEVEL_2:
@@ -305,11 +305,15 @@ class Machine:
         return due_lanes.scan(self._context, start, until_ms, limit)
 
     def mixed_heads(self, queue: bytes, most: int) -> list[tuple[int, bytes]]:
-        """See MixedLanes.heads."""
+        """Returns (oldest execution, lane) for a queue's lanes whose executions are stored mixed with those of other
+        lanes.
+
+        Examines at most `most` lanes of all queues. Thread-safe.
+        """
         return self._context.ready.mixed_heads(queue, most)
 
     def ready_lanes(self, queue: str) -> Mapping[str, Collection[bytes]]:
-        """See WorkerGroupLanes.by_handler."""
+        """Returns a queue's non-empty lanes by handler name. Other threads must copy a set before they iterate it."""
         return self._context.ready.lanes_by_handler(queue)
 
     def ready_in(self, lane: bytes) -> int:
@@ -326,6 +330,7 @@ class Machine:
         return self._context.worker_groups.queues
 
     def take_filled_queues(self) -> Collection[str]:
+        """Returns the queues that have become non-empty since the last call."""
         return self.queues.take_filled()
 
     def worker_groups_of(self, queue: str) -> Sequence[HandlerSet]:
@@ -360,7 +365,7 @@ class Machine:
         return leasable_from_ms(self._context, session, queue)
 
     def is_shared(self, queue: str) -> bool:
-        """Whether the queue has ever had jobs of more than one lane. Valid once the queue has had a ready execution."""
+        """Whether the queue may have had jobs of more than one lane. Valid once the queue has had a ready execution."""
         return self._context.ready.is_shared(queue)
 
     def refill_ms(self, queue: str, handlers: HandlerSet = ANY_HANDLER) -> int | None:

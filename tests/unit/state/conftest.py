@@ -16,7 +16,7 @@ pytest.register_assert_rewrite("tests.unit.state.support.any_order", "tests.unit
 
 @pytest.fixture
 def node(tmp_path: Path) -> Iterator[Node]:
-    """A machine on an empty store; its rules are checked once more at the end."""
+    """A test node with an empty store. Its invariants are checked after the test."""
     made = Node(tmp_path / "state")
     yield made
     made.check()

@@ -1,7 +1,7 @@
-"""Every kind of command in any order, on jobs with every policy: test_any_order.py with all there is.
+"""Applies every kind of command in any order, to jobs with every policy. This extends test_any_order.py.
 
-The model is small: which jobs must still be there, how each recurring job ticks, what was confirmed. What must hold
-after each command is in support.Node.check and below.
+The model is small: which jobs must still exist, each recurring job's ticks, and the accepted successes. The invariants
+are in `Node.check` and in support/any_command.py.
 """
 
 from hypothesis import settings

@@ -1,4 +1,4 @@
-"""Commands in any order: whatever callers, workers and pumps do, nothing is lost and every index stays true."""
+"""Whatever order callers, workers and background loops send commands in, nothing is lost and indexes stay correct."""
 
 from hypothesis import settings
 

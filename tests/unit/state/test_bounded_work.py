@@ -1,4 +1,4 @@
-"""No single command does very much, whatever there is to do: the rest goes on with later ones, and nothing is lost."""
+"""Each command does a bounded amount of work. Later commands do the rest, and nothing is lost."""
 
 from collections import Counter
 from typing import Any
@@ -23,7 +23,7 @@ from tests.unit.state.support.machines import (
 )
 
 BLOCK = 500
-# What one item more than the budget allows may be: a whole lease block, three rows for each execution.
+# A command may exceed its budget by one item. The largest item is a whole lease block, at three rows per execution.
 MAX_ROWS = row_budget.MAX_ROWS + 3 * BLOCK + 10
 LEASED_COUNT = 5_000
 
@@ -45,7 +45,7 @@ def rows_written(node: Node, operation: Any) -> int:
 
 
 def ticks_until_quiet(node: Node) -> list[int]:
-    """The rows that each Tick wrote."""
+    """Applies Tick until it has no work, and returns the number of rows that each one wrote."""
     written = []
     while (due_ms := node.machine.next_deadline_ms()) is not None and due_ms <= node.now_ms:
         written.append(rows_written(node, command_pb2.Tick(limit=1_000)))
@@ -117,7 +117,7 @@ def test_very_many_run_timeouts_expire_over_several_ticks(node: Node) -> None:
 
 
 def fires_until_quiet(node: Node, limit: int = 2_000) -> tuple[list[int], int]:
-    """The rows that each Fire wrote; how many due rows all together consumed."""
+    """Applies Fire until nothing is due. Returns the rows that each one wrote, and the total number of jobs fired."""
     written, count = [], 0
     more = True
     while more:

@@ -1,7 +1,7 @@
-"""What an execution of a plain job costs, counted rather than timed, so that no change makes it dearer unnoticed.
+"""Guards the cost of one execution of a plain job against regressions, by counting instead of timing.
 
-Most of a node's time goes into rows, pages and calls of the state machine; each bound is a few per cent above what was
-counted when it was set. Who needs more has to say why here.
+Most of a node's time is spent on rows, pages and calls of the state machine. Each bound is a few per cent above the
+count at the time that it was set. If you raise a bound, give the reason here.
 """
 
 import random
@@ -29,7 +29,7 @@ BATCH = 1_500
 
 @dataclass(frozen=True, slots=True)
 class Cost:
-    """Per execution from Fire to Ack, on one node."""
+    """The cost of one execution, from Fire to Ack, on one node."""
 
     rows_written: float
     writer_calls: float
@@ -39,7 +39,7 @@ class Cost:
 
 @pytest.fixture
 def unchecked(tmp_path: Path) -> Iterator[Node]:
-    """A node without the final check of every row, which takes many times as long as a drain."""
+    """A node without the final check of every row, which would take many times as long as the test itself."""
     made = Node(tmp_path / "state")
     yield made
     made.machine.close()
@@ -83,8 +83,8 @@ def cost_of_drain(node: Node, monkeypatch: pytest.MonkeyPatch, *, fired_ahead: i
 
 def test_a_one_off_stays_within_its_cost_bounds(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     spent = cost(node, monkeypatch)
-    assert spent.rows_written < 1.09, "the job; the rest is shared by neighbours, or by a batch"
-    assert spent.writer_calls < 0.027, "the execution index takes 0.005, the feed 0.004 and the census 0.001"
+    assert spent.rows_written < 1.09, "one job row; other rows are shared by consecutive ids or by a batch"
+    assert spent.writer_calls < 0.027, "the execution index takes 0.005, the feed 0.004 and the stored counts 0.001"
     assert spent.entry_bytes < 24.5, "an id and two times in the Ack; Fire and Lease name no execution"
     assert spent.pages < 0.025, "the change feed takes 7 bytes"
 
@@ -108,7 +108,7 @@ def test_interleaved_tenants_are_leased_and_acknowledged_as_consecutive_ids(node
     while (leased := node.lease(session, 800)).executions:
         node.ack(leased.token, leased.executions, node.now_ms, node.now_ms)
     rows_written = (node.machine.dirty_ops - rows_before) / JOBS
-    assert rows_written < 0.06, "neighbours share their rows, also in the ready queue"
+    assert rows_written < 0.06, "consecutive ids share their rows, also in the ready queue"
 
 
 @pytest.mark.parametrize(
@@ -199,7 +199,7 @@ def test_a_limit_costs_the_same_however_many_lanes_wait_for_it(
 
         return call
 
-    for kind, name in ((Limits, "room"), (Tree, "bring_in"), (Tree, "leave_out")):
+    for kind, name in ((Limits, "capacity"), (Tree, "link"), (Tree, "unlink")):
         monkeypatch.setattr(kind, name, counted(getattr(kind, name)))
     token, executions = leased[0]
     for execution in executions:

@@ -1,7 +1,7 @@
-"""Deployments, bulk actions, alerts, retention, sweeps and rewinds, with many commands in each entry.
+"""Mixes applies, bulk actions, alerts, retention, sweeps and clock rewinds, with many commands in each entry.
 
-All commands of an entry are planned from the state before it, so they overtake each other. A second replica restarts
-now and then, and must keep the same digest.
+All commands of an entry are planned from the state before it, so they conflict with each other. A second replica
+restarts occasionally, and must keep the same digest.
 """
 
 import random

@@ -1,7 +1,7 @@
-"""Commands that no node proposes, some in one entry: each is refused or carried out, no machine stops, and all agree.
+"""Fuzzes the state machine with commands that no node would propose. It must not crash, and replicas must agree.
 
-Beside the machine that applies everything there are one that is started anew again and again, so that it knows only
-what its store holds, and one that is given snapshots of the first.
+There are three replicas. The first applies everything. The second restarts repeatedly, so that it knows only what is in
+its store. The third installs snapshots of the first.
 """
 
 import random
@@ -22,7 +22,7 @@ STEPS = 120
 OPERATIONS = [
     field.message_type._concrete_class
     for field in command_pb2.Command.DESCRIPTOR.oneofs_by_name["op"].fields
-    # Only the leader makes this command, and a level that is too high is meant to stop a node.
+    # SetLevel is excluded: only the leader proposes it, and a level that is too high is meant to stop a node.
     if field.name != "set_level"
 ]
 RANGES = {
@@ -39,7 +39,7 @@ WAITS_MS = [0, 1, 300, 1_000, 1_000, 61_000, 900_000, 40_000_000]
 
 
 class World:
-    """Makes commands, likely and unlikely ones, and knows a little of what came of them."""
+    """Generates plausible and arbitrary commands, using the sessions and tokens from earlier results."""
 
     def __init__(self, seed: int, node: Node) -> None:
         self.random = random.Random(seed)
@@ -53,7 +53,7 @@ class World:
         commands = [
             pick.choice([self.likely, self.likely, self.unlikely])() for _ in range(pick.choice([1, 1, 2, 3, 6]))
         ]
-        # The same again, as when its first answer was late.
+        # Sometimes a command is duplicated, as when its first response was late.
         return commands + pick.sample(commands, k=pick.choice([0, 0, 1]))
 
     def note(self, results: list[Any]) -> None:
@@ -143,7 +143,7 @@ class World:
         return command
 
     def _job(self) -> int:
-        """Most likely one of the newest."""
+        """Returns the id of one of the newest jobs."""
         newest = self.node.machine.counters.jobs
         return max(1, self.random.randint(newest - 6, newest))
 
@@ -152,7 +152,7 @@ class World:
         return [first_ms + MINUTE_MS * number for number in range(1, self.random.choice([2, 5]))]
 
     def _filled(self, message: Any) -> Any:
-        """With anything in some of its fields."""
+        """Fills some of the message's fields with arbitrary values."""
         for field in message.DESCRIPTOR.fields:
             count = self.random.choice([0, 1, 1, 1, 3] if field.is_repeated else [0, 1, 1])
             if field.message_type is not None and field.message_type.GetOptions().map_entry:
@@ -190,7 +190,7 @@ class World:
 
 
 class Replica:
-    """Applies what another machine did, and must become what that is."""
+    """Applies the entries of another node, and must reach the same state."""
 
     def __init__(self, path: Path, original: Node) -> None:
         self.node = Node(path, node_id=2)

@@ -1,4 +1,4 @@
-"""A command costs the same however much there is of what one user may have very many of, counted in calls."""
+"""A command's cost, counted in function calls, does not grow with the number of jobs, schedules or executions."""
 
 from functools import partial
 from typing import Any
@@ -73,7 +73,7 @@ def test_records_of_replaced_ticks_are_removed_in_bounded_steps(node: Node) -> N
 def test_outdated_schedules_are_found_at_the_same_cost_however_many_there_are(node: Node) -> None:
     class Number(int):
         def __lt__(self, other: int) -> bool:
-            """Is counted."""
+            """A comparison in Python, so that it counts as a call."""
             return int(self) < int(other)
 
     rules = node.machine._context.ticks.rules

@@ -25,7 +25,7 @@ from tests.unit.state.support.machines import (
 
 
 def busy_history(node: Node) -> None:
-    """Entries of every kind, with several commands each."""
+    """Applies entries of every kind, with several commands each."""
     node.create(40, names=[f"n{number}" for number in range(40)], key="k", tenant="a", run_timeout_ms=15_000)
     node.create(10, ticks_ms=minutely(3), jitter_ms=2_000)
     node.create(10, every_ms=1_500, due_ms=START_MS, priority=3, payloads=[bytes(50)] * 10)
@@ -79,7 +79,7 @@ def test_replicas_agree_to_the_byte_wherever_they_commit(node: Node, other_direc
     other.machine.close()
 
 
-@pytest.mark.parametrize("share", [0.05, 0.4, 0.6, 0.95])
+@pytest.mark.parametrize("fraction", [0.05, 0.4, 0.6, 0.95])
 def test_a_restart_and_a_replay_of_the_log_tail_give_the_same_state(
     node: Node, other_directory: Path, fraction: float
 ) -> None:
@@ -136,7 +136,7 @@ def test_only_the_proposing_node_gets_results(node: Node) -> None:
 
 @pytest.mark.parametrize("place", range(40))
 def test_every_entry_may_be_proposed_twice(node: Node, other_directory: Path, place: int) -> None:
-    """What takes from a queue may take more; everything else changes nothing the second time."""
+    """A repeated command that takes work from a queue may take more. Any other changes nothing the second time."""
     busy_history(node)
     if place >= len(node.entries):
         return
@@ -246,7 +246,7 @@ def test_a_snapshot_taken_on_another_thread_installs_as_the_same_state(node: Nod
     other.machine.close()
 
 
-@pytest.mark.parametrize("damage", ["cut", "garbage", "empty", "another file"])
+@pytest.mark.parametrize("corruption", ["cut", "garbage", "empty", "another file"])
 def test_a_corrupt_snapshot_is_refused_and_the_state_kept(node: Node, tmp_path: Path, corruption: str) -> None:
     node.create(50, payloads=[bytes(5_000)] * 50)
     node.machine.commit()

@@ -1,4 +1,4 @@
-"""Blocks of many lanes: the batch paths hand out the same jobs as the paths that look at each."""
+"""With blocks that span many lanes, the fast paths lease the same jobs as the paths that examine each execution."""
 
 import random
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""The features of level 2 in any mix: no node stops or diverges, no tick runs twice, and nothing is stuck or left."""
+"""In any mix of the features of level 2, no node stops or diverges, no tick runs twice, and no work or row is stuck."""
 
 from contextlib import closing
 from pathlib import Path

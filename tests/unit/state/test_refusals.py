@@ -1,4 +1,4 @@
-"""A command that was refused is not carried out by a second copy of it, which a late answer may have sent after it."""
+"""If a command was rejected, a duplicate of it, proposed because the response was late, does not succeed either."""
 
 from pathlib import Path
 
@@ -36,7 +36,7 @@ def test_a_duplicate_of_a_create_refused_for_a_taken_name_does_not_succeed_later
     assert results(apply(node, again)) == []
     assert len(node.table("jobs")) == 1
     (second,) = results(apply(node, command(create_command(names=["n"], due_ms=node.now_ms + MINUTE_MS), 1_001)))
-    assert isinstance(second, JobsCreated), "another request is another matter"
+    assert isinstance(second, JobsCreated), "a different request may succeed"
 
 
 def test_a_duplicate_of_a_refused_cancel_does_not_cancel_the_job_later(node: Node) -> None:
@@ -65,7 +65,7 @@ def test_a_duplicate_of_a_create_refused_for_a_missing_calendar_does_not_succeed
 def test_refusals_expire_identically_on_a_restarted_node(node: Node, tmp_path: Path) -> None:
     node.create(names=["n"], due_ms=node.now_ms + 10 * REMEMBERED_MS)
     taken = create_command(names=["n"], due_ms=node.now_ms)
-    # Several in one millisecond, not in the order of their numbers.
+    # Several commands are rejected in one millisecond, out of order of their request numbers.
     apply(node, *[command(taken, request) for request in (1_005, 1_003, 1_004, 1_001, 1_002)])
     node.advance(REMEMBERED_MS + 1)
     node.machine.commit()

@@ -1,4 +1,6 @@
-"""Scattered executions at level 3: the same outcome as at level 2, at a cost that does not depend on the neighbours."""
+"""Executions with scattered ids have the same outcome at level 3 as at level 2, at a cost independent of
+adjacent ids.
+"""
 
 import random
 from collections import Counter
@@ -24,7 +26,7 @@ from tests.unit.state.support.machines import LEASED, MINUTE_MS, PENDING, QUEUE,
 
 
 def create_mixed(node: Node, count: int, tenants: int = 100, **settings: Any) -> None:
-    """Jobs of 6 handlers, 2 priorities and tenants of very different sizes, in random order."""
+    """Creates jobs of 6 handlers, 2 priorities and tenants of very different sizes, in random order."""
     rng = random.Random(count)
     command = create_command(count, payloads=[b"%d" % number for number in range(count)], **settings)
     kinds: dict[tuple[int, int], int] = {}
@@ -38,7 +40,7 @@ def create_mixed(node: Node, count: int, tenants: int = 100, **settings: Any) ->
 
 
 def ack_of(node: Node, leased: Leased, places: list[int]) -> command_pb2.Ack:
-    """Each execution has a run and a result of its own, which follow from its job."""
+    """Returns an Ack in which each execution's times and result are derived from its job's id."""
     jobs = [leased.jobs[at] for at in places]
     block = command_pb2.CompletedBlock(
         token=leased.token,
@@ -74,7 +76,7 @@ def drain(node: Node, between: Callable[[int], object] = lambda _step: None) -> 
 
 
 def history(node: Node) -> tuple[dict[int, Any], Counter[Any]]:
-    """The row and result of each job's execution, and the events of the feed, without ids of executions or entries."""
+    """Returns each job's execution row and result, and the feed's events, without the ids of executions or entries."""
     results = dict(node.table("results"))
     by_job = {}
     for key, row in node.table("executions"):
@@ -158,7 +160,7 @@ def test_a_lease_turns_a_bounded_number_of_segments_into_rows(
 
 
 def costs(directory: Path, jobs: int, tenants: int) -> dict[str, tuple[float, float]]:
-    """The calls and the rows written for each execution, by command."""
+    """Returns the calls and the rows written per execution, by command."""
     node = Node(directory)
     with closing(node.machine):
         session = node.open_session()
@@ -241,7 +243,7 @@ def test_a_lease_that_selects_several_times_splits_segments_only_once(
 def test_equal_traits_stay_one_object_when_a_commit_trims_the_catalog(
     node: Node, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """An Ack with several traits looks each execution's up among those of its lease's tally."""
+    """An Ack that spans several Traits objects looks up each execution's Traits among those counted for its lease."""
     monkeypatch.setattr(catalog, "CACHED_PROFILES", 0)
     session = node.open_session()
     create_mixed(node, 50)

@@ -112,7 +112,7 @@ def _workflow(change: command_pb2.ChangeWorkflow | command_pb2.TriggerWorkflow, 
     key = change.workflow
     record = AuditRecord(namespace=key.namespace, name=key.name, changes=arguments(note=getattr(change, "note", "")))
     if isinstance(change, command_pb2.ChangeWorkflow):
-        record.action = command_pb2.WorkflowAction.Name(change.action).replace("WALK_ACTION_", "workflow.").lower()
+        record.action = command_pb2.WorkflowAction.Name(change.action).replace("WORKFLOW_ACTION_", "workflow.").lower()
     return record
 
 

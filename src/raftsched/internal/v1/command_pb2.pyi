@@ -11,22 +11,22 @@ from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Map
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
-class WalkAction(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+class WorkflowAction(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
-    WALK_ACTION_UNSPECIFIED: _ClassVar[WalkAction]
-    WALK_ACTION_PAUSE: _ClassVar[WalkAction]
-    WALK_ACTION_RESUME: _ClassVar[WalkAction]
-    WALK_ACTION_CANCEL: _ClassVar[WalkAction]
-    WALK_ACTION_DELETE: _ClassVar[WalkAction]
-    WALK_ACTION_DRAIN: _ClassVar[WalkAction]
-    WALK_ACTION_RELEASE: _ClassVar[WalkAction]
-WALK_ACTION_UNSPECIFIED: WalkAction
-WALK_ACTION_PAUSE: WalkAction
-WALK_ACTION_RESUME: WalkAction
-WALK_ACTION_CANCEL: WalkAction
-WALK_ACTION_DELETE: WalkAction
-WALK_ACTION_DRAIN: WalkAction
-WALK_ACTION_RELEASE: WalkAction
+    WORKFLOW_ACTION_UNSPECIFIED: _ClassVar[WorkflowAction]
+    WORKFLOW_ACTION_PAUSE: _ClassVar[WorkflowAction]
+    WORKFLOW_ACTION_RESUME: _ClassVar[WorkflowAction]
+    WORKFLOW_ACTION_CANCEL: _ClassVar[WorkflowAction]
+    WORKFLOW_ACTION_DELETE: _ClassVar[WorkflowAction]
+    WORKFLOW_ACTION_RETIRE: _ClassVar[WorkflowAction]
+    WORKFLOW_ACTION_RELEASE: _ClassVar[WorkflowAction]
+WORKFLOW_ACTION_UNSPECIFIED: WorkflowAction
+WORKFLOW_ACTION_PAUSE: WorkflowAction
+WORKFLOW_ACTION_RESUME: WorkflowAction
+WORKFLOW_ACTION_CANCEL: WorkflowAction
+WORKFLOW_ACTION_DELETE: WorkflowAction
+WORKFLOW_ACTION_RETIRE: WorkflowAction
+WORKFLOW_ACTION_RELEASE: WorkflowAction
 
 class Entry(_message.Message):
     __slots__ = ("now_ms", "commands", "membership", "rewinds")
@@ -57,7 +57,7 @@ class Member(_message.Message):
     def __init__(self, node: _Optional[int] = ..., address: _Optional[str] = ..., voter: bool = ...) -> None: ...
 
 class Command(_message.Message):
-    __slots__ = ("origin", "request", "once", "clock_epoch", "trace", "audit", "naming", "session", "create_jobs", "cancel_job", "replay_dead_letters", "discard_dead_letters", "fire", "tick", "extend_ticks", "assign_shards", "leader_started", "verify", "set_level", "open_session", "close_session", "renew", "lease", "release", "started", "ack", "fail", "name_handlers", "relay_cancel", "keep_notes", "put_calendar", "delete_calendar", "replace_ticks", "pause_job", "resume_job", "cancel_execution", "trigger_job", "update_job", "reschedule_job", "delete_job", "create_backfill", "create_each", "cancel_backfill", "retry_now", "reclaim", "claim_key", "complete_key", "sweep", "change_keys", "ensure", "change_workflow", "trigger_workflow", "hold_jobs", "put_limit", "delete_limit", "put_alert_rule", "delete_alert_rule", "put_alert_channel", "delete_alert_channel", "test_alert_channel", "report_alerts", "record_delivery", "announce_member", "note_transfer", "create_bulk_action", "cancel_bulk_action", "bulk_step", "pause_queue", "resume_queue", "record_timings", "put_grant", "revoke_grant", "set_access_mode")
+    __slots__ = ("origin", "request", "once", "clock_epoch", "trace", "audit", "naming", "session", "create_jobs", "cancel_job", "replay_dead_letters", "discard_dead_letters", "fire", "tick", "extend_ticks", "assign_shards", "leader_started", "verify", "set_level", "open_session", "close_session", "renew", "lease", "release", "started", "ack", "fail", "name_handlers", "relay_cancel", "keep_notes", "put_calendar", "delete_calendar", "replace_ticks", "pause_job", "resume_job", "cancel_execution", "trigger_job", "update_job", "reschedule_job", "delete_job", "create_backfill", "create_each", "cancel_backfill", "retry_now", "reclaim", "claim_key", "complete_key", "sweep", "change_keys", "ensure", "change_workflow", "trigger_workflow", "suppress_jobs", "put_limit", "delete_limit", "put_alert_rule", "delete_alert_rule", "put_alert_channel", "delete_alert_channel", "test_alert_channel", "report_alerts", "record_delivery", "announce_member", "note_transfer", "create_bulk_action", "cancel_bulk_action", "bulk_step", "pause_queue", "resume_queue", "record_timings", "put_grant", "revoke_grant", "set_access_mode")
     ORIGIN_FIELD_NUMBER: _ClassVar[int]
     REQUEST_FIELD_NUMBER: _ClassVar[int]
     ONCE_FIELD_NUMBER: _ClassVar[int]
@@ -110,7 +110,7 @@ class Command(_message.Message):
     ENSURE_FIELD_NUMBER: _ClassVar[int]
     CHANGE_WORKFLOW_FIELD_NUMBER: _ClassVar[int]
     TRIGGER_WORKFLOW_FIELD_NUMBER: _ClassVar[int]
-    HOLD_JOBS_FIELD_NUMBER: _ClassVar[int]
+    SUPPRESS_JOBS_FIELD_NUMBER: _ClassVar[int]
     PUT_LIMIT_FIELD_NUMBER: _ClassVar[int]
     DELETE_LIMIT_FIELD_NUMBER: _ClassVar[int]
     PUT_ALERT_RULE_FIELD_NUMBER: _ClassVar[int]
@@ -183,7 +183,7 @@ class Command(_message.Message):
     ensure: Ensure
     change_workflow: ChangeWorkflow
     trigger_workflow: TriggerWorkflow
-    hold_jobs: HoldJobs
+    suppress_jobs: SuppressJobs
     put_limit: PutLimit
     delete_limit: DeleteLimit
     put_alert_rule: _alerting_pb2.PutAlertRule
@@ -204,7 +204,7 @@ class Command(_message.Message):
     put_grant: _grants_pb2.PutGrant
     revoke_grant: _grants_pb2.RevokeGrant
     set_access_mode: _grants_pb2.SetAccessMode
-    def __init__(self, origin: _Optional[int] = ..., request: _Optional[int] = ..., once: _Optional[_Union[Once, _Mapping]] = ..., clock_epoch: _Optional[int] = ..., trace: _Optional[str] = ..., audit: _Optional[_Union[_audit_pb2.AuditRecord, _Mapping]] = ..., naming: _Optional[_Union[Naming, _Mapping]] = ..., session: _Optional[int] = ..., create_jobs: _Optional[_Union[CreateJobs, _Mapping]] = ..., cancel_job: _Optional[_Union[CancelJob, _Mapping]] = ..., replay_dead_letters: _Optional[_Union[ReplayDeadLetters, _Mapping]] = ..., discard_dead_letters: _Optional[_Union[DiscardDeadLetters, _Mapping]] = ..., fire: _Optional[_Union[Fire, _Mapping]] = ..., tick: _Optional[_Union[Tick, _Mapping]] = ..., extend_ticks: _Optional[_Union[ExtendTicks, _Mapping]] = ..., assign_shards: _Optional[_Union[AssignShards, _Mapping]] = ..., leader_started: _Optional[_Union[LeaderStarted, _Mapping]] = ..., verify: _Optional[_Union[Verify, _Mapping]] = ..., set_level: _Optional[_Union[SetLevel, _Mapping]] = ..., open_session: _Optional[_Union[OpenSession, _Mapping]] = ..., close_session: _Optional[_Union[CloseSession, _Mapping]] = ..., renew: _Optional[_Union[Renew, _Mapping]] = ..., lease: _Optional[_Union[Lease, _Mapping]] = ..., release: _Optional[_Union[Release, _Mapping]] = ..., started: _Optional[_Union[Started, _Mapping]] = ..., ack: _Optional[_Union[Ack, _Mapping]] = ..., fail: _Optional[_Union[Fail, _Mapping]] = ..., name_handlers: _Optional[_Union[NameHandlers, _Mapping]] = ..., relay_cancel: _Optional[_Union[RelayCancel, _Mapping]] = ..., keep_notes: _Optional[_Union[KeepNotes, _Mapping]] = ..., put_calendar: _Optional[_Union[PutCalendar, _Mapping]] = ..., delete_calendar: _Optional[_Union[DeleteCalendar, _Mapping]] = ..., replace_ticks: _Optional[_Union[ReplaceTicks, _Mapping]] = ..., pause_job: _Optional[_Union[PauseJob, _Mapping]] = ..., resume_job: _Optional[_Union[ResumeJob, _Mapping]] = ..., cancel_execution: _Optional[_Union[CancelExecution, _Mapping]] = ..., trigger_job: _Optional[_Union[TriggerJob, _Mapping]] = ..., update_job: _Optional[_Union[UpdateJob, _Mapping]] = ..., reschedule_job: _Optional[_Union[RescheduleJob, _Mapping]] = ..., delete_job: _Optional[_Union[DeleteJob, _Mapping]] = ..., create_backfill: _Optional[_Union[CreateBackfill, _Mapping]] = ..., create_each: _Optional[_Union[CreateEach, _Mapping]] = ..., cancel_backfill: _Optional[_Union[CancelBackfill, _Mapping]] = ..., retry_now: _Optional[_Union[RetryNow, _Mapping]] = ..., reclaim: _Optional[_Union[Reclaim, _Mapping]] = ..., claim_key: _Optional[_Union[ClaimKey, _Mapping]] = ..., complete_key: _Optional[_Union[CompleteKey, _Mapping]] = ..., sweep: _Optional[_Union[Sweep, _Mapping]] = ..., change_keys: _Optional[_Union[ChangeKeys, _Mapping]] = ..., ensure: _Optional[_Union[Ensure, _Mapping]] = ..., change_workflow: _Optional[_Union[ChangeWorkflow, _Mapping]] = ..., trigger_workflow: _Optional[_Union[TriggerWorkflow, _Mapping]] = ..., hold_jobs: _Optional[_Union[HoldJobs, _Mapping]] = ..., put_limit: _Optional[_Union[PutLimit, _Mapping]] = ..., delete_limit: _Optional[_Union[DeleteLimit, _Mapping]] = ..., put_alert_rule: _Optional[_Union[_alerting_pb2.PutAlertRule, _Mapping]] = ..., delete_alert_rule: _Optional[_Union[_alerting_pb2.DeleteAlertRule, _Mapping]] = ..., put_alert_channel: _Optional[_Union[_alerting_pb2.PutAlertChannel, _Mapping]] = ..., delete_alert_channel: _Optional[_Union[_alerting_pb2.DeleteAlertChannel, _Mapping]] = ..., test_alert_channel: _Optional[_Union[_alerting_pb2.TestAlertChannel, _Mapping]] = ..., report_alerts: _Optional[_Union[_alerting_pb2.ReportAlerts, _Mapping]] = ..., record_delivery: _Optional[_Union[_alerting_pb2.RecordDelivery, _Mapping]] = ..., announce_member: _Optional[_Union[AnnounceMember, _Mapping]] = ..., note_transfer: _Optional[_Union[NoteTransfer, _Mapping]] = ..., create_bulk_action: _Optional[_Union[CreateBulkAction, _Mapping]] = ..., cancel_bulk_action: _Optional[_Union[CancelBulkAction, _Mapping]] = ..., bulk_step: _Optional[_Union[BulkStep, _Mapping]] = ..., pause_queue: _Optional[_Union[PauseQueue, _Mapping]] = ..., resume_queue: _Optional[_Union[ResumeQueue, _Mapping]] = ..., record_timings: _Optional[_Union[RecordTimings, _Mapping]] = ..., put_grant: _Optional[_Union[_grants_pb2.PutGrant, _Mapping]] = ..., revoke_grant: _Optional[_Union[_grants_pb2.RevokeGrant, _Mapping]] = ..., set_access_mode: _Optional[_Union[_grants_pb2.SetAccessMode, _Mapping]] = ...) -> None: ...
+    def __init__(self, origin: _Optional[int] = ..., request: _Optional[int] = ..., once: _Optional[_Union[Once, _Mapping]] = ..., clock_epoch: _Optional[int] = ..., trace: _Optional[str] = ..., audit: _Optional[_Union[_audit_pb2.AuditRecord, _Mapping]] = ..., naming: _Optional[_Union[Naming, _Mapping]] = ..., session: _Optional[int] = ..., create_jobs: _Optional[_Union[CreateJobs, _Mapping]] = ..., cancel_job: _Optional[_Union[CancelJob, _Mapping]] = ..., replay_dead_letters: _Optional[_Union[ReplayDeadLetters, _Mapping]] = ..., discard_dead_letters: _Optional[_Union[DiscardDeadLetters, _Mapping]] = ..., fire: _Optional[_Union[Fire, _Mapping]] = ..., tick: _Optional[_Union[Tick, _Mapping]] = ..., extend_ticks: _Optional[_Union[ExtendTicks, _Mapping]] = ..., assign_shards: _Optional[_Union[AssignShards, _Mapping]] = ..., leader_started: _Optional[_Union[LeaderStarted, _Mapping]] = ..., verify: _Optional[_Union[Verify, _Mapping]] = ..., set_level: _Optional[_Union[SetLevel, _Mapping]] = ..., open_session: _Optional[_Union[OpenSession, _Mapping]] = ..., close_session: _Optional[_Union[CloseSession, _Mapping]] = ..., renew: _Optional[_Union[Renew, _Mapping]] = ..., lease: _Optional[_Union[Lease, _Mapping]] = ..., release: _Optional[_Union[Release, _Mapping]] = ..., started: _Optional[_Union[Started, _Mapping]] = ..., ack: _Optional[_Union[Ack, _Mapping]] = ..., fail: _Optional[_Union[Fail, _Mapping]] = ..., name_handlers: _Optional[_Union[NameHandlers, _Mapping]] = ..., relay_cancel: _Optional[_Union[RelayCancel, _Mapping]] = ..., keep_notes: _Optional[_Union[KeepNotes, _Mapping]] = ..., put_calendar: _Optional[_Union[PutCalendar, _Mapping]] = ..., delete_calendar: _Optional[_Union[DeleteCalendar, _Mapping]] = ..., replace_ticks: _Optional[_Union[ReplaceTicks, _Mapping]] = ..., pause_job: _Optional[_Union[PauseJob, _Mapping]] = ..., resume_job: _Optional[_Union[ResumeJob, _Mapping]] = ..., cancel_execution: _Optional[_Union[CancelExecution, _Mapping]] = ..., trigger_job: _Optional[_Union[TriggerJob, _Mapping]] = ..., update_job: _Optional[_Union[UpdateJob, _Mapping]] = ..., reschedule_job: _Optional[_Union[RescheduleJob, _Mapping]] = ..., delete_job: _Optional[_Union[DeleteJob, _Mapping]] = ..., create_backfill: _Optional[_Union[CreateBackfill, _Mapping]] = ..., create_each: _Optional[_Union[CreateEach, _Mapping]] = ..., cancel_backfill: _Optional[_Union[CancelBackfill, _Mapping]] = ..., retry_now: _Optional[_Union[RetryNow, _Mapping]] = ..., reclaim: _Optional[_Union[Reclaim, _Mapping]] = ..., claim_key: _Optional[_Union[ClaimKey, _Mapping]] = ..., complete_key: _Optional[_Union[CompleteKey, _Mapping]] = ..., sweep: _Optional[_Union[Sweep, _Mapping]] = ..., change_keys: _Optional[_Union[ChangeKeys, _Mapping]] = ..., ensure: _Optional[_Union[Ensure, _Mapping]] = ..., change_workflow: _Optional[_Union[ChangeWorkflow, _Mapping]] = ..., trigger_workflow: _Optional[_Union[TriggerWorkflow, _Mapping]] = ..., suppress_jobs: _Optional[_Union[SuppressJobs, _Mapping]] = ..., put_limit: _Optional[_Union[PutLimit, _Mapping]] = ..., delete_limit: _Optional[_Union[DeleteLimit, _Mapping]] = ..., put_alert_rule: _Optional[_Union[_alerting_pb2.PutAlertRule, _Mapping]] = ..., delete_alert_rule: _Optional[_Union[_alerting_pb2.DeleteAlertRule, _Mapping]] = ..., put_alert_channel: _Optional[_Union[_alerting_pb2.PutAlertChannel, _Mapping]] = ..., delete_alert_channel: _Optional[_Union[_alerting_pb2.DeleteAlertChannel, _Mapping]] = ..., test_alert_channel: _Optional[_Union[_alerting_pb2.TestAlertChannel, _Mapping]] = ..., report_alerts: _Optional[_Union[_alerting_pb2.ReportAlerts, _Mapping]] = ..., record_delivery: _Optional[_Union[_alerting_pb2.RecordDelivery, _Mapping]] = ..., announce_member: _Optional[_Union[AnnounceMember, _Mapping]] = ..., note_transfer: _Optional[_Union[NoteTransfer, _Mapping]] = ..., create_bulk_action: _Optional[_Union[CreateBulkAction, _Mapping]] = ..., cancel_bulk_action: _Optional[_Union[CancelBulkAction, _Mapping]] = ..., bulk_step: _Optional[_Union[BulkStep, _Mapping]] = ..., pause_queue: _Optional[_Union[PauseQueue, _Mapping]] = ..., resume_queue: _Optional[_Union[ResumeQueue, _Mapping]] = ..., record_timings: _Optional[_Union[RecordTimings, _Mapping]] = ..., put_grant: _Optional[_Union[_grants_pb2.PutGrant, _Mapping]] = ..., revoke_grant: _Optional[_Union[_grants_pb2.RevokeGrant, _Mapping]] = ..., set_access_mode: _Optional[_Union[_grants_pb2.SetAccessMode, _Mapping]] = ...) -> None: ...
 
 class RelayCancel(_message.Message):
     __slots__ = ("step", "session", "execution", "token")
@@ -506,18 +506,18 @@ class BulkStep(_message.Message):
     def __init__(self, action: _Optional[int] = ..., passed_before: _Optional[int] = ..., passed_after: _Optional[int] = ..., items: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class StoredBulkAction(_message.Message):
-    __slots__ = ("asked", "status", "passed", "record", "held_workflow")
+    __slots__ = ("asked", "status", "passed", "record", "suppressed_workflow")
     ASKED_FIELD_NUMBER: _ClassVar[int]
     STATUS_FIELD_NUMBER: _ClassVar[int]
     PASSED_FIELD_NUMBER: _ClassVar[int]
     RECORD_FIELD_NUMBER: _ClassVar[int]
-    HELD_WORKFLOW_FIELD_NUMBER: _ClassVar[int]
+    SUPPRESSED_WORKFLOW_FIELD_NUMBER: _ClassVar[int]
     asked: bytes
     status: _bulk_pb2.BulkAction
     passed: int
     record: int
-    held_workflow: int
-    def __init__(self, asked: _Optional[bytes] = ..., status: _Optional[_Union[_bulk_pb2.BulkAction, _Mapping]] = ..., passed: _Optional[int] = ..., record: _Optional[int] = ..., held_workflow: _Optional[int] = ...) -> None: ...
+    suppressed_workflow: int
+    def __init__(self, asked: _Optional[bytes] = ..., status: _Optional[_Union[_bulk_pb2.BulkAction, _Mapping]] = ..., passed: _Optional[int] = ..., record: _Optional[int] = ..., suppressed_workflow: _Optional[int] = ...) -> None: ...
 
 class Fire(_message.Message):
     __slots__ = ("shards", "limit", "ahead")
@@ -964,7 +964,7 @@ class Ensure(_message.Message):
     removed_upstreams: _containers.ScalarMap[int, int]
     def __init__(self, declaration: _Optional[_Union[Declaration, _Mapping]] = ..., guard: _Optional[bytes] = ..., updates: _Optional[_Iterable[_Union[UpdateJob, _Mapping]]] = ..., create: _Optional[_Union[CreateJobs, _Mapping]] = ..., put_calendar: _Optional[_Union[PutCalendar, _Mapping]] = ..., delete_calendar: _Optional[_Union[DeleteCalendar, _Mapping]] = ..., put_limit: _Optional[_Union[PutLimit, _Mapping]] = ..., delete_limit: _Optional[_Union[DeleteLimit, _Mapping]] = ..., pauses: _Optional[_Iterable[_Union[PauseJob, _Mapping]]] = ..., prunes: bool = ..., removed_upstreams: _Optional[_Mapping[int, int]] = ...) -> None: ...
 
-class HoldJobs(_message.Message):
+class SuppressJobs(_message.Message):
     __slots__ = ("jobs",)
     JOBS_FIELD_NUMBER: _ClassVar[int]
     jobs: _containers.RepeatedScalarFieldContainer[int]
@@ -1036,9 +1036,9 @@ class ChangeWorkflow(_message.Message):
     ACTION_FIELD_NUMBER: _ClassVar[int]
     NOTE_FIELD_NUMBER: _ClassVar[int]
     workflow: WorkflowKey
-    action: WalkAction
+    action: WorkflowAction
     note: str
-    def __init__(self, workflow: _Optional[_Union[WorkflowKey, _Mapping]] = ..., action: _Optional[_Union[WalkAction, str]] = ..., note: _Optional[str] = ...) -> None: ...
+    def __init__(self, workflow: _Optional[_Union[WorkflowKey, _Mapping]] = ..., action: _Optional[_Union[WorkflowAction, str]] = ..., note: _Optional[str] = ...) -> None: ...
 
 class TriggerWorkflow(_message.Message):
     __slots__ = ("workflow", "ignore_overlap", "key")
@@ -1050,7 +1050,7 @@ class TriggerWorkflow(_message.Message):
     key: str
     def __init__(self, workflow: _Optional[_Union[WorkflowKey, _Mapping]] = ..., ignore_overlap: bool = ..., key: _Optional[str] = ...) -> None: ...
 
-class Walk(_message.Message):
+class WorkflowOperation(_message.Message):
     __slots__ = ("action", "first", "count", "note", "token", "position", "has_waited", "declaration", "drops_unbegun")
     ACTION_FIELD_NUMBER: _ClassVar[int]
     FIRST_FIELD_NUMBER: _ClassVar[int]
@@ -1061,7 +1061,7 @@ class Walk(_message.Message):
     HAS_WAITED_FIELD_NUMBER: _ClassVar[int]
     DECLARATION_FIELD_NUMBER: _ClassVar[int]
     DROPS_UNBEGUN_FIELD_NUMBER: _ClassVar[int]
-    action: WalkAction
+    action: WorkflowAction
     first: int
     count: int
     note: str
@@ -1070,7 +1070,7 @@ class Walk(_message.Message):
     has_waited: bool
     declaration: bytes
     drops_unbegun: bool
-    def __init__(self, action: _Optional[_Union[WalkAction, str]] = ..., first: _Optional[int] = ..., count: _Optional[int] = ..., note: _Optional[str] = ..., token: _Optional[int] = ..., position: _Optional[int] = ..., has_waited: bool = ..., declaration: _Optional[bytes] = ..., drops_unbegun: bool = ...) -> None: ...
+    def __init__(self, action: _Optional[_Union[WorkflowAction, str]] = ..., first: _Optional[int] = ..., count: _Optional[int] = ..., note: _Optional[str] = ..., token: _Optional[int] = ..., position: _Optional[int] = ..., has_waited: bool = ..., declaration: _Optional[bytes] = ..., drops_unbegun: bool = ...) -> None: ...
 
 class RescheduleJob(_message.Message):
     __slots__ = ("job", "due_ms")

@@ -3,7 +3,7 @@
 `table.py` maps each command to its `apply_…` function at each cluster level. Such a function validates before it
 writes: if it raises one of the errors in its docstring, the state is unchanged and the proposer gets Rejected.
 
-Names that need a hint: `deadlines` expires sessions and run timeouts; `acknowledge` and `fail` record workers' reports;
-`retention` removes old history; `sweep` removes unused interned rows; `restamp` moves jobs to recomputed ticks; and
-`rewind/` repairs stored times after the clock was set back.
+Some module names need a hint. `deadlines` expires sessions and run timeouts. `acknowledge` and `fail` record workers'
+reports. `retention` removes old history, and `sweep` removes unused interned rows. `restamp` moves jobs to recomputed
+ticks. `rewind/` repairs stored times after the clock was set back.
 """

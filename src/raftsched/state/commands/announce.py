@@ -1,6 +1,6 @@
 """Applies AnnounceMember and NoteTransfer, which add membership changes and leadership transfers to the audit trail.
 
-A Raft membership entry carries no command, so it has no room for an audit record or a request id. The node that
+A Raft membership entry carries no command, so it cannot carry an audit record or a request id. The node that
 received the call therefore first proposes AnnounceMember with both. When the matching membership entry is applied, they
 are stored, even if that node has died in the meantime.
 """

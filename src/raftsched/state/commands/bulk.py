@@ -258,7 +258,7 @@ def check_due_jobs(action: bulk_pb2.BulkAction, newest_job: int, level: int) -> 
         raise InvalidField("is only for CANCEL_EXECUTIONS", field=field)
     is_time = 0 <= due.due_time.seconds < _LAST_SECOND and 0 <= due.due_time.nanos < 1_000_000_000
     if not (is_time and 1 <= due.first_job_id <= due.last_job_id <= newest_job):
-        raise InvalidField("must be the value that a preview has given", field=field)
+        raise InvalidField("must be the value that a preview returned", field=field)
 
 
 def _end(context: ApplyContext, stored: command_pb2.StoredBulkAction, state: bulk_pb2.BulkState) -> None:

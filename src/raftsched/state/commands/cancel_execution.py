@@ -1,10 +1,14 @@
-"""Applies CancelExecution: cancels an execution that has not started, or asks the worker to stop one that has."""
+"""Applies CancelExecution, which cancels an execution that has not started, or asks the worker to stop one that has.
+
+To cancel a LEASED execution, a node must ask the worker whether the handler has started. The worker may be connected
+only to other nodes, so RelayCancel carries that question to them through the Raft log, and the response back.
+"""
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import ExecutionFinished, ExecutionNotFound
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
-from raftsched.state.results import CancelNeedsWorker, ExecutionCancelled, LeaseEnded
+from raftsched.state.results import CancelNeedsWorker, Done, ExecutionCancelled, LeaseEnded
 from raftsched.state.rules.executions import lease_blocks
 from raftsched.state.rules.executions.revoke import end_as_revoked, revoke
 from raftsched.state.rules.executions.transitions import IS_TERMINAL
@@ -46,6 +50,12 @@ def apply_cancel_execution(
     else:
         return CancelNeedsWorker(keys.unpack_id(execution_row[rows.EXECUTION_JOB]), command.execution, token, session)
     return ExecutionCancelled(command.execution)
+
+
+def apply_relay_cancel(context: ApplyContext, command: command_pb2.RelayCancel) -> Done:
+    """Passes the message to this node as an effect. Writes nothing."""
+    context.effects.cancels_relayed.append(command)
+    return Done()
 
 
 def _ask_to_stop(context: ApplyContext, execution_key: bytes, execution_row: bytes) -> None:

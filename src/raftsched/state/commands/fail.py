@@ -120,7 +120,7 @@ def _check_failure(failure: command_pb2.FailedExecution | command_pb2.FailedBloc
         raise InvalidField("is out of range", field=f"{field}.retry_after_ms")
     is_snooze = isinstance(failure, command_pb2.FailedExecution) and failure.snooze
     if is_snooze and (failure.permanent or not failure.retry_after_ms):
-        raise InvalidField("goes with retry_after_ms, and not with permanent", field=f"{field}.snooze")
+        raise InvalidField("requires retry_after_ms, and cannot be combined with permanent", field=f"{field}.snooze")
     if len(failure.error_classes) > limits.ERROR_CLASSES_MAX_COUNT or any(
         len(name) > limits.ERROR_CLASS_MAX_LENGTH for name in failure.error_classes
     ):

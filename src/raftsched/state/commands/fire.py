@@ -152,7 +152,7 @@ def read_jobs(context: ApplyContext, taken: Taken) -> tuple[DueJobs, Sequence[Pr
     # A row begins with the job's state and the id of its newest execution.
     lowest, highest = min(job_rows), max(job_rows)
     if not lowest[_STATE] == highest[_STATE] == rows.JOB_WAITING:
-        raise ImpossibleState("a job is in the due index though it does not wait")
+        raise ImpossibleState("a job is in the due index although its state is not WAITING")
     samples = [lowest] if lowest[_UP_TO_SCHEDULE] == highest[_UP_TO_SCHEDULE] else job_rows
     profiles = context.catalog.profiles([job_row[_PROFILE] for job_row in samples])
     repeats = len(job_rows) // len(samples)

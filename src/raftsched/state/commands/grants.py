@@ -63,7 +63,7 @@ def _check(command: grants_pb2.PutGrant) -> None:
     if not grant.kind or grant.kind not in access_pb2.GrantKind.values():
         raise InvalidField("must be TOKEN, CERTIFICATE or PERSON", field="grant.kind")
     if len(command.token_sha256) != (grants.HASH_BYTES if grant.kind == access_pb2.GRANT_KIND_TOKEN else 0):
-        raise InvalidField("belongs to a token, and to no other kind of grant", field="token_sha256")
+        raise InvalidField("is required for a token, and not allowed for other kinds of grant", field="token_sha256")
 
 
 def _key(name: str) -> bytes:

@@ -43,4 +43,4 @@ def check_note(note: worker_pb2.Note, field: str) -> None:
         if size > most:
             raise InvalidField(f"has a length of {size:,}; the limit is {most:,}", field=f"{field}.{name}")
     if not 0 <= note.progress.total < math.inf:
-        raise InvalidField("must be a finite number from 0 on", field=f"{field}.progress.total")
+        raise InvalidField("must be a finite number that is not negative", field=f"{field}.progress.total")

@@ -1,4 +1,4 @@
-"""Applies OpenSession, Renew and CloseSession.
+"""Applies OpenSession, NameHandlers, Renew and CloseSession.
 
 A session is a worker's registration with the cluster, and heartbeats renew it. Leases are valid only while their
 session is open. When a session ends, its executions become ready for other workers.
@@ -9,12 +9,14 @@ from dataclasses import replace
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels, limits
 from raftsched.model.errors import InvalidField
+from raftsched.model.handler_sets import HandlerSet
 from raftsched.state.context import ApplyContext, check_column
 from raftsched.state.results import Done, LeaseEnded, Renewed, SessionOpened
 from raftsched.state.rules.executions import failures, lease_blocks, missing_handlers, namespace_lanes
 from raftsched.state.rules.row_budget import Budget
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.meta import meta_keys
+from raftsched.store.queues.handler_rows import HandlersRow
 from raftsched.v1 import worker_pb2
 
 
@@ -50,6 +52,25 @@ def apply_open_session(context: ApplyContext, command: command_pb2.OpenSession) 
         context.worker_groups.restrict_to_namespace(session, namespace)
     context.worker_groups.join(session)
     return SessionOpened(session)
+
+
+def apply_name_handlers(context: ApplyContext, command: command_pb2.NameHandlers) -> Done:
+    """Adds handlers to those that the worker has declared. Its session is leased only executions of these.
+
+    Adding rather than replacing makes the result independent of the order in which the session's streams connect.
+    Raises InvalidField.
+    """
+    if not command.handlers or any(
+        not 1 <= len(name) <= limits.HANDLER_MAX_LENGTH or "\0" in name for name in command.handlers
+    ):
+        raise InvalidField("is empty, or holds an invalid handler name", field="handlers")
+    before = context.worker_groups.row_of(command.session).handlers
+    handlers = HandlerSet(command.handlers if before.all_but else before.names.union(command.handlers))
+    if len(handlers.names) > limits.SESSION_HANDLERS_MAX:
+        raise InvalidField(f"holds more than {limits.SESSION_HANDLERS_MAX:,} names", field="handlers")
+    if command.session in context.sessions and handlers != before:
+        context.worker_groups.change(command.session, HandlersRow(handlers))
+    return Done()
 
 
 def apply_close_session(context: ApplyContext, command: command_pb2.CloseSession) -> Done:

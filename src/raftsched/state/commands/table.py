@@ -27,7 +27,7 @@ from raftsched.state.commands.acknowledge import apply_ack, apply_release, apply
 from raftsched.state.commands.backfill import apply_cancel_backfill, apply_create_backfill
 from raftsched.state.commands.calendars import apply_delete_calendar, apply_put_calendar
 from raftsched.state.commands.cancel import apply_cancel_job
-from raftsched.state.commands.cancel_execution import apply_cancel_execution
+from raftsched.state.commands.cancel_execution import apply_cancel_execution, apply_relay_cancel
 from raftsched.state.commands.create import apply_create_jobs
 from raftsched.state.commands.create_each import apply_create_each
 from raftsched.state.commands.dead_letters import apply_discard_dead_letters, apply_replay_dead_letters
@@ -37,16 +37,14 @@ from raftsched.state.commands.fire import apply_fire
 from raftsched.state.commands.keep_notes import apply_keep_notes
 from raftsched.state.commands.leadership import apply_assign_shards, apply_leader_started
 from raftsched.state.commands.lease import apply_lease
-from raftsched.state.commands.name_handlers import apply_name_handlers
 from raftsched.state.commands.pause import apply_pause_job, apply_resume_job, pause_on_failures
 from raftsched.state.commands.pause_queue import apply_pause_queue, apply_resume_queue
 from raftsched.state.commands.put_limit import apply_delete_limit, apply_put_limit
 from raftsched.state.commands.record_timings import apply_record_timings
-from raftsched.state.commands.relay_cancel import apply_relay_cancel
 from raftsched.state.commands.restamp import apply_replace_ticks
 from raftsched.state.commands.retry_now import apply_retry_now
 from raftsched.state.commands.schedules import apply_extend_ticks
-from raftsched.state.commands.sessions import apply_close_session, apply_open_session, apply_renew
+from raftsched.state.commands.sessions import apply_close_session, apply_name_handlers, apply_open_session, apply_renew
 from raftsched.state.commands.set_level import apply_set_level
 from raftsched.state.commands.trigger import apply_trigger_job
 from raftsched.state.commands.update import apply_reschedule_job, apply_update_job
@@ -134,7 +132,7 @@ _APPLY_FROM_LEVEL: dict[int, dict[str, _Apply]] = {
         "ensure": ensure.apply_ensure,
         "retry_now": apply_retry_now,
         "keep_notes": apply_keep_notes,
-        "hold_jobs": ensure.apply_suppress_jobs,
+        "suppress_jobs": ensure.apply_suppress_jobs,
         "record_timings": apply_record_timings,
         "put_grant": grants.apply_put_grant,
         "revoke_grant": grants.apply_revoke_grant,

@@ -149,7 +149,7 @@ def apply_reschedule_job(context: ApplyContext, command: command_pb2.RescheduleJ
         rows.JOB_WAITING,
         rows.JOB_PAUSED,
     ):
-        raise JobStateForbids("only a job that runs once, and has not yet, can be rescheduled", job=str(command.job))
+        raise JobStateForbids("only a one-off job that has not fired yet can be rescheduled", job=str(command.job))
     retired.refuse_new_work(context, job_key)
     if job_row[rows.JOB_STATE] == rows.JOB_WAITING:
         due_entry.remove(context, job_key, job_row)

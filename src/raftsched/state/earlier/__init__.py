@@ -5,7 +5,7 @@ During a rolling upgrade, this code must make exactly the same writes as the old
 
 * `commands/table.py` selects the commands of `firing` (which uses `due_order`) and `ensure`.
 * `context.py` selects the subclasses in `executions`, `feed` and `names`.
-* `commands/set_level.py` calls `drains` once, when the cluster reaches level 3.
+* `commands/set_level.py` calls `retirements` once, when the cluster reaches level 3.
 
 Code that reads old rows, and migrations that continue at level 3, stay with the features that they belong to.
 """

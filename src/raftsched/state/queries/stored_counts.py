@@ -1,7 +1,7 @@
 """Reads the stored counts that a metrics scrape reports, so that a scrape need not scan the jobs.
 
 They comprise the numbers of paused jobs and dead letters by namespace, and the time of the last success of each watched
-job, which is a job that has metrics of its own.
+job: a job with the label `raftsched/metrics=true`.
 """
 
 import heapq

@@ -1,4 +1,4 @@
-"""An alert stays open while its cause does, covers jobs that never get their turn, and names a step."""
+"""An alert stays open as long as its cause persists, covers jobs that never get an execution, and names the step."""
 
 from pathlib import Path
 

@@ -1,4 +1,4 @@
-"""Each breach of a rule raises one alert, and its end resolves it: across restarts, late reports and floods."""
+"""Each breach of a rule raises one alert, which is resolved when the breach ends, despite restarts and late reports."""
 
 from pathlib import Path
 from typing import Any

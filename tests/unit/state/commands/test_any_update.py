@@ -1,4 +1,4 @@
-"""Updates among all other commands in any order: every index stays true, and no node stops."""
+"""With updates mixed into all other commands in any order, every index stays correct and no node stops."""
 
 from typing import Any
 
@@ -16,7 +16,10 @@ _ONE_OFF = bytes(4)
 
 
 class AnyUpdate(AnyCommand):
-    """What is said of ticks and overlaps in AnyCommand is said of jobs that stay as they are: not of these."""
+    """Adds updates to AnyCommand.
+
+    Its invariants about ticks and overlaps assume unchanged jobs, so they are relaxed.
+    """
 
     @precondition(lambda self: self.node.table("jobs"))
     @rule(
@@ -63,7 +66,7 @@ class AnyUpdate(AnyCommand):
 
     @invariant()
     def overlap_policies_are_respected(self) -> None:
-        """What ran before a policy was changed goes on."""
+        """Disabled, because executions that started before a change of policy continue."""
 
     def _ticks(self) -> list[int]:
         next_ms = self.node.now_ms - self.node.now_ms % MINUTE_MS + MINUTE_MS

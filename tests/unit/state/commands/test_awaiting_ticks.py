@@ -1,4 +1,4 @@
-"""A starved job that leaves its schedule records the passed ticks that it had not been given yet."""
+"""A job that leaves its schedule while awaiting ticks records the past ticks that it had not been assigned yet."""
 
 import pytest
 

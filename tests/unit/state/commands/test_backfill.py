@@ -46,7 +46,7 @@ def counts(node: Node, number: int = 1) -> tuple[int, int, int, int]:
 
 
 def run(node: Node, *, by_ms: int = SECOND_MS, number: int = 1, steps: int = 1_000) -> list[int]:
-    """Ticks until the backfill is done, each execution succeeding at once; their scheduled times in order."""
+    """Applies Tick until the backfill is done, acknowledging each execution. Returns their scheduled times in order."""
     session = node.open_session(ttl_ms=3_600_000)
     ran: list[int] = []
     for _ in range(steps):
@@ -85,7 +85,7 @@ def test_executions_fire_at_the_requested_interval(node: Node) -> None:
     fired_ms = [row.fired_ms for row in reversed(node.executions_of(job))]
     assert len(fired_ms) == 5
     assert all(after - before >= 10 * SECOND_MS for before, after in pairwise(fired_ms))
-    # However late: no burst.
+    # A late Tick causes no burst.
     node.do(create(node, job, earlier(5, until=9), interval_ms=SECOND_MS))
     node.tick()
     node.advance(60 * SECOND_MS)
@@ -101,7 +101,7 @@ def test_a_hundred_backfills_do_not_wait_for_each_other(node: Node) -> None:
     while any(backfill(node, number).fired < 1 for number in range(1, len(jobs) + 1)):
         node.tick()
         ticks += 1
-    assert ticks < 5, "one looks for what has run, then each fires"
+    assert ticks < 5, "each backfill first searches for ticks that have run, and then fires"
 
 
 def test_backfills_with_long_searches_advance_round_robin(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -129,7 +129,7 @@ def test_a_tick_that_already_has_an_execution_is_not_run_again(node: Node, monke
     node.do(create(node, job, minutely(9)))
     assert run(node) == [START_MS + minute * MINUTE_MS for minute in (1, 3, 4, 7, 8)]
     assert counts(node) == (DONE, 9, 5, 4)
-    # Another one of the same range has nothing left to do.
+    # A second backfill of the same range has nothing left to do.
     node.do(create(node, job, minutely(9)))
     assert run(node, number=2) == []
     assert counts(node, 2) == (DONE, 9, 0, 9)
@@ -223,7 +223,7 @@ def test_a_cancelled_backfill_fires_nothing_more(node: Node) -> None:
     assert len(node.executions_of(job)) == fired
     assert not [key for key, _ in node.table("deadlines") if key[0] == keys.BACKFILL]
     node.refused(BackfillNotFound, command_pb2.CancelBackfill(backfill=9))
-    # The rest of the range is for the next one.
+    # The next backfill runs the rest of the range.
     node.do(create(node, job, earlier(9)))
     assert run(node, number=2) == earlier(9)[fired:]
 

@@ -125,7 +125,7 @@ def test_a_job_awaiting_ticks_is_cancelled(node: Node) -> None:
     node.fire()
     assert node.job(job).state == rows.JOB_AWAITING_TICKS
     assert node.do(cancel_command(job)) == JobCancelled(job)
-    assert node.table("starved") == []
+    assert node.table("awaiting_ticks") == []
 
 
 def test_a_job_with_jitter_is_removed_from_the_due_index(node: Node) -> None:
@@ -146,7 +146,7 @@ def test_an_overdue_occurrence_is_recorded_as_skipped(node: Node) -> None:
 
 
 def overlapping(node: Node) -> tuple[int, int]:
-    """A job with three executions, the middle one leased; and the session that holds it."""
+    """Creates a job with three executions, the middle one leased. Returns the job and the session."""
     (job,) = node.create(ticks_ms=minutely(10), overlap=ALLOW)
     session = node.open_session(ttl_ms=1_000_000)
     for _ in range(3):

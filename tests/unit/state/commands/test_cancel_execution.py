@@ -33,7 +33,7 @@ def running(node: Node, session: int, **settings: object) -> Leased:
 
 
 def asked_to_stop(node: Node, session: int, **settings: object) -> Leased:
-    """One execution that runs, and that a caller wants cancelled."""
+    """Creates a running execution, and requests its cancellation."""
     leased = running(node, session, **settings)
     assert node.do(cancel(leased.executions[0])) == ExecutionCancelled(leased.executions[0])
     return leased

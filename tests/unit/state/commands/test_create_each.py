@@ -1,4 +1,4 @@
-"""Creates that travel together: each as if it had come alone."""
+"""CreateEach batches independent creates, and each has the same result as if it had been sent alone."""
 
 from collections.abc import Sequence
 
@@ -14,7 +14,7 @@ DIGEST = b"d" * 16
 
 
 def each(used: Sequence[str], fingerprints: Sequence[bytes] = (), **settings: object) -> command_pb2.CreateEach:
-    """A job for each of these idempotency keys."""
+    """Returns a command with one job for each of these idempotency keys."""
     return command_pb2.CreateEach(
         create=create_command(len(used), **settings),  # type: ignore[arg-type]
         keys=b"".join(keys.idempotency("default", name) for name in used),

@@ -16,7 +16,7 @@ def discard(*executions: int) -> command_pb2.DiscardDeadLetters:
 
 
 def make_dead_letters(node: Node, count: int = 1, **settings: object) -> int:
-    """Dead letters 1 to `count`; the session that holds nothing more."""
+    """Turns executions 1 to `count` into dead letters, and returns the session, which has no leases left."""
     session = node.open_session(ttl_ms=10_000_000)
     leased = node.run(session, count, **settings)
     node.fail(leased.token, leased.executions, permanent=True)

@@ -1,4 +1,4 @@
-"""Keys that handlers claim: one owner at a time, results for those who come later, an end to all of it."""
+"""A dedup key has one owner at a time, gives its result to later claimants, and eventually expires."""
 
 import random
 from contextlib import closing
@@ -29,7 +29,7 @@ def complete(node: Node, token: int, key: str = "k", result: bytes = b"") -> Non
 
 
 def leased_again(node: Node, session: int) -> int:
-    """The token of the next lease, after the session that held the execution has ended."""
+    """Ends the session, leases its execution again, and returns the new fencing token."""
     node.do(command_pb2.CloseSession(session=session))
     return node.lease(node.open_session()).token
 
@@ -39,7 +39,7 @@ def test_the_first_to_claim_owns_the_key_and_may_claim_it_again(node: Node) -> N
     first = claim(node, leased.token, 1)
     assert (first.claimed, first.token, first.expiry_ms) == (True, leased.token, START_MS + DAY_MS)
     assert claim(node, leased.token, 1).claimed
-    # The other execution of the same lease is another run.
+    # Another execution under the same lease counts as a different owner.
     other = claim(node, leased.token, 2)
     assert other == KeyClaimed(False, False, b"", leased.token, START_MS + DAY_MS)
     assert claim(node, leased.token, 2, key="another").claimed
@@ -204,7 +204,7 @@ def test_keys_changed_together_end_as_if_changed_one_by_one(node: Node, tmp_path
             one.ack(ending_token, [ending])
             one.advance(300)
     singly.machine.close()
-    assert len(seen) == 7, "three answers to claims, a completion and three refusals"
+    assert len(seen) == 7, "three results of claims, a completion and three refusals"
 
 
 def test_a_key_in_a_batch_costs_five_rows_and_no_read_of_its_own_execution(

@@ -33,7 +33,7 @@ def delete(job: int) -> command_pb2.DeleteJob:
 
 
 def left(node: Node) -> dict[str, int]:
-    """Rows that belong to jobs, by table."""
+    """Returns the remaining rows that belong to jobs, by table."""
     tables = {name: len(node.table(name)) for name in TABLE_NAMES if name not in NOT_OF_JOBS}
     tables["deadlines"] = sum(key[0] == keys.DELETION for key, _ in node.table("deadlines"))
     return {name: count for name, count in tables.items() if count}
@@ -96,7 +96,7 @@ def test_a_leased_or_running_execution_prevents_the_deletion(node: Node) -> None
     assert node.refused(JobStateForbids, delete(job)).metadata == {"job": str(job), "execution": "1"}
     node.start(leased.token, leased.executions)
     node.refused(JobStateForbids, delete(job))
-    # What waits does not.
+    # An execution that is only waiting does not prevent the deletion.
     node.fail(leased.token, leased.executions)
     node.advance(MINUTE_MS)
     node.fire()
@@ -105,7 +105,7 @@ def test_a_leased_or_running_execution_prevents_the_deletion(node: Node) -> None
     assert left(node) == {}
 
 
-@pytest.mark.parametrize("how", ["paused", "cancelled", "finished", "queued", "starved"])
+@pytest.mark.parametrize("how", ["paused", "cancelled", "finished", "queued", "awaiting ticks"])
 def test_a_job_is_deleted_whatever_its_state(node: Node, how: str) -> None:
     session = node.open_session()
     if how == "finished":
@@ -118,7 +118,7 @@ def test_a_job_is_deleted_whatever_its_state(node: Node, how: str) -> None:
             node.advance(MINUTE_MS)
     else:
         node.create(ticks_ms=minutely(1))
-        if how == "starved":
+        if how == "awaiting ticks":
             node.advance(MINUTE_MS)
             node.fire()
         elif how == "paused":

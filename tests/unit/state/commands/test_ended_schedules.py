@@ -1,4 +1,4 @@
-"""Schedules that end: their jobs are completed."""
+"""When a schedule has no more ticks, its jobs become COMPLETED."""
 
 import pytest
 
@@ -22,7 +22,7 @@ def minute(number: int) -> int:
 
 
 def final(count: int = 1, ticks: int = 2, **settings: object) -> command_pb2.CreateJobs:
-    """Jobs whose schedule has so many ticks and no more."""
+    """Returns a command for jobs whose schedule ends after the given ticks."""
     command = create_command(count, ticks_ms=minutely(ticks), **{"overlap": ALLOW, **settings})
     command.schedules[0].final = True
     return command
@@ -45,7 +45,7 @@ def test_a_job_whose_table_is_final_is_completed_after_its_last_tick(node: Node)
     node.tick()
     assert node.job(job).state == rows.JOB_COMPLETED
     assert [one.scheduled_for_ms for one in node.executions_of(job)] == [minute(2), minute(1)]
-    assert node.table("starved") == []
+    assert node.table("awaiting_ticks") == []
     assert users(node) == [0]
     assert node.machine.next_deadline_ms() is None
     # The name is free.
@@ -101,7 +101,7 @@ def test_many_jobs_are_completed_in_steps(node: Node) -> None:
     node.do(final(count, ticks=1))
     fire_at(node, 1)
     node.tick(limit=700)
-    assert len(node.table("starved")) == count - 700
+    assert len(node.table("awaiting_ticks")) == count - 700
     node.machine.commit()
     node.reopen()
     assert node.machine.next_deadline_ms() == node.now_ms
@@ -175,11 +175,11 @@ def test_a_paused_job_is_completed_once_it_is_resumed(node: Node) -> None:
     node.do(command_pb2.ResumeJob(job=job))
     node.tick()
     assert node.job(job).state == rows.JOB_COMPLETED
-    assert not [key for key, _ in node.table("starved") if keys.unpack_id(key[keys.AWAITING_TICKS_JOB]) == job]
+    assert not [key for key, _ in node.table("awaiting_ticks") if keys.unpack_id(key[keys.AWAITING_TICKS_JOB]) == job]
 
 
 def between(first: int, end: int) -> command_pb2.CreateJobs:
-    """A job that is to run each minute from the first on, before the end."""
+    """Returns a command for a job that runs every minute from its start until before its end."""
     command = create_command(due_ms=minute(first))
     schedule = command_pb2.Schedule(every_ms=MINUTE_MS, end_ms=minute(end))
     command.schedules.add(schedule=schedule.SerializeToString())
@@ -193,7 +193,7 @@ def test_an_interval_that_would_begin_at_its_end_is_refused(node: Node) -> None:
 
 @pytest.mark.parametrize("pause", [False, True])
 def test_an_update_that_comes_after_the_end_of_its_interval_completes_the_job(node: Node, pause: bool) -> None:
-    """It was on its way while leaders changed, or for longer."""
+    """The update was delayed, for example by a change of leader."""
     (job,) = node.create(due_ms=minute(60))
     if pause:
         node.do(command_pb2.PauseJob(job=job))

@@ -1,4 +1,4 @@
-"""What many jobs share has ids of four bytes: the last one is given out, and nothing breaks after that."""
+"""Interned rows have 4-byte ids. When these run out, new rows are rejected and everything else keeps working."""
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import InvalidField
@@ -9,8 +9,10 @@ from tests.unit.state.support.machines import Node, create_command, minutely
 
 
 def test_a_new_profile_is_refused_when_ids_run_out_but_existing_ones_work(node: Node) -> None:
-    """As an exception it would stop all nodes at the same entry, for good. A key of its own for each of ten thousand
-    jobs a second comes to that in five days."""
+    """An unhandled overflow would permanently stop all nodes at the same entry.
+
+    At ten thousand jobs a second, each with its own concurrency key, the ids run out in five days.
+    """
     (job,) = node.create(concurrency_key="order-1", concurrency_limit=1)
     node.machine.counters.profiles = MOST_INTERNED
     new = create_command(concurrency_key="order-2", concurrency_limit=1)

@@ -1,4 +1,4 @@
-"""KeepNotes obeys the fencing token, stays bounded, and its rows go with their execution."""
+"""KeepNotes checks the fencing token, stores a bounded amount, and its rows are removed with their execution."""
 
 import pytest
 

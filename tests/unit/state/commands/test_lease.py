@@ -5,7 +5,7 @@ from tests.unit.state.support.machines import LEASED, START_MS, Node
 
 
 def jobs_of(leased: Leased, node: Node) -> list[str]:
-    """The tenants of a block, in its order."""
+    """Returns the tenant of each execution of a block, in order."""
     return [node.machine.profile(profile).tenant for profile in leased.profiles]
 
 

@@ -10,7 +10,7 @@ SESSION = 7
 
 
 def block(node: Node, *executions: int) -> tuple[ApplyContext, bytes]:
-    """A context with one lease block in an otherwise empty store, and the block's key."""
+    """Returns a context with one lease block in an otherwise empty store, and the block's key."""
     context = ApplyContext(node.store, node_id=1)
     context.token = 9
     settings = profile()
@@ -20,7 +20,7 @@ def block(node: Node, *executions: int) -> tuple[ApplyContext, bytes]:
 
 
 def left(context: ApplyContext, key: bytes, *gone: int) -> tuple[int, ...]:
-    """What the block holds without these."""
+    """Removes these executions from the block, and returns the remaining ones."""
     lease_blocks.remove(context, key, id_columns.pack_ids(gone))
     found = lease_blocks.find(context, key)
     return id_columns.unpack_ids(found.executions) if found is not None else ()

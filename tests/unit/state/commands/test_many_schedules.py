@@ -1,4 +1,4 @@
-"""Many recurring jobs across a change of the clocks: what occurs is what the schedules enumerate, no more, no less."""
+"""Across a daylight saving change, many recurring jobs run for exactly the ticks that their schedules enumerate."""
 
 from collections.abc import Iterable
 from datetime import UTC, datetime, timedelta
@@ -27,7 +27,7 @@ AUTUMN = datetime(2026, 10, 24, 23, 30, tzinfo=UTC)
 
 
 def schedules() -> list[CronSchedule]:
-    """50 distinct ones, most of which tick in the hours around a change."""
+    """Returns 50 distinct schedules, most of which have ticks in the hours around a daylight saving change."""
     fixed = [CronSchedule((f"{minute} {hour} * * *",), ZONE) for minute in (0, 15, 30, 59) for hour in (1, 2, 3, "2-4")]
     policies = [
         CronSchedule((f"{minute} 2 * * *",), ZONE, gap=gap, fold=fold)
@@ -59,7 +59,7 @@ def stored(schedule: CronSchedule) -> command_pb2.Schedule:
 
 
 def create(node: Node, wanted: list[CronSchedule], count: int) -> None:
-    """Jobs that take the schedules in turn; every fifth is delayed by jitter."""
+    """Creates jobs that are assigned to the schedules round-robin. Every fifth job has jitter."""
     command = command_pb2.CreateJobs()
     for jitter_ms in (0, 10 * MINUTE_MS):
         settings = profile(overlap=ALLOW, catch_up=job_pb2.CATCH_UP_POLICY_ALL, jitter_ms=jitter_ms)
@@ -68,7 +68,7 @@ def create(node: Node, wanted: list[CronSchedule], count: int) -> None:
         batch = initial_ticks(schedule, node.now_ms)
         command.schedules.add(
             schedule=stored(schedule).SerializeToString(deterministic=True),
-            # So few that tables are extended on the way.
+            # Only three ticks are supplied, so that the tables must be extended during the test.
             ticks_ms=batch.ticks_ms[:3],
             rules=tick_rules(schedule, 0),
         )
@@ -78,7 +78,7 @@ def create(node: Node, wanted: list[CronSchedule], count: int) -> None:
 
 
 class Leader:
-    """Evaluates ticks as a leader does; its commands are applied at once."""
+    """Computes ticks as the leader does, and applies the resulting commands at once."""
 
     def __init__(self, node: Node, zones: ZoneData = TZDATA) -> None:
         self._node = node
@@ -109,7 +109,7 @@ def run(node: Node, until: datetime, zones: ZoneData = TZDATA) -> None:
             node.tick(limit=10_000)
         while getattr(node.fire(limit=10_000), "more", False):
             pass
-        # Only what is applied is of interest here, not how it is repeated.
+        # The entries are not replayed in this test, so they need not be kept.
         node.entries.clear()
         node.advance(MINUTE_MS)
 
@@ -144,7 +144,7 @@ def occurs_as_enumerated(node: Node, start: datetime, hours: int, jobs: int) -> 
 
 
 class NoSummerTime:
-    """A release of the tz database by which no zone changes its clocks."""
+    """A tz database release in which no zone has daylight saving time."""
 
     version = "2099z"
 
@@ -166,14 +166,14 @@ def test_a_new_tz_database_neither_loses_nor_doubles_a_tick(big_node: Node) -> N
     create(node, wanted, jobs)
     changed = start + timedelta(hours=2)
     run(node, changed)
-    # From here on a node leads that has another release; the clocks will not be set forward after all.
+    # From here on the leader has a different tz release, in which the clocks are not set forward.
     boundary_ms = node.now_ms + REPLACE_MARGIN_MS + len(wanted) * REPLACE_EACH_MS
     run(node, SPRING + timedelta(hours=30), NoSummerTime())
     until_ms = node.now_ms - MINUTE_MS - 10 * MINUTE_MS
     found = occurrences(node)
     for job in range(1, jobs + 1):
         schedule = wanted[(job - 1) % len(wanted)]
-        # Margins get smaller from one schedule to the next: none has a tick between the first and the last.
+        # The actual boundary differs slightly between schedules, but no schedule has a tick within that spread.
         before = enumerated(schedule, start_ms, boundary_ms, TZDATA)
         expected = before + enumerated(schedule, boundary_ms, until_ms, NoSummerTime())
         assert [tick_ms for tick_ms in found.get(job, []) if tick_ms <= until_ms] == expected, (job, schedule)

@@ -1,4 +1,4 @@
-"""The index of job names: across the rise to level 2, with long names, and in pages written."""
+"""Tests the index of job names across the upgrade to level 2, with long names, and for the pages that it writes."""
 
 from contextlib import closing
 from pathlib import Path

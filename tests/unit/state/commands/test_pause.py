@@ -26,7 +26,7 @@ def resume(job: int) -> command_pb2.ResumeJob:
 
 
 def pause_record(node: Node, job: int) -> tuple[int, int, str] | None:
-    """When it was paused, when resumed, and the note."""
+    """Returns the times at which the job was paused and resumed, and the note."""
     found = dict(node.table("extras")).get(keys.extra(keys.pack_id(job), keys.EXTRA_PAUSE))
     return (*rows.PAUSE.unpack_from(found), found[rows.PAUSE.size :].decode()) if found is not None else None
 
@@ -68,7 +68,7 @@ def test_a_job_that_will_not_run_again_cannot_be_resumed(node: Node) -> None:
     (completed,) = node.create(every_ms=MINUTE_MS, due_ms=START_MS, max_runs=1)
     node.do(command_pb2.CancelJob(job=cancelled))
     node.fire()
-    assert node.do(resume(finished)) == JobChanged(finished), "it is under way"
+    assert node.do(resume(finished)) == JobChanged(finished), "its execution is unfinished"
     leased = node.lease(node.open_session())
     node.ack(leased.token, leased.executions)
     for job in (cancelled, finished, completed):
@@ -235,7 +235,7 @@ def test_dead_letters_in_a_row_pause_the_job(node: Node, policy: int) -> None:
     assert node.job(job).state == rows.JOB_PAUSED
     assert pause_record(node, job) == (node.now_ms, 0, "3 executions in a row became dead letters")
     node.check()
-    # It begins to count anew.
+    # Resuming resets the count.
     node.do(resume(job))
     run(succeeds=False)
     assert node.job(job).state == rows.JOB_WAITING
@@ -265,7 +265,7 @@ def test_a_tick_that_jitter_delays_beyond_a_pause_is_not_missed(
     begin_ms = due_ms - 1_000 if due_in_pause else first_ms - 1_000
     node.now_ms = begin_ms
     node.do(pause(job))
-    # An occurrence is missed only after a second.
+    # The pause lasts 3 s, because an occurrence counts as missed only after a second.
     node.advance(3_000)
     node.do(resume(job))
     node.now_ms = max(node.now_ms, due_ms)
@@ -289,7 +289,7 @@ def test_a_ten_year_pause_of_a_minutely_job_is_recorded_as_one_skipped_range(nod
     last_ms = START_MS + TEN_YEARS * MINUTE_MS
     node.now_ms = last_ms + 2_000
     if kind == "cron":
-        # As the leader has it: the ticks of the last hour, and of the next.
+        # The leader would supply the ticks of the last hour and of the next.
         first = TEN_YEARS - 60
         extend = command_pb2.ExtendTicks(
             schedule=1, after_ms=minutely(64)[-1], ticks_ms=minutely(120, first=first), omitted=first - 65
@@ -304,5 +304,5 @@ def test_a_ten_year_pause_of_a_minutely_job_is_recorded_as_one_skipped_range(nod
     node.fire()
     assert [row.scheduled_for_ms for row in node.executions_of(job)] == [node.now_ms]
     assert len(node.skipped(job)) == 1
-    # Tables are as small as before.
+    # The tick table has not grown.
     assert len(node.table("ticks")) < 200

@@ -1,4 +1,4 @@
-"""The coming ticks of a schedule become others: no job loses or repeats one."""
+"""When ReplaceTicks changes a schedule's future ticks, no job loses or repeats a tick."""
 
 import pytest
 from hypothesis import given, settings
@@ -23,7 +23,7 @@ SKIP = job_pb2.OVERLAP_POLICY_SKIP
 
 
 def ran(node: Node, job: int) -> list[int]:
-    """The minutes of a job's executions, in order."""
+    """Returns the scheduled minutes of a job's executions, in order."""
     return [(one.scheduled_for_ms - START_MS) // MINUTE_MS for one in reversed(node.executions_of(job))]
 
 
@@ -58,7 +58,7 @@ def test_a_job_is_moved_to_a_tick_that_still_exists(node: Node) -> None:
 def test_scanning_a_job_costs_the_same_however_many_schedules_have_changed(
     node: Node, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """With a new release of the tz database that is all of them, and every replica looks at every job."""
+    """A new tz database release may change all schedules, and every replica then scans every job."""
     create, count = create_command(), 300
     del create.jobs[:]
     for number in range(count):
@@ -90,7 +90,7 @@ def test_an_earlier_tick_that_is_new_is_not_missed(node: Node) -> None:
 def test_a_tick_that_is_already_due_is_kept(node: Node) -> None:
     (job,) = jobs(node, [10, 20])
     node.now_ms = minute(12)
-    # The boundary is past by now: the tick that nobody has fired yet is kept.
+    # The boundary is already in the past, so the due tick that has not fired yet is kept.
     node.do(replace(5, [11, 15]))
     node.tick()
     assert ticks(node) == [10, 15]
@@ -135,7 +135,7 @@ def test_consecutive_jobs_move_together_in_the_due_index(node: Node) -> None:
     node.do(replace(5, [12, 22]))
     before = node.machine.dirty_ops
     node.tick()
-    # Of each job its own row; of the due index a few: the jobs before, in and after each chunk.
+    # Each job's own row is written, but only a few rows of the due index, because consecutive jobs share them.
     assert node.machine.dirty_ops - before < len(found) + 20
     context = node.machine._context
     assert len(list(context.writer.cursor(context.tables.due))) == 4
@@ -145,7 +145,7 @@ def test_consecutive_jobs_move_together_in_the_due_index(node: Node) -> None:
 def test_a_late_scan_loses_and_repeats_nothing(node: Node) -> None:
     (early,) = jobs(node, [10, 20, 30])
     node.do(replace(5, [7, 20, 25]))
-    # No Tick came: the job has fired at a tick of before, then another one is created.
+    # No Tick command runs the scan until minute 22, by which time a second job has been created.
     node.now_ms = minute(22)
     (late,) = jobs(node, [10, 20, 30])
     node.tick()
@@ -191,7 +191,7 @@ def test_a_late_scan_ignores_a_paused_job_that_is_awaiting_ticks(node: Node) -> 
     node.fire()
     node.do(command_pb2.PauseJob(job=job))
     node.do(replace(4, [5, 6], replaced=NEW))
-    # Before it is given its next tick: its turn comes after those of thousands of others.
+    # The scan reaches the job before it is assigned its next tick, as it would behind thousands of other jobs.
     restamp.restamp_some(node.machine._context, 10)
     node.tick()
     assert node.job(job).scheduled_for_ms == minute(5)
@@ -254,7 +254,7 @@ def test_a_replacement_based_on_other_versions_is_ignored(node: Node) -> None:
     assert node.do(replace(5, [13])) == Done()
     assert node.do(replace(5, [13], replaced=command_pb2.TickRules())) == Done()
     assert node.do(command_pb2.ReplaceTicks(schedule=77, final=True)) == Done()
-    # So are more ticks that were evaluated by the rules of before.
+    # An extension that was computed from the old versions is ignored too.
     assert node.do(command_pb2.ExtendTicks(schedule=1, after_ms=minute(12), ticks_ms=[minute(13)], rules=OLD)) == Done()
     assert node.dump() == before
 

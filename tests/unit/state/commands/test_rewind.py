@@ -1,4 +1,4 @@
-"""The replicated clock was ahead and is set back: everything goes on, and no tick is lost or runs twice."""
+"""After the replicated clock ran ahead and was set back, all work continues and no tick is lost or runs twice."""
 
 from pathlib import Path
 from typing import Any
@@ -51,7 +51,7 @@ def run_every(node: Node, job: int, minutes: int) -> None:
 
 
 def work(node: Node) -> None:
-    """Does all that a leader and a worker have to do at this moment."""
+    """Does all the work that a leader and a worker have at this moment."""
     loop = TickLoop(
         machine=node.machine,
         submit=lambda command, _ops, on_result: on_result(node.do(command)),
@@ -81,7 +81,7 @@ def sweep(node: Node) -> None:
 
 
 def steps_of(node: Node, job: int) -> list[float]:
-    """The ticks that ran, in their order, in steps from the start."""
+    """Returns the ticks that ran, in order, as numbers of steps from the start."""
     return [(row.scheduled_for_ms - START_MS) / STEP_MS for row in reversed(node.executions_of(job))]
 
 

@@ -86,7 +86,7 @@ def test_stamped_jobs_keep_their_jitter(node: Node) -> None:
     node.create(5, ticks_ms=minutely(1), jitter_ms=30_000, overlap=ALLOW)
     node.now_ms = minute(2)
     node.fire()
-    assert len(node.table("starved")) == 5
+    assert len(node.table("awaiting_ticks")) == 5
     node.do(extend(1, 5))
     node.check()
     assert len({keys.due_ms_of(key) for key, _ in node.table("due")}) > 1
@@ -111,14 +111,14 @@ def test_many_jobs_awaiting_ticks_are_stamped_in_steps(node: Node) -> None:
     node.now_ms = minute(1)
     node.fire(limit=5_000)
     node.do(extend(1, 2, 3, 4))
-    assert len(node.table("starved")) == count - STAMP_AT_ONCE
+    assert len(node.table("awaiting_ticks")) == count - STAMP_AT_ONCE
     assert node.machine.next_deadline_ms() == node.now_ms
     node.tick(limit=600)
     node.machine.commit()
     node.reopen()
     assert node.machine.next_deadline_ms() == node.now_ms
     node.tick(limit=10_000)
-    assert node.table("starved") == []
+    assert node.table("awaiting_ticks") == []
     assert node.machine.next_deadline_ms() is None
     assert {node.job(job).scheduled_for_ms for job in range(1, count + 1)} == {minute(2)}
 
@@ -136,7 +136,7 @@ def test_a_job_cancelled_while_awaiting_ticks_is_not_stamped(node: Node) -> None
     assert node.job(job).state == rows.JOB_CANCELLED
 
 
-# --- which need more ---
+# --- schedules that need more ticks ---
 
 
 def test_a_schedule_asks_for_ticks_when_its_table_ends_soon(node: Node) -> None:
@@ -213,7 +213,7 @@ def test_ticks_are_kept_while_jobs_are_awaiting_ticks(node: Node) -> None:
     node.now_ms = minute(300)
     node.do(extend(1, *range(2, 302)))
     node.fire(limit=5_000)
-    (key,) = [key for key, _ in node.table("starved")]
+    (key,) = [key for key, _ in node.table("awaiting_ticks")]
     node.do(extend(301, 302))
     last = keys.unpack_id(key[keys.AWAITING_TICKS_JOB])
     assert node.job(last).scheduled_for_ms == minute(2)
@@ -237,7 +237,7 @@ def test_ticks_that_do_not_ascend_from_the_last_one_are_refused(node: Node, tick
 
 
 def test_a_one_off_due_at_the_epoch_does_not_prevent_an_extension(node: Node) -> None:
-    """Whoever sets a time to nothing at all means the epoch."""
+    """A caller that leaves a time unset creates a job that has been due since the epoch."""
     node.create(1, ticks_ms=minutely(2))
     node.create(1, due_ms=0)
     assert node.do(extend(2, 3)) == Done()
@@ -245,7 +245,10 @@ def test_a_one_off_due_at_the_epoch_does_not_prevent_an_extension(node: Node) ->
 
 
 def test_ticks_for_a_schedule_that_has_become_unused_are_ignored(node: Node, tmp_path: Path) -> None:
-    """They were evaluated while it was in use. A node that has started since knows as much of it as the others."""
+    """The ticks were computed while the schedule was in use.
+
+    A node that has restarted since must decide the same way.
+    """
     (job,) = node.create(1, ticks_ms=minutely(2))
     node.do(command_pb2.CancelJob(job=job))
     late = extend(2, 3)

@@ -31,12 +31,11 @@ def test_the_rise_to_level_3_begins_no_migration_of_level_2_again(first: Node) -
     (old,) = first.create()
     first.do(SetLevel(level=2, release="0.2.0"))
     first.create()
-    before = first.dump()
+    before = {table: first.table(table) for table in ("feed", "stored_counts", "execution_index")}
     first.do(SetLevel(level=3, release="0.3.0"))
     assert first.machine.level == 3
     assert dict(first.table("meta"))[meta_keys.META_LAST_JOB_OF_LEVEL_1] == keys.pack_id(old)
-    for table in ("feed", "census", "execution_index"):
-        assert first.table(table) == before[table]
+    assert {table: first.table(table) for table in before} == before
 
 
 def test_the_level_survives_a_restart_and_is_part_of_a_snapshot(first: Node, tmp_path: Path) -> None:

@@ -1,4 +1,4 @@
-"""Profiles, schedules and names go with their last user, whatever happens between the steps of a sweep."""
+"""A sweep removes unused profiles, schedules and names, and keeps used ones whatever happens between its steps."""
 
 import itertools
 from collections.abc import Callable
@@ -40,7 +40,7 @@ def interned(node: Node) -> dict[str, int]:
 
 
 def come_and_go(node: Node, name: str) -> None:
-    """Jobs whose names and schedule are all their own run once and are deleted."""
+    """Creates jobs with unique names and a unique schedule, runs them once, and deletes them."""
     jobs = [
         job
         for handler, priority in (("a", 0), ("b", 0), ("b", 1))
@@ -68,7 +68,7 @@ def come_and_go(node: Node, name: str) -> None:
 
 
 def items_in(value: object, seen: set[int]) -> int:
-    """Counts the items of all containers that the state machine's objects lead to."""
+    """Counts the items of all containers that are reachable from the state machine."""
     if id(value) in seen:
         return 0
     seen.add(id(value))
@@ -87,7 +87,7 @@ def test_neither_store_nor_memory_grows_with_names_that_come_and_go(node: Node) 
         assert not interned(node)
         assert not node.machine.ready_by_queue
         # A node's TimingsLoop takes these every few seconds.
-        node.machine.tally.timings.take()
+        node.machine.job_metrics.timings.take()
         sizes.append((len(node.table("meta")), items_in(node.machine, set())))
     assert set(sizes[6:]) <= set(sizes[:6])
 
@@ -179,7 +179,7 @@ def test_a_lease_can_be_sent_after_its_profile_is_gone(node: Node) -> None:
     assert lease_batch(leased).kinds[0].handler == "brief"
 
 
-# Each of these prepares a store, and returns the commands that are to come in the middle of a sweep.
+# Each of these functions prepares a store, and returns the commands to apply in the middle of a sweep.
 Meanwhile = Callable[[], object]
 
 

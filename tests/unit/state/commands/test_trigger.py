@@ -177,7 +177,7 @@ def test_the_same_key_starts_one_execution(node: Node) -> None:
     assert node.dump() == before
     node.refused(IdempotencyConflict, trigger(jobs[0], key="k"))
     node.refused(IdempotencyConflict, trigger(jobs[0], key="k", payload=b"q"))
-    # Keys are the job's own, and no keys of creates.
+    # A trigger's key is scoped to its job, and does not collide with the keys of creates.
     assert node.do(trigger(jobs[1], key="k", payload=b"p")) != first
     node.create(key="k")
 

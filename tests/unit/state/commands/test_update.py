@@ -20,7 +20,7 @@ ALL = job_pb2.CATCH_UP_POLICY_ALL
 
 
 def hourly(count: int, first: int = 1) -> list[int]:
-    """Ticks half past each hour after START_MS."""
+    """Returns ticks at half past each hour after START_MS."""
     return [START_MS + HOUR_MS * number + HOUR_MS // 2 for number in range(first - 1, first - 1 + count)]
 
 
@@ -128,7 +128,7 @@ def test_a_due_tick_fires_before_the_new_schedule_takes_effect(node: Node, jitte
     node.advance(MINUTE_MS)
     node.fire()
     assert times(node, job) == [*hourly(1), START_MS + 31 * MINUTE_MS]
-    # The same command once more is of a job that is not there any more.
+    # Repeating the command fails, because the job's etag has changed.
     node.refused(EtagMismatch, changed)
 
 
@@ -195,7 +195,7 @@ def test_a_job_can_switch_between_kinds_of_schedule(node: Node) -> None:
 def test_a_job_with_downstreams_cannot_switch_between_one_off_and_recurring(
     node: Node, before: dict[str, Any], after: dict[str, Any]
 ) -> None:
-    """They count its runs as it was when they were created."""
+    """Its downstreams track its runs as one-off or recurring, depending on its kind when they were created."""
     (job,) = node.create(**before)
     below = list(node.do(graph_command([[]], outside={0: [job]})).job_ids)
     node.refused(JobStateForbids, update(node, job, reschedule=True, **after))
@@ -222,7 +222,7 @@ def test_a_job_without_known_ticks_waits_for_those_of_its_new_schedule(node: Nod
     node.fire()
     assert node.job(job).state == rows.JOB_AWAITING_TICKS
     node.do(update(node, job, reschedule=True, ticks_ms=hourly(3), expression="30 * * * *"))
-    assert (node.job(job).state, node.table("starved")) == (rows.JOB_WAITING, [])
+    assert (node.job(job).state, node.table("awaiting_ticks")) == (rows.JOB_WAITING, [])
     node.check()
     node.do(update(node, job, reschedule=True, ticks_ms=minutely(1), expression="1 * * * *"))
     assert node.job(job).state == rows.JOB_AWAITING_TICKS
@@ -325,7 +325,7 @@ def test_a_one_off_that_was_triggered_still_has_its_own_time(node: Node) -> None
 
 
 def test_a_tick_that_its_jitter_delays_is_not_too_late_when_the_interval_changes(node: Node) -> None:
-    """However few missed ticks the job catches up with: this one is not missed."""
+    """The tick is only delayed by jitter, not missed, so it fires even under the catch-up policy NONE."""
     every_ms, window_ms = 18 * MINUTE_MS, HOUR_MS
     never_late = {"catch_up": job_pb2.CATCH_UP_POLICY_NONE, "jitter_ms": window_ms}
     jobs = node.create(20, every_ms=every_ms, due_ms=START_MS + MINUTE_MS, **never_late)
@@ -358,7 +358,7 @@ def test_skipped_ranges_are_not_merged_even_if_the_new_schedule_continues_the_ol
     node.fire()
     before = node.skipped(job)
     assert times(node, job) == [START_MS + 10_000]
-    # Seven seconds after the last one that was skipped, as if nothing had run between.
+    # The new first tick is one new interval after the last skipped tick, so the two ranges look contiguous.
     node.do(update(node, job, reschedule=True, every_ms=7_000, due_ms=START_MS + 12_000, **never_late))
     first_ms = before[-1][1] + 7_000
     assert node.job(job).scheduled_for_ms == first_ms
@@ -390,7 +390,7 @@ def test_a_paused_job_that_switches_to_catch_up_accounts_for_every_tick(node: No
     ran = [(time_ms - START_MS) // MINUTE_MS for time_ms in times(node, job)]
     skipped = sum(count for _, _, count, _ in node.skipped(job))
     assert ran == list(range(skipped + 1, paused_for_hours * 60 + 101))
-    assert bool(skipped) == (paused_for_hours > 1), "the table forgets what nobody has to catch up with"
+    assert bool(skipped) == (paused_for_hours > 1), "ticks that no job needs for catch-up are trimmed"
 
 
 def test_updating_a_completed_or_punctual_job_does_not_retain_old_ticks(node: Node) -> None:

@@ -1,4 +1,4 @@
-"""A name reaches the runs of the jobs that were replaced or pruned before the cluster rose to level 3."""
+"""A name also refers to the runs of jobs that were replaced or pruned before the cluster reached level 3."""
 
 from collections.abc import AsyncIterator
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""Counts, the earliest due time, queues and workers, and the handlers that ever were, from a real store."""
+"""Tests the cluster-wide reads: row counts, the earliest due time, queues and workers."""
 
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""Histories, skipped occurrences and dead letters as they are read, page by page."""
+"""Tests paginated reads of execution histories, skipped occurrences and dead letters."""
 
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""Jobs as they are read: derived states, filters, and lists that neither repeat nor miss while jobs come and go."""
+"""Tests reads of jobs: derived states, filters, and pages that neither repeat nor miss a job while others change."""
 
 import random
 from collections.abc import Iterator

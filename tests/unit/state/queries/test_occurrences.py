@@ -1,4 +1,4 @@
-"""The occurrence record: everything that happened to a job's scheduled times, once each, newest first."""
+"""The list of a job's occurrences has each scheduled time exactly once, newest first."""
 
 import random
 
@@ -26,7 +26,7 @@ def minute(number: int) -> int:
 def listed(
     node: Node, job: int, *, start_ms: int = 0, end_ms: int = keys.MAX_MS, limit: int = 1_000, pages: int = 100_000
 ) -> list[OccurrenceRecord]:
-    """All pages, joined."""
+    """Returns the occurrences of all pages."""
     node.machine.commit()
     position: OccurrencePosition | None = OccurrencePosition(end_ms, node.job(job).last_execution)
     found: list[OccurrenceRecord] = []
@@ -42,7 +42,7 @@ def listed(
 
 
 def summary(record: OccurrenceRecord) -> tuple[int, object]:
-    """Minute, and what happened."""
+    """Returns the occurrence's minute and what happened to it."""
     at = (record.scheduled_for_ms - START_MS) // MINUTE_MS
     if record.execution is not None:
         return at, record.execution.id
@@ -58,7 +58,7 @@ def start(node: Node, job: int, scheduled_for_ms: int, cause: int, **settings: o
 
 
 def busy_history(node: Node) -> int:
-    """Six ticks: 0 ran, 1 and 2 skipped, 3 ran, 4 and 5 missed, 6 ran."""
+    """Creates a job whose tick 0 ran, 1 and 2 were skipped, 3 ran, 4 and 5 were missed, and 6 ran."""
     (job,) = node.create(every_ms=MINUTE_MS, due_ms=START_MS)
     session = node.open_session(ttl_ms=3_600_000)
     node.fire()
@@ -121,7 +121,7 @@ def test_a_page_continues_where_the_previous_one_ended(node: Node) -> None:
     with node.store.read() as view:
         position = OccurrencePosition(keys.MAX_MS, node.job(job).last_execution)
         page = list_occurrences(view, job, start_ms=0, position=position, limit=3)
-    assert page.next == OccurrencePosition(minute(3), 1), "not with the executions that were told"
+    assert page.next == OccurrencePosition(minute(3), 1), "the next page starts past the executions already listed"
 
 
 def test_an_occurrence_in_the_overlap_queue_is_listed_as_queued(node: Node) -> None:
@@ -213,7 +213,7 @@ def test_every_occurrence_is_listed_exactly_once_in_any_history(
 
 
 def all_executions(node: Node, job: int) -> list[tuple[int, rows.ExecutionRow]]:
-    """(id, row), oldest first."""
+    """Returns (id, row) for each execution, oldest first."""
     found = []
     number = node.job(job).last_execution
     while number:

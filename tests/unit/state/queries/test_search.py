@@ -1,4 +1,4 @@
-"""Searches are right before, during and after the indexing of old executions, and pass successes without reading."""
+"""Searches are correct before, during and after the indexing of old executions, and skip successes unread."""
 
 import random
 from collections.abc import Iterator
@@ -84,7 +84,7 @@ def test_a_search_of_one_job_may_start_deep_in_its_history(node: Node) -> None:
 
 
 class Counted:
-    """Wraps a transaction or a cursor, and notes each call and each row that it gives."""
+    """Wraps a transaction or a cursor, and records each call and each row that it returns."""
 
     def __init__(self, inner: Any, reads: list[str]) -> None:
         self._inner, self._reads = inner, reads
@@ -114,7 +114,7 @@ def counted(node: Node) -> tuple[View, list[str]]:
 
 @pytest.fixture(scope="module")
 def large(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Node]:
-    """Execution 1 is dead, 2 runs, 3 has succeeded, and 100,000 successes follow."""
+    """A store in which execution 1 is a dead letter, 2 is running, and 3 and the next 100,000 have succeeded."""
     node = Node(tmp_path_factory.mktemp("large"))
     session = node.open_session()
     leased = node.run(session, 3, handler="rare")

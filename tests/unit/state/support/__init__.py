@@ -1,1 +1,1 @@
-"""Machines, commands and models that the tests of the state machine share."""
+"""Helpers that the state machine's tests share: a test node, command builders, invariant checks and random models."""

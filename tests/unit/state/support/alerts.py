@@ -1,4 +1,4 @@
-"""Commands about alerts, and the alerts' events as a reader of the feed gets them."""
+"""Builds alerting commands, and reads the alert events from the change feed."""
 
 from datetime import timedelta
 from typing import Any
@@ -27,7 +27,7 @@ def put_channel() -> alerting_pb2.PutAlertChannel:
 
 
 def alert_events(node: Node) -> list[str]:
-    """All events of alerts so far: "+7" raises an alert of job 7, and "-7" resolves it."""
+    """Returns all alert events so far. "+7" means that an alert for job 7 was raised, and "-7" that it was resolved."""
     events = read_batch(node.machine.view(), 0, FeedFilter(frozenset(_SIGNS))).events
     assert all(event.alert.message and event.alert.next_step for event in events)
     return [f"{_SIGNS[event.type]}{event.alert.job_id}" for event in events]
@@ -44,7 +44,7 @@ def new_report(node: Node) -> alerting_pb2.ReportAlerts:
 
 
 def evaluate_alerts(node: Node, watch: JobWatch | None = None, after_ms: int = 0) -> list[str]:
-    """Lets the leader's watch, or that of a new leader, do all its work."""
+    """Runs the leader's alert evaluation until it is idle, and returns all events. Without `watch`, as a new leader."""
     node.advance(after_ms)
     watch = watch or JobWatch(node.machine)
     for _ in range(200):
@@ -52,4 +52,4 @@ def evaluate_alerts(node: Node, watch: JobWatch | None = None, after_ms: int = 0
         if not watch.step(node.now_ms, report):
             return alert_events(node)
         node.do(report)
-    raise AssertionError("the watch never rests")
+    raise AssertionError("the alert evaluation never becomes idle")

@@ -1,4 +1,4 @@
-"""Extends the machine of any_order.py with the other commands and policies."""
+"""Extends the Hypothesis state machine of any_order.py with the remaining commands and job policies."""
 
 import random
 
@@ -45,7 +45,7 @@ POLICIES = st.fixed_dictionaries(
 
 
 def as_profile(options: dict[str, object]) -> dict[str, object]:
-    """The options as a job of them may be: limits only where they mean something."""
+    """Turns random options into valid job settings, by clearing the limits that the chosen policies do not use."""
     chosen = dict(options)
     if chosen["overlap"] not in (job_pb2.OVERLAP_POLICY_ALLOW, job_pb2.OVERLAP_POLICY_QUEUE):
         chosen["overlap_limit"] = 0
@@ -57,7 +57,7 @@ def as_profile(options: dict[str, object]) -> dict[str, object]:
 
 
 class AnyCommand(AnyOrder):
-    """Jobs whose schedule was changed, or that are gone, are left out of the count of their ticks."""
+    """Applies all kinds of command. Deleted jobs and jobs with a changed schedule are excluded from the tick check."""
 
     # --- callers ---
 
@@ -134,7 +134,7 @@ class AnyCommand(AnyOrder):
 
     @rule(how=st.sampled_from(RULES), roots=st.integers(1, 2), recurring=st.booleans())
     def create_workflow(self, how: int, roots: int, recurring: bool) -> None:
-        """Roots, two that depend on all of them, and one that depends on those."""
+        """Creates a workflow of three layers: the roots, two steps that depend on all roots, and a step after those."""
         due_ms = self.node.now_ms + 500
         command = create_command(roots, due_ms=due_ms, every_ms=7_000 if recurring else 0)
         command.profiles.append(profile(dependency_rule=how).SerializeToString(deterministic=True))
@@ -223,7 +223,7 @@ class AnyCommand(AnyOrder):
 
     @rule(kind=st.sampled_from(bulk_pb2.BulkKind.keys()[1:]), items=st.lists(st.integers(0, 12), max_size=4))
     def act_in_bulk(self, kind: str, items: list[int]) -> None:
-        """The items need not match, since they may have changed after the leader's search."""
+        """Runs a bulk action on arbitrary items. Real items too may have stopped matching since the leader's search."""
         asked = bulk_pb2.BulkAction(kind=kind).SerializeToString()
         key = str(self.node.machine.applied_index)
         create = command_pb2.CreateBulkAction(action=asked, key=key, fingerprint=bytes(16))
@@ -271,7 +271,7 @@ class AnyCommand(AnyOrder):
         both = command_pb2.ChangeKeys(completions=[complete], claims=[claim])
         self.node.batch(*data.draw(st.sampled_from([[claim], [claim, complete], [both]])))
 
-    # --- pumps ---
+    # --- background loops ---
 
     @rule(limit=st.sampled_from([1, 5, 30, 1_000]))
     def sweep(self, limit: int) -> None:
@@ -279,24 +279,26 @@ class AnyCommand(AnyOrder):
 
     @rule(limit=st.sampled_from([3, 1_000]), executions=st.sampled_from([0, 1]))
     def reclaim(self, limit: int, executions: int) -> None:
-        """A job that is finished may go with its last execution."""
+        """Runs retention, and updates the model. A finished job may be removed with its last execution."""
         reclaim = command_pb2.Reclaim(limit=limit, age_ms=900_000, executions=executions, request_id_age_ms=100_000_000)
         dead, skipped = self.node.table("dead_letters"), self.node.table("skipped")
         self.node.do(reclaim)
         assert self.node.table("dead_letters") == dead, "nobody has replayed or deleted them"
         kept = {keys.unpack_id(key) for key, _ in self.node.table("executions")}
         gone = [execution for execution in self.states if execution not in kept]
-        assert all(self.states[execution] in map(int, TERMINAL) for execution in gone), "what is under way stays"
+        assert all(self.states[execution] in map(int, TERMINAL) for execution in gone), (
+            "an unfinished execution was removed"
+        )
         self.states = {execution: state for execution, state in self.states.items() if execution in kept}
         self.succeeded &= kept
         if gone or self.node.table("skipped") != skipped:
-            # Their ticks can be counted no more.
+            # History was removed, so the jobs' ticks can no longer be accounted for.
             self.series.clear()
-        # One that was cancelled before it ever ran goes without leaving any.
+        # A job that was cancelled before its first run is removed although no execution was.
         there = {keys.unpack_id(key) for key, _ in self.node.table("jobs")}
         self.series = {job: series for job, series in self.series.items() if job in there}
 
-    # --- what must hold ---
+    # --- invariants ---
 
     @invariant()
     def notes_go_with_their_executions(self) -> None:
@@ -305,7 +307,7 @@ class AnyCommand(AnyOrder):
 
     @invariant()
     def every_tick_fired_once_or_is_recorded_as_skipped(self) -> None:
-        """Or waits in the overlap queue. Triggers and backfills come beside the ticks."""
+        """A tick may also be in the overlap queue. Triggers and backfills do not count as ticks."""
         accounted: dict[int, list[int]] = {job: [] for job in self.series}
         for _, value in self.node.table("executions"):
             row = rows.ExecutionRow.unpack(value)
@@ -325,10 +327,10 @@ class AnyCommand(AnyOrder):
                 if (skip_first_ms - first_ms) % every_ms == 0 or count > 1:
                     skipped = range(skip_first_ms, skip_last_ms + 1, every_ms)
                     assert len(skipped) == count
-                    # What had fired, and was not taken in time, has its execution too.
+                    # A tick that fired but missed its start deadline has both an execution and a skip record.
                     was_too_late = reason == execution_pb2.SKIP_REASON_START_DEADLINE
                     passed += [tick_ms for tick_ms in skipped if not was_too_late or tick_ms not in passed]
-            # A starved job, paused or not, names the last tick that is over, and not the one it waits for.
+            # If a job is awaiting ticks, paused or not, its row has its last processed tick instead of its next one.
             is_over = row_of_job.state == rows.JOB_AWAITING_TICKS or (
                 row_of_job.state == rows.JOB_PAUSED and row_of_job.scheduled_for_ms in passed
             )
@@ -350,7 +352,7 @@ class AnyCommand(AnyOrder):
                 assert count == 1
 
     def finish(self) -> None:
-        """With a worker that does its work, and nobody who holds it up, everything comes to an end."""
+        """Checks that all work finishes once limits and pauses are lifted and a healthy worker runs."""
         node = self.node
         for queue in QUEUES:
             node.do(command_pb2.ResumeQueue(queue=queue))

@@ -1,4 +1,4 @@
-"""A Hypothesis machine that fires, leases and settles in any order, and checks the invariants."""
+"""A Hypothesis state machine that creates, fires, leases and acknowledges in any order, and checks invariants."""
 
 import tempfile
 from pathlib import Path
@@ -30,7 +30,7 @@ CRON_TICKS = 3
 
 
 def reachable() -> dict[int, set[int]]:
-    """What one command may make of each state: a path through the transition table."""
+    """Returns the states that each execution state can reach through the transition table."""
     found: dict[int, set[int]] = {int(state): {int(state)} for state in ExecutionState}
     for _ in ExecutionState:
         for (state, _), after in EXECUTION_TRANSITIONS.items():
@@ -62,7 +62,7 @@ JOB_SETTINGS = st.fixed_dictionaries(
 
 
 class AnyOrder(RuleBasedStateMachine):
-    """Drives one machine; the model is what was accepted, and which tick each recurring job began with."""
+    """Drives one node. The model records the accepted successes, and the first tick of each recurring job."""
 
     @initialize()
     def begin(self) -> None:
@@ -131,7 +131,7 @@ class AnyOrder(RuleBasedStateMachine):
     @precondition(lambda self: self.blocks)
     @rule(data=st.data(), what=st.sampled_from(["ack", "ack", "ack", "start", "fail", "give up", "release"]))
     def report(self, data: st.DataObject, what: str) -> None:
-        """A worker speaks of a part of a block, which may be no longer its own."""
+        """Reports on part of a lease block, whose lease may already have ended."""
         block = data.draw(st.sampled_from(self.blocks))
         first = data.draw(st.integers(0, len(block.executions) - 1))
         part = block.executions[first : first + data.draw(st.integers(1, 40))]
@@ -158,7 +158,7 @@ class AnyOrder(RuleBasedStateMachine):
         session = data.draw(st.sampled_from(sorted(self.node.machine.sessions)))
         self.node.do(command_pb2.CloseSession(session=session))
 
-    # --- pumps and time ---
+    # --- background loops and time ---
 
     @rule(limit=st.sampled_from([5, 200]), first=st.sampled_from([0, 1]))
     def fire(self, limit: int, first: int) -> None:
@@ -198,7 +198,7 @@ class AnyOrder(RuleBasedStateMachine):
             self.node.apply(entry)
         assert self.node.machine.digest == digest
 
-    # --- what must hold ---
+    # --- invariants ---
 
     @invariant()
     def indexes_are_consistent(self) -> None:
@@ -242,7 +242,7 @@ class AnyOrder(RuleBasedStateMachine):
             assert sorted(passed) == list(range(first_ms, until_ms, every_ms)), job
 
     def _is_too_late(self, row: rows.ExecutionRow) -> bool:
-        """Whether what has become of it is recorded: it never started."""
+        """Whether the execution missed its start deadline, so that its tick is also recorded as skipped."""
         if (row.status, row.attempt) != (CANCELLED, 0):
             return False
         return any(
@@ -263,7 +263,7 @@ class AnyOrder(RuleBasedStateMachine):
         self.directory.cleanup()
 
     def finish(self) -> None:
-        """With a worker that does its work, everything comes to an end."""
+        """Checks that all work finishes once a healthy worker runs."""
         node = self.node
         for job in self.series:
             node.do(command_pb2.CancelJob(job=job))
@@ -276,7 +276,8 @@ class AnyOrder(RuleBasedStateMachine):
             leased = node.lease(session, 10_000, *QUEUES)
             if leased.executions:
                 node.ack(leased.token, leased.executions)
-                # Those that ran before; of an overlap queue the next one has started.
+                # A job whose execution was running could not be cancelled earlier, and its overlap queue may have
+                # started another.
                 for job in self.series:
                     node.do(command_pb2.CancelJob(job=job))
             elif node.machine.next_due_ms(range(keys.SHARDS)) is None:

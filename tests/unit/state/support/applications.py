@@ -1,4 +1,4 @@
-"""Random versions of one application. Each job's payload tells its name, or its workflow and node."""
+"""Generates random versions of an application for apply. A job's payload is its name, or its workflow and step."""
 
 import random
 from typing import Any
@@ -15,7 +15,10 @@ def job(key: str, handler: str = "slow", **fields: Any) -> job_pb2.Job:
 
 
 def drawn_application(rng: random.Random, queue: str = "default") -> apply_pb2.ApplyRequest:
-    """All versions have "once", "series", "steady" and "held", with the same ticks. The rest comes and goes."""
+    """Returns a random version.
+
+    The jobs "once" and "series" and the workflows "steady" and "held" keep their schedules.
+    """
     request = apply_pb2.ApplyRequest(namespace="default", application="shop", prune=True)
     shared = {"queue": queue, "priority": rng.randint(0, 1)}
     schedules = (_INTERVAL, _INTERVAL, _CRON, {"delay": {"seconds": 4}})

@@ -10,7 +10,7 @@ SECOND_MS = 1_000
 
 
 def earlier(count: int, until: int = 0) -> list[int]:
-    """Ticks each minute, the last one `until` minutes before START_MS."""
+    """Returns `count` ticks a minute apart, of which the last is `until` minutes before START_MS."""
     return [START_MS - MINUTE_MS * (until + number) for number in reversed(range(count))]
 
 

@@ -1,4 +1,4 @@
-"""Counts calls, a measure of work that does not depend on the load of the machine."""
+"""Counts function calls, a measure of work that does not depend on the host's load."""
 
 import sys
 from collections.abc import Callable
@@ -7,7 +7,7 @@ from typing import Any
 
 
 def calls_of(action: Callable[[], Any]) -> int:
-    """Calls of functions, also of those written in C."""
+    """Returns the number of function calls that the action makes, including calls of C functions."""
     calls = 0
 
     def count(_frame: object, event: str, _argument: object) -> None:
@@ -19,7 +19,7 @@ def calls_of(action: Callable[[], Any]) -> int:
 
 
 def modules_called_by(action: Callable[[], Any]) -> set[str]:
-    """The names of the modules whose functions run."""
+    """Returns the names of the modules whose functions the action runs."""
     names: set[str] = set()
     _watch(action, lambda frame, _event, _argument: names.add(frame.f_globals.get("__name__", "")))
     return names

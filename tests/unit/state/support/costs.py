@@ -10,12 +10,12 @@ import pytest
 
 from raftsched.store.writer import Writer
 
-# Calls of the writer, whatever the number of rows each is for.
+# The Writer methods that are counted. A call counts once, however many rows it covers.
 CALLS = (
     "get",
     "get_many",
     "get_each",
-    "get_neighbours",
+    "get_consecutive",
     "cursor",
     "put",
     "put_each",
@@ -43,7 +43,7 @@ def count_calls(monkeypatch: pytest.MonkeyPatch) -> Counter[str]:
 
 
 def written_bytes() -> int:
-    """What this process has handed to the kernel."""
+    """Returns the number of bytes that this process has passed to write system calls."""
     found = re.search(r"^wchar: (\d+)$", Path("/proc/self/io").read_text(), re.MULTILINE)
     assert found is not None
     return int(found[1])

@@ -1,4 +1,4 @@
-"""Graphs of jobs, made and driven through the machine."""
+"""Builds dependency graphs of jobs, and runs them on a test node."""
 
 from collections.abc import Mapping, Sequence
 
@@ -27,9 +27,10 @@ def graph_command(
     overlap: int = job_pb2.OVERLAP_POLICY_ALLOW,
     pause_after_failures: int = 0,
 ) -> command_pb2.CreateJobs:
-    """A job for each list of positions it depends on; those of an empty one are due, or recurring with `every_ms`.
+    """Returns a command with one job for each item of `upstreams`, which lists the positions of that job's upstreams.
 
-    Job `i` has the handler "ni". `outside[i]` holds ids of other jobs that it depends on.
+    A job without upstreams is due at once, and recurs if `every_ms` is set. `outside[i]` has the ids of existing jobs
+    that job `i` also depends on.
     """
     command = command_pb2.CreateJobs(nodes=names)
     if every_ms:
@@ -59,12 +60,12 @@ def graph_command(
 
 
 class Graph:
-    """A node, the session that works for it, and the leases that are held."""
+    """A test node with one worker session, and the executions that are leased to that session."""
 
     def __init__(self, node: Node) -> None:
         self.node = node
         self.session = node.open_session(ttl_ms=10_000_000)
-        # Execution -> token.
+        # The fencing token of each leased execution.
         self.held: dict[int, int] = {}
 
     def create(self, upstreams: Sequence[Sequence[int]], **settings: object) -> list[int]:
@@ -72,7 +73,7 @@ class Graph:
         return list(self.node.want(JobsCreated, command).job_ids)
 
     def take(self) -> dict[int, list[int]]:
-        """Fires and leases what is ready; all that is held, by job."""
+        """Fires and leases everything that is due. Returns all leased executions, by job."""
         self.node.fire()
         leased = self.node.lease(self.session)
         self.held.update(dict.fromkeys(leased.executions, leased.token))
@@ -82,22 +83,22 @@ class Graph:
         return by_job
 
     def finish(self, job: int, *, fail: bool = False) -> int:
-        """Ends the oldest execution of the job that is held or ready."""
+        """Acknowledges or fails the job's oldest leased or ready execution, and returns its id."""
         execution = self.take()[job][0]
         token = self.held.pop(execution)
         assert not (self.node.fail if fail else self.node.ack)(token, [execution])
         return execution
 
     def drain(self) -> int:
-        """Ticks until the work list is empty; how many entries that took."""
+        """Applies Tick until the dependency work queue is empty, and returns the number of entries that this took."""
         for count in range(10_000):
             if not self.work():
                 return count
             self.node.tick()
-        raise AssertionError("the work list does not become empty")
+        raise AssertionError("the dependency work queue does not become empty")
 
     def work(self) -> int:
-        """Rows of the work list."""
+        """Returns the length of the dependency work queue."""
         store = self.node.store
         store.write_deferred()
         return len(list(with_prefix(Writer(store), store.tables.waits, keys.NO_JOB)))
@@ -106,11 +107,11 @@ class Graph:
         return self.node.job(job).state
 
     def fired(self, job: int) -> int:
-        """How many executions the job has had."""
+        """Returns the number of executions that the job has had."""
         return len(self.node.executions_of(job))
 
     def times(self, job: int) -> list[int]:
-        """Scheduled times of its executions in minutes, oldest first."""
+        """Returns the scheduled times of the job's executions in minutes, oldest first."""
         return [row.scheduled_for_ms // MINUTE_MS for row in reversed(self.node.executions_of(job))]
 
     def run_all(self) -> None:

@@ -1,4 +1,4 @@
-"""Checks interned rows against their users: none is missing, and none is left over once a sweep has nothing to do."""
+"""Checks that no referenced interned row is missing, and that no unreferenced one remains after a complete sweep."""
 
 from collections.abc import Callable
 
@@ -26,7 +26,7 @@ _ROWS_OF_SCHEDULES = (
 
 
 def check_interned(table: Table) -> None:
-    """`table` gives the rows of a table by its name."""
+    """Checks the interned rows. `table` is a function that returns the rows of the table with a given name."""
     meta = dict(table("meta"))
     is_swept = sweep_rows.META_SWEPT in meta and sweep_rows.META_SWEEP not in meta
     jobs = [rows.JobRow.unpack(job_row) for _, job_row in table("jobs")]

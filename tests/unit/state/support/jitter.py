@@ -1,4 +1,4 @@
-"""Jobs whose jitter lies around their ticks."""
+"""Helpers for jobs with `jitter_around`, which may fire before their ticks as well as after."""
 
 from collections.abc import Iterable
 from typing import Any
@@ -26,7 +26,7 @@ def offset_ms(node: Node, job: int) -> int:
 
 
 def early_job(node: Node, **settings: Any) -> int:
-    """A job that runs more than two minutes before its ticks, each ten minutes from the tenth on."""
+    """Creates a job that fires more than two minutes early, with a tick every ten minutes from minute 10 on."""
     many = node.create(JOBS, **{"ticks_ms": minutes(range(10, 100, 10)), "overlap": ALLOW, **AROUND, **settings})
     job = next(job for job in many if offset_ms(node, job) < -2 * MINUTE_MS)
     for other in many:

@@ -1,4 +1,4 @@
-"""A machine to which commands are applied one by one, and what must be true of its store after each."""
+"""Defines Node, a state machine that tests apply commands to directly, and checks the invariants of its store."""
 
 import struct
 from collections.abc import Iterable, Mapping, Sequence
@@ -55,7 +55,7 @@ ALL_SHARDS = range(keys.SHARDS)
 
 
 def profile(**settings: Any) -> command_pb2.Profile:
-    """A valid one, with these settings changed."""
+    """Returns a valid profile, with these settings overriding the defaults."""
     values: dict[str, Any] = {
         "namespace": "default",
         "handler": "h",
@@ -71,7 +71,7 @@ def profile(**settings: Any) -> command_pb2.Profile:
 
 
 def minutely(count: int, first: int = 1) -> list[int]:
-    """Ticks each minute from `first` minutes after START_MS."""
+    """Returns `count` ticks a minute apart, starting `first` minutes after START_MS."""
     return [START_MS + MINUTE_MS * number for number in range(first, first + count)]
 
 
@@ -90,7 +90,10 @@ def create_command(
     tenants: Sequence[str] = ("",),
     **settings: Any,
 ) -> command_pb2.CreateJobs:
-    """`count` like jobs, of these tenants in turn: one-offs, or recurring when `every_ms` or `ticks_ms` is given."""
+    """Returns a command for `count` similar jobs, which are assigned to the tenants round-robin.
+
+    The jobs are one-offs unless `every_ms` or `ticks_ms` is given.
+    """
     profiles = [profile(**{"tenant": tenant, **settings}) for tenant in tenants]
     command = command_pb2.CreateJobs(profiles=[one.SerializeToString(deterministic=True) for one in profiles])
     if every_ms or ticks_ms:
@@ -111,13 +114,13 @@ def create_command(
 
 
 class Node:
-    """One machine with its store, and every entry that was applied to it."""
+    """A state machine with its store, without Raft. `entries` records every entry that was applied."""
 
     def __init__(self, directory: Path, node_id: int = 1, level: int = levels.HIGHEST) -> None:
         self.directory = directory
         self.node_id = node_id
         self.now_ms = START_MS
-        # A node numbers its commands.
+        # The request number of the next command.
         self.next_request = 1
         self.entries: list[bytes] = []
         self.effects = Effects()
@@ -131,7 +134,7 @@ class Node:
         self.machine = Machine(self.store, node_id=self.node_id)
 
     def reopen(self) -> None:
-        """As after a crash: what was not committed is lost."""
+        """Reopens the store as after a crash, losing everything that was not committed."""
         self.machine.close()
         self.open()
 
@@ -143,7 +146,7 @@ class Node:
         return self.effects
 
     def batch(self, *operations: Any) -> list[Result]:
-        """Several operations in one entry."""
+        """Applies several operations in one entry, and returns their results."""
         commands, first = [], self.next_request
         self.next_request += len(operations)
         for request, operation in enumerate(operations, first):
@@ -164,7 +167,7 @@ class Node:
         return result
 
     def refused(self, kind: type[RaftschedError], operation: Any) -> RaftschedError:
-        """The error of an operation that must change nothing."""
+        """Asserts that the operation is rejected with this kind of error and changes nothing. Returns the error."""
         before = self.dump()
         result = self.do(operation)
         assert isinstance(result, Rejected), result
@@ -176,7 +179,7 @@ class Node:
         self.now_ms += by_ms
 
     def rewind(self, by_ms: int) -> None:
-        """Sets the clock back; the sweep follows with `tick`."""
+        """Sets the replicated clock back. Later calls of `tick` repair the stored times."""
         self.batch()
         self.now_ms -= by_ms
         self.apply(command_pb2.Entry(now_ms=self.now_ms, rewinds=True).SerializeToString())
@@ -200,7 +203,7 @@ class Node:
         return self.want(Leased, command)
 
     def run(self, session: int, count: int = 1, **settings: Any) -> Leased:
-        """Creates one-offs that are due, fires and leases them."""
+        """Creates due one-off jobs, fires them, and leases them to the session."""
         self.create(count, due_ms=self.now_ms, **settings)
         self.fire()
         leased = self.lease(session)
@@ -237,7 +240,7 @@ class Node:
         return self.want(Reclaimed, command_pb2.Reclaim(limit=limit, **defaults))
 
     def reclaim_all(self, limit: int = 1_000, **defaults: int) -> int:
-        """A whole pass; how many rows were removed."""
+        """Runs a whole retention pass, and returns the number of rows removed."""
         removed = 0
         while True:
             step = self.reclaim(limit, **defaults)
@@ -248,7 +251,7 @@ class Node:
     def tick(self, limit: int = 1_000) -> None:
         self.do(command_pb2.Tick(limit=limit))
 
-    # --- looking ---
+    # --- reading ---
 
     def job(self, job: int) -> rows.JobRow:
         return rows.JobRow.unpack(self._row("jobs", keys.pack_id(job)))
@@ -260,7 +263,7 @@ class Node:
         return self.execution(execution).status
 
     def executions_of(self, job: int) -> list[rows.ExecutionRow]:
-        """Newest first."""
+        """Returns the job's executions, newest first."""
         found = []
         number = self.job(job).last_execution
         while number:
@@ -269,7 +272,7 @@ class Node:
         return found
 
     def skipped(self, job: int) -> list[tuple[int, int, int, int]]:
-        """(first, last, count, reason) of each range."""
+        """Returns (first time, last time, count, reason) for each of the job's ranges of skipped ticks."""
         found = []
         for key, value in self.table("skipped"):
             owner, first_ms = keys.unpack_pair(key)
@@ -280,13 +283,13 @@ class Node:
 
     def table(self, name: str) -> list[tuple[bytes, bytes]]:
         if name == "executions":
-            return list(Executions(Writer(self.store)).walk())
+            return list(Executions(Writer(self.store)).scan())
         if name == "due":
             return [(key, row[1][:1]) for row in self._stored(name) for key in due.keys_of_row(row)]
         return self._stored(name)
 
     def dump(self) -> dict[str, list[tuple[bytes, bytes]]]:
-        """The whole store, without how far it is and what was refused."""
+        """Returns all rows by table, except the applied position, the counters and the records of rejected commands."""
         tables = {name: self._stored(name) for name in TABLE_NAMES}
         tables["meta"] = [
             row
@@ -306,10 +309,10 @@ class Node:
         assert value is not None
         return value
 
-    # --- what must always be true ---
+    # --- invariants ---
 
     def check(self) -> None:
-        """Each execution and job is in exactly the indexes that its state says."""
+        """Asserts that each execution and job is in exactly the indexes that its state requires."""
         jobs = {keys.unpack_id(key): rows.JobRow.unpack(value) for key, value in self.table("jobs")}
         executions = {keys.unpack_id(key): rows.ExecutionRow.unpack(value) for key, value in self.table("executions")}
         check_interned(self.table)
@@ -329,7 +332,7 @@ class Node:
         }
         counters = self.machine.counters
         assert counters.dead_letters == len(dead)
-        # Some may have been removed.
+        # The counters may exceed the highest ids, because rows may have been removed.
         assert counters.jobs >= max(jobs, default=0)
         assert counters.executions >= max(executions, default=0)
         assert counters.jobs_cancelled == sum(row.state == rows.JOB_CANCELLED for row in jobs.values())
@@ -368,8 +371,8 @@ class Node:
         assert waiting == {number for number, job in jobs.items() if job.state == rows.JOB_WAITING}
         assert retrying == {number for number, row in executions.items() if row.status in (FAILED, SNOOZED)}
         assert not [key for key in extras if key[8] == keys.EXTRA_PACED], "the others have caught up"
-        awaiting = {struct.unpack(">IQ", key)[::-1] for key, _ in self.table("starved")}
-        # A paused job may stand there too, until its schedule has more ticks.
+        awaiting = {struct.unpack(">IQ", key)[::-1] for key, _ in self.table("awaiting_ticks")}
+        # A paused job may be in that table too, until its schedule has more ticks.
         awaiting -= {(number, job.schedule) for number, job in jobs.items() if job.state == rows.JOB_PAUSED}
         assert awaiting == {
             (number, job.schedule) for number, job in jobs.items() if job.state == rows.JOB_AWAITING_TICKS
@@ -414,12 +417,12 @@ class Node:
         deadlines = {keys.unpack_deadline(key) for key, _ in self.table("deadlines")}
         watched = {(session, token) for kind, _, session, token in deadlines if kind == keys.RUN_TIMEOUT}
         for _, time_ms, session, token in timeouts - deadlines:
-            # It is over, and was put off until its worker is heard.
+            # This timeout has expired, and was deferred until the worker's next heartbeat.
             assert time_ms <= max(self.machine.now_ms, self.machine.rewind.from_ms if self.machine.rewind.phase else 0)
             assert (session, token) in watched
 
     def _check_limits(self, executions: dict[int, rows.ExecutionRow]) -> None:
-        """What is counted in memory is what the store says."""
+        """Asserts that the limits' in-memory counts agree with the store."""
         context = self.machine._context
         leased: dict[int, int] = {}
         for row in executions.values():
@@ -457,7 +460,7 @@ def ack_command(token: int, executions: Sequence[int], started_ms: int = 5, ende
 
 
 def cancel_command(job: int, dropped: Mapping[int, int] | None = None) -> command_pb2.CancelJob:
-    """`dropped`: executions that their workers have dropped, with the tokens of their leases."""
+    """Returns a CancelJob. `dropped` maps the executions that their workers have dropped to their fencing tokens."""
     command = command_pb2.CancelJob(job=job)
     for execution, token in (dropped or {}).items():
         command.dropped.add(token=token, executions=keys.pack_id(execution))
@@ -465,7 +468,7 @@ def cancel_command(job: int, dropped: Mapping[int, int] | None = None) -> comman
 
 
 def wrapped(operation: Any) -> command_pb2.Command:
-    """The operation as a Command; one that is a Command is a copy of it."""
+    """Wraps the operation in a Command. If it is a Command already, returns a copy."""
     if isinstance(operation, command_pb2.Command):
         return command_pb2.Command.FromString(operation.SerializeToString())
     name = next(
@@ -480,7 +483,7 @@ def wrapped(operation: Any) -> command_pb2.Command:
 
 
 def replayed(node: Node, directory: Path, commit_after: Iterable[int] = ()) -> Node:
-    """Another node to which the same entries were applied, committed after those of these numbers."""
+    """Returns a second node that has applied the same entries, committing after the entry numbers in `commit_after`."""
     other = Node(directory, node_id=9)
     commits = set(commit_after)
     for number, entry in enumerate(node.entries, 1):

@@ -1,6 +1,7 @@
-"""Random days with crews, crashes, rewinds, sweeps and the rise of the level among all other commands.
+"""A randomized test that mixes worker groups, crashes, clock rewinds, sweeps and level changes with all other commands.
 
-A twin applies the same entries, but restarts often and is never asked anything, so it has none of the leader's caches.
+A second replica, the twin, applies the same entries. It restarts often and is never queried, so it has none of the
+leader's caches, and must still reach the same digest.
 """
 
 import random
@@ -53,7 +54,7 @@ LIMITED = (
 
 
 class MixedDay:
-    """One run, which its seed determines."""
+    """One random run, fully determined by its seed."""
 
     def __init__(self, directory: Path, seed: int) -> None:
         self.random = random.Random(seed)
@@ -61,7 +62,7 @@ class MixedDay:
         self.node = Node(directory / "node", level=level)
         self.twin = Node(directory / "twin", node_id=9, level=level)
         self.blocks: list[Leased] = []
-        # The job and the tick of every execution that a schedule ever started.
+        # The job id and the tick of every execution that a schedule or a dependency has started.
         self.fired: dict[bytes, tuple[int, int]] = {}
 
     def pick(self, *choices: Any) -> Any:
@@ -72,11 +73,11 @@ class MixedDay:
         usual = (self.create, self.change, self.update, self.open, self.crash, self.renew, self.sweep, self.extend)
         frequent = (self.wait, self.fire, self.tick, self.lease, self.report)
         actions: list[Callable[[], None]] = [self.rise, self.jump, self.replace_ticks, *rare, *usual * 2, *frequent * 5]
-        # Each day has its own mix.
+        # Each run weights the actions differently.
         weights = [self.pick(0, 1, 1, 3) for _ in actions]
         self.create()
         if self.pick(False, False, True):
-            # A backlog under limits, where leases depend most on caches.
+            # Some runs start with a backlog under limits, where leasing depends most on caches.
             for _ in range(10):
                 self.node.create(12, **self.settings())
             self.node.fire()
@@ -266,7 +267,7 @@ class MixedDay:
             self.node.rewind(by_ms or self.pick(10_000, 100_000, 600_000))
 
     def jump(self) -> None:
-        """The clocks are days ahead for a moment, so tick tables get gaps and lose their old ticks."""
+        """Moves the clock days ahead and back again, so that tick tables get gaps and lose their old ticks."""
         if self.node.machine.level >= levels.LEVEL_2:
             self.node.advance(3 * DAY_MS)
             for action in self.random.choices((self.extend, self.fire, self.tick, self.change, self.create), k=6):
@@ -295,7 +296,7 @@ class MixedDay:
         doubled = [tick for tick, count in Counter(self.fired.values()).items() if count > 1]
         assert not doubled, f"ticks ran twice: {doubled}"
         if not self.node.machine.rewind.phase:
-            # An interval may rightly wait for its first tick.
+            # Only cron jobs are checked, because an interval may legitimately wait for a distant first tick.
             crons = {keys.unpack_tick(key)[0] for key, _ in self.node.table("ticks")}
             for job_key, job_row in self.node.table("jobs"):
                 job = rows.JobRow.unpack(job_row)
@@ -304,7 +305,9 @@ class MixedDay:
                     assert is_near, f"job {keys.unpack_id(job_key)} still follows the wrong clock"
 
     def finish(self) -> None:
-        """Every execution ends once a sound worker is there, and nothing is left once all jobs are deleted."""
+        """Checks that every execution finishes with a healthy worker, and that no rows remain after
+        deleting all jobs.
+        """
         node = self.node
         self.rise()
         for scope, name in LIMITED:
@@ -314,7 +317,7 @@ class MixedDay:
         jobs = [keys.unpack_id(job_key) for job_key, _ in node.table("jobs")]
         for job in jobs:
             node.do(command_pb2.PauseJob(job=job))
-        # A backoff may be late by the small rewinds, but not by a jump.
+        # A day covers backoffs that the small rewinds have delayed, but not one that a jump of three days has.
         node.advance(DAY_MS)
         for _ in range(20):
             node.advance(MINUTE_MS)
@@ -332,7 +335,7 @@ class MixedDay:
         while node.machine.sweep_is_due():
             node.do(command_pb2.Sweep(limit=5_000))
         self.follow()
-        tables = ("jobs", "executions", "extras", "waits", "profiles", "schedules", "interned", "crew_turns")
+        tables = ("jobs", "executions", "extras", "waits", "profiles", "schedules", "interned", "worker_group_cursors")
         left = [name for name in tables if node.table(name)]
         assert not left, f"rows are left in {left}"
 

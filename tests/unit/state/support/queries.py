@@ -1,4 +1,4 @@
-"""Writes rows into a real store, as the state machine lays them out, so that reads can meet any of them."""
+"""Writes rows directly into a store, in the state machine's layout, so that queries can be tested on any state."""
 
 from collections.abc import Mapping
 from dataclasses import astuple, dataclass
@@ -17,7 +17,7 @@ CREATED_MS = 1_700_000_000_000
 
 @dataclass
 class Rows:
-    """Each `add_` writes and commits; ids ascend from 1."""
+    """A store to fill. Each `add_` method writes and commits. Ids ascend from 1."""
 
     store: Store
     jobs: int = 0
@@ -119,7 +119,7 @@ class Rows:
             ended_ms=0,
         )
         job, previous, scheduled_for_ms, _cause, *rest = astuple(row)
-        # The last five are in no row of this size, or not by themselves.
+        # The last five fields are not in the fixed part of the row, or are packed into other fields.
         value = rows.EXECUTION.pack(job, previous, scheduled_for_ms, *rest[:-5])
         if error or changed_ms:
             value += rows.EXECUTION_EXTRA.pack(changed_ms, 0, 0) + error.encode()

@@ -1,4 +1,4 @@
-"""Gives jobs a history, and reads the part of it that is kept."""
+"""Gives jobs a history of executions, and reads which of them retention has kept."""
 
 from raftsched.store import keys
 from tests.unit.state.support.machines import (
@@ -12,7 +12,7 @@ TICKS = minutely(10_000)
 
 
 def succeed_all(node: Node, session: int) -> list[int]:
-    """Fires and runs what is due."""
+    """Fires, leases and acknowledges everything that is due, and returns the executions' ids."""
     node.fire(limit=10_000)
     leased = node.lease(session, 10_000)
     if leased.executions:

@@ -1,4 +1,4 @@
-"""Pages of searches as ids, and the rule that the execution index must keep."""
+"""Reads the pages of a search as ids, and checks the invariant of the execution index."""
 
 from collections.abc import Callable, Iterable
 from typing import Any
@@ -37,7 +37,9 @@ def change_ms(row: rows.ExecutionRow) -> int:
 
 
 def check_index(view: View) -> None:
-    """The index has the kind and the time of each execution that it covers, and nothing about any that is gone."""
+    """Asserts that the index has the state and time of each execution that it covers, and nothing about
+    removed ones.
+    """
     unindexed = execution_index.unindexed_until(view)
     indexed, spans = set(), set()
     view.catch_up()

@@ -1,4 +1,4 @@
-"""Steps for tests of graphs whose roots recur."""
+"""Helpers for tests of dependency graphs with recurring roots."""
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.store import keys
@@ -16,7 +16,7 @@ def start_minute(world: Graph) -> int:
 
 
 def recurring(world: Graph) -> int:
-    """A job that runs each minute from the next one on, with an attempt each."""
+    """Creates a job that runs every minute from the next one on, without retries."""
     (job,) = world.node.create(every_ms=MINUTE_MS, due_ms=world.node.now_ms + MINUTE_MS, max_attempts=1, overlap=ALLOW)
     return job
 
@@ -28,7 +28,7 @@ def next_minute(world: Graph) -> int:
 
 
 def kept(world: Graph, job: int) -> int:
-    """Instances of the job that are kept."""
+    """Returns the number of stored instances of a dependent job, one for each upstream tick that it tracks."""
     found = {key[8:16] for key, _ in world.node.table("waits") if key[:8] == keys.pack_id(job) and len(key) == 16}
     return len(found - {keys.LAST_ID, keys.NO_INSTANCE})
 
@@ -43,7 +43,7 @@ def resume(world: Graph, job: int) -> None:
 
 
 def tick(world: Graph, job: int) -> int:
-    """A tick of the job that succeeds; its minute."""
+    """Advances by a minute and lets the job's tick succeed. Returns that minute."""
     minute = next_minute(world)
     world.finish(job)
     world.drain()
@@ -51,5 +51,5 @@ def tick(world: Graph, job: int) -> int:
 
 
 def skipped(world: Graph, job: int) -> list[tuple[int, int]]:
-    """Minute and reason."""
+    """Returns the first minute and the reason of each of the job's skipped ranges."""
     return [(first_ms // MINUTE_MS, reason) for first_ms, _, _, reason in world.node.skipped(job)]

@@ -1,4 +1,4 @@
-"""Checks the census against the jobs and dead letters themselves."""
+"""Checks the stored counts behind the metrics against a scan of the jobs and dead letters."""
 
 from collections import Counter
 
@@ -12,7 +12,7 @@ from raftsched.store.records.stored_count_rows import DEAD_COUNT, JOBS_LEFT, PAU
 def check_stored_counts(machine: Machine) -> None:
     view = machine.view()
     tables = view.tables
-    if machine.level == 1 or view.cursor(tables.census).set_range(JOBS_LEFT):
+    if machine.level == 1 or view.cursor(tables.stored_counts).set_range(JOBS_LEFT):
         return
     jobs = {keys.unpack_id(key): rows.JobRow.unpack(row) for key, row in view.cursor(tables.jobs)}
     assert stored_counts.by_namespace(view, PAUSED_COUNT) == Counter(

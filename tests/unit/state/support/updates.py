@@ -27,7 +27,7 @@ def update(
     reschedule: bool = False,
     **settings: Any,
 ) -> command_pb2.UpdateJob:
-    """The job with these settings; those that are not given are the defaults of `profile`."""
+    """Returns an UpdateJob for these settings. Settings that are not given revert to the defaults of `profile`."""
     command = create_command(
         names=[name or ""], payloads=[payload or b""], **settings if reschedule else {"due_ms": 0, **settings}
     )
@@ -42,5 +42,5 @@ def update(
 
 
 def times(node: Node, job: int) -> list[int]:
-    """Scheduled times of its executions, oldest first."""
+    """Returns the scheduled times of the job's executions, oldest first."""
     return [row.scheduled_for_ms for row in reversed(node.executions_of(job))]

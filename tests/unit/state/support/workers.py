@@ -1,4 +1,4 @@
-"""Workers with handlers, and their crashes, as the state machine sees them."""
+"""Simulates workers on a test node: opens sessions with given handlers, and lets them crash."""
 
 from typing import Any
 
@@ -20,7 +20,7 @@ def settings_of(node: Node, leased: Leased, name: str) -> list[Any]:
 
 
 def crash(node: Node) -> None:
-    """Lets all sessions expire, with a Tick on the way for shorter run timeouts."""
+    """Lets all sessions expire. A Tick halfway through expires the shorter run timeouts first."""
     node.advance(TTL_MS // 2)
     node.tick()
     node.advance(TTL_MS // 2)
@@ -29,7 +29,7 @@ def crash(node: Node) -> None:
 
 
 def crash_with_all(node: Node, times: int) -> None:
-    """One worker after another takes one block and dies."""
+    """Lets `times` workers in succession each lease one block and crash."""
     for _ in range(times):
         assert node.lease(node.open_session()).executions
         crash(node)

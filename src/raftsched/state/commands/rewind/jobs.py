@@ -78,8 +78,8 @@ def _repair_one_off(context: ApplyContext, job_key: bytes, job_row: bytes) -> No
 def _repair_dependent(context: ApplyContext, job_key: bytes) -> None:
     """Moves a dependent job's `dropped_ms` back to the target, if it lies in the future.
 
-    `dropped_ms` is the newest tick whose dependency state was discarded. Ticks that fire from now on must count as
-    newer than that.
+    `dropped_ms` is when the job last discarded its dependency state for an old tick (kept_instances.py). Upstream ticks
+    that fire from now on must count as fired after that.
     """
     key = job_key + keys.LAST_ID
     value = context.writer.get(context.tables.waits, key)

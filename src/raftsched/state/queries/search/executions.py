@@ -88,7 +88,7 @@ def dead_letters(
             return
         execution_row = reader.get(keys.pack_id(execution))
         if execution_row is None:
-            raise StoreCorrupt(f"execution {execution} is a dead letter and missing")
+            raise StoreCorrupt(f"execution {execution} is in the index of dead letters, but its row is missing")
         matcher.cost += LOOKUP_COST
         if matcher.matches(execution, execution_row):
             before = execution + 1 if backwards else execution - 1
