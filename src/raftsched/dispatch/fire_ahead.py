@@ -36,7 +36,7 @@ DOMINANT_FRACTION, FRONT_ROWS = 0.125, 32
 
 
 class FireAhead:
-    """`look` while Fire is behind, `reset` when it is not. `is_scanning` says whether a pass is under way."""
+    """`scanned` while Fire is behind, `reset` when it is not. `is_scanning` says whether a pass is under way."""
 
     def __init__(self, *, machine: MachineViews, clock: Clock) -> None:
         self._machine = machine
@@ -76,7 +76,7 @@ class FireAhead:
         full = self._skipped - self._dominant
         return bool(full) and all(self._machine.ready_in(lane) >= enough for lane in full)
 
-    def look(self, shards: Sequence[int], now_ms: int, *, fire_runs: bool) -> list[bytes]:
+    def scanned(self, shards: Sequence[int], now_ms: int, *, fire_runs: bool) -> list[bytes]:
         """The keys to fire now, from one bounded step of a pass over the rows due at `now_ms` or a little earlier."""
         if self._retry_keys:
             again, self._retry_keys = self._retry_keys, []
@@ -93,12 +93,12 @@ class FireAhead:
             _, start = heapq.heappop(self._heads)
             # Up to the end of the second in which another shard has something due.
             until_ms = min(began_ms, self._heads[0][0] * 1_000 + 999) if self._heads else began_ms
-            look = self._machine.scan_due(start, until_ms, CHUNK_ROWS - len(picked))
-            picked += self._pick(look.keys, look.lanes)
-            left -= len(look.keys) + READ_COST_ROWS
-            self._restart_not_before_s += len(look.keys) * REST_PER_ROW_S
-            if look.following is not None:
-                self._push(look.following, began_ms)
+            scanned = self._machine.scan_due(start, until_ms, CHUNK_ROWS - len(picked))
+            picked += self._pick(scanned.keys, scanned.lanes)
+            left -= len(scanned.keys) + READ_COST_ROWS
+            self._restart_not_before_s += len(scanned.keys) * REST_PER_ROW_S
+            if scanned.following is not None:
+                self._push(scanned.following, began_ms)
         return picked
 
     def fired(self, asked: Sequence[bytes], count: int) -> None:
@@ -127,7 +127,7 @@ class FireAhead:
         oldest_ms = self._machine.next_due_ms(shards) or 0
         until_ms = min(now_ms, oldest_ms // 1_000 * 1_000 + 999)
         samples = [self._machine.scan_due(keys.due_from(shard, 0), until_ms, FRONT_ROWS) for shard in shards]
-        counts = Counter(lane for look in samples for lane in look.lanes)
+        counts = Counter(lane for scanned in samples for lane in scanned.lanes)
         least = DOMINANT_FRACTION * counts.total()
         return {lane for lane, count in counts.items() if count >= least}
 
@@ -136,9 +136,9 @@ class FireAhead:
         from_ms = max(0, self._began_ms - LOOK_BACK_MS) if self._began_ms is not None else 0
         self._began_ms = now_ms
         for shard in shards:
-            look = self._machine.scan_due(keys.due_from(shard, from_ms), now_ms, 0)
-            if look.following is not None:
-                self._push(look.following, now_ms)
+            scanned = self._machine.scan_due(keys.due_from(shard, from_ms), now_ms, 0)
+            if scanned.following is not None:
+                self._push(scanned.following, now_ms)
 
     def _push(self, key: bytes, until_ms: int) -> None:
         due_ms = keys.due_ms_of(key)

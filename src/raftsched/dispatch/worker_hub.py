@@ -98,23 +98,23 @@ class WorkerHub:
     async def ask_to_drop(self, session: int, execution: int, token: int, timeout_s: float) -> bool | None:
         """Asks the worker to drop an execution. True: dropped unbegun; False: it has begun; None: no answer."""
         leased = LeasedExecution(session, execution, token)
-        answer: asyncio.Future[bool] = asyncio.get_running_loop().create_future()
-        self._waiting.setdefault(leased, []).append(answer)
+        response: asyncio.Future[bool] = asyncio.get_running_loop().create_future()
+        self._waiting.setdefault(leased, []).append(response)
         try:
             carriers = self._carriers(session, token)
             self._ask(leased, carriers, is_relayed=False)
             if carriers or self._relay_step(leased, RelayCancel.STEP_ASK_CARRIER):
-                await asyncio.wait((answer,), timeout=timeout_s * CARRIER_ONLY_FRACTION)
+                await asyncio.wait((response,), timeout=timeout_s * CARRIER_ONLY_FRACTION)
                 timeout_s *= 1 - CARRIER_ONLY_FRACTION
-            if not answer.done() and self._ask_anywhere(leased):
-                await asyncio.wait((answer,), timeout=timeout_s)
-            return answer.result() if answer.done() else None
+            if not response.done() and self._ask_anywhere(leased):
+                await asyncio.wait((response,), timeout=timeout_s)
+            return response.result() if response.done() else None
         finally:
-            self._waiting[leased].remove(answer)
+            self._waiting[leased].remove(response)
             if not self._waiting[leased]:
                 del self._waiting[leased]
 
-    def answer(self, session: int, question: int, begun: bool) -> LeasedExecution | None:
+    def response(self, session: int, question: int, begun: bool) -> LeasedExecution | None:
         """Takes a worker's answer, and returns the question's subject. None: that session has no such question."""
         leased, is_relayed = self._questions.get(question, (None, False))
         if leased is None or leased.session != session:
@@ -158,9 +158,9 @@ class WorkerHub:
         )
 
     def _resolve(self, leased: LeasedExecution, *, dropped: bool) -> None:
-        for answer in self._waiting.get(leased, []):
-            if not answer.done():
-                answer.set_result(dropped)
+        for response in self._waiting.get(leased, []):
+            if not response.done():
+                response.set_result(dropped)
 
 
 def cancel_message(execution: int, token: int, reason: int, question: int = 0) -> worker_pb2.ServerMessage:

@@ -284,7 +284,7 @@ class WorkerStream:
                 f"more than {MAX_MESSAGES_PER_S} messages in a second; put more executions into each", field="stream"
             )
 
-    def _track_in_flight(self, answer: Callable[P, None]) -> Callable[P, None]:
+    def _track_in_flight(self, response: Callable[P, None]) -> Callable[P, None]:
         """Counts a message as unanswered until the returned function is called."""
         self._in_flight += 1
         self._idle.clear()
@@ -295,7 +295,7 @@ class WorkerStream:
             self._in_flight -= 1
             if self._in_flight < MAX_IN_FLIGHT:
                 self._may_read.set()
-            answer(*args, **kwargs)
+            response(*args, **kwargs)
             if not self._in_flight:
                 self._idle.set()
 
@@ -379,9 +379,9 @@ class WorkerStream:
 
         self._submit(command, ops, on_result)
 
-    def _cancel_answer(self, answer: worker_pb2.CancelAnswer) -> None:
-        leased = self._hub.answer(self.session, answer.question, answer.begun)
-        if leased is not None and not answer.begun:
+    def _cancel_answer(self, response: worker_pb2.CancelAnswer) -> None:
+        leased = self._hub.response(self.session, response.question, response.begun)
+        if leased is not None and not response.begun:
             dropped = worker_pb2.LeasedExecutions(token=leased.token, execution_ids=[leased.execution])
             command, ops = release_command(worker_pb2.Release(leases=[dropped]))
             asyncio.get_running_loop().call_later(RELEASE_DROPPED_AFTER_S, self._release, command, ops)

@@ -26,8 +26,8 @@ class LoopOnlyCore:
 
     def __init__(self) -> None:
         self.views = Views(ready_by_queue={"default": 10})
-        self.pump_submitted = Submitted()
-        self.lease_loop = LeaseLoop(machine=self.views, submit=self.pump_submitted, clock=ManualClock())
+        self.loop_submitted = Submitted()
+        self.lease_loop = LeaseLoop(machine=self.views, submit=self.loop_submitted, clock=ManualClock())
         self.submitted = Submitted()
         self.sessions = {7}
         self.level = 1

@@ -40,7 +40,7 @@ def test_batches_use_the_bandwidth_and_arrive_within_a_heartbeat(bytes_per_s: fl
 @pytest.mark.parametrize("sends_receipts", [True, False])
 async def test_only_a_worker_that_sends_receipts_is_waited_for(sends_receipts: bool) -> None:
     setup, first = Setup(), hello()
-    loop, submitted = setup.core.lease_loop, setup.core.pump_submitted
+    loop, submitted = setup.core.lease_loop, setup.core.loop_submitted
     first.hello.sends_receipts = sends_receipts
     await setup.stream.hello(first)
     await setup.stream.handle(worker_pb2.WorkerMessage(credit=worker_pb2.Credit(total=10)))

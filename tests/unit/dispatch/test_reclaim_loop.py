@@ -107,13 +107,13 @@ def test_a_step_without_a_result_is_proposed_again() -> None:
 
 def test_too_many_dead_letters_are_logged_once_until_there_are_fewer(caplog: pytest.LogCaptureFixture) -> None:
     bench = Bench()
-    told = []
+    logged = []
     with caplog.at_level(logging.WARNING):
         for dead_letters in (10, 11, 12, 10, 11):
             bench.machine.counters.dead_letters = dead_letters
             bench.step()
-            told.append(len(caplog.records))
-    assert told == [0, 1, 1, 1, 2]
+            logged.append(len(caplog.records))
+    assert logged == [0, 1, 1, 1, 2]
     assert "11 dead letters" in caplog.records[0].getMessage()
 
 

@@ -212,7 +212,7 @@ async def test_a_heartbeat_of_an_expired_session_ends_all_its_streams(setup: Set
     assert end is None
 
 
-async def test_a_renewal_that_is_lost_is_not_answered(setup: Setup) -> None:
+async def test_a_lost_renewal_gets_no_response(setup: Setup) -> None:
     await setup.stream.handle(WorkerMessage(heartbeat=worker_pb2.Heartbeat(sequence=4)))
     assert setup.resolve(Rejected(OutcomeUnknown())) == []
 
@@ -220,7 +220,7 @@ async def test_a_renewal_that_is_lost_is_not_answered(setup: Setup) -> None:
 async def test_credit_is_leased_and_the_block_is_sent_in_columns(setup: Setup) -> None:
     await setup.stream.handle(WorkerMessage(credit=worker_pb2.Credit(total=2)))
     setup.core.lease_loop.step()
-    setup.core.pump_submitted.resolve(Leased(7, 9, [5, 6], [1, 2], [10, 20], [1, 2], [1, 3], [b"", b"x"], kinds=KINDS))
+    setup.core.loop_submitted.resolve(Leased(7, 9, [5, 6], [1, 2], [10, 20], [1, 2], [1, 3], [b"", b"x"], kinds=KINDS))
     (message,) = setup.sent()
     assert message is not None
     batch = message.lease_batch
@@ -229,10 +229,10 @@ async def test_credit_is_leased_and_the_block_is_sent_in_columns(setup: Setup) -
     assert list(batch.payloads) == [b"", b"x"]
 
 
-async def test_columns_that_say_nothing_stay_empty(setup: Setup) -> None:
+async def test_columns_with_only_default_values_stay_empty(setup: Setup) -> None:
     await setup.stream.handle(WorkerMessage(credit=worker_pb2.Credit(total=2)))
     setup.core.lease_loop.step()
-    setup.core.pump_submitted.resolve(Leased(7, 9, [5, 6], [1, 2], [10, 20], [1, 1], [3, 3], kinds=KINDS))
+    setup.core.loop_submitted.resolve(Leased(7, 9, [5, 6], [1, 2], [10, 20], [1, 1], [3, 3], kinds=KINDS))
     (message,) = setup.sent()
     assert message is not None
     batch = message.lease_batch
@@ -275,7 +275,7 @@ async def test_goodbye_closes_the_session_and_then_the_stream(setup: Setup) -> N
     assert setup.resolve(Done()) == [None]
 
 
-async def test_a_worker_is_told_of_leases_that_were_ended_for_it(setup: Setup) -> None:
+async def test_a_worker_is_notified_of_revoked_leases(setup: Setup) -> None:
     setup.hub.lease_ended(LeaseEnded(7, 9, [5], worker_pb2.CANCEL_REASON_RUN_TIMEOUT))
     (message,) = setup.sent()
     assert message is not None
@@ -292,7 +292,7 @@ async def test_a_worker_is_asked_whether_it_has_begun(setup: Setup, begun: bool)
     assert await asked is (not begun)
 
 
-async def test_a_worker_that_does_not_answer_or_is_not_here_gives_none(setup: Setup) -> None:
+async def test_asking_a_silent_or_absent_worker_returns_none(setup: Setup) -> None:
     assert await setup.hub.ask_to_drop(7, 5, 9, timeout_s=0.01) is None
     assert await setup.hub.ask_to_drop(8, 5, 9, timeout_s=5) is None
 
@@ -311,7 +311,7 @@ async def test_a_stream_that_floods_is_refused_with_a_typed_error(
     assert caught.value.field == "stream"
 
 
-async def test_a_stream_with_too_much_unanswered_is_not_read_until_there_is_room(
+async def test_a_stream_is_not_read_while_too_many_commands_are_in_flight(
     setup: Setup, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(worker_stream, "MAX_IN_FLIGHT", 2)
@@ -325,18 +325,18 @@ async def test_a_stream_with_too_much_unanswered_is_not_read_until_there_is_room
     assert len(setup.core.submitted.commands) == 3
 
 
-async def test_a_stream_is_not_read_while_most_parts_of_a_long_message_are_unanswered(
+async def test_a_stream_is_not_read_while_most_parts_of_a_long_message_are_in_flight(
     setup: Setup, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(worker_stream, "MAX_IN_FLIGHT", 2)
     failures = [worker_pb2.Failure(token=1, execution_id=number) for number in range(1, 2 * FAILED_AT_ONCE + 2)]
     await setup.stream.handle(WorkerMessage(fail=worker_pb2.Fail(sequence=1, failures=failures)))
     following = asyncio.create_task(setup.stream.handle(ack(2)))
-    for unanswered in (2, 1):
+    for in_flight in (2, 1):
         setup.resolve(Acknowledged([]))
         await asyncio.sleep(0)
         await asyncio.sleep(0)
-        assert following.done() == (unanswered < 2)
+        assert following.done() == (in_flight < 2)
 
 
 async def test_a_worker_that_does_not_read_is_refused(setup: Setup, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -352,11 +352,11 @@ async def test_a_closed_stream_gets_no_more_leases_and_is_not_found_any_more(set
     await setup.stream.handle(WorkerMessage(credit=worker_pb2.Credit(total=2)))
     setup.stream.closed()
     setup.core.lease_loop.step()
-    assert setup.core.pump_submitted.commands == []
+    assert setup.core.loop_submitted.commands == []
     assert setup.hub.stream_count == 0
 
 
-async def test_all_answered_waits_for_the_quorum(setup: Setup) -> None:
+async def test_wait_until_idle_waits_for_the_quorum(setup: Setup) -> None:
     await setup.stream.handle(ack())
     waiting = asyncio.create_task(setup.stream.wait_until_idle())
     await asyncio.sleep(0)
@@ -365,13 +365,13 @@ async def test_all_answered_waits_for_the_quorum(setup: Setup) -> None:
     await waiting
 
 
-def test_every_error_that_asks_for_a_retry_is_one_that_may_pass() -> None:
+def test_only_transient_errors_ask_for_a_retry() -> None:
     assert worker_stream._may_be_repeated(OutcomeUnknown())
     assert worker_stream._may_be_repeated(TooManyRequests())
     assert not worker_stream._may_be_repeated(RaftschedError())
 
 
-async def test_a_worker_that_reads_is_not_refused_however_much_it_is_told_at_once(setup: Setup) -> None:
+async def test_a_worker_that_reads_is_not_refused_after_a_burst_of_messages(setup: Setup) -> None:
     setup.hub.lease_ended(LeaseEnded(7, 9, list(range(5_000)), worker_pb2.CANCEL_REASON_RUN_TIMEOUT))
     await setup.stream.handle(ack())
     assert len(setup.core.submitted.commands) == 1
@@ -385,14 +385,14 @@ async def test_credit_waits_while_much_is_unread_and_counts_once_it_is_read(
         setup.stream.send(ServerMessage())
     await setup.stream.handle(WorkerMessage(credit=worker_pb2.Credit(total=2)))
     setup.core.lease_loop.step()
-    assert setup.core.pump_submitted.commands == []
+    assert setup.core.loop_submitted.commands == []
     setup.stream.send_queue.get_nowait()
     setup.stream.written()
     setup.core.lease_loop.step()
-    assert setup.core.pump_submitted.commands[0].lease.limit == 2
+    assert setup.core.loop_submitted.commands[0].lease.limit == 2
 
 
-async def test_only_the_session_that_was_asked_may_answer(setup: Setup) -> None:
+async def test_only_the_session_that_was_asked_may_respond(setup: Setup) -> None:
     asked = asyncio.create_task(setup.hub.ask_to_drop(7, 5, 9, timeout_s=5))
     message = await setup.stream.send_queue.get()
     assert message is not None

@@ -146,7 +146,7 @@ def test_a_lease_that_picks_from_a_segment_turns_only_that_segment_into_rows(nod
 def test_a_lease_turns_a_bounded_number_of_segments_into_rows(
     tmp_path: Path, drained: Node, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(table, "MOST_LOOSENED", 1)
+    monkeypatch.setattr(table, "MOST_CONVERTED_CHUNKS", 1)
     monkeypatch.setattr(fire_order, "is_predictable", lambda _lanes: True)
     wide, small = Node(tmp_path / "wide"), Node(tmp_path / "small")
     with closing(wide.machine), closing(small.machine):
@@ -228,7 +228,7 @@ def test_jobs_with_schedules_and_policies_of_their_own_fire_together(node: Node,
 def test_a_lease_that_selects_several_times_splits_segments_only_once(
     node: Node, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(table, "MOST_LOOSENED", 1)
+    monkeypatch.setattr(table, "MOST_CONVERTED_CHUNKS", 1)
     monkeypatch.setattr(fire_order, "is_predictable", lambda _lanes: True)
     session = node.open_session()
     create_mixed(node, 1_000)

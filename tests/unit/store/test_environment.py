@@ -197,7 +197,7 @@ def test_another_format_is_refused_by_its_number(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("content", [b"", b"x" * 50_000, bytes(50_000)])
-def test_a_damaged_copy_is_refused_and_the_store_kept(store: Store, tmp_path: Path, content: bytes) -> None:
+def test_a_corrupt_copy_is_refused_and_the_store_kept(store: Store, tmp_path: Path, content: bytes) -> None:
     put(store, b"a")
     store.commit()
     (tmp_path / "copy").write_bytes(content)
@@ -208,9 +208,7 @@ def test_a_damaged_copy_is_refused_and_the_store_kept(store: Store, tmp_path: Pa
     store.commit()
 
 
-def test_a_copy_that_does_not_fit_beside_the_store_is_not_begun(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_copy_that_does_not_fit_on_the_disk_is_not_begun(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     store = Store(tmp_path / "state")
     with store.write.cursor(store.tables.payloads) as cursor:
         cursor.putmulti([(number.to_bytes(8, "big"), bytes(1_000)) for number in range(2_000)])
@@ -242,7 +240,7 @@ def test_a_store_may_grow_until_its_disk_is_full(
     store.close()
 
 
-def test_a_full_map_is_no_damage(tmp_path: Path) -> None:
+def test_a_full_map_is_not_corruption(tmp_path: Path) -> None:
     store = Store(tmp_path / "state", map_size=1 << 20)
     with pytest.raises(lmdb.MapFullError) as caught:
         put(store, b"a", bytes(2 << 20))

@@ -27,7 +27,7 @@ def test_a_range_of_ids_is_packed_in_order() -> None:
 
 
 @given(IDS, TIMES, IDS)
-def test_a_due_key_gives_back_what_is_in_it(job: int, due_ms: int, execution: int) -> None:
+def test_the_fields_of_a_due_key_read_back(job: int, due_ms: int, execution: int) -> None:
     key = keys.due(job, due_ms, execution)
     assert key.startswith(keys.due_shard(keys.shard_of(job)))
     assert keys.due_ms_of(key) == due_ms
@@ -42,7 +42,7 @@ def test_the_bounds_of_a_time_enclose_its_due_rows(job: int, due_ms: int, other_
     assert (key >= keys.due_from(shard, other_ms)) == (due_ms >= other_ms)
 
 
-def test_shards_take_64_neighbours_each_in_turn() -> None:
+def test_runs_of_64_ids_go_to_the_shards_round_robin() -> None:
     shards = [keys.shard_of(job) for job in range(64 * keys.SHARDS * 2)]
     assert set(shards) == set(range(keys.SHARDS))
     assert shards[:64] == [0] * 64
@@ -66,7 +66,7 @@ def test_lanes_sort_by_queue_then_from_the_highest_priority_down() -> None:
 
 
 @given(st.binary(max_size=4), st.binary(max_size=6))
-def test_after_a_prefix_comes_what_does_not_begin_with_it(prefix: bytes, key: bytes) -> None:
+def test_after_prefix_sorts_after_every_key_with_the_prefix(prefix: bytes, key: bytes) -> None:
     following = keys.after_prefix(prefix)
     if following is None:
         assert prefix.strip(b"\xff") == b""
@@ -77,7 +77,7 @@ def test_after_a_prefix_comes_what_does_not_begin_with_it(prefix: bytes, key: by
             assert not key.startswith(prefix)
 
 
-def test_texts_that_only_join_alike_have_different_keys() -> None:
+def test_texts_with_the_same_concatenation_have_different_keys() -> None:
     assert keys.job_name("ab", "c") != keys.job_name("a", "bc")
     assert keys.idempotency("", "abc") != keys.idempotency("abc", "")
 
@@ -87,7 +87,7 @@ def test_the_longest_texts_make_keys_that_the_store_takes() -> None:
     assert len(keys.idempotency("n" * 63, "ü" * 200)) <= keys.MAX_KEY_BYTES
 
 
-def test_unpacking_gives_back_what_was_packed() -> None:
+def test_unpacking_reverses_packing() -> None:
     assert keys.unpack_pair(keys.lease(5, 6)) == (5, 6)
     assert keys.unpack_pair(keys.skipped(5, 6)) == (5, 6)
     assert keys.unpack_deadline(keys.deadline(keys.RUN_TIMEOUT, 7, 8, 9)) == (keys.RUN_TIMEOUT, 7, 8, 9)

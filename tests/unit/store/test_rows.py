@@ -94,7 +94,7 @@ def test_the_state_row_reads_back() -> None:
 
 
 @pytest.mark.parametrize("value", [b"", b"short", meta_rows.StateRow().pack() + b"\x00"])
-def test_a_state_row_of_another_length_is_damage(value: bytes) -> None:
+def test_a_state_row_of_another_length_is_corrupt(value: bytes) -> None:
     with pytest.raises(StoreCorrupt):
         meta_rows.StateRow.unpack(value)
 

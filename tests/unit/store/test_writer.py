@@ -56,7 +56,7 @@ def test_keys_and_values_must_be_as_many(writer: Writer) -> None:
         writer.put_many(writer.tables.jobs, KEYS, VALUES[:-1])
 
 
-def test_neighbours_are_deleted_together(writer: Writer) -> None:
+def test_adjacent_rows_are_deleted_together(writer: Writer) -> None:
     jobs = writer.tables.jobs
     writer.put_many(jobs, KEYS, VALUES)
     writer.delete_adjacent(jobs, KEYS[3:9])
@@ -64,7 +64,7 @@ def test_neighbours_are_deleted_together(writer: Writer) -> None:
     assert [key for key, _ in writer.cursor(jobs)] == KEYS[1:3] + KEYS[9:]
 
 
-def test_a_gap_between_neighbours_is_fatal(writer: Writer) -> None:
+def test_deleting_rows_that_are_not_adjacent_is_fatal(writer: Writer) -> None:
     writer.put_many(writer.tables.jobs, KEYS, VALUES)
     with pytest.raises(ImpossibleState):
         writer.delete_adjacent(writer.tables.jobs, [KEYS[3], KEYS[5]])
@@ -90,7 +90,7 @@ CALLS: list[Callable[[Writer], object]] = [
 ]
 
 
-def test_the_digest_tells_every_change_from_every_other(writer: Writer) -> None:
+def test_different_changes_have_different_digests(writer: Writer) -> None:
     digests = set()
     for call in CALLS:
         writer.put_many(writer.tables.jobs, KEYS, VALUES)
@@ -119,7 +119,7 @@ def test_written_rows_are_counted(writer: Writer) -> None:
 
 @pytest.mark.parametrize("counts", [[8, 1, 5], [1] * 14])
 @pytest.mark.parametrize("missing", [0, 2, 4, 8, 19])
-def test_neighbours_are_read_in_groups_and_must_all_exist(writer: Writer, counts: list[int], missing: int) -> None:
+def test_consecutive_keys_are_read_in_runs_and_must_all_exist(writer: Writer, counts: list[int], missing: int) -> None:
     jobs, wanted = writer.tables.jobs, [*KEYS[12:], KEYS[8], *KEYS[:5]]
     writer.put_many(jobs, KEYS, VALUES)
     assert writer.get_consecutive(jobs, wanted, counts) == [key * 3 for key in wanted]

@@ -90,7 +90,7 @@ def nearest_section(view: View, kinds: Iterable[int], execution: int) -> tuple[i
     return section << SECTION_BITS, found[section]
 
 
-class Notes:
+class IndexBuffer:
     """Gathers changes to the index, and writes each section once before a commit.
 
     A scattered lease touches a section for nearly every execution. The rows do not depend on when they are written.
@@ -99,7 +99,7 @@ class Notes:
     def __init__(self, writer: Writer) -> None:
         self._writer = writer
         # By section: the new kind of each execution, the lowest id first; and times that the section's spans must hold.
-        self._marks: defaultdict[int, bytearray] = defaultdict(lambda: bytearray(_UNCHANGED * _SECTION))
+        self._new_kinds: defaultdict[int, bytearray] = defaultdict(lambda: bytearray(_UNCHANGED * _SECTION))
         self._times_ms: defaultdict[int, list[int]] = defaultdict(list)
 
     def note(self, changed: Iterable[Group], ended_by_ms: int = 0) -> None:
@@ -107,7 +107,7 @@ class Notes:
 
         Dead letters must come as segments.
         """
-        marks, times_ms = self._marks, self._times_ms
+        new_kinds, times_ms = self._new_kinds, self._times_ms
         for one in changed:
             if isinstance(one, Segment):
                 kind, span = summary(one, ended_by_ms)
@@ -115,7 +115,7 @@ class Notes:
                 while first < end:
                     section, at = divmod(first, _SECTION)
                     size = min(end - first, _SECTION - at)
-                    marks[section][at : at + size] = bytes((kind,)) * size
+                    new_kinds[section][at : at + size] = bytes((kind,)) * size
                     times_ms[section] += span
                     first += size
                 continue
@@ -124,19 +124,21 @@ class Notes:
                 ((0, one.ids), (status, one.with_extras())) if status == _SUCCEEDED else ((status, one.ids),)
             ):
                 for execution in ids:
-                    marks[execution >> SECTION_BITS][execution % _SECTION] = kind
+                    new_kinds[execution >> SECTION_BITS][execution % _SECTION] = kind
             for section in {execution >> SECTION_BITS for execution in one.ids}:
                 times_ms[section] += span
         self._writer.defer(self.write)
 
     def write(self) -> None:
         kinds = {
-            section: {kind: int(marks.translate(digits)[::-1], 2) for kind, digits in _DIGITS.items() if kind in marks}
-            for section, marks in self._marks.items()
+            section: {
+                kind: int(new_kinds.translate(digits)[::-1], 2) for kind, digits in _DIGITS.items() if kind in new_kinds
+            }
+            for section, new_kinds in self._new_kinds.items()
         }
         with self._writer.uncounted():
             write_sections(self._writer, kinds, self._times_ms)
-        self._marks.clear()
+        self._new_kinds.clear()
         self._times_ms.clear()
 
 

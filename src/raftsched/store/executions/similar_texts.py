@@ -33,7 +33,7 @@ def pack(texts: Sequence[str]) -> bytes:
 
 def _common_start(texts: Sequence[str]) -> str:
     lowest, highest = min(texts), max(texts)
-    return next((lowest[:at] for at, letter in enumerate(lowest) if letter != highest[at]), lowest)
+    return next((lowest[:at] for at, character in enumerate(lowest) if character != highest[at]), lowest)
 
 
 class Texts:

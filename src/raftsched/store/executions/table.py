@@ -34,7 +34,7 @@ EXTRA_BYTES_EACH = 256
 # Decoded chunks that the writing thread keeps, some 40 MB at most. When there are more, all are forgotten.
 CACHED_CHUNKS = 2_048
 # One lease turns so many chunks into rows at most, which takes some 10 ms.
-MOST_LOOSENED = 100
+MOST_CONVERTED_CHUNKS = 100
 
 # (first id, how many)
 IdRange = tuple[int, int]
@@ -192,14 +192,14 @@ class Executions(ExecutionReader):
         super().__init__(writer)
         self._writer = writer
         self._cached: dict[int, list[Segment]] = {}
-        self._notes = execution_index.Notes(writer)
+        self._index_buffer = execution_index.IndexBuffer(writer)
         # The rest of the present lease's allowance.
-        self._chunks_to_loosen = 0
+        self._chunks_to_convert = 0
         # Told of all executions that are put, unless the caller says that they keep the `same_state`.
         self.on_transition: Callable[[Sequence[Group]], None] | None = None
 
     def begin_lease(self) -> None:
-        self._chunks_to_loosen = MOST_LOOSENED
+        self._chunks_to_convert = MOST_CONVERTED_CHUNKS
 
     def gather(self, ids: Sequence[int], *, to_lease: bool = False) -> Sequence[Group]:
         """Like `find`, for different ids. Executions that are stored as rows come in few groups.
@@ -212,19 +212,19 @@ class Executions(ExecutionReader):
         for start, stop in stretches(ids, FEWEST_IN_COLUMNS):
             for one in self._in_columns([(ids[start], ids[stop - 1] + 1)])[0]:
                 if done < (at := start + one.first - ids[start]):
-                    found += self._gather_loose(ids[done:at], to_lease)
+                    found += self._gather_scattered(ids[done:at], to_lease)
                 found.append(one)
                 done = at + one.count
-        return found + self._gather_loose(ids[done:], to_lease) if done < len(ids) else found
+        return found + self._gather_scattered(ids[done:], to_lease) if done < len(ids) else found
 
-    def _gather_loose(self, ids: Sequence[int], to_lease: bool) -> list[Group]:
+    def _gather_scattered(self, ids: Sequence[int], to_lease: bool) -> list[Group]:
         execution_keys = id_columns.split_ids(id_columns.pack_ids(ids))
         stored = self._writer.get_each(self._rows, execution_keys)
-        if to_lease and self._chunks_to_loosen and not all(stored):
+        if to_lease and self._chunks_to_convert and not all(stored):
             missing = [at for at, row in enumerate(stored) if row is None]
-            loosened = self._loosen([ids[at] for at in missing])
+            converted = self._convert_to_rows([ids[at] for at in missing])
             for at in missing:
-                stored[at] = loosened.get(execution_keys[at])
+                stored[at] = converted.get(execution_keys[at])
         found: list[Group] = []
         start = 0
         for status, alike in groupby([row and row[EXECUTION_STATUS] for row in stored]):
@@ -235,26 +235,26 @@ class Executions(ExecutionReader):
                 found.append(RowGroup(ids[part], execution_keys[part], cast("list[bytes]", stored[part]), None))
         return found
 
-    def _loosen(self, ids: Sequence[int]) -> dict[bytes, bytes]:
+    def _convert_to_rows(self, ids: Sequence[int]) -> dict[bytes, bytes]:
         """Turns the segments that hold these executions into rows, within the allowance, and returns the rows."""
-        wanted, numbers = set(ids), sorted({execution >> CHUNK_BITS for execution in ids})[: self._chunks_to_loosen]
-        self._chunks_to_loosen -= len(numbers)
+        wanted, numbers = set(ids), sorted({execution >> CHUNK_BITS for execution in ids})[: self._chunks_to_convert]
+        self._chunks_to_convert -= len(numbers)
         chunks = self._chunks(numbers)
-        loosened: dict[bytes, bytes] = {}
+        converted: dict[bytes, bytes] = {}
         for number in numbers:
             kept = []
             for one in chunks[number]:
                 if wanted.isdisjoint(one.ids):
                     kept.append(one)
                 else:
-                    loosened.update(one.items())
+                    converted.update(one.items())
             self._cached[number] = kept
             if kept:
                 self._writer.put(self._columns, keys.pack_id(number), columns.pack(kept))
             else:
                 self._writer.delete(self._columns, keys.pack_id(number))
-        self._writer.put_many(self._rows, list(loosened), list(loosened.values()))
-        return loosened
+        self._writer.put_many(self._rows, list(converted), list(converted.values()))
+        return converted
 
     def put(self, number: bytes, row: bytes, *, same_state: bool = False) -> None:
         self.put_groups([columns.of_row(keys.unpack_id(number), row)], same_state=same_state)
@@ -299,10 +299,10 @@ class Executions(ExecutionReader):
 
     def index(self, changed: Sequence[Group], ended_by_ms: int = 0) -> None:
         """Records the present state of these executions in the execution index."""
-        self._notes.note(changed, ended_by_ms)
+        self._index_buffer.note(changed, ended_by_ms)
 
     def _unindex(self, id_ranges: Sequence[IdRange]) -> None:
-        self._notes.write()
+        self._index_buffer.write()
         execution_index.forget(self._writer, [(first, first + count) for first, count in id_ranges], self.newest_until)
 
     def delete(self, numbers: Sequence[bytes]) -> None:

@@ -33,7 +33,7 @@ def check_structure(data: Path, *, max_bytes: int | None = MAX_BYTES) -> None:
     if size == 0 or (max_bytes is not None and size > max_bytes):
         return
     try:
-        found = _dangers(verify(data))  # type: ignore[no-untyped-call]
+        found = _harmful_problems(verify(data))  # type: ignore[no-untyped-call]
     except (VerifyError, struct.error, LookupError, ValueError) as error:
         found = [str(error)]
     if found:
@@ -58,7 +58,7 @@ def check_end(environment: lmdb.Environment, data: Path) -> None:
     os.truncate(data, needed)
 
 
-def _dangers(problems: Iterable[str]) -> list[str]:
+def _harmful_problems(problems: Iterable[str]) -> list[str]:
     """The problems that LMDB itself does not cause."""
     found = []
     spare: dict[str, int] = {}

@@ -113,7 +113,7 @@ def stored(kept: Kept) -> tuple[int, int]:
     return counts[0], counts[1]
 
 
-def test_neighbours_in_one_state_are_one_segment_however_they_are_written(tmp_path: Path) -> None:
+def test_consecutive_executions_in_one_state_form_one_segment_however_they_are_written(tmp_path: Path) -> None:
     kept, rng = Kept(tmp_path), random.Random(1)
     one = columns.segment(0, rng.randbytes(8 * columns.CHUNK), [bytes(24)] * columns.CHUNK, STATES[0])
     numbers = rng.sample(range(columns.CHUNK), columns.CHUNK)
@@ -124,7 +124,7 @@ def test_neighbours_in_one_state_are_one_segment_however_they_are_written(tmp_pa
     assert stored(kept) == (0, 1)
 
 
-def test_a_few_are_rows_of_their_own(tmp_path: Path) -> None:
+def test_a_short_run_is_stored_as_rows(tmp_path: Path) -> None:
     kept, rng = Kept(tmp_path), random.Random(1)
     kept.put_segment(0, FEWEST_IN_COLUMNS - 1, rng)
     assert stored(kept) == (FEWEST_IN_COLUMNS - 1, 0)
@@ -136,7 +136,7 @@ def test_a_few_are_rows_of_their_own(tmp_path: Path) -> None:
     kept.check(rng)
 
 
-def test_what_must_exist_and_does_not_is_told(tmp_path: Path) -> None:
+def test_a_missing_execution_that_must_exist_raises(tmp_path: Path) -> None:
     kept, rng = Kept(tmp_path), random.Random(1)
     kept.put_segment(10, 5, rng)
     with pytest.raises(ImpossibleState, match="2 executions are missing"):
@@ -157,7 +157,7 @@ def test_readers_see_what_is_committed(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("cut", [1, 20, 100])
-def test_a_damaged_chunk_is_told(cut: int) -> None:
+def test_a_corrupt_chunk_raises(cut: int) -> None:
     value = columns.pack([columns.segment(0, bytes(8 * 20), [bytes(24)] * 20, STATES[0])])
     assert len(value) > 100
     for damaged in (value[:-cut], value + bytes(cut)):

@@ -8,7 +8,7 @@ from raftsched.store.executions.similar_texts import Texts, is_valid, pack
 
 
 @given(st.lists(st.text("aäöþÿ\n", max_size=6), min_size=1, max_size=5))
-def test_any_texts_come_back_from_any_part(texts: list[str]) -> None:
+def test_any_texts_are_read_back_from_any_part(texts: list[str]) -> None:
     column, encoded = pack(texts), [text.encode() for text in texts]
     longest = max(map(len, encoded))
     assert is_valid(column, len(texts), longest)

@@ -44,7 +44,7 @@ def test_what_was_written_is_read_back(copy: Path, backup: Path) -> None:
     assert max(map(len, pieces)) <= CHUNK_BYTES
 
 
-def test_an_operator_sees_what_a_file_is(backup: Path) -> None:
+def test_the_header_of_a_backup_is_readable_text(backup: Path) -> None:
     first, second = backup.read_bytes().split(b"\n")[:2]
     assert first == b"raftsched backup 1"
     assert b'"cluster_id": "production"' in second
@@ -70,7 +70,7 @@ def test_a_file_that_is_cut_short_is_refused_with_the_reason(backup: Path, left:
         read_backup(backup)
 
 
-def test_what_follows_the_end_is_refused(backup: Path) -> None:
+def test_trailing_bytes_are_refused(backup: Path) -> None:
     backup.write_bytes(backup.read_bytes() + b"x")
     with pytest.raises(StoreCorrupt, match="something follows its end"):
         read_backup(backup)

@@ -51,7 +51,7 @@ def release(store: Store, wanted_bytes: int = 1 << 40) -> int:
     return store.release_free_pages(wanted_bytes, within_s=float("inf"))
 
 
-def test_the_disk_gets_as_much_of_the_deleted_rows_space_as_is_wanted(store: Store) -> None:
+def test_the_requested_amount_of_freed_space_is_returned_to_the_disk(store: Store) -> None:
     delete(store, range(0, PAYLOADS, 2))
     commit(store)
     before, taken = content(store), allocated_bytes(store.path / "data.mdb")
@@ -88,7 +88,7 @@ def test_a_reader_keeps_its_pages(store: Store) -> None:
     assert release(store) > 12 * MIB
 
 
-def test_holes_are_filled_again_and_no_row_suffers(store: Store) -> None:
+def test_holes_are_reused_and_no_row_is_lost(store: Store) -> None:
     chance = random.Random(1)
     expected = dict(store.write.cursor(store.tables.payloads))
     for _ in range(30):

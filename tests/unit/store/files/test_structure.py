@@ -53,7 +53,7 @@ def whole(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return filled(tmp_path_factory.mktemp("whole"))
 
 
-def test_a_whole_file_passes(whole: Path) -> None:
+def test_an_intact_file_passes(whole: Path) -> None:
     check_structure(whole)
 
 
@@ -72,7 +72,7 @@ def test_values_that_were_made_shorter_before_they_were_committed_pass(tmp_path:
     Store(path.parent).close()
 
 
-def test_what_is_not_there_or_empty_or_too_large_passes(tmp_path: Path) -> None:
+def test_a_missing_empty_or_too_large_file_is_not_checked(tmp_path: Path) -> None:
     check_structure(tmp_path / "data.mdb")
     (tmp_path / "data.mdb").touch()
     check_structure(tmp_path / "data.mdb")
@@ -81,14 +81,14 @@ def test_what_is_not_there_or_empty_or_too_large_passes(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("pages", [0, 1, 2, 10])
-def test_a_file_that_is_cut_short_is_named(whole: Path, tmp_path: Path, pages: int) -> None:
+def test_the_error_for_a_truncated_file_names_it(whole: Path, tmp_path: Path, pages: int) -> None:
     cut = tmp_path / "data.mdb"
     cut.write_bytes(whole.read_bytes()[: pages * 4_096 + 100])
     with pytest.raises(StoreCorrupt, match=str(cut)):
         check_structure(cut)
 
 
-def test_what_is_not_lmdb_is_named(tmp_path: Path) -> None:
+def test_the_error_for_a_foreign_file_names_it(tmp_path: Path) -> None:
     other = tmp_path / "data.mdb"
     other.write_bytes(b"something else " * 1_000)
     with pytest.raises(StoreCorrupt, match=str(other)):
@@ -154,7 +154,7 @@ def test_a_row_in_another_table_or_split_otherwise_has_another_hash(tmp_path: Pa
     assert len(hashes) == 3
 
 
-def test_damage_that_a_reader_meets_is_noted_for_the_owner(tmp_path: Path) -> None:
+def test_corruption_that_a_reader_finds_is_recorded_for_the_owner(tmp_path: Path) -> None:
     store = Store(tmp_path)
     with pytest.raises(StoreCorrupt, match=str(tmp_path / "data.mdb")), store.read():
         raise lmdb.CorruptedError("a page")
@@ -162,7 +162,7 @@ def test_damage_that_a_reader_meets_is_noted_for_the_owner(tmp_path: Path) -> No
     store.close()
 
 
-def test_a_view_is_held_across_commits_until_the_store_wants_it_back(tmp_path: Path) -> None:
+def test_a_detached_view_outlives_commits_until_it_blocks_the_store(tmp_path: Path) -> None:
     store = Store(tmp_path)
     writer = Writer(store)
     writer.put(writer.tables.jobs, b"1", b"")
@@ -214,7 +214,7 @@ def test_a_file_that_lacks_only_pages_that_nothing_uses_is_opened(
 
 
 @pytest.mark.parametrize("is_large", [False, True])
-def test_a_file_that_lacks_a_page_in_use_is_not(
+def test_a_file_that_lacks_a_page_in_use_is_refused(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_large: bool
 ) -> None:
     data = filled(tmp_path / "store")
