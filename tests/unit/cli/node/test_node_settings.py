@@ -56,7 +56,7 @@ def test_a_file_holds_all_settings_and_its_paths_are_relative_to_it(tmp_path: Pa
     settings = read_settings_file(written(tmp_path, FILE))
     assert settings["data_dir"] == tmp_path / "data"
     assert settings["tls_certificate"] == tmp_path / "node.pem"
-    assert settings["tls_authority"] == Path("/etc/ssl/authority.pem")
+    assert settings["tls_authority"] == Path("/etc/ssl/authority.pem")  # released name
     assert settings["peers"] == {1: "10.0.0.1:7100", 2: "10.0.0.2:7100", 3: "10.0.0.3:7100"}
     assert (settings["session_ttl_ms"], settings["drain_grace_s"]) == (15_000, 30.0)
     assert settings["disk_reserve_bytes"] == 3 << 30
@@ -77,8 +77,8 @@ def test_a_file_holds_all_settings_and_its_paths_are_relative_to_it(tmp_path: Pa
         ("[peers]\none = '10.0.0.1:1'", "peers: 'one' is not a node id"),
         ("[peers]\n1 = 'x'", "peers.1: 'x' is not HOST:PORT"),
         ("log_format = 'xml'", "log_format must be one of text, json"),
-        ("[tls]\ncert = 'x'", r"unknown key 'cert' in \[tls\]; known are certificate, key, authority"),
-        ("tls = 'x'", "tls must be a table with certificate, key, authority"),
+        ("[tls]\ncert = 'x'", r"unknown key 'cert' in \[tls\]; known are certificate, key, authority"),  # released name
+        ("tls = 'x'", "tls must be a table with certificate, key, authority"),  # released name
         (
             "[retention]\nmax_executions = 5\nmax_agee = '1d'",
             r"unknown key 'max_agee' in \[retention\]; known are max_age, max_executions, request_ids",
@@ -151,9 +151,9 @@ def test_a_missing_setting_is_named(missing: str) -> None:
 
 def test_tls_needs_all_its_files(tmp_path: Path) -> None:
     settings = {"node_id": 1, "data_dir": Path("d"), "listen": "10.0.0.1:1", "tls_certificate": tmp_path / "a"}
-    with pytest.raises(SettingsError, match="missing: tls_key, tls_authority"):
+    with pytest.raises(SettingsError, match="missing: tls_key, tls_authority"):  # released name
         node_config(settings)
-    both = settings | {"tls_key": tmp_path / "b", "tls_authority": tmp_path / "c"}
+    both = settings | {"tls_key": tmp_path / "b", "tls_authority": tmp_path / "c"}  # released name
     with pytest.raises(SettingsError, match="tls_certificate: there is no file"):
         node_config(both)
 
